@@ -6,12 +6,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use ringlog_bucket::Store;
+use ringlog_bucket::BucketStore;
 use ringlog_config::Config;
 use ringlog_metrics::clocks::Clocks;
-use ringlog_partition::tier::bucket::Request;
-use ringlog_partition::tier::owner::{OWNER_KEY, Owner, OwnerProblem, Proof};
-use ringlog_shard::probe::{self, Level};
+use ringlog_partition::tier::bucket::BucketRequest;
+use ringlog_partition::tier::owner::{OWNER_KEY, BucketOwner, OwnerProblem, ConditionalPutCheck};
+use ringlog_shard::probe::{self, Severity};
 
 use crate::serve::{self, DryRun};
 
@@ -31,12 +31,12 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
             config.log_dirs.iter().filter(|dir| **dir != config.data_dir).filter(is_online);
         findings.extend(further.flat_map(|dir| probe::directory(dir)));
     }
-    let mut worst = if refusals.is_empty() { Level::Ok } else { Level::Fatal };
+    let mut worst = if refusals.is_empty() { Severity::Ok } else { Severity::Fatal };
     for finding in findings {
         let mark = match finding.level {
-            Level::Ok => "ok   ",
-            Level::Slow => "slow ",
-            Level::Fatal => "FATAL",
+            Severity::Ok => "ok   ",
+            Severity::Slow => "slow ",
+            Severity::Fatal => "FATAL",
         };
         println!("{mark} {finding}");
         worst = worst.max(finding.level);
@@ -47,7 +47,7 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
             Ok(owner) => println!("ok    bucket: {url} honours conditional puts, and {owner}"),
             Err(problem) => {
                 println!("FATAL bucket: {url}: {problem}");
-                worst = Level::Fatal;
+                worst = Severity::Fatal;
             }
         }
     }
@@ -65,8 +65,8 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
         config.data_dir.display()
     );
     match worst {
-        Level::Fatal => ExitCode::FAILURE,
-        Level::Ok | Level::Slow => ExitCode::SUCCESS,
+        Severity::Fatal => ExitCode::FAILURE,
+        Severity::Ok | Severity::Slow => ExitCode::SUCCESS,
     }
 }
 
@@ -74,11 +74,11 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
 /// owner. `cluster_id` is this node's, if that is known.
 fn test_bucket(
     config: &Config,
-    store: &dyn Store,
+    store: &dyn BucketStore,
     cluster_id: Option<&String>,
 ) -> Result<String, OwnerProblem> {
     let owner =
-        match Owner::from_answer(ringlog_bucket::ask(store, Request::get(OWNER_KEY.into())))? {
+        match BucketOwner::from_answer(ringlog_bucket::ask(store, BucketRequest::get(OWNER_KEY.into())))? {
             None => "no cluster uses it yet".to_string(),
             Some(owner) if Some(&owner.cluster_id) == cluster_id => {
                 "belongs to this cluster".into()
@@ -89,9 +89,9 @@ fn test_bucket(
             }
             Some(owner) => return Err(OwnerProblem::Foreign(owner)),
         };
-    ringlog_bucket::ask(store, Request::List { prefix: String::new() })
+    ringlog_bucket::ask(store, BucketRequest::List { prefix: String::new() })
         .map_err(OwnerProblem::Bucket)?;
-    let mut proof = Proof::new(format_args!("check-{}", config.node_id), 0);
+    let mut proof = ConditionalPutCheck::new(format_args!("check-{}", config.node_id), 0);
     while !proof.answered(ringlog_bucket::ask(store, proof.request()))? {}
     Ok(owner)
 }
@@ -109,7 +109,7 @@ pub fn with_remedy(error: &anyhow::Error, data_dir: &Path) -> String {
     if error.contains("Read-only file system") {
         return format!("{error}; mount a writable volume or disk there");
     }
-    match probe::directory(data_dir).iter().find(|finding| finding.level == Level::Fatal) {
+    match probe::directory(data_dir).iter().find(|finding| finding.level == Severity::Fatal) {
         Some(finding) => format!("{error}; expected {}: {}", finding.expected, finding.remedy),
         None => error,
     }

@@ -20,7 +20,7 @@ use ringlog_broker::cli::{BrokerArgs, Cli, Command};
 use ringlog_broker::{check, serve};
 use ringlog_client::Error;
 use ringlog_config::{
-    Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
+    Config, Flags, LogFormat, MachineResources, HostNetwork, ConfigInputs, canonical_host_name, cores_of_quota,
     random_uuid,
 };
 use ringlog_dirs::blocking::carry_out;
@@ -137,7 +137,7 @@ fn with_config(
     if stop_with_parent {
         set_parent_process_death_signal(Some(Signal::TERM)).context("--stop-with-parent")?;
     }
-    let mut sources = Sources::new(network());
+    let mut sources = ConfigInputs::new(network());
     if let Some(path) = config {
         sources.add_file(&path.display().to_string(), &read_config(&path)?);
     }
@@ -269,13 +269,13 @@ fn read_config(path: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// The machine's name, and whether it has IPv6, as the kernel tells it.
-fn network() -> Network {
+fn network() -> HostNetwork {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let host_name = match read("/proc/sys/kernel/hostname").trim() {
-        "" => Network::default().host_name,
+        "" => HostNetwork::default().host_name,
         name => canonical_host_name(name, &read("/etc/hosts")).to_string(),
     };
-    Network { host_name, has_ipv6: !read("/proc/net/if_inet6").is_empty() }
+    HostNetwork { host_name, has_ipv6: !read("/proc/net/if_inet6").is_empty() }
 }
 
 fn begin_logging(format: LogFormat, filter: Option<&str>) -> anyhow::Result<()> {
@@ -313,7 +313,7 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> anyhow::Result<()> 
 }
 
 /// What this process may use, as the kernel tells it.
-fn machine() -> anyhow::Result<Machine> {
+fn machine() -> anyhow::Result<MachineResources> {
     let read = |path: &str| {
         std::fs::read_to_string(path)
             .map_err(|error| anyhow!("{path}: {error} (is /proc mounted?)"))
@@ -331,11 +331,11 @@ fn machine() -> anyhow::Result<Machine> {
     let memory_bytes = kib.with_context(|| format!("MemTotal: {memory}"))? << 10;
     // Without the file there are no control groups; a group without a limit says "max".
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = Machine::memory_limit_files(&groups).into_iter().filter_map(|path| {
+    let limits = MachineResources::memory_limit_files(&groups).into_iter().filter_map(|path| {
         std::fs::read_to_string(path).ok().and_then(|text| text.trim().parse::<u64>().ok())
     });
     let memory_bytes = limits.fold(memory_bytes, u64::min);
-    let quotas = Machine::cpu_quota_files(&groups).into_iter();
+    let quotas = MachineResources::cpu_quota_files(&groups).into_iter();
     let quotas = quotas.filter_map(|path| cores_of_quota(&std::fs::read_to_string(path).ok()?));
-    Ok(Machine { cpus: cores, siblings, cpu_quota: quotas.min(), memory_bytes })
+    Ok(MachineResources { cpus: cores, siblings, cpu_quota: quotas.min(), memory_bytes })
 }

@@ -36,38 +36,38 @@ use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
-use ringlog_cluster::membership::handle::{Cluster, MembershipMessage};
+use ringlog_cluster::membership::handle::{ClusterHandle, MembershipMessage};
 use ringlog_config::{Config, FetchPath, HttpListen, Listener};
-use ringlog_console::Http;
+use ringlog_console::HttpServer;
 use ringlog_console::health::BrokerSnapshot;
 use ringlog_dirs::space::DiskSpace;
 use ringlog_ids::DirIndex;
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_metadata::cluster::{admission, directories};
-use ringlog_metadata::quota::{Buckets, Window};
+use ringlog_metadata::quota::{QuotaBuckets, QuotaWindow};
 use ringlog_metadata::topic_config::ConfigSources;
 pub use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_net::connections;
-use ringlog_net::connections::Connections;
+use ringlog_net::connections::ConnectionQuotas;
 use ringlog_net::own_controller::BrokerMessage;
-use ringlog_node::{ClosedLog, ShardMessage, Shared, Startup, close_logs};
+use ringlog_node::{ClosedLog, ShardMessage, ProcessState, ShardStartup, close_logs};
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{FileOperation, PRODUCER_HISTORIES, Root};
-use ringlog_shard::fs::{DataDir, Lock, Volume};
-use ringlog_shard::{Backend, ShardConfig, ZeroCopy, probe};
+use ringlog_partition::datadir::{FileOperation, PRODUCER_HISTORIES, RootFiles};
+use ringlog_shard::fs::{DataDir, FileLock, Volume};
+use ringlog_shard::{ReactorBackend, ShardConfig, ZeroCopy, probe};
 use ringlog_storage::producer::history;
 use ringlog_wire::records::PartitionChangeRecord;
 
-use self::certificates::Watcher;
+use self::certificates::CertificateWatcher;
 pub use self::certificates::security_warnings;
 pub use self::controller::{ControllerServer, force_quorum};
 pub use self::dry_run::{DryRun, dry_run};
-use self::inspect::{Contents, inspect};
-pub use self::join::{Joining, join};
+use self::inspect::{DataDirContents, inspect};
+pub use self::join::{JoiningNode, join};
 use self::log_dirs::{FurtherDirs, LOCKED};
-use self::logs::{Locked, Opened};
-use self::progress::Progress;
+use self::logs::{LockedDir, OpenedLogs};
+use self::progress::LogLoadingProgress;
 use self::steps::run_steps;
 
 /// File descriptors that are neither connections' nor segments': those of the console, the schema
@@ -81,12 +81,12 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A broker that serves.
 pub struct Server {
-    handle: ringlog_shard::Handle<ShardMessage>,
-    shared: Arc<Shared>,
-    http: Option<Http>,
+    handle: ringlog_shard::ShardsHandle<ShardMessage>,
+    shared: Arc<ProcessState>,
+    http: Option<HttpServer>,
     status: Arc<SharedStatus>,
     membership: join::MembershipHandle,
-    _watcher: Option<Watcher>,
+    _watcher: Option<CertificateWatcher>,
 }
 
 /// Starts serving. This waits until a controller has registered the broker, and its logs are open.
@@ -103,11 +103,11 @@ fn in_dir<E: Display>(config: &Config) -> impl Fn(E) -> anyhow::Error {
 }
 
 /// A broker that has its data directory and its HTTP port, and no metadata yet.
-struct Starting {
+struct StartingBroker {
     config: Config,
     clocks: Clocks,
     begun: Instant,
-    http: Option<Http>,
+    http: Option<HttpServer>,
     status: Arc<SharedStatus>,
     data: DataDir,
     /// Whether this start has to format the data directory.
@@ -116,18 +116,18 @@ struct Starting {
     volume: Arc<Volume>,
     space: Arc<DiskSpace>,
     /// Each thread that writes to the directory holds the lock until it has ended.
-    lock: Arc<Lock>,
-    watcher: Option<Watcher>,
+    lock: Arc<FileLock>,
+    watcher: Option<CertificateWatcher>,
 }
 
-impl Starting {
+impl StartingBroker {
     /// Also returns the contents of the directory, or `None` if it has to be formatted.
-    fn new(mut config: Config, clocks: Clocks) -> anyhow::Result<(Starting, Option<Contents>)> {
+    fn new(mut config: Config, clocks: Clocks) -> anyhow::Result<(StartingBroker, Option<DataDirContents>)> {
         let begun = (clocks.now)();
         let status = Arc::<SharedStatus>::default();
         let http = ringlog_console::start(&config, clocks, &status)?;
         // Clients are told this address, so it must be the one that the node has really got.
-        let bound = config.http_listen.zip(http.as_ref().map(Http::address));
+        let bound = config.http_listen.zip(http.as_ref().map(HttpServer::address));
         config.http_listen = bound.map(|(listen, address)| HttpListen { address, ..listen });
         signing_keys::start(&config, &status)?;
         let data = create_directory(&config)?;
@@ -139,8 +139,8 @@ impl Starting {
         let lock = Arc::new(lock);
         let space = Arc::new(DiskSpace::new(data.clone()));
         space.release_if_short();
-        let watcher = Watcher::start(&config.tls, clocks, &status)?;
-        let starting = Starting {
+        let watcher = CertificateWatcher::start(&config.tls, clocks, &status)?;
+        let starting = StartingBroker {
             config,
             clocks,
             begun,
@@ -160,34 +160,34 @@ impl Starting {
     /// Opens the logs that `image` gives this node and runs the shards.
     fn serve(
         self,
-        root: Root,
-        image: &Arc<Image>,
-        cluster: Arc<Cluster>,
+        root: RootFiles,
+        image: &Arc<MetadataImage>,
+        cluster: Arc<ClusterHandle>,
         membership: join::MembershipHandle,
     ) -> anyhow::Result<Server> {
         address::record(&self);
-        let Starting { config, clocks, begun, http, status, data, volume, space, lock, .. } = self;
+        let StartingBroker { config, clocks, begun, http, status, data, volume, space, lock, .. } = self;
         // The listeners begin with the stores that dynamic settings name.
         config.tls.reconfigure(image, config.node_id);
-        self.watcher.iter().try_for_each(Watcher::refresh)?;
+        self.watcher.iter().try_for_each(CertificateWatcher::refresh)?;
         let warnings = admission::warnings(image, config.node_id, config.has_bucket());
         let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
         let cordon = directories::cordon_warning(sources, &config.log_dirs);
         for line in warnings.iter().chain(&cordon) {
             tracing::warn!("{line}");
         }
-        let progress = Progress::new(&status, clocks);
-        let first = Locked { data, root, volume, space, lock };
-        let Opened { dirs, logs, ends, is_intact } =
+        let progress = LogLoadingProgress::new(&status, clocks);
+        let first = LockedDir { data, root, volume, space, lock };
+        let OpenedLogs { dirs, logs, ends, is_intact } =
             logs::open(&config, first, self.further, image, &cluster.placement, &progress)?;
         let partitions: usize = logs.iter().map(Vec::len).sum();
-        let connections = Connections::new(connection_limits(&config));
+        let connections = ConnectionQuotas::new(connection_limits(&config));
         let statics = &config.statics;
         let node_id = config.node_id;
         connections.reconfigure(ConfigSources { image, statics, node_id });
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProcessState {
             answering: AtomicUsize::new(config.shards),
-            quota_buckets: Buckets::new(Window::of_broker(&config.statics)).into(),
+            quota_buckets: QuotaBuckets::new(QuotaWindow::of_broker(&config.statics)).into(),
             config,
             cluster,
             status: Arc::clone(&status),
@@ -204,7 +204,7 @@ impl Starting {
             stopped: Default::default(),
         });
         let mut startups: Vec<_> =
-            logs.into_iter().map(|logs| Startup { logs, ..Startup::default() }).collect();
+            logs.into_iter().map(|logs| ShardStartup { logs, ..ShardStartup::default() }).collect();
         startups[0].ends = ends;
         let handle = run_shards(&shared, image, startups)?;
         let backend = handle.backend();
@@ -232,7 +232,7 @@ impl Starting {
 }
 
 /// Writes the log line that ends a start, which took `elapsed`.
-fn log_serving(config: &Config, backend: Backend, partitions: usize, elapsed: Duration) {
+fn log_serving(config: &Config, backend: ReactorBackend, partitions: usize, elapsed: Duration) {
     tracing::info!(
         version = VERSION,
         node_id = config.node_id,
@@ -252,7 +252,7 @@ fn create_directory(config: &Config) -> anyhow::Result<DataDir> {
     DataDir::create(&config.data_dir).context("cannot be created").map_err(in_dir(config))
 }
 
-fn lock_directory(data: &DataDir, config: &Config) -> anyhow::Result<Lock> {
+fn lock_directory(data: &DataDir, config: &Config) -> anyhow::Result<FileLock> {
     let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
     lock.context(LOCKED).map_err(in_dir(config))
 }
@@ -262,7 +262,7 @@ fn lock_directory(data: &DataDir, config: &Config) -> anyhow::Result<Lock> {
 fn take_directory(
     data: &DataDir,
     config: &Config,
-) -> anyhow::Result<(Lock, Option<Contents>, FurtherDirs)> {
+) -> anyhow::Result<(FileLock, Option<DataDirContents>, FurtherDirs)> {
     let inspect_all = || {
         let contents = inspect(data, config).map_err(in_dir(config))?;
         FurtherDirs::inspect(config, data, contents.as_ref()).map(|further| (contents, further))
@@ -280,7 +280,7 @@ fn take_directory(
 
 /// Connections that all shards together may have: as configured, but never so many that the logs
 /// have no file descriptors left.
-fn connection_limits(config: &Config) -> connections::Limits {
+fn connection_limits(config: &Config) -> connections::ConnectionLimits {
     let wanted = config.defaults.max_connections as u64;
     let files = probe::raise_open_files();
     let per_shard =
@@ -296,14 +296,14 @@ fn connection_limits(config: &Config) -> connections::Limits {
             wanted + fixed + http(u64::MAX)
         );
     }
-    connections::Limits::new(&config.defaults, room as usize)
+    connections::ConnectionLimits::new(&config.defaults, room as usize)
 }
 
 fn run_shards(
-    shared: &Arc<Shared>,
-    image: &Arc<Image>,
-    mut startups: Vec<Startup>,
-) -> anyhow::Result<ringlog_shard::Handle<ShardMessage>> {
+    shared: &Arc<ProcessState>,
+    image: &Arc<MetadataImage>,
+    mut startups: Vec<ShardStartup>,
+) -> anyhow::Result<ringlog_shard::ShardsHandle<ShardMessage>> {
     let config = &shared.config;
     for (dir, log_dir) in DirIndex::enumerate(&shared.dirs.open) {
         for (name, file) in journals::create(&log_dir.data, config) {
@@ -323,7 +323,7 @@ fn run_shards(
             FetchPath::Copy => ZeroCopy::Never,
             FetchPath::Zerocopy => ZeroCopy::Always,
         },
-        // The limit is on all shards together (`Shared::connections`).
+        // The limit is on all shards together (`ProcessState::connections`).
         connections_max: usize::MAX,
         disks: config.log_dirs.len(),
         ..ShardConfig::default()
@@ -356,7 +356,7 @@ impl Server {
 
     /// Where the console, /metrics, /health and /ready are.
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.http.as_ref().map(Http::address)
+        self.http.as_ref().map(HttpServer::address)
     }
 
     /// Collects what `/health` and `/ready` are decided by, for a test that has no HTTP. Call the
@@ -386,7 +386,7 @@ impl Server {
 }
 
 /// Leaves every log directory as far as its `logs` are closed.
-fn finish(shared: &Shared, logs: &[ClosedLog], is_complete: bool) -> anyhow::Result<()> {
+fn finish(shared: &ProcessState, logs: &[ClosedLog], is_complete: bool) -> anyhow::Result<()> {
     let dirs = DirIndex::all(shared.dirs.open.len());
     let results: Vec<_> = dirs.map(|dir| finish_dir(shared, dir, logs, is_complete)).collect();
     if results.iter().all(|result| matches!(result, Ok(true))) {
@@ -400,7 +400,7 @@ fn finish(shared: &Shared, logs: &[ClosedLog], is_complete: bool) -> anyhow::Res
 /// Writes a directory's checkpoints, and the marker of a clean stop if all of its logs are closed.
 /// Returns whether they are. `is_complete` says that every shard has reported its `logs`.
 fn finish_dir(
-    shared: &Shared,
+    shared: &ProcessState,
     dir: DirIndex,
     logs: &[ClosedLog],
     is_complete: bool,

@@ -5,10 +5,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::sync::Arc;
 
-use ringlog_bucket::{Store, ask};
-use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Response, Version};
+use ringlog_bucket::{BucketStore, ask};
+use ringlog_partition::tier::bucket::{BucketError, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
 use ringlog_partition::tier::manifest;
-use ringlog_partition::tier::owner::{OWNER_KEY, Owner};
+use ringlog_partition::tier::owner::{OWNER_KEY, BucketOwner};
 use ringlog_wire::ErrorCode;
 
 use crate::common::cli::{outputs, ringlog};
@@ -25,18 +25,18 @@ fn url(dir: &Dir) -> String {
     format!("file://{}", dir.path().display())
 }
 
-fn open(dir: &Dir) -> Arc<dyn Store> {
+fn open(dir: &Dir) -> Arc<dyn BucketStore> {
     ringlog_bucket::open(&url(dir), &BTreeMap::new()).unwrap()
 }
 
-fn list(store: &dyn Store, prefix: &str) -> Vec<String> {
-    let mut names = ask(store, Request::List { prefix: prefix.into() }).unwrap().into_names();
+fn list(store: &dyn BucketStore, prefix: &str) -> Vec<String> {
+    let mut names = ask(store, BucketRequest::List { prefix: prefix.into() }).unwrap().into_names();
     names.sort();
     names
 }
 
-fn put_if(key: &str, text: &str, condition: Condition) -> Request {
-    Request::Put { key: key.into(), bytes: text.into(), condition }
+fn put_if(key: &str, text: &str, condition: PutCondition) -> BucketRequest {
+    BucketRequest::Put { key: key.into(), bytes: text.into(), condition }
 }
 
 #[test]
@@ -46,29 +46,29 @@ fn a_directory_behaves_as_a_bucket() {
     fs::create_dir_all(dir.path().join(".ringlog/temp").join("0f".repeat(16))).unwrap();
     fs::create_dir_all(dir.path().join("empty/too")).unwrap();
     for key in ["a/b/c/1", "a/b/c/2", "a/b/d", "e"] {
-        ask(store, put_if(key, "0123456789", Condition::Absent)).unwrap();
+        ask(store, put_if(key, "0123456789", PutCondition::Absent)).unwrap();
     }
     assert_eq!([list(store, ""), list(store, "a/b/")], [["a/", "e"], ["c/", "d"]]);
     for (range, expected) in [(2..4, "23"), (8..99, "89"), (50..99, "")] {
-        let answer = ask(store, Request::Get { key: "e".into(), range: Some(range) });
-        assert!(matches!(answer, Ok(Response::Object(bytes, _)) if bytes == expected.as_bytes()));
+        let answer = ask(store, BucketRequest::Get { key: "e".into(), range: Some(range) });
+        assert!(matches!(answer, Ok(BucketResponse::Object(bytes, _)) if bytes == expected.as_bytes()));
     }
-    let unchanged = Condition::Unchanged(Version::of(b"0123456789"));
-    for request in [put_if("e", "", Condition::Absent), put_if("f/g", "", unchanged)] {
+    let unchanged = PutCondition::Unchanged(ObjectVersion::of(b"0123456789"));
+    for request in [put_if("e", "", PutCondition::Absent), put_if("f/g", "", unchanged)] {
         assert_eq!(ask(store, request), Err(BucketError::ConditionFailed));
     }
-    assert!(matches!(ask(store, Request::get("a/../e".into())), Err(BucketError::Failed(_))));
+    assert!(matches!(ask(store, BucketRequest::get("a/../e".into())), Err(BucketError::Failed(_))));
     for _ in 0..2 {
-        ask(store, Request::DeleteAll { prefix: "a/b/c/".into() }).unwrap();
-        ask(store, Request::Delete { key: "a/b/d".into() }).unwrap();
+        ask(store, BucketRequest::DeleteAll { prefix: "a/b/c/".into() }).unwrap();
+        ask(store, BucketRequest::Delete { key: "a/b/d".into() }).unwrap();
     }
-    assert_eq!(ask(store, Request::get("a/b/d".into())), Err(BucketError::NotFound));
+    assert_eq!(ask(store, BucketRequest::get("a/b/d".into())), Err(BucketError::NotFound));
     assert!(!dir.path().join("a").exists() && !dir.path().join("f").exists());
     assert_eq!(fs::read_dir(dir.path().join(".ringlog/temp")).unwrap().count(), 0);
 
     fs::remove_dir_all(dir.path()).unwrap();
-    let root = Request::List { prefix: String::new() };
-    for request in [Request::get("e".into()), Request::put("e".into(), Vec::new()), root] {
+    let root = BucketRequest::List { prefix: String::new() };
+    for request in [BucketRequest::get("e".into()), BucketRequest::put("e".into(), Vec::new()), root] {
         let error = ask(store, request).unwrap_err().to_string();
         assert!(error.contains("does not exist; create or mount it"), "{error}");
     }
@@ -82,7 +82,7 @@ fn a_directory_is_closed_to_other_users_and_follows_no_link_to_a_folder() {
     let temp = dir.path().join(".ringlog/temp");
     fs::create_dir_all(&temp).unwrap();
     fs::write(temp.join("not-ours"), "").unwrap();
-    ask(store, Request::put("a/b".into(), Vec::new())).unwrap();
+    ask(store, BucketRequest::put("a/b".into(), Vec::new())).unwrap();
     for name in ["a", "a/b", ".ringlog/names.lock"] {
         assert_eq!(fs::metadata(dir.path().join(name)).unwrap().mode() & 0o7, 0, "{name}");
     }
@@ -95,24 +95,24 @@ fn a_directory_is_closed_to_other_users_and_follows_no_link_to_a_folder() {
         assert!(error.contains("is a symbolic link"), "{error}");
     };
     symlink(outside.path(), dir.path().join("link")).unwrap();
-    refused(Request::put(format!("link/{name}"), Vec::new()));
-    refused(Request::Delete { key: format!("link/{name}") });
-    ask(store, Request::DeleteAll { prefix: "link/".into() }).unwrap();
+    refused(BucketRequest::put(format!("link/{name}"), Vec::new()));
+    refused(BucketRequest::Delete { key: format!("link/{name}") });
+    ask(store, BucketRequest::DeleteAll { prefix: "link/".into() }).unwrap();
     fs::remove_dir(&temp).unwrap();
     symlink(outside.path(), &temp).unwrap();
-    refused(Request::put("c".into(), Vec::new()));
+    refused(BucketRequest::put("c".into(), Vec::new()));
     assert_eq!(fs::read(outside.path().join(&name)).unwrap(), b"kept");
 }
 
 #[test]
 fn racing_conditional_puts_to_a_directory_lose_no_update() {
     let dir = Dir::empty();
-    ask(&*open(&dir), put_if("n", "", Condition::Absent)).unwrap();
-    let append = |store: &dyn Store| loop {
-        let Ok(Response::Object(bytes, version)) = ask(store, Request::get("n".into())) else {
+    ask(&*open(&dir), put_if("n", "", PutCondition::Absent)).unwrap();
+    let append = |store: &dyn BucketStore| loop {
+        let Ok(BucketResponse::Object(bytes, version)) = ask(store, BucketRequest::get("n".into())) else {
             panic!("the object exists")
         };
-        match ask(store, put_if("n", &"x".repeat(bytes.len() + 1), Condition::Unchanged(version))) {
+        match ask(store, put_if("n", &"x".repeat(bytes.len() + 1), PutCondition::Unchanged(version))) {
             Err(BucketError::ConditionFailed) => {}
             answer => break answer.unwrap(),
         }
@@ -150,7 +150,7 @@ fn append_segments(client: &mut Client, topic: &Topic) {
     }
 }
 
-fn await_entries(store: &dyn Store, topic: &Topic, count: usize) {
+fn await_entries(store: &dyn BucketStore, topic: &Topic, count: usize) {
     let has_count = || (list(store, &format!("{}/0/", topic.id)).len() == count).then_some(());
     eventually(&format!("{count} entries of {}", topic.name), has_count);
 }
@@ -209,8 +209,8 @@ fn a_broker_waits_for_its_bucket_and_leaves_that_of_another_cluster_alone() {
 
     // This cluster has the same id and none of the topics.
     await_health(&start(&dir), "belongs to an earlier cluster with the same id");
-    let owner = Owner { cluster_id: "new".into(), generation: 2 };
-    ask(store, Request::put(OWNER_KEY.into(), manifest::encode(&owner))).unwrap();
+    let owner = BucketOwner { cluster_id: "new".into(), generation: 2 };
+    ask(store, BucketRequest::put(OWNER_KEY.into(), manifest::encode(&owner))).unwrap();
     await_health(&broker, "belongs to the cluster new, which was restored from it");
     assert_eq!(broker.lines_with("which was restored from it").len(), 1);
     append_segments(&mut broker.client(), &topic);

@@ -6,16 +6,16 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use ringlog_bucket::Store;
+use ringlog_bucket::BucketStore;
 use ringlog_partition::tier::bucket::{
-    BucketError, BucketResult, Condition, Request, Response, Version,
+    BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion,
 };
 
 use crate::common::eventually;
 
 /// A store, and the port to which it sends its requests.
 struct Scripted {
-    store: Arc<dyn Store>,
+    store: Arc<dyn BucketStore>,
     listener: TcpListener,
 }
 
@@ -51,7 +51,7 @@ impl Scripted {
         Scripted { store: ringlog_bucket::open(url, &variables).unwrap(), listener }
     }
 
-    fn send(&self, request: Request) -> mpsc::Receiver<BucketResult> {
+    fn send(&self, request: BucketRequest) -> mpsc::Receiver<BucketResult> {
         let (sender, answer) = mpsc::channel();
         self.store.send(request, Box::new(move |answer| drop(sender.send(answer))));
         answer
@@ -90,7 +90,7 @@ fn only_a_missing_key_is_not_found_and_errors_quote_no_secret() {
             failed(r#"403 Forbidden: Denied (message: "[hidden] is old")"#),
         ),
     ] {
-        let answer = server.send(Request::get("k".into()));
+        let answer = server.send(BucketRequest::get("k".into()));
         let request = server.receive();
         assert_eq!(request.head[0], "GET /b/p/k HTTP/1.1");
         request.respond(status, body);
@@ -101,16 +101,16 @@ fn only_a_missing_key_is_not_found_and_errors_quote_no_secret() {
 #[test]
 fn the_conditions_of_gcs_are_generation_numbers() {
     let server = Scripted::open("gs://b");
-    let stored = Response::Stored(Version("8".into()));
+    let stored = BucketResponse::Stored(ObjectVersion("8".into()));
     let failed = BucketError::ConditionFailed;
     for (condition, number) in
-        [(Condition::Absent, 0), (Condition::Unchanged(Version("7".into())), 7)]
+        [(PutCondition::Absent, 0), (PutCondition::Unchanged(ObjectVersion("7".into())), 7)]
     {
         for (status, expected) in
             [("200 OK", Ok(&stored)), ("412 Precondition Failed", Err(&failed))]
         {
             let put =
-                Request::Put { key: "k".into(), bytes: vec![1], condition: condition.clone() };
+                BucketRequest::Put { key: "k".into(), bytes: vec![1], condition: condition.clone() };
             let answer = server.send(put);
             let request = server.receive();
             assert!(request.head.contains(&format!("x-goog-if-generation-match: {number}")));
@@ -124,7 +124,7 @@ fn the_conditions_of_gcs_are_generation_numbers() {
 fn a_put_outlasts_a_second_of_throttling() {
     for (url, status) in [("s3://b", "503 Slow Down"), ("gs://b", "429 Too Many Requests")] {
         let server = Scripted::open(url);
-        let answer = server.send(Request::put("k".into(), vec![1]));
+        let answer = server.send(BucketRequest::put("k".into(), vec![1]));
         let mut request = server.receive();
         let began = Instant::now();
         while began.elapsed() < Duration::from_secs(1) {
@@ -140,7 +140,7 @@ fn a_put_outlasts_a_second_of_throttling() {
 fn a_request_on_a_hung_connection_is_repeated() {
     let mut hung = Vec::new();
     for url in ["s3://b", "gs://b"] {
-        for request in [Request::get("k".into()), Request::put("k".into(), vec![1])] {
+        for request in [BucketRequest::get("k".into()), BucketRequest::put("k".into(), vec![1])] {
             let server = Scripted::with_timeout(url, "3s");
             server.send(request);
             hung.push((server.receive(), server));
@@ -155,7 +155,7 @@ fn a_request_on_a_hung_connection_is_repeated() {
 fn requests_beyond_the_limit_wait_for_their_turn() {
     let server = Scripted::open("s3://b");
     let send = |key: &str| {
-        server.send(Request::get(key.into()));
+        server.send(BucketRequest::get(key.into()));
     };
     let send_and_receive = |_| {
         send("early");
@@ -173,10 +173,10 @@ fn requests_beyond_the_limit_wait_for_their_turn() {
 fn large_puts_take_turns_and_let_other_requests_pass() {
     let server = Scripted::open("s3://b");
     for _ in 0..17 {
-        server.send(Request::put("large".into(), vec![0; 1 << 20]));
+        server.send(BucketRequest::put("large".into(), vec![0; 1 << 20]));
     }
     let mut puts = Vec::from_iter((0..16).map(|_| server.receive()));
-    server.send(Request::get("small".into()));
+    server.send(BucketRequest::get("small".into()));
     let get = server.receive();
     assert_eq!(get.head[0], "GET /b/small HTTP/1.1");
     puts.remove(0).respond("200 OK", "");

@@ -499,10 +499,10 @@ fn empty_nodes_found_a_quorum_with_a_static_voter_and_say_what_they_wait_for() {
 
 #[test]
 fn static_voters_start_on_disks_that_kafka_4_4_has_formatted() {
-    use ringlog_partition::datadir::{Identity, METADATA_DIR, QUORUM_CHECKPOINT};
+    use ringlog_partition::datadir::{DataDirIdentity, METADATA_DIR, QUORUM_CHECKPOINT};
     let format_and_start = |cluster: &mut Cluster, id: u16, disk: u8| {
         let identity =
-            Identity { cluster_id: "c".into(), directory: ringlog_wire::Uuid([disk; 16]) };
+            DataDirIdentity { cluster_id: "c".into(), directory: ringlog_wire::Uuid([disk; 16]) };
         let log = cluster.data(id).join(METADATA_DIR);
         fs::create_dir_all(&log).unwrap();
         fs::write(log.join(QUORUM_CHECKPOINT), ringlog_metadata::format::bootstrap_checkpoint(0))

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ringlog_client::{Admin, Bootstrap, NewMessage, ReadOptions, Scope, SettingSource};
+use ringlog_client::{Admin, BootstrapServers, NewMessage, ReadOptions, ConfigScope, SettingSource};
 use ringlog_testkit::procfs::Task;
 use ringlog_tools::{output, time};
 use ringlog_wire::api::consumer_group_heartbeat::{
@@ -359,8 +359,8 @@ fn a_huge_assignment_is_bounded_and_breaks_no_table() {
 fn the_console_gets_settings_with_their_meaning_and_messages_that_are_cut() {
     let (_broker, cli) = start(&[]);
     cli.out("topic create --topic t --config retention.ms=5000000");
-    let mut admin = Admin::connect(&Bootstrap::new(&cli.0)).expect("a connection");
-    let settings = admin.settings(&Scope::Topic("t".into())).expect("settings");
+    let mut admin = Admin::connect(&BootstrapServers::new(&cli.0)).expect("a connection");
+    let settings = admin.settings(&ConfigScope::Topic("t".into())).expect("settings");
     let own: Vec<_> = settings.iter().filter(|it| it.source == SettingSource::Topic).collect();
     assert!(matches!(own[..], [it] if it.name == "retention.ms" && it.documentation.is_some()));
     let headers = vec![("ab".into(), Some(b"cd".to_vec())), ("e".into(), None)];

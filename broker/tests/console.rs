@@ -6,8 +6,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Instant;
 
-use ringlog_config::{Config, ConfigError, ConsoleAccess, ConsoleFlag, Flags, ListenerId, Machine};
-use ringlog_shard::Stream;
+use ringlog_config::{Config, ConfigError, ConsoleAccess, ConsoleFlag, Flags, ListenerId, MachineResources};
+use ringlog_shard::MaybeTlsStream;
 use ringlog_shard::tls::ClientTls;
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ fn configure(flags: Flags) -> Result<Config, ConfigError> {
     let memory = Some("512M".into());
     let weaker = Flags { cpus, memory, shards: Some(1), ..Flags::default() };
     let machine =
-        Machine { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
+        MachineResources { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
     Config::resolve(flags, weaker, &machine)
 }
 
@@ -83,7 +83,7 @@ impl Node {
 
     /// `line` is a method and a path.
     fn send(&self, line: &str, headers: &str, body: &str) -> Response {
-        let mut stream = Stream::open(self.connect(), "localhost:1", self.tls.as_ref()).unwrap();
+        let mut stream = MaybeTlsStream::open(self.connect(), "localhost:1", self.tls.as_ref()).unwrap();
         let length = body.len();
         let head = format!("{line} HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\n");
         stream.write_all(format!("{head}Connection: close\r\n\r\n{body}").as_bytes()).unwrap();

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ringlog_client::requests;
-use ringlog_client::{Admin, Bootstrap};
+use ringlog_client::{Admin, BootstrapServers};
 use ringlog_testkit::process::run;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::offset_commit;
@@ -447,7 +447,7 @@ fn a_rotten_batch_is_refused_to_its_reader_and_logged_once() {
 #[ignore = "needs root and a loop device"]
 fn the_status_of_the_cluster_names_a_full_broker() {
     let (mount, broker) = start(64);
-    let mut admin = Admin::connect(&Bootstrap::new(&broker.address.to_string())).unwrap();
+    let mut admin = Admin::connect(&BootstrapServers::new(&broker.address.to_string())).unwrap();
     let mut problem = || admin.confirmed_cluster_status().unwrap().problems.into_iter().next();
     fill_up(&mount.at.join("filler"));
     eventually("the problem", || problem().filter(|it| it.contains("cannot write")));

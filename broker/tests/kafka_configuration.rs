@@ -42,18 +42,18 @@ log.retention.check.interval.ms=300000
 ";
 
 /// A working directory, and the free ports that `$ONE`, `$TWO` and `$CONTROLLER` stand for.
-struct Place {
+struct ConfigFixture {
     dir: Dir,
     one: u16,
     two: u16,
     controller: u16,
 }
 
-impl Place {
-    fn new() -> Place {
+impl ConfigFixture {
+    fn new() -> ConfigFixture {
         let dir = Dir::empty();
         let one = free_ports(3).port();
-        Place { dir, one, two: one + 1, controller: one + 2 }
+        ConfigFixture { dir, one, two: one + 1, controller: one + 2 }
     }
 
     /// Runs `ringlog` with a `server.properties` (if not empty), variables and arguments.
@@ -75,14 +75,14 @@ impl Place {
         spawn(&mut command, &self.dir.path().join("log"))
     }
 
-    /// Like [`Place::run`], and waits until the broker serves.
+    /// Like [`ConfigFixture::run`], and waits until the broker serves.
     fn serve(&self, file: &str, variables: &str, arguments: &[&str]) -> Subprocess {
         let mut running = self.run(file, variables, arguments);
         await_logged(&mut running, "serving");
         running
     }
 
-    /// Like [`Place::run`], and returns what the program prints before it fails.
+    /// Like [`ConfigFixture::run`], and returns what the program prints before it fails.
     fn refusal(&self, file: &str, variables: &str, arguments: &[&str]) -> String {
         let mut running = self.run(file, variables, arguments);
         assert_eq!(running.await_exit(TIMEOUT).unwrap().code(), Some(1));
@@ -145,7 +145,7 @@ fn a_server_properties_with_two_listeners_serves_both() {
         log.dirs=data/kafka
         num.io.threads=8
         log.retention.hours=336";
-    let place = Place::new();
+    let place = ConfigFixture::new();
     let _running = place.serve(file, "", &[]);
     assert_eq!(advertised(place.one), format!("7@127.0.0.1:{}", place.one));
     assert_eq!(advertised(place.two), "7@outside.example:443");
@@ -164,7 +164,7 @@ fn the_variables_of_a_container_configure_the_broker() {
         KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:$ONE
         KAFKA_LOG_DIRS=data/kafka KAFKA_LOG_RETENTION_HOURS=-1 KAFKA_NUM_PARTITIONS=6
         KAFKA_HEAP_OPTS=-Xmx1G KAFKA_PORT=tcp://127.0.0.1:9092 CLUSTER_ID=4L6g3nShT-eMCtK--X86sw";
-    let place = Place::new();
+    let place = ConfigFixture::new();
     let running = place.serve("", variables, &[]);
     assert_eq!(advertised(place.one), format!("3@localhost:{}", place.one));
     assert_eq!(new_topic(place.one), (6, "-1".into()));
@@ -179,7 +179,7 @@ fn the_variables_of_a_container_configure_the_broker() {
 
 #[test]
 fn ringlogs_flags_and_variables_win_over_kafkas() {
-    let place = Place::new();
+    let place = ConfigFixture::new();
     let file = "node.id=1\nlog.dirs=file\nlisteners=PLAINTEXT://:$TWO";
     let variables = "KAFKA_NODE_ID=2 RINGLOG_NODE_ID=3 KAFKA_LOG_DIRS=variable";
     let _running = place.serve(file, variables, &["--listen", ":$ONE", "--advertised-host", "h"]);
@@ -192,7 +192,7 @@ fn kafkas_sample_of_a_combined_node_starts_a_single_node() {
     let file = "process.roles=broker,controller\nnode.id=1\ninter.broker.listener.name=PLAINTEXT
         listeners=PLAINTEXT://:$ONE,CONTROLLER://:$CONTROLLER
         advertised.listeners=PLAINTEXT://localhost:$ONE,CONTROLLER://localhost:$CONTROLLER";
-    let place = Place::new();
+    let place = ConfigFixture::new();
     let _running = place.serve(&format!("{SAMPLE_COMMON}{file}"), "", &[]);
     assert_eq!(advertised(place.one), format!("1@localhost:{}", place.one));
 }
@@ -209,8 +209,8 @@ fn a_broker_joins_a_combined_node_that_is_the_only_voter() {
             listeners=PLAINTEXT://127.0.0.1:$ONE,CONTROLLER://127.0.0.1:$CONTROLLER"
         );
         let broker = "process.roles=broker\nnode.id=2\nlisteners=PLAINTEXT://127.0.0.1:$ONE";
-        let first = Place::new();
-        let second = Place { controller: first.controller, ..Place::new() };
+        let first = ConfigFixture::new();
+        let second = ConfigFixture { controller: first.controller, ..ConfigFixture::new() };
         let running = first.serve(&combined, "", &[]);
         let _running = second.serve(&format!("{common}{broker}"), "", &[]);
         eventually("a topic", || client(first.one).try_create("t", 1).ok());
@@ -228,7 +228,7 @@ fn a_broker_joins_a_combined_node_that_is_the_only_voter() {
 fn kafkas_sample_of_a_broker_asks_the_controller_and_does_not_serve_alone() {
     let file = "process.roles=broker\nnode.id=2\ninter.broker.listener.name=PLAINTEXT
         listeners=PLAINTEXT://localhost:$ONE\nadvertised.listeners=PLAINTEXT://localhost:$ONE";
-    let place = Place::new();
+    let place = ConfigFixture::new();
     let controller = TcpListener::bind(("127.0.0.1", place.controller)).unwrap();
     controller.set_nonblocking(true).unwrap();
     let _running = place.run(&format!("{SAMPLE_COMMON}{file}"), "", &[]);
@@ -242,12 +242,12 @@ fn kafkas_sample_of_a_broker_asks_the_controller_and_does_not_serve_alone() {
 fn kafkas_sample_of_a_controller_runs_once_it_names_its_voters() {
     let file = "process.roles=controller\nnode.id=1\nlisteners=CONTROLLER://:$CONTROLLER
         advertised.listeners=CONTROLLER://localhost:$CONTROLLER\n";
-    let place = Place::new();
+    let place = ConfigFixture::new();
     let file = format!("{file}{SAMPLE_COMMON}");
     let _running = place.run(&file, "", &[]);
     eventually("the advice", || place.log().contains("To found a new cluster, give").then_some(()));
 
-    let place = Place::new();
+    let place = ConfigFixture::new();
     let _running =
         place.serve(&file, "KAFKA_CONTROLLER_QUORUM_VOTERS=1@localhost:$CONTROLLER", &[]);
     eventually("the election", || place.log().contains("is the active controller").then_some(()));
@@ -255,7 +255,7 @@ fn kafkas_sample_of_a_controller_runs_once_it_names_its_voters() {
 
 #[test]
 fn a_start_and_a_check_report_all_problems_and_create_nothing() {
-    let place = Place::new();
+    let place = ConfigFixture::new();
     let file = "listeners=TLS://:$ONE\nlog.dirs=a,a";
     for arguments in [&[][..], &["check"]] {
         let log = place.refusal(file, "KAFKA_NUM_PARTITIONS=0 RINGLOG_LOG=a=[", arguments);
@@ -282,21 +282,21 @@ fn settings_of_share_and_streams_groups_that_kafka_refuses_are_refused() {
             "heartbeat.interval.ms must be below",
         ),
     ] {
-        let log = Place::new().refusal(file, "", &[]);
+        let log = ConfigFixture::new().refusal(file, "", &[]);
         assert!(log.contains(problem), "{file}: {log}");
     }
 }
 
 #[test]
 fn a_lower_limit_above_its_upper_limit_is_refused() {
-    let log = Place::new().refusal("group.max.session.timeout.ms=10", "", &[]);
+    let log = ConfigFixture::new().refusal("group.max.session.timeout.ms=10", "", &[]);
     let problem = "group.min.session.timeout.ms must not exceed group.max.session.timeout.ms";
     assert!(log.contains("server.properties:1") && log.contains(problem), "{log}");
 }
 
 #[test]
 fn a_node_with_a_bucket_refuses_the_encryption_of_a_plugin() {
-    let place = Place::new();
+    let place = ConfigFixture::new();
     let bucket = place.dir.path().join("bucket");
     fs::create_dir(&bucket).unwrap();
     let common = format!(

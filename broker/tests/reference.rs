@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clap::{Arg, Command, CommandFactory};
-use ringlog_api::table::{Forwarding, ListenerKind, Row, TABLE};
+use ringlog_api::table::{ForwardingMode, ListenerKind, ApiSpec, TABLE};
 use ringlog_broker::cli::Cli;
 use ringlog_metadata::{
     broker_config, config_docs, group_config, no_effect, topic_config, unused_config,
 };
-use ringlog_metrics::recent::Recent;
+use ringlog_metrics::recent::RecentSamples;
 use ringlog_metrics::report;
 use ringlog_metrics::report::ProcessInfo;
 use ringlog_metrics::status::ProcessStatus;
@@ -148,7 +148,7 @@ fn broker_settings() -> String {
             code(setting.name),
             default_cell(setting.default),
             yes_or_no(no_effect::of_broker(setting.name).is_none()),
-            yes_or_no(setting.mode == broker_config::Mode::Dynamic),
+            yes_or_no(setting.mode == broker_config::ConfigUpdateMode::Dynamic),
             config_docs::of_broker(setting.name).expect("every setting has a description"),
         ]
     });
@@ -239,7 +239,7 @@ fn metrics_of_the_process() -> String {
         status,
     };
     let now = ringlog_client::now();
-    report::page(&[], &info) + &Recent::new(now).page(now, &[], &info.status)
+    report::page(&[], &info) + &RecentSamples::new(now).page(now, &[], &info.status)
 }
 
 #[test]
@@ -265,15 +265,15 @@ fn the_page_of_metrics_is_current() {
     check_page("metrics.md", &format!("{intro}{table}"));
 }
 
-fn api_row(row: &Row) -> [String; 5] {
+fn api_row(row: &ApiSpec) -> [String; 5] {
     let versions = match (row.api.min, row.api.max) {
         (min, max) if min == max => min.to_string(),
         (min, max) => format!("{min} to {max}"),
     };
     let forwarded = match row.forwarding {
-        Forwarding::Never => "no",
-        Forwarding::Always => "yes",
-        Forwarding::AfterChecks => "yes, after the broker has checked it",
+        ForwardingMode::Never => "no",
+        ForwardingMode::Always => "yes",
+        ForwardingMode::AfterChecks => "yes, after the broker has checked it",
     };
     [
         row.api.key.to_string(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use ringlog_partition::condition::Condition;
+use ringlog_partition::condition::AppendCondition;
 use ringlog_testkit::http;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::{
@@ -85,14 +85,14 @@ fn the_leader_appends_a_conditional_batch_only_at_its_offset_and_in_its_epoch() 
         let schemas = create(&broker, settings);
         for (topic, end_offset, leader_epoch, expected) in [
             (&other, 0, 0, ErrorCode::InvalidRecord),
-            (&schemas, 1, 0, Condition::UNMET),
-            (&schemas, i64::MAX, 0, Condition::UNMET),
+            (&schemas, 1, 0, AppendCondition::UNMET),
+            (&schemas, i64::MAX, 0, AppendCondition::UNMET),
             (&schemas, 0, 1, ErrorCode::UnknownLeaderEpoch),
             (&schemas, 0, 0, ErrorCode::None),
-            (&schemas, 0, 0, Condition::UNMET),
+            (&schemas, 0, 0, AppendCondition::UNMET),
             (&schemas, 2, 0, ErrorCode::None),
         ] {
-            let condition = Condition { end_offset, leader_epoch };
+            let condition = AppendCondition { end_offset, leader_epoch };
             let batch = build(condition.batch_options(), now_ms(), &[b"a", b"b"]);
             assert_eq!(client.produce(topic, 0, batch).error_code, expected, "{condition:?}");
         }

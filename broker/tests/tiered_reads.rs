@@ -4,9 +4,9 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use ringlog_bucket::{Done, Store};
+use ringlog_bucket::{Done, BucketStore};
 use ringlog_client::requests;
-use ringlog_partition::tier::bucket::{BucketError, Request};
+use ringlog_partition::tier::bucket::{BucketError, BucketRequest};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
@@ -36,13 +36,13 @@ enum Weather {
     #[default]
     Fine,
     Failing,
-    Holding(Vec<(Request, Done)>),
+    Holding(Vec<(BucketRequest, Done)>),
 }
 
 /// A directory whose reads of records can fail or hang.
 struct Bucket {
     dir: Dir,
-    store: Arc<dyn Store>,
+    store: Arc<dyn BucketStore>,
     weather: Mutex<Weather>,
 }
 
@@ -52,9 +52,9 @@ impl fmt::Debug for Bucket {
     }
 }
 
-impl Store for Bucket {
-    fn send(&self, request: Request, done: Done) {
-        let is_records = matches!(request, Request::Get { range: Some(_), .. });
+impl BucketStore for Bucket {
+    fn send(&self, request: BucketRequest, done: Done) {
+        let is_records = matches!(request, BucketRequest::Get { range: Some(_), .. });
         match &mut *self.weather.lock().unwrap() {
             Weather::Failing if is_records => done(Err(BucketError::Failed("no route".into()))),
             Weather::Holding(held) if is_records => held.push((request, done)),

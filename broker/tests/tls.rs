@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use ringlog_client::Bootstrap;
+use ringlog_client::BootstrapServers;
 use ringlog_client::requests;
 use ringlog_shard::tls::ClientTls;
 use ringlog_wire::ErrorCode;
@@ -203,8 +203,8 @@ fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
     await_line(&plaintext, "speaks TLS, but this side does not expect it");
 
     let stranger = Site::new().authority.client(None);
-    let bootstrap = Bootstrap::new(&broker.address.to_string()).with_tls(Some(stranger));
-    let told = ringlog_client::Client::connect(&bootstrap).unwrap_err().message;
+    let bootstrap = BootstrapServers::new(&broker.address.to_string()).with_tls(Some(stranger));
+    let told = ringlog_client::BrokerClient::connect(&bootstrap).unwrap_err().message;
     assert!(told.contains("trust store") && !told.contains("start one"), "{told}");
 }
 

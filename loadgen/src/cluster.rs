@@ -8,13 +8,13 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 
-use ringlog_client::{Security, requests};
+use ringlog_client::{SecurityConfig, requests};
 use ringlog_wire::api::metadata::{self, MetadataResponse};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::error::Error;
-use crate::net::control::{Control, check};
-use crate::options::{Isolation, Options};
+use crate::net::control::{ControlConnection, check};
+use crate::options::{IsolationLevel, RunOptions};
 
 pub mod topics;
 pub mod watch;
@@ -26,7 +26,7 @@ pub const RESOURCE_BROKER: i8 = 4;
 
 /// A topic of the run.
 #[derive(Debug)]
-pub struct Topic {
+pub struct RunTopic {
     pub name: String,
     /// The topic's id. It is zero if the broker does not know ids.
     pub id: Uuid,
@@ -35,7 +35,7 @@ pub struct Topic {
     pub replicas: usize,
 }
 
-impl Topic {
+impl RunTopic {
     /// Kafka's index of the partition with this number.
     pub fn index(&self, partition: usize) -> i32 {
         (partition - self.partitions.start) as i32
@@ -49,7 +49,7 @@ impl Topic {
 
 /// What can change during a run.
 #[derive(Debug, Default)]
-pub struct View {
+pub struct LeaderView {
     /// The leader of each partition.
     pub leaders: Vec<i32>,
     /// The leader epoch of each partition. A broker that reports a lower one is behind.
@@ -69,11 +69,11 @@ pub struct View {
 #[derive(Debug, Default)]
 pub struct Cluster {
     bootstrap: Vec<String>,
-    security: Security,
-    pub topics: Vec<Topic>,
+    security: SecurityConfig,
+    pub topics: Vec<RunTopic>,
     by_name: HashMap<String, usize>,
     by_id: HashMap<Uuid, usize>,
-    view: Mutex<View>,
+    view: Mutex<LeaderView>,
     /// Wakes the watchers.
     wanted: Condvar,
     /// Counts the changes of leaders, so that workers can notice them without the lock.
@@ -82,7 +82,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// A cluster of which only the bootstrap addresses are known.
-    pub fn new(options: &Options) -> Cluster {
+    pub fn new(options: &RunOptions) -> Cluster {
         Cluster {
             bootstrap: options.bootstrap_server.split(',').map(|it| it.trim().into()).collect(),
             security: options.command_config.clone().unwrap_or_default(),
@@ -91,7 +91,7 @@ impl Cluster {
     }
 
     /// Locks the changing part.
-    pub fn view(&self) -> MutexGuard<'_, View> {
+    pub fn view(&self) -> MutexGuard<'_, LeaderView> {
         self.view.lock().expect("a panic ends the process")
     }
 
@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     /// The topic of the partition with this number.
-    pub fn topic_of(&self, partition: usize) -> &Topic {
+    pub fn topic_of(&self, partition: usize) -> &RunTopic {
         &self.topics[self.topics.partition_point(|topic| topic.partitions.end <= partition)]
     }
 
@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     /// The topic that a response identifies by its `name` or, if that is empty, by its `id`.
-    pub fn find(&self, name: &str, id: Uuid) -> Result<&Topic, Error> {
+    pub fn find(&self, name: &str, id: Uuid) -> Result<&RunTopic, Error> {
         let found = if name.is_empty() { self.by_id.get(&id) } else { self.by_name.get(name) };
         found.map(|at| &self.topics[*at]).ok_or_else(|| Error::protocol("an unknown topic"))
     }
@@ -133,7 +133,7 @@ impl Cluster {
         &'a self,
         mut items: &'a [T],
         partition_of: impl Fn(&T) -> usize + Clone,
-    ) -> impl Iterator<Item = (&'a Topic, &'a [T])> + Clone {
+    ) -> impl Iterator<Item = (&'a RunTopic, &'a [T])> + Clone {
         std::iter::from_fn(move || {
             let topic = self.topic_of(partition_of(items.first()?));
             let own = items.iter().take_while(|it| topic.partitions.contains(&partition_of(it)));
@@ -142,20 +142,20 @@ impl Cluster {
     }
 
     /// Opens a blocking connection to the broker with this id.
-    pub fn connect(&self, broker: i32) -> Result<Control, Error> {
+    pub fn connect(&self, broker: i32) -> Result<ControlConnection, Error> {
         let address = self.view().addresses.get(&broker).cloned();
         let unknown = || Error::Refused(format!("broker {broker}"), ErrorCode::LeaderNotAvailable);
         self.connect_to(&address.ok_or_else(unknown)?)
     }
 
     /// Opens a blocking connection to the broker at `address`.
-    pub fn connect_to(&self, address: &str) -> Result<Control, Error> {
-        Control::connect(address, &self.security)
+    pub fn connect_to(&self, address: &str) -> Result<ControlConnection, Error> {
+        ControlConnection::connect(address, &self.security)
     }
 
     /// Opens a blocking connection to the first broker that answers. The next call begins with that
     /// broker, so that one which hangs costs only one timeout.
-    pub fn connect_to_any(&self) -> Result<Control, Error> {
+    pub fn connect_to_any(&self) -> Result<ControlConnection, Error> {
         let view = self.view();
         let first = view.last_good.as_ref().unwrap_or(&self.bootstrap[0]).clone();
         let all = self.bootstrap.iter().chain(view.addresses.values());
@@ -168,7 +168,7 @@ impl Cluster {
     }
 
     /// Asks for the metadata of these topics, and notes the addresses of the brokers.
-    pub fn ask(&self, control: &mut Control, names: &[String]) -> Result<MetadataResponse, Error> {
+    pub fn ask(&self, control: &mut ControlConnection, names: &[String]) -> Result<MetadataResponse, Error> {
         let answer: MetadataResponse =
             control.call(&metadata::API, &requests::metadata(names, false))?;
         check(answer.error_code, || format!("Metadata at {}", control.peer()))?;
@@ -181,7 +181,7 @@ impl Cluster {
     /// Whether the first broker has a setting that only Ringlog knows.
     pub fn is_ringlog(&self) -> bool {
         let Some(broker) = self.view().addresses.keys().next().copied() else { return false };
-        let ask = |mut control: Control| control.settings(RESOURCE_BROKER, &broker.to_string());
+        let ask = |mut control: ControlConnection| control.settings(RESOURCE_BROKER, &broker.to_string());
         let settings = self.connect(broker).and_then(ask).unwrap_or_default();
         settings.iter().any(|setting| setting.name.starts_with("ringlog."))
     }
@@ -195,7 +195,7 @@ impl Cluster {
             let replicas = topic.partitions.first().map_or(1, |it| it.replica_nodes.len());
             self.by_name.insert(name.clone(), self.topics.len());
             self.by_id.insert(id, self.topics.len());
-            self.topics.push(Topic { name, id, partitions, replicas });
+            self.topics.push(RunTopic { name, id, partitions, replicas });
         }
         let mut view = self.view();
         view.leaders = vec![NO_LEADER; self.partitions()];
@@ -203,7 +203,7 @@ impl Cluster {
     }
 
     /// Asks one broker for the leaders.
-    fn refresh(&self, control: &mut Control) -> Result<(), Error> {
+    fn refresh(&self, control: &mut ControlConnection) -> Result<(), Error> {
         let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
         let answer = self.ask(control, &names)?;
         let mut view = self.view();
@@ -230,7 +230,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The error is temporary while a partition has no leader that knows its role.
-    pub fn offsets(&self, timestamp: i64, isolation: Isolation) -> Result<Vec<i64>, Error> {
+    pub fn offsets(&self, timestamp: i64, isolation: IsolationLevel) -> Result<Vec<i64>, Error> {
         self.refresh(&mut self.connect_to_any()?)?;
         let mut by_leader = BTreeMap::<i32, Vec<usize>>::new();
         for (partition, leader) in self.view().leaders.iter().enumerate() {

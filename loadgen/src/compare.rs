@@ -6,16 +6,16 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
-use self::figures::Verdict;
-use self::plan::{Broker, Configuration};
-use self::results::{Results, Round, SearchRow};
+use self::figures::ComparisonVerdict;
+use self::plan::{TargetBroker, Configuration};
+use self::results::{ComparisonResults, BenchmarkRound, SearchRow};
 use self::spread::ROUNDS_MIN;
 use crate::error::Error;
 use crate::interrupt;
-use crate::measure::hdr_log::{self, Logged};
-use crate::options::{CpuList, Options, SearchOptions, parse_cpus, parse_pair, parse_seconds};
-use crate::report::{Report, Status, Summary, grouped, time};
-use crate::search::Search;
+use crate::measure::hdr_log::{self, LoggedHistograms};
+use crate::options::{CpuList, RunOptions, SearchOptions, parse_cpus, parse_pair, parse_seconds};
+use crate::report::{RunReport, RunStatus, RunSummary, grouped, time};
+use crate::search::RateSearch;
 
 mod caveats;
 mod figures;
@@ -34,7 +34,7 @@ mod trial;
 
 /// The options of a comparison.
 #[derive(Debug, Default, clap::Args)]
-pub struct Arguments {
+pub struct CompareArguments {
     /// The workloads, as for `run`
     #[arg(default_value = "sticky")]
     workloads: Vec<String>,
@@ -99,7 +99,7 @@ pub struct Arguments {
     log: Vec<(String, String)>,
 }
 
-impl Arguments {
+impl CompareArguments {
     fn has_search(&self) -> bool {
         self.search.p99_goal.is_some()
     }
@@ -114,7 +114,7 @@ impl Arguments {
 ///
 /// # Errors
 /// The options are wrong, or the results cannot be written. Failed runs are in the summary.
-pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
+pub fn run(arguments: &CompareArguments) -> Result<RunSummary, Error> {
     interrupt::watch()?;
     if let Some((key, _)) = arguments.vary.iter().find(|(_, values)| !values.contains(',')) {
         return Err(Error::Usage(format!("--vary {key}: give two or more values, or use --with")));
@@ -127,13 +127,13 @@ pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
         return Err(Error::Usage(text));
     }
     let (mut results, configurations) = if arguments.log.is_empty() {
-        (Results::default(), plan::configurations(arguments)?)
+        (ComparisonResults::default(), plan::configurations(arguments)?)
     } else {
         (read_logs(&arguments.log)?, Vec::new())
     };
     let folder = match &arguments.output {
         Some(folder) if arguments.extend => {
-            results = Results::read(folder)?;
+            results = ComparisonResults::read(folder)?;
             if let Some(goal_ms) = arguments.search.p99_goal
                 && results.searches.iter().any(|row| row.search.goal_ms != goal_ms)
             {
@@ -143,7 +143,7 @@ pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
         }
         chosen => create_folder(chosen.as_deref())?,
     };
-    Session { arguments, configurations: &configurations, folder, results }.finish()
+    Comparison { arguments, configurations: &configurations, folder, results }.finish()
 }
 
 /// Creates the folder for a page: the `chosen` one, or one with the next free default name.
@@ -163,11 +163,11 @@ pub fn create_folder(chosen: Option<&Path>) -> Result<PathBuf, Error> {
     Ok(folder)
 }
 
-fn read_logs(files: &[(String, String)]) -> Result<Results, Error> {
-    let mut rounds: Vec<(&str, Vec<Logged>)> = Vec::new();
+fn read_logs(files: &[(String, String)]) -> Result<ComparisonResults, Error> {
+    let mut rounds: Vec<(&str, Vec<LoggedHistograms>)> = Vec::new();
     for (label, path) in files {
         let log = hdr_log::read(Path::new(path))?;
-        let overlaps = |other: &Logged| {
+        let overlaps = |other: &LoggedHistograms| {
             let shorter = log.report.counts.seconds.min(other.report.counts.seconds);
             (log.report.began - other.report.began).abs() < shorter / 2.0
         };
@@ -179,7 +179,7 @@ fn read_logs(files: &[(String, String)]) -> Result<Results, Error> {
             None => rounds.push((label, vec![log])),
         }
     }
-    let mut results = Results::default();
+    let mut results = ComparisonResults::default();
     for (label, logs) in rounds {
         let rate = logs.iter().map(|log| log.report.rate).sum();
         let workloads: BTreeSet<&str> = logs.iter().map(|it| &*it.report.workload).collect();
@@ -188,22 +188,22 @@ fn read_logs(files: &[(String, String)]) -> Result<Results, Error> {
             let text = format!("--log: {label} mixes full load and a fixed rate in one round");
             return Err(Error::Usage(text));
         }
-        results.row(&Vec::from_iter(workloads).join(" + "), rate, label).add(Round::merge(&logs));
+        results.row(&Vec::from_iter(workloads).join(" + "), rate, label).add(BenchmarkRound::merge(&logs));
     }
     Ok(results)
 }
 
 /// A comparison in progress.
-struct Session<'a> {
-    arguments: &'a Arguments,
+struct Comparison<'a> {
+    arguments: &'a CompareArguments,
     configurations: &'a [Configuration],
     folder: PathBuf,
-    results: Results,
+    results: ComparisonResults,
 }
 
-impl<'a> Session<'a> {
+impl<'a> Comparison<'a> {
     /// Makes all runs, and writes the page.
-    fn finish(&mut self) -> Result<Summary, Error> {
+    fn finish(&mut self) -> Result<RunSummary, Error> {
         self.results.commands.push(page::command());
         for workload in &self.arguments.workloads {
             self.measure_workload(workload)?;
@@ -213,31 +213,31 @@ impl<'a> Session<'a> {
         let overview = page::overview(&self.results).unwrap_or_default();
         let highest = highest_rates::overview(&self.results);
         let text = format!("{details}\n{overview}{highest}The page is {}", path.display());
-        Ok(Summary { text, status: self.status() })
+        Ok(RunSummary { text, status: self.status() })
     }
 
-    fn status(&self) -> Status {
+    fn status(&self) -> RunStatus {
         let results = &self.results;
-        let searches: Vec<Verdict> =
+        let searches: Vec<ComparisonVerdict> =
             results.searches.iter().map(|row| highest_rates::verdict(results, row)).collect();
         let is_worse = results.rows().any(|(case, row)| figures::is_worse(case, row))
-            || searches.contains(&Verdict::Worse);
+            || searches.contains(&ComparisonVerdict::Worse);
         // A search takes the place of the verdict on full load.
         let mut cases =
             results.cases.iter().filter(|it| it.rate > 0 || results.searches.is_empty());
         let is_judged = cases.all(figures::is_judged)
-            && !searches.contains(&Verdict::Withheld)
+            && !searches.contains(&ComparisonVerdict::Withheld)
             && !interrupt::was_asked();
         let lacks_rate = results.searches.iter().any(|row| row.search.rate().is_none())
             || self.arguments.has_search() && results.searches.is_empty();
         if results.has_failures() {
-            Status::Failed
+            RunStatus::Failed
         } else if self.arguments.fail_if_worse && is_worse {
-            Status::Worse
+            RunStatus::Worse
         } else if self.arguments.fail_if_worse && !is_judged || lacks_rate {
-            Status::Missed
+            RunStatus::Missed
         } else {
-            Status::Success
+            RunStatus::Success
         }
     }
 
@@ -269,10 +269,10 @@ impl<'a> Session<'a> {
     fn search(&mut self, workload: &str) -> Result<(), Error> {
         let mut running = VecDeque::new();
         for configuration in self.configurations_of(workload) {
-            let options = Options { search: self.arguments.search, ..configuration.options(None)? };
+            let options = RunOptions { search: self.arguments.search, ..configuration.options(None)? };
             if let Some(rate) = self.results.row(workload, 0, &configuration.label).sustained_rate()
             {
-                let search = Search::new(&options, rate);
+                let search = RateSearch::new(&options, rate);
                 running.push_back((configuration, options, search));
             }
         }
@@ -320,8 +320,8 @@ impl<'a> Session<'a> {
                     Err(_) if interrupt::was_asked() => {}
                     Err(error) => row.failure = Some(error.to_string()),
                 }
-                let rates: Vec<f64> = row.rounds.iter().map(Round::rate).collect();
-                let stays_up = matches!(configuration.broker, Broker::Running(_));
+                let rates: Vec<f64> = row.rounds.iter().map(BenchmarkRound::rate).collect();
+                let stays_up = matches!(configuration.broker, TargetBroker::Running(_));
                 if stays_up && round == self.arguments.rounds && prewarm::kept_rising(&rates) {
                     row.warnings
                         .insert("The rate rose in each round. Try a longer --prewarm.".into());
@@ -340,9 +340,9 @@ impl<'a> Session<'a> {
     fn measure(
         &mut self,
         configuration: &Configuration,
-        mut options: Options,
+        mut options: RunOptions,
         is_first: bool,
-    ) -> Result<Round, Error> {
+    ) -> Result<BenchmarkRound, Error> {
         self.results.runs += 1;
         let name = format!("{:03}-{}", self.results.runs, configuration.label);
         let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
@@ -359,9 +359,9 @@ impl<'a> Session<'a> {
         }
         let log = format!("{name:.100}.hlog");
         let path = self.folder.join(&log);
-        let report = crate::run::run(&Options { hdr_log: Some(path.clone()), ..options });
+        let report = crate::run::run(&RunOptions { hdr_log: Some(path.clone()), ..options });
         let exit = nodes.as_mut().and_then(|nodes| nodes.check_running().err());
-        let Report { work, are_consumers_behind, are_disks_behind, .. } = report?;
+        let RunReport { work, are_consumers_behind, are_disks_behind, .. } = report?;
         let p99 = work.latency.map_or("unknown".into(), |latency| time(latency.p99_us));
         let doubt = match (are_consumers_behind, are_disks_behind) {
             (true, _) => ", but the consumers fell behind",
@@ -369,11 +369,11 @@ impl<'a> Session<'a> {
             (false, false) => "",
         };
         say!("  {} msg/s, p99 {p99}{doubt}", grouped(work.messages_per_second as u64));
-        let mut round = Round::merge(&[hdr_log::read(&path)?]);
+        let mut round = BenchmarkRound::merge(&[hdr_log::read(&path)?]);
         round.log = Some(log);
         if let Some(nodes) = &nodes {
             nodes.complete(&mut round.settings);
         }
-        Ok(Round { failure: exit.map(|error| error.to_string()).or(round.failure), ..round })
+        Ok(BenchmarkRound { failure: exit.map(|error| error.to_string()).or(round.failure), ..round })
     }
 }

@@ -13,29 +13,29 @@ use ringlog_wire::api::fetch::{
 };
 use ringlog_wire::message::Message;
 
-use self::commits::Commits;
-use self::reader::Reader;
+use self::commits::OffsetCommitter;
+use self::reader::PartitionReader;
 use crate::cluster::NO_LEADER;
 use crate::error::Error;
 use crate::measure::meter::{DueTimes, MILLISECOND, NEVER, Nanos, SECOND};
-use crate::net::Readiness;
-use crate::net::dialer::Target;
-use crate::net::link::{Link, RETRY_PAUSE, Sent};
-use crate::worker::{CHECK_INTERVAL, COORDINATOR, Client, Context, SILENCE_MAX, token};
+use crate::net::SocketReadiness;
+use crate::net::dialer::DialTarget;
+use crate::net::link::{BrokerLink, RETRY_PAUSE, SentRequest};
+use crate::worker::{CHECK_INTERVAL, COORDINATOR, LoadClient, WorkerContext, SILENCE_MAX, token};
 
 mod commits;
 pub mod reader;
 
 /// The fetches from one broker, or the partitions that wait for a leader.
-struct Route {
+struct FetchRoute {
     broker: i32,
-    link: Link,
-    session: Session,
+    link: BrokerLink,
+    session: FetchSession,
     retry_at: Nanos,
 }
 
 #[derive(Default)]
-struct Session {
+struct FetchSession {
     id: i32,
     /// With epoch 0, the next fetch names all partitions and replaces the session.
     epoch: i32,
@@ -48,11 +48,11 @@ struct Session {
 }
 
 /// The part of a consumer that its routes share.
-struct State {
+struct ConsumerState {
     /// The group's position among those that read the same partitions.
     group: usize,
     /// The readers, in the order of their partitions.
-    readers: Vec<Reader>,
+    readers: Vec<PartitionReader>,
     /// When a reader last moved.
     moved_at: Nanos,
 }
@@ -61,10 +61,10 @@ struct State {
 pub struct Consumer {
     /// The consumer's position among the clients of its worker.
     client: usize,
-    state: State,
-    routes: Vec<Route>,
-    commits: Option<Commits>,
-    /// The value of [`Context::changes`] at which the readers were last routed.
+    state: ConsumerState,
+    routes: Vec<FetchRoute>,
+    commits: Option<OffsetCommitter>,
+    /// The value of [`WorkerContext::changes`] at which the readers were last routed.
     changes: u64,
     /// When this consumer noticed that all producers have ended.
     producers_ended_at: Option<Nanos>,
@@ -75,18 +75,18 @@ pub struct Consumer {
 impl Consumer {
     /// Connects a consumer of the group with this name and position.
     pub fn open(
-        cx: &mut Context<'_>,
+        cx: &mut WorkerContext<'_>,
         client: usize,
         group_name: &str,
         group: usize,
-        readers: Vec<Reader>,
+        readers: Vec<PartitionReader>,
     ) -> Result<Consumer, Error> {
         let mut consumer = Consumer {
             client,
             is_finished: readers.is_empty(),
-            state: State { group, readers, moved_at: 0 },
+            state: ConsumerState { group, readers, moved_at: 0 },
             routes: Vec::new(),
-            commits: Commits::open(cx, token(client, COORDINATOR), group_name)?,
+            commits: OffsetCommitter::open(cx, token(client, COORDINATOR), group_name)?,
             changes: 0,
             producers_ended_at: None,
             check_at: 0,
@@ -98,20 +98,20 @@ impl Consumer {
     }
 
     /// Gives each reader to the route of its leader.
-    fn follow_leaders(&mut self, cx: &mut Context<'_>) {
+    fn follow_leaders(&mut self, cx: &mut WorkerContext<'_>) {
         self.changes = cx.changes;
         let leaders: Vec<i32> =
             self.state.readers.iter().map(|it| cx.leaders[it.partition]).collect();
         for &broker in &leaders {
             if self.routes.iter().all(|route| route.broker != broker) {
                 let token = token(self.client, self.routes.len());
-                let link = Link::new(token, Target::Broker(broker), &[API]);
-                self.routes.push(Route { broker, link, session: Session::default(), retry_at: 0 });
+                let link = BrokerLink::new(token, DialTarget::Broker(broker), &[API]);
+                self.routes.push(FetchRoute { broker, link, session: FetchSession::default(), retry_at: 0 });
             }
         }
         // A partition that moves has been waiting as long as its old route.
         let since = self.routes.iter().filter_map(|route| route.session.waits_since).min();
-        for Route { broker, link, session, .. } in &mut self.routes {
+        for FetchRoute { broker, link, session, .. } in &mut self.routes {
             let readers: Vec<usize> =
                 (0..leaders.len()).filter(|it| leaders[*it] == *broker).collect();
             session.readers.sort_unstable();
@@ -119,20 +119,20 @@ impl Consumer {
                 // The fetch in flight may wait for other partitions, or at a broker that hangs.
                 link.close(cx);
                 let waits_since = since.filter(|_| !readers.is_empty());
-                *session = Session { id: session.id, readers, waits_since, ..Session::default() };
+                *session = FetchSession { id: session.id, readers, waits_since, ..FetchSession::default() };
             }
         }
     }
 
     /// When the fetch that has waited longest should have been answered.
-    fn overdue_since(&self, cx: &Context<'_>) -> Nanos {
+    fn overdue_since(&self, cx: &WorkerContext<'_>) -> Nanos {
         let since = self.routes.iter().filter_map(|route| route.session.waits_since).min();
         since.unwrap_or(NEVER) + Nanos::from(cx.options.consuming.max_wait_ms) * MILLISECOND
     }
 
     /// Whether the consumer has read all that it should.
-    fn has_ended(&mut self, cx: &mut Context<'_>) -> Result<bool, Error> {
-        let State { readers, moved_at, .. } = &mut self.state;
+    fn has_ended(&mut self, cx: &mut WorkerContext<'_>) -> Result<bool, Error> {
+        let ConsumerState { readers, moved_at, .. } = &mut self.state;
         let Some(arrivals) = &cx.shared.arrivals else {
             cx.wake_at(cx.stop_at);
             let read = cx.shared.messages_read.load(Ordering::Relaxed);
@@ -140,7 +140,7 @@ impl Consumer {
             if cx.stop_at == NEVER && !has_enough {
                 cx.check_timeout(*moved_at, &format!("no message followed the first {read}"))?;
             }
-            return Ok(cx.now >= cx.stop_at || has_enough || readers.iter().all(Reader::is_done));
+            return Ok(cx.now >= cx.stop_at || has_enough || readers.iter().all(PartitionReader::is_done));
         };
         if cx.shared.producers_running.load(Ordering::Acquire) > 0 {
             let may_end_soon = cx.now >= cx.stop_at || cx.options.messages.is_some();
@@ -156,12 +156,12 @@ impl Consumer {
             cx.now
         });
         cx.check_timeout(ended_at.max(*moved_at), "an acknowledged message could not be read")?;
-        Ok(readers.iter().all(Reader::is_done) || *moved_at > ended_at + cx.drain)
+        Ok(readers.iter().all(PartitionReader::is_done) || *moved_at > ended_at + cx.drain)
     }
 }
 
-impl Client for Consumer {
-    fn step(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+impl LoadClient for Consumer {
+    fn step(&mut self, cx: &mut WorkerContext<'_>) -> Result<(), Error> {
         self.is_finished = self.is_finished || self.has_ended(cx)?;
         if self.is_finished {
             return Ok(());
@@ -178,7 +178,7 @@ impl Client for Consumer {
         if self.changes != cx.changes {
             self.follow_leaders(cx);
         }
-        for Route { link, session, retry_at, .. } in &mut self.routes {
+        for FetchRoute { link, session, retry_at, .. } in &mut self.routes {
             if link.take_loss() {
                 session.epoch = 0;
             }
@@ -199,7 +199,7 @@ impl Client for Consumer {
         Ok(())
     }
 
-    fn link(&mut self, link: usize) -> &mut Link {
+    fn link(&mut self, link: usize) -> &mut BrokerLink {
         match &mut self.commits {
             Some(commits) if link == COORDINATOR => &mut commits.link,
             _ => &mut self.routes[link].link,
@@ -208,14 +208,14 @@ impl Client for Consumer {
 
     fn receive(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &mut WorkerContext<'_>,
         link: usize,
-        ready: Readiness,
+        ready: SocketReadiness,
     ) -> Result<(), Error> {
         if let Some(commits) = self.commits.as_mut().filter(|_| link == COORDINATOR) {
             return commits.receive(cx, ready);
         }
-        let Route { link, session, retry_at, .. } = &mut self.routes[link];
+        let FetchRoute { link, session, retry_at, .. } = &mut self.routes[link];
         let mut errors = Vec::new();
         link.receive(cx, ready, |cx, sent, body| {
             self.state.take_response(cx, session, sent, body).map(|found| errors = found)
@@ -232,7 +232,7 @@ impl Client for Consumer {
         self.is_finished
     }
 
-    fn finish(&mut self, cx: &mut Context<'_>) {
+    fn finish(&mut self, cx: &mut WorkerContext<'_>) {
         let since = self.overdue_since(cx);
         if !cx.options.has_producers() && since + CHECK_INTERVAL < cx.now {
             cx.counts.unanswered += 1;
@@ -244,8 +244,8 @@ impl Client for Consumer {
     }
 }
 
-impl Session {
-    fn next_request(&mut self, cx: &Context<'_>, readers: &[Reader]) -> FetchRequest {
+impl FetchSession {
+    fn next_request(&mut self, cx: &WorkerContext<'_>, readers: &[PartitionReader]) -> FetchRequest {
         if self.epoch == 0 {
             // Without a session, the first partitions could fill every response.
             self.readers.rotate_left(1);
@@ -281,13 +281,13 @@ impl Session {
     }
 }
 
-impl State {
+impl ConsumerState {
     /// Reads the batches of a response, and returns its errors with what they are about.
     fn take_response(
         &mut self,
-        cx: &mut Context<'_>,
-        session: &mut Session,
-        sent: Sent,
+        cx: &mut WorkerContext<'_>,
+        session: &mut FetchSession,
+        sent: SentRequest,
         body: &[u8],
     ) -> Result<Vec<(String, ErrorCode)>, Error> {
         let response = ResponseView::parse(sent.version, body)?;
@@ -332,7 +332,7 @@ impl State {
     /// Gives a partition's batches to the reader at this position. Returns whether it has moved.
     fn take_partition(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &mut WorkerContext<'_>,
         at: usize,
         data: &PartitionDataView<'_>,
         aborted: Vec<AbortedTransaction>,

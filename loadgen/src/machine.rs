@@ -14,7 +14,7 @@ pub const VERSION: &str =
 
 /// The machine of this process.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct Host {
+pub struct HostInfo {
     /// The kernel's release.
     pub kernel: String,
     /// The processor's model.
@@ -23,14 +23,14 @@ pub struct Host {
     pub cpus: usize,
 }
 
-impl Host {
+impl HostInfo {
     /// Reads the host's description from `/proc`. Values that are unavailable are empty or 0.
-    pub fn here() -> Host {
+    pub fn here() -> HostInfo {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        Host::parse(&read("/proc/sys/kernel/osrelease"), &read("/proc/cpuinfo"))
+        HostInfo::parse(&read("/proc/sys/kernel/osrelease"), &read("/proc/cpuinfo"))
     }
 
-    fn parse(release: &str, cpuinfo: &str) -> Host {
+    fn parse(release: &str, cpuinfo: &str) -> HostInfo {
         let of = |name: &'static str| {
             let lines = cpuinfo.lines().filter_map(|line| line.split_once(':'));
             lines.filter(move |(key, _)| key.trim() == name).map(|(_, value)| value.trim())
@@ -41,7 +41,7 @@ impl Host {
             let part = of("CPU part").next()?;
             Some(format!("ARM64, implementer {implementer}, part {part}"))
         };
-        Host {
+        HostInfo {
             kernel: release.trim().to_owned(),
             cpu: of("model name").next().map(str::to_owned).or_else(numbers).unwrap_or_default(),
             cpus: of("processor").count(),
@@ -83,11 +83,11 @@ pub fn on_cpus<T>(cpus: &[usize], action: impl FnOnce() -> Result<T, Error>) -> 
 
 #[cfg(test)]
 mod tests {
-    use super::Host;
+    use super::HostInfo;
 
     #[test]
     fn the_processor_is_named_on_both_architectures() {
-        let cpu = |cpuinfo| Host::parse("6.1.0", cpuinfo).cpu;
+        let cpu = |cpuinfo| HostInfo::parse("6.1.0", cpuinfo).cpu;
         assert_eq!(cpu("model\t\t: 1\nmodel name\t: AMD EPYC\n"), "AMD EPYC");
         let cortex = "CPU implementer\t: 0x41\nCPU part\t: 0xd03\n";
         assert_eq!(cpu(cortex), "ARM64, implementer 0x41, part 0xd03");

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ringlog_loadgen::machine::VERSION;
-use ringlog_loadgen::options::Options;
-use ringlog_loadgen::report::{Status, Summary};
+use ringlog_loadgen::options::RunOptions;
+use ringlog_loadgen::report::{RunStatus, RunSummary};
 use ringlog_loadgen::workload::{self, BUILT_IN};
 use ringlog_loadgen::{Error, compare, run, search};
 
@@ -20,18 +20,18 @@ use ringlog_loadgen::{Error, compare, run, search};
 #[command(name = "ringlog-loadgen", version = VERSION)]
 enum Command {
     /// Run a workload, by default `sticky`
-    Run(Options),
+    Run(RunOptions),
     /// Write messages, as only the options describe them
-    Produce(Options),
+    Produce(RunOptions),
     /// Read an existing topic. This sets --producers 0 --groups 1 --commit-ms 0
-    Consume(Options),
+    Consume(RunOptions),
     /// Write and read at the same time. This sets --groups 1
-    EndToEnd(Options),
+    EndToEnd(RunOptions),
     /// Run several configurations in turns, and compare them on one page
-    Compare(compare::Arguments),
+    Compare(compare::CompareArguments),
     /// Measure this machine's disks and cores, run workloads with 1, 2, 4 and more shards, and
     /// show what limits each
-    SelfTest(compare::self_test::Arguments),
+    SelfTest(compare::self_test::SelfTestArguments),
     /// List the built-in workloads, or print the file of one
     Workloads {
         /// The workload to print
@@ -45,14 +45,14 @@ const CONSUME: &[&str] = &["--producers=0", "--groups=1", "--commit-ms=0"];
 fn main() -> ExitCode {
     ringlog_loadgen::abort_on_panic();
     let result = match Command::parse() {
-        Command::Run(Options { workload: None, .. }) => measure(&["sticky"]),
+        Command::Run(RunOptions { workload: None, .. }) => measure(&["sticky"]),
         Command::Run(_) | Command::Produce(_) => measure(&[]),
         Command::Consume(_) => measure(CONSUME),
         Command::EndToEnd(_) => measure(&["--groups=1"]),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::SelfTest(arguments) => compare::self_test::run(arguments),
         Command::Workloads { name } => {
-            Ok(Summary { text: workloads(name.as_deref()), status: Status::Success })
+            Ok(RunSummary { text: workloads(name.as_deref()), status: RunStatus::Success })
         }
     };
     match result {
@@ -68,7 +68,7 @@ fn main() -> ExitCode {
 }
 
 /// Parses the options again on top of `defaults` and the workload, and makes the run or the search.
-fn measure(defaults: &[&str]) -> Result<Summary, Error> {
+fn measure(defaults: &[&str]) -> Result<RunSummary, Error> {
     let words = std::env::args_os().skip(2).map(|word| word.into_string());
     let words = words.collect::<Result<Vec<_>, _>>();
     let words = words.map_err(|word| Error::Usage(format!("{word:?} is not UTF-8")))?;
@@ -82,7 +82,7 @@ fn measure(defaults: &[&str]) -> Result<Summary, Error> {
     let defaults = [defaults, if is_search { &search::DEFAULTS } else { &[] }].concat();
     let sized = workload::resolve_for(shards, &defaults, &words)?;
     let size =
-        |it: &Options| [it.topics.partitions, it.producing.producers, it.consuming.consumers];
+        |it: &RunOptions| [it.topics.partitions, it.producing.producers, it.consuming.consumers];
     if size(&sized) != size(&options) && !options.json {
         let [partitions, producers, consumers] = size(&sized);
         eprintln!(
@@ -95,11 +95,11 @@ fn measure(defaults: &[&str]) -> Result<Summary, Error> {
     }
     let report = run::run(&sized)?;
     let status = match (report.is_success(), report.is_rate_missed) {
-        (false, _) => Status::Failed,
-        (true, true) => Status::Missed,
-        (true, false) => Status::Success,
+        (false, _) => RunStatus::Failed,
+        (true, true) => RunStatus::Missed,
+        (true, false) => RunStatus::Success,
     };
-    Ok(Summary { text: if options.json { report.json() } else { report.text() }, status })
+    Ok(RunSummary { text: if options.json { report.json() } else { report.text() }, status })
 }
 
 fn workloads(name: Option<&str>) -> String {

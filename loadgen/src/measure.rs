@@ -1,5 +1,5 @@
-//! Measuring. Each worker fills a [`meter::Second`] and sends it to the collector, which passes
-//! the sum of all workers to the live view, the histogram log and the report.
+//! Measuring. Each worker fills a [`meter::IntervalStats`] and sends it to the collector, which
+//! passes the sum of all workers to the live view, the histogram log and the report.
 
 pub(crate) mod arrivals;
 pub(crate) mod collector;

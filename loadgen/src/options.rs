@@ -6,15 +6,15 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Parser, ValueEnum};
-use ringlog_client::Security;
+use ringlog_client::SecurityConfig;
 use ringlog_shard::placement::Cpus;
 use ringlog_wire::batch::Compression;
 
 use crate::error::Error;
 use crate::machine::{is_local, load_cores};
 use crate::net::control::read_security;
-use crate::produce::keys::Keys;
-use crate::produce::payload::Payload;
+use crate::produce::keys::KeyDistribution;
+use crate::produce::payload::PayloadKind;
 use crate::verify::stamp::STAMP_BYTES;
 
 /// The default length of a run, in seconds. Linux writes its page cache back after 30 s, and a
@@ -44,14 +44,14 @@ pub enum Acks {
 /// `isolation.level` of a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "snake_case")]
-pub enum Isolation {
+pub enum IsolationLevel {
     /// Read everything up to the high watermark
     ReadUncommitted,
     /// Skip the records of open and aborted transactions
     ReadCommitted,
 }
 
-impl Isolation {
+impl IsolationLevel {
     /// The value of `isolation_level` in a request.
     pub fn code(self) -> i8 {
         self as i8
@@ -60,7 +60,7 @@ impl Isolation {
 
 /// Where consumers begin to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Start {
+pub enum StartPosition {
     /// At the oldest message
     Earliest,
     /// At the first message that is written after the start
@@ -70,7 +70,7 @@ pub enum Start {
 /// The options of one run.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "ringlog-loadgen run", args_override_self = true)]
-pub struct Options {
+pub struct RunOptions {
     /// A name from `ringlog-loadgen workloads`, a TOML file, or a YAML file of the OpenMessaging
     /// Benchmark. Options override its values
     pub workload: Option<String>,
@@ -81,7 +81,7 @@ pub struct Options {
     pub bootstrap_server: String,
     /// A Kafka client's properties file with the settings for TLS and SASL
     #[arg(long, env = "RINGLOG_COMMAND_CONFIG", value_name = "FILE", value_parser = read_security)]
-    pub command_config: Option<Security>,
+    pub command_config: Option<SecurityConfig>,
     /// Whether the run must have TLS. `compare` then encrypts every connection of the nodes that it
     /// starts. A running broker needs a --command-config that agrees [default: as that file says]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -143,10 +143,10 @@ pub struct Options {
     pub topics: TopicOptions,
     /// The producers.
     #[command(flatten, next_help_heading = "Producers")]
-    pub producing: Producing,
+    pub producing: ProducerOptions,
     /// The consumers.
     #[command(flatten, next_help_heading = "Consumers")]
-    pub consuming: Consuming,
+    pub consuming: ConsumerOptions,
 }
 
 /// The options of a [search](crate::search).
@@ -192,7 +192,7 @@ pub struct TopicOptions {
 
 /// The options of the producers. Their defaults are those of Kafka's Java producer.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Producing {
+pub struct ProducerOptions {
     /// The number of producers. Each has one connection to each leader
     #[arg(long, alias = "connections", default_value_t = 4)]
     pub producers: usize,
@@ -207,11 +207,11 @@ pub struct Producing {
     /// The values: json, random, random:FRACTION with zeros for the rest, or a file with one
     /// message on each line [default: json with compression, and otherwise random]
     #[arg(long)]
-    pub payload: Option<Payload>,
+    pub payload: Option<PayloadKind>,
     /// The keys, which choose the partitions: none, uniform:COUNT, cycle:COUNT or
     /// `zipf:COUNT[:EXPONENT]`
     #[arg(long, default_value = "none")]
-    pub keys: Keys,
+    pub keys: KeyDistribution,
     /// none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_name = "CODEC", value_parser = parse_compression)]
     #[arg(visible_alias = "compression.type", alias = "compression.codec")]
@@ -256,7 +256,7 @@ pub struct Producing {
 
 /// The options of the consumers. Their defaults are those of Kafka's Java consumer.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Consuming {
+pub struct ConsumerOptions {
     /// The number of consumer groups. Each reads every message
     #[arg(long, default_value_t = 0)]
     pub groups: usize,
@@ -265,7 +265,7 @@ pub struct Consuming {
     pub consumers: usize,
     /// Where the groups begin [default: latest with producers or --backlog, and otherwise earliest]
     #[arg(long)]
-    pub from: Option<Start>,
+    pub from: Option<StartPosition>,
     /// Write this much before the run, such as 10G, so that the groups begin that far behind
     #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = parse_amount)]
     pub backlog: u64,
@@ -296,24 +296,24 @@ pub struct Consuming {
     /// Which records of transactions the consumers read
     #[arg(long, default_value = "read_uncommitted")]
     #[arg(visible_alias = "isolation.level")]
-    pub isolation: Isolation,
+    pub isolation: IsolationLevel,
     /// Check that each message in this file from --ack-log is read at its acknowledged offset
     #[arg(long, value_name = "FILE")]
     pub check_acks: Option<PathBuf>,
 }
 
-impl Producing {
+impl ProducerOptions {
     fn allows_idempotence(&self) -> bool {
         self.acks == Acks::All && self.inflight <= IDEMPOTENT_INFLIGHT_MAX
     }
 
     /// The values of the messages.
-    pub fn payload(&self) -> Payload {
+    pub fn payload(&self) -> PayloadKind {
         let is_compressed = self.compression != Compression::None;
         self.payload.clone().unwrap_or(if is_compressed {
-            Payload::Json
+            PayloadKind::Json
         } else {
-            Payload::Random(1.0)
+            PayloadKind::Random(1.0)
         })
     }
 
@@ -323,7 +323,7 @@ impl Producing {
     }
 }
 
-impl Options {
+impl RunOptions {
     /// The value of `--timeout`.
     pub fn timeout(&self) -> Duration {
         Duration::from_secs_f64(self.timeout)
@@ -335,7 +335,7 @@ impl Options {
     }
 
     /// Checks that `--command-config` agrees with `--tls`. This is not a part of
-    /// [`Options::check`], because a comparison makes its certificates later.
+    /// [`RunOptions::check`], because a comparison makes its certificates later.
     pub(crate) fn check_tls(&self) -> Result<(), Error> {
         let conflict = match self.tls {
             Some(true) if !self.has_tls() => {
@@ -357,7 +357,7 @@ impl Options {
 
     /// The default of `--workers` on this machine. Each worker has at least one client.
     pub(crate) fn default_workers(&self) -> usize {
-        let Options { producing, consuming, topics, .. } = self;
+        let RunOptions { producing, consuming, topics, .. } = self;
         if consuming.check_acks.is_some() {
             return 1;
         }
@@ -381,14 +381,14 @@ impl Options {
     }
 
     /// Where the consumers begin.
-    pub fn start(&self) -> Start {
-        self.consuming.from.unwrap_or(if self.writes() { Start::Latest } else { Start::Earliest })
+    pub fn start(&self) -> StartPosition {
+        self.consuming.from.unwrap_or(if self.writes() { StartPosition::Latest } else { StartPosition::Earliest })
     }
 
     /// The seconds to measure. It is `None` if `--messages` or the topic's end ends the run.
     pub fn seconds(&self) -> Option<f64> {
-        let Consuming { repeat, from, .. } = self.consuming;
-        let is_endless = self.has_producers() || repeat || from == Some(Start::Latest);
+        let ConsumerOptions { repeat, from, .. } = self.consuming;
+        let is_endless = self.has_producers() || repeat || from == Some(StartPosition::Latest);
         self.duration.or((is_endless && self.messages.is_none()).then_some(DURATION_DEFAULT))
     }
 
@@ -407,14 +407,14 @@ impl Options {
     /// [`Error::Usage`] names the options.
     pub fn check(&self) -> Result<(), Error> {
         self.check_ranges()?;
-        let Options { producing, consuming, topics, verify, .. } = self;
+        let RunOptions { producing, consuming, topics, verify, .. } = self;
         let is_acknowledged = producing.acks != Acks::None;
         let has_transactions = producing.transactional.is_some();
         let reads = consuming.groups > 0;
         let has_even_keys = match producing.keys {
-            Keys::None => true,
-            Keys::Uniform(count) | Keys::Cycle(count) => count >= topics.partitions as u64,
-            Keys::Zipf(..) => false,
+            KeyDistribution::None => true,
+            KeyDistribution::Uniform(count) | KeyDistribution::Cycle(count) => count >= topics.partitions as u64,
+            KeyDistribution::Zipf(..) => false,
         };
         let rules = [
             (
@@ -466,7 +466,7 @@ impl Options {
     }
 
     fn check_ranges(&self) -> Result<(), Error> {
-        let Options { producing, consuming, topics, .. } = self;
+        let RunOptions { producing, consuming, topics, .. } = self;
         let product = |factors: &[usize]| factors.iter().fold(1, |all, it| it.saturating_mul(all));
         let sets = if topics.per_topic { topics.count } else { 1 };
         let partitions = product(&[topics.count, topics.partitions]);

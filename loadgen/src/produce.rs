@@ -9,26 +9,26 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use ringlog_client::Identity;
+use ringlog_client::ProducerIdentity;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::produce::{API, ResponseView};
 use ringlog_wire::codec::Writer;
 
-use self::accumulator::{Accumulator, Batch, Limits};
-use self::batches::Order;
-use self::source::Source;
-use self::transactions::Transactions;
+use self::accumulator::{RecordAccumulator, ProducerBatch, BatchingLimits};
+use self::batches::BatchSpec;
+use self::source::MessageSource;
+use self::transactions::TransactionManager;
 use crate::cluster::NO_LEADER;
 use crate::error::{Error, is_retriable};
 use crate::measure::meter::{DueTimes, NEVER, Nanos, SECOND, nanos};
-use crate::net::Readiness;
+use crate::net::SocketReadiness;
 use crate::net::control::retry;
-use crate::net::dialer::Target;
-use crate::net::link::Link;
+use crate::net::dialer::DialTarget;
+use crate::net::link::BrokerLink;
 use crate::options::Acks;
-use crate::verify::ack_log::Acknowledged;
-use crate::verify::stamp::Stamp;
-use crate::worker::{CHECK_INTERVAL, COORDINATOR, Client, Context, SILENCE_MAX, token};
+use crate::verify::ack_log::AcknowledgedBatch;
+use crate::verify::stamp::MessageStamp;
+use crate::worker::{CHECK_INTERVAL, COORDINATOR, LoadClient, WorkerContext, SILENCE_MAX, token};
 
 mod accumulator;
 pub mod batches;
@@ -48,27 +48,27 @@ const VERSION_OF_IDS: i16 = 13;
 const ADMISSION_INTERVAL: Nanos = 50_000;
 
 /// The connection to one of the accumulator's destinations.
-struct Route {
-    link: Link,
+struct ProduceRoute {
+    link: BrokerLink,
     /// The batches of each request in flight.
-    in_flight: VecDeque<Vec<Batch>>,
+    in_flight: VecDeque<Vec<ProducerBatch>>,
 }
 
 /// The part of a producer that its routes share.
-struct State {
+struct ProducerState {
     /// The producer's id in stamps.
     id: u64,
     partitions: Range<usize>,
-    identity: Option<Identity>,
-    transactions: Option<Transactions>,
-    accumulator: Accumulator,
+    identity: Option<ProducerIdentity>,
+    transactions: Option<TransactionManager>,
+    accumulator: RecordAccumulator,
     /// The requests that were answered after the warm-up.
     served: u64,
     acknowledged_at: Nanos,
 }
 
 #[derive(Clone, Copy)]
-enum Phase {
+enum ProducerPhase {
     Running,
     /// The run is over, and the producer sends what was due until then.
     Draining,
@@ -82,12 +82,12 @@ enum Phase {
 pub struct Producer {
     /// The producer's position among the clients of its worker.
     client: usize,
-    state: State,
-    source: Source,
-    routes: Vec<Route>,
-    phase: Phase,
+    state: ProducerState,
+    source: MessageSource,
+    routes: Vec<ProduceRoute>,
+    phase: ProducerPhase,
     admission_interval: Nanos,
-    /// The value of [`Context::changes`] at which the batches were last routed.
+    /// The value of [`WorkerContext::changes`] at which the batches were last routed.
     changes: u64,
     check_at: Nanos,
 }
@@ -95,7 +95,7 @@ pub struct Producer {
 impl Producer {
     /// Connects producer `number` of `producers`, which writes to `partitions`.
     pub fn open(
-        cx: &mut Context<'_>,
+        cx: &mut WorkerContext<'_>,
         client: usize,
         number: usize,
         producers: usize,
@@ -105,16 +105,16 @@ impl Producer {
         let id = cx.shared.id << 16 | number as u64;
         let is_fixed = options.batch_messages.is_some();
         let fitting = (REQUEST_BYTES / cx.batches.bytes_per_message()).max(1.0) as u64;
-        let limits = Limits {
+        let limits = BatchingLimits {
             batch_messages: cx.batches.capacity as u64,
             is_oversized: cx.batches.bytes_per_message() >= options.batch_bytes as f64,
             linger: if is_fixed { 0 } else { nanos(options.linger_ms / 1e3) },
             request_batches: if is_fixed { options.partitions_per_request } else { usize::MAX },
             request_messages: if is_fixed { u64::MAX } else { fitting },
         };
-        let accumulator = Accumulator::new(limits, &cx.leaders[partitions.clone()]);
+        let accumulator = RecordAccumulator::new(limits, &cx.leaders[partitions.clone()]);
         let leaders = accumulator.destinations.len();
-        let source = Source::new(
+        let source = MessageSource::new(
             cx.options,
             &cx.batches,
             number as u64,
@@ -123,7 +123,7 @@ impl Producer {
             leaders.max(1),
         );
         let open = |requests| {
-            Transactions::open(cx, token(client, COORDINATOR), format!("loadgen-{id:x}"), requests)
+            TransactionManager::open(cx, token(client, COORDINATOR), format!("loadgen-{id:x}"), requests)
         };
         let (transactions, mut identity) = options.transactional.map(open).transpose()?.unzip();
         if identity.is_none() && options.is_idempotent() {
@@ -132,7 +132,7 @@ impl Producer {
         }
         let mut producer = Producer {
             client,
-            state: State {
+            state: ProducerState {
                 id,
                 partitions,
                 identity,
@@ -143,7 +143,7 @@ impl Producer {
             },
             source,
             routes: Vec::new(),
-            phase: Phase::Running,
+            phase: ProducerPhase::Running,
             admission_interval: ADMISSION_INTERVAL.min(limits.linger),
             changes: cx.changes,
             check_at: fastrand::u64(..CHECK_INTERVAL),
@@ -157,15 +157,15 @@ impl Producer {
         let apis = self.state.transactions.as_ref().map_or(&[API][..], |it| it.apis);
         for destination in &self.state.accumulator.destinations[self.routes.len()..] {
             let token = token(self.client, self.routes.len());
-            let link = Link::new(token, Target::Broker(destination.broker), apis);
-            self.routes.push(Route { link, in_flight: VecDeque::new() });
+            let link = BrokerLink::new(token, DialTarget::Broker(destination.broker), apis);
+            self.routes.push(ProduceRoute { link, in_flight: VecDeque::new() });
         }
     }
 
     /// Takes back the batches of lost connections, and follows the leaders.
-    fn follow_leaders(&mut self, cx: &mut Context<'_>) {
+    fn follow_leaders(&mut self, cx: &mut WorkerContext<'_>) {
         let accumulator = &mut self.state.accumulator;
-        for Route { link, in_flight } in &mut self.routes {
+        for ProduceRoute { link, in_flight } in &mut self.routes {
             if link.take_loss() {
                 for batch in in_flight.drain(..).flatten() {
                     cx.counts.retries += 1;
@@ -185,15 +185,15 @@ impl Producer {
     }
 
     /// Fails after the timeout, and leaves a silent broker that has lost a partition.
-    fn check_progress(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
-        let State { accumulator, partitions, .. } = &self.state;
+    fn check_progress(&mut self, cx: &mut WorkerContext<'_>) -> Result<(), Error> {
+        let ProducerState { accumulator, partitions, .. } = &self.state;
         let mut since = accumulator.waits_since().unwrap_or(NEVER);
         for (route, destination) in self.routes.iter_mut().zip(&accumulator.destinations) {
             let batches = || route.in_flight.iter().flatten();
             since = batches().map(|batch| batch.begun_at).fold(since, Nanos::min);
             if route.link.waits_since().is_some_and(|at| at + SILENCE_MAX < cx.now) {
                 cx.cluster.want_refresh();
-                let leader = |batch: &Batch| cx.leaders[partitions.start + batch.partition];
+                let leader = |batch: &ProducerBatch| cx.leaders[partitions.start + batch.partition];
                 if batches().map(leader).any(|it| it != destination.broker && it != NO_LEADER) {
                     route.link.close(cx);
                 }
@@ -203,8 +203,8 @@ impl Producer {
     }
 
     /// Sends the requests that are due on the route at this position.
-    fn send(&mut self, cx: &mut Context<'_>, position: usize) {
-        let Route { link, in_flight } = &mut self.routes[position];
+    fn send(&mut self, cx: &mut WorkerContext<'_>, position: usize) {
+        let ProduceRoute { link, in_flight } = &mut self.routes[position];
         let state = &mut self.state;
         loop {
             while in_flight.len() < cx.options.producing.inflight {
@@ -238,16 +238,16 @@ impl Producer {
     }
 
     /// Gives up the messages that were never sent, or `all` that wait.
-    fn give_up(&mut self, cx: &mut Context<'_>, all: bool) {
+    fn give_up(&mut self, cx: &mut WorkerContext<'_>, all: bool) {
         for due in self.source.give_up(cx.stop_at.min(cx.now)) {
             count_given_up(cx, &due, false);
         }
-        let each = |batch: Batch| count_given_up(cx, &batch.due, batch.sequence.is_some());
+        let each = |batch: ProducerBatch| count_given_up(cx, &batch.due, batch.sequence.is_some());
         self.state.accumulator.give_up(all, each);
     }
 }
 
-fn count_given_up(cx: &mut Context<'_>, due: &DueTimes, was_sent: bool) {
+fn count_given_up(cx: &mut WorkerContext<'_>, due: &DueTimes, was_sent: bool) {
     *if was_sent { &mut cx.counts.unanswered } else { &mut cx.counts.unsent } += due.count();
     cx.second.produce.waited(cx.now, due);
     for _ in 0..cx.options.consuming.groups {
@@ -255,8 +255,8 @@ fn count_given_up(cx: &mut Context<'_>, due: &DueTimes, was_sent: bool) {
     }
 }
 
-impl Client for Producer {
-    fn step(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+impl LoadClient for Producer {
+    fn step(&mut self, cx: &mut WorkerContext<'_>) -> Result<(), Error> {
         if self.is_finished() {
             return Ok(());
         }
@@ -266,8 +266,8 @@ impl Client for Producer {
         }
         self.follow_leaders(cx);
         match self.phase {
-            Phase::Running if cx.now >= cx.stop_at => {
-                self.phase = Phase::Draining;
+            ProducerPhase::Running if cx.now >= cx.stop_at => {
+                self.phase = ProducerPhase::Draining;
                 let options = &cx.options.producing;
                 if options.rate == 0 && options.batch_messages.is_none() {
                     // Nobody has asked for these messages. They only kept the buffer full.
@@ -276,33 +276,33 @@ impl Client for Producer {
                 cx.counts.overdue +=
                     self.source.stop(cx.stop_at) + self.state.accumulator.unacknowledged;
             }
-            Phase::Running => cx.wake_at(cx.stop_at),
+            ProducerPhase::Running => cx.wake_at(cx.stop_at),
             // Waiting for an acknowledgement lets the samples cover the whole of a long pause.
-            Phase::Draining if self.state.acknowledged_at > cx.stop_at + cx.drain => {
-                self.phase = Phase::Settling;
+            ProducerPhase::Draining if self.state.acknowledged_at > cx.stop_at + cx.drain => {
+                self.phase = ProducerPhase::Settling;
                 self.give_up(cx, false);
             }
-            Phase::Draining | Phase::Settling | Phase::Finished(_) => {}
+            ProducerPhase::Draining | ProducerPhase::Settling | ProducerPhase::Finished(_) => {}
         }
         let next = self.source.admit(cx.now, &mut self.state.accumulator, &mut cx.second.own_delay);
         cx.wake_at(next.max(cx.now + self.admission_interval));
         for position in 0..self.routes.len() {
             self.send(cx, position);
         }
-        let State { accumulator, transactions, identity, .. } = &mut self.state;
+        let ProducerState { accumulator, transactions, identity, .. } = &mut self.state;
         cx.wake_at(self.check_at.min(accumulator.route_at));
         let is_done = self.source.is_exhausted() && accumulator.unacknowledged == 0;
         if let (Some(transactions), Some(identity)) = (transactions.as_mut(), identity) {
             transactions.step(cx, *identity, accumulator.unsettled == 0, is_done)?;
         }
-        if is_done && !transactions.as_ref().is_some_and(Transactions::is_open) {
-            self.phase = Phase::Finished(cx.now);
+        if is_done && !transactions.as_ref().is_some_and(TransactionManager::is_open) {
+            self.phase = ProducerPhase::Finished(cx.now);
             cx.shared.producers_running.fetch_sub(1, Ordering::Release);
         }
         Ok(())
     }
 
-    fn link(&mut self, link: usize) -> &mut Link {
+    fn link(&mut self, link: usize) -> &mut BrokerLink {
         match &mut self.state.transactions {
             Some(transactions) if link == COORDINATOR => &mut transactions.link,
             _ => &mut self.routes[link].link,
@@ -311,9 +311,9 @@ impl Client for Producer {
 
     fn receive(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &mut WorkerContext<'_>,
         link: usize,
-        ready: Readiness,
+        ready: SocketReadiness,
     ) -> Result<(), Error> {
         let state = &mut self.state;
         if let Some(transactions) = state.transactions.as_mut().filter(|_| link == COORDINATOR) {
@@ -324,7 +324,7 @@ impl Client for Producer {
             }
             return Ok(());
         }
-        let Route { link, in_flight } = &mut self.routes[link];
+        let ProduceRoute { link, in_flight } = &mut self.routes[link];
         let received = link.receive(cx, ready, |cx, sent, body| {
             let results =
                 state.results(cx, &in_flight[0], ResponseView::parse(sent.version, body)?)?;
@@ -344,10 +344,10 @@ impl Client for Producer {
     }
 
     fn is_finished(&self) -> bool {
-        matches!(self.phase, Phase::Finished(_))
+        matches!(self.phase, ProducerPhase::Finished(_))
     }
 
-    fn finish(&mut self, cx: &mut Context<'_>) {
+    fn finish(&mut self, cx: &mut WorkerContext<'_>) {
         self.give_up(cx, true);
         let in_flight = self.routes.iter().flat_map(|route| route.in_flight.iter().flatten());
         for batch in in_flight {
@@ -355,15 +355,15 @@ impl Client for Producer {
         }
         let counts = &mut cx.counts;
         let served = self.state.served;
-        let ended_at = if let Phase::Finished(at) = self.phase { at } else { cx.now };
+        let ended_at = if let ProducerPhase::Finished(at) = self.phase { at } else { cx.now };
         counts.produced_after = counts.produced_after.max(ended_at as f64 / SECOND as f64);
         counts.served_least = counts.served_least.into_iter().chain([served]).min();
         counts.served_most = counts.served_most.max(Some(served));
     }
 }
 
-impl State {
-    fn next_request(&mut self, now: Nanos, destination: usize) -> Vec<Batch> {
+impl ProducerState {
+    fn next_request(&mut self, now: Nanos, destination: usize) -> Vec<ProducerBatch> {
         let Some(transactions) = &mut self.transactions else {
             return self.accumulator.drain(now, destination, |_| true);
         };
@@ -376,11 +376,11 @@ impl State {
 
     /// Writes the body of a Produce request. Going through `ProduceRequest` would cost an
     /// allocation and another copy for each batch.
-    fn encode(&self, cx: &mut Context<'_>, request: &mut [Batch], version: i16, out: &mut Vec<u8>) {
+    fn encode(&self, cx: &mut WorkerContext<'_>, request: &mut [ProducerBatch], version: i16, out: &mut Vec<u8>) {
         let cluster = cx.cluster;
         let flexible = API.is_flexible(version);
         let end_structure = |out: &mut Vec<u8>| out.extend(flexible.then_some(0));
-        let number = |batch: &Batch| self.partitions.start + batch.partition;
+        let number = |batch: &ProducerBatch| self.partitions.start + batch.partition;
         out.put_string(flexible, self.transactions.as_ref().map(|it| it.id.as_str()));
         out.put_i16(cx.options.producing.acks as i16);
         out.put_i32(REQUEST_TIMEOUT_MS);
@@ -395,10 +395,10 @@ impl State {
             }
             out.put_count(flexible, Some(batches.len()));
             for batch in batches {
-                let made = cx.batches.make(&Order {
+                let made = cx.batches.make(&BatchSpec {
                     messages: batch.due.count() as usize,
                     sequence: self.identity.zip(batch.sequence),
-                    stamp: Stamp {
+                    stamp: MessageStamp {
                         producer: self.id,
                         sequence: batch.first,
                         timestamp_ns: cx.unix_start + batch.due.first,
@@ -421,15 +421,15 @@ impl State {
     /// The base offset of each batch of `request`, or `None` if the batch has to be sent again.
     fn results(
         &self,
-        cx: &mut Context<'_>,
-        request: &[Batch],
+        cx: &mut WorkerContext<'_>,
+        request: &[ProducerBatch],
         response: ResponseView<'_>,
     ) -> Result<Vec<Option<i64>>, Error> {
         let mut results = vec![None; request.len()];
         for told in response.topics() {
             let topic = cx.cluster.find(told.name, told.topic_id)?;
             for result in told.partitions() {
-                let number = |batch: &Batch| Some(self.partitions.start + batch.partition);
+                let number = |batch: &ProducerBatch| Some(self.partitions.start + batch.partition);
                 let at = request.binary_search_by_key(&topic.number(result.index), number);
                 let at = at.map_err(|_| Error::protocol("a result for no batch of the request"))?;
                 let code = result.error_code;
@@ -450,23 +450,23 @@ impl State {
         Ok(results)
     }
 
-    fn count_request(&mut self, cx: &mut Context<'_>) {
+    fn count_request(&mut self, cx: &mut WorkerContext<'_>) {
         cx.second.produce.requests += 1;
         self.served += u64::from(cx.now >= cx.begin_at);
     }
 
     /// Completes a batch. Its `base_offset` is -1 if the broker has not told it.
-    fn acknowledged(&mut self, cx: &mut Context<'_>, batch: Batch, base_offset: i64) {
+    fn acknowledged(&mut self, cx: &mut WorkerContext<'_>, batch: ProducerBatch, base_offset: i64) {
         self.accumulator.acknowledged(&batch);
         self.acknowledged_at = cx.now;
-        let Batch { first, due, bytes, .. } = batch;
+        let ProducerBatch { first, due, bytes, .. } = batch;
         let number = self.partitions.start + batch.partition;
         cx.second.produce.arrived(cx.now, &due, bytes);
         if let Some(log) = &mut cx.ack_log {
             let producer = self.id;
             let partition = number as i32;
             let last = first + due.count() - 1;
-            log.push(&Acknowledged { producer, partition, first, last, base_offset });
+            log.push(&AcknowledgedBatch { producer, partition, first, last, base_offset });
         }
         if let Some(arrivals) = cx.shared.arrivals.as_ref().filter(|_| base_offset >= 0) {
             let meter = &mut cx.second.end_to_end;

@@ -7,15 +7,15 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::machine::Host;
-use crate::measure::meter::Meter;
-use crate::measure::settings::Settings;
-use crate::measure::usage::Usage;
-use crate::verify::checker::Verdict;
+use crate::machine::HostInfo;
+use crate::measure::meter::TrafficMeter;
+use crate::measure::settings::ReportedSettings;
+use crate::measure::usage::ResourceUsage;
+use crate::verify::checker::VerificationResult;
 
 /// How a command has ended. The numbers are its exit codes, and 2 stands for wrong options.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Status {
+pub enum RunStatus {
     /// All went well.
     Success = 0,
     /// A run or a check has failed.
@@ -27,17 +27,17 @@ pub enum Status {
 }
 
 /// What a command has found.
-pub struct Summary {
+pub struct RunSummary {
     /// What the program prints.
     pub text: String,
     /// What it exits with.
-    pub status: Status,
+    pub status: RunStatus,
 }
 
 /// Percentiles of one kind of latency, in microseconds.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[allow(missing_docs, reason = "the fields name their percentiles")]
-pub struct Latency {
+pub struct LatencyPercentiles {
     /// The number of samples.
     pub count: u64,
     pub p50_us: f64,
@@ -48,18 +48,18 @@ pub struct Latency {
     pub max_us: f64,
 }
 
-impl Latency {
+impl LatencyPercentiles {
     /// The percentiles of a histogram of nanoseconds, unless it is empty.
-    pub fn of(histogram: &Histogram<u64>) -> Option<Latency> {
+    pub fn of(histogram: &Histogram<u64>) -> Option<LatencyPercentiles> {
         let at = |quantile| histogram.value_at_quantile(quantile) as f64 / 1e3;
         let [p50_us, p90_us, p99_us, p999_us, p9999_us, max_us] =
             [0.5, 0.9, 0.99, 0.999, 0.9999, 1.0].map(at);
         let count = histogram.len();
-        (count > 0).then_some(Latency { count, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us })
+        (count > 0).then_some(LatencyPercentiles { count, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us })
     }
 }
 
-impl fmt::Display for Latency {
+impl fmt::Display for LatencyPercentiles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all = [self.p50_us, self.p90_us, self.p99_us, self.p999_us, self.p9999_us, self.max_us];
         let [p50, p90, p99, p999, p9999, max] = all.map(time);
@@ -69,7 +69,7 @@ impl fmt::Display for Latency {
 
 /// What the producers or the consumers did after the warm-up.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct Work {
+pub struct TrafficSummary {
     /// The messages that were acknowledged, or read.
     pub messages: u64,
     /// The number of their batches.
@@ -85,19 +85,19 @@ pub struct Work {
     /// The millions of bytes divided by the duration.
     pub megabytes_per_second: f64,
     /// The latency of acknowledgements, or of fetches.
-    pub latency: Option<Latency>,
+    pub latency: Option<LatencyPercentiles>,
 }
 
-impl Work {
+impl TrafficSummary {
     pub(crate) fn of(
-        &Meter { messages, batches, requests, bytes, ref latencies }: &Meter,
+        &TrafficMeter { messages, batches, requests, bytes, ref latencies }: &TrafficMeter,
         seconds: f64,
-    ) -> Work {
+    ) -> TrafficSummary {
         let rate = |count: u64| if seconds > 0.0 { count as f64 / seconds } else { 0.0 };
         let messages_per_second = rate(messages);
         let megabytes_per_second = rate(bytes) / 1e6;
-        let latency = Latency::of(latencies);
-        Work {
+        let latency = LatencyPercentiles::of(latencies);
+        TrafficSummary {
             messages,
             batches,
             requests,
@@ -125,7 +125,7 @@ impl Work {
 
 /// What the workers count over the whole run, including the warm-up.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct Counts {
+pub struct RunCounts {
     /// The time from the end of the warm-up until the last response.
     pub seconds: f64,
     /// The seconds from the start until the last producer had ended.
@@ -161,21 +161,21 @@ pub struct Counts {
     /// The errors that were retried, by their names.
     pub errors: BTreeMap<String, u64>,
     /// What `--verify` found.
-    pub verification: Option<Verdict>,
+    pub verification: Option<VerificationResult>,
     /// Why the run failed, if it did.
     pub failure: Option<String>,
 }
 
-impl Counts {
+impl RunCounts {
     /// Adds the counts of another worker.
-    pub(crate) fn plus(mut self, other: Counts) -> Counts {
+    pub(crate) fn plus(mut self, other: RunCounts) -> RunCounts {
         for (name, count) in other.errors {
             *self.errors.entry(name).or_default() += count;
         }
         if let Some(verdict) = other.verification {
             self.verification.get_or_insert_default().add(verdict);
         }
-        Counts {
+        RunCounts {
             seconds: self.seconds.max(other.seconds),
             produced_after: self.produced_after.max(other.produced_after),
             overdue: self.overdue + other.overdue,
@@ -198,43 +198,43 @@ impl Counts {
 
 /// The result of one run.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct Report {
+pub struct RunReport {
     /// The name of the workload, without a folder or an extension.
     pub workload: String,
     /// The topics and clients, in words.
     pub setup: String,
     /// What the run really had. Only a run with `--hdr-log` asks the brokers for that.
     #[serde(default)]
-    pub settings: Settings,
+    pub settings: ReportedSettings,
     /// The messages per second that were asked for, or 0 for full load.
     pub rate: u64,
     /// The end of the warm-up, in seconds since the Unix epoch.
     pub began: f64,
     /// The work of the producers. Without producers, it is that of the consumers.
     #[serde(flatten)]
-    pub work: Work,
+    pub work: TrafficSummary,
     /// The messages of `work`, including those of the warm-up.
     pub messages_total: u64,
     /// Whether the run had producers.
     pub has_producers: bool,
     /// The work of the consumers, if there were producers too.
-    pub fetch: Option<Work>,
+    pub fetch: Option<TrafficSummary>,
     /// The time from when a message was due until a group had read it.
-    pub end_to_end_latency: Option<Latency>,
+    pub end_to_end_latency: Option<LatencyPercentiles>,
     /// How many messages a group was behind when the producers ended, on average.
     pub consumer_lag: Option<u64>,
     /// The time that transactions took to commit.
-    pub commit_latency: Option<Latency>,
+    pub commit_latency: Option<LatencyPercentiles>,
     /// The part of the latencies in which the generator itself was late.
-    pub own_delay: Option<Latency>,
+    pub own_delay: Option<LatencyPercentiles>,
     /// The seconds that the groups took to catch up with `--backlog`, if they did.
     pub caught_up_seconds: Option<f64>,
     /// The further counts.
     #[serde(flatten)]
-    pub counts: Counts,
+    pub counts: RunCounts,
     /// The use of CPU and disk after the warm-up.
     #[serde(flatten)]
-    pub usage: Usage,
+    pub usage: ResourceUsage,
     /// The bytes that the disks wrote for each byte of records, with all replicas and up to the
     /// final flush. It needs `--sync-disks`.
     pub write_amplification: Option<f64>,
@@ -263,15 +263,15 @@ pub struct Report {
     /// The reasons to doubt the figures. Each is a sentence that is the same in all runs.
     pub warnings: Vec<String>,
     /// The machine of the load generator.
-    pub host: Host,
+    pub host: HostInfo,
     /// The version of the load generator.
     pub version: String,
 }
 
-impl Report {
+impl RunReport {
     /// Whether the run came to its end, and all that was checked was right.
     pub fn is_success(&self) -> bool {
-        self.counts.failure.is_none() && self.counts.verification.iter().all(Verdict::is_clean)
+        self.counts.failure.is_none() && self.counts.verification.iter().all(VerificationResult::is_clean)
     }
 
     /// Why the run was no success.
@@ -280,14 +280,14 @@ impl Report {
         (!self.is_success()).then(reason)
     }
 
-    /// Turns a [failure](Report::failure) into an error.
-    pub(crate) fn into_result(self) -> Result<Report, Error> {
+    /// Turns a [failure](RunReport::failure) into an error.
+    pub(crate) fn into_result(self) -> Result<RunReport, Error> {
         self.failure().map_or(Ok(self), |failure| Err(Error::Broker(failure)))
     }
 
     /// The latency of acknowledgements or that from producer to consumer, whichever has the higher
     /// p99. A latency goal is about this one.
-    pub fn longest_latency(&self) -> Option<Latency> {
+    pub fn longest_latency(&self) -> Option<LatencyPercentiles> {
         let both = self.work.latency.into_iter().chain(self.end_to_end_latency);
         both.max_by(|one, other| one.p99_us.total_cmp(&other.p99_us))
     }
@@ -304,7 +304,7 @@ impl Report {
 
     /// The report for people.
     pub fn text(&self) -> String {
-        let Report { work, counts, usage, .. } = self;
+        let RunReport { work, counts, usage, .. } = self;
         let [name, verb, latency] = if self.has_producers {
             ["produce", "acknowledged", "ack"]
         } else {
@@ -351,7 +351,7 @@ impl Report {
         let troubles = errors.chain(troubles).filter(|trouble| trouble.1 > 0);
         lines.extend(troubles.map(|(name, count)| format!("{name}: {}", grouped(count))));
         lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
-        lines.extend(counts.verification.as_ref().map(Verdict::lines));
+        lines.extend(counts.verification.as_ref().map(VerificationResult::lines));
         lines.extend(counts.failure.iter().map(|failure| format!("failed: {failure}")));
         lines.join("\n")
     }

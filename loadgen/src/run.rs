@@ -12,31 +12,31 @@ use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cluster::Cluster;
-use crate::cluster::topics::Temporary;
-use crate::cluster::watch::Directory;
+use crate::cluster::topics::TemporaryResources;
+use crate::cluster::watch::LogDirectory;
 use crate::consume::Consumer;
-use crate::consume::reader::{Checks, Reader};
+use crate::consume::reader::{MessageChecks, PartitionReader};
 use crate::error::Error;
 use crate::machine::on_cpus;
-use crate::measure::arrivals::Arrivals;
-use crate::measure::collector::{Closed, Collector};
+use crate::measure::arrivals::EndToEndTracker;
+use crate::measure::collector::{ClosedInterval, IntervalCollector};
 use crate::measure::emulation;
 use crate::measure::hdr_log::HdrLog;
-use crate::measure::settings::Settings;
-use crate::measure::usage::Probe;
+use crate::measure::settings::ReportedSettings;
+use crate::measure::usage::UsageProbe;
 use crate::net::control::retry;
-use crate::options::{Options, Start};
+use crate::options::{RunOptions, StartPosition};
 use crate::produce::Producer;
-use crate::produce::batches::Batches;
-use crate::report::{Counts, Report};
+use crate::produce::batches::BatchGenerator;
+use crate::report::{RunCounts, RunReport};
 use crate::verify::ack_log::AckCheck;
-use crate::worker::{Shared, Worker};
+use crate::worker::{SharedRunState, Worker};
 
 /// Runs a load with checked `options`.
 ///
 /// # Errors
 /// The run could not start. A later failure is in the report, beside what was measured until then.
-pub fn run(options: &Options) -> Result<Report, Error> {
+pub fn run(options: &RunOptions) -> Result<RunReport, Error> {
     options.check_tls()?;
     crate::interrupt::watch()?;
     // A run that exceeds even the hard limit fails with the system's message.
@@ -47,17 +47,17 @@ pub fn run(options: &Options) -> Result<Report, Error> {
         Some(cpus) => on_cpus(&cpus.0, || with_topics(options)),
         None => {
             let workers = options.workers.or_else(|| Some(options.default_workers()));
-            with_topics(&Options { workers, ..options.clone() })
+            with_topics(&RunOptions { workers, ..options.clone() })
         }
     }
 }
 
 /// The shards of all brokers together, or 0 if they are unknown.
-pub fn count_shards(options: &Options) -> usize {
+pub fn count_shards(options: &RunOptions) -> usize {
     let cluster = Cluster::new(options);
     // The run itself reports a broker that does not answer.
     let _ = cluster.connect_to_any().and_then(|mut control| cluster.ask(&mut control, &[]));
-    Probe::find(&cluster, &cluster.directories(), options.metrics_port).shards()
+    UsageProbe::find(&cluster, &cluster.directories(), options.metrics_port).shards()
 }
 
 fn new_id() -> u64 {
@@ -69,11 +69,11 @@ pub(crate) fn new_name() -> String {
     format!("loadgen-{:010x}", new_id())
 }
 
-fn with_topics(options: &Options) -> Result<Report, Error> {
-    let message_bytes = Batches::new(options, 1)?.bytes_per_message();
+fn with_topics(options: &RunOptions) -> Result<RunReport, Error> {
+    let message_bytes = BatchGenerator::new(options, 1)?.bytes_per_message();
     let name = new_name();
     let mut cluster = Cluster::new(options);
-    let mut made = Temporary::default();
+    let mut made = TemporaryResources::default();
     let opened = cluster.open_topics(options, &name, &mut made);
     let cluster = Arc::new(cluster);
     let result = opened.and_then(|()| {
@@ -90,7 +90,7 @@ fn with_topics(options: &Options) -> Result<Report, Error> {
 }
 
 /// The sets of partitions that each have their own producers and groups.
-fn partition_sets(options: &Options, cluster: &Cluster) -> Vec<Range<usize>> {
+fn partition_sets(options: &RunOptions, cluster: &Cluster) -> Vec<Range<usize>> {
     if options.topics.per_topic {
         cluster.topics.iter().map(|topic| topic.partitions.clone()).collect()
     } else {
@@ -100,29 +100,29 @@ fn partition_sets(options: &Options, cluster: &Cluster) -> Vec<Range<usize>> {
 
 /// What was found out before the measurement.
 #[derive(Default)]
-struct Plan {
+struct RunPlan {
     groups: Vec<String>,
     /// Where the groups begin in each partition.
     starts: Vec<i64>,
     /// Where the groups end or begin again, if that is known in advance.
     ends: Option<Vec<i64>>,
-    probe: Probe,
+    probe: UsageProbe,
     warnings: Vec<String>,
 }
 
 fn prepare_and_measure(
-    options: &Options,
+    options: &RunOptions,
     cluster: &Arc<Cluster>,
     groups: Vec<String>,
     message_bytes: f64,
-) -> Result<Report, Error> {
+) -> Result<RunReport, Error> {
     let consuming = &options.consuming;
     let offsets = |at| retry(options.timeout(), || cluster.offsets(at, consuming.isolation));
     // This also waits until each leader of a new topic knows its role.
-    let starts = offsets(if options.start() == Start::Latest { LATEST } else { EARLIEST })?;
+    let starts = offsets(if options.start() == StartPosition::Latest { LATEST } else { EARLIEST })?;
     let directories = cluster.directories();
-    let probe = Probe::find(cluster, &directories, options.metrics_port);
-    let mut plan = Plan { groups, starts, probe, ..Plan::default() };
+    let probe = UsageProbe::find(cluster, &directories, options.metrics_port);
+    let mut plan = RunPlan { groups, starts, probe, ..RunPlan::default() };
     let partitions = cluster.partitions();
     let shards = plan.probe.shards();
     if partitions < shards {
@@ -162,10 +162,10 @@ fn prepare_and_measure(
 /// Refuses a run that is known to write more than the `volumes` can take. The watchers stop the
 /// other runs in time: those at full load, and those whose retention may delete something.
 fn check_space(
-    options: &Options,
+    options: &RunOptions,
     replicas: usize,
     message_bytes: f64,
-    volumes: &[Directory],
+    volumes: &[LogDirectory],
 ) -> Result<(), Error> {
     let may_end_earlier = options.producing.rate == 0 && options.seconds().is_some();
     let messages = if may_end_earlier { 0 } else { options.messages_max().unwrap_or(0) };
@@ -190,7 +190,7 @@ fn check_space(
 
 /// Writes the `--backlog` at full speed.
 fn write_backlog(
-    options: &Options,
+    options: &RunOptions,
     cluster: &Arc<Cluster>,
     message_bytes: f64,
 ) -> Result<(), Error> {
@@ -205,30 +205,30 @@ fn write_backlog(
     filling.producing.producers = options.producing.producers.max(1);
     filling.producing.rate = 0;
     filling.consuming.groups = 0;
-    let failure = measure(&filling, cluster, Plan::default())?.counts.failure;
+    let failure = measure(&filling, cluster, RunPlan::default())?.counts.failure;
     failure.map_or(Ok(()), |why| Err(Error::Broker(format!("writing the backlog: {why}"))))
 }
 
-fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Report, Error> {
+fn measure(options: &RunOptions, cluster: &Arc<Cluster>, plan: RunPlan) -> Result<RunReport, Error> {
     let workers = options.workers();
     let groups = options.consuming.groups;
     let producers = partition_sets(options, cluster).len() * options.producing.producers;
-    let shared = &Shared {
+    let shared = &SharedRunState {
         options,
         cluster: Arc::clone(cluster),
         id: new_id(),
         start: Default::default(),
-        arrivals: (producers * groups > 0).then(|| Arrivals::new(cluster.partitions(), groups)),
+        arrivals: (producers * groups > 0).then(|| EndToEndTracker::new(cluster.partitions(), groups)),
         producers_running: producers.into(),
         workers_running: workers.into(),
         messages_read: 0.into(),
         has_failed: false.into(),
     };
     let log = options.hdr_log.as_deref().map(HdrLog::create).transpose()?;
-    let mut collector = Collector::new(options, log);
+    let mut collector = IntervalCollector::new(options, log);
     let flushed = if options.sync_disks { plan.probe.flush() } else { None };
     let connected = Barrier::new(workers + 1);
-    let work = |index: usize, sender: Sender<Closed>| {
+    let work = |index: usize, sender: Sender<ClosedInterval>| {
         if let Some(cpus) = &options.cpus {
             // `run` has shown that the kernel allows these CPUs.
             ringlog_shard::placement::pin(cpus.0[index]);
@@ -254,9 +254,9 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
             shared.has_failed.fetch_or(collector.has_missed_goal(), Ordering::Relaxed);
         }
         let ended = threads.into_iter().map(|it| it.join().expect("a panic ends the process"));
-        (ended.collect::<Result<Vec<Counts>, Error>>(), plan.probe.read().since(before))
+        (ended.collect::<Result<Vec<RunCounts>, Error>>(), plan.probe.read().since(before))
     });
-    let mut counts = counts?.into_iter().reduce(Counts::plus).expect("a run has a worker");
+    let mut counts = counts?.into_iter().reduce(RunCounts::plus).expect("a run has a worker");
     counts.failure = cluster.view().failure.clone().or(counts.failure);
     if plan.probe.has_foreign_metrics(&cluster.topics[0].name) {
         usage.broker_cpu_seconds = None;
@@ -267,7 +267,7 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
         Some(start) if is_complete => plan.probe.disk_cost(start),
         _ => None,
     };
-    let mut report = Report::new(shared, &collector, counts, usage, disk_cost);
+    let mut report = RunReport::new(shared, &collector, counts, usage, disk_cost);
     if plan.probe.needs_metrics && usage.broker_cpu_seconds.is_none() {
         report.warnings.push(format!(
             "The brokers' CPU time and shards are unknown, because not all of them serve their \
@@ -287,9 +287,9 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
 }
 
 /// Adds to the report what a comparison has to know about the run's conditions.
-fn read_back(options: &Options, cluster: &Cluster, probe: &Probe, report: &mut Report) {
+fn read_back(options: &RunOptions, cluster: &Cluster, probe: &UsageProbe, report: &mut RunReport) {
     let described = cluster.describe_topic();
-    report.settings = Settings::of(options, cluster, &described);
+    report.settings = ReportedSettings::of(options, cluster, &described);
     let cpus = probe.cpus();
     if !cpus.is_empty() {
         report.settings.set("broker CPUs", cpus.len());
@@ -314,12 +314,12 @@ fn read_back(options: &Options, cluster: &Cluster, probe: &Probe, report: &mut R
 
 /// Creates the worker with this `index`, and connects its share of the clients.
 fn open_worker<'a>(
-    shared: &'a Shared<'a>,
-    plan: &Plan,
+    shared: &'a SharedRunState<'a>,
+    plan: &RunPlan,
     index: usize,
-    collector: Sender<Closed>,
+    collector: Sender<ClosedInterval>,
 ) -> Result<Worker<'a>, Error> {
-    let Options { producing, consuming, .. } = shared.options;
+    let RunOptions { producing, consuming, .. } = shared.options;
     let sets = partition_sets(shared.options, &shared.cluster);
     let workers = shared.options.workers();
     let mut worker = Worker::new(shared, index, collector)?;
@@ -337,16 +337,16 @@ fn open_worker<'a>(
         let member = number % consuming.consumers;
         let own = sets[group / consuming.groups].clone().skip(member).step_by(consuming.consumers);
         let end = |partition: usize| plan.ends.as_ref().map(|ends| ends[partition]);
-        let readers = own.map(|it| Reader::new(it, plan.starts[it], end(it))).collect();
+        let readers = own.map(|it| PartitionReader::new(it, plan.starts[it], end(it))).collect();
         let name = &plan.groups[group];
         let group = group % consuming.groups;
         clients.push(Box::new(Consumer::open(cx, clients.len(), name, group, readers)?));
     }
     if shared.options.verify {
-        let sees_own_start = shared.options.writes() && shared.options.start() == Start::Latest;
+        let sees_own_start = shared.options.writes() && shared.options.start() == StartPosition::Latest;
         let from_the_start = sees_own_start || plan.starts.iter().all(|start| *start == 0);
         let mut acks = consuming.check_acks.as_deref().map(AckCheck::read).transpose()?;
-        cx.checks.resize_with(consuming.groups, || Checks::new(from_the_start, acks.take()));
+        cx.checks.resize_with(consuming.groups, || MessageChecks::new(from_the_start, acks.take()));
     }
     Ok(worker)
 }

@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::attempt::{Attempt, Miss};
+pub use self::attempt::{RateAttempt, MissReason};
 use crate::error::Error;
 use crate::interrupt;
 use crate::measure::collector::WINDOWS_PER_RUN;
 use crate::measure::summary::BUSY_MACHINE;
-use crate::options::{Acks, Options};
-use crate::report::{Report, grouped};
+use crate::options::{Acks, RunOptions};
+use crate::report::{RunReport, grouped};
 
 mod attempt;
 pub mod command;
@@ -55,7 +55,7 @@ fn level_of(rate: u64) -> i32 {
 ///
 /// # Errors
 /// [`Error::Usage`] names the option that does not.
-pub fn check(options: &Options) -> Result<(), Error> {
+pub fn check(options: &RunOptions) -> Result<(), Error> {
     let conflict = if !options.has_producers() || options.producing.acks == Acks::None {
         "needs producers with --acks 1 or all"
     } else if options.messages.is_some() || options.consuming.backlog > 0 {
@@ -78,9 +78,9 @@ pub enum SearchState {
     /// This is the highest rate.
     Found(u64),
     /// Even the lowest rate has missed the goal.
-    NoRate(Miss),
+    NoRate(MissReason),
     /// The generator or the emulation has kept the search from going higher.
-    Limited(Miss),
+    Limited(MissReason),
     /// Another run would exceed the time limit.
     OutOfTime,
     /// A run has failed with this message.
@@ -89,13 +89,13 @@ pub enum SearchState {
 
 /// A search, with the runs that it has made so far.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct Search {
+pub struct RateSearch {
     /// The highest p99 that is allowed, in milliseconds.
     pub goal_ms: f64,
     /// The messages per second that the broker has sustained at full load.
     pub full_load_rate: u64,
     /// The runs, in their order.
-    pub attempts: Vec<Attempt>,
+    pub attempts: Vec<RateAttempt>,
     /// The reasons to doubt the runs.
     pub warnings: BTreeSet<String>,
     has_fixed_batches: bool,
@@ -105,29 +105,29 @@ pub struct Search {
     failure: Option<String>,
 }
 
-impl Search {
+impl RateSearch {
     /// Begins a search with the goal and the time limit of `options`.
-    pub fn new(options: &Options, full_load_rate: f64) -> Search {
+    pub fn new(options: &RunOptions, full_load_rate: f64) -> RateSearch {
         let run_seconds = options.warmup + WINDOWS_PER_RUN * options.seconds().unwrap_or_default();
         // Each run also creates and deletes its topics.
         let default_limit = (TIME_LIMIT_RUNS * run_seconds).max(600.0);
-        Search {
+        RateSearch {
             goal_ms: options.search.p99_goal.unwrap_or_default(),
             full_load_rate: three_digits(full_load_rate),
             has_fixed_batches: options.producing.batch_messages.is_some(),
             run_seconds,
             seconds_left: options.search.time_limit.unwrap_or(default_limit),
-            ..Search::default()
+            ..RateSearch::default()
         }
     }
 
-    fn attempts_at(&self, rate: u64) -> impl Iterator<Item = &Attempt> {
+    fn attempts_at(&self, rate: u64) -> impl Iterator<Item = &RateAttempt> {
         self.attempts.iter().filter(move |attempt| attempt.rate == rate)
     }
 
     /// Why a rate is ruled out, if it is.
-    fn miss_at(&self, rate: u64) -> Option<Miss> {
-        let misses: Vec<Miss> = self.attempts_at(rate).filter_map(|attempt| attempt.miss).collect();
+    fn miss_at(&self, rate: u64) -> Option<MissReason> {
+        let misses: Vec<MissReason> = self.attempts_at(rate).filter_map(|attempt| attempt.miss).collect();
         misses.last().copied().filter(|miss| miss.is_of_broker() || misses.len() > 1)
     }
 
@@ -138,7 +138,7 @@ impl Search {
     }
 
     /// The lowest rate above the candidate that is ruled out.
-    fn lowest_miss(&self) -> Option<(u64, Miss)> {
+    fn lowest_miss(&self) -> Option<(u64, MissReason)> {
         let candidate = self.candidate().unwrap_or(0);
         let higher = self.attempts.iter().map(|it| it.rate).filter(|rate| *rate > candidate);
         higher.filter_map(|rate| Some((rate, self.miss_at(rate)?))).min_by_key(|(rate, _)| *rate)
@@ -178,8 +178,8 @@ impl Search {
     pub fn advance(
         &mut self,
         name: Option<&str>,
-        options: &Options,
-        run: impl FnOnce(Options) -> Result<Report, Error>,
+        options: &RunOptions,
+        run: impl FnOnce(RunOptions) -> Result<RunReport, Error>,
     ) -> bool {
         let SearchState::Trying(rate) = self.state() else { return false };
         if interrupt::was_asked() {
@@ -192,16 +192,16 @@ impl Search {
             let rate = grouped(rate);
             say!("{name}, run {number}: {rate} msg/s for {seconds:.0} s (at most {left} left)");
         }
-        let mut options = Options { json: true, duration: Some(seconds), ..options.clone() };
+        let mut options = RunOptions { json: true, duration: Some(seconds), ..options.clone() };
         options.producing.rate = rate;
         let began = Instant::now();
-        let result = run(options).and_then(Report::into_result);
+        let result = run(options).and_then(RunReport::into_result);
         self.seconds_left -= began.elapsed().as_secs_f64();
         match result {
             _ if interrupt::was_asked() => return false,
             Err(error) => self.failure = Some(format!("at {} msg/s: {error}", grouped(rate))),
             Ok(report) => {
-                let attempt = Attempt::of(&report, self.goal_ms);
+                let attempt = RateAttempt::of(&report, self.goal_ms);
                 if name.is_some() {
                     say!("  {attempt}");
                 }
@@ -239,10 +239,10 @@ impl Search {
 
     /// All runs by their rates, as a Markdown table with this `title`.
     pub fn table(&self, title: &str) -> String {
-        let mut attempts: Vec<&Attempt> = self.attempts.iter().collect();
+        let mut attempts: Vec<&RateAttempt> = self.attempts.iter().collect();
         attempts.sort_by_key(|attempt| attempt.rate);
-        let mut table = crate::report::table([title].into_iter().chain(Attempt::COLUMNS));
-        table.add_rows(attempts.into_iter().map(Attempt::cells)).to_string()
+        let mut table = crate::report::table([title].into_iter().chain(RateAttempt::COLUMNS));
+        table.add_rows(attempts.into_iter().map(RateAttempt::cells)).to_string()
     }
 }
 
@@ -252,17 +252,17 @@ mod tests {
 
     /// Searches a `broker` that gets the rate, and how often that was tried before. A run takes
     /// a second.
-    fn search(full_load_rate: u64, broker: impl Fn(u64, usize) -> Option<Miss>) -> Search {
-        let mut search = Search {
+    fn search(full_load_rate: u64, broker: impl Fn(u64, usize) -> Option<MissReason>) -> RateSearch {
+        let mut search = RateSearch {
             goal_ms: 100.0,
             full_load_rate,
             run_seconds: 1.0,
             seconds_left: 30.0,
-            ..Search::default()
+            ..RateSearch::default()
         };
         while let SearchState::Trying(rate) = search.state() {
             let miss = broker(rate, search.attempts_at(rate).count());
-            search.attempts.push(Attempt { rate, miss, ..Attempt::default() });
+            search.attempts.push(RateAttempt { rate, miss, ..RateAttempt::default() });
             search.seconds_left -= 1.0;
         }
         search
@@ -271,7 +271,7 @@ mod tests {
     #[test]
     fn a_capacity_is_found_far_below_and_far_above_the_rate_of_full_load() {
         for capacity in (0..150).map(|it| (100.0 * 1.08_f64.powi(it)) as u64) {
-            let search = search(200_000, |rate, _| (rate > capacity).then_some(Miss::Latency));
+            let search = search(200_000, |rate, _| (rate > capacity).then_some(MissReason::Latency));
             let found = search.rate().unwrap();
             assert!((capacity * 93 / 100..=capacity).contains(&found), "{found} of {capacity}");
         }
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn the_result_lies_below_every_rate_that_has_missed() {
         for unlucky in (LEVEL_MIN..=120).map(rate_at) {
-            let broker = |rate, _| (rate > 1000 || rate == unlucky).then_some(Miss::Latency);
+            let broker = |rate, _| (rate > 1000 || rate == unlucky).then_some(MissReason::Latency);
             let search = search(1700, broker);
             let found = search.rate().unwrap();
             assert!(search.attempts.iter().all(|it| it.miss.is_none() == (it.rate <= found)));
@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn the_result_says_what_went_wrong_above_it() {
-        let search = search(1500, |rate, _| (rate > 1000).then_some(Miss::Disks));
+        let search = search(1500, |rate, _| (rate > 1000).then_some(MissReason::Disks));
         assert_eq!(
             search.statement("it"),
             "With a p99 of at most 100 ms, it sustains 1,000 msg/s. At 1,060 msg/s, unwritten \
@@ -299,13 +299,13 @@ mod tests {
 
     #[test]
     fn the_generator_and_the_emulation_get_a_second_try_and_then_leave_no_figure() {
-        for limit in [Miss::Generator, Miss::Emulation] {
+        for limit in [MissReason::Generator, MissReason::Emulation] {
             let limited = search(5000, |rate, _| (rate > 1000).then_some(limit));
             assert_eq!(limited.state(), SearchState::Limited(limit));
             assert!(!limited.statement("it").contains("msg/s"));
             let disturbed = search(5000, |rate, tries| match rate {
                 ..=1000 if tries > 0 => None,
-                1001..2000 if tries > 0 => Some(Miss::Latency),
+                1001..2000 if tries > 0 => Some(MissReason::Latency),
                 _ => Some(limit),
             });
             assert_eq!(disturbed.rate(), Some(1000));
@@ -315,8 +315,8 @@ mod tests {
     #[test]
     fn a_search_ends_at_the_lowest_rate_and_at_its_time_limit() {
         for full_load_rate in [0, 5_000_000] {
-            let search = search(full_load_rate, |_, _| Some(Miss::Latency));
-            assert_eq!(search.state(), SearchState::NoRate(Miss::Latency));
+            let search = search(full_load_rate, |_, _| Some(MissReason::Latency));
+            assert_eq!(search.state(), SearchState::NoRate(MissReason::Latency));
         }
         assert_eq!(search(1000, |_, _| None).state(), SearchState::OutOfTime);
     }

@@ -17,17 +17,17 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cluster::Cluster;
-use crate::consume::reader::Checks;
+use crate::consume::reader::MessageChecks;
 use crate::error::Error;
-use crate::measure::arrivals::Arrivals;
-use crate::measure::collector::Closed;
-use crate::measure::meter::{MILLISECOND, NEVER, Nanos, SECOND, Second, nanos};
-use crate::net::Readiness;
+use crate::measure::arrivals::EndToEndTracker;
+use crate::measure::collector::ClosedInterval;
+use crate::measure::meter::{MILLISECOND, NEVER, Nanos, SECOND, IntervalStats, nanos};
+use crate::net::SocketReadiness;
 use crate::net::dialer::Dialer;
-use crate::net::link::Link;
-use crate::options::Options;
-use crate::produce::batches::Batches;
-use crate::report::Counts;
+use crate::net::link::BrokerLink;
+use crate::options::RunOptions;
+use crate::produce::batches::BatchGenerator;
+use crate::report::RunCounts;
 use crate::verify::ack_log::AckLog;
 
 /// How often a worker looks for new leaders, for Ctrl-C and for the end of the run.
@@ -50,31 +50,32 @@ pub fn token(client: usize, link: usize) -> Token {
 }
 
 /// A producer or a consumer.
-pub trait Client {
-    /// Does what is due, and asks for the next call with [`Context::wake_at`]. A step also follows
-    /// each event of a link, and each change of the leaders or of [`Context::stop_at`].
-    fn step(&mut self, cx: &mut Context<'_>) -> Result<(), Error>;
+pub trait LoadClient {
+    /// Does what is due, and asks for the next call with [`WorkerContext::wake_at`]. A step also
+    /// follows each event of a link, and each change of the leaders or of
+    /// [`WorkerContext::stop_at`].
+    fn step(&mut self, cx: &mut WorkerContext<'_>) -> Result<(), Error>;
     /// The link at this position.
-    fn link(&mut self, link: usize) -> &mut Link;
+    fn link(&mut self, link: usize) -> &mut BrokerLink;
     /// Handles an event of the link at this position.
-    fn receive(&mut self, cx: &mut Context<'_>, link: usize, ready: Readiness)
+    fn receive(&mut self, cx: &mut WorkerContext<'_>, link: usize, ready: SocketReadiness)
     -> Result<(), Error>;
     /// Whether the client has nothing left to do. That never changes back.
     fn is_finished(&self) -> bool;
     /// Ends the run, also after a failure. What is still open counts with its waiting time.
-    fn finish(&mut self, cx: &mut Context<'_>);
+    fn finish(&mut self, cx: &mut WorkerContext<'_>);
 }
 
 /// What the workers of a run share.
-pub struct Shared<'a> {
-    pub options: &'a Options,
+pub struct SharedRunState<'a> {
+    pub options: &'a RunOptions,
     pub cluster: Arc<Cluster>,
     /// The number that distinguishes this run from others. It has 40 bits.
     pub id: u64,
     /// The start of the warm-up. It is set when all workers have connected.
     pub start: OnceLock<(Instant, SystemTime)>,
     /// It exists if the run has both producers and consumers.
-    pub arrivals: Option<Arrivals>,
+    pub arrivals: Option<EndToEndTracker>,
     pub producers_running: AtomicUsize,
     pub workers_running: AtomicUsize,
     /// How many messages the consumers have read.
@@ -83,7 +84,7 @@ pub struct Shared<'a> {
     pub has_failed: AtomicBool,
 }
 
-impl Shared<'_> {
+impl SharedRunState<'_> {
     /// Whether the run has to end early.
     pub fn must_stop(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed) || crate::interrupt::was_asked()
@@ -97,9 +98,9 @@ impl Shared<'_> {
 }
 
 /// What the clients of one worker share.
-pub struct Context<'a> {
-    pub shared: &'a Shared<'a>,
-    pub options: &'a Options,
+pub struct WorkerContext<'a> {
+    pub shared: &'a SharedRunState<'a>,
+    pub options: &'a RunOptions,
     pub cluster: &'a Cluster,
     pub registry: Registry,
     pub dialer: Dialer,
@@ -117,16 +118,16 @@ pub struct Context<'a> {
     /// The leader of each partition, as of the count `changes` of [`Cluster::changes`].
     pub leaders: Vec<i32>,
     pub changes: u64,
-    pub second: Second,
-    pub counts: Counts,
+    pub second: IntervalStats,
+    pub counts: RunCounts,
     last_error: Option<String>,
-    pub batches: Batches,
+    pub batches: BatchGenerator,
     pub ack_log: Option<AckLog>,
     /// What checks the messages of each group. It is empty without `--verify`.
-    pub checks: Vec<Checks>,
+    pub checks: Vec<MessageChecks>,
 }
 
-impl Context<'_> {
+impl WorkerContext<'_> {
     /// Updates `now`.
     pub fn read_clock(&mut self) {
         self.now = self.start.elapsed().as_nanos() as Nanos;
@@ -160,14 +161,14 @@ impl Context<'_> {
 pub struct Worker<'a> {
     index: usize,
     poll: Poll,
-    pub cx: Context<'a>,
-    pub clients: Vec<Box<dyn Client>>,
+    pub cx: WorkerContext<'a>,
+    pub clients: Vec<Box<dyn LoadClient>>,
     /// The next step of each client. Other entries of `timers` are outdated.
     wakes: Vec<Nanos>,
     timers: BinaryHeap<Reverse<(Nanos, usize)>>,
     /// The number of the second that is being measured.
     number: i64,
-    collector: Sender<Closed>,
+    collector: Sender<ClosedInterval>,
     give_up_at: Nanos,
     /// The CPU time that the warm-up and the preparation have taken, and later that of spinning.
     uncounted_cpu: Nanos,
@@ -176,9 +177,9 @@ pub struct Worker<'a> {
 impl<'a> Worker<'a> {
     /// Creates the worker with this index. The caller adds its clients.
     pub fn new(
-        shared: &'a Shared<'a>,
+        shared: &'a SharedRunState<'a>,
         index: usize,
-        collector: Sender<Closed>,
+        collector: Sender<ClosedInterval>,
     ) -> Result<Worker<'a>, Error> {
         let options = shared.options;
         let cluster = &*shared.cluster;
@@ -188,7 +189,7 @@ impl<'a> Worker<'a> {
         let begin_at = nanos(options.warmup);
         let changes = cluster.changes();
         let leaders = cluster.view().leaders.clone();
-        let cx = Context {
+        let cx = WorkerContext {
             shared,
             options,
             cluster,
@@ -203,10 +204,10 @@ impl<'a> Worker<'a> {
             wake: NEVER,
             leaders,
             changes,
-            second: Second::default(),
-            counts: Counts::default(),
+            second: IntervalStats::default(),
+            counts: RunCounts::default(),
             last_error: None,
-            batches: Batches::new(options, cluster.partitions())?,
+            batches: BatchGenerator::new(options, cluster.partitions())?,
             ack_log: options.producing.ack_log.as_deref().map(AckLog::open).transpose()?,
             checks: Vec::new(),
         };
@@ -226,7 +227,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Runs the clients to their end. A failure is noted in the result, and stops all workers.
-    pub fn run(mut self) -> Counts {
+    pub fn run(mut self) -> RunCounts {
         let shared = self.cx.shared;
         let (start, unix) = shared.start();
         self.cx.start = start;
@@ -250,7 +251,7 @@ impl<'a> Worker<'a> {
             cx.counts.verification.get_or_insert_default().add(checks.finish());
         }
         cx.counts.seconds = cx.now.saturating_sub(cx.begin_at) as f64 / SECOND as f64;
-        let _ = self.collector.send(Closed { worker, number, second: cx.second, is_last: true });
+        let _ = self.collector.send(ClosedInterval { worker, number, second: cx.second, is_last: true });
         cx.counts
     }
 
@@ -292,7 +293,7 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn handle(&mut self, token: Token, ready: Readiness) -> Result<(), Error> {
+    fn handle(&mut self, token: Token, ready: SocketReadiness) -> Result<(), Error> {
         let split = |token: Token| (token.0 >> LINK_BITS, token.0 & COORDINATOR);
         if token != WAKER {
             let (client, link) = split(token);
@@ -343,7 +344,7 @@ impl<'a> Worker<'a> {
         while self.cx.now as i64 - self.cx.begin_at as i64 >= (self.number + 1) * SECOND as i64 {
             let worker = self.index;
             let second = std::mem::take(&mut self.cx.second);
-            let closed = Closed { worker, number: self.number, second, is_last: false };
+            let closed = ClosedInterval { worker, number: self.number, second, is_last: false };
             self.collector.send(closed).expect("the collector outlives the workers");
             self.number += 1;
             if self.number == 0 {

@@ -1,6 +1,6 @@
 //! Workload files, and how they combine with the command line.
 //!
-//! The keys of a TOML file are the long names of the [`Options`]. Those in its table
+//! The keys of a TOML file are the long names of the [`RunOptions`]. Those in its table
 //! `fixed-batches` apply only if the user asks for batches of a fixed size. A file is turned into
 //! options that precede the user's, so both are parsed and checked by the same code.
 
@@ -12,8 +12,8 @@ use clap::{CommandFactory, Parser};
 use toml::{Table, Value};
 
 use crate::error::Error;
-use crate::options::Options;
-use crate::produce::payload::Payload;
+use crate::options::RunOptions;
+use crate::produce::payload::PayloadKind;
 
 mod openmessaging;
 
@@ -53,7 +53,7 @@ const FIXED: [&str; 2] = ["batch-messages", "partitions-per-request"];
 
 /// The long name of the option that has this name or alias, such as `linger-ms` for `linger.ms`.
 pub fn option_named(name: &str) -> Option<&'static str> {
-    static COMMAND: LazyLock<clap::Command> = LazyLock::new(Options::command);
+    static COMMAND: LazyLock<clap::Command> = LazyLock::new(RunOptions::command);
     let has_name = |option: &&clap::Arg| {
         option.get_long() == Some(name)
             || option.get_all_aliases().is_some_and(|it| it.contains(&name))
@@ -72,7 +72,7 @@ fn is_of(names: [&str; 2], word: &str) -> bool {
 ///
 /// # Errors
 /// [`Error::Usage`] says what is wrong with an option or with the file.
-pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
+pub fn resolve(defaults: &[&str], words: &[String]) -> Result<RunOptions, Error> {
     resolve_for(0, defaults, words)
 }
 
@@ -82,7 +82,7 @@ pub fn is_built_in(name: &str) -> bool {
 }
 
 /// The options that make a workload large enough for so many `shards`.
-fn enlarge(Options { topics, producing, consuming, .. }: &Options, shards: usize) -> [String; 2] {
+fn enlarge(RunOptions { topics, producing, consuming, .. }: &RunOptions, shards: usize) -> [String; 2] {
     let least = LOAD_PER_SHARD * shards;
     let partitions = topics.partitions.max(least.div_ceil(topics.count.max(1)));
     let clients = match producing.producers {
@@ -93,11 +93,11 @@ fn enlarge(Options { topics, producing, consuming, .. }: &Options, shards: usize
 }
 
 /// Like [`resolve`], for brokers that have so many `shards` together.
-pub fn resolve_for(shards: usize, defaults: &[&str], words: &[String]) -> Result<Options, Error> {
+pub fn resolve_for(shards: usize, defaults: &[&str], words: &[String]) -> Result<RunOptions, Error> {
     let parse = |file: &[String]| {
         let given = file.iter().chain(words).map(String::as_str);
         let all = ["ringlog-loadgen"].iter().chain(defaults).copied().chain(given);
-        Options::try_parse_from(all).map_err(|error| {
+        RunOptions::try_parse_from(all).map_err(|error| {
             let text = error.to_string();
             let reason =
                 text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
@@ -109,7 +109,7 @@ pub fn resolve_for(shards: usize, defaults: &[&str], words: &[String]) -> Result
         return Err(Error::Usage("--p99-goal searches for the rate, so give no --rate".into()));
     }
     if let Some(name) = options.workload.take() {
-        let with_file = || -> anyhow::Result<Options> {
+        let with_file = || -> anyhow::Result<RunOptions> {
             let file = read(&name)?;
             let mut all = file.always;
             if options.producing.fixed_batches || words.iter().any(|it| is_of(FIXED, it)) {
@@ -132,12 +132,12 @@ pub fn resolve_for(shards: usize, defaults: &[&str], words: &[String]) -> Result
 
 /// A workload file as words of a command line.
 #[derive(Default)]
-struct File {
+struct WorkloadFile {
     always: Vec<String>,
     fixed_batches: Vec<String>,
 }
 
-fn read(name: &str) -> anyhow::Result<File> {
+fn read(name: &str) -> anyhow::Result<WorkloadFile> {
     let text = match BUILT_IN.iter().find(|workload| workload.0 == name) {
         Some((_, text)) => text.to_string(),
         None => std::fs::read_to_string(name).map_err(|error| {
@@ -146,7 +146,7 @@ fn read(name: &str) -> anyhow::Result<File> {
     };
     if name.ends_with(".yaml") || name.ends_with(".yml") {
         let always = openmessaging::words(&text, Path::new(name))?;
-        return Ok(File { always, ..File::default() });
+        return Ok(WorkloadFile { always, ..WorkloadFile::default() });
     }
     let mut table = text.parse::<Table>()?;
     let folder = Path::new(name).parent().unwrap_or(Path::new(""));
@@ -161,7 +161,7 @@ fn read(name: &str) -> anyhow::Result<File> {
         Some(_) => bail!("`fixed-batches` must be a table"),
         None => Vec::new(),
     };
-    Ok(File { always: words(table, folder)?, fixed_batches })
+    Ok(WorkloadFile { always: words(table, folder)?, fixed_batches })
 }
 
 /// Turns a table into options. `folder` holds its file.
@@ -187,7 +187,7 @@ fn words(table: Table, folder: &Path) -> anyhow::Result<Vec<String>> {
         for value in values {
             let text = value.as_str().map_or_else(|| value.to_string(), String::from);
             words.push(match text.parse() {
-                Ok(Payload::Sample(path)) if key == "payload" => sample_word(folder, &path)?,
+                Ok(PayloadKind::Sample(path)) if key == "payload" => sample_word(folder, &path)?,
                 _ => format!("--{key}={text}"),
             });
         }

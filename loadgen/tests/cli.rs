@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use ringlog_loadgen::measure::hdr_log;
-use ringlog_loadgen::report::Report;
+use ringlog_loadgen::report::RunReport;
 use ringlog_testkit::TemporaryFolder;
 use ringlog_wire::ErrorCode;
 use rustix::process::{Pid, Signal, kill_process};
@@ -55,7 +55,7 @@ fn a_run_that_is_stopped_reports_what_it_has_and_cleans_up() {
         let site = Site::new();
         let json = site
             .interrupt("run single --fixed-batches --duration 600 --json --hdr-log log", signal);
-        let report: Report = serde_json::from_str(&json).unwrap();
+        let report: RunReport = serde_json::from_str(&json).unwrap();
         assert!(report.stopped && report.work.messages > 0 && site.0.state().topic.is_none());
         let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
         assert_eq!(logged.report.work.messages, report.work.messages);
@@ -196,7 +196,7 @@ fn logs_are_rounds_unless_they_overlap_in_time() {
         for it in &logged.intervals {
             log.write(&it.tag, it.second, &it.latencies);
         }
-        let mut report = Report { began: began.into(), ..logged.report.clone() };
+        let mut report = RunReport { began: began.into(), ..logged.report.clone() };
         report.counts.seconds = 40.0;
         report.work.messages_per_second = 500.0;
         report.settings.0.insert("inflight".into(), if *name == "b3" { "9" } else { "5" }.into());

@@ -1,6 +1,6 @@
 //! Workload files, and options that are refused.
 
-use ringlog_loadgen::options::Options;
+use ringlog_loadgen::options::RunOptions;
 use ringlog_loadgen::workload::{BUILT_IN, resolve};
 use ringlog_testkit::TemporaryFolder;
 
@@ -26,7 +26,7 @@ fn options_override_a_file_and_batches_are_fixed_only_on_request() {
 fn times_have_units_and_options_have_the_names_of_kafkas_clients() {
     let parsed = |line: &str| {
         let options = resolve(&[], &words(line)).unwrap();
-        format!("{:?}", Options { workload: None, ..options })
+        format!("{:?}", RunOptions { workload: None, ..options })
     };
     let folder = TemporaryFolder::empty();
     let file = folder.write("a.toml", "fetch.min.bytes = 9\nduration = \"2m\"");

@@ -2,7 +2,7 @@
 //! against real brokers, and beside Kafka's Java clients.
 #![allow(clippy::disallowed_methods)]
 
-use ringlog_loadgen::report::Report;
+use ringlog_loadgen::report::RunReport;
 use ringlog_loadgen::{Error, workload};
 
 use self::broker::Broker;
@@ -22,13 +22,13 @@ fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(String::from).collect()
 }
 
-fn try_run(broker: &Broker, line: &str) -> Result<Report, Error> {
+fn try_run(broker: &Broker, line: &str) -> Result<RunReport, Error> {
     let address = format!("--bootstrap-server={}", broker.addresses[0]);
     ringlog_loadgen::run::run(&workload::resolve(&["--json", &address], &words(line))?)
 }
 
 /// Makes a run that must succeed.
-fn run(broker: &Broker, line: &str) -> Report {
+fn run(broker: &Broker, line: &str) -> RunReport {
     let report = try_run(broker, line).unwrap();
     assert!(report.is_success(), "{line}: {}", report.text());
     report

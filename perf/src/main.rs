@@ -12,9 +12,9 @@ use std::process::{Command, ExitCode};
 
 use clap::Parser;
 use ringlog_loadgen::compare::create_folder;
-use ringlog_loadgen::compare::tls::Tls;
+use ringlog_loadgen::compare::tls::TlsSetup;
 use ringlog_loadgen::options::parse_seconds;
-use ringlog_loadgen::report::Status;
+use ringlog_loadgen::report::RunStatus;
 use ringlog_loadgen::{interrupt, workload};
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU};
@@ -114,7 +114,7 @@ fn measure(
     output: &Path,
 ) -> Result<bool, Failure> {
     let folder = TemporaryFolder::new(workspace.work(), "perf")?;
-    let tls = part.has_tls.then(|| Tls::create(folder.path())).transpose()?;
+    let tls = part.has_tls.then(|| TlsSetup::create(folder.path())).transpose()?;
     let mut settings = KAFKA_SETTINGS.to_vec();
     settings.extend(tls.iter().flat_map(|tls| &tls.node_settings).map(String::as_str));
     let ports: Vec<u16> = (0..part.nodes).map(|_| free_ports(2).port()).collect();
@@ -135,7 +135,7 @@ fn measure(
         command.arg(format!("--vary=broker=Kafka@{},Ringlog@ringlog", kafka[0].address));
         let status = command.args(options_of(arguments, part, workload)).status()?;
         // That no rate meets the goal is a result too.
-        if !status.success() && status.code() != Some(Status::Missed as i32) {
+        if !status.success() && status.code() != Some(RunStatus::Missed as i32) {
             return Ok(false);
         }
     }

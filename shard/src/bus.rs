@@ -12,8 +12,8 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use crate::lane::{Receiver, Sender, lane};
-use crate::load::Load;
+use crate::lane::{LaneReceiver, LaneSender, lane};
+use crate::load::ShardLoad;
 use crate::seam::Socket;
 use crate::service::ShardId;
 
@@ -27,17 +27,17 @@ pub(crate) type Arrival = (usize, Socket);
 /// The state of a shard that other shards can see: whether it sleeps, and how to wake it.
 #[repr(align(128))]
 #[derive(Debug, Default)]
-pub(crate) struct Peer {
+pub(crate) struct PeerShard {
     sleeping: AtomicBool,
     /// A duplicate of the descriptor that wakes the shard, valid while another shard may use it.
     ring: OnceLock<OwnedFd>,
-    load: Load,
+    load: ShardLoad,
     /// The connections that other shards have passed on to this one.
     arrivals: Mutex<Vec<Arrival>>,
     has_arrivals: AtomicBool,
 }
 
-impl Peer {
+impl PeerShard {
     fn arrivals(&self) -> MutexGuard<'_, Vec<Arrival>> {
         self.arrivals.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -46,19 +46,19 @@ impl Peer {
 /// One shard's ends of all lanes.
 pub(crate) struct Bus<M> {
     me: ShardId,
-    out: Vec<Option<Sender<M>>>,
-    into: Vec<Option<Receiver<M>>>,
+    out: Vec<Option<LaneSender<M>>>,
+    into: Vec<Option<LaneReceiver<M>>>,
     /// Messages of the shard to itself.
     own: VecDeque<M>,
     own_max: usize,
-    peers: Arc<[Peer]>,
+    peers: Arc<[PeerShard]>,
     /// Shards that were sent something in this turn.
     posted: Vec<ShardId>,
 }
 
 /// Makes the ends of the lanes between `shards` shards.
 pub(crate) fn connect<M: Send>(shards: usize, lane_messages: usize) -> Vec<Bus<M>> {
-    let peers: Arc<[Peer]> = (0..shards).map(|_| Peer::default()).collect();
+    let peers: Arc<[PeerShard]> = (0..shards).map(|_| PeerShard::default()).collect();
     let mut buses: Vec<Bus<M>> = (0..shards)
         .map(|me| Bus {
             me: ShardId(me as u16),
@@ -113,7 +113,7 @@ impl<M: Send> Bus<M> {
         }
     }
 
-    pub(crate) fn load_of(&self, shard: ShardId) -> &Load {
+    pub(crate) fn load_of(&self, shard: ShardId) -> &ShardLoad {
         &self.peers[shard.index()].load
     }
 
@@ -174,12 +174,12 @@ impl<M: Send> Bus<M> {
     pub(crate) fn is_empty(&mut self) -> bool {
         self.own.is_empty()
             && !self.has_arrivals()
-            && self.into.iter_mut().flatten().all(Receiver::is_empty)
+            && self.into.iter_mut().flatten().all(LaneReceiver::is_empty)
     }
 
     /// Messages that wait to be taken.
     pub(crate) fn waiting(&self) -> usize {
-        self.own.len() + self.into.iter().flatten().map(Receiver::waiting).sum::<usize>()
+        self.own.len() + self.into.iter().flatten().map(LaneReceiver::waiting).sum::<usize>()
     }
 
     /// Moves messages out, a bounded number from each lane.

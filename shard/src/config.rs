@@ -12,29 +12,29 @@ const INBOUND_MESSAGES_MAX: usize = 8192;
 
 /// The kernel interface through which shards use sockets and files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Backend {
+pub enum ReactorBackend {
     /// Each shard has an io_uring.
     IoUring,
     /// Each shard has an epoll instance, and helper threads run the file operations. The shards
-    /// run on [`Host::Bare`], with [`ZeroCopy::Never`].
+    /// run on [`EventLoopHost::Bare`], with [`ZeroCopy::Never`].
     Epoll,
 }
 
-impl Backend {
+impl ReactorBackend {
     /// The name in log lines and metrics.
     pub fn name(self) -> &'static str {
         match self {
-            Backend::IoUring => "io_uring",
-            Backend::Epoll => "epoll",
+            ReactorBackend::IoUring => "io_uring",
+            ReactorBackend::Epoll => "epoll",
         }
     }
 }
 
 /// What the loop of a shard runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Host {
-    /// A task of a pinned glommio executor. Falls back to [`Host::Bare`], with one line in the
-    /// log, where glommio cannot start.
+pub enum EventLoopHost {
+    /// A task of a pinned glommio executor. Falls back to [`EventLoopHost::Bare`], with one line in
+    /// the log, where glommio cannot start.
     Glommio,
     /// A plain thread.
     Bare,
@@ -63,14 +63,15 @@ pub struct ShardConfig {
     /// The CPUs to pin shards to, assigned round-robin. `None` disables pinning.
     pub cpus: Option<Vec<usize>>,
     /// The addresses to listen on. Every shard has its own socket for each address (SO_REUSEPORT).
-    /// Port 0 selects a free port, which [`crate::Handle::local_addrs`] reports.
+    /// Port 0 selects a free port, which [`crate::ShardsHandle::local_addrs`] reports.
     pub listeners: Vec<SocketAddr>,
     /// How long an idle shard polls for work before it sleeps.
     pub spin: Duration,
     /// How long a shard whose poll has found no work lets new work accumulate. Only its timers end
     /// that pause early. With zero, new work wakes the shard at once.
     pub coalesce: Duration,
-    /// Bytes of chunk memory of each shard ([`crate::Core::pool`]); taken from the system as used.
+    /// Bytes of chunk memory of each shard ([`crate::Reactor::pool`]); taken from the system as
+    /// used.
     pub memory: usize,
     /// The number of large receive buffers per shard, which busy connections use.
     pub receive_buffers: u16,
@@ -85,9 +86,9 @@ pub struct ShardConfig {
     pub ring_entries: u32,
     /// The backend. `None` means io_uring if it works, and otherwise epoll. The process then logs
     /// one warning, and its later shards go straight to epoll.
-    pub backend: Option<Backend>,
+    pub backend: Option<ReactorBackend>,
     /// What the loop runs on.
-    pub host: Host,
+    pub host: EventLoopHost,
     /// When to send without a copy.
     pub zero_copy: ZeroCopy,
     /// The maximum number of connections per shard. Further ones are accepted and closed at once.
@@ -98,7 +99,7 @@ pub struct ShardConfig {
     /// The bytes of chunk memory per shard that may be registered with the ring, which saves the
     /// kernel from pinning pages for every write. 0 disables registration.
     pub registered_bytes_max: usize,
-    /// The most threads for [`crate::Core::blocking_unordered`], for all shards together. They
+    /// The most threads for [`crate::Reactor::blocking_unordered`], for all shards together. They
     /// mostly wait for flushes, and a file system completes concurrent flushes together.
     pub unordered_helpers: usize,
     /// How many disks the shards use. Each of several disks gets helper threads of its own.
@@ -135,7 +136,7 @@ impl Default for ShardConfig {
             receive_small_buffer_bytes: 16 << 10,
             ring_entries: 1024,
             backend: None,
-            host: if cfg!(feature = "glommio") { Host::Glommio } else { Host::Bare },
+            host: if cfg!(feature = "glommio") { EventLoopHost::Glommio } else { EventLoopHost::Bare },
             zero_copy: ZeroCopy::Never,
             connections_max: 16_384,
             lane_messages: 1024,

@@ -5,12 +5,12 @@
 
 use std::os::fd::RawFd;
 
-use crate::buf::Landing;
-use crate::output::Output;
+use crate::buf::ReceiveChunk;
+use crate::output::OutputQueue;
 use crate::seam::Socket;
 use crate::service::ConnId;
-use crate::tls::channel::Channel;
-use crate::uring::Group;
+use crate::tls::channel::TlsChannel;
+use crate::uring::BufferGroupId;
 
 /// How many bits of a slot's generation go into a ring key. The key's 56 bits also hold the 32-bit
 /// slot index.
@@ -18,7 +18,7 @@ const KEY_GENERATION_BITS: u32 = 24;
 
 /// A connection's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum ConnPhase {
     /// Being connected.
     Connecting,
     /// In use.
@@ -31,7 +31,7 @@ pub(crate) enum Phase {
 
 /// The state of a connection's receive operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Receiving {
+pub(crate) enum ReceiveState {
     /// No receive is in flight.
     Off,
     /// A receive is in flight.
@@ -46,15 +46,15 @@ pub(crate) enum Receiving {
 #[derive(Debug)]
 pub(crate) struct Conn {
     pub(crate) socket: Socket,
-    pub(crate) phase: Phase,
-    pub(crate) receiving: Receiving,
-    pub(crate) group: Group,
+    pub(crate) phase: ConnPhase,
+    pub(crate) receiving: ReceiveState,
+    pub(crate) group: BufferGroupId,
     /// Consecutive receives that suited the other buffer size better.
     pub(crate) misfits: u8,
     /// The turn since which the connection has found no receive buffer.
     pub(crate) starved_since: Option<u64>,
     /// The buffer for the next received bytes, if any. It is `None` while the ring owns the buffer.
-    pub(crate) landing: Option<Landing>,
+    pub(crate) landing: Option<ReceiveChunk>,
     /// How many more receives are single-shot, because the service is likely to request a landing.
     pub(crate) heads: u8,
     /// True if a listener accepted the connection, false if this shard initiated it.
@@ -63,7 +63,7 @@ pub(crate) struct Conn {
     pub(crate) ended: bool,
     /// Bytes that arrived while paused.
     pub(crate) stash: Vec<u8>,
-    pub(crate) output: Output,
+    pub(crate) output: OutputQueue,
     /// The size of the send in flight; 0 if there is none.
     pub(crate) sending: usize,
     /// The bytes of the zero-copy sends whose memory the kernel has not released yet.
@@ -76,30 +76,30 @@ pub(crate) struct Conn {
     /// Whether the connection is in the list of connections with new output.
     pub(crate) dirty: bool,
     /// Present if the connection uses TLS. `stash` and `output` hold plaintext even then.
-    pub(crate) tls: Option<Box<Channel>>,
+    pub(crate) tls: Option<Box<TlsChannel>>,
 }
 
 impl Conn {
-    pub(crate) fn new(socket: Socket, phase: Phase) -> Conn {
+    pub(crate) fn new(socket: Socket, phase: ConnPhase) -> Conn {
         Conn {
             socket,
             phase,
-            receiving: Receiving::Off,
-            group: Group::Small,
+            receiving: ReceiveState::Off,
+            group: BufferGroupId::Small,
             misfits: 0,
             starved_since: None,
             landing: None,
             heads: 0,
-            is_accepted: phase == Phase::Open,
+            is_accepted: phase == ConnPhase::Open,
             paused: false,
             ended: false,
             stash: Vec::new(),
-            output: Output::default(),
+            output: OutputQueue::default(),
             sending: 0,
             lent: 0,
             sent: 0,
             is_copied: None,
-            connecting: phase == Phase::Connecting,
+            connecting: phase == ConnPhase::Connecting,
             dirty: false,
             tls: None,
         }
@@ -120,7 +120,7 @@ impl Conn {
 
     /// Whether the ring holds an operation of this connection.
     pub(crate) fn in_ring(&self) -> bool {
-        let receives = matches!(self.receiving, Receiving::On | Receiving::Stopping);
+        let receives = matches!(self.receiving, ReceiveState::On | ReceiveState::Stopping);
         receives || self.sending > 0 || self.lent > 0 || self.connecting
     }
 
@@ -136,12 +136,12 @@ impl Conn {
 
     /// Whether the service may use it.
     pub(crate) fn is_open(&self) -> bool {
-        matches!(self.phase, Phase::Open | Phase::Connecting)
+        matches!(self.phase, ConnPhase::Open | ConnPhase::Connecting)
     }
 }
 
 #[derive(Debug)]
-struct Slot {
+struct ConnSlot {
     generation: u32,
     conn: Box<Conn>,
 }
@@ -149,7 +149,7 @@ struct Slot {
 /// A shard's connections, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Conns {
-    slots: slab::Slab<Slot>,
+    slots: slab::Slab<ConnSlot>,
     /// The generation of the newest connection.
     generation: u32,
 }
@@ -161,12 +161,12 @@ impl Conns {
 
     pub(crate) fn insert(&mut self, conn: Conn) -> ConnId {
         self.generation = self.generation.wrapping_add(1);
-        let index = self.slots.insert(Slot { generation: self.generation, conn: Box::new(conn) });
+        let index = self.slots.insert(ConnSlot { generation: self.generation, conn: Box::new(conn) });
         ConnId { index: index as u32, generation: self.generation }
     }
 
     pub(crate) fn remove(&mut self, id: ConnId) -> Box<Conn> {
-        let Slot { generation, conn } = self.slots.remove(id.index as usize);
+        let ConnSlot { generation, conn } = self.slots.remove(id.index as usize);
         assert!(generation == id.generation, "a connection is removed once");
         assert!(!conn.in_ring(), "nothing of a removed connection is in the ring");
         conn
@@ -210,7 +210,7 @@ mod tests {
 
     fn conn() -> Conn {
         let fd: std::os::fd::OwnedFd = std::fs::File::open("/dev/null").unwrap().into();
-        Conn::new(fd.into(), Phase::Open)
+        Conn::new(fd.into(), ConnPhase::Open)
     }
 
     #[test]

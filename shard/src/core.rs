@@ -1,4 +1,4 @@
-//! [`Core`]: the interface through which a service uses its shard.
+//! [`Reactor`]: the interface through which a service uses its shard.
 //!
 //! Invariant: nothing here calls back into the service. Effects of a call, such as a closed
 //! connection, are queued and delivered later in the turn.
@@ -11,31 +11,31 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::buf::{Landing, Pool, ReadBuf, Slice, WriteRange};
+use crate::buf::{ReceiveChunk, BufferPool, ReadBuf, Slice, WriteRange};
 use crate::bus::Bus;
 use crate::clock::Clock;
 use crate::config::{ShardConfig, ZeroCopy};
-use crate::conn::{Conn, Conns, Phase, Receiving};
+use crate::conn::{Conn, Conns, ConnPhase, ReceiveState};
 use crate::fs::File;
-use crate::helper::{Helpers, Queue};
+use crate::helper::{JobRunners, JobQueue};
 use crate::mailbox::Mailbox;
-use crate::output::Spares;
+use crate::output::SpareBuffers;
 use crate::seam::{Ring, Socket};
 use crate::service::{CloseReason, ConnId, ShardId};
-use crate::stats::{self, CoreStats, Counts};
+use crate::stats::{self, CoreStats, IoCounts};
 use crate::tls::channel;
-use crate::tls::channel::Stage;
+use crate::tls::channel::TlsStage;
 use crate::tls::handshakes::Handshakes;
-use crate::uring::{Group, Lent};
+use crate::uring::{BufferGroupId, LentBuffer};
 
 /// The size in bytes of a request's first receive, when the rest of the request is likely to go
-/// into a [`Landing`].
+/// into a [`ReceiveChunk`].
 const HEAD_BYTES: usize = 4 << 10;
 /// After this many receives without a landing, the connection returns to normal receives.
 const HEADS_MAX: u8 = 4;
 
 /// One end of a connection between two threads of this process. It has no address, so no other
-/// process can reach it. See [`Core::adopt`].
+/// process can reach it. See [`Reactor::adopt`].
 #[derive(Debug)]
 pub struct Pipe(Socket);
 
@@ -57,7 +57,7 @@ impl From<UnixStream> for Pipe {
 }
 
 /// A listening socket of this shard.
-pub(crate) struct Listening {
+pub(crate) struct ListeningSocket {
     /// Its index in the configuration.
     pub(crate) index: usize,
     pub(crate) socket: Socket,
@@ -65,7 +65,7 @@ pub(crate) struct Listening {
 
 /// The settings from `ShardConfig` that the running loop needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct ShardLimits {
     pub(crate) connections_max: usize,
     pub(crate) small_buffer_bytes: usize,
     pub(crate) large_buffers: usize,
@@ -74,9 +74,9 @@ pub(crate) struct Limits {
     pub(crate) coalesce: Duration,
 }
 
-impl Limits {
-    pub(crate) fn of(config: &ShardConfig) -> Limits {
-        Limits {
+impl ShardLimits {
+    pub(crate) fn of(config: &ShardConfig) -> ShardLimits {
+        ShardLimits {
             connections_max: config.connections_max,
             small_buffer_bytes: config.receive_small_buffer_bytes,
             large_buffers: usize::from(config.receive_buffers),
@@ -89,7 +89,7 @@ impl Limits {
 
 /// Work that the service's calls have queued for later in the turn.
 #[derive(Default)]
-pub(crate) struct Deferred {
+pub(crate) struct DeferredWork {
     /// Connections with something new to send.
     pub(crate) dirty: Vec<ConnId>,
     /// Closed connections that have not been reported to the service yet.
@@ -101,57 +101,57 @@ pub(crate) struct Deferred {
 }
 
 /// A shard, as its service sees it.
-pub struct Core<M> {
+pub struct Reactor<M> {
     pub(crate) ring: Ring,
     pub(crate) conns: Conns,
-    pub(crate) spares: Spares,
+    pub(crate) spares: SpareBuffers,
     pub(crate) bus: Bus<M>,
     pub(crate) mailbox: Arc<Mailbox<M>>,
-    pub(crate) listening: Vec<Listening>,
-    pub(crate) limits: Limits,
-    pub(crate) counts: Counts,
+    pub(crate) listening: Vec<ListeningSocket>,
+    pub(crate) limits: ShardLimits,
+    pub(crate) counts: IoCounts,
     pub(crate) wake_at: Option<Instant>,
     pub(crate) stopping: bool,
-    pub(crate) deferred: Deferred,
+    pub(crate) deferred: DeferredWork,
     /// Bytes that arrived for paused connections.
     pub(crate) stashed: usize,
-    /// See [`Core::throttle_receives`].
+    /// See [`Reactor::throttle_receives`].
     is_throttled: bool,
     /// Connections that wait for receive buffers, ordered by the turn since which they wait.
     pub(crate) starved: VecDeque<(u64, ConnId)>,
     /// Sockets of ended connections, closed once every operation that uses them is submitted.
     pub(crate) sockets_to_close: Vec<Socket>,
-    pool: Pool,
-    pub(crate) helpers: Helpers,
+    pool: BufferPool,
+    pub(crate) helpers: JobRunners,
     pub(crate) handshakes: Handshakes<ConnId>,
     pub(crate) clock: Clock,
 }
 
-/// The parts a [`Core`] is made of.
+/// The parts a [`Reactor`] is made of.
 pub(crate) struct CoreComponents<M> {
     pub(crate) ring: Ring,
     pub(crate) bus: Bus<M>,
     pub(crate) mailbox: Arc<Mailbox<M>>,
-    pub(crate) helpers: Helpers,
-    pub(crate) pool: Pool,
-    pub(crate) listening: Vec<Listening>,
-    pub(crate) limits: Limits,
+    pub(crate) helpers: JobRunners,
+    pub(crate) pool: BufferPool,
+    pub(crate) listening: Vec<ListeningSocket>,
+    pub(crate) limits: ShardLimits,
 }
 
-impl<M: Send + 'static> Core<M> {
-    pub(crate) fn new(parts: CoreComponents<M>) -> Core<M> {
-        Core {
+impl<M: Send + 'static> Reactor<M> {
+    pub(crate) fn new(parts: CoreComponents<M>) -> Reactor<M> {
+        Reactor {
             ring: parts.ring,
             conns: Conns::default(),
-            spares: Spares::default(),
+            spares: SpareBuffers::default(),
             bus: parts.bus,
             mailbox: parts.mailbox,
             listening: parts.listening,
             limits: parts.limits,
-            counts: Counts::default(),
+            counts: IoCounts::default(),
             wake_at: None,
             stopping: false,
-            deferred: Deferred::default(),
+            deferred: DeferredWork::default(),
             stashed: 0,
             is_throttled: false,
             starved: VecDeque::new(),
@@ -184,7 +184,7 @@ impl<M: Send + 'static> Core<M> {
         self.clock.now
     }
 
-    /// Reads the clock again, to measure work within a turn. [`Core::now`] is cheaper.
+    /// Reads the clock again, to measure work within a turn. [`Reactor::now`] is cheaper.
     pub fn read_clock(&self) -> Instant {
         crate::seam::now()
     }
@@ -201,7 +201,7 @@ impl<M: Send + 'static> Core<M> {
     }
 
     /// Chunk memory of this shard.
-    pub fn pool(&mut self) -> &mut Pool {
+    pub fn pool(&mut self) -> &mut BufferPool {
         &mut self.pool
     }
 
@@ -221,7 +221,7 @@ impl<M: Send + 'static> Core<M> {
 
     /// The shard's counters. This costs a system call.
     pub fn stats(&self) -> CoreStats {
-        let Counts { turns, turns_busy, messages, wakeups, connections_refused, sent, copied } =
+        let IoCounts { turns, turns_busy, messages, wakeups, connections_refused, sent, copied } =
             self.counts;
         CoreStats {
             cpu: stats::thread_cpu(),
@@ -246,7 +246,7 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// Like [`Core::send`], but a large vector is queued without a copy.
+    /// Like [`Reactor::send`], but a large vector is queued without a copy.
     pub fn send_owned(&mut self, conn: ConnId, bytes: Vec<u8>) {
         if let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) {
             found.output.push_owned(bytes, &mut self.spares);
@@ -254,7 +254,7 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// Sends bytes without copying them, in order with [`Core::send`]; they are kept until sent.
+    /// Sends bytes without copying them, in order with [`Reactor::send`]; they are kept until sent.
     pub fn send_slice(&mut self, conn: ConnId, slice: Slice) {
         if let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) {
             found.output.push_slice(slice);
@@ -289,7 +289,7 @@ impl<M: Send + 'static> Core<M> {
     /// Receives a connection's next bytes into `landing`, without a copy if possible, and then
     /// calls [`crate::Service::landed`], even if the connection is paused meanwhile. Call it while
     /// handling received bytes.
-    pub fn land(&mut self, conn: ConnId, landing: Landing) {
+    pub fn land(&mut self, conn: ConnId, landing: ReceiveChunk) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
         found.landing = Some(landing);
         // The kernel cannot decrypt, so with TLS the receive goes on and its plaintext is copied.
@@ -302,17 +302,17 @@ impl<M: Send + 'static> Core<M> {
     /// Keeps a part of the bytes that [`crate::Service::received`] is handling, without a copy.
     /// Returns `None` if the caller has to copy them: when they do not lie in a receive buffer of
     /// io_uring, or when too many buffers are lent already.
-    pub fn lend(&mut self, bytes: &[u8]) -> Option<Lent> {
+    pub fn lend(&mut self, bytes: &[u8]) -> Option<LentBuffer> {
         let Ring::Uring(ring) = &mut self.ring else { return None };
         ring.lend(bytes)
     }
 
-    /// Pauses receiving. `received` is not called until [`Core::resume`]. Bytes that the kernel
+    /// Pauses receiving. `received` is not called until [`Reactor::resume`]. Bytes that the kernel
     /// still delivers are buffered until then.
     pub fn pause(&mut self, conn: ConnId) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| !found.paused) else { return };
         found.paused = true;
-        if found.receiving == Receiving::On {
+        if found.receiving == ReceiveState::On {
             self.deferred.pausing.push(conn);
         }
     }
@@ -355,12 +355,12 @@ impl<M: Send + 'static> Core<M> {
     /// its TLS handshake, is closed at once.
     pub fn close(&mut self, conn: ConnId) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
-        if let Some(tls) = found.tls.as_mut().filter(|tls| tls.stage == Stage::Established) {
-            tls.stage = Stage::Closing;
+        if let Some(tls) = found.tls.as_mut().filter(|tls| tls.stage == TlsStage::Established) {
+            tls.stage = TlsStage::Closing;
         }
         let is_handshaking = found.tls.as_ref().is_some_and(|tls| tls.is_handshaking());
-        if !found.is_flushed() && found.phase == Phase::Open && !is_handshaking {
-            found.phase = Phase::Flushing;
+        if !found.is_flushed() && found.phase == ConnPhase::Open && !is_handshaking {
+            found.phase = ConnPhase::Flushing;
             self.mark_dirty(conn);
         } else {
             self.end(conn, CloseReason::Local);
@@ -372,8 +372,8 @@ impl<M: Send + 'static> Core<M> {
         self.end(conn, CloseReason::Local);
     }
 
-    /// Like [`Core::abort`], but also takes back the output that the kernel has not delivered. The
-    /// kernel would otherwise go on trying for minutes.
+    /// Like [`Reactor::abort`], but also takes back the output that the kernel has not delivered.
+    /// The kernel would otherwise go on trying for minutes.
     pub fn revoke(&mut self, conn: ConnId) {
         if let Some(found) = self.conns.get(conn)
             && found.socket.unacknowledged_bytes() > 0
@@ -386,20 +386,20 @@ impl<M: Send + 'static> Core<M> {
     /// Connects to a peer. [`crate::Service::connected`] or [`crate::Service::closed`] reports the
     /// outcome. Output that is queued before then is sent once the connection is established.
     pub fn connect(&mut self, to: SocketAddr) -> io::Result<ConnId> {
-        let conn = self.conns.insert(Conn::new(Socket::outgoing(to)?, Phase::Connecting));
+        let conn = self.conns.insert(Conn::new(Socket::outgoing(to)?, ConnPhase::Connecting));
         let fd = self.conns.get(conn).map(Conn::descriptor).expect("just inserted");
         self.ring.connect(Conns::key(conn), fd, to);
         Ok(conn)
     }
 
-    /// Whether the peer's machine has yet to answer a [`Core::connect`].
+    /// Whether the peer's machine has yet to answer a [`Reactor::connect`].
     pub fn is_connecting(&self, conn: ConnId) -> bool {
-        self.conns.get(conn).is_some_and(|found| found.phase == Phase::Connecting)
+        self.conns.get(conn).is_some_and(|found| found.phase == ConnPhase::Connecting)
     }
 
     /// Makes one end of a [`Pipe`] a connection of this shard. It is established at once.
     pub fn adopt(&mut self, Pipe(socket): Pipe) -> ConnId {
-        let conn = self.conns.insert(Conn::new(socket, Phase::Open));
+        let conn = self.conns.insert(Conn::new(socket, ConnPhase::Open));
         self.arm(conn);
         conn
     }
@@ -432,7 +432,7 @@ impl<M: Send + 'static> Core<M> {
     /// Runs a job on a helper thread, after this shard's earlier jobs. The result arrives as a
     /// message from this shard itself. A job must not panic.
     pub fn blocking(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.helpers.of(None, Queue::Ordered).give(&self.mailbox, job);
+        self.helpers.of(None, JobQueue::Ordered).give(&self.mailbox, job);
     }
 
     /// Returns a function with which any thread can send this shard one message. The message
@@ -447,16 +447,17 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// Like [`Core::blocking`], but on the shared thread pool: jobs run concurrently, in any order.
+    /// Like [`Reactor::blocking`], but on the shared thread pool: jobs run concurrently, in any
+    /// order.
     pub fn blocking_unordered(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.helpers.of(None, Queue::Unordered).give(&self.mailbox, job);
+        self.helpers.of(None, JobQueue::Unordered).give(&self.mailbox, job);
     }
 
-    /// Like [`Core::blocking`], but on the threads of one of the [disks](ShardConfig::disks).
+    /// Like [`Reactor::blocking`], but on the threads of one of the [disks](ShardConfig::disks).
     pub fn blocking_on_disk(
         &mut self,
         disk: usize,
-        queue: Queue,
+        queue: JobQueue,
         job: Box<dyn FnOnce() -> M + Send>,
     ) {
         self.helpers.of(Some(disk), queue).give(&self.mailbox, job);
@@ -474,7 +475,7 @@ impl<M: Send + 'static> Core<M> {
     }
 }
 
-impl<M> Core<M> {
+impl<M> Reactor<M> {
     pub(crate) fn mark_dirty(&mut self, conn: ConnId) {
         if let Some(found) = self.conns.get_mut(conn)
             && !found.dirty
@@ -489,34 +490,34 @@ impl<M> Core<M> {
         let Some(found) = self.conns.get_mut(conn) else { return };
         let stage = found.tls.as_ref().map(|tls| tls.stage);
         let is_held = match stage {
-            Some(Stage::Handshaking) => false,
-            Some(Stage::Computing) => true,
+            Some(TlsStage::Handshaking) => false,
+            Some(TlsStage::Computing) => true,
             _ => found.paused && found.landing.is_none(),
         };
-        if found.phase != Phase::Open || is_held || found.ended || found.receiving != Receiving::Off
+        if found.phase != ConnPhase::Open || is_held || found.ended || found.receiving != ReceiveState::Off
         {
             return;
         }
-        found.receiving = Receiving::On;
+        found.receiving = ReceiveState::On;
         let key = Conns::key(conn);
         let fd = found.descriptor();
-        if stage.is_some_and(|stage| stage == Stage::Handshaking || found.paused) {
+        if stage.is_some_and(|stage| stage == TlsStage::Handshaking || found.paused) {
             // The next bytes may end the handshake's step or the landing, and then none may follow.
-            self.ring.receive_once(key, fd, Group::Small, self.limits.small_buffer_bytes);
+            self.ring.receive_once(key, fd, BufferGroupId::Small, self.limits.small_buffer_bytes);
         } else if let Some(landing) = found.landing.take_if(|_| stage.is_none()) {
             self.ring.land(key, fd, landing);
         } else if found.heads > 0 {
             found.heads -= 1;
-            self.ring.receive_once(key, fd, Group::Small, HEAD_BYTES);
+            self.ring.receive_once(key, fd, BufferGroupId::Small, HEAD_BYTES);
         } else if self.is_throttled && found.is_accepted {
-            self.ring.receive_once(key, fd, Group::Small, self.limits.small_buffer_bytes);
+            self.ring.receive_once(key, fd, BufferGroupId::Small, self.limits.small_buffer_bytes);
         } else {
             self.ring.receive(key, fd, found.group);
         }
     }
 
     /// Moves a connection to another buffer group by stopping its receive, which then restarts.
-    pub(crate) fn move_to(&mut self, conn: ConnId, group: Group) {
+    pub(crate) fn move_to(&mut self, conn: ConnId, group: BufferGroupId) {
         let Some(found) = self.conns.get_mut(conn) else { return };
         found.misfits = 0;
         found.group = group;
@@ -527,9 +528,9 @@ impl<M> Core<M> {
     /// wanted. A receive into a landing is not cancelled, because its memory is already reserved.
     fn stop_receive(&mut self, conn: ConnId) {
         if let Some(found) = self.conns.get_mut(conn)
-            && found.receiving == Receiving::On
+            && found.receiving == ReceiveState::On
         {
-            found.receiving = Receiving::Stopping;
+            found.receiving = ReceiveState::Stopping;
             self.ring.cancel_receive(Conns::key(conn), found.descriptor());
         }
     }
@@ -546,16 +547,16 @@ impl<M> Core<M> {
 
     fn take_down(&mut self, conn: ConnId, mut why: Option<CloseReason>) {
         let Some(found) = self.conns.get_mut(conn) else { return };
-        if found.phase == Phase::Dead {
+        if found.phase == ConnPhase::Dead {
             return;
         }
-        found.phase = Phase::Dead;
+        found.phase = ConnPhase::Dead;
         found.landing = None;
         self.stashed -= std::mem::take(&mut found.stash).len();
         found.output.clear(&mut self.spares);
         if let Some(tls) = found.tls.take() {
             self.handshakes.held_bytes -= tls.held_bytes();
-            if let Stage::Failed(failure) = tls.stage {
+            if let TlsStage::Failed(failure) = tls.stage {
                 why = why.and(Some(CloseReason::Tls(failure)));
             }
         }
@@ -577,7 +578,7 @@ impl<M> Core<M> {
 
     /// Frees a closed connection once it has no operation left in the ring.
     pub(crate) fn free_if_done(&mut self, conn: ConnId) {
-        let done = self.conns.get(conn).is_some_and(|c| c.phase == Phase::Dead && !c.in_ring());
+        let done = self.conns.get(conn).is_some_and(|c| c.phase == ConnPhase::Dead && !c.in_ring());
         if done {
             self.sockets_to_close.push(self.conns.remove(conn).socket);
         }
@@ -592,7 +593,7 @@ impl<M> Core<M> {
         for conn in dirty.drain(..) {
             let Some(found) = self.conns.get_mut(conn) else { continue };
             found.dirty = false;
-            let sends = matches!(found.phase, Phase::Open | Phase::Flushing);
+            let sends = matches!(found.phase, ConnPhase::Open | ConnPhase::Flushing);
             if !sends || found.sending > 0 {
                 continue;
             }
@@ -602,7 +603,7 @@ impl<M> Core<M> {
                         found.sending = batch.bytes();
                         self.ring.send(Conns::key(conn), found.descriptor(), batch, false);
                     }
-                    Ok(None) if found.phase == Phase::Open => {}
+                    Ok(None) if found.phase == ConnPhase::Open => {}
                     Ok(None) => self.end(conn, CloseReason::Local),
                     Err(why) => self.end(conn, CloseReason::Tls(why)),
                 }
@@ -625,7 +626,7 @@ impl<M> Core<M> {
     pub(crate) fn stop_paused(&mut self) {
         let mut pausing = std::mem::take(&mut self.deferred.pausing);
         for conn in pausing.drain(..) {
-            if self.conns.get(conn).is_some_and(|it| it.paused && it.phase != Phase::Dead) {
+            if self.conns.get(conn).is_some_and(|it| it.paused && it.phase != ConnPhase::Dead) {
                 self.stop_receive(conn);
             }
         }
@@ -637,8 +638,8 @@ impl<M> Core<M> {
         for _ in 0..self.starved.len().min(self.limits.large_buffers) {
             let Some((_, conn)) = self.starved.pop_front() else { break };
             let Some(found) = self.conns.get_mut(conn) else { continue };
-            if found.receiving == Receiving::Starved {
-                found.receiving = Receiving::Off;
+            if found.receiving == ReceiveState::Starved {
+                found.receiving = ReceiveState::Off;
                 self.arm(conn);
             }
         }

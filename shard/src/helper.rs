@@ -26,55 +26,55 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// How a blocking job waits for its turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Queue {
+pub enum JobQueue {
     /// The job runs after the shard's earlier jobs of this kind.
     Ordered,
     /// The job may run at the same time as others.
     Unordered,
-    /// Like [`Queue::Ordered`], but on a thread of low CPU priority. A stop waits only for the job
-    /// that is running, so such jobs should be short.
+    /// Like [`JobQueue::Ordered`], but on a thread of low CPU priority. A stop waits only for the
+    /// job that is running, so such jobs should be short.
     Background,
-    /// Like [`Queue::Unordered`], but on other threads. It is for the few jobs that clients wait
+    /// Like [`JobQueue::Unordered`], but on other threads. It is for the few jobs that clients wait
     /// for, which must not queue behind jobs that flush.
     Urgent,
 }
 
 /// The helpers that run the jobs of one shard.
-pub(crate) struct Helpers {
-    /// A helper for each [`Queue`]. The first group serves everything but the disks. If there are
-    /// several disks, a group for each follows, so that one which hangs holds up no other job.
-    pub(crate) groups: Vec<[Helper; 4]>,
+pub(crate) struct JobRunners {
+    /// A helper for each [`JobQueue`]. The first group serves everything but the disks. If there
+    /// are several disks, a group for each follows, so that one which hangs holds up no other job.
+    pub(crate) groups: Vec<[JobRunner; 4]>,
     /// Computes this shard's TLS handshakes.
-    pub(crate) handshakes: Helper,
+    pub(crate) handshakes: JobRunner,
 }
 
-impl Helpers {
+impl JobRunners {
     /// How many groups a shard with this many disks has.
     pub(crate) fn group_count(disks: usize) -> usize {
         if disks > 1 { 1 + disks } else { 1 }
     }
 
-    pub(crate) fn of(&self, disk: Option<usize>, queue: Queue) -> &Helper {
+    pub(crate) fn of(&self, disk: Option<usize>, queue: JobQueue) -> &JobRunner {
         let group = disk.filter(|_| self.groups.len() > 1).map_or(0, |disk| 1 + disk);
         &self.groups[group][queue as usize]
     }
 }
 
 /// Runs blocking jobs for one shard.
-pub(crate) enum Helper {
+pub(crate) enum JobRunner {
     /// Runs one job at a time. A pool with a thread for each such helper never makes one of them
     /// wait for another.
-    Ordered(Arc<Threads>, Arc<Sequence>),
+    Ordered(Arc<ThreadPool>, Arc<OrderedJobs>),
     /// Runs jobs at the same time, as far as the pool has threads.
-    Unordered(Arc<Threads>),
+    Unordered(Arc<ThreadPool>),
     #[cfg(feature = "sim")]
     Simulated(crate::sim::Helper),
 }
 
-impl Helper {
+impl JobRunner {
     /// A helper that runs its jobs on `threads`, in order.
-    pub(crate) fn ordered(threads: &Arc<Threads>) -> Helper {
-        Helper::Ordered(threads.clone(), Arc::default())
+    pub(crate) fn ordered(threads: &Arc<ThreadPool>) -> JobRunner {
+        JobRunner::Ordered(threads.clone(), Arc::default())
     }
 
     /// Queues `job`. Its result is posted to `mailbox`. The jobs of a stopped shard are skipped.
@@ -92,30 +92,30 @@ impl Helper {
             })
         };
         match self {
-            Helper::Ordered(threads, sequence) => sequence.push(threads, posting(job)),
-            Helper::Unordered(threads) => threads.push(posting(job)),
+            JobRunner::Ordered(threads, sequence) => sequence.push(threads, posting(job)),
+            JobRunner::Unordered(threads) => threads.push(posting(job)),
             #[cfg(feature = "sim")]
-            Helper::Simulated(helper) => helper.give(mailbox.clone(), job),
+            JobRunner::Simulated(helper) => helper.give(mailbox.clone(), job),
         }
     }
 
     /// Queues a job that only computes, and delivers its result itself.
     pub(crate) fn compute(&self, job: Job) {
         match self {
-            Helper::Ordered(threads, sequence) => sequence.push(threads, job),
-            Helper::Unordered(threads) => threads.push(job),
+            JobRunner::Ordered(threads, sequence) => sequence.push(threads, job),
+            JobRunner::Unordered(threads) => threads.push(job),
             #[cfg(feature = "sim")]
-            Helper::Simulated(_) => job(),
+            JobRunner::Simulated(_) => job(),
         }
     }
 }
 
 /// The waiting jobs of an ordered helper. `None` means that no thread works for the helper.
 #[derive(Default)]
-pub(crate) struct Sequence(Mutex<Option<VecDeque<Job>>>);
+pub(crate) struct OrderedJobs(Mutex<Option<VecDeque<Job>>>);
 
-impl Sequence {
-    fn push(self: &Arc<Self>, threads: &Threads, job: Job) {
+impl OrderedJobs {
+    fn push(self: &Arc<Self>, threads: &ThreadPool, job: Job) {
         let mut waiting = lock(&self.0);
         let needs_thread = waiting.is_none();
         waiting.get_or_insert_default().push_back(job);
@@ -137,21 +137,21 @@ impl Sequence {
 }
 
 /// A pool of threads that take jobs from one queue. Dropping it waits for the queued jobs.
-pub(crate) struct Threads(Arc<Pool>);
+pub(crate) struct ThreadPool(Arc<SharedPool>);
 
-struct Pool {
+struct SharedPool {
     name: &'static str,
     threads_max: usize,
     /// Runs first on each new thread.
     prepare: fn(),
-    state: Mutex<State>,
+    state: Mutex<PoolState>,
     /// Signals a new job, or that the pool was dropped.
     work: Condvar,
     /// Signals that a thread has ended.
     ended: Condvar,
 }
 
-struct State {
+struct PoolState {
     jobs: VecDeque<Job>,
     threads: usize,
     /// The threads that run a job.
@@ -162,15 +162,15 @@ struct State {
     has_panicked: bool,
 }
 
-impl Threads {
+impl ThreadPool {
     /// Starts a pool with 1 thread, which may grow to `threads_max`. Call this from a thread that
     /// is not pinned.
     pub(crate) fn start(
         name: &'static str,
         threads_max: usize,
         prepare: fn(),
-    ) -> io::Result<Arc<Threads>> {
-        let state = Mutex::new(State {
+    ) -> io::Result<Arc<ThreadPool>> {
+        let state = Mutex::new(PoolState {
             jobs: VecDeque::new(),
             threads: 1,
             busy: 0,
@@ -178,7 +178,7 @@ impl Threads {
             is_dropped: false,
             has_panicked: false,
         });
-        let pool = Arc::new(Pool {
+        let pool = Arc::new(SharedPool {
             name,
             threads_max,
             prepare,
@@ -187,7 +187,7 @@ impl Threads {
             ended: Condvar::new(),
         });
         pool.spawn()?;
-        Ok(Arc::new(Threads(pool)))
+        Ok(Arc::new(ThreadPool(pool)))
     }
 
     /// Queues a job.
@@ -200,7 +200,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for ThreadPool {
     fn drop(&mut self) {
         let mut state = lock(&self.0.state);
         state.is_dropped = true;
@@ -209,8 +209,8 @@ impl Drop for Threads {
     }
 }
 
-impl Pool {
-    /// Starts a thread that [`State::threads`] already counts.
+impl SharedPool {
+    /// Starts a thread that [`PoolState::threads`] already counts.
     fn spawn(self: &Arc<Self>) -> io::Result<()> {
         let pool = self.clone();
         let run = move || {
@@ -253,7 +253,7 @@ impl Pool {
         }
     }
 
-    fn grow_if_exhausted(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+    fn grow_if_exhausted(self: &Arc<Self>, mut state: MutexGuard<'_, PoolState>) {
         if state.busy < state.threads {
             return;
         }
@@ -284,13 +284,13 @@ mod tests {
     /// Only ends a test that hangs.
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn count(threads: &Threads) -> usize {
+    fn count(threads: &ThreadPool) -> usize {
         lock(&threads.0.state).threads
     }
 
     #[test]
     fn a_pool_grows_to_its_limit_while_jobs_block_and_shrinks_afterwards() {
-        let threads = Threads::start("test", 8, || {}).unwrap();
+        let threads = ThreadPool::start("test", 8, || {}).unwrap();
         assert_eq!(count(&threads), 1);
         let release = Arc::new(Barrier::new(9));
         let (started, starts) = channel();
@@ -301,7 +301,7 @@ mod tests {
                 started.send(()).unwrap();
                 release.wait();
             };
-            Arc::new(Sequence::default()).push(&threads, Box::new(job));
+            Arc::new(OrderedJobs::default()).push(&threads, Box::new(job));
         }
         for _ in 0..8 {
             starts.recv_timeout(TIMEOUT).unwrap();
@@ -324,9 +324,9 @@ mod tests {
 
     #[test]
     fn each_sequence_keeps_its_order_and_dropping_the_pool_waits_for_all_jobs() {
-        let threads = Threads::start("test", 4, || {}).unwrap();
+        let threads = ThreadPool::start("test", 4, || {}).unwrap();
         let helpers =
-            [(); 4].map(|()| (Arc::new(Sequence::default()), Arc::new(Mutex::new(Vec::new()))));
+            [(); 4].map(|()| (Arc::new(OrderedJobs::default()), Arc::new(Mutex::new(Vec::new()))));
         for number in 0..5_000 {
             for (sequence, done) in &helpers {
                 let done = done.clone();

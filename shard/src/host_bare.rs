@@ -4,7 +4,7 @@ use std::io;
 
 use crate::idle::{PollHistory, wait_for_work};
 use crate::service::Service;
-use crate::turn::{Shard, Turn};
+use crate::turn::{Shard, TurnOutcome};
 
 /// Runs until the shard stops.
 pub(crate) fn run<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
@@ -12,9 +12,9 @@ pub(crate) fn run<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
     shard.watch_mailbox();
     loop {
         match shard.turn()? {
-            Turn::Busy => {}
-            Turn::Stop => return Ok(()),
-            Turn::Idle => wait_for_work(shard, &mut polls)?,
+            TurnOutcome::Busy => {}
+            TurnOutcome::Stop => return Ok(()),
+            TurnOutcome::Idle => wait_for_work(shard, &mut polls)?,
         }
     }
 }

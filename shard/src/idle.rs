@@ -12,10 +12,10 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use crate::core::Limits;
+use crate::core::ShardLimits;
 use crate::service::Service;
 use crate::turn::Shard;
-use crate::uring::Wait;
+use crate::uring::SubmitWait;
 
 /// Spins between two readings of the clock.
 const SPINS_PER_CLOCK_READ: u32 = 32;
@@ -56,7 +56,7 @@ pub(crate) fn wait_for_work<S: Service>(
     shard: &mut Shard<S>,
     polls: &mut PollHistory,
 ) -> io::Result<()> {
-    let Limits { spin, coalesce, .. } = shard.core.limits;
+    let ShardLimits { spin, coalesce, .. } = shard.core.limits;
     if !spin.is_zero() && polls.is_due() {
         let found = poll(shard, spin)?;
         polls.note(found);
@@ -97,7 +97,7 @@ fn sleep<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
     if !shard.fall_asleep() {
         return Ok(());
     }
-    let wait = shard.until_next_deadline().map_or(Wait::Forever, Wait::AtMost);
+    let wait = shard.until_next_deadline().map_or(SubmitWait::Forever, SubmitWait::AtMost);
     let slept = shard.core.ring.wait(wait);
     shard.wake_up();
     slept

@@ -35,13 +35,13 @@ impl<T> UnsafeCell<T> {
 
 /// An index on a cache line of its own, so that one side's writes do not slow the other.
 #[repr(align(128))]
-struct Padded(AtomicUsize);
+struct CachePadded(AtomicUsize);
 
 struct Lane<T> {
     /// The next slot to take; written by the consumer.
-    head: Padded,
+    head: CachePadded,
     /// The next slot to fill; written by the producer.
-    tail: Padded,
+    tail: CachePadded,
     slots: Box<[UnsafeCell<MaybeUninit<T>>]>,
 }
 
@@ -72,30 +72,30 @@ impl<T> Drop for Lane<T> {
 }
 
 /// The end that fills a lane.
-pub struct Sender<T> {
+pub struct LaneSender<T> {
     lane: Arc<Lane<T>>,
     tail: usize,
     head_seen: usize,
 }
 
 /// The end that empties a lane.
-pub struct Receiver<T> {
+pub struct LaneReceiver<T> {
     lane: Arc<Lane<T>>,
     head: usize,
     tail_seen: usize,
 }
 
 /// A lane for `capacity` messages, a power of two.
-pub fn lane<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
+pub fn lane<T: Send>(capacity: usize) -> (LaneSender<T>, LaneReceiver<T>) {
     assert!(capacity.is_power_of_two(), "a lane's capacity is a power of two");
     let slots = (0..capacity).map(|_| UnsafeCell::new(MaybeUninit::uninit())).collect();
-    let head = Padded(AtomicUsize::new(0));
-    let lane = Arc::new(Lane { head, tail: Padded(AtomicUsize::new(0)), slots });
-    let sender = Sender { lane: lane.clone(), tail: 0, head_seen: 0 };
-    (sender, Receiver { lane, head: 0, tail_seen: 0 })
+    let head = CachePadded(AtomicUsize::new(0));
+    let lane = Arc::new(Lane { head, tail: CachePadded(AtomicUsize::new(0)), slots });
+    let sender = LaneSender { lane: lane.clone(), tail: 0, head_seen: 0 };
+    (sender, LaneReceiver { lane, head: 0, tail_seen: 0 })
 }
 
-impl<T: Send> Sender<T> {
+impl<T: Send> LaneSender<T> {
     /// Sends, or gives the message back when the lane is full.
     pub fn push(&mut self, message: T) -> Result<(), T> {
         let capacity = self.lane.slots.len();
@@ -116,7 +116,7 @@ impl<T: Send> Sender<T> {
     }
 }
 
-impl<T: Send> Receiver<T> {
+impl<T: Send> LaneReceiver<T> {
     /// The oldest message, if there is one.
     pub fn pop(&mut self) -> Option<T> {
         if self.is_empty() {

@@ -1,10 +1,10 @@
 //! The runtime of one CPU core (a *shard*): its thread, io_uring ring, sockets, files, clock and
 //! buffers, and the bus between shards. It knows nothing of Kafka. A [`Service`] receives bytes,
-//! completions and messages, and responds through its [`Core`]. Where io_uring is not available,
+//! completions and messages, and responds through its [`Reactor`]. Where io_uring is not available,
 //! `epoll` provides the ring's operations.
 //!
 //! Invariants:
-//! - A shard is one thread; everything a [`Core`] owns is touched by that thread alone.
+//! - A shard is one thread; everything a [`Reactor`] owns is touched by that thread alone.
 //! - One turn of the loop is *take messages → reap completions → call the service → `turn_end` →
 //!   submit once*.
 //! - Memory that the kernel may touch is owned by the ring until the kernel has said it is done.
@@ -58,11 +58,11 @@ pub mod uring;
 #[cfg(not(feature = "glommio"))]
 use host_absent as host_glommio;
 
-pub use config::{Backend, Host, ShardConfig, ZeroCopy};
-pub use core::{Core, Pipe};
-pub use helper::Queue;
+pub use config::{ReactorBackend, EventLoopHost, ShardConfig, ZeroCopy};
+pub use core::{Reactor, Pipe};
+pub use helper::JobQueue;
 pub use service::{CloseReason, ConnId, Service, ShardId};
-pub use start::{Handle, Remote, StartError, run};
+pub use start::{ShardsHandle, ShardSender, StartError, run};
 pub use stats::{CoreStats, SentBytes};
-pub use stream::Stream;
-pub use uring::Lent;
+pub use stream::MaybeTlsStream;
+pub use uring::LentBuffer;

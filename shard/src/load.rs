@@ -15,7 +15,7 @@ const STEP_PERCENT: u32 = 10;
 
 /// What a shard tells the others about its load.
 #[derive(Debug, Default)]
-pub(crate) struct Load {
+pub(crate) struct ShardLoad {
     busy_percent: AtomicU32,
     /// The shard's connections at the last measurement.
     connections: AtomicUsize,
@@ -24,7 +24,7 @@ pub(crate) struct Load {
     recent: AtomicU32,
 }
 
-impl Load {
+impl ShardLoad {
     pub(crate) fn busy_percent(&self) -> u32 {
         self.busy_percent.load(Relaxed)
     }
@@ -43,27 +43,27 @@ impl Load {
 
 /// Adds up the time of a shard's busy turns. That includes the time in which the shard was blocked
 /// or had no CPU, because its clients wait for that too.
-pub(crate) struct Meter {
+pub(crate) struct LoadMeter {
     window_began: Instant,
     busy: Duration,
     /// When the last turn began, if it was busy. The next turn then follows at once.
     pub(crate) busy_since: Option<Instant>,
 }
 
-impl Meter {
-    pub(crate) fn new(now: Instant) -> Meter {
-        Meter { window_began: now, busy: Duration::ZERO, busy_since: None }
+impl LoadMeter {
+    pub(crate) fn new(now: Instant) -> LoadMeter {
+        LoadMeter { window_began: now, busy: Duration::ZERO, busy_since: None }
     }
 
     /// A turn begins. Publishes the measurement in `load` when a window has ended.
-    pub(crate) fn begin_turn(&mut self, now: Instant, load: &Load, connections: usize) {
+    pub(crate) fn begin_turn(&mut self, now: Instant, load: &ShardLoad, connections: usize) {
         self.busy += self.busy_since.take().map_or(Duration::ZERO, |since| now - since);
         let span = now - self.window_began;
         if span >= WINDOW {
             load.busy_percent.store((self.busy * 100).div_duration_f32(span) as u32, Relaxed);
             load.connections.store(connections, Relaxed);
             load.recent.store(0, Relaxed);
-            *self = Meter::new(now);
+            *self = LoadMeter::new(now);
         }
     }
 }
@@ -73,10 +73,10 @@ mod tests {
     use super::*;
 
     /// The load of a shard that has one busy turn of `busy_ms` in a second.
-    fn load(busy_ms: u64, connections: usize) -> Load {
+    fn load(busy_ms: u64, connections: usize) -> ShardLoad {
         let start = Instant::now();
-        let load = Load::default();
-        let mut meter = Meter::new(start);
+        let load = ShardLoad::default();
+        let mut meter = LoadMeter::new(start);
         let turn = start + Duration::from_millis(1000 - busy_ms);
         meter.busy_since = Some(turn);
         meter.begin_turn(start + Duration::from_secs(1), &load, connections);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     /// The shards that get a burst of connections.
-    fn burst(loads: &[Load], count: usize) -> Vec<usize> {
+    fn burst(loads: &[ShardLoad], count: usize) -> Vec<usize> {
         let next = |_| {
             let shard = (0..loads.len()).min_by_key(|it| loads[*it].rank()).unwrap();
             loads[shard].add_connection();

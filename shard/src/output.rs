@@ -1,7 +1,7 @@
 //! A connection's output queue: copied bytes and referenced slices, in order.
 //!
-//! Invariant: `bytes` is the total length of the pieces, less what [`Output::advance`] has taken.
-//! Adjacent small copies share one piece.
+//! Invariant: `bytes` is the total length of the pieces, less what [`OutputQueue::advance`] has
+//! taken. Adjacent small copies share one piece.
 
 use std::io::IoSlice;
 
@@ -22,14 +22,14 @@ const BATCHES_MAX: usize = 64;
 
 /// Reusable output buffers, so that sending a small reply allocates nothing.
 #[derive(Debug, Default)]
-pub(crate) struct Spares {
+pub(crate) struct SpareBuffers {
     small: Vec<Vec<u8>>,
     large: Vec<Vec<u8>>,
     #[allow(clippy::vec_box)] // A batch keeps its address from connection to connection.
     batches: Vec<Box<SendBatch>>,
 }
 
-impl Spares {
+impl SpareBuffers {
     fn keep(&mut self, piece: OutPiece) {
         let OutPiece::Bytes(mut bytes) = piece else { return };
         let spares = self.of_size(bytes.capacity());
@@ -64,19 +64,19 @@ impl Spares {
 
 /// The queue of one connection.
 #[derive(Debug, Default)]
-pub(crate) struct Output {
+pub(crate) struct OutputQueue {
     pieces: Vec<OutPiece>,
     bytes: usize,
-    /// The bytes of the first piece that [`Output::advance`] has taken.
+    /// The bytes of the first piece that [`OutputQueue::advance`] has taken.
     taken: usize,
 }
 
-impl Output {
+impl OutputQueue {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(crate) fn push(&mut self, mut bytes: &[u8], spares: &mut Spares) {
+    pub(crate) fn push(&mut self, mut bytes: &[u8], spares: &mut SpareBuffers) {
         self.bytes += bytes.len();
         while !bytes.is_empty() {
             match self.pieces.last_mut() {
@@ -94,7 +94,7 @@ impl Output {
         }
     }
 
-    pub(crate) fn push_owned(&mut self, mut bytes: Vec<u8>, spares: &mut Spares) {
+    pub(crate) fn push_owned(&mut self, mut bytes: Vec<u8>, spares: &mut SpareBuffers) {
         if bytes.len() <= PIECE_BYTES_MAX {
             return self.push(&bytes, spares);
         }
@@ -111,7 +111,7 @@ impl Output {
     }
 
     /// Moves the front of the queue into a batch. `None`: there is nothing to send.
-    pub(crate) fn take(&mut self, spares: &mut Spares) -> Option<Box<SendBatch>> {
+    pub(crate) fn take(&mut self, spares: &mut SpareBuffers) -> Option<Box<SendBatch>> {
         if self.pieces.is_empty() {
             return None;
         }
@@ -134,8 +134,8 @@ impl Output {
         slices.collect()
     }
 
-    /// Removes the first `bytes` of the queue. A queue uses either this or [`Output::take`].
-    pub(crate) fn advance(&mut self, bytes: usize, spares: &mut Spares) {
+    /// Removes the first `bytes` of the queue. A queue uses either this or [`OutputQueue::take`].
+    pub(crate) fn advance(&mut self, bytes: usize, spares: &mut SpareBuffers) {
         self.bytes -= bytes;
         self.taken += bytes;
         let mut whole = 0;
@@ -148,7 +148,7 @@ impl Output {
         }
     }
 
-    pub(crate) fn clear(&mut self, spares: &mut Spares) {
+    pub(crate) fn clear(&mut self, spares: &mut SpareBuffers) {
         self.bytes = 0;
         self.taken = 0;
         for piece in self.pieces.drain(..) {
@@ -160,13 +160,13 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::buf::Pool;
+    use crate::buf::BufferPool;
 
     #[test]
     fn full_pieces_are_kept_for_large_output() {
         let record: Vec<u8> = (0..16_406_u32).map(|at| at as u8).collect();
-        let mut output = Output::default();
-        let mut spares = Spares::default();
+        let mut output = OutputQueue::default();
+        let mut spares = SpareBuffers::default();
         for _ in 0..10 {
             output.push(&record, &mut spares);
         }
@@ -179,11 +179,11 @@ mod tests {
 
     #[test]
     fn order_is_kept_and_small_pieces_are_put_together() {
-        let mut pool = Pool::new("test", 1 << 20).unwrap();
+        let mut pool = BufferPool::new("test", 1 << 20).unwrap();
         let mut chunk = pool.take(16 << 10).unwrap();
         chunk.append(b"slice");
-        let mut output = Output::default();
-        let mut spares = Spares::default();
+        let mut output = OutputQueue::default();
+        let mut spares = SpareBuffers::default();
         output.push(b"a", &mut spares);
         output.push(b"b", &mut spares);
         output.push_slice(chunk.slice(0..5));

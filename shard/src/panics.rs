@@ -31,7 +31,7 @@ pub fn abort_on_panic() {
 /// A panic that [`contain`] has caught.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub struct Panic {
+pub struct CaughtPanic {
     /// The panic's message. It is empty if the payload was not text.
     pub message: String,
 }
@@ -43,7 +43,7 @@ pub struct Panic {
 ///
 /// # Errors
 /// `call` has panicked. The caller must discard the state that `call` was changing.
-pub fn contain<T>(call: impl FnOnce() -> T) -> Result<T, Panic> {
+pub fn contain<T>(call: impl FnOnce() -> T) -> Result<T, CaughtPanic> {
     if !HOOK.is_completed() {
         return Ok(call());
     }
@@ -53,6 +53,6 @@ pub fn contain<T>(call: impl FnOnce() -> T) -> Result<T, Panic> {
     outcome.map_err(|panic| {
         let literal = panic.downcast_ref::<&str>().map(|text| text.to_string());
         let message = literal.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default();
-        Panic { message }
+        CaughtPanic { message }
     })
 }

@@ -11,7 +11,7 @@ use rustix::fs::FsWord;
 use rustix::process::{Resource, getrlimit};
 
 use crate::buf::BLOCK_BYTES;
-use crate::config::Backend;
+use crate::config::ReactorBackend;
 use crate::fs::{DataDir, File, OpenMode};
 use crate::uring;
 
@@ -34,7 +34,7 @@ const TRIAL_FILE: &str = ".ringlog-probe";
 
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub enum Severity {
     /// There is no problem.
     Ok,
     /// Ringlog works, but with less speed or capacity than it could have.
@@ -45,11 +45,11 @@ pub enum Level {
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct HostFinding {
     /// The name of the check.
     pub name: &'static str,
     /// The severity.
-    pub level: Level,
+    pub level: Severity,
     /// What was found.
     pub found: String,
     /// What was expected.
@@ -58,7 +58,7 @@ pub struct Finding {
     pub remedy: String,
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for HostFinding {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}: found {}, expected {}", self.name, self.found, self.expected)?;
         if self.remedy.is_empty() { Ok(()) } else { write!(out, "; {}", self.remedy) }
@@ -71,14 +71,14 @@ fn finding(
     found: impl Into<String>,
     expected: impl Into<String>,
     fine: bool,
-    level: Level,
+    level: Severity,
     remedy: &str,
-) -> Finding {
-    let (level, remedy) = if fine { (Level::Ok, "") } else { (level, remedy) };
+) -> HostFinding {
+    let (level, remedy) = if fine { (Severity::Ok, "") } else { (level, remedy) };
     let found = found.into();
     let expected = expected.into();
     let remedy = remedy.into();
-    Finding { name, level, found, expected, remedy }
+    HostFinding { name, level, found, expected, remedy }
 }
 
 /// Raises the soft limit of open files to the hard limit, and returns the limit now in effect.
@@ -93,25 +93,25 @@ pub fn raise_open_files() -> u64 {
 
 /// Looks at the kernel and the limits of this process. `wanted` is
 /// [`ShardConfig::backend`](crate::ShardConfig::backend).
-pub fn kernel(wanted: Option<Backend>) -> Vec<Finding> {
-    let expected = wanted.unwrap_or(Backend::IoUring);
-    let backend = |found: Backend| {
+pub fn kernel(wanted: Option<ReactorBackend>) -> Vec<HostFinding> {
+    let expected = wanted.unwrap_or(ReactorBackend::IoUring);
+    let backend = |found: ReactorBackend| {
         finding(
             "I/O backend",
             found.name(),
             expected.name(),
             found == expected,
-            Level::Slow,
+            Severity::Slow,
             EPOLL_COST,
         )
     };
     // With epoll chosen, io_uring is not even tried: a seccomp filter may kill a process for that.
-    let mut findings = match (expected == Backend::IoUring).then(io_uring) {
-        None => vec![backend(Backend::Epoll)],
+    let mut findings = match (expected == ReactorBackend::IoUring).then(io_uring) {
+        None => vec![backend(ReactorBackend::Epoll)],
         Some(Ok([ring, operations])) => vec![backend(expected), ring, operations, locked_memory()],
         Some(Err(obstacle)) if wanted.is_some() => vec![obstacle],
         Some(Err(obstacle)) => {
-            vec![backend(Backend::Epoll), Finding { level: Level::Slow, ..obstacle }]
+            vec![backend(ReactorBackend::Epoll), HostFinding { level: Severity::Slow, ..obstacle }]
         }
     };
     findings.extend([open_files(), cpus()]);
@@ -122,8 +122,8 @@ pub fn kernel(wanted: Option<Backend>) -> Vec<Finding> {
 ///
 /// # Errors
 /// Why shards cannot use io_uring.
-pub fn io_uring() -> Result<[Finding; 2], Finding> {
-    let passed = |it: Finding| if it.level == Level::Ok { Ok(it) } else { Err(it) };
+pub fn io_uring() -> Result<[HostFinding; 2], HostFinding> {
+    let passed = |it: HostFinding| if it.level == Severity::Ok { Ok(it) } else { Err(it) };
     Ok([passed(ring(uring::try_out()))?, passed(operations())?])
 }
 
@@ -132,12 +132,12 @@ pub(crate) fn kernel_release() -> String {
 }
 
 /// Explains the outcome of an attempt to make an io_uring.
-pub(crate) fn ring(tried: io::Result<()>) -> Finding {
+pub(crate) fn ring(tried: io::Result<()>) -> HostFinding {
     let disabled = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
     ring_finding(tried, disabled.ok().as_deref().map(str::trim), &kernel_release())
 }
 
-fn ring_finding(tried: io::Result<()>, disabled: Option<&str>, release: &str) -> Finding {
+fn ring_finding(tried: io::Result<()>, disabled: Option<&str>, release: &str) -> HostFinding {
     let error = tried.as_ref().err().and_then(io::Error::raw_os_error);
     let found = match &tried {
         Ok(()) => format!("it works (Linux {release})"),
@@ -164,10 +164,10 @@ fn ring_finding(tried: io::Result<()>, disabled: Option<&str>, release: &str) ->
         _ => "use Linux 6.1 or newer, with CONFIG_IO_URING",
     };
     let expected = "io_uring with SINGLE_ISSUER and DEFER_TASKRUN (Linux 6.1)";
-    finding("io_uring", found, expected, tried.is_ok(), Level::Fatal, remedy)
+    finding("io_uring", found, expected, tried.is_ok(), Severity::Fatal, remedy)
 }
 
-fn operations() -> Finding {
+fn operations() -> HostFinding {
     let needed = [
         ("accept", opcode::Accept::CODE),
         ("recv", opcode::Recv::CODE),
@@ -190,18 +190,18 @@ fn operations() -> Finding {
     let found = if missing.is_empty() { "all".into() } else { format!("missing: {missing}") };
     let expected = format!("all {} operations that shards use", needed.len());
     let remedy = "use Linux 6.1 or newer";
-    finding("io_uring operations", found, expected, missing.is_empty(), Level::Fatal, remedy)
+    finding("io_uring operations", found, expected, missing.is_empty(), Severity::Fatal, remedy)
 }
 
 fn kib(bytes: Option<u64>) -> String {
     bytes.map_or("unlimited".into(), |bytes| format!("{} KiB", bytes >> 10))
 }
 
-fn locked_memory() -> Finding {
+fn locked_memory() -> HostFinding {
     memlock_finding(getrlimit(Resource::Memlock).current)
 }
 
-fn memlock_finding(limit: Option<u64>) -> Finding {
+fn memlock_finding(limit: Option<u64>) -> HostFinding {
     let expected = format!("at least {}", kib(Some(MEMLOCK_BYTES_GOOD)));
     let remedy = if limit.is_some_and(|limit| limit < MEMLOCK_BYTES_MIN) {
         "raise `ulimit -l` (LimitMEMLOCK= under systemd, --ulimit memlock= in Docker); below 512 \
@@ -211,29 +211,29 @@ fn memlock_finding(limit: Option<u64>) -> Finding {
          that cannot be registered costs up to a fifth of the write throughput"
     };
     let fine = limit.is_none_or(|limit| limit >= MEMLOCK_BYTES_GOOD);
-    finding("locked memory (RLIMIT_MEMLOCK)", kib(limit), expected, fine, Level::Slow, remedy)
+    finding("locked memory (RLIMIT_MEMLOCK)", kib(limit), expected, fine, Severity::Slow, remedy)
 }
 
-fn open_files() -> Finding {
+fn open_files() -> HostFinding {
     let limit = getrlimit(Resource::Nofile).current;
     let found = limit.map_or("unlimited".into(), |limit| limit.to_string());
     let fine = limit.is_none_or(|limit| limit >= OPEN_FILES_GOOD);
     let remedy = "raise `ulimit -n` (LimitNOFILE= under systemd): each connection takes \
                   one, each segment being written up to two";
     let expected = format!("at least {OPEN_FILES_GOOD}");
-    finding("open files (RLIMIT_NOFILE)", found, expected, fine, Level::Slow, remedy)
+    finding("open files (RLIMIT_NOFILE)", found, expected, fine, Severity::Slow, remedy)
 }
 
-fn cpus() -> Finding {
+fn cpus() -> HostFinding {
     let allowed = core_affinity::get_core_ids().unwrap_or_default();
     let list: Vec<String> = allowed.iter().map(|core| core.id.to_string()).collect();
     let found = format!("{} ({})", allowed.len(), list.join(","));
     let remedy = "the affinity mask of the process cannot be read; shards run unpinned";
-    finding("cpus", found, "at least 1", !allowed.is_empty(), Level::Slow, remedy)
+    finding("cpus", found, "at least 1", !allowed.is_empty(), Severity::Slow, remedy)
 }
 
 /// Looks at a directory and its file system, by writing a small file that is then removed.
-pub fn directory(path: &Path) -> Vec<Finding> {
+pub fn directory(path: &Path) -> Vec<HostFinding> {
     crate::seam::simulated!(Vec::new());
     let expected = "a directory that can be written to";
     let (file, dir) = match try_out(path) {
@@ -241,11 +241,11 @@ pub fn directory(path: &Path) -> Vec<Finding> {
         Err(error) => {
             let remedy = "create it, or give it to the user that runs ringlog";
             let found = format!("{}: {error}", path.display());
-            return vec![finding("data directory", found, expected, false, Level::Fatal, remedy)];
+            return vec![finding("data directory", found, expected, false, Severity::Fatal, remedy)];
         }
     };
     let mut findings =
-        vec![finding("data directory", path.display().to_string(), expected, true, Level::Ok, "")];
+        vec![finding("data directory", path.display().to_string(), expected, true, Severity::Ok, "")];
     findings.push(file_system(&file));
     findings.push(direct(&file));
     findings.push(alignment(&file));
@@ -287,27 +287,27 @@ pub(crate) fn is_on_local_disk(file: impl AsFd) -> bool {
     matches!(file_system_name(file).as_str(), "ext4" | "xfs" | "f2fs")
 }
 
-fn file_system(file: &File) -> Finding {
+fn file_system(file: &File) -> HostFinding {
     let name = file_system_name(file);
     let fine = is_on_local_disk(file);
     let remedy = "put the data directory on a local ext4 or xfs: other file systems may copy on \
         write, go through the page cache, or lose data when the machine stops";
-    finding(FILE_SYSTEM, name, "ext4 or xfs", fine, Level::Slow, remedy)
+    finding(FILE_SYSTEM, name, "ext4 or xfs", fine, Severity::Slow, remedy)
 }
 
 /// Whether the file system keeps its files in memory only.
-pub fn is_in_memory(findings: &[Finding]) -> bool {
+pub fn is_in_memory(findings: &[HostFinding]) -> bool {
     findings.iter().any(|it| it.name == FILE_SYSTEM && it.found == "tmpfs")
 }
 
-fn direct(file: &File) -> Finding {
+fn direct(file: &File) -> HostFinding {
     let found = if file.is_direct() { "supported" } else { "refused" };
     let remedy = "buffered I/O is used instead, at a fifth of the throughput; use a file system \
                   with O_DIRECT";
-    finding("direct I/O (O_DIRECT)", found, "supported", file.is_direct(), Level::Slow, remedy)
+    finding("direct I/O (O_DIRECT)", found, "supported", file.is_direct(), Severity::Slow, remedy)
 }
 
-fn alignment(file: &File) -> Finding {
+fn alignment(file: &File) -> HostFinding {
     let told = file.alignment().ok().flatten();
     let found = told.map_or("not reported by the kernel".into(), |told| {
         format!("memory {} B, offset {} B", told.memory, told.offset)
@@ -316,20 +316,20 @@ fn alignment(file: &File) -> Finding {
     let fine = told.is_none_or(|told| told.memory <= most && told.offset <= most);
     let remedy = "buffered I/O is used instead; use a disk with smaller sectors";
     let expected = format!("at most {BLOCK_BYTES} B each");
-    finding("direct I/O alignment", found, expected, fine, Level::Slow, remedy)
+    finding("direct I/O alignment", found, expected, fine, Severity::Slow, remedy)
 }
 
-fn allocation(file: &File) -> Finding {
+fn allocation(file: &File) -> HostFinding {
     let allocated =
         rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, BLOCK_BYTES as u64);
     let found = allocated.map_or_else(|error| error.to_string(), |()| "supported".into());
     let remedy = "files grow with every write, which costs most of the throughput; use ext4 or xfs";
-    finding("fallocate", found, "supported", allocated.is_ok(), Level::Slow, remedy)
+    finding("fallocate", found, "supported", allocated.is_ok(), Severity::Slow, remedy)
 }
 
 /// Checks for online TRIM (the `discard` mount option). ext4 frees internal blocks even while a
 /// segment grows, and a virtual disk that is backed by a file may stall for seconds on a discard.
-fn discard(file: &File) -> Finding {
+fn discard(file: &File) -> HostFinding {
     let device = rustix::fs::fstat(file).map(|found| found.st_dev).unwrap_or_default();
     let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -337,7 +337,7 @@ fn discard(file: &File) -> Finding {
     let remedy = "mount it without `discard` and enable the weekly fstrim.timer: online discard \
         stalls writes, for seconds in some virtual machines";
     let found = if is_on { "mounted with `discard`" } else { "none" };
-    finding("online TRIM", found, "none", !is_on, Level::Slow, remedy)
+    finding("online TRIM", found, "none", !is_on, Severity::Slow, remedy)
 }
 
 /// Whether a line of `mountinfo` (proc_pid_mountinfo(5)) mounts `device` with the `discard` option.
@@ -363,7 +363,7 @@ mod tests {
     fn this_machine_can_run_shards() {
         for finding in kernel(None).into_iter().chain(directory(&std::env::temp_dir())) {
             println!("{finding}");
-            assert!(finding.level != Level::Fatal, "{finding}");
+            assert!(finding.level != Severity::Fatal, "{finding}");
         }
     }
 
@@ -372,7 +372,7 @@ mod tests {
         let check = |error: i32, disabled, words: &str| {
             let tried = Err(io::Error::from_raw_os_error(error));
             let finding = ring_finding(tried, disabled, "5.4.0");
-            assert_eq!(finding.level, Level::Fatal);
+            assert_eq!(finding.level, Severity::Fatal);
             assert!(finding.to_string().contains(words), "{finding}");
         };
         check(libc::EPERM, Some("2"), "kernel.io_uring_disabled=0");
@@ -382,6 +382,6 @@ mod tests {
         check(libc::ENOSYS, None, "seccomp");
         check(libc::ENOSYS, None, "CONFIG_IO_URING");
         assert!(memlock_finding(Some(64 << 10)).to_string().contains("glommio does not start"));
-        assert_eq!(memlock_finding(None).level, Level::Ok);
+        assert_eq!(memlock_finding(None).level, Severity::Ok);
     }
 }

@@ -47,12 +47,12 @@ pub fn stats() -> ProcessStats {
 
 /// A thread of this process.
 #[derive(Clone, Copy, Debug)]
-pub struct Thread(rustix::thread::Pid);
+pub struct ThreadInfo(rustix::thread::Pid);
 
-impl Thread {
+impl ThreadInfo {
     /// The calling thread.
-    pub fn current() -> Thread {
-        Thread(rustix::thread::gettid())
+    pub fn current() -> ThreadInfo {
+        ThreadInfo(rustix::thread::gettid())
     }
 
     /// Whether the thread is in the kernel's state "disk sleep".

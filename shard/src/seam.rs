@@ -12,12 +12,12 @@ use std::time::{Instant, SystemTime};
 
 use socket2::{Domain, Protocol, Type};
 
-use crate::buf::{Landing, ReadBuf, WriteRange};
+use crate::buf::{ReceiveChunk, ReadBuf, WriteRange};
 use crate::epoll;
 use crate::fs::File;
 #[cfg(feature = "sim")]
 use crate::sim;
-use crate::uring::{self, Group, Received, SendBatch, Wait};
+use crate::uring::{self, BufferGroupId, ReceivedBuffer, SendBatch, SubmitWait};
 
 /// Returns the expression from the enclosing function if this thread runs a simulated process.
 macro_rules! simulated {
@@ -138,17 +138,17 @@ impl From<OwnedFd> for Socket {
 }
 
 /// Received bytes in a buffer of the ring.
-pub(crate) trait Buffer: Deref<Target = [u8]> {
+pub(crate) trait RingBuffer: Deref<Target = [u8]> {
     /// The group that the buffer is from.
-    fn group(&self) -> Group;
+    fn group(&self) -> BufferGroupId;
     /// Gives the buffer back.
     fn recycle(self, ring: &mut Ring);
 }
 
-impl Buffer for Received {
+impl RingBuffer for ReceivedBuffer {
     #[inline]
-    fn group(&self) -> Group {
-        Received::group(self)
+    fn group(&self) -> BufferGroupId {
+        ReceivedBuffer::group(self)
     }
 
     #[inline]
@@ -157,9 +157,9 @@ impl Buffer for Received {
     }
 }
 
-impl Buffer for epoll::Received {
-    fn group(&self) -> Group {
-        epoll::Received::group(self)
+impl RingBuffer for epoll::ReceivedBuffer {
+    fn group(&self) -> BufferGroupId {
+        epoll::ReceivedBuffer::group(self)
     }
 
     fn recycle(self, ring: &mut Ring) {
@@ -197,9 +197,9 @@ impl Ring {
         has_completions() -> bool;
         accept(listener: usize, fd: RawFd);
         connect(conn: u64, fd: RawFd, to: SocketAddr);
-        receive(conn: u64, fd: RawFd, group: Group);
-        receive_once(conn: u64, fd: RawFd, group: Group, bytes: usize);
-        land(conn: u64, fd: RawFd, landing: Landing);
+        receive(conn: u64, fd: RawFd, group: BufferGroupId);
+        receive_once(conn: u64, fd: RawFd, group: BufferGroupId, bytes: usize);
+        land(conn: u64, fd: RawFd, landing: ReceiveChunk);
         send(conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool);
         cancel_all_of(fd: RawFd);
         write(file: File, at: u64, range: WriteRange, token: u64);
@@ -231,18 +231,18 @@ impl Ring {
     pub(crate) fn submit(&mut self) -> io::Result<()> {
         simulated!(Ok(()));
         let is_needed = if let Ring::Uring(ring) = self { ring.needs_submit() } else { true };
-        if is_needed { self.wait(Wait::No) } else { Ok(()) }
+        if is_needed { self.wait(SubmitWait::No) } else { Ok(()) }
     }
 
     /// Brings [`Ring::has_completions`] up to date. Only epoll needs a system call for that.
     #[inline]
     pub(crate) fn refresh(&mut self) -> io::Result<()> {
-        if let Ring::Epoll(ring) = self { ring.submit(Wait::No) } else { Ok(()) }
+        if let Ring::Epoll(ring) = self { ring.submit(SubmitWait::No) } else { Ok(()) }
     }
 
     /// Submits what is queued, and waits for a completion or a wake-up as `wait` specifies.
     #[inline]
-    pub(crate) fn wait(&mut self, wait: Wait) -> io::Result<()> {
+    pub(crate) fn wait(&mut self, wait: SubmitWait) -> io::Result<()> {
         match self {
             Ring::Uring(ring) => ring.submit(wait),
             Ring::Epoll(ring) => ring.submit(wait),

@@ -1,24 +1,24 @@
 //! The part of a turn that concerns TLS connections: handshakes and decryption. Output is encrypted
-//! in [`Core::flush_output`].
+//! in [`Reactor::flush_output`].
 //!
 //! Invariant: a service gets no byte of a TLS connection before [`Service::secured`].
 
-use crate::conn::Phase;
-use crate::core::Core;
+use crate::conn::ConnPhase;
+use crate::core::Reactor;
 use crate::service::{CloseReason, ConnId, Service};
-use crate::tls::channel::{self, Channel, Stage};
-use crate::tls::handshakes::{CLOSED_EARLY, Completed, Done, HandshakeJob};
+use crate::tls::channel::{self, TlsChannel, TlsStage};
+use crate::tls::handshakes::{CLOSED_EARLY, CompletedHandshake, HandshakeStepResult, HandshakeJob};
 use crate::tls::{ClientTls, ServerTls};
 
-impl<M: Send + 'static> Core<M> {
-    /// Makes a connection use TLS, as the client of `host`. Call it right after [`Core::connect`].
-    /// Output waits for the end of the handshake. A failure closes the connection with
-    /// [`CloseReason::Tls`].
+impl<M: Send + 'static> Reactor<M> {
+    /// Makes a connection use TLS, as the client of `host`. Call it right after
+    /// [`Reactor::connect`]. Output waits for the end of the handshake. A failure closes the
+    /// connection with [`CloseReason::Tls`].
     pub fn start_tls(&mut self, conn: ConnId, tls: &ClientTls, host: &str) {
         let Some(found) = self.conns.get_mut(conn) else { return };
-        assert!(found.phase == Phase::Connecting, "TLS starts before the connection is made");
+        assert!(found.phase == ConnPhase::Connecting, "TLS starts before the connection is made");
         match tls.connection(host) {
-            Ok(session) => found.tls = Some(Channel::new(session.into(), None)),
+            Ok(session) => found.tls = Some(TlsChannel::new(session.into(), None)),
             Err(_) => self.end(conn, CloseReason::Tls("the peer's host name is malformed")),
         }
     }
@@ -29,7 +29,7 @@ impl<M: Send + 'static> Core<M> {
         let Some(found) = self.conns.get_mut(conn) else { return };
         match tls.connection() {
             Ok(session) => {
-                found.tls = Some(Channel::new(session.into(), Some(tls.clone())));
+                found.tls = Some(TlsChannel::new(session.into(), Some(tls.clone())));
                 self.handshakes.begin(self.clock.now, conn);
             }
             Err(error) => self.end(conn, CloseReason::Tls(crate::tls::explain(&error))),
@@ -37,12 +37,12 @@ impl<M: Send + 'static> Core<M> {
     }
 
     /// The TLS state of a connection that is open.
-    fn channel(&mut self, conn: ConnId) -> Option<&mut Channel> {
-        self.conns.get_mut(conn).filter(|found| found.phase == Phase::Open)?.tls.as_deref_mut()
+    fn channel(&mut self, conn: ConnId) -> Option<&mut TlsChannel> {
+        self.conns.get_mut(conn).filter(|found| found.phase == ConnPhase::Open)?.tls.as_deref_mut()
     }
 
     /// Changes a connection's TLS state, and accounts for the input that it holds afterwards.
-    fn change_channel(&mut self, conn: ConnId, change: impl FnOnce(&mut Channel)) {
+    fn change_channel(&mut self, conn: ConnId, change: impl FnOnce(&mut TlsChannel)) {
         let Some(channel) = self.channel(conn) else { return };
         let before = channel.held_bytes();
         change(channel);
@@ -53,7 +53,7 @@ impl<M: Send + 'static> Core<M> {
     /// Sends the alert of a failed handshake, if there is one, and then closes the connection.
     fn fail_handshake(&mut self, conn: ConnId, why: &'static str) {
         let Some(channel) = self.channel(conn) else { return };
-        channel.end_handshake(Stage::Failed(why));
+        channel.end_handshake(TlsStage::Failed(why));
         let found = self.conns.get_mut(conn).expect("it has a channel");
         found.output.clear(&mut self.spares);
         self.close(conn);
@@ -67,9 +67,9 @@ impl<M: Send + 'static> Core<M> {
                 continue;
             };
             if channel.is_handshaking() {
-                channel.end_handshake(Stage::Failed("the handshake has not ended within 10 s"));
+                channel.end_handshake(TlsStage::Failed("the handshake has not ended within 10 s"));
             }
-            if matches!(channel.stage, Stage::Failed(_)) {
+            if matches!(channel.stage, TlsStage::Failed(_)) {
                 self.abort(conn);
                 has_closed = true;
             }
@@ -83,14 +83,14 @@ impl<M: Send + 'static> Core<M> {
         let is_accepted = self.conns.get(conn).is_some_and(|found| found.is_accepted);
         let Some(channel) = self.channel(conn).filter(|it| it.is_handshaking()) else { return };
         if channel.handshake_bytes > 0 || !is_accepted {
-            channel.end_handshake(Stage::Failed(CLOSED_EARLY));
+            channel.end_handshake(TlsStage::Failed(CLOSED_EARLY));
         }
         self.end(conn, CloseReason::Peer);
     }
 
     /// Hands the waiting steps of handshakes to the helper.
     pub(crate) fn run_handshakes(&mut self) {
-        let is_open = |conn| self.conns.get(conn).is_some_and(|it| it.phase == Phase::Open);
+        let is_open = |conn| self.conns.get(conn).is_some_and(|it| it.phase == ConnPhase::Open);
         while let Some(job) = self.handshakes.take_job(is_open) {
             let mailbox = self.mailbox.clone();
             self.helpers.handshakes.compute(Box::new(move || {
@@ -102,20 +102,20 @@ impl<M: Send + 'static> Core<M> {
 }
 
 /// Where the plaintext of TLS connections goes. It is the same way as that of other connections.
-pub(crate) trait Plaintext<S: Service> {
-    fn parts(&mut self) -> (&mut S, &mut Core<S::Message>);
+pub(crate) trait PlaintextSink<S: Service> {
+    fn parts(&mut self) -> (&mut S, &mut Reactor<S::Message>);
     fn bytes(&mut self, conn: ConnId, bytes: &[u8]);
     fn input_ended(&mut self, conn: ConnId);
 }
 
 /// Handles bytes that have arrived on a TLS connection.
-pub(crate) fn received<S: Service>(shard: &mut impl Plaintext<S>, conn: ConnId, bytes: &[u8]) {
+pub(crate) fn received<S: Service>(shard: &mut impl PlaintextSink<S>, conn: ConnId, bytes: &[u8]) {
     let core = shard.parts().1;
     core.change_channel(conn, |channel| channel.note_received(bytes));
     let Some(channel) = core.channel(conn) else { return };
     let mut session = channel.session.take().expect("nothing is received during a step");
     if channel.is_handshaking() {
-        channel.stage = Stage::Computing;
+        channel.stage = TlsStage::Computing;
         return core.handshakes.push(HandshakeJob { conn, session, bytes: bytes.to_vec() });
     }
     let opened = channel::open(&mut session, bytes, |plaintext| shard.bytes(conn, plaintext));
@@ -135,15 +135,15 @@ pub(crate) fn received<S: Service>(shard: &mut impl Plaintext<S>, conn: ConnId, 
 }
 
 /// Takes the steps that the helper has finished. Returns whether there were any.
-pub(crate) fn finish_steps<S: Service>(shard: &mut impl Plaintext<S>) -> bool {
+pub(crate) fn finish_steps<S: Service>(shard: &mut impl PlaintextSink<S>) -> bool {
     let mut busy = false;
-    while let Some(Done { conn, session, outcome }) = shard.parts().1.handshakes.take_done() {
+    while let Some(HandshakeStepResult { conn, session, outcome }) = shard.parts().1.handshakes.take_done() {
         busy = true;
         let core = shard.parts().1;
         let bytes_max = core.handshakes.bytes_max();
         let Some(channel) = core.channel(conn) else { continue };
         channel.session = Some(session);
-        channel.stage = Stage::Handshaking;
+        channel.stage = TlsStage::Handshaking;
         match outcome {
             Ok(None) if channel.handshake_bytes > bytes_max => {
                 core.fail_handshake(conn, "the peer's handshake is too large");
@@ -159,11 +159,11 @@ pub(crate) fn finish_steps<S: Service>(shard: &mut impl Plaintext<S>) -> bool {
     busy
 }
 
-fn establish<S: Service>(shard: &mut impl Plaintext<S>, conn: ConnId, completed: Completed) {
+fn establish<S: Service>(shard: &mut impl PlaintextSink<S>, conn: ConnId, completed: CompletedHandshake) {
     let (service, core) = shard.parts();
     core.change_channel(conn, |channel| {
         channel.handshake_bytes = 0;
-        channel.end_handshake(Stage::Established);
+        channel.end_handshake(TlsStage::Established);
     });
     service.secured(core, conn, completed.subject.as_deref());
     shard.bytes(conn, &completed.plaintext);

@@ -5,8 +5,8 @@ use std::{fmt, io};
 
 pub use ringlog_ids::ShardId;
 
-use crate::buf::{Landing, ReadBuf};
-use crate::core::Core;
+use crate::buf::{ReceiveChunk, ReadBuf};
+use crate::core::Reactor;
 
 /// Identifies one connection of one shard. A reused slot gets a new generation, so a stale id never
 /// refers to another connection. Calls with a stale id do nothing.
@@ -28,11 +28,11 @@ impl ConnId {
 pub enum CloseReason {
     /// The peer closed its side.
     Peer,
-    /// [`Core::close`] or [`Core::abort`] of this shard.
+    /// [`Reactor::close`] or [`Reactor::abort`] of this shard.
     Local,
     /// The socket failed; the operating system's error code.
     Error(i32),
-    /// [`Core::connect`] did not succeed; the operating system's error code.
+    /// [`Reactor::connect`] did not succeed; the operating system's error code.
     ConnectFailed(i32),
     /// TLS has failed, usually in the handshake; the reason, as a clause for a log line.
     Tls(&'static str),
@@ -73,59 +73,59 @@ pub trait Service: Sized + 'static {
     type Message: Send + 'static;
 
     /// Called once, before the first turn.
-    fn start(&mut self, core: &mut Core<Self::Message>);
+    fn start(&mut self, core: &mut Reactor<Self::Message>);
 
     /// A peer has connected. `listener` is an index into the configured listeners. Returning
     /// `false` closes the connection without any further callback.
     fn accepted(
         &mut self,
-        core: &mut Core<Self::Message>,
+        core: &mut Reactor<Self::Message>,
         conn: ConnId,
         listener: usize,
         peer: SocketAddr,
     ) -> bool;
 
-    /// A connection made by [`Core::connect`] is established. Its TLS handshake, if it has one,
+    /// A connection made by [`Reactor::connect`] is established. Its TLS handshake, if it has one,
     /// begins now.
-    fn connected(&mut self, _core: &mut Core<Self::Message>, _conn: ConnId) {}
+    fn connected(&mut self, _core: &mut Reactor<Self::Message>, _conn: ConnId) {}
 
     /// The TLS handshake of a connection has succeeded, and none of its bytes has been delivered
     /// yet. `_subject` is that of the peer's verified certificate, if it has shown one; see
     /// [`crate::tls::Certificate::subject`].
-    fn secured(&mut self, _core: &mut Core<Self::Message>, _conn: ConnId, _subject: Option<&str>) {}
+    fn secured(&mut self, _core: &mut Reactor<Self::Message>, _conn: ConnId, _subject: Option<&str>) {}
 
     /// Bytes have arrived on a connection, in order. The service must copy any that it keeps.
-    fn received(&mut self, core: &mut Core<Self::Message>, conn: ConnId, bytes: &[u8]);
+    fn received(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId, bytes: &[u8]);
 
-    /// Bytes have arrived in the buffer given to [`Core::land`]. If the buffer is not full yet,
+    /// Bytes have arrived in the buffer given to [`Reactor::land`]. If the buffer is not full yet,
     /// call `land` again.
-    fn landed(&mut self, _core: &mut Core<Self::Message>, _conn: ConnId, _landing: Landing) {}
+    fn landed(&mut self, _core: &mut Reactor<Self::Message>, _conn: ConnId, _landing: ReceiveChunk) {}
 
     /// All output queued so far has been handed to the kernel.
-    fn drained(&mut self, core: &mut Core<Self::Message>, conn: ConnId);
+    fn drained(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId);
 
     /// The connection is gone, and its id dead. Called exactly once for each connection that was
-    /// accepted with `true` or made by [`Core::connect`], also when this side closed it.
-    fn closed(&mut self, core: &mut Core<Self::Message>, conn: ConnId, why: CloseReason);
+    /// accepted with `true` or made by [`Reactor::connect`], also when this side closed it.
+    fn closed(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId, why: CloseReason);
 
     /// A write, read, sync or allocation has ended. For a read, `result` is the number of bytes
     /// now in `read`, less than asked for only at the end of the file.
     fn disk_done(
         &mut self,
-        core: &mut Core<Self::Message>,
+        core: &mut Reactor<Self::Message>,
         token: u64,
         result: io::Result<u32>,
         read: Option<ReadBuf>,
     );
 
     /// A message has arrived. `from` is this shard itself if the message came from outside the
-    /// shards ([`crate::Handle::post`]) or from one of this shard's blocking jobs.
-    fn message(&mut self, core: &mut Core<Self::Message>, from: ShardId, message: Self::Message);
+    /// shards ([`crate::ShardsHandle::post`]) or from one of this shard's blocking jobs.
+    fn message(&mut self, core: &mut Reactor<Self::Message>, from: ShardId, message: Self::Message);
 
-    /// The deadline set by [`Core::wake_at`] has passed (and is cleared).
-    fn timer(&mut self, core: &mut Core<Self::Message>);
+    /// The deadline set by [`Reactor::wake_at`] has passed (and is cleared).
+    fn timer(&mut self, core: &mut Reactor<Self::Message>);
 
     /// Called once per turn, after the turn's other callbacks and before the submission to the
     /// kernel.
-    fn turn_end(&mut self, core: &mut Core<Self::Message>);
+    fn turn_end(&mut self, core: &mut Reactor<Self::Message>);
 }

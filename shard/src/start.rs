@@ -12,14 +12,14 @@ use std::thread::JoinHandle;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::buf::Pool;
+use crate::buf::BufferPool;
 use crate::bus::{self, Bus};
-use crate::config::{Backend, Host, SHARDS_MAX, ShardConfig, ZeroCopy};
-use crate::core::{Core, CoreComponents, Limits, Listening};
+use crate::config::{ReactorBackend, EventLoopHost, SHARDS_MAX, ShardConfig, ZeroCopy};
+use crate::core::{Reactor, CoreComponents, ShardLimits, ListeningSocket};
 use crate::epoll::{self, FileThreads};
-use crate::helper::{Helper, Helpers, Threads};
+use crate::helper::{JobRunner, JobRunners, ThreadPool};
 use crate::mailbox::Mailbox;
-use crate::probe::{self, EPOLL_COST, Finding};
+use crate::probe::{self, EPOLL_COST, HostFinding};
 use crate::seam::{self, simulated};
 use crate::service::{Service, ShardId};
 use crate::turn::Shard;
@@ -48,29 +48,29 @@ pub enum StartError {
         found = .0.found,
         remedy = .0.remedy
     )]
-    NoIoUring(Finding),
+    NoIoUring(HostFinding),
     /// A shard's ring, memory or thread could not be made.
     #[error("shard {0} cannot start: {1}")]
     Shard(ShardId, io::Error),
 }
 
 /// Sends messages to shards from any thread.
-pub struct Remote<M> {
+pub struct ShardSender<M> {
     shards: usize,
     post: Arc<dyn Fn(ShardId, M) + Send + Sync>,
     stop: Arc<dyn Fn() + Send + Sync>,
 }
 
-impl<M> Clone for Remote<M> {
+impl<M> Clone for ShardSender<M> {
     fn clone(&self) -> Self {
-        Remote { shards: self.shards, post: Arc::clone(&self.post), stop: Arc::clone(&self.stop) }
+        ShardSender { shards: self.shards, post: Arc::clone(&self.post), stop: Arc::clone(&self.stop) }
     }
 }
 
-impl<M: Send + 'static> Remote<M> {
-    fn new(mailboxes: Arc<[Arc<Mailbox<M>>]>) -> Remote<M> {
+impl<M: Send + 'static> ShardSender<M> {
+    fn new(mailboxes: Arc<[Arc<Mailbox<M>>]>) -> ShardSender<M> {
         let receivers = Arc::clone(&mailboxes);
-        Remote {
+        ShardSender {
             shards: mailboxes.len(),
             post: Arc::new(move |to, message| receivers[to.index()].post(message)),
             stop: Arc::new(move || mailboxes.iter().for_each(|mailbox| mailbox.stop())),
@@ -78,9 +78,9 @@ impl<M: Send + 'static> Remote<M> {
     }
 
     /// A handle for a sender that knows only one kind of message, which `wrap` turns into an `M`.
-    pub fn wrapping<N: 'static>(self, wrap: fn(N) -> M) -> Remote<N> {
-        let Remote { shards, post, stop } = self;
-        Remote { shards, post: Arc::new(move |to, message| post(to, wrap(message))), stop }
+    pub fn wrapping<N: 'static>(self, wrap: fn(N) -> M) -> ShardSender<N> {
+        let ShardSender { shards, post, stop } = self;
+        ShardSender { shards, post: Arc::new(move |to, message| post(to, wrap(message))), stop }
     }
 
     /// How many shards there are.
@@ -100,30 +100,30 @@ impl<M: Send + 'static> Remote<M> {
 }
 
 /// The running shards.
-pub struct Handle<M> {
-    remote: Remote<M>,
+pub struct ShardsHandle<M> {
+    remote: ShardSender<M>,
     threads: Vec<JoinHandle<io::Result<()>>>,
     local_addrs: Vec<SocketAddr>,
-    backend: Backend,
+    backend: ReactorBackend,
 }
 
-impl<M: Send + 'static> Handle<M> {
+impl<M: Send + 'static> ShardsHandle<M> {
     pub(crate) fn new(
         mailboxes: Arc<[Arc<Mailbox<M>>]>,
         threads: Vec<JoinHandle<io::Result<()>>>,
         local_addrs: Vec<SocketAddr>,
-        backend: Backend,
-    ) -> Handle<M> {
-        Handle { remote: Remote::new(mailboxes), threads, local_addrs, backend }
+        backend: ReactorBackend,
+    ) -> ShardsHandle<M> {
+        ShardsHandle { remote: ShardSender::new(mailboxes), threads, local_addrs, backend }
     }
 
     /// The backend that the shards use.
-    pub fn backend(&self) -> Backend {
+    pub fn backend(&self) -> ReactorBackend {
         self.backend
     }
 
     /// A sender for other threads.
-    pub fn remote(&self) -> Remote<M> {
+    pub fn remote(&self) -> ShardSender<M> {
         self.remote.clone()
     }
 
@@ -142,8 +142,8 @@ impl<M: Send + 'static> Handle<M> {
         &self.local_addrs
     }
 
-    /// Waits until all shards have stopped, by [`Handle::stop`] or [`Core::stop`]. A ring that
-    /// failed is an error; a shard that panicked is one too.
+    /// Waits until all shards have stopped, by [`ShardsHandle::stop`] or [`Reactor::stop`]. A ring
+    /// that failed is an error; a shard that panicked is one too.
     pub fn join(self) -> io::Result<()> {
         let mut outcome = Ok(());
         for thread in self.threads {
@@ -160,14 +160,14 @@ struct ShardSetup<M> {
     config: ShardConfig,
     bus: Bus<M>,
     mailbox: Arc<Mailbox<M>>,
-    helpers: Helpers,
+    helpers: JobRunners,
     /// Present if the backend is epoll.
     file_threads: Option<FileThreads>,
-    listening: Vec<Listening>,
+    listening: Vec<ListeningSocket>,
 }
 
 /// Starts the shards. `make` makes the service of each, on its own thread.
-pub fn run<S, F>(config: ShardConfig, make: F) -> Result<Handle<S::Message>, StartError>
+pub fn run<S, F>(config: ShardConfig, make: F) -> Result<ShardsHandle<S::Message>, StartError>
 where
     S: Service,
     F: Fn(ShardId) -> S + Send + Sync + 'static,
@@ -176,20 +176,20 @@ where
     simulated!(sim::start_shards(&config, make).map_err(first_shard));
     let make = Arc::new(make);
     let has_fallen_back = || HAS_FALLEN_BACK.load(Ordering::Relaxed);
-    if config.backend.map_or_else(|| !has_fallen_back(), |it| it == Backend::IoUring) {
+    if config.backend.map_or_else(|| !has_fallen_back(), |it| it == ReactorBackend::IoUring) {
         // The probe's small ring can succeed where the shards' rings exceed the locked memory.
         let probed = probe::io_uring().map_err(StartError::NoIoUring);
-        match probed.and_then(|_| launch(&config, Backend::IoUring, &make)) {
+        match probed.and_then(|_| launch(&config, ReactorBackend::IoUring, &make)) {
             Err(StartError::NoIoUring(why)) if config.backend.is_none() => note_fallback(&why),
             outcome => return outcome,
         }
     }
     // glommio cannot start without io_uring.
-    let config = ShardConfig { host: Host::Bare, zero_copy: ZeroCopy::Never, ..config };
-    launch(&config, Backend::Epoll, &make)
+    let config = ShardConfig { host: EventLoopHost::Bare, zero_copy: ZeroCopy::Never, ..config };
+    launch(&config, ReactorBackend::Epoll, &make)
 }
 
-fn note_fallback(Finding { found, remedy, .. }: &Finding) {
+fn note_fallback(HostFinding { found, remedy, .. }: &HostFinding) {
     if !HAS_FALLEN_BACK.swap(true, Ordering::Relaxed) {
         tracing::warn!(
             "io_uring is not available, so Ringlog uses epoll: {EPOLL_COST}. The cause is: \
@@ -201,9 +201,9 @@ fn note_fallback(Finding { found, remedy, .. }: &Finding) {
 /// Starts the shards on `backend`. If that fails, no service was made and no port stays in use.
 fn launch<S, F>(
     config: &ShardConfig,
-    backend: Backend,
+    backend: ReactorBackend,
     make: &Arc<F>,
-) -> Result<Handle<S::Message>, StartError>
+) -> Result<ShardsHandle<S::Message>, StartError>
 where
     S: Service,
     F: Fn(ShardId) -> S + Send + Sync + 'static,
@@ -212,7 +212,7 @@ where
     let mailboxes = (0..config.shards).map(|_| Mailbox::new().map(Arc::new));
     let mailboxes: Arc<[_]> = mailboxes.collect::<Result<Vec<_>, _>>().map_err(first_shard)?.into();
     let helpers = start_helpers(config).map_err(first_shard)?;
-    let file_threads = (backend == Backend::Epoll).then(|| FileThreads::start(config));
+    let file_threads = (backend == ReactorBackend::Epoll).then(|| FileThreads::start(config));
     let file_threads = file_threads.transpose().map_err(first_shard)?;
     let (told, reports) = channel();
     let mut threads = Vec::new();
@@ -248,28 +248,28 @@ where
         // If a thread has died since it reported, `join` notices that.
         let _ = gate.send(());
     }
-    Ok(Handle::new(mailboxes, threads, local_addrs, backend))
+    Ok(ShardsHandle::new(mailboxes, threads, local_addrs, backend))
 }
 
 /// Starts the helper threads, and returns each shard's access to them.
-fn start_helpers(config: &ShardConfig) -> io::Result<Vec<Helpers>> {
+fn start_helpers(config: &ShardConfig) -> io::Result<Vec<JobRunners>> {
     let mut groups = Vec::new();
-    for _ in 0..Helpers::group_count(config.disks) {
+    for _ in 0..JobRunners::group_count(config.disks) {
         groups.push([
-            Threads::start("ringlog-ordered", config.shards, || {})?,
-            Threads::start("ringlog-help", config.unordered_helpers.max(1), || {})?,
-            Threads::start("ringlog-back", config.shards, run_in_background)?,
-            Threads::start("ringlog-urgent", config.unordered_helpers.max(1), || {})?,
+            ThreadPool::start("ringlog-ordered", config.shards, || {})?,
+            ThreadPool::start("ringlog-help", config.unordered_helpers.max(1), || {})?,
+            ThreadPool::start("ringlog-back", config.shards, run_in_background)?,
+            ThreadPool::start("ringlog-urgent", config.unordered_helpers.max(1), || {})?,
         ]);
     }
-    let for_tls = Threads::start("ringlog-tls", config.shards, run_in_background)?;
-    let group = |[ordered, unordered, background, urgent]: &[Arc<Threads>; 4]| {
-        let [unordered, urgent] = [unordered, urgent].map(|it| Helper::Unordered(it.clone()));
-        [Helper::ordered(ordered), unordered, Helper::ordered(background), urgent]
+    let for_tls = ThreadPool::start("ringlog-tls", config.shards, run_in_background)?;
+    let group = |[ordered, unordered, background, urgent]: &[Arc<ThreadPool>; 4]| {
+        let [unordered, urgent] = [unordered, urgent].map(|it| JobRunner::Unordered(it.clone()));
+        [JobRunner::ordered(ordered), unordered, JobRunner::ordered(background), urgent]
     };
-    let of_shard = |_| Helpers {
+    let of_shard = |_| JobRunners {
         groups: groups.iter().map(group).collect(),
-        handshakes: Helper::ordered(&for_tls),
+        handshakes: JobRunner::ordered(&for_tls),
     };
     Ok((0..config.shards).map(of_shard).collect())
 }
@@ -311,8 +311,8 @@ fn check(config: &ShardConfig) -> Result<(), StartError> {
 
 /// Binds one socket per shard and listener. Returns the sockets by shard, and each listener's
 /// address.
-fn listen(config: &ShardConfig) -> Result<(Vec<Vec<Listening>>, Vec<SocketAddr>), StartError> {
-    let mut sockets: Vec<Vec<Listening>> = (0..config.shards).map(|_| Vec::new()).collect();
+fn listen(config: &ShardConfig) -> Result<(Vec<Vec<ListeningSocket>>, Vec<SocketAddr>), StartError> {
+    let mut sockets: Vec<Vec<ListeningSocket>> = (0..config.shards).map(|_| Vec::new()).collect();
     let mut addrs = Vec::new();
     for (index, listener) in config.listeners.iter().enumerate() {
         let mut addr = *listener;
@@ -323,7 +323,7 @@ fn listen(config: &ShardConfig) -> Result<(Vec<Vec<Listening>>, Vec<SocketAddr>)
             socket.listen(LISTEN_BACKLOG).map_err(|error| StartError::Listen(addr, error))?;
             let bound = socket.local_addr().ok().and_then(|bound| bound.as_socket());
             addr = bound.unwrap_or(addr);
-            own.push(Listening { index, socket: seam::Socket::Kernel(socket) });
+            own.push(ListeningSocket { index, socket: seam::Socket::Kernel(socket) });
         }
         addrs.push(addr);
     }
@@ -368,8 +368,8 @@ fn shard_thread<S: Service>(
         return Ok(());
     }
     let executor = match host {
-        Host::Bare => None,
-        Host::Glommio => host_glommio::make()
+        EventLoopHost::Bare => None,
+        EventLoopHost::Glommio => host_glommio::make()
             .inspect_err(|why| tracing::warn!(shard = %id, "running on a plain thread: {why}"))
             .ok(),
     };
@@ -394,7 +394,7 @@ fn pin(config: &ShardConfig, id: ShardId) {
     }
 }
 
-fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Core<M>, StartError> {
+fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Reactor<M>, StartError> {
     let ShardSetup { id, config, bus, mailbox, helpers, file_threads, listening } = setup;
     let failed = |error| StartError::Shard(id, error);
     let sizes = RingConfig {
@@ -405,7 +405,7 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Core<M>, StartErro
             bytes: config.receive_small_buffer_bytes,
         },
     };
-    let mut pool = Pool::new("chunks", config.memory).map_err(failed)?;
+    let mut pool = BufferPool::new("chunks", config.memory).map_err(failed)?;
     let (doorbell, ring) = if let Some(threads) = file_threads {
         let ring = epoll::Ring::new(sizes, threads, &mailbox.bell).map_err(failed)?;
         (ring.doorbell().try_clone_to_owned(), seam::Ring::Epoll(ring))
@@ -420,6 +420,6 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Core<M>, StartErro
     };
     bus.publish_ring(doorbell.map_err(failed)?);
     pool.touch_ahead(run_in_background).map_err(failed)?;
-    let limits = Limits::of(&config);
-    Ok(Core::new(CoreComponents { ring, bus, mailbox, helpers, pool, listening, limits }))
+    let limits = ShardLimits::of(&config);
+    Ok(Reactor::new(CoreComponents { ring, bus, mailbox, helpers, pool, listening, limits }))
 }

@@ -15,7 +15,7 @@ pub struct SentBytes {
 
 /// Counts since the shard started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct IoCounts {
     /// Turns of the loop.
     pub(crate) turns: u64,
     /// Turns that found something to do.
@@ -32,7 +32,7 @@ pub(crate) struct Counts {
     pub(crate) copied: u64,
 }
 
-/// A shard's figures, as [`crate::Core::stats`] gives them.
+/// A shard's figures, as [`crate::Reactor::stats`] gives them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CoreStats {
     /// Processor time that the shard's thread has used.

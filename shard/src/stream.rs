@@ -10,29 +10,29 @@ use crate::tls::ClientTls;
 /// The most bytes that are read from the socket at once, and that are encrypted ahead of it.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// A socket that encrypts if it has been [opened](Stream::open) with TLS.
+/// A socket that encrypts if it has been [opened](MaybeTlsStream::open) with TLS.
 ///
 /// If a non-blocking socket is full, a write may leave encrypted bytes behind. The owner has to
 /// call `flush` when the socket is writable again.
 #[derive(Debug)]
-pub struct Stream<S> {
+pub struct MaybeTlsStream<S> {
     /// The socket, for its options. Reads and writes must go through the stream.
     pub socket: S,
-    tls: Option<Box<Tls>>,
+    tls: Option<Box<TlsSession>>,
 }
 
 #[derive(Debug)]
-struct Tls {
+struct TlsSession {
     session: ClientConnection,
     /// Bytes from the socket. Those in `unread` have not been decrypted yet.
     input: Vec<u8>,
     unread: std::ops::Range<usize>,
 }
 
-impl<S: Read + Write> Stream<S> {
+impl<S: Read + Write> MaybeTlsStream<S> {
     /// A stream without TLS.
-    pub fn plain(socket: S) -> Stream<S> {
-        Stream { socket, tls: None }
+    pub fn plain(socket: S) -> MaybeTlsStream<S> {
+        MaybeTlsStream { socket, tls: None }
     }
 
     /// Takes a blocking socket that is connected to `address` (`HOST:PORT`). With `tls`, it runs
@@ -40,8 +40,8 @@ impl<S: Read + Write> Stream<S> {
     ///
     /// # Errors
     /// The socket has failed, or one side has refused the handshake.
-    pub fn open(mut socket: S, address: &str, tls: Option<&ClientTls>) -> io::Result<Stream<S>> {
-        let Some(tls) = tls else { return Ok(Stream::plain(socket)) };
+    pub fn open(mut socket: S, address: &str, tls: Option<&ClientTls>) -> io::Result<MaybeTlsStream<S>> {
+        let Some(tls) = tls else { return Ok(MaybeTlsStream::plain(socket)) };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let mut session = tls.connection(host.trim_matches(['[', ']']))?;
         session.set_buffer_limit(Some(BUFFER_BYTES));
@@ -50,8 +50,8 @@ impl<S: Read + Write> Stream<S> {
                 io::Error::new(error.kind(), format!("the TLS handshake failed: {error}"))
             })?;
         }
-        let tls = Tls { session, input: vec![0; BUFFER_BYTES], unread: 0..0 };
-        Ok(Stream { socket, tls: Some(Box::new(tls)) })
+        let tls = TlsSession { session, input: vec![0; BUFFER_BYTES], unread: 0..0 };
+        Ok(MaybeTlsStream { socket, tls: Some(Box::new(tls)) })
     }
 
     /// Whether the stream encrypts. A short read then does not mean that the socket is empty.
@@ -60,12 +60,12 @@ impl<S: Read + Write> Stream<S> {
     }
 
     /// Continues the stream on another type of handle for the same socket.
-    pub fn map<T>(self, convert: impl FnOnce(S) -> T) -> Stream<T> {
-        Stream { socket: convert(self.socket), tls: self.tls }
+    pub fn map<T>(self, convert: impl FnOnce(S) -> T) -> MaybeTlsStream<T> {
+        MaybeTlsStream { socket: convert(self.socket), tls: self.tls }
     }
 }
 
-impl<S: Read> Read for Stream<S> {
+impl<S: Read> Read for MaybeTlsStream<S> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.socket.read(bytes) };
         loop {
@@ -86,7 +86,7 @@ impl<S: Read> Read for Stream<S> {
     }
 }
 
-impl<S: Write> Write for Stream<S> {
+impl<S: Write> Write for MaybeTlsStream<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }

@@ -10,14 +10,14 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use crate::buf::Landing;
-use crate::conn::{Conn, Conns, Phase, Receiving};
-use crate::core::Core;
-use crate::load::Meter;
-use crate::seam::{self, Buffer, Ring, Socket};
-use crate::secure::{self, Plaintext};
+use crate::buf::ReceiveChunk;
+use crate::conn::{Conn, Conns, ConnPhase, ReceiveState};
+use crate::core::Reactor;
+use crate::load::LoadMeter;
+use crate::seam::{self, RingBuffer, Ring, Socket};
+use crate::secure::{self, PlaintextSink};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
-use crate::uring::{Completion, Group, RawCompletion, Released, SendBatch};
+use crate::uring::{RingCompletion, BufferGroupId, RawCompletion, ZeroCopyNotification, SendBatch};
 
 /// The most connections accepted per listener and turn, so that existing ones are not starved.
 const ACCEPTS_ARMED: usize = 8;
@@ -33,7 +33,7 @@ const SMALL_RECEIVES_TO_MOVE: u8 = 64;
 
 /// What a turn found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum TurnOutcome {
     /// There was something to do.
     Busy,
     /// There was nothing.
@@ -45,7 +45,7 @@ pub(crate) enum Turn {
 /// A shard: a service and its core, and the turn that drives them.
 pub(crate) struct Shard<S: Service> {
     service: S,
-    pub(crate) core: Core<S::Message>,
+    pub(crate) core: Reactor<S::Message>,
     raw: Vec<RawCompletion>,
     messages: Vec<(ShardId, S::Message)>,
     /// Listeners that stopped accepting for lack of resources, until `resume_accept_at`.
@@ -53,15 +53,15 @@ pub(crate) struct Shard<S: Service> {
     resume_accept_at: Option<Instant>,
     refused: u64,
     refusal_logged: Option<Instant>,
-    meter: Meter,
+    meter: LoadMeter,
     /// The bytes that all connections have received in this turn.
     received_bytes: usize,
 }
 
 impl<S: Service> Shard<S> {
-    pub(crate) fn new(service: S, core: Core<S::Message>) -> Shard<S> {
+    pub(crate) fn new(service: S, core: Reactor<S::Message>) -> Shard<S> {
         Shard {
-            meter: Meter::new(seam::now()),
+            meter: LoadMeter::new(seam::now()),
             service,
             core,
             raw: Vec::new(),
@@ -94,9 +94,9 @@ impl<S: Service> Shard<S> {
     }
 
     /// One turn.
-    pub(crate) fn turn(&mut self) -> io::Result<Turn> {
+    pub(crate) fn turn(&mut self) -> io::Result<TurnOutcome> {
         self.core.clock.tick();
-        let Core { bus, conns, clock, .. } = &self.core;
+        let Reactor { bus, conns, clock, .. } = &self.core;
         self.meter.begin_turn(clock.now, bus.load_of(bus.me()), conns.len());
         let mut busy = self.deliver_messages();
         for (listener, socket) in self.core.bus.take_arrivals() {
@@ -113,7 +113,7 @@ impl<S: Service> Shard<S> {
         self.core.stop_paused();
         self.core.flush_output(std::mem::take(&mut self.received_bytes));
         self.core.rearm_starved();
-        let Core { bus, ring, counts, sockets_to_close, .. } = &mut self.core;
+        let Reactor { bus, ring, counts, sockets_to_close, .. } = &mut self.core;
         bus.wake_receivers(|descriptor| {
             counts.wakeups += 1;
             ring.ring_doorbell(descriptor);
@@ -123,12 +123,12 @@ impl<S: Service> Shard<S> {
             ring.close(socket);
         }
         if self.core.stopping || self.core.mailbox.is_stopped() {
-            return Ok(Turn::Stop);
+            return Ok(TurnOutcome::Stop);
         }
         self.core.counts.turns += 1;
         self.core.counts.turns_busy += u64::from(busy);
         self.meter.busy_since = busy.then(|| self.core.now());
-        Ok(if busy { Turn::Busy } else { Turn::Idle })
+        Ok(if busy { TurnOutcome::Busy } else { TurnOutcome::Idle })
     }
 
     /// Whether the next turn would find something; no system call.
@@ -199,7 +199,7 @@ impl<S: Service> Shard<S> {
 
     /// Returns whether there were any. This stays out of line, and so out of io_uring's loop.
     #[inline(never)]
-    fn complete_all(&mut self, all: Vec<Completion<impl Into<Socket>, impl Buffer>>) -> bool {
+    fn complete_all(&mut self, all: Vec<RingCompletion<impl Into<Socket>, impl RingBuffer>>) -> bool {
         let busy = !all.is_empty();
         for completion in all {
             self.complete(completion);
@@ -207,17 +207,17 @@ impl<S: Service> Shard<S> {
         busy
     }
 
-    fn complete(&mut self, completion: Completion<impl Into<Socket>, impl Buffer>) {
+    fn complete(&mut self, completion: RingCompletion<impl Into<Socket>, impl RingBuffer>) {
         match completion {
-            Completion::Received { conn, result, more } => {
+            RingCompletion::Received { conn, result, more } => {
                 let conn = self.core.conns.by_key(conn);
                 self.received(conn, result, more);
             }
-            Completion::Landed { conn, result, landing } => {
+            RingCompletion::Landed { conn, result, landing } => {
                 let conn = self.core.conns.by_key(conn);
                 self.landed(conn, result, landing);
             }
-            Completion::Sent { conn, result, batch } => {
+            RingCompletion::Sent { conn, result, batch } => {
                 let conn = self.core.conns.by_key(conn);
                 if let (Ok(bytes), Some(_)) = (&result, &batch) {
                     self.core.counts.sent.copy += *bytes as u64;
@@ -225,33 +225,33 @@ impl<S: Service> Shard<S> {
                 }
                 self.sent(conn, result, batch);
             }
-            Completion::Released { conn, released } => {
+            RingCompletion::Released { conn, released } => {
                 let conn = self.core.conns.by_key(conn);
                 self.released(conn, released);
             }
-            Completion::Disk { token, result, read } => {
+            RingCompletion::Disk { token, result, read } => {
                 self.service.disk_done(&mut self.core, token, result, read);
             }
-            Completion::Accepted { listener, result } => {
+            RingCompletion::Accepted { listener, result } => {
                 self.accepted(listener, result.map(Into::into));
             }
-            Completion::Connected { conn, result } => {
+            RingCompletion::Connected { conn, result } => {
                 let conn = self.core.conns.by_key(conn);
                 self.connected(conn, result);
             }
-            Completion::Readable { more } => {
+            RingCompletion::Readable { more } => {
                 if !more {
                     self.watch_mailbox();
                 }
             }
-            Completion::Doorbell => {}
+            RingCompletion::Doorbell => {}
         }
     }
 
-    fn received(&mut self, conn: ConnId, result: io::Result<Option<impl Buffer>>, more: bool) {
+    fn received(&mut self, conn: ConnId, result: io::Result<Option<impl RingBuffer>>, more: bool) {
         let found = self.core.conns.get_mut(conn).expect("kept until the ring is done");
         if !more {
-            found.receiving = Receiving::Off;
+            found.receiving = ReceiveState::Off;
         }
         let has_tls = found.tls.is_some();
         match result {
@@ -278,11 +278,11 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    fn landed(&mut self, conn: ConnId, result: io::Result<usize>, landing: Landing) {
+    fn landed(&mut self, conn: ConnId, result: io::Result<usize>, landing: ReceiveChunk) {
         let found = self.core.conns.get_mut(conn).expect("kept until the ring is done");
-        found.receiving = Receiving::Off;
+        found.receiving = ReceiveState::Off;
         match result {
-            _ if found.phase != Phase::Open => {}
+            _ if found.phase != ConnPhase::Open => {}
             Ok(0) => self.core.end(conn, CloseReason::Peer),
             Ok(bytes) => {
                 self.received_bytes += bytes;
@@ -300,7 +300,7 @@ impl<S: Service> Shard<S> {
     /// Copies into a landing the bytes that arrived before its own receive began; returns the rest.
     fn fill_landing<'a>(&mut self, conn: ConnId, mut bytes: &'a [u8]) -> &'a [u8] {
         while let Some(found) = self.core.conns.get_mut(conn)
-            && found.phase == Phase::Open
+            && found.phase == ConnPhase::Open
             && let Some(landing) = found.landing.as_mut()
         {
             let copied = landing.fill(bytes);
@@ -320,8 +320,8 @@ impl<S: Service> Shard<S> {
         match error.raw_os_error() {
             Some(libc::ENOBUFS) => {
                 let Some(found) = self.core.conns.get_mut(conn) else { return };
-                if found.phase == Phase::Open {
-                    found.receiving = Receiving::Starved;
+                if found.phase == ConnPhase::Open {
+                    found.receiving = ReceiveState::Starved;
                     // A connection that finds no buffer again keeps its place in the queue.
                     let since = *found.starved_since.get_or_insert(self.core.counts.turns);
                     let place = self.core.starved.partition_point(|(other, _)| *other <= since);
@@ -337,18 +337,18 @@ impl<S: Service> Shard<S> {
     }
 
     /// Moves a connection between the large and small receive buffers, based on its receive sizes.
-    fn fit_group(&mut self, conn: ConnId, buffer: &impl Buffer) {
+    fn fit_group(&mut self, conn: ConnId, buffer: &impl RingBuffer) {
         let small = self.core.limits.small_buffer_bytes;
         let Some(found) = self.core.conns.get_mut(conn) else { return };
-        if found.phase != Phase::Open || found.group != buffer.group() {
+        if found.phase != ConnPhase::Open || found.group != buffer.group() {
             return;
         }
         match found.group {
-            Group::Small if buffer.len() == small => self.core.move_to(conn, Group::Large),
-            Group::Large if buffer.len() <= small / 2 => {
+            BufferGroupId::Small if buffer.len() == small => self.core.move_to(conn, BufferGroupId::Large),
+            BufferGroupId::Large if buffer.len() <= small / 2 => {
                 found.misfits += 1;
                 if found.misfits >= SMALL_RECEIVES_TO_MOVE {
-                    self.core.move_to(conn, Group::Small);
+                    self.core.move_to(conn, BufferGroupId::Small);
                 }
             }
             _ => found.misfits = 0,
@@ -358,7 +358,7 @@ impl<S: Service> Shard<S> {
     fn sent(&mut self, conn: ConnId, result: io::Result<usize>, batch: Option<Box<SendBatch>>) {
         let core = &mut self.core;
         let found = core.conns.get_mut(conn).expect("kept until the ring is done");
-        let dead = found.phase == Phase::Dead;
+        let dead = found.phase == ConnPhase::Dead;
         if let (Ok(bytes), Some(mut rest)) = (&result, batch) {
             rest.advance(*bytes);
             if rest.bytes() > 0 && !dead {
@@ -376,7 +376,7 @@ impl<S: Service> Shard<S> {
                 core.end(conn, CloseReason::Error(code));
             }
             Ok(_) if found.has_output() => core.mark_dirty(conn),
-            Ok(_) if found.phase != Phase::Flushing => self.service.drained(core, conn),
+            Ok(_) if found.phase != ConnPhase::Flushing => self.service.drained(core, conn),
             Ok(_) if found.is_flushed() => core.end(conn, CloseReason::Local),
             // The connection is closed when the kernel has released the lent memory.
             Ok(_) => {}
@@ -384,8 +384,8 @@ impl<S: Service> Shard<S> {
     }
 
     /// The kernel has finished with the memory of a zero-copy send.
-    fn released(&mut self, conn: ConnId, released: Released) {
-        let Released { batch, result, was_copied, is_reported } = released;
+    fn released(&mut self, conn: ConnId, released: ZeroCopyNotification) {
+        let ZeroCopyNotification { batch, result, was_copied, is_reported } = released;
         let core = &mut self.core;
         let found = core.conns.get_mut(conn).expect("kept until the ring is done");
         // A lack of lockable memory passes, so the next send tries again.
@@ -405,7 +405,7 @@ impl<S: Service> Shard<S> {
             return self.sent(conn, Ok(bytes), Some(batch));
         }
         core.spares.put_back(batch);
-        if found.phase == Phase::Flushing && found.is_flushed() {
+        if found.phase == ConnPhase::Flushing && found.is_flushed() {
             core.end(conn, CloseReason::Local);
         }
         core.free_if_done(conn);
@@ -415,14 +415,14 @@ impl<S: Service> Shard<S> {
         let core = &mut self.core;
         let found = core.conns.get_mut(conn).expect("kept until the ring is done");
         found.connecting = false;
-        if found.phase == Phase::Dead {
+        if found.phase == ConnPhase::Dead {
             return core.free_if_done(conn);
         }
         if let Err(error) = result {
             let code = error.raw_os_error().unwrap_or(libc::EIO);
             return core.end(conn, CloseReason::ConnectFailed(code));
         }
-        found.phase = Phase::Open;
+        found.phase = ConnPhase::Open;
         if found.tls.is_some() {
             core.handshakes.begin(core.clock.now, conn);
         }
@@ -462,7 +462,7 @@ impl<S: Service> Shard<S> {
             return self.refuse("connections_max is reached");
         }
         let Some(peer) = socket.peer() else { return };
-        let conn = self.core.conns.insert(Conn::new(socket, Phase::Open));
+        let conn = self.core.conns.insert(Conn::new(socket, ConnPhase::Open));
         if self.service.accepted(&mut self.core, conn, listener, peer) {
             self.start_receiving(conn);
         } else {
@@ -475,7 +475,7 @@ impl<S: Service> Shard<S> {
     fn start_receiving(&mut self, conn: ConnId) {
         let few = self.core.conns.len() <= self.core.limits.large_buffers;
         if let Some(found) = self.core.conns.get_mut(conn) {
-            found.group = if few { Group::Large } else { Group::Small };
+            found.group = if few { BufferGroupId::Large } else { BufferGroupId::Small };
         }
         self.core.arm(conn);
     }
@@ -532,7 +532,7 @@ impl<S: Service> Shard<S> {
         let busy = !replay.is_empty();
         for conn in replay {
             let Some(found) = self.core.conns.get_mut(conn) else { continue };
-            if found.paused || found.phase != Phase::Open {
+            if found.paused || found.phase != ConnPhase::Open {
                 continue;
             }
             let stash = std::mem::take(&mut found.stash);
@@ -565,8 +565,8 @@ impl<S: Service> Shard<S> {
     }
 }
 
-impl<S: Service> Plaintext<S> for Shard<S> {
-    fn parts(&mut self) -> (&mut S, &mut Core<S::Message>) {
+impl<S: Service> PlaintextSink<S> for Shard<S> {
+    fn parts(&mut self) -> (&mut S, &mut Reactor<S::Message>) {
         (&mut self.service, &mut self.core)
     }
 
@@ -576,7 +576,7 @@ impl<S: Service> Plaintext<S> for Shard<S> {
             return;
         }
         let Some(found) = self.core.conns.get_mut(conn) else { return };
-        if found.phase != Phase::Open {
+        if found.phase != ConnPhase::Open {
             return;
         }
         if found.paused || !found.stash.is_empty() {

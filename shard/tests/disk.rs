@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
 use ringlog_shard::fs::{DataDir, File, OpenMode};
-use ringlog_shard::{Backend, CloseReason, ConnId, Core, Host, Service, ShardConfig, ShardId, run};
+use ringlog_shard::{ReactorBackend, CloseReason, ConnId, Reactor, EventLoopHost, Service, ShardConfig, ShardId, run};
 
 const CHUNK_BYTES: usize = CHUNK_SIZES[1];
 const WRITES: u64 = 32;
@@ -37,7 +37,7 @@ struct Writer {
 }
 
 impl Writer {
-    fn write_all(&mut self, core: &mut Core<()>) {
+    fn write_all(&mut self, core: &mut Reactor<()>) {
         let file = self.file.clone().unwrap();
         for number in 0..WRITES {
             let mut chunk = core.pool().take(CHUNK_BYTES).expect("within the budget");
@@ -47,7 +47,7 @@ impl Writer {
         self.left = WRITES;
     }
 
-    fn read_all(&mut self, core: &mut Core<()>) {
+    fn read_all(&mut self, core: &mut Reactor<()>) {
         let file = self.file.clone().unwrap();
         for number in 0..=WRITES {
             let buf = core.pool().read_buf(CHUNK_BYTES).expect("within the budget");
@@ -60,26 +60,26 @@ impl Writer {
 impl Service for Writer {
     type Message = ();
 
-    fn start(&mut self, core: &mut Core<()>) {
+    fn start(&mut self, core: &mut Reactor<()>) {
         let file = File::open_direct(&self.path, OpenMode::CreateNew).unwrap();
         core.allocate(&file, 0, WRITES * CHUNK_BYTES as u64, ALLOCATE);
         self.read_only = Some(File::open_direct(&self.path, OpenMode::Read).unwrap());
         self.file = Some(file);
     }
 
-    fn accepted(&mut self, _: &mut Core<()>, _: ConnId, _: usize, _: SocketAddr) -> bool {
+    fn accepted(&mut self, _: &mut Reactor<()>, _: ConnId, _: usize, _: SocketAddr) -> bool {
         false
     }
 
-    fn received(&mut self, _: &mut Core<()>, _: ConnId, _: &[u8]) {}
+    fn received(&mut self, _: &mut Reactor<()>, _: ConnId, _: &[u8]) {}
 
-    fn drained(&mut self, _: &mut Core<()>, _: ConnId) {}
+    fn drained(&mut self, _: &mut Reactor<()>, _: ConnId) {}
 
-    fn closed(&mut self, _: &mut Core<()>, _: ConnId, _: CloseReason) {}
+    fn closed(&mut self, _: &mut Reactor<()>, _: ConnId, _: CloseReason) {}
 
     fn disk_done(
         &mut self,
-        core: &mut Core<()>,
+        core: &mut Reactor<()>,
         token: u64,
         result: io::Result<u32>,
         read: Option<ReadBuf>,
@@ -134,21 +134,21 @@ impl Service for Writer {
         }
     }
 
-    fn message(&mut self, _: &mut Core<()>, _: ShardId, (): ()) {}
+    fn message(&mut self, _: &mut Reactor<()>, _: ShardId, (): ()) {}
 
-    fn timer(&mut self, _: &mut Core<()>) {}
+    fn timer(&mut self, _: &mut Reactor<()>) {}
 
-    fn turn_end(&mut self, _: &mut Core<()>) {
+    fn turn_end(&mut self, _: &mut Reactor<()>) {
         if self.wants_glommio {
             crate::assert_in_glommio();
         }
     }
 }
 
-fn round_trip(backend: Backend, name: &str, change: impl FnOnce(&mut ShardConfig)) {
+fn round_trip(backend: ReactorBackend, name: &str, change: impl FnOnce(&mut ShardConfig)) {
     let path = format!("{}/disk-{}-{name}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     let dir = DataDir::create(path).unwrap();
-    let mut config = ShardConfig { memory: 4 << 20, host: Host::Bare, ..ShardConfig::default() };
+    let mut config = ShardConfig { memory: 4 << 20, host: EventLoopHost::Bare, ..ShardConfig::default() };
     config.backend = Some(backend);
     change(&mut config);
     let wants_glommio = crate::wants_glommio(&config);
@@ -175,19 +175,19 @@ fn round_trip(backend: Backend, name: &str, change: impl FnOnce(&mut ShardConfig
     std::fs::remove_dir_all(dir.root()).unwrap();
 }
 
-fn what_is_written_is_read(backend: Backend) {
+fn what_is_written_is_read(backend: ReactorBackend) {
     round_trip(backend, "bare", |_| {});
 }
 
-fn what_is_written_is_read_with_a_short_queue_and_unregistered_memory(backend: Backend) {
+fn what_is_written_is_read_with_a_short_queue_and_unregistered_memory(backend: ReactorBackend) {
     round_trip(backend, "short", |config| {
         config.ring_entries = 4;
         config.registered_bytes_max = 0;
     });
 }
 
-fn what_is_written_is_read_on_the_glommio_host(backend: Backend) {
-    round_trip(backend, "glommio", |config| config.host = Host::Glommio);
+fn what_is_written_is_read_on_the_glommio_host(backend: ReactorBackend) {
+    round_trip(backend, "glommio", |config| config.host = EventLoopHost::Glommio);
 }
 
 on_each_backend!(

@@ -8,14 +8,14 @@ macro_rules! on_each_backend {
             #[test]
             #[ignore = "needs io_uring"]
             fn $name() {
-                super::$name(ringlog_shard::Backend::IoUring);
+                super::$name(ringlog_shard::ReactorBackend::IoUring);
             }
         )*}
 
         mod epoll {$(
             #[test]
             fn $name() {
-                super::$name(ringlog_shard::Backend::Epoll);
+                super::$name(ringlog_shard::ReactorBackend::Epoll);
             }
         )*}
     };
@@ -28,7 +28,7 @@ macro_rules! on_glommio {
             #[test]
             #[ignore = "needs io_uring"]
             fn $name() {
-                super::$name(ringlog_shard::Backend::IoUring);
+                super::$name(ringlog_shard::ReactorBackend::IoUring);
             }
         )*}
     };
@@ -36,8 +36,8 @@ macro_rules! on_glommio {
 
 /// Whether the shards of `config` have to run in glommio, and not fall back to plain threads.
 fn wants_glommio(config: &ringlog_shard::ShardConfig) -> bool {
-    config.host == ringlog_shard::Host::Glommio
-        && config.backend == Some(ringlog_shard::Backend::IoUring)
+    config.host == ringlog_shard::EventLoopHost::Glommio
+        && config.backend == Some(ringlog_shard::ReactorBackend::IoUring)
 }
 
 /// Panics unless a task of a glommio executor calls it.

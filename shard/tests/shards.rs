@@ -6,7 +6,7 @@ use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
 use ringlog_shard::buf::ReadBuf;
-use ringlog_shard::{Backend, CloseReason, ConnId, Core, Host, Service, ShardConfig, ShardId, run};
+use ringlog_shard::{ReactorBackend, CloseReason, ConnId, Reactor, EventLoopHost, Service, ShardConfig, ShardId, run};
 
 enum Message {
     /// Exchange this many round trips with the other shard and report the time.
@@ -42,7 +42,7 @@ struct Player {
 }
 
 impl Player {
-    fn ping(&mut self, core: &mut Core<Message>) {
+    fn ping(&mut self, core: &mut Reactor<Message>) {
         let other = ShardId(1 - core.shard().0);
         self.sent_at = Some(Instant::now());
         assert!(core.post(other, Message::Ping).is_ok());
@@ -52,33 +52,33 @@ impl Player {
 impl Service for Player {
     type Message = Message;
 
-    fn start(&mut self, core: &mut Core<Message>) {
+    fn start(&mut self, core: &mut Reactor<Message>) {
         if core.shards() == 1 {
             self.timer_from = Some(core.now());
             core.wake_at(Some(core.now() + Duration::from_millis(20)));
         }
     }
 
-    fn accepted(&mut self, _: &mut Core<Message>, _: ConnId, _: usize, _: SocketAddr) -> bool {
+    fn accepted(&mut self, _: &mut Reactor<Message>, _: ConnId, _: usize, _: SocketAddr) -> bool {
         false
     }
 
-    fn received(&mut self, _: &mut Core<Message>, _: ConnId, _: &[u8]) {}
+    fn received(&mut self, _: &mut Reactor<Message>, _: ConnId, _: &[u8]) {}
 
-    fn drained(&mut self, _: &mut Core<Message>, _: ConnId) {}
+    fn drained(&mut self, _: &mut Reactor<Message>, _: ConnId) {}
 
-    fn closed(&mut self, _: &mut Core<Message>, _: ConnId, _: CloseReason) {}
+    fn closed(&mut self, _: &mut Reactor<Message>, _: ConnId, _: CloseReason) {}
 
     fn disk_done(
         &mut self,
-        _: &mut Core<Message>,
+        _: &mut Reactor<Message>,
         _: u64,
         _: std::io::Result<u32>,
         _: Option<ReadBuf>,
     ) {
     }
 
-    fn message(&mut self, core: &mut Core<Message>, from: ShardId, message: Message) {
+    fn message(&mut self, core: &mut Reactor<Message>, from: ShardId, message: Message) {
         match message {
             Message::Play { rounds, pause } => {
                 assert_eq!(from, core.shard());
@@ -136,7 +136,7 @@ impl Service for Player {
         }
     }
 
-    fn timer(&mut self, core: &mut Core<Message>) {
+    fn timer(&mut self, core: &mut Reactor<Message>) {
         if let Some(from) = self.timer_from.take() {
             self.report.send(Report::Timer(core.now() - from)).unwrap();
         } else {
@@ -144,18 +144,18 @@ impl Service for Player {
         }
     }
 
-    fn turn_end(&mut self, _: &mut Core<Message>) {
+    fn turn_end(&mut self, _: &mut Reactor<Message>) {
         if self.wants_glommio {
             crate::assert_in_glommio();
         }
     }
 }
 
-type Running = (ringlog_shard::Handle<Message>, std::sync::mpsc::Receiver<Report>);
+type Running = (ringlog_shard::ShardsHandle<Message>, std::sync::mpsc::Receiver<Report>);
 
-fn start(backend: Backend, change: impl FnOnce(&mut ShardConfig)) -> Running {
+fn start(backend: ReactorBackend, change: impl FnOnce(&mut ShardConfig)) -> Running {
     let mut config =
-        ShardConfig { shards: 2, memory: 1 << 20, host: Host::Bare, ..ShardConfig::default() };
+        ShardConfig { shards: 2, memory: 1 << 20, host: EventLoopHost::Bare, ..ShardConfig::default() };
     config.backend = Some(backend);
     change(&mut config);
     let wants_glommio = crate::wants_glommio(&config);
@@ -174,7 +174,7 @@ fn start(backend: Backend, change: impl FnOnce(&mut ShardConfig)) -> Running {
 }
 
 fn play(
-    backend: Backend,
+    backend: ReactorBackend,
     change: impl FnOnce(&mut ShardConfig),
     rounds: u32,
     pause: Duration,
@@ -190,26 +190,26 @@ fn play(
     times
 }
 
-fn ping_pong(backend: Backend) {
+fn ping_pong(backend: ReactorBackend) {
     play(backend, |_| {}, 20_000, Duration::ZERO);
 }
 
-fn ping_pong_between_sleepers(backend: Backend) {
+fn ping_pong_between_sleepers(backend: ReactorBackend) {
     play(backend, |config| config.spin = Duration::ZERO, 2000, Duration::ZERO);
     play(backend, |config| config.spin = Duration::ZERO, 50, Duration::from_millis(2));
 }
 
-fn ping_pong_on_the_glommio_host(backend: Backend) {
-    play(backend, |config| config.host = Host::Glommio, 5000, Duration::ZERO);
+fn ping_pong_on_the_glommio_host(backend: ReactorBackend) {
+    play(backend, |config| config.host = EventLoopHost::Glommio, 5000, Duration::ZERO);
     let sleepy = |config: &mut ShardConfig| {
-        config.host = Host::Glommio;
+        config.host = EventLoopHost::Glommio;
         config.spin = Duration::ZERO;
     };
     play(backend, sleepy, 2000, Duration::ZERO);
     play(backend, sleepy, 50, Duration::from_millis(2));
 }
 
-fn a_full_lane_answers_and_loses_nothing(backend: Backend) {
+fn a_full_lane_answers_and_loses_nothing(backend: ReactorBackend) {
     let (handle, reports) = start(backend, |config| config.lane_messages = 64);
     handle.post(ShardId(0), Message::Flood(0));
     let mut sent = None;
@@ -226,8 +226,8 @@ fn a_full_lane_answers_and_loses_nothing(backend: Backend) {
     handle.join().unwrap();
 }
 
-fn blocking_jobs_run_in_order_and_answer(backend: Backend) {
-    for host in [Host::Bare, Host::Glommio] {
+fn blocking_jobs_run_in_order_and_answer(backend: ReactorBackend) {
+    for host in [EventLoopHost::Bare, EventLoopHost::Glommio] {
         let (handle, reports) = start(backend, |config| config.host = host);
         handle.post(ShardId(1), Message::Job);
         for number in 0..3 {
@@ -239,7 +239,7 @@ fn blocking_jobs_run_in_order_and_answer(backend: Backend) {
     }
 }
 
-fn unordered_jobs_run_beside_each_other(backend: Backend) {
+fn unordered_jobs_run_beside_each_other(backend: ReactorBackend) {
     let (handle, reports) = start(backend, |_| {});
     handle.post(ShardId(1), Message::JobsTogether);
     for _ in 0..3 {
@@ -250,8 +250,8 @@ fn unordered_jobs_run_beside_each_other(backend: Backend) {
     handle.join().unwrap();
 }
 
-fn timers_fire_and_not_early(backend: Backend) {
-    for host in [Host::Bare, Host::Glommio] {
+fn timers_fire_and_not_early(backend: ReactorBackend) {
+    for host in [EventLoopHost::Bare, EventLoopHost::Glommio] {
         let (handle, reports) = start(backend, |config| {
             config.shards = 1;
             config.host = host;
@@ -265,13 +265,13 @@ fn timers_fire_and_not_early(backend: Backend) {
     }
 }
 
-fn coalescing_delays_messages(backend: Backend) {
+fn coalescing_delays_messages(backend: ReactorBackend) {
     let coalesce = Duration::from_millis(200);
     let times = play(backend, |config| config.coalesce = coalesce, 5, Duration::from_millis(10));
     assert!(times[4] >= coalesce / 2, "{times:?}");
 }
 
-fn coalescing_does_not_delay_timers(backend: Backend) {
+fn coalescing_does_not_delay_timers(backend: ReactorBackend) {
     let coalesce = Duration::from_secs(3);
     let (handle, reports) = start(backend, |it| {
         it.shards = 1;
@@ -302,9 +302,9 @@ fn cpu_time(thread_name: &str) -> Duration {
     times.iter().sum()
 }
 
-fn idle_shards_cost_nothing(backend: Backend) {
-    let thread_name = if backend == Backend::Epoll { "idle-epoll" } else { "idle-uring" };
-    for host in [Host::Bare, Host::Glommio] {
+fn idle_shards_cost_nothing(backend: ReactorBackend) {
+    let thread_name = if backend == ReactorBackend::Epoll { "idle-epoll" } else { "idle-uring" };
+    for host in [EventLoopHost::Bare, EventLoopHost::Glommio] {
         let (handle, reports) = start(backend, |config| {
             config.host = host;
             config.thread_name = thread_name;

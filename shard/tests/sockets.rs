@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ringlog_shard::buf::{Landing, ReadBuf, Slice};
+use ringlog_shard::buf::{ReceiveChunk, ReadBuf, Slice};
 use ringlog_shard::{
-    Backend, CloseReason, ConnId, Core, Handle, Host, Service, ShardConfig, ShardId, run,
+    ReactorBackend, CloseReason, ConnId, Reactor, ShardsHandle, EventLoopHost, Service, ShardConfig, ShardId, run,
 };
 use ringlog_shard::{SentBytes, ZeroCopy};
 
@@ -55,14 +55,14 @@ struct Echo {
 impl Service for Echo {
     type Message = ();
 
-    fn start(&mut self, core: &mut Core<()>) {
+    fn start(&mut self, core: &mut Reactor<()>) {
         let mut chunk = core.pool().take(BULK_SLICE_BYTES).unwrap();
         let bytes: Vec<u8> = (0..BULK_SLICE_BYTES).map(|at| at as u8).collect();
         chunk.append(&bytes);
         self.bulk = Some(chunk.slice(0..BULK_SLICE_BYTES));
     }
 
-    fn accepted(&mut self, _: &mut Core<()>, conn: ConnId, at: usize, peer: SocketAddr) -> bool {
+    fn accepted(&mut self, _: &mut Reactor<()>, conn: ConnId, at: usize, peer: SocketAddr) -> bool {
         assert_eq!(at, 0);
         assert!(peer.ip().is_loopback());
         assert!(!self.live.contains(&conn), "an id is used once");
@@ -71,7 +71,7 @@ impl Service for Echo {
         true
     }
 
-    fn received(&mut self, core: &mut Core<()>, conn: ConnId, bytes: &[u8]) {
+    fn received(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
         assert!(self.live.contains(&conn), "bytes of a live connection");
         assert!(!self.paused.iter().any(|(paused, _)| *paused == conn), "nothing while paused");
         self.counts.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
@@ -117,7 +117,7 @@ impl Service for Echo {
         }
     }
 
-    fn landed(&mut self, core: &mut Core<()>, conn: ConnId, landing: Landing) {
+    fn landed(&mut self, core: &mut Reactor<()>, conn: ConnId, landing: ReceiveChunk) {
         assert!(self.live.contains(&conn), "bytes of a live connection");
         assert_eq!(landing.start(), LAND_START);
         if landing.missing() > 0 {
@@ -130,12 +130,12 @@ impl Service for Echo {
         core.send_slice(conn, chunk.slice(LAND_START..LAND_START + len));
     }
 
-    fn drained(&mut self, core: &mut Core<()>, conn: ConnId) {
+    fn drained(&mut self, core: &mut Reactor<()>, conn: ConnId) {
         assert_eq!(core.queued_bytes(conn), 0);
         self.counts.drained.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn closed(&mut self, core: &mut Core<()>, conn: ConnId, _: CloseReason) {
+    fn closed(&mut self, core: &mut Reactor<()>, conn: ConnId, _: CloseReason) {
         let at = self.live.iter().position(|live| *live == conn);
         self.live.swap_remove(at.expect("closed once, and only if accepted"));
         core.send(conn, b"to nobody");
@@ -144,13 +144,13 @@ impl Service for Echo {
         self.counts.closed.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn disk_done(&mut self, _: &mut Core<()>, _: u64, _: std::io::Result<u32>, _: Option<ReadBuf>) {
+    fn disk_done(&mut self, _: &mut Reactor<()>, _: u64, _: std::io::Result<u32>, _: Option<ReadBuf>) {
         unreachable!("no files here");
     }
 
-    fn message(&mut self, _: &mut Core<()>, _: ShardId, (): ()) {}
+    fn message(&mut self, _: &mut Reactor<()>, _: ShardId, (): ()) {}
 
-    fn timer(&mut self, core: &mut Core<()>) {
+    fn timer(&mut self, core: &mut Reactor<()>) {
         let now = core.now();
         let (over, rest): (Vec<_>, Vec<_>) = self.paused.drain(..).partition(|(_, at)| *at <= now);
         self.paused = rest;
@@ -160,7 +160,7 @@ impl Service for Echo {
         core.wake_at(self.paused.iter().map(|(_, at)| *at).min());
     }
 
-    fn turn_end(&mut self, core: &mut Core<()>) {
+    fn turn_end(&mut self, core: &mut Reactor<()>) {
         if self.wants_glommio {
             crate::assert_in_glommio();
         }
@@ -170,14 +170,14 @@ impl Service for Echo {
 }
 
 fn serve(
-    backend: Backend,
+    backend: ReactorBackend,
     change: impl FnOnce(&mut ShardConfig),
-) -> (Handle<()>, Arc<Counts>, SocketAddr) {
+) -> (ShardsHandle<()>, Arc<Counts>, SocketAddr) {
     let addr = "127.0.0.1:0".parse().unwrap();
     let mut config = ShardConfig {
         listeners: vec![addr],
         memory: 16 << 20,
-        host: Host::Bare,
+        host: EventLoopHost::Bare,
         ..ShardConfig::default()
     };
     config.backend = Some(backend);
@@ -218,12 +218,12 @@ fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-fn finish(handle: Handle<()>) {
+fn finish(handle: ShardsHandle<()>) {
     handle.stop();
     handle.join().unwrap();
 }
 
-fn echo_in_parts(backend: Backend, host: Host) {
+fn echo_in_parts(backend: ReactorBackend, host: EventLoopHost) {
     let (handle, counts, addr) = serve(backend, |config| config.host = host);
     let mut stream = connect(addr);
     for part in [&b"hello"[..], b", ", b"world"] {
@@ -243,15 +243,15 @@ fn echo_in_parts(backend: Backend, host: Host) {
     finish(handle);
 }
 
-fn bytes_come_back_on_the_bare_host(backend: Backend) {
-    echo_in_parts(backend, Host::Bare);
+fn bytes_come_back_on_the_bare_host(backend: ReactorBackend) {
+    echo_in_parts(backend, EventLoopHost::Bare);
 }
 
-fn bytes_come_back_on_the_glommio_host(backend: Backend) {
-    echo_in_parts(backend, Host::Glommio);
+fn bytes_come_back_on_the_glommio_host(backend: ReactorBackend) {
+    echo_in_parts(backend, EventLoopHost::Glommio);
 }
 
-fn closing_sends_what_was_queued_before(backend: Backend) {
+fn closing_sends_what_was_queued_before(backend: ReactorBackend) {
     let (handle, counts, addr) = serve(backend, |_| {});
     let mut stream = connect(addr);
     stream.write_all(&[COMMAND_CLOSE]).unwrap();
@@ -262,7 +262,7 @@ fn closing_sends_what_was_queued_before(backend: Backend) {
     finish(handle);
 }
 
-fn bulk_in_order(backend: Backend, zero_copy: ZeroCopy) {
+fn bulk_in_order(backend: ReactorBackend, zero_copy: ZeroCopy) {
     let (handle, counts, addr) = serve(backend, |config| config.zero_copy = zero_copy);
     let mut stream = connect_as_container(addr);
     stream.write_all(&[COMMAND_BULK]).unwrap();
@@ -275,17 +275,17 @@ fn bulk_in_order(backend: Backend, zero_copy: ZeroCopy) {
     }
     stream.write_all(b"more").unwrap();
     expect(&mut stream, b"more");
-    if backend == Backend::IoUring && zero_copy != ZeroCopy::Never {
+    if backend == ReactorBackend::IoUring && zero_copy != ZeroCopy::Never {
         wait_until("a zero-copy send", || counts.sent.lock().unwrap().zero_copy_copied > 0);
     }
     finish(handle);
 }
 
-fn copied_and_referenced_output_keeps_its_order(backend: Backend) {
+fn copied_and_referenced_output_keeps_its_order(backend: ReactorBackend) {
     bulk_in_order(backend, ZeroCopy::Never);
 }
 
-fn zero_copy_output_keeps_its_order(backend: Backend) {
+fn zero_copy_output_keeps_its_order(backend: ReactorBackend) {
     bulk_in_order(backend, ZeroCopy::Always);
     bulk_in_order(backend, ZeroCopy::UntilCopied);
 }
@@ -302,7 +302,7 @@ fn connect_as_container(addr: SocketAddr) -> TcpStream {
 #[test]
 #[ignore = "needs io_uring"]
 fn a_connection_falls_back_on_loopback_and_when_the_kernel_reports_a_copy() {
-    let backend = Backend::IoUring;
+    let backend = ReactorBackend::IoUring;
     for (zero_copy, tries) in
         [(ZeroCopy::Never, [0; 3]), (ZeroCopy::UntilCopied, [0, 1, 1]), (ZeroCopy::Always, [3; 3])]
     {
@@ -337,7 +337,7 @@ fn lend(addr: SocketAddr, counts: &Counts, byte: u8) -> TcpStream {
 #[test]
 #[ignore = "needs io_uring"]
 fn lent_memory_is_not_reused_and_is_delivered_before_a_close() {
-    let backend = Backend::IoUring;
+    let backend = ReactorBackend::IoUring;
     let (handle, counts, addr) = serve(backend, |config| config.zero_copy = ZeroCopy::Always);
     // The pool hands out the most recently freed chunk first, so reuse would overwrite the bytes.
     let streams = [1, 2, 3].map(|byte| (byte, lend(addr, &counts, byte)));
@@ -353,7 +353,7 @@ fn lent_memory_is_not_reused_and_is_delivered_before_a_close() {
 #[test]
 #[ignore = "needs io_uring"]
 fn an_abort_takes_lent_memory_back_from_a_peer_that_reads_nothing() {
-    let backend = Backend::IoUring;
+    let backend = ReactorBackend::IoUring;
     let (handle, counts, addr) = serve(backend, |config| config.zero_copy = ZeroCopy::Always);
     let _stuck = lend(addr, &counts, 1);
     let pool_bytes = || counts.pool_bytes.load(Ordering::Relaxed);
@@ -363,7 +363,7 @@ fn an_abort_takes_lent_memory_back_from_a_peer_that_reads_nothing() {
     finish(handle);
 }
 
-fn aborting_and_leaving_while_sends_are_in_flight_harms_nobody(backend: Backend) {
+fn aborting_and_leaving_while_sends_are_in_flight_harms_nobody(backend: ReactorBackend) {
     let (handle, counts, addr) = serve(backend, |_| {});
     let rounds = 50;
     for round in 0..rounds {
@@ -393,7 +393,7 @@ fn aborting_and_leaving_while_sends_are_in_flight_harms_nobody(backend: Backend)
 }
 
 /// On Linux 6.18, an io_uring cancel does not find the blocked send to such a client.
-fn a_client_that_hangs_up_and_reads_nothing_is_gone(backend: Backend) {
+fn a_client_that_hangs_up_and_reads_nothing_is_gone(backend: ReactorBackend) {
     let (handle, counts, addr) = serve(backend, |config| config.connections_max = 1);
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
@@ -414,7 +414,7 @@ fn a_client_that_hangs_up_and_reads_nothing_is_gone(backend: Backend) {
     finish(handle);
 }
 
-fn a_paused_connection_gets_its_bytes_later_and_in_order(backend: Backend) {
+fn a_paused_connection_gets_its_bytes_later_and_in_order(backend: ReactorBackend) {
     let (handle, counts, addr) = serve(backend, |_| {});
     let mut stream = connect(addr);
     stream.write_all(&[COMMAND_PAUSE]).unwrap();
@@ -441,8 +441,8 @@ fn land(len: usize) -> (Vec<u8>, Vec<u8>) {
     (command, (0..len).map(|at| (at / 251) as u8 ^ at as u8).collect())
 }
 
-fn landed_bytes_come_whole_and_the_rest_behind_them(backend: Backend) {
-    for host in [Host::Bare, Host::Glommio] {
+fn landed_bytes_come_whole_and_the_rest_behind_them(backend: ReactorBackend) {
+    for host in [EventLoopHost::Bare, EventLoopHost::Glommio] {
         let (handle, _, addr) = serve(backend, |config| config.host = host);
         let mut stream = connect(addr);
         for (len, begun) in [(300_000, 0), (300_000, 299_999), (900_000, 5000), (900_000, 500_000)]
@@ -465,7 +465,7 @@ fn landed_bytes_come_whole_and_the_rest_behind_them(backend: Backend) {
     }
 }
 
-fn who_leaves_before_all_has_landed_leaves_no_memory_behind(backend: Backend) {
+fn who_leaves_before_all_has_landed_leaves_no_memory_behind(backend: ReactorBackend) {
     let (handle, counts, addr) = serve(backend, |_| {});
     // Together, the rounds need more memory than the pool has.
     let rounds = 40;
@@ -487,7 +487,7 @@ fn who_leaves_before_all_has_landed_leaves_no_memory_behind(backend: Backend) {
     finish(handle);
 }
 
-fn connections_beyond_the_limit_are_closed(backend: Backend) {
+fn connections_beyond_the_limit_are_closed(backend: ReactorBackend) {
     let (handle, counts, addr) = serve(backend, |config| config.connections_max = 4);
     let mut kept: Vec<_> = (0..4).map(|_| connect(addr)).collect();
     for stream in &mut kept {
@@ -505,7 +505,7 @@ fn connections_beyond_the_limit_are_closed(backend: Backend) {
     finish(handle);
 }
 
-fn many(backend: Backend, host: Host, connections: usize, change: impl FnOnce(&mut ShardConfig)) {
+fn many(backend: ReactorBackend, host: EventLoopHost, connections: usize, change: impl FnOnce(&mut ShardConfig)) {
     // Both ends of each connection are in this process, and the usual soft limit is 1,024 files.
     ringlog_shard::probe::raise_open_files();
     let (handle, counts, addr) = serve(backend, |config| {
@@ -528,12 +528,12 @@ fn many(backend: Backend, host: Host, connections: usize, change: impl FnOnce(&m
     finish(handle);
 }
 
-fn two_thousand_connections(backend: Backend) {
-    many(backend, Host::Bare, 2000, |_| {});
+fn two_thousand_connections(backend: ReactorBackend) {
+    many(backend, EventLoopHost::Bare, 2000, |_| {});
 }
 
-fn starved_connections_go_on_in_rotation(backend: Backend) {
-    many(backend, Host::Bare, 200, |config| {
+fn starved_connections_go_on_in_rotation(backend: ReactorBackend) {
+    many(backend, EventLoopHost::Bare, 200, |config| {
         config.receive_buffers = 2;
         config.receive_buffer_bytes = 8 << 10;
         config.receive_small_buffers = 1;
@@ -542,18 +542,18 @@ fn starved_connections_go_on_in_rotation(backend: Backend) {
     });
 }
 
-fn many_connections_on_the_glommio_host(backend: Backend) {
-    many(backend, Host::Glommio, 300, |_| {});
+fn many_connections_on_the_glommio_host(backend: ReactorBackend) {
+    many(backend, EventLoopHost::Glommio, 300, |_| {});
 }
 
-fn an_address_in_use_is_a_clear_error(backend: Backend) {
+fn an_address_in_use_is_a_clear_error(backend: ReactorBackend) {
     let (handle, _, addr) = serve(backend, |_| {});
     assert_in_use(addr);
     finish(handle);
 }
 
 /// The shards of one program share a port, but a second program must not be able to bind it.
-fn a_shared_port_is_not_shared_with_another_program(backend: Backend) {
+fn a_shared_port_is_not_shared_with_another_program(backend: ReactorBackend) {
     let (handle, _, addr) = serve(backend, |config| config.shards = 2);
     assert_in_use(addr);
     finish(handle);
@@ -561,7 +561,7 @@ fn a_shared_port_is_not_shared_with_another_program(backend: Backend) {
 
 fn assert_in_use(addr: SocketAddr) {
     let listeners = vec![addr];
-    let config = ShardConfig { listeners, host: Host::Bare, ..ShardConfig::default() };
+    let config = ShardConfig { listeners, host: EventLoopHost::Bare, ..ShardConfig::default() };
     let make = |_| Echo {
         wants_glommio: false,
         counts: Arc::default(),

@@ -15,7 +15,7 @@ pub enum Durability {
 /// `cleanup.policy`. With neither flag, records stay until DeleteRecords removes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
-    /// Old segments are deleted by [`Retention`].
+    /// Old segments are deleted by [`RetentionConfig`].
     pub delete: bool,
     /// Only the latest record of each key is kept, so offsets may have gaps.
     pub compact: bool,
@@ -23,7 +23,7 @@ pub struct CleanupPolicy {
 
 /// How much of a log is kept when its [`CleanupPolicy`] deletes. `None` is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Retention {
+pub struct RetentionConfig {
     /// `retention.ms`: a segment expires when its largest timestamp is older than this.
     pub ms: Option<i64>,
     /// `retention.bytes`: a segment expires when the log has at least this size without it.
@@ -33,9 +33,9 @@ pub struct Retention {
 }
 
 /// The settings of a log whose older records are in a bucket (`remote.storage.enable`, KIP-405).
-/// Its [`Retention`] then covers both tiers.
+/// Its [`RetentionConfig`] then covers both tiers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tiering {
+pub struct TieringConfig {
     /// `local.retention.ms`, or `None` for no limit.
     pub local_ms: Option<i64>,
     /// `local.retention.bytes`, or `None` for no limit.
@@ -47,7 +47,7 @@ pub struct Tiering {
 /// When and how far a log is cleaned if its [`CleanupPolicy`] compacts. A round is one pass of the
 /// cleaner over the log.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Compaction {
+pub struct CompactionConfig {
     /// `min.cleanable.dirty.ratio`: a round is due when more than this share of the bytes is dirty.
     pub dirty_ratio_min: f64,
     /// `min.compaction.lag.ms`: segments with younger records are left alone.
@@ -58,9 +58,9 @@ pub struct Compaction {
     pub delete_retention_ms: i64,
 }
 
-impl Default for Compaction {
-    fn default() -> Compaction {
-        Compaction {
+impl Default for CompactionConfig {
+    fn default() -> CompactionConfig {
+        CompactionConfig {
             dirty_ratio_min: 0.5,
             lag_ms_min: 0,
             lag_ms_max: i64::MAX,
@@ -121,11 +121,11 @@ pub struct LogConfig {
     /// `cleanup.policy`.
     pub cleanup: CleanupPolicy,
     /// The limits of age and size.
-    pub retention: Retention,
+    pub retention: RetentionConfig,
     /// Present if the topic uses tiered storage.
-    pub tiering: Option<Tiering>,
+    pub tiering: Option<TieringConfig>,
     /// The settings of compaction.
-    pub compaction: Compaction,
+    pub compaction: CompactionConfig,
     /// `flush.messages` and `flush.ms`.
     pub flush: FlushPolicy,
 }
@@ -157,9 +157,9 @@ impl Default for LogConfig {
             producer_expiration_ms: 24 * 3600 * 1000,
             producers_max: 100_000,
             cleanup: CleanupPolicy { delete: true, compact: false },
-            retention: Retention::default(),
+            retention: RetentionConfig::default(),
             tiering: None,
-            compaction: Compaction::default(),
+            compaction: CompactionConfig::default(),
             flush: FlushPolicy::default(),
         }
     }

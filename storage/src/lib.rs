@@ -42,15 +42,15 @@ mod tail;
 pub mod transaction;
 
 pub use config::{
-    CleanupPolicy, Compaction, Durability, FlushPolicy, LogConfig, Retention,
-    SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, Tiering,
+    CleanupPolicy, CompactionConfig, Durability, FlushPolicy, LogConfig, RetentionConfig,
+    SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, TieringConfig,
 };
 pub use log::{
-    AbortedPlan, AbortedSearch, AppendError, Appended, Batches, CHECK_STEP_BYTES, Checked,
-    CopyError, Cursor, Cut, CutReason, DiskPlan, EPOCHS_NAME, Expired, Extent, FailedOperation,
-    Failure, IndexPlan, Log, LogCopy, LookBack, OpenBatch, OpenError, Piece, Prefetch, ReadError,
-    ReadPlan, RecoveryHint, RecoveryReport, Refill, Rescue, Resume, SEALED_INDEXES_MAX,
-    SegmentCheck, Stored, TimePlan, TimeStep, TimestampAndOffset, Truncation, Upload, UploadEnd,
+    AbortedPlan, AbortedSearch, AppendError, AppendInfo, ReadBatches, CHECK_STEP_BYTES, SegmentCheckResult,
+    CopyError, LogCursor, TruncatedTail, CutReason, DiskPlan, EPOCHS_NAME, ExpiredSegments, SegmentExtent, FailedOperation,
+    LogFailure, IndexPlan, Log, LogCopy, LookBack, OpenBatch, OpenError, UploadPiece, PrefetchStage, ReadError,
+    ReadPlan, RecoveryHint, RecoveryReport, GapRefill, UnstoredRecords, RemoteLogState, SEALED_INDEXES_MAX,
+    SegmentCheck, StoredBatches, TimePlan, TimestampLookupStep, TimestampAndOffset, Truncation, SegmentUpload, UploadEnd,
     UploadError, mark_lost_start,
 };
 pub use ops::*;

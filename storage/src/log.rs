@@ -13,7 +13,7 @@
 //!
 //! Invariants: there is always a last segment, the active one, and only it is appended to. Each
 //! segment ends where the next begins, although a compacted log may have gaps. The segments with a
-//! [`Writer`] are the newest ones. All of these except the active one are
+//! [`SegmentWriter`] are the newest ones. All of these except the active one are
 //! being sealed (flushed, indexed and closed).
 
 mod append;
@@ -51,29 +51,29 @@ mod tests;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-pub use append::{AppendError, Appended};
-pub use behind::{Extent, Rescue};
-pub use copy::{CopyError, LogCopy, Stored};
-pub use failure::{FailedOperation, Failure};
-pub use gaps::{Refill, mark_lost_start};
+pub use append::{AppendError, AppendInfo};
+pub use behind::{SegmentExtent, UnstoredRecords};
+pub use copy::{CopyError, LogCopy, StoredBatches};
+pub use failure::{FailedOperation, LogFailure};
+pub use gaps::{GapRefill, mark_lost_start};
 pub use look_back::LookBack;
-pub use open::{Cut, CutReason, OpenError, RecoveryHint, RecoveryReport};
-pub use prefetch::Prefetch;
-pub use read::{Batches, Cursor, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
-pub use repair::{CHECK_STEP_BYTES, Checked, SegmentCheck};
-pub use retention::Expired;
-pub use time::{OpenBatch, TimePlan, TimeStep, TimestampAndOffset};
+pub use open::{TruncatedTail, CutReason, OpenError, RecoveryHint, RecoveryReport};
+pub use prefetch::PrefetchStage;
+pub use read::{ReadBatches, LogCursor, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
+pub use repair::{CHECK_STEP_BYTES, SegmentCheckResult, SegmentCheck};
+pub use retention::ExpiredSegments;
+pub use time::{OpenBatch, TimePlan, TimestampLookupStep, TimestampAndOffset};
 pub use transactions::{AbortedPlan, AbortedSearch};
-pub use truncate::{Resume, Truncation};
-pub use upload::{Piece, Upload, UploadEnd, UploadError};
+pub use truncate::{RemoteLogState, Truncation};
+pub use upload::{UploadPiece, SegmentUpload, UploadEnd, UploadError};
 
 use crate::config::{Durability, LogConfig};
 use crate::epochs::{EpochCache, EpochEnd};
-use crate::ops::{FileId, Memory};
+use crate::ops::{FileId, ChunkAllocator};
 use crate::producer::{ProducerHistory, ProducerTable};
-use crate::segment::{Segment, Writer};
+use crate::segment::{Segment, SegmentWriter};
 use ringlog_wire::Uuid;
-use transactions::Decided;
+use transactions::UnreplicatedTxn;
 
 /// How many producer snapshots are kept that are not at a segment's base offset: the newest one,
 /// and the one that the recovery point on disk may still refer to.
@@ -84,7 +84,7 @@ pub const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
 
 /// The purpose of a disk operation in flight, which decides how its completion is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum DiskOpPurpose {
     Create,
     Allocate { to: u64 },
     Write,
@@ -101,14 +101,14 @@ pub(crate) enum Purpose {
 
 /// A disk operation that was issued and has not completed yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingDiskOp {
     pub id: u64,
     pub file: FileId,
-    pub purpose: Purpose,
+    pub purpose: DiskOpPurpose,
 }
 
 /// One partition's log. See the module.
-pub struct Log<M: Memory> {
+pub struct Log<M: ChunkAllocator> {
     config: LogConfig,
     dir: PathBuf,
     topic_id: Uuid,
@@ -116,7 +116,7 @@ pub struct Log<M: Memory> {
     epochs: EpochCache,
     producers: ProducerTable,
     /// Transactions whose marker is appended but may not be replicated yet, in marker order.
-    decided: VecDeque<Decided>,
+    decided: VecDeque<UnreplicatedTxn>,
     log_start: i64,
     /// The first offset that is read from this disk. Only a tiered log has records below it.
     local_start: i64,
@@ -125,18 +125,18 @@ pub struct Log<M: Memory> {
     flushed: i64,
     /// Whether the files are still exactly as a clean stop leaves them.
     as_closed: bool,
-    checkpoints: Checkpoints,
-    removals: Removals,
-    cleaning: compact::Cleaning,
-    pending: Vec<Pending>,
+    checkpoints: RecoveryCheckpoints,
+    removals: FileRemovals,
+    cleaning: compact::CleaningState,
+    pending: Vec<PendingDiskOp>,
     next_id: u64,
     next_file: u32,
-    failure: Option<Failure>,
+    failure: Option<LogFailure>,
 }
 
 /// Files that the log no longer needs.
 #[derive(Debug, Default)]
-struct Removals {
+struct FileRemovals {
     /// Small files that the log removes itself, relative to its directory.
     immediate: Vec<PathBuf>,
     /// See [`Log::take_deleted_files`].
@@ -145,7 +145,7 @@ struct Removals {
 
 /// The points from which recovery can start after a crash.
 #[derive(Debug, Default)]
-struct Checkpoints {
+struct RecoveryCheckpoints {
     recovery_point: i64,
     /// Whether a checkpoint of the active segment was requested and has not begun yet.
     requested: bool,
@@ -162,14 +162,14 @@ struct Checkpoints {
     epochs_in_flight: bool,
 }
 
-impl Checkpoints {
+impl RecoveryCheckpoints {
     /// Whether `leader-epoch-checkpoint` has the current leader epochs.
     fn epochs_are_on_disk(&self) -> bool {
         !self.epochs_dirty && !self.epochs_in_flight
     }
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// The first offset that can be read.
     pub fn log_start_offset(&self) -> i64 {
         self.log_start
@@ -200,7 +200,7 @@ impl<M: Memory> Log<M> {
     pub fn durable_offset(&self) -> i64 {
         let durable = match self.config.durability {
             Durability::Written => self.written,
-            Durability::Synced => self.contiguous(Writer::synced_offset),
+            Durability::Synced => self.contiguous(SegmentWriter::synced_offset),
         };
         let before_gap = self.awaits_checkpoint().then_some(self.checkpoints.gaps.start);
         before_gap.into_iter().chain(self.first_awaiting_flush()).fold(durable, i64::min)
@@ -224,7 +224,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// What failed.
-    pub fn failure(&self) -> Option<&Failure> {
+    pub fn failure(&self) -> Option<&LogFailure> {
         self.failure.as_ref()
     }
 

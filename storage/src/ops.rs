@@ -21,7 +21,8 @@ use std::path::{Path, PathBuf};
 /// never share a block.
 pub const BLOCK_BYTES: u64 = 4096;
 
-/// The chunk sizes, in bytes, that a log requests from its [`Memory`]. A busy log uses larger ones.
+/// The chunk sizes, in bytes, that a log requests from its [`ChunkAllocator`]. A busy log uses
+/// larger ones.
 pub const CHUNK_SIZES: [usize; 4] = [16 << 10, 64 << 10, 256 << 10, 1 << 20];
 
 const _: () = assert!((CHUNK_SIZES[0] as u64).is_multiple_of(BLOCK_BYTES));
@@ -30,7 +31,7 @@ const _: () = assert!((CHUNK_SIZES[2] as u64).is_multiple_of(BLOCK_BYTES));
 const _: () = assert!((CHUNK_SIZES[3] as u64).is_multiple_of(BLOCK_BYTES));
 
 /// Where a log gets its chunks.
-pub trait Memory {
+pub trait ChunkAllocator {
     /// The type of the chunks.
     type Chunk: Chunk;
 

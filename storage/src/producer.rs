@@ -21,8 +21,8 @@ pub use history::ProducerHistory;
 pub use snapshot::SnapshotError;
 pub(crate) use snapshot::SnapshotTicket;
 
-use crate::transaction::{AbortedTxn, Completed, Marker};
-use snapshot::Encoding;
+use crate::transaction::{AbortedTxn, CompletedTxn, TxnMarker};
+use snapshot::SnapshotEncoder;
 
 /// Batches remembered per producer: as many as a Kafka client keeps in flight.
 pub const BATCHES_MAX: usize = 5;
@@ -57,7 +57,7 @@ pub struct ProducerBatch {
 
 /// The source of a batch, which decides the checks that apply to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Origin {
+pub enum AppendOrigin {
     /// A client. Sequences must be consecutive, and duplicates are detected.
     #[default]
     Client,
@@ -167,7 +167,7 @@ impl ProducerEntry {
 
 /// What to do with a batch that has passed the producer checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SequenceVerdict {
     /// The batch is new: append it, then call `update`.
     Append,
     /// The batch is already in the log: reply with its original offsets and append nothing.
@@ -224,7 +224,7 @@ pub struct ProducerTable {
     /// How many producers were evicted since the last `take_evicted`.
     evicted: u64,
     /// Snapshots that are being taken.
-    encodings: Vec<Encoding>,
+    encodings: Vec<SnapshotEncoder>,
     /// The producer id at which the current pass of [`ProducerTable::expire`] continues.
     expiring: i64,
 }
@@ -271,11 +271,11 @@ impl ProducerTable {
     }
 
     /// Decides whether a batch is the next in sequence, a duplicate or invalid. Changes nothing.
-    pub fn check(&self, batch: &ProducerBatch, origin: Origin) -> Result<Verdict, ProducerError> {
+    pub fn check(&self, batch: &ProducerBatch, origin: AppendOrigin) -> Result<SequenceVerdict, ProducerError> {
         assert!(batch.producer_id >= 0, "only idempotent batches are checked");
-        let is_coordinator = origin == Origin::Coordinator;
+        let is_coordinator = origin == AppendOrigin::Coordinator;
         let Some(entry) = self.producers.get(&batch.producer_id) else {
-            let of_version_2 = origin == Origin::ClientOfVersion2 && batch.transactional;
+            let of_version_2 = origin == AppendOrigin::ClientOfVersion2 && batch.transactional;
             if of_version_2 && batch.first_sequence != 0 {
                 let found = batch.first_sequence;
                 return Err(ProducerError::OutOfOrderSequence { expected: 0, found });
@@ -283,13 +283,13 @@ impl ProducerTable {
             if !self.has_room() {
                 return Err(ProducerError::TableFull);
             }
-            return Ok(Verdict::Append);
+            return Ok(SequenceVerdict::Append);
         };
         if !is_coordinator
             && batch.epoch == entry.epoch
             && let Some(known) = entry.batches().iter().find(|known| same(known, batch))
         {
-            return Ok(Verdict::Duplicate(*known));
+            return Ok(SequenceVerdict::Duplicate(*known));
         }
         if batch.epoch < entry.epoch {
             return Err(ProducerError::InvalidEpoch { current: entry.epoch, found: batch.epoch });
@@ -305,7 +305,7 @@ impl ProducerTable {
         if !batch.transactional && entry.transaction_first_offset.is_some() {
             return Err(ProducerError::InvalidTxnState);
         }
-        Ok(Verdict::Append)
+        Ok(SequenceVerdict::Append)
     }
 
     /// Whether the table has room for this producer, if necessary by evicting an idle producer.
@@ -317,7 +317,7 @@ impl ProducerTable {
     /// transaction version 2, a marker carries a new producer epoch. The current epoch is accepted
     /// only if no transaction is open: the marker is then a retry whose first reply was lost.
     /// Changes nothing.
-    pub fn check_marker(&self, marker: &Marker, version: i8) -> Result<(), ProducerError> {
+    pub fn check_marker(&self, marker: &TxnMarker, version: i8) -> Result<(), ProducerError> {
         if !self.may_take(marker.producer_id) {
             return Err(ProducerError::TableFull);
         }
@@ -377,10 +377,10 @@ impl ProducerTable {
     /// ends, if one was open in this partition.
     pub fn update_marker(
         &mut self,
-        marker: &Marker,
+        marker: &TxnMarker,
         offset: i64,
         timestamp: i64,
-    ) -> Option<Completed> {
+    ) -> Option<CompletedTxn> {
         let producer_id = marker.producer_id;
         let entry = self.hear(producer_id, marker.producer_epoch, offset, timestamp);
         entry.coordinator_epoch = marker.coordinator_epoch;
@@ -391,7 +391,7 @@ impl ProducerTable {
         }
         let last_stable_offset = self.first_unstable_offset().unwrap_or(offset + 1);
         let txn = AbortedTxn { producer_id, first_offset, last_offset: offset, last_stable_offset };
-        Some(Completed { txn, committed: marker.committed })
+        Some(CompletedTxn { txn, committed: marker.committed })
     }
 
     /// The first offset of the oldest open transaction.

@@ -14,7 +14,7 @@
 
 use std::ops::Range;
 
-use crate::transaction::{AbortedTxn, Fields, decode_index, encode_index};
+use crate::transaction::{AbortedTxn, FieldReader, decode_index, encode_index};
 
 const VERSION: i16 = 1;
 /// The bytes before those that the CRC covers.
@@ -54,7 +54,7 @@ impl RemoteChunk {
         crc32c::crc32c(bytes)
     }
 
-    fn decode(fields: &mut Fields<'_>) -> Option<RemoteChunk> {
+    fn decode(fields: &mut FieldReader<'_>) -> Option<RemoteChunk> {
         let base_offset = i64::from_be_bytes(fields.take()?);
         let max_timestamp = i64::from_be_bytes(fields.take()?);
         let mut number = || fields.take().map(u32::from_be_bytes);
@@ -115,7 +115,7 @@ impl RemoteIndex {
     /// Reads the index of the segment with these `offsets`. Returns `None` if the bytes are
     /// damaged, have an unknown version, or describe another segment.
     pub fn decode(offsets: Range<i64>, bytes: &[u8]) -> Option<RemoteIndex> {
-        let mut fields = Fields { bytes };
+        let mut fields = FieldReader { bytes };
         let version = fields.take()?;
         let crc = fields.take()?;
         if i16::from_be_bytes(version) != VERSION

@@ -1,8 +1,8 @@
 //! One segment: a file of batches, its indexes, its cached tail and the progress of its writes.
 //!
-//! Invariants of a [`Writer`]: `synced <= written <= submitted <= size`. The pending writes are in
-//! position order and cover exactly `written..submitted`. Two writes in flight never share a block.
-//! `marks` holds the batch ends above `written` at which a write can leave the file.
+//! Invariants of a [`SegmentWriter`]: `synced <= written <= submitted <= size`. The pending writes
+//! are in position order and cover exactly `written..submitted`. Two writes in flight never share a
+//! block. `marks` holds the batch ends above `written` at which a write can leave the file.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,10 +11,10 @@ use std::path::PathBuf;
 use ringlog_wire::batch::BatchHeader;
 
 use crate::index::{IndexError, OffsetIndex, SegmentIndexes, TimeEntry, TimeIndex};
-use crate::journal::Kind;
+use crate::journal::JournalKind;
 use crate::ops::{Chunk, FileId};
 use crate::producer::SnapshotTicket;
-use crate::tail::{BatchAt, Tail, block_ceil, block_floor};
+use crate::tail::{BatchAt, TailCache, block_ceil, block_floor};
 use crate::transaction::{AbortedTxn, encode_index};
 
 /// The suffixes of a segment's files, in the order of their removal. The `.log` file is last.
@@ -37,7 +37,7 @@ pub(crate) fn parse_name(name: &str, suffix: &str) -> Option<i64> {
 }
 
 /// A segment's indexes: in memory, or to be read when first needed.
-pub(crate) enum Indexes {
+pub(crate) enum LazyIndexes {
     Loaded(Box<SegmentIndexes>),
     OnDisk,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Segment<C: Chunk> {
     pub base_offset: i64,
     /// Bytes of whole batches, in memory or on disk.
     pub size: u64,
-    pub indexes: Indexes,
+    pub indexes: LazyIndexes,
     pub aborted: AbortedIndex,
     /// The largest timestamp, also while the indexes are on disk.
     pub max_timestamp: TimeEntry,
@@ -67,9 +67,9 @@ pub(crate) struct Segment<C: Chunk> {
     pub modified_ms: i64,
     /// Whether a durable producer snapshot exists at the segment's base offset.
     pub has_snapshot: bool,
-    pub tail: Tail<C>,
+    pub tail: TailCache<C>,
     /// Present until the file is closed.
-    pub writer: Option<Writer>,
+    pub writer: Option<SegmentWriter>,
 }
 
 impl<C: Chunk> Segment<C> {
@@ -81,14 +81,14 @@ impl<C: Chunk> Segment<C> {
             base_offset,
             size: 0,
             max_timestamp: indexes.max_timestamp(),
-            indexes: Indexes::Loaded(Box::new(indexes)),
+            indexes: LazyIndexes::Loaded(Box::new(indexes)),
             aborted: AbortedIndex::Loaded(Vec::new()),
             first_timestamp: -1,
             created_ms: None,
             modified_ms: 0,
             has_snapshot: false,
-            tail: Tail::new(0, Vec::new()),
-            writer: Some(Writer::new(0, base_offset)),
+            tail: TailCache::new(0, Vec::new()),
+            writer: Some(SegmentWriter::new(0, base_offset)),
         }
     }
 
@@ -113,16 +113,16 @@ impl<C: Chunk> Segment<C> {
     /// The indexes of a segment that is being appended to or sealed.
     pub fn indexes_mut(&mut self) -> &mut SegmentIndexes {
         match &mut self.indexes {
-            Indexes::Loaded(indexes) => indexes,
-            Indexes::OnDisk => panic!("the indexes of an open segment are in memory"),
+            LazyIndexes::Loaded(indexes) => indexes,
+            LazyIndexes::OnDisk => panic!("the indexes of an open segment are in memory"),
         }
     }
 
     /// The indexes, if they are in memory.
     pub fn loaded(&self) -> Option<&SegmentIndexes> {
         match &self.indexes {
-            Indexes::Loaded(indexes) => Some(indexes),
-            Indexes::OnDisk => None,
+            LazyIndexes::Loaded(indexes) => Some(indexes),
+            LazyIndexes::OnDisk => None,
         }
     }
 
@@ -223,14 +223,14 @@ pub(crate) enum FlightState {
 
 /// A pending write. `start` is block-aligned, but `end` need not be.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Flight {
+pub(crate) struct PendingWrite {
     pub start: u64,
     pub end: u64,
     pub state: FlightState,
 }
 
 /// The state of a checkpoint, which moves the recovery point within a segment.
-pub(crate) struct Checkpoint {
+pub(crate) struct CheckpointState {
     pub at: BatchAt,
     /// The producer snapshot at the checkpoint's offset, until its write is issued.
     pub snapshot: Option<SnapshotTicket>,
@@ -242,7 +242,7 @@ pub(crate) struct Checkpoint {
 }
 
 /// The state of sealing a rolled segment: truncating, flushing, indexing and closing it.
-pub(crate) struct Seal {
+pub(crate) struct SealState {
     pub next_base: i64,
     /// The producer snapshot at `next_base`, until its write is issued.
     pub snapshot: Option<SnapshotTicket>,
@@ -264,7 +264,7 @@ pub(crate) enum SealStep {
 }
 
 /// What has been asked of a segment although it is behind a journal.
-pub(crate) struct Due {
+pub(crate) struct WriteDemand {
     /// The position up to which it has to be written now.
     pub write: u64,
     /// The position that the last requested flush has to reach.
@@ -272,7 +272,7 @@ pub(crate) struct Due {
 }
 
 /// The progress of writing and flushing an open segment.
-pub(crate) struct Writer {
+pub(crate) struct SegmentWriter {
     pub state: FileState,
     /// Whether the file's directory entry is durable. If not, the first flush also flushes the
     /// entry.
@@ -280,7 +280,7 @@ pub(crate) struct Writer {
     /// The file's preallocated size in bytes.
     pub allocated: u64,
     pub allocating: bool,
-    pub flights: VecDeque<Flight>,
+    pub flights: VecDeque<PendingWrite>,
     pub submitted: u64,
     pub written: u64,
     /// The last batch end at or below `written`.
@@ -295,24 +295,24 @@ pub(crate) struct Writer {
     pub synced_mark: BatchAt,
     /// Bytes of `written` at the last recovery point.
     pub checkpointed: u64,
-    pub checkpoint: Option<Checkpoint>,
-    pub seal: Option<Seal>,
+    pub checkpoint: Option<CheckpointState>,
+    pub seal: Option<SealState>,
     /// Whether the file is known to exist.
     pub is_created: bool,
     /// Whether a journal takes care of the records, so that their writes may wait.
     pub is_write_behind: bool,
-    pub due: Due,
-    /// The last batch end that each [`Kind`] of journal has.
+    pub due: WriteDemand,
+    /// The last batch end that each [`JournalKind`] of journal has.
     pub journaled: [BatchAt; 2],
     /// The position up to which the flushed journal has the bytes, or is about to have them.
     pub held: u64,
 }
 
-impl Writer {
+impl SegmentWriter {
     /// A writer for a file that is durable up to `size` bytes and whose next offset is `offset`.
-    pub fn new(size: u64, offset: i64) -> Writer {
+    pub fn new(size: u64, offset: i64) -> SegmentWriter {
         let mark = BatchAt { offset, position: size };
-        Writer {
+        SegmentWriter {
             state: FileState::Absent,
             is_dir_entry_synced: false,
             allocated: 0,
@@ -330,7 +330,7 @@ impl Writer {
             seal: None,
             is_created: size > 0,
             is_write_behind: false,
-            due: Due { write: size, flush: size },
+            due: WriteDemand { write: size, flush: size },
             journaled: [mark; 2],
             held: size,
         }
@@ -338,22 +338,22 @@ impl Writer {
 
     /// The position up to which the file is as durable as a journal of this kind.
     #[inline]
-    pub fn stored(&self, kind: Kind) -> u64 {
+    pub fn stored(&self, kind: JournalKind) -> u64 {
         match kind {
-            Kind::Cached => self.written,
-            Kind::Flushed => self.synced_mark.position,
+            JournalKind::Cached => self.written,
+            JournalKind::Flushed => self.synced_mark.position,
         }
     }
 
     /// The position up to which the file and the journal of this kind together have the bytes.
     #[inline]
-    pub fn protected(&self, kind: Kind) -> u64 {
+    pub fn protected(&self, kind: JournalKind) -> u64 {
         self.stored(kind).max(self.journaled[kind as usize].position)
     }
 
     /// Whether some bytes owe their durability to the journal of this kind.
     #[inline]
-    pub fn needs(&self, kind: Kind) -> bool {
+    pub fn needs(&self, kind: JournalKind) -> bool {
         self.stored(kind) < self.protected(kind)
     }
 
@@ -366,7 +366,7 @@ impl Writer {
     /// The offset below which the segment's records survive a power loss.
     #[inline]
     pub fn synced_offset(&self) -> i64 {
-        self.synced_mark.offset.max(self.journaled[Kind::Flushed as usize].offset)
+        self.synced_mark.offset.max(self.journaled[JournalKind::Flushed as usize].offset)
     }
 
     /// Notes the end of a new batch. A later write ends with a block or with the last batch, so

@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::ops::{BLOCK_BYTES, CHUNK_SIZES, Chunk, Memory};
+use crate::ops::{BLOCK_BYTES, CHUNK_SIZES, Chunk, ChunkAllocator};
 
 /// For each size of chunk, the times in milliseconds in which it should fill. After a shorter time
 /// the next chunk is one size larger, and after a longer time one size smaller. A write ends with
@@ -33,7 +33,7 @@ pub(crate) struct BatchAt {
     pub position: u64,
 }
 
-struct Placed<C> {
+struct PlacedChunk<C> {
     at: u64,
     /// Where the next chunk starts, or will.
     full_at: u64,
@@ -42,20 +42,20 @@ struct Placed<C> {
     taken_ms: i64,
 }
 
-impl<C: Chunk> Placed<C> {
-    fn new(at: u64, chunk: C, taken_ms: i64) -> Placed<C> {
+impl<C: Chunk> PlacedChunk<C> {
+    fn new(at: u64, chunk: C, taken_ms: i64) -> PlacedChunk<C> {
         assert!(at.is_multiple_of(BLOCK_BYTES), "a chunk starts at a block");
         let full_at = at + chunk.capacity() as u64;
-        Placed { at, full_at, chunk, first_batch: None, taken_ms }
+        PlacedChunk { at, full_at, chunk, first_batch: None, taken_ms }
     }
 }
 
 /// Chunks taken for one append, not yet part of the log.
-pub(crate) struct Reserved<C>(Vec<C>);
+pub(crate) struct ReservedChunks<C>(Vec<C>);
 
 /// See the module.
-pub(crate) struct Tail<C> {
-    chunks: VecDeque<Placed<C>>,
+pub(crate) struct TailCache<C> {
+    chunks: VecDeque<PlacedChunk<C>>,
     /// The capacity of all chunks together, bytes.
     capacity: u64,
     partial_block: Vec<u8>,
@@ -72,16 +72,16 @@ pub(crate) fn block_ceil(position: u64) -> u64 {
     position.next_multiple_of(BLOCK_BYTES)
 }
 
-impl<C: Chunk> Tail<C> {
+impl<C: Chunk> TailCache<C> {
     /// A tail without chunks. `partial_block` is the content of the last block, up to `end`.
-    pub fn new(end: u64, partial_block: Vec<u8>) -> Tail<C> {
+    pub fn new(end: u64, partial_block: Vec<u8>) -> TailCache<C> {
         assert!(partial_block.len() as u64 == end % BLOCK_BYTES, "the partial block ends at `end`");
-        Tail { chunks: VecDeque::new(), capacity: 0, partial_block, end, block_first: None }
+        TailCache { chunks: VecDeque::new(), capacity: 0, partial_block, end, block_first: None }
     }
 
     /// The tail of a segment that is not appended to: nothing in memory.
-    pub fn closed(end: u64) -> Tail<C> {
-        Tail {
+    pub fn closed(end: u64) -> TailCache<C> {
+        TailCache {
             chunks: VecDeque::new(),
             capacity: 0,
             partial_block: Vec::new(),
@@ -100,7 +100,8 @@ impl<C: Chunk> Tail<C> {
         self.chunks.back().map_or(0, |last| self.end - (self.end - last.at) % piece)
     }
 
-    /// About how many bytes of memory [`Tail::evict`] must keep if all below `clean` is on disk.
+    /// About how many bytes of memory [`TailCache::evict`] must keep if all below `clean` is on
+    /// disk.
     pub fn dirty_bytes(&self, clean: u64) -> u64 {
         if clean >= self.end {
             return 0;
@@ -148,7 +149,7 @@ impl<C: Chunk> Tail<C> {
         found
     }
 
-    /// The chunk that [`Tail::evict`] gives up next.
+    /// The chunk that [`TailCache::evict`] gives up next.
     pub fn oldest(&self) -> Option<&C> {
         self.chunks.front().map(|placed| &placed.chunk)
     }
@@ -167,12 +168,12 @@ impl<C: Chunk> Tail<C> {
 
     /// Reserves chunks for `bytes` more bytes. Returns `None` and keeps no chunk if memory runs
     /// out.
-    pub fn reserve<M>(&self, memory: &mut M, bytes: usize, now_ms: i64) -> Option<Reserved<C>>
+    pub fn reserve<M>(&self, memory: &mut M, bytes: usize, now_ms: i64) -> Option<ReservedChunks<C>>
     where
-        M: Memory<Chunk = C>,
+        M: ChunkAllocator<Chunk = C>,
     {
         if bytes <= self.room() {
-            return Some(Reserved(Vec::new()));
+            return Some(ReservedChunks(Vec::new()));
         }
         let (room, mut class) = match self.chunks.back() {
             Some(last) => (self.room(), class_after(last.chunk.capacity(), now_ms - last.taken_ms)),
@@ -198,11 +199,11 @@ impl<C: Chunk> Tail<C> {
             missing = missing.saturating_sub(chunk.capacity());
             taken.push(chunk);
         }
-        Some(Reserved(taken))
+        Some(ReservedChunks(taken))
     }
 
     /// Adds one batch, in pieces, into room that was reserved for it.
-    pub fn append(&mut self, reserved: Reserved<C>, offset: i64, parts: [&[u8]; 2], now_ms: i64) {
+    pub fn append(&mut self, reserved: ReservedChunks<C>, offset: i64, parts: [&[u8]; 2], now_ms: i64) {
         self.place(reserved, now_ms);
         let first = self.begin_batch(offset);
         let placed = self.placed_mut(self.end);
@@ -228,7 +229,7 @@ impl<C: Chunk> Tail<C> {
         at
     }
 
-    fn place(&mut self, reserved: Reserved<C>, now_ms: i64) {
+    fn place(&mut self, reserved: ReservedChunks<C>, now_ms: i64) {
         for mut chunk in reserved.0 {
             let at = match self.chunks.back() {
                 Some(last) => last.full_at,
@@ -239,7 +240,7 @@ impl<C: Chunk> Tail<C> {
             };
             self.partial_block.clear();
             self.capacity += chunk.capacity() as u64;
-            self.chunks.push_back(Placed::new(at, chunk, now_ms));
+            self.chunks.push_back(PlacedChunk::new(at, chunk, now_ms));
         }
     }
 
@@ -267,7 +268,7 @@ impl<C: Chunk> Tail<C> {
         assert!(chunk.len() >= before.len() + bytes, "the block's bytes, then the batch");
         self.capacity += chunk.capacity() as u64;
         self.chunks
-            .push_back(Placed { first_batch: self.block_first, ..Placed::new(at, chunk, now_ms) });
+            .push_back(PlacedChunk { first_batch: self.block_first, ..PlacedChunk::new(at, chunk, now_ms) });
         self.end += bytes as u64;
     }
 
@@ -288,7 +289,7 @@ impl<C: Chunk> Tail<C> {
         after.checked_sub(1).expect("a chunk holds every position in memory")
     }
 
-    fn placed_mut(&mut self, position: u64) -> &mut Placed<C> {
+    fn placed_mut(&mut self, position: u64) -> &mut PlacedChunk<C> {
         let index = self.chunk_index(position);
         &mut self.chunks[index]
     }
@@ -337,7 +338,7 @@ impl<C: Chunk> Tail<C> {
         assert!(filled == into.len(), "slices cover the range");
     }
 
-    /// Bytes of memory that [`Tail::evict`] could give back when all below `clean` is on disk.
+    /// Bytes of memory that [`TailCache::evict`] could give back when all below `clean` is on disk.
     pub fn clean_bytes(&self, clean: u64) -> u64 {
         let dirty = self.chunks.iter().rev().take_while(|placed| !self.is_clean(placed, clean));
         self.capacity - dirty.map(|placed| placed.chunk.capacity() as u64).sum::<u64>()
@@ -360,7 +361,7 @@ impl<C: Chunk> Tail<C> {
         Some(freed)
     }
 
-    fn is_clean(&self, placed: &Placed<C>, clean: u64) -> bool {
+    fn is_clean(&self, placed: &PlacedChunk<C>, clean: u64) -> bool {
         placed.full_at.min(self.end) <= clean
     }
 }

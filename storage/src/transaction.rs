@@ -33,7 +33,7 @@ const _: () = assert!(TXN_ENTRY_BYTES == 34);
 
 /// The end of a producer's transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Marker {
+pub struct TxnMarker {
     /// The producer's id, at least 0.
     pub producer_id: i64,
     /// The producer epoch. In transaction version 2 it is 1 higher than the epoch of the records.
@@ -44,20 +44,20 @@ pub struct Marker {
     pub coordinator_epoch: i32,
 }
 
-impl Marker {
+impl TxnMarker {
     /// Encodes the marker as a control batch.
     pub fn encode(&self, now_ms: i64) -> Vec<u8> {
-        let Marker { producer_id, producer_epoch, committed, coordinator_epoch } = *self;
+        let TxnMarker { producer_id, producer_epoch, committed, coordinator_epoch } = *self;
         let timestamp = now_ms;
         TransactionEnd { producer_id, producer_epoch, committed, coordinator_epoch, timestamp }
             .to_batch()
     }
 
     /// Decodes a control batch. Returns `None` if it is not a marker, or compaction has emptied it.
-    pub fn decode(batch: &Batch<'_>) -> Option<Marker> {
+    pub fn decode(batch: &Batch<'_>) -> Option<TxnMarker> {
         let end = TransactionEnd::of_batch(batch).ok()??;
         let TransactionEnd { producer_id, producer_epoch, committed, coordinator_epoch, .. } = end;
-        (producer_id >= 0 && producer_epoch >= 0).then_some(Marker {
+        (producer_id >= 0 && producer_epoch >= 0).then_some(TxnMarker {
             producer_id,
             producer_epoch,
             committed,
@@ -88,7 +88,7 @@ impl AbortedTxn {
 
 /// A transaction that a marker has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Completed {
+pub struct CompletedTxn {
     /// The transaction's producer and offsets, in the form of an index entry.
     pub txn: AbortedTxn,
     /// True for a commit, false for an abort.
@@ -130,7 +130,7 @@ pub fn encode_index(aborted: &[AbortedTxn]) -> Vec<u8> {
 /// The bytes are not an index of that segment.
 pub fn decode_index(base_offset: i64, bytes: &[u8]) -> Result<Vec<AbortedTxn>, TxnIndexError> {
     check_index_size(bytes.len() as u64)?;
-    let mut reader = Fields { bytes };
+    let mut reader = FieldReader { bytes };
     let mut aborted = Vec::with_capacity(bytes.len() / TXN_ENTRY_BYTES);
     let mut last = base_offset - 1;
     while !reader.bytes.is_empty() {
@@ -151,7 +151,7 @@ pub(crate) fn check_index_size(bytes: u64) -> Result<(), TxnIndexError> {
     }
 }
 
-fn decode_entry(reader: &mut Fields<'_>) -> Option<AbortedTxn> {
+fn decode_entry(reader: &mut FieldReader<'_>) -> Option<AbortedTxn> {
     let version = i16::from_be_bytes(reader.take()?);
     let mut field = || Some(i64::from_be_bytes(reader.take()?));
     let producer_id = field()?;
@@ -166,11 +166,11 @@ fn decode_entry(reader: &mut Fields<'_>) -> Option<AbortedTxn> {
 }
 
 /// Reads fixed-size fields from the front of a byte slice.
-pub(crate) struct Fields<'a> {
+pub(crate) struct FieldReader<'a> {
     pub bytes: &'a [u8],
 }
 
-impl Fields<'_> {
+impl FieldReader<'_> {
     pub fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (field, rest) = self.bytes.split_first_chunk()?;
         self.bytes = rest;

@@ -37,12 +37,12 @@ pub use error::BatchError;
 pub use inflate::{Codecs, INFLATED_BYTES_MAX, STREAMED_BYTES_MAX};
 pub use marker::TransactionEnd;
 pub use record::{Record, RecordHeaderIter, RecordIter, WalkSummary};
-pub use slices::{Outline, Run, end_offset, outlines};
-pub use stream::Seen;
+pub use slices::{BatchOutline, BatchRun, end_offset, outlines};
+pub use stream::ScannedRecord;
 
-use deflate::Encoder;
+use deflate::BatchCompressor;
 use record::walk_records;
-use stream::{Walked, walk_stream, walk_whole};
+use stream::{WalkOutcome, walk_stream, walk_whole};
 
 const BASE_OFFSET_AT: usize = 0;
 const LENGTH_AT: usize = BASE_OFFSET_AT + size_of::<i64>();
@@ -345,13 +345,13 @@ impl<'a> Batch<'a> {
     pub fn find(
         &self,
         codecs: &mut Codecs,
-        mut wanted: impl FnMut(&Seen) -> bool,
-    ) -> Result<Option<Seen>, BatchError> {
+        mut wanted: impl FnMut(&ScannedRecord) -> bool,
+    ) -> Result<Option<ScannedRecord>, BatchError> {
         let (mut stream, _) = codecs.open(self.header.compression()?, self.body())?;
         let until = |seen| wanted(&seen).then_some(seen);
         match walk_stream(&self.header, &mut stream, false, &mut |_| Ok(()), until)? {
-            Walked::Whole(_) => Ok(None),
-            Walked::At(seen) => Ok(Some(seen)),
+            WalkOutcome::Whole(_) => Ok(None),
+            WalkOutcome::At(seen) => Ok(Some(seen)),
         }
     }
 
@@ -389,7 +389,7 @@ impl<'a> Batch<'a> {
     ) -> Result<(WalkSummary, BatchHeader), BatchError> {
         let bytes_max = bytes_max.min(i32::MAX as usize - HEADER_BYTES);
         let (mut stream, deflate) = codecs.open(self.header.compression()?, self.body())?;
-        let mut encoder = Encoder::new(deflate, to, level, bytes_max)?;
+        let mut encoder = BatchCompressor::new(deflate, to, level, bytes_max)?;
         let mut tee = |bytes: &[u8]| encoder.put(bytes);
         let summary = walk_whole(&self.header, &mut stream, gapless, &mut tee)?;
         encoder.finish()?;

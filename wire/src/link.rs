@@ -3,9 +3,10 @@
 //! The follower connects to the leader's inter-broker listener and sends ApiVersions. If the
 //! response lists [`API`] in a version that the follower speaks, the connection becomes a link:
 //!
-//! - The follower sends [`Report`]s. Each is the body of a Kafka request that gets no response.
-//! - The leader sends [`Push`]es. Each has [`PUSH_BYTES`] bytes: the header, and its CRC-32C in
-//!   little-endian order. The record batches that a header announces follow it unchanged.
+//! - The follower sends [`FollowerReport`]s. Each is the body of a Kafka request that gets no
+//!   response.
+//! - The leader sends [`LeaderPush`]es. Each has [`PUSH_BYTES`] bytes: the header, and its CRC-32C
+//!   in little-endian order. The record batches that a header announces follow it unchanged.
 //!
 //! Reports and headers are `rkyv` archives, unaligned and little-endian. They are validated before
 //! they are read. Any change to these types needs a new version of [`API`].
@@ -22,14 +23,14 @@ use crate::frame::FRAME_BYTES_MAX;
 pub const API: Api =
     Api { key: 0x524c, name: "PeerLink", min: 1, max: 1, advertised_min: 1, flexible_from: 0 };
 
-/// The most entries in one [`Report`].
+/// The most entries in one [`FollowerReport`].
 pub const ENTRIES_MAX: usize = 1024;
 
 /// The most bytes of records after one header. A batch is always sent whole, so this leaves room
 /// for brokers that accept larger requests than by default.
 pub const RECORDS_BYTES_MAX: u32 = 2 * FRAME_BYTES_MAX;
 
-/// The size in bytes of a [`Push`] on the wire, without its records.
+/// The size in bytes of a [`LeaderPush`] on the wire, without its records.
 pub const PUSH_BYTES: usize = HEADER_BYTES + size_of::<u32>();
 const HEADER_BYTES: usize = size_of::<ArchivedPush>();
 
@@ -47,7 +48,7 @@ pub struct StreamId {
 
 /// Who a follower is, and how much it wants to receive.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Terms {
+pub struct LinkTerms {
     /// The follower's node id.
     pub node_id: i32,
     /// The follower's broker epoch (KIP-903).
@@ -60,28 +61,28 @@ pub struct Terms {
 
 /// A message from a follower to its leader.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct FollowerReport {
     /// The sender's identity and limits.
-    pub terms: Terms,
-    /// Whether the leader must answer with [`Push::Alive`], and send the news that it has held
-    /// back, such as high watermarks.
+    pub terms: LinkTerms,
+    /// Whether the leader must answer with [`LeaderPush::Alive`], and send the news that it has
+    /// held back, such as high watermarks.
     pub is_keepalive: bool,
     /// At most [`ENTRIES_MAX`] actions, which the leader applies in this order.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<ReportEntry>,
 }
 
 /// What a follower says about one stream.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct ReportEntry {
     /// The stream.
     pub stream: StreamId,
     /// What the follower says.
-    pub action: Action,
+    pub action: StreamAction,
 }
 
 /// The things that a follower can say about a stream.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum StreamAction {
     /// Begins the stream, and ends the partition's earlier stream. The leader checks the fields
     /// like those of a Fetch request.
     Start {
@@ -112,7 +113,7 @@ pub enum Action {
 
 /// A message from a leader to a follower.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Push {
+pub enum LeaderPush {
     /// The answer to a keepalive.
     Alive,
     /// The leader's offsets, and perhaps records.
@@ -123,7 +124,7 @@ pub enum Push {
         from: i64,
         /// How many bytes of whole batches follow this header. It may be 0.
         bytes: u32,
-        /// The [checksum of their headers](crate::batch::Run::headers_crc).
+        /// The [checksum of their headers](crate::batch::BatchRun::headers_crc).
         headers_crc: u32,
         /// The leader's high watermark.
         high_watermark: i64,
@@ -169,7 +170,7 @@ pub enum LinkError {
     TooLarge,
 }
 
-impl Report {
+impl FollowerReport {
     /// Appends the report to `out`, as the body of a request.
     pub fn encode(&self, out: &mut Vec<u8>) {
         rkyv::api::high::to_bytes_in::<_, Failure>(self, out).expect("a vector takes any bytes");
@@ -179,15 +180,15 @@ impl Report {
     ///
     /// # Errors
     /// The body is malformed, or it has more than [`ENTRIES_MAX`] entries.
-    pub fn decode(body: &[u8]) -> Result<Report, LinkError> {
+    pub fn decode(body: &[u8]) -> Result<FollowerReport, LinkError> {
         if body.len() > size_of::<ArchivedReport>() + ENTRIES_MAX * size_of::<ArchivedEntry>() {
             return Err(LinkError::TooLarge);
         }
-        rkyv::from_bytes::<Report, Failure>(body).map_err(|_| LinkError::Malformed)
+        rkyv::from_bytes::<FollowerReport, Failure>(body).map_err(|_| LinkError::Malformed)
     }
 }
 
-impl Push {
+impl LeaderPush {
     /// Appends the [`PUSH_BYTES`] bytes of the header and its checksum to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
@@ -201,9 +202,9 @@ impl Push {
     ///
     /// # Errors
     /// The header is malformed, or it announces more than [`RECORDS_BYTES_MAX`] bytes.
-    pub fn decode(header: &[u8]) -> Result<Push, LinkError> {
-        match rkyv::from_bytes::<Push, Failure>(header).map_err(|_| LinkError::Malformed)? {
-            Push::Records { bytes, .. } if bytes > RECORDS_BYTES_MAX => Err(LinkError::TooLarge),
+    pub fn decode(header: &[u8]) -> Result<LeaderPush, LinkError> {
+        match rkyv::from_bytes::<LeaderPush, Failure>(header).map_err(|_| LinkError::Malformed)? {
+            LeaderPush::Records { bytes, .. } if bytes > RECORDS_BYTES_MAX => Err(LinkError::TooLarge),
             push => Ok(push),
         }
     }
@@ -226,7 +227,7 @@ impl PushDecoder {
         let mut rest = if self.partial.is_empty() { input } else { &[] };
         std::iter::from_fn(move || {
             let header = &rest.split_off(..PUSH_BYTES)?[..HEADER_BYTES];
-            let Ok(Push::Records { stream, bytes, .. }) = Push::decode(header) else { return None };
+            let Ok(LeaderPush::Records { stream, bytes, .. }) = LeaderPush::decode(header) else { return None };
             Some((stream, rest.split_off(..rest.len().min(bytes as usize))?))
         })
     }
@@ -237,7 +238,7 @@ impl PushDecoder {
     ///
     /// # Errors
     /// The header is invalid. The rest of the connection's bytes have no meaning then.
-    pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Push>, LinkError> {
+    pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<LeaderPush>, LinkError> {
         let (taken, rest) = input.split_at(input.len().min(PUSH_BYTES - self.partial.len()));
         *input = rest;
         self.partial.extend_from_slice(taken);
@@ -246,7 +247,7 @@ impl PushDecoder {
         }
         let (header, crc) = self.partial.split_at(HEADER_BYTES);
         let push = if crc32c::crc32c(header).to_le_bytes() == crc {
-            Push::decode(header)
+            LeaderPush::decode(header)
         } else {
             Err(LinkError::Checksum)
         };
@@ -261,12 +262,12 @@ mod tests {
 
     const STREAM: StreamId = StreamId { topic: [7; 16], index: 1, serial: 2 };
 
-    fn records(bytes: u32) -> Push {
+    fn records(bytes: u32) -> LeaderPush {
         let from = 5;
         let high_watermark = 4;
         let log_start = 3;
         let wants_confirmation = true;
-        Push::Records {
+        LeaderPush::Records {
             stream: STREAM,
             from,
             bytes,
@@ -277,7 +278,7 @@ mod tests {
         }
     }
 
-    fn encoded(push: Push) -> Vec<u8> {
+    fn encoded(push: LeaderPush) -> Vec<u8> {
         let mut out = Vec::new();
         push.encode(&mut out);
         out
@@ -292,22 +293,22 @@ mod tests {
             [&[1][..], &stream, &long(5), &[9, 0, 0, 0, 6, 0, 0, 0], &long(4), &long(3), &[1]];
         assert_eq!(encoded(records(9))[..HEADER_BYTES], header.concat());
 
-        let action = Action::Confirm { offset: 5, log_start: 3 };
-        let terms = Terms { node_id: 1, broker_epoch: 2, window_bytes: 3, push_bytes_max: 4 };
-        let entries = vec![Entry { stream: STREAM, action }];
-        let report = Report { terms, is_keepalive: true, entries };
+        let action = StreamAction::Confirm { offset: 5, log_start: 3 };
+        let terms = LinkTerms { node_id: 1, broker_epoch: 2, window_bytes: 3, push_bytes_max: 4 };
+        let entries = vec![ReportEntry { stream: STREAM, action }];
+        let report = FollowerReport { terms, is_keepalive: true, entries };
         let mut body = Vec::new();
         report.encode(&mut body);
         let entry = [&stream[..], &[1], &long(5), &long(3), &[0; 9]].concat();
         let terms = [&[1, 0, 0, 0][..], &long(2), &[3, 0, 0, 0], &[4, 0, 0, 0]].concat();
         let list = [(-71_i32).to_le_bytes(), [1, 0, 0, 0]].concat();
         assert_eq!(body, [&entry[..], &terms, &[1], &list].concat());
-        assert_eq!(Report::decode(&body), Ok(report));
+        assert_eq!(FollowerReport::decode(&body), Ok(report));
     }
 
     #[test]
     fn headers_are_collected_from_any_pieces() {
-        let bytes = [encoded(Push::Alive), encoded(records(0))].concat();
+        let bytes = [encoded(LeaderPush::Alive), encoded(records(0))].concat();
         for piece_bytes in 1..=bytes.len() {
             let mut decoder = PushDecoder::default();
             let mut found = Vec::new();
@@ -316,7 +317,7 @@ mod tests {
                     found.push(push);
                 }
             }
-            assert_eq!(found, [Push::Alive, records(0)]);
+            assert_eq!(found, [LeaderPush::Alive, records(0)]);
         }
     }
 
@@ -334,10 +335,10 @@ mod tests {
         let bytes = encoded(records(RECORDS_BYTES_MAX + 1));
         assert_eq!(PushDecoder::default().next(&mut &bytes[..]), Err(LinkError::TooLarge));
         for (count, is_accepted) in [(ENTRIES_MAX, true), (ENTRIES_MAX + 1, false)] {
-            let entries = vec![Entry { stream: STREAM, action: Action::Stop }; count];
+            let entries = vec![ReportEntry { stream: STREAM, action: StreamAction::Stop }; count];
             let mut body = Vec::new();
-            Report { entries, ..Report::default() }.encode(&mut body);
-            assert_eq!(Report::decode(&body).is_ok(), is_accepted);
+            FollowerReport { entries, ..FollowerReport::default() }.encode(&mut body);
+            assert_eq!(FollowerReport::decode(&body).is_ok(), is_accepted);
         }
     }
 }

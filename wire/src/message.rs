@@ -30,7 +30,7 @@ use crate::value::Value;
 
 /// How one field is written in one version.
 #[derive(Clone, Copy, Debug)]
-pub struct Form {
+pub struct FieldEncoding {
     /// The message's version.
     pub version: i16,
     /// Whether the version uses compact lengths and tagged fields.
@@ -45,14 +45,14 @@ pub trait Wire: Sized {
     const IS_ALWAYS_TAGGED: bool = false;
 
     /// Appends the value to `out`.
-    fn encode(&self, form: Form, out: &mut Vec<u8>);
+    fn encode(&self, form: FieldEncoding, out: &mut Vec<u8>);
 
     /// Reads a value.
-    fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self>;
+    fn decode(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self>;
 
     /// Reads past a value without building it. It has the errors of [`Wire::decode`], and counts as
     /// much against the reader's limits.
-    fn skip(form: Form, input: &mut Reader<'_>) -> Result<()> {
+    fn skip(form: FieldEncoding, input: &mut Reader<'_>) -> Result<()> {
         input.is_skipping = true;
         let result = Self::decode(form, input).map(drop);
         input.is_skipping = false;
@@ -79,11 +79,11 @@ pub trait Nullable: Wire {
     /// Whether a tagged field of this type is written even if it is null.
     const IS_NULL_TAGGED: bool = false;
     /// Appends null to `out`.
-    fn encode_null(form: Form, out: &mut Vec<u8>);
+    fn encode_null(form: FieldEncoding, out: &mut Vec<u8>);
     /// Reads a value or null.
-    fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>>;
+    fn decode_or_null(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Option<Self>>;
     /// Appends a non-null value in a nullable field.
-    fn encode_some(&self, form: Form, out: &mut Vec<u8>) {
+    fn encode_some(&self, form: FieldEncoding, out: &mut Vec<u8>) {
         self.encode(form, out);
     }
 }
@@ -94,8 +94,8 @@ pub trait Message: Wire + Default {
     const FLEXIBLE_FROM: i16;
 
     /// How the body is written in `version`.
-    fn form(version: i16) -> Form {
-        Form { version, flexible: version >= Self::FLEXIBLE_FROM, nullable: false }
+    fn form(version: i16) -> FieldEncoding {
+        FieldEncoding { version, flexible: version >= Self::FLEXIBLE_FROM, nullable: false }
     }
 
     /// Appends the body to `out`, encoded in `version`.
@@ -127,11 +127,11 @@ macro_rules! wire_fixed {
     ($($kind:ty: $put:ident $get:ident;)*) => {$(
         impl Wire for $kind {
             #[inline(never)]
-            fn encode(&self, _form: Form, out: &mut Vec<u8>) {
+            fn encode(&self, _form: FieldEncoding, out: &mut Vec<u8>) {
                 out.$put(*self);
             }
             #[inline(never)]
-            fn decode(_form: Form, input: &mut Reader<'_>) -> Result<Self> {
+            fn decode(_form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self> {
                 input.$get()
             }
             fn describe(&self) -> Value<'_> {
@@ -157,11 +157,11 @@ impl Wire for ErrorCode {
         self.name().into()
     }
     #[inline(never)]
-    fn encode(&self, _form: Form, out: &mut Vec<u8>) {
+    fn encode(&self, _form: FieldEncoding, out: &mut Vec<u8>) {
         out.put_i16(self.code());
     }
     #[inline(never)]
-    fn decode(_form: Form, input: &mut Reader<'_>) -> Result<Self> {
+    fn decode(_form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self> {
         Ok(ErrorCode::from_code(input.i16()?))
     }
     fn visit_errors(&self, tell: &mut dyn FnMut(ErrorCode)) {
@@ -176,21 +176,21 @@ impl Wire for String {
         self.as_str().into()
     }
     #[inline(never)]
-    fn encode(&self, form: Form, out: &mut Vec<u8>) {
+    fn encode(&self, form: FieldEncoding, out: &mut Vec<u8>) {
         out.put_string(form.flexible, Some(self));
     }
     #[inline(never)]
-    fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self> {
+    fn decode(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self> {
         Self::decode_or_null(form, input)?.ok_or(DecodeError::Null)
     }
 }
 
 impl Nullable for String {
-    fn encode_null(form: Form, out: &mut Vec<u8>) {
+    fn encode_null(form: FieldEncoding, out: &mut Vec<u8>) {
         out.put_string(form.flexible, None);
     }
     #[inline(never)]
-    fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
+    fn decode_or_null(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(text) = input.any_string_or_null(form.flexible)? else { return Ok(None) };
         input.charge(text.len(), 1)?;
         input.name_bytes = input.name_bytes.map(|bytes| bytes + text.len() as u32);
@@ -204,20 +204,20 @@ impl Wire for Vec<u8> {
         Value::Bytes(self)
     }
     #[inline(never)]
-    fn encode(&self, form: Form, out: &mut Vec<u8>) {
+    fn encode(&self, form: FieldEncoding, out: &mut Vec<u8>) {
         out.put_bytes(form.flexible, Some(self));
     }
-    fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self> {
+    fn decode(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self> {
         Self::decode_or_null(form, input)?.ok_or(DecodeError::Null)
     }
 }
 
 impl Nullable for Vec<u8> {
-    fn encode_null(form: Form, out: &mut Vec<u8>) {
+    fn encode_null(form: FieldEncoding, out: &mut Vec<u8>) {
         out.put_bytes(form.flexible, None);
     }
     #[inline(never)]
-    fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
+    fn decode_or_null(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(bytes) = input.bytes_or_null(form.flexible)? else { return Ok(None) };
         input.charge(bytes.len(), 1)?;
         Ok(Some(if input.is_skipping { Vec::new() } else { bytes.to_owned() }))
@@ -225,13 +225,13 @@ impl Nullable for Vec<u8> {
 }
 
 #[inline(never)]
-fn encode_count(form: Form, count: Option<usize>, out: &mut Vec<u8>) {
+fn encode_count(form: FieldEncoding, count: Option<usize>, out: &mut Vec<u8>) {
     out.put_count(form.flexible, count);
 }
 
 /// Reads the count of an array, and charges its elements to the reader's limits.
 #[inline(never)]
-fn decode_count(form: Form, input: &mut Reader<'_>, element_bytes: usize) -> Result<Option<usize>> {
+fn decode_count(form: FieldEncoding, input: &mut Reader<'_>, element_bytes: usize) -> Result<Option<usize>> {
     let Some(count) = input.count_or_null(form.flexible)? else { return Ok(None) };
     // Single bytes, such as the acknowledgements of records, get no answers of their own.
     input.weigh(if element_bytes == 1 { count / 8 } else { count })?;
@@ -244,13 +244,13 @@ impl<T: Wire> Wire for Vec<T> {
         Value::List(self.iter().map(T::describe).collect())
     }
     #[inline(never)]
-    fn encode(&self, form: Form, out: &mut Vec<u8>) {
+    fn encode(&self, form: FieldEncoding, out: &mut Vec<u8>) {
         encode_count(form, Some(self.len()), out);
         for element in self {
-            element.encode(Form { nullable: false, ..form }, out);
+            element.encode(FieldEncoding { nullable: false, ..form }, out);
         }
     }
-    fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self> {
+    fn decode(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self> {
         Self::decode_or_null(form, input)?.ok_or(DecodeError::Null)
     }
     fn fits(&self, version: i16) -> bool {
@@ -264,16 +264,16 @@ impl<T: Wire> Wire for Vec<T> {
 }
 
 impl<T: Wire> Nullable for Vec<T> {
-    fn encode_null(form: Form, out: &mut Vec<u8>) {
+    fn encode_null(form: FieldEncoding, out: &mut Vec<u8>) {
         encode_count(form, None, out);
     }
     #[inline(never)]
-    fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
+    fn decode_or_null(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(count) = decode_count(form, input, size_of::<T>())? else { return Ok(None) };
         let mut elements = Vec::with_capacity(if input.is_skipping { 0 } else { count });
         let name_bytes = input.name_bytes;
         for _ in 0..count {
-            let element = T::decode(Form { nullable: false, ..form }, input)?;
+            let element = T::decode(FieldEncoding { nullable: false, ..form }, input)?;
             if !input.is_skipping {
                 elements.push(element);
             }
@@ -290,7 +290,7 @@ impl<T: Nullable + Default> Wire for Option<T> {
         self.as_ref().map_or(Value::Null, T::describe)
     }
     #[inline(never)]
-    fn encode(&self, form: Form, out: &mut Vec<u8>) {
+    fn encode(&self, form: FieldEncoding, out: &mut Vec<u8>) {
         match self {
             Some(value) if form.nullable => value.encode_some(form, out),
             Some(value) => value.encode(form, out),
@@ -299,7 +299,7 @@ impl<T: Nullable + Default> Wire for Option<T> {
         }
     }
     #[inline(never)]
-    fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self> {
+    fn decode(form: FieldEncoding, input: &mut Reader<'_>) -> Result<Self> {
         match T::decode_or_null(form, input)? {
             None if !form.nullable => Err(DecodeError::Null),
             value => Ok(value),
@@ -325,7 +325,7 @@ pub fn encode_tag_count(count: u32, out: &mut Vec<u8>) {
 /// Appends a tagged field.
 #[doc(hidden)]
 #[inline(never)]
-pub fn encode_tagged(tag: u32, value: &impl Wire, form: Form, out: &mut Vec<u8>) {
+pub fn encode_tagged(tag: u32, value: &impl Wire, form: FieldEncoding, out: &mut Vec<u8>) {
     let mut bytes = Vec::new();
     value.encode(form, &mut bytes);
     out.put_uvarint(tag);
@@ -388,7 +388,7 @@ macro_rules! messages {
 
         impl $crate::message::Wire for $name {
             #[allow(unused_variables, unused_mut, unused_assignments)]
-            fn encode(&self, form: $crate::message::Form, out: &mut Vec<u8>) {
+            fn encode(&self, form: $crate::message::FieldEncoding, out: &mut Vec<u8>) {
                 let version = form.version;
                 $(if messages!(@carries version, $first $(- $last)?) {
                     messages!(@plain [$($tag)?]
@@ -418,7 +418,7 @@ macro_rules! messages {
 
             #[allow(unused_variables, unused_mut)]
             fn decode(
-                form: $crate::message::Form,
+                form: $crate::message::FieldEncoding,
                 input: &mut $crate::codec::Reader<'_>,
             ) -> $crate::codec::Result<$name> {
                 let version = form.version;
@@ -492,7 +492,7 @@ macro_rules! messages {
         impl $crate::tests::arbitrary::Arbitrary for $name {
             #[allow(unused_variables)]
             fn arbitrary(
-                form: $crate::message::Form,
+                form: $crate::message::FieldEncoding,
                 rng: &mut fastrand::Rng,
             ) -> $name {
                 let version = form.version;
@@ -542,9 +542,9 @@ macro_rules! messages {
     (@carries $version:ident, $first:literal - $last:literal) => {
         $crate::message::within($version, $first, $last)
     };
-    (@form $form:ident) => { $crate::message::Form { nullable: false, ..$form } };
+    (@form $form:ident) => { $crate::message::FieldEncoding { nullable: false, ..$form } };
     (@form $form:ident $null_from:literal) => {
-        $crate::message::Form { nullable: $form.version >= $null_from, ..$form }
+        $crate::message::FieldEncoding { nullable: $form.version >= $null_from, ..$form }
     };
     (@plain [] $form:expr, $field:expr, $out:ident) => {
         $crate::message::Wire::encode(&$field, $form, $out);
@@ -572,22 +572,22 @@ macro_rules! nullable_struct {
         impl $crate::message::Nullable for $name {
             const IS_NULL_TAGGED: bool = $tagged;
 
-            fn encode_null(_form: $crate::message::Form, out: &mut Vec<u8>) {
+            fn encode_null(_form: $crate::message::FieldEncoding, out: &mut Vec<u8>) {
                 $crate::codec::Writer::put_i8(out, if $tagged { 0 } else { -1 });
             }
-            fn encode_some(&self, form: $crate::message::Form, out: &mut Vec<u8>) {
+            fn encode_some(&self, form: $crate::message::FieldEncoding, out: &mut Vec<u8>) {
                 $crate::codec::Writer::put_i8(out, 1);
-                let form = $crate::message::Form { nullable: false, ..form };
+                let form = $crate::message::FieldEncoding { nullable: false, ..form };
                 $crate::message::Wire::encode(self, form, out);
             }
             fn decode_or_null(
-                form: $crate::message::Form,
+                form: $crate::message::FieldEncoding,
                 input: &mut $crate::codec::Reader<'_>,
             ) -> $crate::codec::Result<Option<$name>> {
                 if input.i8()? < i8::from($tagged) {
                     return Ok(None);
                 }
-                let form = $crate::message::Form { nullable: false, ..form };
+                let form = $crate::message::FieldEncoding { nullable: false, ..form };
                 $crate::message::Wire::decode(form, input).map(Some)
             }
         }

@@ -1,6 +1,6 @@
 //! The parts of SASL that both sides of a login need.
 //!
-//! * [`Mechanism`] names the supported mechanisms, and [`Secret`] keeps passwords out of logs.
+//! * [`SaslMechanism`] names the supported mechanisms, and [`Secret`] keeps passwords out of logs.
 //! * [`scram`] has the arithmetic of SCRAM (RFC 5802).
 //! * [`login`] is the client's side of a login.
 //! * [`jaas`] reads Kafka's setting `sasl.jaas.config`.
@@ -13,26 +13,26 @@ use std::fmt;
 
 /// A SASL mechanism that Ringlog supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Mechanism {
+pub enum SaslMechanism {
     /// A name and a password in the clear (RFC 4616).
     Plain,
     /// A proof that the client knows the password (RFC 5802).
-    Scram(scram::Hash),
+    Scram(scram::ScramHash),
     /// A token that an identity provider has signed (RFC 7628).
     OAuthBearer,
 }
 
-impl Mechanism {
+impl SaslMechanism {
     /// All mechanisms.
-    pub const ALL: [Mechanism; 4] = [
+    pub const ALL: [SaslMechanism; 4] = [
         Self::Plain,
-        Self::Scram(scram::Hash::Sha256),
-        Self::Scram(scram::Hash::Sha512),
+        Self::Scram(scram::ScramHash::Sha256),
+        Self::Scram(scram::ScramHash::Sha512),
         Self::OAuthBearer,
     ];
 
     /// The mechanism with exactly this name.
-    pub fn named(name: &str) -> Option<Mechanism> {
+    pub fn named(name: &str) -> Option<SaslMechanism> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 
@@ -40,14 +40,14 @@ impl Mechanism {
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
-            Self::Scram(scram::Hash::Sha256) => "SCRAM-SHA-256",
-            Self::Scram(scram::Hash::Sha512) => "SCRAM-SHA-512",
+            Self::Scram(scram::ScramHash::Sha256) => "SCRAM-SHA-256",
+            Self::Scram(scram::ScramHash::Sha512) => "SCRAM-SHA-512",
             Self::OAuthBearer => "OAUTHBEARER",
         }
     }
 }
 
-impl fmt::Display for Mechanism {
+impl fmt::Display for SaslMechanism {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(self.name())
     }
@@ -73,7 +73,7 @@ impl<T: Into<String>> From<T> for Secret {
 impl PartialEq for Secret {
     fn eq(&self, other: &Secret) -> bool {
         // Digests have equal lengths, so the time does not reveal the secret's length either.
-        let digest = |secret: &Secret| scram::Hash::Sha256.digest(secret.0.as_bytes());
+        let digest = |secret: &Secret| scram::ScramHash::Sha256.digest(secret.0.as_bytes());
         scram::are_equal(&digest(self), &digest(other))
     }
 }

@@ -5,7 +5,7 @@ use crate::api::api_versions::ApiVersion;
 use crate::api::produce::TopicProduceResponse;
 use crate::api::{self, Api};
 use crate::codec::Reader;
-use crate::message::{Form, Wire};
+use crate::message::{FieldEncoding, Wire};
 use crate::{frame, header};
 
 /// The bytes of `throttle_time_ms` in `frame`, a big-endian `i32`. The frame is a response with its
@@ -19,7 +19,7 @@ pub fn field<'a>(api: &Api, version: i16, frame: &'a mut [u8]) -> Option<&'a mut
 
 /// The field's position in a response's body.
 fn position(api: &Api, version: i16, body: &[u8]) -> Option<usize> {
-    let form = Form { version, flexible: api.is_flexible(version), nullable: false };
+    let form = FieldEncoding { version, flexible: api.is_flexible(version), nullable: false };
     let first_since = |first: i16| (version >= first).then_some(0);
     match *api {
         api::sasl_handshake::API
@@ -55,7 +55,7 @@ fn position(api: &Api, version: i16, body: &[u8]) -> Option<usize> {
 }
 
 /// The position after the value of type `T` that begins at `start`.
-fn after<T: Wire>(form: Form, body: &[u8], start: usize) -> Option<usize> {
+fn after<T: Wire>(form: FieldEncoding, body: &[u8], start: usize) -> Option<usize> {
     let mut input = Reader::new(body.get(start..)?);
     T::decode(form, &mut input).ok()?;
     Some(body.len() - input.remaining())

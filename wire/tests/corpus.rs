@@ -19,7 +19,7 @@ use ringlog_wire::api::{API_LIST, Api, fetch, produce};
 use ringlog_wire::batch::Batch;
 use ringlog_wire::client::encode_request;
 use ringlog_wire::header::{RequestHeader, begin_response};
-use ringlog_wire::link::{Action, Entry, Push, Report, StreamId};
+use ringlog_wire::link::{StreamAction, ReportEntry, LeaderPush, FollowerReport, StreamId};
 use ringlog_wire::records::{GroupRecord, MetadataRecord, ShareRecord, TransactionRecord};
 
 /// The maximum size of one corpus input, in bytes.
@@ -220,10 +220,10 @@ fn add_link_messages() {
     let stream = StreamId::default();
     let mut report = Vec::new();
     let mut push = Vec::new();
-    let actions = [Action::Confirm { offset: 1, log_start: 0 }, Action::Stop];
-    let entries = actions.map(|action| Entry { stream, action }).to_vec();
-    Report { entries, ..Report::default() }.encode(&mut report);
-    Push::Diverged { stream, epoch: 1, end_offset: 2 }.encode(&mut push);
+    let actions = [StreamAction::Confirm { offset: 1, log_start: 0 }, StreamAction::Stop];
+    let entries = actions.map(|action| ReportEntry { stream, action }).to_vec();
+    FollowerReport { entries, ..FollowerReport::default() }.encode(&mut report);
+    LeaderPush::Diverged { stream, epoch: 1, end_offset: 2 }.encode(&mut push);
     for input in [&report, &push, &push[..push.len() - size_of::<u32>()]] {
         add("link", input);
     }

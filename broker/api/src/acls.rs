@@ -15,24 +15,24 @@ use ringlog_wire::api::describe_acls::{
 };
 use ringlog_wire::message::Message;
 
-use super::{MetadataCache, Outcome, Request, forward};
-use crate::controller::{Call, ControllerOutcome, Handled};
-use crate::guard::Policy;
+use super::{MetadataCache, HandlerOutcome, Request, forward};
+use crate::controller::{ControllerCall, ControllerOutcome, Handled};
+use crate::guard::AccessPolicy;
 
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
 /// Answers a DescribeAcls request.
-pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     request.answer(|body| list(metadata.policy(), body))
 }
 
 /// Like [`describe`], on the controller listener.
-pub(crate) fn describe_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn describe_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let response = list(call.policy, Message::read(request.version, request.body)?);
     Ok(ControllerOutcome::Now(request.response_target().answer(&response).bytes))
 }
 
-fn list(policy: Policy<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
+fn list(policy: AccessPolicy<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
     let asked = DeleteAclsFilter {
         resource_type_filter: request.resource_type_filter,
         resource_name_filter: request.resource_name_filter,
@@ -68,16 +68,16 @@ fn list(policy: Policy<'_>, request: DescribeAclsRequest) -> DescribeAclsRespons
 }
 
 /// Forwards a CreateAcls or DeleteAcls request, if this broker has an authorizer.
-pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     match metadata.config.authorizer {
         Some(_) => forward::handle(request),
         None => forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER)
-            .map_or_else(Outcome::from, Outcome::Respond),
+            .map_or_else(HandlerOutcome::from, HandlerOutcome::Respond),
     }
 }
 
 /// The answer of a controller without an authorizer, if this is one.
-fn disabled(call: &Call<'_>, request: &Request<'_>) -> Option<Handled> {
+fn disabled(call: &ControllerCall<'_>, request: &Request<'_>) -> Option<Handled> {
     call.policy.authorizer.is_none().then(|| {
         let reply = forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER);
         Ok(ControllerOutcome::Now(
@@ -86,7 +86,7 @@ fn disabled(call: &Call<'_>, request: &Request<'_>) -> Option<Handled> {
     })
 }
 
-pub(crate) fn create(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn create(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let mut ids = call.new_uuid;
     disabled(call, request).unwrap_or_else(|| {
         call.administer(request, |it, now_ms, asked, out| {
@@ -95,7 +95,7 @@ pub(crate) fn create(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     })
 }
 
-pub(crate) fn delete(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn delete(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     disabled(call, request).unwrap_or_else(|| {
         call.administer(request, |it, now_ms, asked, out| it.delete_acls(now_ms, asked, out))
     })

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_coordinators::txn::{self, Refused};
-use ringlog_metadata::access::Operation::{ClusterAction, Write};
+use ringlog_metadata::access::AclOperation::{ClusterAction, Write};
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::names::is_internal;
 use ringlog_wire::api::add_partitions_to_txn::{
@@ -17,19 +17,19 @@ use ringlog_wire::api::add_partitions_to_txn::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, Request, View};
-use crate::coordinators::{IDS_MAX, Responses};
-use crate::outcome::Weight;
+use super::{HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
+use crate::coordinators::{IDS_MAX, TypedResponses};
+use crate::outcome::CallWeight;
 
 /// Answers an AddPartitionsToTxn request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddPartitionsToTxnRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: AddPartitionsToTxnRequest) -> HandlerOutcome {
     let version = request.version;
     let view = &if version > VERSION_OF_CLIENTS_MAX {
         match view.guard.check(ClusterAction, Resource::CLUSTER) {
             Ok(()) => view.lifted_by(ClusterAction).expect("the client has this right"),
             Err(error_code) => {
                 let refusal = AddPartitionsToTxnResponse { error_code, ..Default::default() };
-                return Outcome::Respond(request.response_target().answer(&refusal));
+                return HandlerOutcome::Respond(request.response_target().answer(&refusal));
             }
         }
     } else {
@@ -39,7 +39,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddPartitionsToTxnRe
     let topics = transactions.iter().flat_map(|transaction| &transaction.topics);
     let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
     if transactions.len() > IDS_MAX || partitions > PARTITIONS_MAX {
-        return Outcome::too_many_partitions(request.api);
+        return HandlerOutcome::too_many_partitions(request.api);
     }
     let unheard = transactions.clone();
     let subrequests = transactions.into_iter().map(|transaction| {
@@ -47,14 +47,14 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddPartitionsToTxnRe
         let refused = refusals(view, &transaction);
         (id, txn::AddPartitions { version, transaction, refused })
     });
-    let respond = move |_: &View<'_>, answers: Responses<txn::AddPartitions>| {
+    let respond = move |_: &AuthorizedView<'_>, answers: TypedResponses<txn::AddPartitions>| {
         let results = unheard
             .into_iter()
             .zip(answers)
             .map(|(asked, answer)| answer.unwrap_or_else(|code| refused(asked, code)));
         response(version, results.collect())
     };
-    request.call_coordinators(view, Write, subrequests, Weight::Light, respond)
+    request.call_coordinators(view, Write, subrequests, CallWeight::Light, respond)
 }
 
 /// Up to version 3 a request has one transaction, in fields of its own.
@@ -75,7 +75,7 @@ fn transactions(
 }
 
 /// The requested partitions that the client may not write to, or that do not exist.
-fn refusals(view: &View<'_>, transaction: &AddPartitionsToTxnTransaction) -> Refused {
+fn refusals(view: &AuthorizedView<'_>, transaction: &AddPartitionsToTxnTransaction) -> Refused {
     let mut refused = Refused::new();
     if !view.guard.allows(Write, Resource::transactional_id(&transaction.transactional_id)) {
         return refused;

@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use ringlog_controller::decisions::alter::{
-    Change, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
+    Change, AlterConfigOp, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
     check_cordon_support, check_repetitions,
 };
 use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
@@ -21,7 +21,7 @@ use ringlog_wire::api::incremental_alter_configs::{
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
-use super::{BadRequest, MetadataCache, Outcome, Request, broker_loggers, certificates, forward};
+use super::{BadRequest, MetadataCache, HandlerOutcome, Request, broker_loggers, certificates, forward};
 use crate::config_results::{Resource, reply};
 use crate::outcome::Check;
 
@@ -29,7 +29,7 @@ use crate::outcome::Check;
 type Results = HashMap<Resource, Result<(), MetadataError>>;
 
 /// The resources of a request, after the broker's checks.
-struct Checked {
+struct CheckedResources {
     /// Each resource as the client has named it, with its name in the log or its refusal.
     resources: Vec<(Resource, Result<String, MetadataError>)>,
 }
@@ -39,25 +39,25 @@ fn check_cordons(metadata: &MetadataCache, change: &ResourceChange) -> Result<()
     let is_own =
         change.kind == RESOURCE_BROKER && change.name == Ok(metadata.config.node_id.to_string());
     let added =
-        change.changes.iter().filter(|(name, op, _)| name == CORDONED && *op != Op::Subtract);
+        change.changes.iter().filter(|(name, op, _)| name == CORDONED && *op != AlterConfigOp::Subtract);
     let mut values = added.filter(|_| is_own).filter_map(|(.., value)| value.as_deref());
     let checked = values.try_for_each(|value| check_cordoned(value, &metadata.config.log_dirs));
     checked.map_err(|why| MetadataError::new(ErrorCode::InvalidRequest, why))
 }
 
-impl Checked {
+impl CheckedResources {
     fn new(
         metadata: &MetadataCache,
         named: impl Iterator<Item = Resource>,
         changes: &[ResourceChange],
-    ) -> Checked {
+    ) -> CheckedResources {
         let check = |(change, once): (&ResourceChange, Result<(), MetadataError>)| {
             once.and_then(|()| check_before_forwarding(change))?;
             check_cordons(metadata, change)?;
             check_cordon_support(&metadata.image, change)?;
             Ok(change.name.clone().expect("a resource with an invalid name is refused"))
         };
-        Checked {
+        CheckedResources {
             resources: named
                 .zip(changes.iter().zip(check_repetitions(changes)).map(check))
                 .collect(),
@@ -91,7 +91,7 @@ impl Checked {
         body: &impl Message,
         check: Option<Check>,
         results_of: fn(R) -> Results,
-    ) -> Outcome {
+    ) -> HandlerOutcome {
         let to = request.response_target();
         let is_needed = self.resources.iter().any(|(_, verdict)| verdict.is_ok());
         let respond = move |results: Result<Results, MetadataError>| {
@@ -108,13 +108,13 @@ impl Checked {
             reply(to, self.resources.into_iter().map(merge))
         };
         if !is_needed {
-            return Outcome::Respond(respond(Ok(Results::new())));
+            return HandlerOutcome::Respond(respond(Ok(Results::new())));
         }
         let mut outcome =
             forward::call(request, request.api, request.version, body, move |_, response| {
                 respond(response.map(results_of))
             });
-        if let Outcome::Forward(wrapped, _) = &mut outcome {
+        if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
             wrapped.check = check;
         }
         outcome
@@ -126,7 +126,7 @@ fn result_of(code: ErrorCode, message: Option<String>) -> Result<(), MetadataErr
 }
 
 /// Answers an AlterConfigs request.
-pub fn replace(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+pub fn replace(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     let mut body: AlterConfigsRequest = match read(request) {
         Ok(body) => body,
         Err(why) => return why.into(),
@@ -134,11 +134,11 @@ pub fn replace(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     let changes = body.resources.iter().map(|it| ResourceChange {
         kind: it.resource_type,
         name: name_inside(metadata, it.resource_type, &it.resource_name),
-        changes: it.configs.iter().map(|it| (it.name.clone(), Op::Set, it.value.clone())).collect(),
+        changes: it.configs.iter().map(|it| (it.name.clone(), AlterConfigOp::Set, it.value.clone())).collect(),
     });
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
     let changes: Vec<_> = changes.collect();
-    let checked = Checked::new(metadata, named, &changes);
+    let checked = CheckedResources::new(metadata, named, &changes);
     let check = checked.tls_check(metadata, &changes, true);
     checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
     checked.forward(request, &body, check, |response: AlterConfigsResponse| {
@@ -150,7 +150,7 @@ pub fn replace(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
 }
 
 /// Answers an IncrementalAlterConfigs request.
-pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     let mut body: IncrementalAlterConfigsRequest = match read(request) {
         Ok(body) => body,
         Err(why) => return why.into(),
@@ -158,7 +158,7 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     let changes = body.resources.iter().map(|resource| {
         let changes = resource.configs.iter();
         let changes = changes
-            .map(|it| (it.name.clone(), Op::from_code(it.config_operation), it.value.clone()));
+            .map(|it| (it.name.clone(), AlterConfigOp::from_code(it.config_operation), it.value.clone()));
         let kind = resource.resource_type;
         let name = &resource.resource_name;
         let changes: Vec<_> = changes.collect();
@@ -175,9 +175,9 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
     if let [loggers @ ResourceChange { kind: RESOURCE_BROKER_LOGGER, .. }] = &changes[..] {
         let result = broker_loggers::alter(loggers, body.validate_only);
-        return Outcome::Respond(reply(request.response_target(), named.zip([result])));
+        return HandlerOutcome::Respond(reply(request.response_target(), named.zip([result])));
     }
-    let checked = Checked::new(metadata, named, &changes);
+    let checked = CheckedResources::new(metadata, named, &changes);
     let check = checked.tls_check(metadata, &changes, false);
     checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
     checked.forward(request, &body, check, |response: IncrementalAlterConfigsResponse| {
@@ -191,7 +191,7 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
 /// Whether the changes delete rates of replication, and do nothing else.
 fn removes_throttle(changes: &[Change]) -> bool {
     let is_removal =
-        |(name, op, _): &Change| *op == Op::Delete && name.ends_with(".replication.throttled.rate");
+        |(name, op, _): &Change| *op == AlterConfigOp::Delete && name.ends_with(".replication.throttled.rate");
     !changes.is_empty() && changes.iter().all(is_removal)
 }
 

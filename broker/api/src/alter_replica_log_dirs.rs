@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use ringlog_ids::DirIndex;
 use ringlog_metadata::cluster::directories::is_cordoned;
-use ringlog_metrics::offline::Cause;
+use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::datadir::several::MoveNames;
-use ringlog_partition::replica::Role;
+use ringlog_partition::replica::ReplicaRole;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
@@ -20,10 +20,10 @@ use ringlog_wire::api::alter_replica_log_dirs::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, PARTITIONS_MAX, Request, denied};
+use super::{MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, denied};
 
 /// Answers an AlterReplicaLogDirs request.
-pub fn handle(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+pub fn handle(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     answer_each(request, |path, name, index| {
         request_move(metadata, path, name, index).err().unwrap_or(ErrorCode::None)
     })
@@ -58,31 +58,31 @@ fn request_move(
     let of = known?;
     // A move is the way out of a full disk.
     let is_offline =
-        metadata.offline.cause(of.topic, of.index).is_some_and(|it| it != Cause::DiskFull)
+        metadata.offline.cause(of.topic, of.index).is_some_and(|it| it != OfflineCause::DiskFull)
             || present.is_some_and(|it| dirs.open[it].is_down());
     refuse_if(is_offline, ErrorCode::KafkaStorageError)?;
     dirs.assignments().request(of, dir);
     refuse_if(
-        present.is_none() || metadata.role(of) == Role::NoReplica,
+        present.is_none() || metadata.role(of) == ReplicaRole::NoReplica,
         ErrorCode::ReplicaNotAvailable,
     )
 }
 
 /// Answers a client that lacks the right on the cluster.
-pub fn refuse(request: &Request<'_>) -> Outcome {
+pub fn refuse(request: &Request<'_>) -> HandlerOutcome {
     answer_each(request, |_, _, _| denied::CODE)
 }
 
 /// Gives each partition the code that `decide` makes of its directory, its topic and its index.
-fn answer_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorCode) -> Outcome {
+fn answer_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorCode) -> HandlerOutcome {
     let view = match AlterReplicaLogDirsRequest::decode(request.version, request.body) {
         Ok(view) => view,
-        Err(error) => return Outcome::malformed(request.api, error),
+        Err(error) => return HandlerOutcome::malformed(request.api, error),
     };
     let topics = view.dirs.iter().flat_map(|dir| &dir.topics);
     if topics.map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
         let name = request.api.name;
-        return Outcome::TooLarge(format!("{name} names more than {PARTITIONS_MAX} partitions"));
+        return HandlerOutcome::TooLarge(format!("{name} names more than {PARTITIONS_MAX} partitions"));
     }
     let mut found = BTreeMap::<&str, BTreeMap<i32, &str>>::new();
     for dir in &view.dirs {
@@ -100,5 +100,5 @@ fn answer_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorC
         AlterReplicaLogDirTopicResult { topic_name: name.to_string(), partitions }
     });
     let response = AlterReplicaLogDirsResponse { throttle_time_ms: 0, results: results.collect() };
-    Outcome::Respond(request.response_target().answer(&response))
+    HandlerOutcome::Respond(request.response_target().answer(&response))
 }

@@ -6,22 +6,22 @@
 //! (KIP-1242). Ringlog's nodes check each other with tagged fields.
 
 use ringlog_metadata::image::FeatureRange;
-use ringlog_metadata::{Image, features};
+use ringlog_metadata::{MetadataImage, features};
 use ringlog_wire::api::Api;
 use ringlog_wire::api::api_versions::{
     API, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeature, SupportedFeature,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, Request, frame_reply};
-use crate::controller::{Call, ControllerOutcome, Handled};
+use super::{MetadataCache, HandlerOutcome, Request, frame_reply};
+use crate::controller::{ControllerCall, ControllerOutcome, Handled};
 
 /// Answers an ApiVersions request. `served` are the APIs of the listener that received it.
 pub fn handle(
     metadata: &MetadataCache,
     request: &Request<'_>,
     served: impl Iterator<Item = &'static Api>,
-) -> Outcome {
+) -> HandlerOutcome {
     let node_id = metadata.config.node_id;
     let supported = features::supported();
     request.answer(|body| respond(&metadata.image, node_id, supported, request, body, served))
@@ -29,7 +29,7 @@ pub fn handle(
 
 /// Like [`handle`], on the controller listener.
 pub fn handle_on_controller(
-    call: &Call<'_>,
+    call: &ControllerCall<'_>,
     request: &Request<'_>,
     served: impl Iterator<Item = &'static Api>,
 ) -> Handled {
@@ -41,7 +41,7 @@ pub fn handle_on_controller(
 }
 
 fn respond(
-    image: &Image,
+    image: &MetadataImage,
     node_id: i32,
     supported: Vec<FeatureRange>,
     request: &Request<'_>,
@@ -82,7 +82,7 @@ pub fn range(api: &Api) -> ApiVersion {
 }
 
 fn answer(
-    image: &Image,
+    image: &MetadataImage,
     mut supported: Vec<FeatureRange>,
     version: i16,
     api_keys: Vec<ApiVersion>,

@@ -2,7 +2,7 @@
 //!
 //! The levels belong to the process, so no controller is asked.
 
-use ringlog_controller::decisions::alter::{Op, ResourceChange, check_form};
+use ringlog_controller::decisions::alter::{AlterConfigOp, ResourceChange, check_form};
 use ringlog_metadata::MetadataError;
 use ringlog_metrics::loggers;
 use ringlog_metrics::loggers::{LEVELS, Loggers, ROOT};
@@ -35,23 +35,23 @@ pub(crate) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<()
 fn new_level(
     loggers: &Loggers,
     name: &str,
-    op: Op,
+    op: AlterConfigOp,
     value: Option<&str>,
 ) -> Result<Option<LevelFilter>, MetadataError> {
     let refuse = |code, text: &str| Err(MetadataError::new(code, text));
     match op {
-        Op::Append | Op::Subtract | Op::Unknown(_) => {
+        AlterConfigOp::Append | AlterConfigOp::Subtract | AlterConfigOp::Unknown(_) => {
             refuse(ErrorCode::InvalidRequest, "A logger's level can only be set or deleted.")
         }
         _ if !loggers.contains(name) => refuse(
             ErrorCode::InvalidConfig,
             "There is no logger of this name. Describe this broker's loggers to see their names.",
         ),
-        Op::Delete if name == ROOT => {
+        AlterConfigOp::Delete if name == ROOT => {
             refuse(ErrorCode::InvalidRequest, "The level of the root logger cannot be deleted.")
         }
-        Op::Delete => Ok(None),
-        Op::Set => match LEVELS.iter().find(|(level, _)| Some(*level) == value) {
+        AlterConfigOp::Delete => Ok(None),
+        AlterConfigOp::Set => match LEVELS.iter().find(|(level, _)| Some(*level) == value) {
             Some((_, level)) => Ok(Some(*level)),
             None => {
                 let levels = LEVELS.map(|(level, _)| level).join(", ");

@@ -2,23 +2,23 @@
 //!
 //! A broker describes quotas from its own metadata, and forwards changes to the controller.
 
-use ringlog_metadata::quota::{CLIENT_ID, Entity, IP, Quotas, USER};
+use ringlog_metadata::quota::{CLIENT_ID, QuotaEntity, IP, ClientQuotas, USER};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData,
     EntryData, MATCH_ANY, MATCH_DEFAULT, MATCH_EXACT, ValueData,
 };
 
-use super::{MetadataCache, Outcome, Request};
+use super::{MetadataCache, HandlerOutcome, Request};
 
 type QuotaError = (ErrorCode, &'static str);
 
 /// Answers a DescribeClientQuotas request.
-pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     request.answer(|filter| matching(&metadata.image.quotas, &filter))
 }
 
-fn matching(quotas: &Quotas, filter: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
+fn matching(quotas: &ClientQuotas, filter: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
     if let Err((code, text)) = check_filter(&filter.components) {
         return refusal(code, text);
     }
@@ -39,7 +39,7 @@ fn refusal(error_code: ErrorCode, text: &str) -> DescribeClientQuotasResponse {
     DescribeClientQuotasResponse { throttle_time_ms: 0, error_code, error_message, entries: None }
 }
 
-fn is_match(entity: &Entity, filter: &DescribeClientQuotasRequest) -> bool {
+fn is_match(entity: &QuotaEntity, filter: &DescribeClientQuotasRequest) -> bool {
     let has = |wanted: &ComponentData| {
         let name = entity.name_of(&wanted.entity_type);
         name.is_some_and(|it| wanted.match_type == MATCH_ANY || it == wanted.r#match.as_deref())

@@ -3,33 +3,33 @@
 //! v1: which protocol each member speaks (KIP-848, KIP-1099; rule 75 of `wire/PROTOCOL.md`).
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::coordinators::{Responses, each_once};
-use crate::outcome::Weight;
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::coordinators::{TypedResponses, each_once};
+use crate::outcome::CallWeight;
 
 /// Answers a ConsumerGroupDescribe request.
 pub fn handle(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     body: ConsumerGroupDescribeRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let with_operations = body.include_authorized_operations;
     let ids = each_once(body.group_ids);
     if !view.has_consumer_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups };
-        return Outcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
     }
     let subrequests =
         ids.clone().into_iter().map(|id| (id.clone(), group::ConsumerDescribe { group_id: id }));
-    let respond = move |view: &View<'_>, answers: Responses<group::ConsumerDescribe>| {
+    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<group::ConsumerDescribe>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
             Ok(told) => unless_hidden(view, told),
             Err(code) => refused(id, code),
@@ -44,11 +44,11 @@ pub fn handle(
         }
         ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups }
     };
-    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
 }
 
 /// Refuses a whole group if it is assigned a topic that the client may not describe.
-fn unless_hidden(view: &View<'_>, group: DescribedGroup) -> DescribedGroup {
+fn unless_hidden(view: &AuthorizedView<'_>, group: DescribedGroup) -> DescribedGroup {
     let assignments = group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
     let allowed = (assignments.flat_map(|it| &it.topic_partitions))
         .try_for_each(|it| view.guard.check(Describe, Resource::topic(&it.topic_name)));

@@ -4,27 +4,27 @@
 //! `wire/PROTOCOL.md`).
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::{Describe, Read};
+use ringlog_metadata::access::AclOperation::{Describe, Read};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 
 /// Answers a ConsumerGroupHeartbeat request.
 pub fn handle(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     body: ConsumerGroupHeartbeatRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     if !view.has_consumer_groups() {
         let refusal = ConsumerGroupHeartbeatResponse {
             error_code: ErrorCode::UnsupportedVersion,
             ..Default::default()
         };
-        return Outcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
     }
     let mut topics = body.subscribed_topic_names.iter().flatten();
     let allowed = view.guard.check(Read, Resource::group(&body.group_id)).and_then(|()| {
@@ -32,7 +32,7 @@ pub fn handle(
     });
     if let Err(error_code) = allowed {
         let refusal = ConsumerGroupHeartbeatResponse { error_code, ..Default::default() };
-        return Outcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
     }
     let id = body.group_id.clone();
     let client = request.client(view);

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_controller::decisions::alter::{ConfigChanges, Op, ResourceChange};
+use ringlog_controller::decisions::alter::{ConfigChanges, AlterConfigOp, ResourceChange};
 use ringlog_controller::decisions::users::NodeUsers;
 use ringlog_controller::decisions::{Batches, Controller, ControllerNode};
 use ringlog_controller::quorum::{ReplicaKey, VoterChange};
@@ -35,7 +35,7 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{DecodeError, ErrorCode, Uuid, throttle};
 
 use super::{Request, config_results};
-use crate::guard::Policy;
+use crate::guard::AccessPolicy;
 
 /// The most listeners that a voter may have.
 const VOTER_LISTENERS_MAX: usize = 64;
@@ -43,11 +43,11 @@ const VOTER_LISTENERS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 255;
 
 /// What a handler works with, and what it has learned about brokers.
-pub struct Call<'a> {
+pub struct ControllerCall<'a> {
     /// The controller.
     pub node: &'a mut ControllerNode,
     /// What clients may do, according to the committed ACLs.
-    pub policy: Policy<'a>,
+    pub policy: AccessPolicy<'a>,
     /// Collects the SCRAM users that nodes need.
     pub(crate) node_users: &'a dyn Fn() -> NodeUsers,
     now_ms: i64,
@@ -77,17 +77,17 @@ pub enum ControllerOutcome {
 /// A handler's answer, or why its request cannot be decoded.
 pub type Handled = Result<ControllerOutcome, DecodeError>;
 
-impl<'a> Call<'a> {
+impl<'a> ControllerCall<'a> {
     /// A call at `now_ms` on the steady clock, which is `wall_ms` on the wall clock.
     pub fn new(
         node: &'a mut ControllerNode,
-        policy: Policy<'a>,
+        policy: AccessPolicy<'a>,
         node_users: &'a dyn Fn() -> NodeUsers,
         now_ms: i64,
         wall_ms: i64,
         new_uuid: fn() -> Uuid,
-    ) -> Call<'a> {
-        Call {
+    ) -> ControllerCall<'a> {
+        ControllerCall {
             node,
             policy,
             node_users,
@@ -208,29 +208,29 @@ fn code_of<T>(result: &Result<T, ErrorCode>) -> ErrorCode {
     result.as_ref().err().copied().unwrap_or_default()
 }
 
-pub(crate) fn fetch(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn fetch(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let mut fetch = read(request)?;
     call.node.quorum.fetch_arrived(call.now_ms, &mut fetch);
     Ok(ControllerOutcome::Fetch(Box::new(fetch)))
 }
 
-pub(crate) fn fetch_snapshot(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn fetch_snapshot(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     now(request, &call.node.quorum.answer_snapshot(call.now_ms, &read(request)?))
 }
 
-pub(crate) fn vote(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn vote(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     now(request, &call.node.quorum.vote(call.now_ms, &read(request)?))
 }
 
-pub(crate) fn begin_epoch(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn begin_epoch(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     now(request, &call.node.quorum.begin_epoch(call.now_ms, &read(request)?))
 }
 
-pub(crate) fn end_epoch(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn end_epoch(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     now(request, &call.node.quorum.end_epoch(call.now_ms, &read(request)?))
 }
 
-pub(crate) fn describe_quorum(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn describe_quorum(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let mut response = call.node.describe_quorum(call.now_ms, &read(request)?);
     if request.version < 2 {
         response.nodes.clear();
@@ -243,7 +243,7 @@ fn voter(id: i32, directory: Uuid, listeners: Vec<Listener>) -> Voter {
     Voter { id, directory, endpoints, kraft_versions: 0..=bootstrap::KRAFT_VERSION_MAX }
 }
 
-pub(crate) fn add_voter(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn add_voter(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked: AddRaftVoterRequest = read(request)?;
     let voter = voter(asked.voter_id, asked.voter_directory_id, asked.listeners);
     // Only a Ringlog controller that asks for itself repeats the request until it is a voter.
@@ -261,14 +261,14 @@ pub(crate) fn add_voter(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     }
 }
 
-pub(crate) fn remove_voter(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn remove_voter(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let RemoveRaftVoterRequest { cluster_id, voter_id, voter_directory_id } = read(request)?;
     let change = VoterChange::Remove(ReplicaKey { id: voter_id, directory: voter_directory_id });
     let response = status(call.change_voters(cluster_id, change));
     call.decided(request, &response)
 }
 
-pub(crate) fn update_voter(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn update_voter(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked: UpdateRaftVoterRequest = read(request)?;
     let levels = asked.k_raft_version_feature;
     let voter = Voter {
@@ -283,7 +283,7 @@ pub(crate) fn update_voter(call: &mut Call<'_>, request: &Request<'_>) -> Handle
     now(request, &UpdateRaftVoterResponse { throttle_time_ms: 0, error_code })
 }
 
-pub(crate) fn describe_cluster(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn describe_cluster(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked: DescribeClusterRequest = read(request)?;
     let quorum = &call.node.quorum;
     let endpoint_type = ENDPOINTS_CONTROLLERS;
@@ -313,7 +313,7 @@ pub(crate) fn describe_cluster(call: &mut Call<'_>, request: &Request<'_>) -> Ha
     now(request, &response)
 }
 
-pub(crate) fn register_broker(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn register_broker(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked: BrokerRegistrationRequest = read(request)?;
     let id = asked.broker_id;
     let epoch = call.try_decide(|it, now_ms, out| it.register_broker(now_ms, asked, out));
@@ -326,7 +326,7 @@ pub(crate) fn register_broker(call: &mut Call<'_>, request: &Request<'_>) -> Han
     )
 }
 
-pub(crate) fn heartbeat(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn heartbeat(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked: BrokerHeartbeatRequest = read(request)?;
     match call.try_decide(|it, now_ms, out| it.heartbeat(now_ms, &asked, out)) {
         Ok((response, waits)) => {
@@ -339,13 +339,13 @@ pub(crate) fn heartbeat(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     }
 }
 
-pub(crate) fn unregister_broker(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn unregister_broker(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let UnregisterBrokerRequest { broker_id } = read(request)?;
     let done = call.try_decide(|it, now_ms, out| it.unregister_broker(now_ms, broker_id, out));
     call.decided(request, &status(done.map_err(|code| MetadataError::new(code, code.name()))))
 }
 
-pub(crate) fn unregister_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn unregister_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let UnregisterControllerRequest { controller_id: id } = read(request)?;
     let is_voter = call.node.quorum.voters().iter().any(|voter| voter.id == id);
     let done =
@@ -359,20 +359,20 @@ pub(crate) fn unregister_controller(call: &mut Call<'_>, request: &Request<'_>) 
     call.decided(request, &status(done.map_err(explained)))
 }
 
-pub(crate) fn register_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn register_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked = read(request)?;
     let done = call.try_decide(|it, now_ms, out| it.register_controller(now_ms, asked, out));
     call.decided(request, &status(done.map_err(|code| MetadataError::new(code, code.name()))))
 }
 
-pub(crate) fn alter_partition(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn alter_partition(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked = read(request)?;
     let response = call.try_decide(|it, now_ms, out| Ok(it.alter_partitions(now_ms, &asked, out)));
     let refused = |error_code| AlterPartitionResponse { error_code, ..Default::default() };
     call.decided(request, &response.unwrap_or_else(refused))
 }
 
-pub(crate) fn assign_directories(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn assign_directories(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked = read(request)?;
     let response =
         call.try_decide(|it, now_ms, out| Ok(it.assign_directories(now_ms, &asked, out)));
@@ -380,7 +380,7 @@ pub(crate) fn assign_directories(call: &mut Call<'_>, request: &Request<'_>) -> 
     call.decided(request, &response.unwrap_or_else(refused))
 }
 
-pub(crate) fn producer_ids(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn producer_ids(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let AllocateProducerIdsRequest { broker_id, broker_epoch } = read(request)?;
     let block =
         call.try_decide(|it, now_ms, out| it.producer_ids(now_ms, broker_id, broker_epoch, out));
@@ -398,46 +398,46 @@ pub(crate) fn producer_ids(call: &mut Call<'_>, request: &Request<'_>) -> Handle
     )
 }
 
-pub(crate) fn elect_leaders(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn elect_leaders(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     call.administer(request, Controller::elect_leaders)
 }
 
-pub(crate) fn reassign(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn reassign(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     call.administer(request, Controller::reassign)
 }
 
-pub(crate) fn list_moves(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn list_moves(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     call.administer(request, |controller, _, asked, _| controller.list_moves(asked))
 }
 
-pub(crate) fn create_topics(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn create_topics(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let mut ids = call.new_uuid;
     call.mutate(request, 6, |it, now_ms, asked, out| it.create_topics(now_ms, asked, &mut ids, out))
 }
 
-pub(crate) fn create_partitions(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn create_partitions(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     call.mutate(request, 3, Controller::create_partitions)
 }
 
-pub(crate) fn delete_topics(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn delete_topics(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     call.mutate(request, 5, Controller::delete_topics)
 }
 
-pub(crate) fn alter_client_quotas(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn alter_client_quotas(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     call.administer(request, Controller::alter_client_quotas)
 }
 
-pub(crate) fn update_features(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn update_features(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let version = request.version;
     call.administer(request, |it, now_ms, asked, out| {
         it.update_features(now_ms, version, asked, out)
     })
 }
 
-pub(crate) fn replace_configs(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn replace_configs(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked: AlterConfigsRequest = read(request)?;
     let resources = asked.resources.into_iter().map(|it| {
-        let changes = it.configs.into_iter().map(|it| (it.name, Op::Set, it.value)).collect();
+        let changes = it.configs.into_iter().map(|it| (it.name, AlterConfigOp::Set, it.value)).collect();
         ResourceChange { kind: it.resource_type, name: Ok(it.resource_name), changes }
     });
     let resources = resources.collect();
@@ -445,11 +445,11 @@ pub(crate) fn replace_configs(call: &mut Call<'_>, request: &Request<'_>) -> Han
     alter_configs(call, request, ConfigChanges { resources, replace: true, validate_only })
 }
 
-pub(crate) fn change_configs(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn change_configs(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked: IncrementalAlterConfigsRequest = read(request)?;
     let resources = asked.resources.into_iter().map(|it| {
         let changes = it.configs.into_iter();
-        let changes = changes.map(|it| (it.name, Op::from_code(it.config_operation), it.value));
+        let changes = changes.map(|it| (it.name, AlterConfigOp::from_code(it.config_operation), it.value));
         ResourceChange {
             kind: it.resource_type,
             name: Ok(it.resource_name),
@@ -461,7 +461,7 @@ pub(crate) fn change_configs(call: &mut Call<'_>, request: &Request<'_>) -> Hand
     alter_configs(call, request, ConfigChanges { resources, replace: false, validate_only })
 }
 
-fn alter_configs(call: &mut Call<'_>, request: &Request<'_>, changes: ConfigChanges) -> Handled {
+fn alter_configs(call: &mut ControllerCall<'_>, request: &Request<'_>, changes: ConfigChanges) -> Handled {
     let named = |it: &ResourceChange| (it.kind, it.name.clone().unwrap_or_default());
     let named: Vec<_> = changes.resources.iter().map(named).collect();
     let results = call.try_decide(|controller, now_ms, out| {

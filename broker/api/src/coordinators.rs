@@ -3,16 +3,16 @@
 use std::collections::{HashMap, HashSet};
 use std::marker::PhantomData;
 
-use ringlog_coordinators::group::Client;
+use ringlog_coordinators::group::ClientInfo;
 use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse, TypedRequest};
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::access::Operation;
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::access::AclOperation;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
-use super::{Outcome, Request, View};
-use crate::outcome::{CoordinatorCall, CoordinatorResponses, Respond, Weight};
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::outcome::{CoordinatorCall, CoordinatorResponses, Respond, CallWeight};
 
 /// The most group ids or transactional ids in a request that is not cut into pieces.
 pub const IDS_MAX: usize = 10_000;
@@ -55,18 +55,18 @@ pub(crate) fn available<T>(
 
 /// Each coordinator's response to a request of type `Q`, or the error that kept it from answering,
 /// in the order of the requests.
-pub struct Responses<Q> {
+pub struct TypedResponses<Q> {
     answers: std::vec::IntoIter<Result<CoordinatorResponse, ErrorCode>>,
     request: PhantomData<Q>,
 }
 
-impl<Q> Responses<Q> {
-    fn new(answers: CoordinatorResponses) -> Responses<Q> {
-        Responses { answers: answers.into_iter(), request: PhantomData }
+impl<Q> TypedResponses<Q> {
+    fn new(answers: CoordinatorResponses) -> TypedResponses<Q> {
+        TypedResponses { answers: answers.into_iter(), request: PhantomData }
     }
 }
 
-impl<Q: TypedRequest> Iterator for Responses<Q> {
+impl<Q: TypedRequest> Iterator for TypedResponses<Q> {
     type Item = Result<Q::Response, ErrorCode>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -81,16 +81,16 @@ impl<Q: TypedRequest> Iterator for Responses<Q> {
 /// Finds the coordinator's partition for each request. This is not generic, so that all handlers
 /// share one copy of it.
 fn addressed(
-    view: &View<'_>,
-    operation: Operation,
-    kind: Kind,
-    weight: Weight,
+    view: &AuthorizedView<'_>,
+    operation: AclOperation,
+    kind: CoordinatorKind,
+    weight: CallWeight,
     subrequests: &mut dyn Iterator<Item = (String, CoordinatorRequest)>,
 ) -> Vec<(Result<TopicPartition, ErrorCode>, CoordinatorRequest)> {
     let mut mentions = HashMap::<String, usize>::new();
     let mut partition = |id: String| {
         let topic_partition = view.coordinator_of(operation, kind, &id)?;
-        if weight == Weight::LargeAnswers {
+        if weight == CallWeight::LargeAnswers {
             let count = mentions.entry(id).or_insert(0);
             *count += 1;
             if *count > MENTIONS_MAX {
@@ -107,60 +107,60 @@ impl Request<'_> {
     /// builds from the results. An id on which the client lacks `operation` gets that error.
     pub fn call_coordinators<Q: TypedRequest, R: Message>(
         &self,
-        view: &View<'_>,
-        operation: Operation,
+        view: &AuthorizedView<'_>,
+        operation: AclOperation,
         subrequests: impl Iterator<Item = (String, Q)>,
-        weight: Weight,
-        respond: impl FnOnce(&View<'_>, Responses<Q>) -> R + 'static,
-    ) -> Outcome {
+        weight: CallWeight,
+        respond: impl FnOnce(&AuthorizedView<'_>, TypedResponses<Q>) -> R + 'static,
+    ) -> HandlerOutcome {
         let mut untyped = subrequests.map(|(id, subrequest)| (id, subrequest.untyped()));
         let subrequests = addressed(view, operation, Q::KIND, weight, &mut untyped);
-        let respond = self.respond_in(view, |view, answers| respond(view, Responses::new(answers)));
-        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+        let respond = self.respond_in(view, |view, answers| respond(view, TypedResponses::new(answers)));
+        HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
     /// Sends a request to every coordinator of its kind whose partition this broker leads.
     /// `respond` must leave out what the client may not describe.
     pub fn call_each_coordinator<Q: TypedRequest, R: Message>(
         &self,
-        view: &View<'_>,
+        view: &AuthorizedView<'_>,
         subrequest: impl Fn() -> Q,
-        respond: impl FnOnce(&View<'_>, Responses<Q>) -> R + 'static,
-    ) -> Outcome {
+        respond: impl FnOnce(&AuthorizedView<'_>, TypedResponses<Q>) -> R + 'static,
+    ) -> HandlerOutcome {
         let here = view.own_coordinators(Q::KIND).into_iter();
         let subrequests =
             here.map(|topic_partition| (Ok(topic_partition), subrequest().untyped())).collect();
-        let respond = self.respond_in(view, |view, answers| respond(view, Responses::new(answers)));
-        let weight = Weight::Listing(self.body.len());
-        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+        let respond = self.respond_in(view, |view, answers| respond(view, TypedResponses::new(answers)));
+        let weight = CallWeight::Listing(self.body.len());
+        HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
     /// Like [`Request::call_coordinators`], for one group id or transactional id.
     pub fn call_coordinator<Q: TypedRequest, R: Message>(
         &self,
-        view: &View<'_>,
-        operation: Operation,
+        view: &AuthorizedView<'_>,
+        operation: AclOperation,
         id: &str,
         subrequest: Q,
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
-    ) -> Outcome {
+    ) -> HandlerOutcome {
         let topic_partition = view.coordinator_of(operation, Q::KIND, id);
-        self.call_one(topic_partition, subrequest, Weight::Light, respond)
+        self.call_one(topic_partition, subrequest, CallWeight::Light, respond)
     }
 
     /// Like [`Request::call_coordinator`], for a commit: its memory is counted while it waits.
     pub fn commit_offsets<Q: TypedRequest, R: Message>(
         &self,
-        view: &View<'_>,
+        view: &AuthorizedView<'_>,
         id: &str,
         subrequest: Q,
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
-    ) -> Outcome {
-        let topic_partition = view.coordinator_of(Operation::Read, Q::KIND, id);
+    ) -> HandlerOutcome {
+        let topic_partition = view.coordinator_of(AclOperation::Read, Q::KIND, id);
         self.call_one(
             topic_partition,
             subrequest,
-            Weight::Commit(OFFSETS_HELD * self.body.len()),
+            CallWeight::Commit(OFFSETS_HELD * self.body.len()),
             respond,
         )
     }
@@ -169,28 +169,28 @@ impl Request<'_> {
         &self,
         topic_partition: Result<TopicPartition, ErrorCode>,
         subrequest: Q,
-        weight: Weight,
+        weight: CallWeight,
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
-    ) -> Outcome {
+    ) -> HandlerOutcome {
         let subrequests = vec![(topic_partition, subrequest.untyped())];
         let respond = self.respond(|mut answers: CoordinatorResponses| {
             respond(answers.remove(0).map(Q::response))
         });
-        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+        HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
     /// Who sent the request, as groups remember it; the host is written as Java writes it.
-    pub fn client(&self, view: &View<'_>) -> Client {
+    pub fn client(&self, view: &AuthorizedView<'_>) -> ClientInfo {
         let id = self.client_id.unwrap_or_default().into();
         let host = format!("/{}", self.peer);
-        Client { id, host, rights: view.guard.kept() }
+        ClientInfo { id, host, rights: view.guard.kept() }
     }
 
     /// Like [`Request::respond`], for a response that depends on the client's rights.
     pub(crate) fn respond_in<A: 'static, R: Message>(
         &self,
-        view: &View<'_>,
-        respond: impl FnOnce(&View<'_>, A) -> R + 'static,
+        view: &AuthorizedView<'_>,
+        respond: impl FnOnce(&AuthorizedView<'_>, A) -> R + 'static,
     ) -> Respond<A> {
         let to = self.response_target();
         Box::new(view.later(self, move |view, answers| to.answer(&respond(view, answers))))

@@ -2,7 +2,7 @@
 //!
 //! A handler's memory and time grow with the bytes and the array elements of its request. So a
 //! large request is first decoded on trial, under a limit for both. Each row of the API table has a
-//! [`Limit`], and the build fails for an API whose request is not listed in this file.
+//! [`RequestCostLimit`], and the build fails for an API whose request is not listed in this file.
 
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::codec::{ELEMENT_WEIGHT, REQUEST_ELEMENTS_MAX};
@@ -75,27 +75,27 @@ type Decode = fn(i16, &mut Reader<'_>) -> Result<(), DecodeError>;
 
 /// What the requests of one API may cost.
 #[derive(Clone, Copy, Debug)]
-pub struct Limit {
+pub struct RequestCostLimit {
     decode: Decode,
     elements_max: usize,
     bytes_max: usize,
 }
 
-impl Limit {
+impl RequestCostLimit {
     /// The limit for most APIs.
-    pub const fn of(api: &Api) -> Limit {
-        Limit { decode: decoder(api), elements_max: elements_max(api), bytes_max: BODY_BYTES_MAX }
+    pub const fn of(api: &Api) -> RequestCostLimit {
+        RequestCostLimit { decode: decoder(api), elements_max: elements_max(api), bytes_max: BODY_BYTES_MAX }
     }
 
     /// The limit for a request in which a broker can name all its replicas. An Apache broker puts
     /// all of its ISR changes into one request, and would repeat a refused one for ever.
-    pub const fn for_all_replicas(api: &Api) -> Limit {
-        Limit { elements_max: 1_000_000, ..Limit::of(api).twice_the_bytes() }
+    pub const fn for_all_replicas(api: &Api) -> RequestCostLimit {
+        RequestCostLimit { elements_max: 1_000_000, ..RequestCostLimit::of(api).twice_the_bytes() }
     }
 
     /// For an API whose requests can name all topics of a cluster, or carry opaque bytes.
-    pub const fn twice_the_bytes(self) -> Limit {
-        Limit { bytes_max: 2 * self.bytes_max, ..self }
+    pub const fn twice_the_bytes(self) -> RequestCostLimit {
+        RequestCostLimit { bytes_max: 2 * self.bytes_max, ..self }
     }
 
     /// Returns the request's *cost*: about the bytes of memory that it takes until it is answered.

@@ -3,10 +3,10 @@
 use ringlog_metadata::access::Principal;
 use ringlog_wire::api::create_topics::CreateTopicsRequest;
 
-use super::{MetadataCache, Outcome, Request, forward};
+use super::{MetadataCache, HandlerOutcome, Request, forward};
 
 /// Forwards a CreateTopics request.
-pub fn handle(_: &MetadataCache, request: &Request<'_>, body: CreateTopicsRequest) -> Outcome {
+pub fn handle(_: &MetadataCache, request: &Request<'_>, body: CreateTopicsRequest) -> HandlerOutcome {
     if *request.principal == Principal::OWN_NODE {
         return forward::create_as_broker(request, body);
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use ringlog_controller::decisions::tokens::TokenCaller;
-use ringlog_metadata::access::{Operation, Principal, Resource, ResourceKind, tokens};
+use ringlog_metadata::access::{AclOperation, Principal, Resource, ResourceKind, tokens};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_delegation_token::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse,
@@ -26,9 +26,9 @@ use ringlog_wire::message::Message;
 use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::sasl::Secret;
 
-use super::{Outcome, Request, View, forward};
-use crate::controller::{Call, Handled};
-use crate::guard::Guard;
+use super::{HandlerOutcome, Request, AuthorizedView, forward};
+use crate::controller::{ControllerCall, Handled};
+use crate::guard::AccessGuard;
 
 const NO_TIMESTAMP: i64 = -1;
 /// What a client needs to create a token, for the reference page.
@@ -44,7 +44,7 @@ fn check_login(request: &Request<'_>) -> Result<(), ErrorCode> {
 }
 
 fn check_creation(
-    guard: &Guard<'_>,
+    guard: &AccessGuard<'_>,
     request: &Request<'_>,
     body: &CreateDelegationTokenRequest,
 ) -> Result<(), ErrorCode> {
@@ -53,7 +53,7 @@ fn check_creation(
     if owner == *request.principal {
         return Ok(());
     }
-    guard.check(Operation::CreateTokens, user(&owner.to_string()))
+    guard.check(AclOperation::CreateTokens, user(&owner.to_string()))
 }
 
 fn user(name: &str) -> Resource<'_> {
@@ -103,21 +103,21 @@ fn expiry(result: Result<i64, ErrorCode>) -> ExpireDelegationTokenResponse {
 }
 
 /// Checks a CreateDelegationToken request, and forwards it.
-pub fn create(view: &View<'_>, request: &Request<'_>) -> Outcome {
+pub fn create(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutcome {
     let body = match Message::read(request.version, request.body) {
         Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
+        Err(error) => return HandlerOutcome::malformed(request.api, error),
     };
     match check_creation(&view.guard, request, &body) {
         Ok(()) => forward::handle(request),
         Err(code) => {
-            Outcome::Respond(request.response_target().answer(&creation(request, &body, Err(code))))
+            HandlerOutcome::Respond(request.response_target().answer(&creation(request, &body, Err(code))))
         }
     }
 }
 
 /// Checks a RenewDelegationToken request, and forwards it.
-pub fn renew(request: &Request<'_>) -> Outcome {
+pub fn renew(request: &Request<'_>) -> HandlerOutcome {
     match check_login(request) {
         Ok(()) => forward::handle(request),
         Err(code) => request.answer(|_: RenewDelegationTokenRequest| renewal(Err(code))),
@@ -125,14 +125,14 @@ pub fn renew(request: &Request<'_>) -> Outcome {
 }
 
 /// Checks an ExpireDelegationToken request, and forwards it.
-pub fn expire(request: &Request<'_>) -> Outcome {
+pub fn expire(request: &Request<'_>) -> HandlerOutcome {
     match check_login(request) {
         Ok(()) => forward::handle(request),
         Err(code) => request.answer(|_: ExpireDelegationTokenRequest| expiry(Err(code))),
     }
 }
 
-pub(crate) fn create_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn create_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let guard = call.policy.guard(request);
     let wall_ms = call.wall_ms;
     let id = (call.new_uuid)();
@@ -147,7 +147,7 @@ pub(crate) fn create_on_controller(call: &mut Call<'_>, request: &Request<'_>) -
     })
 }
 
-pub(crate) fn renew_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn renew_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let wall_ms = call.wall_ms;
     call.administer(request, |controller, now_ms, body: &RenewDelegationTokenRequest, out| {
         let caller = TokenCaller { principal: request.principal, now_ms, wall_ms };
@@ -159,7 +159,7 @@ pub(crate) fn renew_on_controller(call: &mut Call<'_>, request: &Request<'_>) ->
     })
 }
 
-pub(crate) fn expire_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn expire_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let wall_ms = call.wall_ms;
     call.administer(request, |controller, now_ms, body: &ExpireDelegationTokenRequest, out| {
         let caller = TokenCaller { principal: request.principal, now_ms, wall_ms };
@@ -170,7 +170,7 @@ pub(crate) fn expire_on_controller(call: &mut Call<'_>, request: &Request<'_>) -
 }
 
 /// Answers a DescribeDelegationToken request. The response has the tokens' secrets.
-pub fn describe(view: &View<'_>, request: &Request<'_>) -> Outcome {
+pub fn describe(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutcome {
     let count = |body: &DescribeDelegationTokenRequest| body.owners.as_ref().map_or(0, Vec::len);
     request.answer_bounded(count, |body| {
         let settings = view.config().logins.tokens.as_ref();

@@ -5,22 +5,22 @@
 //! Only empty groups are deleted; others get NON_EMPTY_GROUP.
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::Delete;
+use ringlog_metadata::access::AclOperation::Delete;
 use ringlog_wire::api::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::coordinators::{Responses, each_once};
-use crate::outcome::Weight;
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::coordinators::{TypedResponses, each_once};
+use crate::outcome::CallWeight;
 
 /// Answers a DeleteGroups request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteGroupsRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DeleteGroupsRequest) -> HandlerOutcome {
     let ids = each_once(body.groups_names);
     let subrequests =
-        ids.clone().into_iter().map(|id| (id.clone(), group::Delete { group_id: id }));
-    let respond = move |_: &View<'_>, answers: Responses<group::Delete>| {
+        ids.clone().into_iter().map(|id| (id.clone(), group::DeleteGroup { group_id: id }));
+    let respond = move |_: &AuthorizedView<'_>, answers: TypedResponses<group::DeleteGroup>| {
         let each = ids
             .into_iter()
             .zip(answers)
@@ -28,7 +28,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteGroupsRequest)
         let results = each.collect();
         DeleteGroupsResponse { throttle_time_ms: 0, results }
     };
-    request.call_coordinators(view, Delete, subrequests, Weight::Light, respond)
+    request.call_coordinators(view, Delete, subrequests, CallWeight::Light, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

@@ -6,7 +6,7 @@
 //! are deleted right away; Kafka waits for its next retention check. In a cluster the answer also
 //! waits, up to the timeout, until all live followers have deleted.
 
-use ringlog_metadata::access::Operation::Delete;
+use ringlog_metadata::access::AclOperation::Delete;
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::names::is_internal;
 use ringlog_wire::api::delete_records::{
@@ -15,12 +15,12 @@ use ringlog_wire::api::delete_records::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::partitions::{DeleteRecords, Operations, Results};
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::partitions::{DeleteRecords, PartitionOperationList, Results};
 
 /// Deletes the oldest records of partitions.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteRecordsRequest) -> Outcome {
-    let mut subrequests = Operations::new();
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DeleteRecordsRequest) -> HandlerOutcome {
+    let mut subrequests = PartitionOperationList::new();
     for topic in &body.topics {
         let metadata = view.open(Delete, Resource::topic(&topic.name));
         for partition in &topic.partitions {

@@ -22,7 +22,7 @@ use ringlog_wire::api::quorum::{EpochResponse, StatusResponse};
 use ringlog_wire::api::update_raft_voter::UpdateRaftVoterResponse;
 use ringlog_wire::api::vote::VoteResponse;
 
-use super::{Outcome, Request, forward};
+use super::{HandlerOutcome, Request, forward};
 use crate::guard::message_of;
 
 /// The error of all these responses.
@@ -33,22 +33,22 @@ fn message() -> Option<String> {
 }
 
 /// For an API that brokers forward.
-pub fn forwarded(request: &Request<'_>) -> Outcome {
-    forward::refusal(request, CODE, message_of(CODE)).map_or_else(Outcome::from, Outcome::Respond)
+pub fn forwarded(request: &Request<'_>) -> HandlerOutcome {
+    forward::refusal(request, CODE, message_of(CODE)).map_or_else(HandlerOutcome::from, HandlerOutcome::Respond)
 }
 
 /// For an API that has no response.
-pub fn close(request: &Request<'_>) -> Outcome {
-    Outcome::Close(format!("{} needs ClusterAction on the cluster", request.api.name))
+pub fn close(request: &Request<'_>) -> HandlerOutcome {
+    HandlerOutcome::Close(format!("{} needs ClusterAction on the cluster", request.api.name))
 }
 
 /// Defines the refusals whose response has one error code for the whole request.
 macro_rules! whole {
     ($($name:ident: $response:ident { $($field:ident: $value:expr),* })*) => {$(
         #[doc = concat!("For an API that answers with a [`", stringify!($response), "`].")]
-        pub fn $name(request: &Request<'_>) -> Outcome {
+        pub fn $name(request: &Request<'_>) -> HandlerOutcome {
             let response = $response { error_code: CODE, $($field: $value,)* ..Default::default() };
-            Outcome::Respond(request.response_target().answer(&response))
+            HandlerOutcome::Respond(request.response_target().answer(&response))
         }
     )*};
 }
@@ -74,7 +74,7 @@ whole! {
 }
 
 /// For DescribeUserScramCredentials. Kafka does not answer a request for all users at all.
-pub fn describe_users(request: &Request<'_>) -> Outcome {
+pub fn describe_users(request: &Request<'_>) -> HandlerOutcome {
     let count =
         |body: &DescribeUserScramCredentialsRequest| body.users.as_ref().map_or(0, Vec::len);
     request.answer_bounded(count, |body| {

@@ -12,14 +12,14 @@ use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::api::metadata::OPERATIONS_UNKNOWN;
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, Request};
+use super::{MetadataCache, HandlerOutcome, Request};
 
 /// Answers a DescribeCluster request.
 pub fn handle(
     metadata: &MetadataCache,
     request: &Request<'_>,
     body: DescribeClusterRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let response = match body.endpoint_type {
         ENDPOINTS_BROKERS => answer(metadata, &body, request),
         ENDPOINTS_CONTROLLERS => refused(
@@ -33,7 +33,7 @@ pub fn handle(
             refused(ErrorCode::UnsupportedEndpointType, text)
         }
     };
-    Outcome::Respond(request.response_target().answer(&response))
+    HandlerOutcome::Respond(request.response_target().answer(&response))
 }
 
 fn refused(error_code: ErrorCode, text: String) -> DescribeClusterResponse {

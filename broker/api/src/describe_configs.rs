@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, HashSet};
 
 use ringlog_controller::decisions::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
-use ringlog_metadata::access::Operation::DescribeConfigs;
-use ringlog_metadata::describe::{Entry, Wanted};
+use ringlog_metadata::access::AclOperation::DescribeConfigs;
+use ringlog_metadata::describe::{ConfigEntry, RequestedConfigs};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use ringlog_metadata::topic_config::{ConfigSources, Source};
+use ringlog_metadata::topic_config::{ConfigSources, ConfigSource};
 use ringlog_metadata::{MetadataError, names};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::describe_configs::{
@@ -19,10 +19,10 @@ use ringlog_wire::api::describe_configs::{
 };
 use ringlog_wire::codec::Writer;
 use ringlog_wire::error::ErrorCode;
-use ringlog_wire::message::{Form, Message, Wire};
+use ringlog_wire::message::{FieldEncoding, Message, Wire};
 
-use super::{EncodedResponse, MetadataCache, Outcome, Request, View, screens, topology};
-use crate::controller::{Call, ControllerOutcome, Handled};
+use super::{EncodedResponse, MetadataCache, HandlerOutcome, Request, AuthorizedView, screens, topology};
+use crate::controller::{ControllerCall, ControllerOutcome, Handled};
 use crate::guard::message_of;
 use crate::pieces::DESCRIBED_RESOURCES_MAX;
 
@@ -36,14 +36,14 @@ const SOURCE_LOGGER: i8 = 6;
 type Statics = Option<BTreeMap<String, String>>;
 
 /// Answers a DescribeConfigs request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeConfigsRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribeConfigsRequest) -> HandlerOutcome {
     let mut statics = None;
-    Outcome::Respond(reply(request, &body, |resource| describe(view, resource, &mut statics)))
+    HandlerOutcome::Respond(reply(request, &body, |resource| describe(view, resource, &mut statics)))
 }
 
 /// Answers a DescribeConfigs request on a controller's listener. The quorum runs on the same
 /// thread, so only the first [`DESCRIBED_RESOURCES_MAX`] resources are described.
-pub fn handle_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub fn handle_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let body = DescribeConfigsRequest::read(request.version, request.body)?;
     let guard = call.policy.guard(request);
     let mut allowed = 0..DESCRIBED_RESOURCES_MAX;
@@ -66,7 +66,7 @@ pub fn handle_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handl
 fn reply(
     request: &Request<'_>,
     body: &DescribeConfigsRequest,
-    mut describe: impl FnMut(&DescribeConfigsResource) -> Result<Vec<Entry>, MetadataError>,
+    mut describe: impl FnMut(&DescribeConfigsResource) -> Result<Vec<ConfigEntry>, MetadataError>,
 ) -> EncodedResponse<Slice> {
     // Describe a duplicate resource only once, as Metadata does with topics.
     let mut seen = HashSet::new();
@@ -75,7 +75,7 @@ fn reply(
     });
     let asked: Vec<_> = asked.collect();
     let flexible = request.api.is_flexible(request.version);
-    let form = Form { version: request.version, flexible, nullable: false };
+    let form = FieldEncoding { version: request.version, flexible, nullable: false };
     let mut errors = Vec::new();
     let bytes = request.response_target().frame(|out| {
         out.put_i32(0);
@@ -97,10 +97,10 @@ fn reply(
 }
 
 fn describe(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     resource: &DescribeConfigsResource,
     statics: &mut Statics,
-) -> Result<Vec<Entry>, MetadataError> {
+) -> Result<Vec<ConfigEntry>, MetadataError> {
     let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
     let metadata = view
         .open(DescribeConfigs, guarded)
@@ -124,7 +124,7 @@ fn statics_of(metadata: &MetadataCache) -> BTreeMap<String, String> {
 fn result_of(
     body: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
-    entries: Result<Vec<Entry>, MetadataError>,
+    entries: Result<Vec<ConfigEntry>, MetadataError>,
 ) -> DescribeConfigsResult {
     let (error_code, error_message, configs) = match entries {
         Ok(entries) => (ErrorCode::None, String::new(), entries),
@@ -142,9 +142,9 @@ fn result_of(
 fn entries_of(
     sources: ConfigSources<'_>,
     resource: &DescribeConfigsResource,
-) -> Result<Vec<Entry>, MetadataError> {
+) -> Result<Vec<ConfigEntry>, MetadataError> {
     let name = resource.resource_name.as_str();
-    let wanted = Wanted::new(resource.configuration_keys.as_deref());
+    let wanted = RequestedConfigs::new(resource.configuration_keys.as_deref());
     let invalid = |text: String| MetadataError::new(ErrorCode::InvalidRequest, text);
     match resource.resource_type {
         RESOURCE_TOPIC => {
@@ -203,7 +203,7 @@ fn check_broker_id(
 fn told(
     body: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
-    entry: Entry,
+    entry: ConfigEntry,
 ) -> DescribeConfigsResourceResult {
     let synonyms = entry.synonyms.into_iter().map(|synonym| DescribeConfigsSynonym {
         name: synonym.name,
@@ -230,12 +230,12 @@ fn told(
 }
 
 /// A logger and its level, as a setting.
-fn logger(name: &str, level: &str) -> Entry {
-    Entry {
+fn logger(name: &str, level: &str) -> ConfigEntry {
+    ConfigEntry {
         name: name.into(),
         value: Some(level.into()),
         read_only: false,
-        source: Source::Static,
+        source: ConfigSource::Static,
         is_sensitive: false,
         synonyms: Vec::new(),
         config_type: 0,

@@ -4,28 +4,28 @@
 //! of the state Dead (rule 74 of `wire/PROTOCOL.md`).
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::coordinators::{IDS_MAX, Responses, each_once};
-use crate::outcome::Weight;
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::coordinators::{IDS_MAX, TypedResponses, each_once};
+use crate::outcome::CallWeight;
 
 /// Answers a DescribeGroups request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeGroupsRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribeGroupsRequest) -> HandlerOutcome {
     if body.groups.len() > IDS_MAX {
-        return Outcome::TooLarge(format!("DescribeGroups names more than {IDS_MAX} groups"));
+        return HandlerOutcome::TooLarge(format!("DescribeGroups names more than {IDS_MAX} groups"));
     }
     let version = request.version;
     let with_operations = body.include_authorized_operations;
     let ids = each_once(body.groups);
     let subrequests =
-        ids.clone().into_iter().map(|id| (id.clone(), group::Describe { version, group_id: id }));
-    let respond = move |view: &View<'_>, answers: Responses<group::Describe>| {
+        ids.clone().into_iter().map(|id| (id.clone(), group::DescribeGroup { version, group_id: id }));
+    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<group::DescribeGroup>| {
         let each = ids
             .into_iter()
             .zip(answers)
@@ -40,7 +40,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeGroupsReques
         }
         DescribeGroupsResponse { throttle_time_ms: 0, groups }
     };
-    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

@@ -15,7 +15,7 @@ use ringlog_dirs::log_dirs::{LogDir, LogDirs};
 use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::is_cordoned;
-use ringlog_metrics::status::Findings;
+use ringlog_metrics::status::HealthFindings;
 use ringlog_partition::replica::TopicName;
 use ringlog_wire::api::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
@@ -23,8 +23,8 @@ use ringlog_wire::api::describe_log_dirs::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, PARTITIONS_MAX, Request};
-use crate::partitions::{MeasureSize, Operations, Results};
+use super::{MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request};
+use crate::partitions::{MeasureSize, PartitionOperationList, Results};
 
 /// A requested partition: its topic and its index.
 type NamedPartition = (Arc<TopicName>, i32);
@@ -34,12 +34,12 @@ pub fn handle(
     metadata: &MetadataCache,
     request: &Request<'_>,
     body: DescribeLogDirsRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let asked: Vec<NamedPartition> = match &body.topics {
         Some(topics)
             if topics.iter().map(|t| t.partitions.len()).sum::<usize>() > PARTITIONS_MAX =>
         {
-            return Outcome::too_many_partitions(request.api);
+            return HandlerOutcome::too_many_partitions(request.api);
         }
         Some(topics) => {
             // Unknown topics are left out of the response, so their names need not be kept.
@@ -60,7 +60,7 @@ pub fn handle(
             all.collect()
         }
     };
-    let mut subrequests = Operations::new();
+    let mut subrequests = PartitionOperationList::new();
     for (name, index) in &asked {
         subrequests.push(metadata.placed(&name.name, *index), MeasureSize);
     }
@@ -84,7 +84,7 @@ pub fn handle(
         DescribeLogDirsResponse { results, write_health, unfit_dirs, ..Default::default() }
     };
     if body.topics.is_some_and(|topics| topics.is_empty()) {
-        return Outcome::Diagnose(request.respond(move |Findings { problems, warnings }| {
+        return HandlerOutcome::Diagnose(request.respond(move |HealthFindings { problems, warnings }| {
             DescribeLogDirsResponse { problems, warnings, ..describe(Vec::new()) }
         }));
     }

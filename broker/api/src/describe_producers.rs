@@ -4,7 +4,7 @@
 //! bounded number per request (`node/requests/partition_calls.rs`); further partitions get
 //! UNKNOWN_SERVER_ERROR and must be queried separately.
 
-use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::AclOperation::Read;
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::names::check_topic_name;
 use ringlog_wire::api::describe_producers::{
@@ -13,12 +13,12 @@ use ringlog_wire::api::describe_producers::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::partitions::{ListProducers, Operations, Results};
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::partitions::{ListProducers, PartitionOperationList, Results};
 
 /// Answers a DescribeProducers request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeProducersRequest) -> Outcome {
-    let mut subrequests = Operations::new();
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribeProducersRequest) -> HandlerOutcome {
+    let mut subrequests = PartitionOperationList::new();
     for topic in &body.topics {
         let metadata = match check_topic_name(&topic.name) {
             Ok(()) => view.open(Read, Resource::topic(&topic.name)),

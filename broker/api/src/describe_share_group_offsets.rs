@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use ringlog_coordinators::share::state::{NO_START_OFFSET, StateError};
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_metadata::access::Resource;
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::api::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as AskedGroup,
     DescribeShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponseGroup as Group,
@@ -20,12 +20,12 @@ use ringlog_wire::api::describe_share_group_offsets::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{Outcome, PARTITIONS_MAX, Request, View};
+use super::{HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
 use crate::outcome::Respond;
 use crate::share_group_offsets::explained;
 
 /// The partitions of one group whose offsets are to be read.
-pub enum Wanted {
+pub enum RequestedShareOffsets {
     /// All that have a state, according to the group coordinator of this partition.
     All(TopicPartition),
     /// These partitions, each once and in order.
@@ -52,20 +52,20 @@ pub type ShareOffsets = Vec<Result<Vec<ShareOffset>, ErrorCode>>;
 /// The groups whose offsets are to be read, with the function that builds the client's reply.
 pub struct ShareOffsetsCall {
     /// Each group's id, with its partitions or the error that it gets.
-    pub groups: Vec<(Arc<str>, Result<Wanted, ErrorCode>)>,
+    pub groups: Vec<(Arc<str>, Result<RequestedShareOffsets, ErrorCode>)>,
     /// Makes the reply.
     pub respond: Respond<ShareOffsets>,
 }
 
 /// Answers a DescribeShareGroupOffsets request.
 pub fn handle(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     mut body: DescribeShareGroupOffsetsRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let topics = body.groups.iter().flat_map(|group| group.topics.iter().flatten());
     if topics.map(|it| it.partitions.len().max(1)).sum::<usize>() > PARTITIONS_MAX {
-        return Outcome::too_many_partitions(request.api);
+        return HandlerOutcome::too_many_partitions(request.api);
     }
     // A group that is named twice is answered once, as in the other APIs that describe groups.
     let mut seen = HashSet::new();
@@ -82,20 +82,20 @@ pub fn handle(
         let groups = responses.into_iter().zip(offsets).map(|(it, read)| completed(view, it, read));
         DescribeShareGroupOffsetsResponse { throttle_time_ms: 0, groups: groups.collect() }
     });
-    Outcome::ReadShareOffsets(ShareOffsetsCall { groups, respond })
+    HandlerOutcome::ReadShareOffsets(ShareOffsetsCall { groups, respond })
 }
 
 /// What is to be read for a group. Unknown topics and then forbidden ones are added to `answered`.
 fn wanted(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     asked: AskedGroup,
     answered: &mut Vec<Topic>,
-) -> Result<Wanted, ErrorCode> {
+) -> Result<RequestedShareOffsets, ErrorCode> {
     if !view.has_share_groups() {
         return Err(ErrorCode::UnsupportedVersion);
     }
     let Some(topics) = asked.topics else {
-        return view.coordinator_of(Describe, Kind::Groups, &asked.group_id).map(Wanted::All);
+        return view.coordinator_of(Describe, CoordinatorKind::Groups, &asked.group_id).map(RequestedShareOffsets::All);
     };
     view.guard.check(Describe, Resource::group(&asked.group_id))?;
     let mut partitions = Vec::new();
@@ -119,7 +119,7 @@ fn wanted(
     answered.append(&mut forbidden);
     partitions.sort_unstable();
     partitions.dedup();
-    Ok(Wanted::These(partitions))
+    Ok(RequestedShareOffsets::These(partitions))
 }
 
 fn failed(partition_index: i32, code: ErrorCode) -> Partition {
@@ -129,7 +129,7 @@ fn failed(partition_index: i32, code: ErrorCode) -> Partition {
 
 /// Puts the offsets that were read in front of the topics that `group` already has.
 fn completed(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     mut group: Group,
     read: Result<Vec<ShareOffset>, ErrorCode>,
 ) -> Group {

@@ -17,22 +17,22 @@ use ringlog_wire::api::describe_topic_partitions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, Request, View};
+use super::{MetadataCache, HandlerOutcome, Request, AuthorizedView};
 
 /// The most partitions in one page of the response (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_PER_PAGE_MAX: i32 = 2000;
 
 /// Answers a DescribeTopicPartitions request.
 pub fn handle(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     mut body: DescribeTopicPartitionsRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     body.topics.sort_by(|a, b| a.name.cmp(&b.name));
     body.topics.dedup();
     let response =
         if is_cursor_sound(&body) { page(view, body, request.listener) } else { refused(body) };
-    Outcome::Respond(request.response_target().answer(&response))
+    HandlerOutcome::Respond(request.response_target().answer(&response))
 }
 
 /// Whether the cursor, if any, names a requested topic and a non-negative partition.
@@ -57,7 +57,7 @@ fn page_size(wanted: i32) -> usize {
 
 /// The page that begins at the cursor. The request's topics must be sorted and distinct.
 fn page(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     body: DescribeTopicPartitionsRequest,
     listener: ListenerId,
 ) -> DescribeTopicPartitionsResponse {

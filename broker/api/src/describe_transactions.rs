@@ -3,26 +3,26 @@
 //! Describes the state of each requested transactional id (KIP-664).
 
 use ringlog_coordinators::txn;
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_wire::api::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::coordinators::{Responses, each_once};
-use crate::outcome::Weight;
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::coordinators::{TypedResponses, each_once};
+use crate::outcome::CallWeight;
 
 /// Answers a DescribeTransactions request.
 pub fn handle(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     body: DescribeTransactionsRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let ids = each_once(body.transactional_ids);
     let subrequests =
-        ids.clone().into_iter().map(|id| (id.clone(), txn::Describe { transactional_id: id }));
-    let respond = move |view: &View<'_>, answers: Responses<txn::Describe>| {
+        ids.clone().into_iter().map(|id| (id.clone(), txn::DescribeTransaction { transactional_id: id }));
+    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<txn::DescribeTransaction>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
             Ok(mut told) => {
                 told.topics.retain(|it| view.may_describe(&it.topic));
@@ -33,7 +33,7 @@ pub fn handle(
         let transaction_states = each.collect();
         DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states }
     };
-    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
 }
 
 /// The result for a transactional id whose coordinator could not answer.

@@ -5,13 +5,13 @@
 //! `wire/PROTOCOL.md`).
 
 use ringlog_coordinators::txn;
-use ringlog_metadata::access::Operation::Write;
+use ringlog_metadata::access::AclOperation::Write;
 use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse};
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 
 /// Answers an EndTxn request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: EndTxnRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: EndTxnRequest) -> HandlerOutcome {
     let id = body.transactional_id.clone();
     let version = request.version;
     let subrequest = txn::EndTxn { version, request: body };

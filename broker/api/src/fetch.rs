@@ -8,8 +8,8 @@ use std::collections::{HashMap, hash_map};
 use std::sync::Arc;
 
 use ringlog_config::ListenerId;
-use ringlog_metadata::access::{Operation, Resource, Subject};
-use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_metadata::access::{AclOperation, Resource, AclSubject};
+use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
@@ -21,8 +21,8 @@ use ringlog_wire::batch::outlines;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::{Uuid, frame, header};
 
-use super::{EncodedResponse, MetadataCache, Outcome, PARTITIONS_MAX, Request, ResponseTarget};
-use crate::guard::Guard;
+use super::{EncodedResponse, MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, ResponseTarget};
+use crate::guard::AccessGuard;
 
 /// Up to this many partitions, duplicates in a request are found by linear search. Larger requests
 /// use a hash table.
@@ -36,21 +36,21 @@ pub type Planned = (Groups, Vec<(PartitionFetch, Result<PartitionLocation, Error
 
 /// What a client's quotas let a fetch read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Grant {
+pub enum FetchQuotaGrant {
     /// At most this many bytes of records, or one batch if that is larger.
     Bytes(usize),
     /// Nothing. The response is empty, and the client's session goes on.
     Throttled,
 }
 
-impl Grant {
+impl FetchQuotaGrant {
     /// The grant of a client without quotas.
-    pub const ALL: Grant = Grant::Bytes(usize::MAX);
+    pub const ALL: FetchQuotaGrant = FetchQuotaGrant::Bytes(usize::MAX);
 }
 
 /// Who sends a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Requester {
+pub enum FetchRequester {
     /// A consumer that uses a version below 11. Only the leader serves it.
     OldConsumer,
     /// A consumer. If rack-aware replica selection applies, this holds the id of some broker in the
@@ -62,33 +62,33 @@ pub enum Requester {
     Repairer,
 }
 
-impl Requester {
+impl FetchRequester {
     /// The sender of a request, and which records it may read.
     pub fn of(
         metadata: &MetadataCache,
         view: &RequestView<'_>,
         listener: ListenerId,
-    ) -> (Requester, Isolation) {
+    ) -> (FetchRequester, IsolationLevel) {
         if view.replica_id() >= 0 {
             return (
-                Requester::Follower(view.replica_id(), view.replica_epoch()),
-                Isolation::Replica,
+                FetchRequester::Follower(view.replica_id(), view.replica_epoch()),
+                IsolationLevel::Replica,
             );
         }
         let requester = match metadata.config.cluster.selects_by_rack {
-            _ if view.version() < 11 => Requester::OldConsumer,
-            _ if view.cluster_id().is_some() => Requester::Repairer,
+            _ if view.version() < 11 => FetchRequester::OldConsumer,
+            _ if view.cluster_id().is_some() => FetchRequester::Repairer,
             true => {
                 let mut brokers = metadata.image.brokers.values();
-                Requester::Consumer(
+                FetchRequester::Consumer(
                     brokers
                         .find(|it| it.rack.as_deref() == Some(view.rack_id()))
                         .map(|it| (it.id, listener)),
                 )
             }
-            false => Requester::Consumer(None),
+            false => FetchRequester::Consumer(None),
         };
-        (requester, Isolation::of(view.isolation_level()))
+        (requester, IsolationLevel::of(view.isolation_level()))
     }
 }
 
@@ -97,7 +97,7 @@ impl Requester {
 #[derive(Debug)]
 pub struct FetchPrincipal {
     /// Who the client is.
-    pub subject: Subject,
+    pub subject: AclSubject,
     is_follower: bool,
     /// Whether the client names the cluster, as a broker does that repairs a log. Such a broker
     /// fetches as a consumer, so that followers answer too.
@@ -118,17 +118,17 @@ impl FetchPrincipal {
     }
 
     /// The right that lets the client read a topic.
-    fn needs<'a>(&self, guard: &Guard<'_>, topic: &'a str) -> (Operation, Resource<'a>) {
-        let operation = Operation::ClusterAction;
+    fn needs<'a>(&self, guard: &AccessGuard<'_>, topic: &'a str) -> (AclOperation, Resource<'a>) {
+        let operation = AclOperation::ClusterAction;
         let cluster = Resource::CLUSTER;
         if self.is_follower || (self.is_repair && guard.allows(operation, cluster)) {
             (operation, cluster)
         } else {
-            (Operation::Read, Resource::topic(topic))
+            (AclOperation::Read, Resource::topic(topic))
         }
     }
 
-    fn guard<'a>(&'a self, metadata: &'a MetadataCache) -> Guard<'a> {
+    fn guard<'a>(&'a self, metadata: &'a MetadataCache) -> AccessGuard<'a> {
         metadata.policy().guard_of(&API, &self.subject.principal, self.subject.host)
     }
 
@@ -189,7 +189,7 @@ pub struct PartitionFetch {
 
 /// Where the records of a result come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tiered {
+pub enum RecordTier {
     /// The local segments, from this offset on. It lies behind the requested offset only if the
     /// bucket has no records in between.
     Local(i64),
@@ -201,7 +201,7 @@ pub enum Tiered {
 
 /// The fetch result for one partition.
 #[derive(Clone, Debug)]
-pub struct Fetched {
+pub struct FetchedPartition {
     /// The partition's position in the request.
     pub entry: u32,
     /// The partition's index.
@@ -225,7 +225,7 @@ pub struct Fetched {
     /// Whether the reader is a follower that lags or is not in the ISR.
     pub is_catching_up: bool,
     /// Where the records come from.
-    pub tiered: Tiered,
+    pub tiered: RecordTier,
     /// See [`Partition::bucket_wakes`](ringlog_partition::replica::Partition::bucket_wakes).
     pub bucket_wakes: u32,
     /// Whole batches.
@@ -234,10 +234,10 @@ pub struct Fetched {
     pub aborted: Vec<AbortedTxn>,
 }
 
-impl Fetched {
+impl FetchedPartition {
     /// An answer without records.
-    pub fn error(fetch: &PartitionFetch, error: ErrorCode) -> Fetched {
-        Fetched {
+    pub fn error(fetch: &PartitionFetch, error: ErrorCode) -> FetchedPartition {
+        FetchedPartition {
             entry: fetch.entry,
             index: fetch.from.index,
             error,
@@ -249,7 +249,7 @@ impl Fetched {
             partition_epoch: -1,
             preferred_replica: None,
             is_catching_up: false,
-            tiered: Tiered::Local(fetch.offset),
+            tiered: RecordTier::Local(fetch.offset),
             bucket_wakes: 0,
             slices: Vec::new(),
             aborted: Vec::new(),
@@ -268,11 +268,11 @@ impl Fetched {
     }
 
     /// The offset up to which a reader with this isolation level may read.
-    pub fn readable(&self, isolation: Isolation) -> i64 {
+    pub fn readable(&self, isolation: IsolationLevel) -> i64 {
         match isolation {
-            Isolation::Uncommitted => self.high_watermark,
-            Isolation::Committed => self.last_stable,
-            Isolation::Replica => self.durable,
+            IsolationLevel::Uncommitted => self.high_watermark,
+            IsolationLevel::Committed => self.last_stable,
+            IsolationLevel::Replica => self.durable,
         }
     }
 
@@ -306,13 +306,13 @@ impl Fetched {
 ///
 /// # Errors
 /// An outcome that closes the connection, if the request is malformed or too large.
-pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, Outcome> {
+pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, HandlerOutcome> {
     let view = RequestView::parse(request.version, request.body)
-        .map_err(|error| Outcome::malformed(request.api, error))?;
+        .map_err(|error| HandlerOutcome::malformed(request.api, error))?;
     let asked: usize = view.topics().map(|topic| 1 + topic.partitions().len()).sum();
     let forgotten: usize = view.forgotten_topics().map(|topic| 1 + topic.partitions().len()).sum();
     if asked + forgotten > PARTITIONS_MAX {
-        return Err(Outcome::too_many_partitions(request.api));
+        return Err(HandlerOutcome::too_many_partitions(request.api));
     }
     Ok(view)
 }
@@ -416,9 +416,9 @@ pub fn reply(
     to: ResponseTarget,
     error: ErrorCode,
     session: i32,
-    isolation: Isolation,
+    isolation: IsolationLevel,
     topics: &[(Arc<TopicName>, usize)],
-    results: Vec<Fetched>,
+    results: Vec<FetchedPartition>,
     metadata: &MetadataCache,
 ) -> EncodedResponse<Slice> {
     let mut out = Vec::with_capacity(128 + 64 * results.len());
@@ -426,7 +426,7 @@ pub fn reply(
     let mut writer = ResponseWriter::new(to.version, 0, error, session, topics.len(), &mut out);
     let mut splices = Vec::new();
     let mut leaders = Vec::new();
-    let is_committed = isolation == Isolation::Committed;
+    let is_committed = isolation == IsolationLevel::Committed;
     let mut results = results.into_iter();
     for (topic, count) in topics {
         writer.topic(&topic.name, topic.id, *count);

@@ -6,9 +6,9 @@
 
 use ringlog_config::{Config, ListenerId};
 use ringlog_coordinators::share::state::ShareKey;
-use ringlog_metadata::access::Operation;
-use ringlog_metadata::access::Operation::{ClusterAction, Describe};
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::access::AclOperation;
+use ringlog_metadata::access::AclOperation::{ClusterAction, Describe};
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig};
 use ringlog_wire::api::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP, KEY_SHARE,
@@ -17,8 +17,8 @@ use ringlog_wire::api::find_coordinator::{
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View, forward};
-use crate::forward::Creator;
+use super::{HandlerOutcome, Request, AuthorizedView, forward};
+use crate::forward::AutoTopicCreator;
 use crate::guard::message_of;
 use crate::view::resource_of;
 
@@ -32,7 +32,7 @@ const NOT_AVAILABLE: &str = "The coordinator is not available.";
 const NO_ERROR: &str = "NONE";
 
 /// Answers a FindCoordinator request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: FindCoordinatorRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: FindCoordinatorRequest) -> HandlerOutcome {
     let to = request.response_target();
     let keys = match request.version {
         ..4 => std::slice::from_ref(&body.key),
@@ -42,7 +42,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: FindCoordinatorReque
         && !view.has_coordinators(kind)
         && !view.is_stopping()
         && keys.iter().any(|key| view.guard.allows(right_of(kind), resource_of(kind, key)))
-        && keys.iter().any(|key| kind != Kind::Shares || key.parse::<ShareKey>().is_ok())
+        && keys.iter().any(|key| kind != CoordinatorKind::Shares || key.parse::<ShareKey>().is_ok())
     {
         // If the topic could not be created, there is no coordinator, and the answer says so.
         let respond = view.later(request, move |view, _| {
@@ -50,36 +50,36 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: FindCoordinatorReque
         });
         let topics = vec![topic_of(view.config(), kind)];
         // Only an envelope lets the response wait for the topic, so use one if any client may.
-        let creator = if view.guard.is_on() { Creator::Broker } else { Creator::Client };
+        let creator = if view.guard.is_on() { AutoTopicCreator::Broker } else { AutoTopicCreator::Client };
         return forward::create_on_first_use(request, creator, topics, |metadata| {
             respond(metadata, ())
         });
     }
     let response = answer(request.version, body, &mut locator(*view, to.listener));
-    Outcome::Respond(to.answer(&response))
+    HandlerOutcome::Respond(to.answer(&response))
 }
 
 /// Only brokers ask for the coordinator of a share partition.
-fn right_of(kind: Kind) -> Operation {
-    if kind == Kind::Shares { ClusterAction } else { Describe }
+fn right_of(kind: CoordinatorKind) -> AclOperation {
+    if kind == CoordinatorKind::Shares { ClusterAction } else { Describe }
 }
 
-fn kind_of(key_type: i8, version: i16) -> Option<Kind> {
+fn kind_of(key_type: i8, version: i16) -> Option<CoordinatorKind> {
     match key_type {
-        KEY_GROUP => Some(Kind::Groups),
-        KEY_TRANSACTION => Some(Kind::Transactions),
-        KEY_SHARE if version >= 6 => Some(Kind::Shares),
+        KEY_GROUP => Some(CoordinatorKind::Groups),
+        KEY_TRANSACTION => Some(CoordinatorKind::Transactions),
+        KEY_SHARE if version >= 6 => Some(CoordinatorKind::Shares),
         _ => None,
     }
 }
 
 /// The coordinators' topic, as Kafka creates it.
-pub fn topic_of(config: &Config, kind: Kind) -> CreatableTopic {
+pub fn topic_of(config: &Config, kind: CoordinatorKind) -> CreatableTopic {
     let defaults = &config.defaults;
     let (prefix, cleanup, compression) = match kind {
-        Kind::Groups => ("offsets.topic", "compact", "producer"),
-        Kind::Transactions => ("transaction.state.log", "compact", "uncompressed"),
-        Kind::Shares => ("share.coordinator.state.topic", "delete", "producer"),
+        CoordinatorKind::Groups => ("offsets.topic", "compact", "producer"),
+        CoordinatorKind::Transactions => ("transaction.state.log", "compact", "uncompressed"),
+        CoordinatorKind::Shares => ("share.coordinator.state.topic", "delete", "producer"),
     };
     let number = |name| defaults.number(&format!("{prefix}.{name}"));
     let mut configs = vec![
@@ -89,11 +89,11 @@ pub fn topic_of(config: &Config, kind: Kind) -> CreatableTopic {
     ];
     let min_isr = || ("min.insync.replicas", number("min.isr").to_string());
     match kind {
-        Kind::Groups => {}
-        Kind::Transactions => {
+        CoordinatorKind::Groups => {}
+        CoordinatorKind::Transactions => {
             configs.extend([min_isr(), ("unclean.leader.election.enable", "false".to_string())])
         }
-        Kind::Shares => configs.extend([min_isr(), ("retention.ms", "-1".to_string())]),
+        CoordinatorKind::Shares => configs.extend([min_isr(), ("retention.ms", "-1".to_string())]),
     }
     let config =
         |(name, value): (&str, _)| CreatableTopicConfig { name: name.into(), value: Some(value) };
@@ -109,14 +109,14 @@ pub fn topic_of(config: &Config, kind: Kind) -> CreatableTopic {
 
 /// Returns a function that finds the coordinator of a key.
 fn locator(
-    view: View<'_>,
+    view: AuthorizedView<'_>,
     listener: ListenerId,
-) -> impl FnMut(Kind, &str) -> Result<NodeEndpoint, ErrorCode> {
+) -> impl FnMut(CoordinatorKind, &str) -> Result<NodeEndpoint, ErrorCode> {
     let brokers = view.brokers(listener);
     move |kind, key| {
         let metadata = view.open(right_of(kind), resource_of(kind, key))?;
         let of = match kind {
-            Kind::Shares => metadata.coordinator_of(kind, key.parse::<ShareKey>()?)?,
+            CoordinatorKind::Shares => metadata.coordinator_of(kind, key.parse::<ShareKey>()?)?,
             _ => metadata.coordinator_of(kind, key)?,
         };
         let leader = metadata.image.partition(of.topic, of.index).map(|it| it.leader);
@@ -128,7 +128,7 @@ fn locator(
 fn answer(
     version: i16,
     body: FindCoordinatorRequest,
-    locate: &mut dyn FnMut(Kind, &str) -> Result<NodeEndpoint, ErrorCode>,
+    locate: &mut dyn FnMut(CoordinatorKind, &str) -> Result<NodeEndpoint, ErrorCode>,
 ) -> FindCoordinatorResponse {
     let kind = kind_of(body.key_type, version);
     if version < 4 {
@@ -213,7 +213,7 @@ mod tests {
     fn a_coordinator_is_told_with_its_place() {
         let found = NodeEndpoint { node_id: 7, host: "h".into(), port: 9, rack: None };
         let mut locate = |kind, key: &str| {
-            assert_eq!((kind, key), (Kind::Transactions, "t"));
+            assert_eq!((kind, key), (CoordinatorKind::Transactions, "t"));
             Ok(found.clone())
         };
         let request = FindCoordinatorRequest {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_metadata::MetadataError;
-use ringlog_metadata::access::{Principal, Subject};
+use ringlog_metadata::access::{Principal, AclSubject};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{
@@ -20,11 +20,11 @@ use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
 
-use self::refusals::Forwardable;
-use super::{BadRequest, ELEMENTS_MAX, EncodedResponse, MetadataCache, Outcome, Request};
-use crate::outcome::Wrapped;
+use self::refusals::ForwardableRequest;
+use super::{BadRequest, ELEMENTS_MAX, EncodedResponse, MetadataCache, HandlerOutcome, Request};
+use crate::outcome::EnvelopedRequest;
 
-pub use crate::outcome::Failure;
+pub use crate::outcome::ForwardFailure;
 /// The shortest wait for the controller, whatever the request's timeout is. It covers an election.
 const WAIT_MIN: Duration = Duration::from_secs(5);
 /// The longest wait. The error has to arrive before clients give up, which is after 30 s by default
@@ -39,39 +39,39 @@ pub const REQUEST_BYTES_MAX: usize = 15 << 20;
 pub const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// Forwards a request as it is, and passes the controller's response on.
-pub fn handle(request: &Request<'_>) -> Outcome {
-    decode(request).map_or_else(Outcome::from, |forwardable| handle_decoded(request, forwardable))
+pub fn handle(request: &Request<'_>) -> HandlerOutcome {
+    decode(request).map_or_else(HandlerOutcome::from, |forwardable| handle_decoded(request, forwardable))
 }
 
 /// Like [`handle`], for a caller that has decoded the request and knows that it is not too large.
-pub(crate) fn handle_decoded(request: &Request<'_>, forwardable: Forwardable) -> Outcome {
-    let Forwardable { timeout_ms, errors, .. } = forwardable;
+pub(crate) fn handle_decoded(request: &Request<'_>, forwardable: ForwardableRequest) -> HandlerOutcome {
+    let ForwardableRequest { timeout_ms, errors, .. } = forwardable;
     let to = request.response_target();
     let timeout_ms = timeout_ms.and_then(|ms| u64::try_from(ms).ok());
     let wait =
         timeout_ms.map_or(WAIT_MAX, |ms| Duration::from_millis(ms).clamp(WAIT_MIN, WAIT_MAX));
     let after =
-        move |_: &MetadataCache, envelope: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
+        move |_: &MetadataCache, envelope: &EnvelopeRequest, result: Result<Vec<u8>, ForwardFailure>| {
             match result.map_err(explain) {
                 Ok(response) => {
                     let parsed = header::parse_response(to.api, to.version, &response);
                     let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
-                    Outcome::Respond(EncodedResponse { errors, ..framed(&response) })
+                    HandlerOutcome::Respond(EncodedResponse { errors, ..framed(&response) })
                 }
                 // On a new connection the client asks for the API versions again.
                 Err(MetadataError { code: code @ ErrorCode::UnsupportedVersion, .. }) => {
-                    Outcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
+                    HandlerOutcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
                 }
                 Err(MetadataError { code, message }) => {
                     let parsed = RequestHeader::parse(to.api, &envelope.request_data);
                     let (_, body) = parsed.expect("this broker has encoded the header");
-                    let decoded = Forwardable::decode(to.api, to.version, body);
+                    let decoded = ForwardableRequest::decode(to.api, to.version, body);
                     let refuse = decoded.expect("it was decoded before").refuse;
-                    Outcome::Respond(refuse(to, code, Some(message)))
+                    HandlerOutcome::Respond(refuse(to, code, Some(message)))
                 }
             }
         };
-    Outcome::Forward(Box::new(Wrapped { wait, ..wrap(request) }), Box::new(after))
+    HandlerOutcome::Forward(Box::new(EnvelopedRequest { wait, ..wrap(request) }), Box::new(after))
 }
 
 /// Sends the controller `body` on behalf of the client of `request`. `then` builds the client's
@@ -82,21 +82,21 @@ pub fn call<R: Message>(
     version: i16,
     body: &impl Message,
     then: impl FnOnce(&MetadataCache, Result<R, MetadataError>) -> EncodedResponse<Slice> + 'static,
-) -> Outcome {
+) -> HandlerOutcome {
     let mut bytes = Vec::new();
     body.write(version, &mut bytes);
     let mut wrapped = wrap(&Request { api, version, body: &bytes, ..*request });
     wrapped.bytes += request.body.len();
     let after =
-        move |metadata: &MetadataCache, _: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
-            Outcome::Respond(then(metadata, decoded(api, version, result)))
+        move |metadata: &MetadataCache, _: &EnvelopeRequest, result: Result<Vec<u8>, ForwardFailure>| {
+            HandlerOutcome::Respond(then(metadata, decoded(api, version, result)))
         };
-    Outcome::Forward(Box::new(wrapped), Box::new(after))
+    HandlerOutcome::Forward(Box::new(wrapped), Box::new(after))
 }
 
 /// Whose rights the controller checks when a topic is created on its first use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Creator {
+pub enum AutoTopicCreator {
     /// Those of the client that needs the topic.
     Client,
     /// The broker needs the topic for its coordinators.
@@ -107,10 +107,10 @@ pub enum Creator {
 /// If the controller has not answered, the client retries until the topics exist, as with Kafka.
 pub fn create_on_first_use<R: Message>(
     request: &Request<'_>,
-    creator: Creator,
+    creator: AutoTopicCreator,
     topics: Vec<CreatableTopic>,
     respond: impl FnOnce(&MetadataCache) -> R + 'static,
-) -> Outcome {
+) -> HandlerOutcome {
     let to = request.response_target();
     let create = CreateTopicsRequest { topics, ..Default::default() };
     let api = &create_topics::API;
@@ -118,22 +118,22 @@ pub fn create_on_first_use<R: Message>(
         to.answer(&respond(metadata))
     };
     let mut outcome = call(request, api, CREATE_TOPICS_VERSION, &create, reply);
-    if let Outcome::Forward(wrapped, _) = &mut outcome {
+    if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
         wrapped.is_optional = true;
-        wrapped.own = (creator == Creator::Broker).then_some(create);
+        wrapped.own = (creator == AutoTopicCreator::Broker).then_some(create);
     }
     outcome
 }
 
 /// Passes on a request of the broker's own process. It gets no envelope, so the controller judges
 /// it by the broker's login. The response names no topic if the controller has not answered.
-pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> Outcome {
+pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> HandlerOutcome {
     let to = request.response_target();
     let respond = move |_: &MetadataCache, result: Result<CreateTopicsResponse, MetadataError>| {
         to.answer(&result.unwrap_or_default())
     };
     let mut outcome = call(request, &create_topics::API, CREATE_TOPICS_VERSION, &create, respond);
-    if let Outcome::Forward(wrapped, _) = &mut outcome {
+    if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
         wrapped.wait = Duration::from_millis(create.timeout_ms.unsigned_abs().into());
         wrapped.own = Some(create);
     }
@@ -144,25 +144,25 @@ pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> O
 pub struct AutoCreation {
     /// The topics.
     pub topics: Vec<CreatableTopic>,
-    subject: Subject,
+    subject: AclSubject,
     client_id: String,
 }
 
 impl AutoCreation {
     pub(crate) fn new(request: &Request<'_>, topics: Vec<CreatableTopic>) -> AutoCreation {
-        let subject = Subject { principal: request.principal.clone(), host: request.peer };
+        let subject = AclSubject { principal: request.principal.clone(), host: request.peer };
         AutoCreation { topics, subject, client_id: request.client_id.unwrap_or_default().into() }
     }
 }
 
 /// The request that creates a streams group's internal topics as if its member had sent it.
-pub fn for_streams_group(creation: TopicCreation) -> Wrapped {
+pub fn for_streams_group(creation: TopicCreation) -> EnvelopedRequest {
     let TopicCreation { subject, client_id, topics, .. } = creation;
     for_client(AutoCreation { topics, subject, client_id })
 }
 
 /// The request that creates topics as if their client had sent it.
-pub fn for_client(creation: AutoCreation) -> Wrapped {
+pub fn for_client(creation: AutoCreation) -> EnvelopedRequest {
     let AutoCreation { topics, subject, client_id } = creation;
     let api = &create_topics::API;
     let version = CREATE_TOPICS_VERSION;
@@ -174,8 +174,8 @@ pub fn for_client(creation: AutoCreation) -> Wrapped {
 }
 
 /// The request with which the broker creates a topic for its own use, with its own rights.
-pub fn for_broker(topic: CreatableTopic) -> Wrapped {
-    Wrapped {
+pub fn for_broker(topic: CreatableTopic) -> EnvelopedRequest {
+    EnvelopedRequest {
         envelope: Default::default(),
         principal: Principal::ANONYMOUS,
         wait: WAIT_MIN,
@@ -188,7 +188,7 @@ pub fn for_broker(topic: CreatableTopic) -> Wrapped {
 
 /// The topics that [`for_client`] or [`for_broker`] asked for by these `names` and that do
 /// not exist now, each with the reason.
-pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, Failure>) -> Vec<(String, String)> {
+pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, ForwardFailure>) -> Vec<(String, String)> {
     match decoded::<CreateTopicsResponse>(&create_topics::API, CREATE_TOPICS_VERSION, result) {
         Ok(response) => (response.topics.into_iter())
             .filter(|it| ![ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&it.error_code))
@@ -202,17 +202,17 @@ pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, Failure>) -> Vec<
 fn decoded<R: Message>(
     api: &'static Api,
     version: i16,
-    result: Result<Vec<u8>, Failure>,
+    result: Result<Vec<u8>, ForwardFailure>,
 ) -> Result<R, MetadataError> {
     let decode = |response: Vec<u8>| {
         let (_, body) = header::parse_response(api, version, &response).ok()?;
         R::read(version, body).ok()
     };
-    result.and_then(|it| decode(it).ok_or(Failure::NoResponse)).map_err(explain)
+    result.and_then(|it| decode(it).ok_or(ForwardFailure::NoResponse)).map_err(explain)
 }
 
 /// Wraps a request, with its client's principal and address.
-fn wrap(request: &Request<'_>) -> Wrapped {
+fn wrap(request: &Request<'_>) -> EnvelopedRequest {
     let &Request { api, version, correlation_id, client_id, .. } = request;
     let header = RequestHeader { key: api.key, version, correlation_id, client_id };
     wrap_parts(api, header, request.body, request.principal, request.peer)
@@ -224,7 +224,7 @@ fn wrap_parts(
     body: &[u8],
     principal: &Principal,
     peer: IpAddr,
-) -> Wrapped {
+) -> EnvelopedRequest {
     let mut request_data = Vec::new();
     header.encode(api.is_flexible(header.version), &mut request_data);
     request_data.put(body);
@@ -237,7 +237,7 @@ fn wrap_parts(
     let envelope = EnvelopeRequest { request_data, request_principal, client_host_address };
     // A token does not give its owner a second share of the queue.
     let principal = Principal { is_token: false, ..principal.clone() };
-    Wrapped {
+    EnvelopedRequest {
         envelope,
         principal,
         wait: WAIT_MAX,
@@ -249,29 +249,29 @@ fn wrap_parts(
 }
 
 /// The error that tells a client why its request has no response from the controller.
-fn explain(failure: Failure) -> MetadataError {
+fn explain(failure: ForwardFailure) -> MetadataError {
     let (code, message) = match failure {
-        Failure::Invalid(why) => return MetadataError::new(ErrorCode::InvalidRequest, why),
-        Failure::ControllerFailed => (
+        ForwardFailure::Invalid(why) => return MetadataError::new(ErrorCode::InvalidRequest, why),
+        ForwardFailure::ControllerFailed => (
             ErrorCode::KafkaStorageError,
             "The controller has stopped after an error, so topics and settings cannot change. \
              Look at the node's log, and restart it.",
         ),
-        Failure::NoController => (
+        ForwardFailure::NoController => (
             ErrorCode::RequestTimedOut,
             "The broker cannot reach an active controller, so nothing was changed. Check that a \
              majority of the controllers is running and that the broker can reach them.",
         ),
-        Failure::Backlog => (
+        ForwardFailure::Backlog => (
             ErrorCode::RequestTimedOut,
             "Too many other requests wait for the controller, so nothing was changed. Try again.",
         ),
-        Failure::NoResponse => (
+        ForwardFailure::NoResponse => (
             ErrorCode::RequestTimedOut,
             "The controller has not answered in time. The request may still take effect. Check \
              that a majority of the controllers is running and that the broker can reach them.",
         ),
-        Failure::Refused(code) => (
+        ForwardFailure::Refused(code) => (
             if code == ErrorCode::UnsupportedVersion {
                 code
             } else {
@@ -311,9 +311,9 @@ pub fn refusal(
     Ok((decode(request)?.refuse)(request.response_target(), code, Some(text.into())))
 }
 
-fn decode(request: &Request<'_>) -> Result<Forwardable, BadRequest> {
+fn decode(request: &Request<'_>) -> Result<ForwardableRequest, BadRequest> {
     let api = request.api.name;
-    match Forwardable::decode(request.api, request.version, request.body) {
+    match ForwardableRequest::decode(request.api, request.version, request.body) {
         Ok(it) if it.elements > ELEMENTS_MAX => Err(BadRequest::TooManyElements { api }),
         decoded => decoded.map_err(|error| BadRequest::Malformed { api, error }),
     }

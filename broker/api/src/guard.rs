@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringlog_metadata::access::acls::{Acls, host_text};
 use ringlog_metadata::access::{
-    Authorizer, KeptRights, Operation, Principal, Resource, Rights, Subject,
+    Authorizer, KeptRights, AclOperation, Principal, Resource, ClientRights, AclSubject,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
@@ -21,13 +21,13 @@ const NAME_CHARACTERS_MAX: usize = 300;
 
 /// Counts and logs the refusals of one thread.
 #[derive(Debug, Default)]
-pub struct Audit {
+pub struct AuthorizationAudit {
     refusals: Cell<u64>,
     /// The value of `refusals` at the last tick.
     at_tick: Cell<u64>,
 }
 
-impl Audit {
+impl AuthorizationAudit {
     /// How many rights were refused since the start.
     pub fn refusals(&self) -> u64 {
         self.refusals.get()
@@ -42,7 +42,7 @@ impl Audit {
         }
     }
 
-    fn record(&self, rights: &Rights<'_>, api: &Api, operation: Operation, resource: Resource<'_>) {
+    fn record(&self, rights: &ClientRights<'_>, api: &Api, operation: AclOperation, resource: Resource<'_>) {
         self.refusals.set(self.refusals() + 1);
         if self.refusals() - self.at_tick.get() <= LINES_PER_TICK_MAX {
             // The `Debug` form of a string is quoted, and escapes control characters.
@@ -61,44 +61,44 @@ impl Audit {
 
 /// What a thread needs in order to judge any client.
 #[derive(Clone, Copy, Debug)]
-pub struct Policy<'a> {
+pub struct AccessPolicy<'a> {
     /// The node's authorizer. Without one, everything is allowed.
     pub authorizer: Option<&'a Arc<Authorizer>>,
     /// The cluster's ACLs.
     pub acls: &'a Arc<Acls>,
     /// Where refusals are recorded.
-    pub audit: &'a Audit,
+    pub audit: &'a AuthorizationAudit,
 }
 
-impl<'a> Policy<'a> {
+impl<'a> AccessPolicy<'a> {
     /// Judges the client of a request.
     #[inline]
-    pub fn guard(self, request: &Request<'a>) -> Guard<'a> {
+    pub fn guard(self, request: &Request<'a>) -> AccessGuard<'a> {
         self.guard_of(request.api, request.principal, request.peer)
     }
 
     /// Judges a client whose request is not at hand.
     #[inline]
-    pub fn guard_of(self, api: &'static Api, principal: &'a Principal, host: IpAddr) -> Guard<'a> {
-        Guard { policy: self, api, principal, host }
+    pub fn guard_of(self, api: &'static Api, principal: &'a Principal, host: IpAddr) -> AccessGuard<'a> {
+        AccessGuard { policy: self, api, principal, host }
     }
 }
 
 /// The rights of one client, for one request.
 #[derive(Clone, Copy, Debug)]
-pub struct Guard<'a> {
-    policy: Policy<'a>,
+pub struct AccessGuard<'a> {
+    policy: AccessPolicy<'a>,
     api: &'static Api,
     principal: &'a Principal,
     host: IpAddr,
 }
 
-impl<'a> Guard<'a> {
+impl<'a> AccessGuard<'a> {
     #[inline]
-    fn rights(&self) -> Option<Rights<'a>> {
+    fn rights(&self) -> Option<ClientRights<'a>> {
         let authorizer = self.policy.authorizer?;
         let acls = self.policy.acls;
-        Some(Rights { authorizer, acls, principal: self.principal, host: self.host.to_canonical() })
+        Some(ClientRights { authorizer, acls, principal: self.principal, host: self.host.to_canonical() })
     }
 
     /// Whether anything can be refused.
@@ -108,14 +108,14 @@ impl<'a> Guard<'a> {
     }
 
     /// A guard that allows everything, for a client whose right on the cluster covers the request.
-    pub fn lifted(self) -> Guard<'a> {
-        Guard { policy: Policy { authorizer: None, ..self.policy }, ..self }
+    pub fn lifted(self) -> AccessGuard<'a> {
+        AccessGuard { policy: AccessPolicy { authorizer: None, ..self.policy }, ..self }
     }
 
     /// Whether the client has a right. Nothing is recorded, so use this only to filter a list, or
     /// when another right may do instead.
     #[inline]
-    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn allows(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
         self.rights().is_none_or(|rights| rights.allows(operation, resource))
     }
 
@@ -124,7 +124,7 @@ impl<'a> Guard<'a> {
     /// # Errors
     /// Kafka's authorization error for this kind of resource.
     #[inline]
-    pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
+    pub fn check(&self, operation: AclOperation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         match self.rights().filter(|rights| !rights.allows(operation, resource)) {
             None => Ok(()),
             Some(rights) => {
@@ -140,7 +140,7 @@ impl<'a> Guard<'a> {
     /// TOPIC_AUTHORIZATION_FAILED.
     pub fn check_topic_or_cluster(
         &self,
-        operation: Operation,
+        operation: AclOperation,
         name: &str,
     ) -> Result<(), ErrorCode> {
         if self.allows(operation, Resource::CLUSTER) {
@@ -155,13 +155,13 @@ impl<'a> Guard<'a> {
     /// # Errors
     /// CLUSTER_AUTHORIZATION_FAILED.
     pub fn check_idempotent_write(&self) -> Result<(), ErrorCode> {
-        let is_writer = |it: Rights<'_>| {
-            it.allows(Operation::IdempotentWrite, Resource::CLUSTER) || it.allows_some_write()
+        let is_writer = |it: ClientRights<'_>| {
+            it.allows(AclOperation::IdempotentWrite, Resource::CLUSTER) || it.allows_some_write()
         };
         if self.rights().is_none_or(is_writer) {
             Ok(())
         } else {
-            self.check(Operation::IdempotentWrite, Resource::CLUSTER)
+            self.check(AclOperation::IdempotentWrite, Resource::CLUSTER)
         }
     }
 
@@ -173,7 +173,7 @@ impl<'a> Guard<'a> {
 
     /// The authorized operations on the cluster. Only a client that may describe it learns them.
     pub fn cluster_operations(&self) -> i32 {
-        match self.check(Operation::Describe, Resource::CLUSTER) {
+        match self.check(AclOperation::Describe, Resource::CLUSTER) {
             Ok(()) => self.operations(Resource::CLUSTER),
             Err(_) => 0,
         }
@@ -181,8 +181,8 @@ impl<'a> Guard<'a> {
 
     /// The client, for work that must be judged again later. `None` if nothing can be refused.
     #[inline]
-    pub fn subject(&self) -> Option<Subject> {
-        self.rights().map(|it| Subject { principal: it.principal.clone(), host: it.host })
+    pub fn subject(&self) -> Option<AclSubject> {
+        self.rights().map(|it| AclSubject { principal: it.principal.clone(), host: it.host })
     }
 
     /// The client's present rights, for another shard. `None` if nothing can be refused.

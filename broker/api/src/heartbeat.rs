@@ -3,16 +3,16 @@
 //! v3: static members.  v4: flexible (rule 70 of `wire/PROTOCOL.md`).
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::AclOperation::Read;
 use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 
 /// Answers a Heartbeat request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: HeartbeatRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: HeartbeatRequest) -> HandlerOutcome {
     let id = body.group_id.clone();
-    let subrequest = group::Heartbeat { request: body };
+    let subrequest = group::ClassicHeartbeat { request: body };
     request.call_coordinator(view, Read, &id, subrequest, |answer| match answer {
         Ok(response) => response,
         // As in Kafka, a heartbeat succeeds while the coordinator is loading.

@@ -6,32 +6,32 @@
 //! (rule 32).
 
 use ringlog_coordinators::txn;
-use ringlog_metadata::access::Operation::Write;
+use ringlog_metadata::access::AclOperation::Write;
 use ringlog_metadata::access::Resource;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{EncodedResponse, Outcome, Request, ResponseTarget, View};
+use super::{EncodedResponse, HandlerOutcome, Request, ResponseTarget, AuthorizedView};
 
 /// Answers an InitProducerId request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: InitProducerIdRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: InitProducerIdRequest) -> HandlerOutcome {
     let to = request.response_target();
     let allowed = match &body.transactional_id {
         Some(id) => view.guard.check(Write, Resource::transactional_id(id)),
         None => view.guard.check_idempotent_write(),
     };
     if let Err(code) = allowed {
-        return Outcome::Respond(answer(to, Err(code)));
+        return HandlerOutcome::Respond(answer(to, Err(code)));
     }
     if (body.producer_id == -1) != (body.producer_epoch == -1) {
         // A producer id without an epoch is invalid, and so is an epoch without an id.
-        return Outcome::Respond(answer(to, Err(ErrorCode::InvalidRequest)));
+        return HandlerOutcome::Respond(answer(to, Err(ErrorCode::InvalidRequest)));
     }
     match body.transactional_id.clone() {
         None => {}
         Some(id) if id.is_empty() => {
-            return Outcome::Respond(answer(to, Err(ErrorCode::InvalidRequest)));
+            return HandlerOutcome::Respond(answer(to, Err(ErrorCode::InvalidRequest)));
         }
         Some(id) => {
             let version = request.version;
@@ -41,7 +41,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: InitProducerIdReques
             });
         }
     }
-    Outcome::TakeProducerId(request.respond(response))
+    HandlerOutcome::TakeProducerId(request.respond(response))
 }
 
 fn answer(to: ResponseTarget, id: Result<i64, ErrorCode>) -> EncodedResponse<Slice> {

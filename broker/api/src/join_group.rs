@@ -7,19 +7,19 @@
 //! Answered when the group has its next generation (rules 68, 69, 71 of `wire/PROTOCOL.md`).
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::AclOperation::Read;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 
 /// Answers a JoinGroup request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: JoinGroupRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: JoinGroupRequest) -> HandlerOutcome {
     let id = body.group_id.clone();
     let member_id = body.member_id.clone();
     let client = request.client(view);
     let version = request.version;
-    let subrequest = group::Join { client, version, request: body };
+    let subrequest = group::JoinGroup { client, version, request: body };
     request.call_coordinator(view, Read, &id, subrequest, move |answer| match answer {
         Ok(response) => response,
         // Kafka refuses the client before it looks at the member id.

@@ -4,16 +4,16 @@
 //! v5: reason.
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::AclOperation::Read;
 use ringlog_wire::api::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 
 /// Answers a LeaveGroup request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: LeaveGroupRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: LeaveGroupRequest) -> HandlerOutcome {
     let id = body.group_id.clone();
     let version = request.version;
-    let subrequest = group::Leave { version, request: body };
+    let subrequest = group::LeaveGroup { version, request: body };
     request.call_coordinator(view, Read, &id, subrequest, |answer| {
         answer.unwrap_or_else(|error_code| LeaveGroupResponse { error_code, ..Default::default() })
     })

@@ -11,7 +11,7 @@ use ringlog_wire::api::list_config_resources::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, Request};
+use super::{MetadataCache, HandlerOutcome, Request};
 
 /// The resource types, in the order in which Kafka lists them.
 const KINDS: [i8; 5] = [
@@ -27,7 +27,7 @@ pub fn handle(
     metadata: &MetadataCache,
     request: &Request<'_>,
     body: ListConfigResourcesRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let asked = match request.version {
         0 => vec![RESOURCE_CLIENT_METRICS],
         _ => body.resource_types,
@@ -40,7 +40,7 @@ pub fn handle(
         response.config_resources = wanted.flat_map(|kind| resources(metadata, *kind)).collect();
     }
     let to = request.response_target();
-    Outcome::Respond(to.answer(&response))
+    HandlerOutcome::Respond(to.answer(&response))
 }
 
 fn resources(metadata: &MetadataCache, kind: i8) -> Vec<ConfigResource> {

@@ -4,22 +4,22 @@
 
 use std::sync::Arc;
 
-use ringlog_coordinators::group::{self, Filters};
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_coordinators::group::{self, GroupFilters};
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::coordinators::{Responses, available};
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::coordinators::{TypedResponses, available};
 
 /// Answers a ListGroups request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListGroupsRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListGroupsRequest) -> HandlerOutcome {
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
-    let filters = Arc::new(Filters::of(&body));
-    let subrequest = move || group::List { filters: Arc::clone(&filters) };
-    let respond = move |view: &View<'_>, answers: Responses<group::List>| {
+    let filters = Arc::new(GroupFilters::of(&body));
+    let subrequest = move || group::ListGroups { filters: Arc::clone(&filters) };
+    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<group::ListGroups>| {
         let mut response = together(answers);
         let view = view.lifted_by(Describe).unwrap_or(*view);
         response.groups.retain(|it| view.guard.allows(Describe, Resource::group(&it.group_id)));

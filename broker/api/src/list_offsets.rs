@@ -13,9 +13,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_metadata::access::Resource;
-use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_wire::api::list_offsets::{
     DEBUGGING_REPLICA, EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED,
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -23,13 +23,13 @@ use ringlog_wire::api::list_offsets::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, Request, View};
+use super::{HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
 use crate::partitions::{OffsetFound, OffsetLookup};
 
 /// Answers a ListOffsets request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListOffsetsRequest) -> HandlerOutcome {
     if body.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
-        return Outcome::TooLarge(format!(
+        return HandlerOutcome::TooLarge(format!(
             "ListOffsets names more than {PARTITIONS_MAX} partitions"
         ));
     }
@@ -37,8 +37,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
     let mut lookups = Vec::new();
     let mut locations = Vec::new();
     let isolation = match body.replica_id {
-        -1 => Isolation::of(body.isolation_level),
-        _ => Isolation::Replica,
+        -1 => IsolationLevel::of(body.isolation_level),
+        _ => IsolationLevel::Replica,
     };
     let timeout = (body.timeout_ms > 0).then(|| Duration::from_millis(body.timeout_ms as u64));
     let twice = named_twice(&body);
@@ -96,7 +96,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
         }
         response(&topics, &found)
     });
-    Outcome::FindOffsets(lookups.into_iter().zip(locations).collect(), respond)
+    HandlerOutcome::FindOffsets(lookups.into_iter().zip(locations).collect(), respond)
 }
 
 /// The partitions that a request lists more than once. They get INVALID_REQUEST (rule 57 of

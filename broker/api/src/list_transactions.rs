@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringlog_coordinators::group::consumer::regex;
-use ringlog_coordinators::txn::settle::Finding;
-use ringlog_coordinators::txn::{self, Filters, IdFilter};
-use ringlog_metadata::access::Operation::{ClusterAction, Describe};
+use ringlog_coordinators::txn::settle::OpenTxnFinding;
+use ringlog_coordinators::txn::{self, TxnFilters, IdFilter};
+use ringlog_metadata::access::AclOperation::{ClusterAction, Describe};
 use ringlog_metadata::access::{KeptRights, Resource};
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::api::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, QUESTIONS_MAX,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::coordinators::{Responses, available};
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::coordinators::{TypedResponses, available};
 
 /// The steps of matching that each id has for free. They suffice for a small expression and an id
 /// of 127 bytes, so that ordinary requests work with any number of ids.
@@ -28,9 +28,9 @@ const STEPS_PER_REQUEST: usize = 25_000_000;
 
 /// The steps that the coordinators have charged to one request.
 #[derive(Default)]
-struct Budget(AtomicUsize);
+struct RegexBudget(AtomicUsize);
 
-impl Budget {
+impl RegexBudget {
     /// Charges a match, and returns whether it may run.
     fn spend(&self, steps: usize) -> bool {
         self.0.fetch_add(steps.saturating_sub(STEPS_PER_ID), Ordering::Relaxed);
@@ -43,26 +43,26 @@ impl Budget {
 }
 
 /// Answers a ListTransactions request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListTransactionsRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListTransactionsRequest) -> HandlerOutcome {
     if !body.questions.is_empty() {
         return inquire(view, request, body).unwrap_or_else(|error_code| {
             let response = ListTransactionsResponse { error_code, ..Default::default() };
-            Outcome::Respond(request.response_target().answer(&response))
+            HandlerOutcome::Respond(request.response_target().answer(&response))
         });
     }
     let to = request.response_target();
-    let budget = Arc::new(Budget::default());
+    let budget = Arc::new(RegexBudget::default());
     let (filters, unknown) = match filters(body, view.guard.kept(), Arc::clone(&budget)) {
         Ok((filters, unknown)) => (Arc::new(filters), unknown),
         Err(error_code) => {
             let response = ListTransactionsResponse { error_code, ..Default::default() };
-            return Outcome::Respond(to.answer(&response));
+            return HandlerOutcome::Respond(to.answer(&response));
         }
     };
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
-    let subrequest = move || txn::List { filters: Arc::clone(&filters) };
-    let respond = move |view: &View<'_>, answers: Responses<txn::List>| {
+    let subrequest = move || txn::ListTransactions { filters: Arc::clone(&filters) };
+    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<txn::ListTransactions>| {
         if budget.is_exceeded() {
             let error_code = ErrorCode::InvalidRegularExpression;
             return ListTransactionsResponse { error_code, ..Default::default() };
@@ -78,10 +78,10 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListTransactionsRequ
 /// Answers the questions of a partition's leader. Unlike a list, the answer leaves out no
 /// coordinator and no transactional id.
 fn inquire(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     body: ListTransactionsRequest,
-) -> Result<Outcome, ErrorCode> {
+) -> Result<HandlerOutcome, ErrorCode> {
     view.guard.check(ClusterAction, Resource::CLUSTER)?;
     let ListTransactionsRequest { questions, coordinators, .. } = body;
     let count = questions.len();
@@ -89,15 +89,15 @@ fn inquire(
     if count > QUESTIONS_MAX || questions.iter().any(|it| it.topic.len() > u8::MAX.into()) {
         return Err(ErrorCode::InvalidRequest);
     }
-    let own = view.own_coordinators(Kind::Transactions);
+    let own = view.own_coordinators(CoordinatorKind::Transactions);
     if !own.iter().map(|it| it.index).eq(coordinators) {
         return Err(ErrorCode::NotCoordinator);
     }
-    let subrequest = move || txn::Inquire::new(questions.clone());
-    let respond = move |_: &View<'_>, answers: Responses<txn::Inquire>| {
+    let subrequest = move || txn::QueryTxnOutcomes::new(questions.clone());
+    let respond = move |_: &AuthorizedView<'_>, answers: TypedResponses<txn::QueryTxnOutcomes>| {
         let answers: Vec<_> = answers.collect();
-        let greatest = |at| answers.iter().map(|it| Finding::in_answer(it, at)).max();
-        let findings = (0..count).map(|at| greatest(at).unwrap_or(Finding::NoAnswer) as i8);
+        let greatest = |at| answers.iter().map(|it| OpenTxnFinding::in_answer(it, at)).max();
+        let findings = (0..count).map(|at| greatest(at).unwrap_or(OpenTxnFinding::NoAnswer) as i8);
         ListTransactionsResponse { findings: findings.collect(), ..Default::default() }
     };
     Ok(request.call_each_coordinator(view, subrequest, respond))
@@ -107,8 +107,8 @@ fn inquire(
 fn filters(
     request: ListTransactionsRequest,
     rights: Option<Arc<KeptRights>>,
-    budget: Arc<Budget>,
-) -> Result<(Filters, Vec<String>), ErrorCode> {
+    budget: Arc<RegexBudget>,
+) -> Result<(TxnFilters, Vec<String>), ErrorCode> {
     let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
     let id = pattern.map(|pattern| {
         let regex = regex::compile(&pattern).map_err(|_| ErrorCode::InvalidRegularExpression)?;
@@ -121,7 +121,7 @@ fn filters(
         })))
     });
     let (states, unknown) = txn::states_named(request.state_filters);
-    let filters = Filters {
+    let filters = TxnFilters {
         states,
         producer_ids: request.producer_id_filters.into_iter().collect(),
         duration_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
@@ -158,7 +158,7 @@ mod tests {
             let transactional_id_pattern = Some(pattern.into());
             let request =
                 ListTransactionsRequest { transactional_id_pattern, ..Default::default() };
-            let budget = Arc::new(Budget::default());
+            let budget = Arc::new(RegexBudget::default());
             let filter = filters(request, None, Arc::clone(&budget)).unwrap().0.id.unwrap();
             ((0..times).all(|_| (filter.0)(id)), budget.is_exceeded())
         };

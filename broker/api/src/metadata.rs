@@ -9,10 +9,10 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use ringlog_metadata::access::Operation::{Create, Describe};
+use ringlog_metadata::access::AclOperation::{Create, Describe};
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::image::TopicImage;
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::names;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::api::metadata::{
@@ -21,7 +21,7 @@ use ringlog_wire::api::metadata::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, Request, ResponseTarget, View, find_coordinator};
+use super::{MetadataCache, HandlerOutcome, Request, ResponseTarget, AuthorizedView, find_coordinator};
 use crate::forward::AutoCreation;
 
 /// The most topics that one request may auto-create. Further topics are reported as unknown until
@@ -29,21 +29,21 @@ use crate::forward::AutoCreation;
 const CREATED_PER_REQUEST_MAX: usize = 1000;
 
 /// Answers a Metadata request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: MetadataRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: MetadataRequest) -> HandlerOutcome {
     let to = request.response_target();
     if is_contradictory(request.version, &body) {
         let response = invalid_request(request.version, &body);
-        return Outcome::Respond(to.answer(&response));
+        return HandlerOutcome::Respond(to.answer(&response));
     }
     let (missing, refused) = to_create(view, request.version, &body);
     let reply = to.answer(&answer(view, to, &body, &refused));
     if missing.is_empty() {
-        return Outcome::Respond(reply);
+        return HandlerOutcome::Respond(reply);
     }
     // A default that is not set on this broker is sent as -1, so that the controller decides.
     let defaults = &view.config().defaults;
     let if_set = |name| if defaults.set.contains_key(name) { defaults.number(name) } else { -1 };
-    let topics = missing.into_iter().map(|name| match Kind::of_topic(&name) {
+    let topics = missing.into_iter().map(|name| match CoordinatorKind::of_topic(&name) {
         Some(kind) => find_coordinator::topic_of(view.config(), kind),
         None => CreatableTopic {
             name,
@@ -52,7 +52,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: MetadataRequest) -> 
             ..CreatableTopic::default()
         },
     });
-    Outcome::RespondAndCreate(reply, Box::new(AutoCreation::new(request, topics.collect())))
+    HandlerOutcome::RespondAndCreate(reply, Box::new(AutoCreation::new(request, topics.collect())))
 }
 
 /// Whether the request uses fields that its version does not allow (rule 59 of `wire/PROTOCOL.md`).
@@ -85,7 +85,7 @@ fn invalid_request(version: i16, body: &MetadataRequest) -> MetadataResponse {
 /// The requested topics that do not exist and may be auto-created, and those that only the
 /// rights of the client prevent.
 fn to_create(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     version: i16,
     body: &MetadataRequest,
 ) -> (Vec<String>, HashMap<String, ErrorCode>) {
@@ -112,7 +112,7 @@ fn to_create(
 }
 
 fn answer(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     to: ResponseTarget,
     body: &MetadataRequest,
     refused: &HashMap<String, ErrorCode>,
@@ -165,7 +165,7 @@ fn answer(
 }
 
 fn answer_topic(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     to: ResponseTarget,
     asked: &MetadataRequestTopic,
     refused: &HashMap<String, ErrorCode>,

@@ -9,19 +9,19 @@ use ringlog_coordinators::partition_of;
 use ringlog_ids::ShardId;
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::cluster::directories::DIRECTORY_LOST;
-use ringlog_metadata::cluster::holds::Holds;
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::cluster::holds::RetentionHolds;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{BrokerImage, Image, PartitionImage, TopicPartition};
-use ringlog_metrics::offline::Offline;
-use ringlog_partition::replica::{Claim, Role};
+use ringlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicPartition};
+use ringlog_metrics::offline::OfflinePartitions;
+use ringlog_partition::replica::{ClaimedTransactionalId, ReplicaRole};
 use ringlog_partition::topics::{PartitionLocation, Topics};
 use ringlog_storage::LogConfig;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::{Address, ErrorCode, Uuid};
 
-use crate::guard::{Audit, Policy};
+use crate::guard::{AuthorizationAudit, AccessPolicy};
 
 /// The broker as one shard sees it. The node changes it between requests.
 pub struct MetadataCache {
@@ -30,32 +30,32 @@ pub struct MetadataCache {
     /// This shard's number.
     pub shard: ShardId,
     /// The cluster's metadata.
-    pub image: Arc<Image>,
+    pub image: Arc<MetadataImage>,
     /// The location of each partition: on this shard, on another shard, or not on this broker.
     pub topics: Topics,
     /// The partitions of all shards that take no writes.
-    pub offline: Arc<Offline>,
+    pub offline: Arc<OfflinePartitions>,
     /// The log directories.
     pub dirs: Arc<ringlog_dirs::log_dirs::LogDirs>,
     /// The deletions that are held back, because other brokers may keep more.
-    pub holds: Arc<Holds>,
+    pub holds: Arc<RetentionHolds>,
     /// The broker is stopping: nothing new is begun.
     pub stopping: bool,
     /// The rights that this shard has refused.
-    pub audit: Audit,
+    pub audit: AuthorizationAudit,
 }
 
 impl MetadataCache {
     /// What clients may do at present.
     #[inline]
-    pub fn policy(&self) -> Policy<'_> {
+    pub fn policy(&self) -> AccessPolicy<'_> {
         let authorizer = self.config.authorizer.as_ref();
-        Policy { authorizer, acls: &self.image.acls, audit: &self.audit }
+        AccessPolicy { authorizer, acls: &self.image.acls, audit: &self.audit }
     }
 
     /// The claim of a request that has passed the check of its right to `transactional_id`.
-    pub fn claim<'a>(&self, transactional_id: &'a str) -> Claim<'a> {
-        Claim(self.config.authorizer.is_some().then_some(transactional_id))
+    pub fn claim<'a>(&self, transactional_id: &'a str) -> ClaimedTransactionalId<'a> {
+        ClaimedTransactionalId(self.config.authorizer.is_some().then_some(transactional_id))
     }
 
     /// Where a partition is; `None` if there is no such partition.
@@ -70,7 +70,7 @@ impl MetadataCache {
     /// COORDINATOR_NOT_AVAILABLE while the coordinators' topic does not exist.
     pub fn coordinator_of(
         &self,
-        kind: Kind,
+        kind: CoordinatorKind,
         id: impl Display,
     ) -> Result<TopicPartition, ErrorCode> {
         let topic = self.topics.named(kind.topic()).ok_or(ErrorCode::CoordinatorNotAvailable)?;
@@ -103,7 +103,7 @@ impl MetadataCache {
     /// The partition of `__consumer_offsets` that a group belongs to. If that topic does not exist
     /// yet, its configured number of partitions is used.
     pub fn offsets_partition_of(&self, group: &str) -> i32 {
-        let there_are = self.topics.named(Kind::Groups.topic()).map(|topic| topic.locations.len());
+        let there_are = self.topics.named(CoordinatorKind::Groups.topic()).map(|topic| topic.locations.len());
         let will_be = || self.config.defaults.number("offsets.topic.num.partitions");
         let partitions = there_are.map_or_else(will_be, |count| count as i64);
         partition_of(group, i32::try_from(partitions).unwrap_or(i32::MAX).max(1))
@@ -198,9 +198,9 @@ impl MetadataCache {
     }
 
     /// This node's role for a partition, whichever shard has it.
-    pub fn role(&self, topic_partition: TopicPartition) -> Role {
+    pub fn role(&self, topic_partition: TopicPartition) -> ReplicaRole {
         let metadata = self.image.partition(topic_partition.topic, topic_partition.index);
-        metadata.map_or(Role::NoReplica, |metadata| Role::of(self.config.node_id, metadata))
+        metadata.map_or(ReplicaRole::NoReplica, |metadata| ReplicaRole::of(self.config.node_id, metadata))
     }
 
     /// The current leader and leader epoch to return with `error`, if that error means that the

@@ -6,7 +6,7 @@
 //! Answered when the offsets are durable (rules 70, 73 of `wire/PROTOCOL.md`).
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::AclOperation::Read;
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
@@ -14,26 +14,26 @@ use ringlog_wire::api::offset_commit::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 use crate::coordinators::with_code;
 
 /// Answers an OffsetCommit request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetCommitRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, mut body: OffsetCommitRequest) -> HandlerOutcome {
     let to = request.response_target();
     let version = request.version;
     if let Err(code) = view.guard.check(Read, Resource::group(&body.group_id)) {
-        return Outcome::Respond(to.answer(&refused(with_code(body.topics, code))));
+        return HandlerOutcome::Respond(to.answer(&refused(with_code(body.topics, code))));
     }
     let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
         ..10 => Ok(&it.name),
         _ => Err(it.topic_id),
     });
     if body.topics.is_empty() && !forbidden.is_empty() {
-        return Outcome::Respond(to.answer(&refused(forbidden)));
+        return HandlerOutcome::Respond(to.answer(&refused(forbidden)));
     }
     let id = body.group_id.clone();
     let unheard = body.topics.clone();
-    let subrequest = group::Commit { version, request: body };
+    let subrequest = group::CommitOffsets { version, request: body };
     request.commit_offsets(view, &id, subrequest, move |answer| {
         let mut response = answer.unwrap_or_else(|code| refused(with_code(unheard, code)));
         response.topics.extend(refused(forbidden).topics);

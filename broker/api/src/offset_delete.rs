@@ -3,7 +3,7 @@
 //! Deletes committed offsets of partitions that no member of the group reads (KIP-496).
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::{Delete, Read};
+use ringlog_metadata::access::AclOperation::{Delete, Read};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::offset_delete::{
@@ -11,10 +11,10 @@ use ringlog_wire::api::offset_delete::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 
 /// Answers an OffsetDelete request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetDeleteRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, mut body: OffsetDeleteRequest) -> HandlerOutcome {
     let id = body.group_id.clone();
     let forbidden = if view.guard.allows(Delete, Resource::group(&id)) {
         view.take_refused(Read, &mut body.topics, |it| Ok(&it.name))

@@ -5,7 +5,7 @@
 //! Offsets that are not known are -1 without an error (rule 73 of `wire/PROTOCOL.md`).
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
@@ -14,12 +14,12 @@ use ringlog_wire::api::offset_fetch::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, Request, View};
-use crate::coordinators::Responses;
-use crate::outcome::Weight;
+use super::{HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
+use crate::coordinators::TypedResponses;
+use crate::outcome::CallWeight;
 
 /// Answers an OffsetFetch request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: OffsetFetchRequest) -> HandlerOutcome {
     let version = request.version;
     let require_stable = body.require_stable;
     let mut groups = match version {
@@ -28,16 +28,16 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) 
     };
     let topics = groups.iter().flat_map(|group| group.topics.iter().flatten());
     if topics.map(|topic| topic.partition_indexes.len()).sum::<usize>() > PARTITIONS_MAX {
-        return Outcome::too_many_partitions(request.api);
+        return HandlerOutcome::too_many_partitions(request.api);
     }
     let unheard: Vec<_> =
-        groups.iter().map(|group| Asked::of(version, require_stable, group)).collect();
+        groups.iter().map(|group| RequestedOffsets::of(version, require_stable, group)).collect();
     let forbidden: Vec<_> = groups.iter_mut().map(|it| take_forbidden(view, version, it)).collect();
     let subrequests = groups.into_iter().map(|group| {
         let id = group.group_id.clone();
-        (id, group::Fetch { version, require_stable, group })
+        (id, group::FetchOffsets { version, require_stable, group })
     });
-    let respond = move |view: &View<'_>, answers: Responses<group::Fetch>| {
+    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<group::FetchOffsets>| {
         let groups = unheard.into_iter().zip(answers).map(|(group, answer)| match answer {
             // Version 1 has no group-level error code, so each partition gets the error.
             Ok(told) if version == 1 => match told.error_code {
@@ -50,13 +50,13 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) 
         let groups = groups.zip(forbidden).map(|(it, forbidden)| merge(view, it, forbidden));
         response(version, groups.collect())
     };
-    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
 }
 
 /// Takes the topics that the client may not describe out of a group's request, and returns their
 /// results. Returns `None` if the request is for all topics.
 fn take_forbidden(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     version: i16,
     group: &mut OffsetFetchRequestGroup,
 ) -> Option<Vec<OffsetFetchResponseTopics>> {
@@ -73,7 +73,7 @@ fn take_forbidden(
 
 /// Adds the `forbidden` topics to a group's result. A result for all topics is filtered instead.
 fn merge(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     mut group: OffsetFetchResponseGroup,
     forbidden: Option<Vec<OffsetFetchResponseTopics>>,
 ) -> OffsetFetchResponseGroup {
@@ -116,16 +116,16 @@ fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
 }
 
 /// The parts of a group's request that a refusal repeats.
-struct Asked {
+struct RequestedOffsets {
     group_id: String,
     /// Empty if no refusal of this request names its partitions.
     topics: Vec<OffsetFetchRequestTopics>,
 }
 
-impl Asked {
-    fn of(version: i16, require_stable: bool, group: &OffsetFetchRequestGroup) -> Asked {
+impl RequestedOffsets {
+    fn of(version: i16, require_stable: bool, group: &OffsetFetchRequestGroup) -> RequestedOffsets {
         let topics = if version == 1 || require_stable { group.topics.clone() } else { None };
-        Asked { group_id: group.group_id.clone(), topics: topics.unwrap_or_default() }
+        RequestedOffsets { group_id: group.group_id.clone(), topics: topics.unwrap_or_default() }
     }
 
     /// The result for a group whose coordinator could not answer.

@@ -5,7 +5,7 @@
 //! `wire/PROTOCOL.md`). The current leader epoch is checked first (rule 51). The replica id is
 //! ignored.
 
-use ringlog_metadata::access::Operation::{ClusterAction, Describe};
+use ringlog_metadata::access::AclOperation::{ClusterAction, Describe};
 use ringlog_metadata::access::Resource;
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_wire::api::offset_for_leader_epoch::{
@@ -14,16 +14,16 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::partitions::{FindEpochEnd, Operations, Results};
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::partitions::{FindEpochEnd, PartitionOperationList, Results};
 
 /// Answers an OffsetForLeaderEpoch request.
 pub fn handle(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     body: OffsetForLeaderEpochRequest,
-) -> Outcome {
-    let mut subrequests = Operations::new();
+) -> HandlerOutcome {
+    let mut subrequests = PartitionOperationList::new();
     let view = view.lifted_by(ClusterAction).unwrap_or(*view);
     for topic in &body.topics {
         let metadata = view.open(Describe, Resource::topic(&topic.topic));

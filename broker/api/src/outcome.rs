@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringlog_config::InvalidValue;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::Principal;
-use ringlog_metrics::status::Findings;
+use ringlog_metrics::status::HealthFindings;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
@@ -19,7 +19,7 @@ use crate::describe_share_group_offsets::ShareOffsetsCall;
 use crate::forward::AutoCreation;
 use crate::metadata_cache::MetadataCache;
 use crate::partitions::{
-    OffsetFound, OffsetLookup, Operations, PartitionOperation, PartitionRequests,
+    OffsetFound, OffsetLookup, PartitionOperationList, PartitionOperation, PartitionRequests,
     PartitionResponses, Results,
 };
 use crate::request::{ELEMENTS_MAX, EncodedResponse, PARTITIONS_MAX, Request};
@@ -35,7 +35,7 @@ pub type CoordinatorResponses = Vec<Result<ringlog_coordinators::CoordinatorResp
 pub type Check = Box<dyn FnOnce() -> Result<(), InvalidValue> + Send>;
 
 /// The result of a handler.
-pub enum Outcome {
+pub enum HandlerOutcome {
     /// Send this reply.
     Respond(EncodedResponse<Slice>),
     /// Send this reply, and then have these topics created.
@@ -56,9 +56,9 @@ pub enum Outcome {
     /// Read the offsets and the lag of share groups.
     ReadShareOffsets(ShareOffsetsCall),
     /// Send a request to the active controller.
-    Forward(Box<Wrapped>, AfterForward),
+    Forward(Box<EnvelopedRequest>, AfterForward),
     /// Find out what `/health` says, which needs all shards.
-    Diagnose(Respond<Findings>),
+    Diagnose(Respond<HealthFindings>),
     /// Take an unused producer id.
     TakeProducerId(Respond<Result<i64, ErrorCode>>),
 }
@@ -70,14 +70,14 @@ pub struct CoordinatorCall {
     pub subrequests:
         Vec<(Result<TopicPartition, ErrorCode>, ringlog_coordinators::CoordinatorRequest)>,
     /// How the call's memory is bounded.
-    pub weight: Weight,
+    pub weight: CallWeight,
     /// Makes the reply.
     pub respond: Respond<CoordinatorResponses>,
 }
 
 /// How much memory and time a [`CoordinatorCall`] can use, which decides how it is limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Weight {
+pub enum CallWeight {
     /// The requests and responses are small and need no limit.
     Light,
     /// Each response may be large, because it describes a whole group or transaction.
@@ -86,7 +86,7 @@ pub enum Weight {
     Listing(usize),
     /// A commit holds this many bytes while its offsets wait for the disk.
     Commit(usize),
-    /// Like [`Weight::Commit`], and each of many entries may keep its coordinator busy for
+    /// Like [`CallWeight::Commit`], and each of many entries may keep its coordinator busy for
     /// milliseconds.
     SlowCommit(usize),
 }
@@ -100,7 +100,7 @@ pub struct PartitionCall {
 }
 
 /// A request for the active controller, in its envelope.
-pub struct Wrapped {
+pub struct EnvelopedRequest {
     /// The request, with its client's principal and address.
     pub envelope: EnvelopeRequest,
     /// The client, whose share of the queue the request uses.
@@ -112,7 +112,7 @@ pub struct Wrapped {
     pub is_optional: bool,
     /// A request that the broker sends under its own principal, in place of the envelope.
     pub own: Option<CreateTopicsRequest>,
-    /// What must pass before the request is forwarded. Otherwise it is [`Failure::Invalid`].
+    /// What must pass before the request is forwarded. Otherwise it is [`ForwardFailure::Invalid`].
     pub check: Option<Check>,
     /// The approximate bytes of memory that the request holds while it waits.
     pub bytes: usize,
@@ -120,7 +120,7 @@ pub struct Wrapped {
 
 /// Why a forwarded request has no response from the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum ForwardFailure {
     /// The request has failed its [`Check`] for this reason, so the controller has not seen it.
     Invalid(String),
     /// No active controller could be reached in time, so none has seen the request.
@@ -138,7 +138,7 @@ pub enum Failure {
 /// Decides what a client gets, from the envelope that was forwarded and the controller's response
 /// with its header.
 pub type AfterForward =
-    Box<dyn FnOnce(&MetadataCache, &EnvelopeRequest, Result<Vec<u8>, Failure>) -> Outcome>;
+    Box<dyn FnOnce(&MetadataCache, &EnvelopeRequest, Result<Vec<u8>, ForwardFailure>) -> HandlerOutcome>;
 
 /// Why a request is not run, and ends its connection. `api` is the name of the request's API.
 #[allow(missing_docs, reason = "each variant has its text")]
@@ -164,36 +164,36 @@ impl BadRequest {
     }
 }
 
-impl From<BadRequest> for Outcome {
-    fn from(why: BadRequest) -> Outcome {
+impl From<BadRequest> for HandlerOutcome {
+    fn from(why: BadRequest) -> HandlerOutcome {
         if why.is_too_large() {
-            Outcome::TooLarge(why.to_string())
+            HandlerOutcome::TooLarge(why.to_string())
         } else {
-            Outcome::Close(why.to_string())
+            HandlerOutcome::Close(why.to_string())
         }
     }
 }
 
-impl Outcome {
+impl HandlerOutcome {
     /// A request whose body cannot be read ends its connection, as in Kafka.
-    pub fn malformed(api: &Api, error: DecodeError) -> Outcome {
+    pub fn malformed(api: &Api, error: DecodeError) -> HandlerOutcome {
         BadRequest::Malformed { api: api.name, error }.into()
     }
 
     /// A request with more than [`ELEMENTS_MAX`] elements ends its connection.
-    pub fn too_many_elements(api: &Api) -> Outcome {
+    pub fn too_many_elements(api: &Api) -> HandlerOutcome {
         BadRequest::TooManyElements { api: api.name }.into()
     }
 
     /// A request with more than [`PARTITIONS_MAX`] partitions ends its connection.
-    pub fn too_many_partitions(api: &Api) -> Outcome {
-        Outcome::TooLarge(format!("{} names more than {PARTITIONS_MAX} partitions", api.name))
+    pub fn too_many_partitions(api: &Api) -> HandlerOutcome {
+        HandlerOutcome::TooLarge(format!("{} names more than {PARTITIONS_MAX} partitions", api.name))
     }
 }
 
 impl Request<'_> {
     /// Decodes the request body and replies at once with the response that `respond` builds.
-    pub fn answer<Q: Message, R: Message>(&self, respond: impl FnOnce(Q) -> R) -> Outcome {
+    pub fn answer<Q: Message, R: Message>(&self, respond: impl FnOnce(Q) -> R) -> HandlerOutcome {
         self.answer_bounded(|_| 0, respond)
     }
 
@@ -203,15 +203,15 @@ impl Request<'_> {
         &self,
         elements: impl FnOnce(&Q) -> usize,
         respond: impl FnOnce(Q) -> R,
-    ) -> Outcome {
+    ) -> HandlerOutcome {
         let body = match Q::read(self.version, self.body) {
             Ok(body) => body,
-            Err(error) => return Outcome::malformed(self.api, error),
+            Err(error) => return HandlerOutcome::malformed(self.api, error),
         };
         if elements(&body) > ELEMENTS_MAX {
-            return Outcome::too_many_elements(self.api);
+            return HandlerOutcome::too_many_elements(self.api);
         }
-        Outcome::Respond(self.response_target().answer(&respond(body)))
+        HandlerOutcome::Respond(self.response_target().answer(&respond(body)))
     }
 
     /// Wraps `respond`, which builds a response from results, so that the response is framed as the
@@ -225,11 +225,11 @@ impl Request<'_> {
     /// results.
     pub fn call_partitions<Q: PartitionOperation, R: Message>(
         &self,
-        subrequests: Operations<Q>,
+        subrequests: PartitionOperationList<Q>,
         respond: impl FnOnce(Results<Q>) -> R + 'static,
-    ) -> Outcome {
+    ) -> HandlerOutcome {
         if subrequests.untyped.len() > PARTITIONS_MAX {
-            return Outcome::too_many_partitions(self.api);
+            return HandlerOutcome::too_many_partitions(self.api);
         }
         self.call_partitions_unlimited(subrequests, respond)
     }
@@ -237,12 +237,12 @@ impl Request<'_> {
     /// Like [`Request::call_partitions`], for a request that may concern all partitions.
     pub fn call_partitions_unlimited<Q: PartitionOperation, R: Message>(
         &self,
-        subrequests: Operations<Q>,
+        subrequests: PartitionOperationList<Q>,
         respond: impl FnOnce(Results<Q>) -> R + 'static,
-    ) -> Outcome {
+    ) -> HandlerOutcome {
         let respond = self.respond(|answers: PartitionResponses| {
             respond(answers.into_iter().map(|answer| answer.map(Q::response)).collect())
         });
-        Outcome::CallPartitions(PartitionCall { subrequests: subrequests.untyped, respond })
+        HandlerOutcome::CallPartitions(PartitionCall { subrequests: subrequests.untyped, respond })
     }
 }

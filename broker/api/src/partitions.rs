@@ -3,11 +3,11 @@
 use std::marker::PhantomData;
 
 use ringlog_coordinators::txn::settle::Fingerprint;
-use ringlog_metadata::{Isolation, TopicPartition};
-use ringlog_partition::datadir::assignments::Extent;
+use ringlog_metadata::{IsolationLevel, TopicPartition};
+use ringlog_partition::datadir::assignments::LogExtent;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::epochs::EpochEnd;
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 
@@ -64,7 +64,7 @@ operations! {
     FindEpochEnd => Option<EpochEnd>,
     DeleteRecords => i64,
     ListProducers => Vec<ProducerState>,
-    MeasureSize => Extent,
+    MeasureSize => LogExtent,
     WriteMarker => Option<Fingerprint>,
 }
 
@@ -98,7 +98,7 @@ pub struct MeasureSize;
 #[derive(Clone, Copy, Debug)]
 pub struct WriteMarker {
     /// The marker.
-    pub marker: Marker,
+    pub marker: TxnMarker,
     /// The transaction version.
     pub version: i8,
     /// Who asks for the marker.
@@ -128,14 +128,14 @@ pub type PartitionResponses = Vec<Result<PartitionResponse, ErrorCode>>;
 pub type Results<Q> = Vec<Result<<Q as PartitionOperation>::Response, ErrorCode>>;
 
 /// The operations that a handler sends to partitions. All have the type `Q`.
-pub struct Operations<Q> {
+pub struct PartitionOperationList<Q> {
     pub(crate) untyped: PartitionRequests,
     operation: PhantomData<Q>,
 }
 
-impl<Q: PartitionOperation> Operations<Q> {
-    pub(crate) fn new() -> Operations<Q> {
-        Operations { untyped: Vec::new(), operation: PhantomData }
+impl<Q: PartitionOperation> PartitionOperationList<Q> {
+    pub(crate) fn new() -> PartitionOperationList<Q> {
+        PartitionOperationList { untyped: Vec::new(), operation: PhantomData }
     }
 
     /// Adds an operation. If looking its partition up has failed, that error becomes its result.
@@ -164,7 +164,7 @@ pub struct OffsetLookup {
     /// A time in milliseconds, or one of Kafka's special values below 0.
     pub timestamp: i64,
     /// The isolation level, which limits the offsets that may be returned.
-    pub isolation: Isolation,
+    pub isolation: IsolationLevel,
     /// Whether a follower answers too. Its latest offset is the end of its log, with the epoch of
     /// its last record.
     pub is_for_any_replica: bool,

@@ -11,7 +11,7 @@ use std::hash::BuildHasher;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::codec::{ELEMENT_WEIGHT, REQUEST_ELEMENTS_MAX};
-use ringlog_wire::message::{Form, Wire};
+use ringlog_wire::message::{FieldEncoding, Wire};
 use ringlog_wire::{DecodeError, ErrorCode, Reader, Writer, frame, header};
 
 use crate::request::{EncodedResponse, Request, ResponseTarget};
@@ -29,7 +29,7 @@ const TAIL_BYTES_MAX: usize = 1 << 10;
 
 /// Where the requests and the responses of an API have their list.
 #[derive(Clone, Copy, Debug)]
-pub struct List {
+pub struct ListLayout {
     key: i16,
     /// The first version that has this layout.
     version_min: i16,
@@ -39,12 +39,12 @@ pub struct List {
     piece_entries: usize,
     /// Whether a response has an error code and a message between its throttle time and its list.
     has_error: bool,
-    skip_entry: fn(Form, &mut Reader<'_>) -> Result<(), DecodeError>,
+    skip_entry: fn(FieldEncoding, &mut Reader<'_>) -> Result<(), DecodeError>,
 }
 
 /// The usual layout, for requests that begin with a list of `E`.
-const fn list<E: Wire>(api: Api, version_min: i16) -> List {
-    List {
+const fn list<E: Wire>(api: Api, version_min: i16) -> ListLayout {
+    ListLayout {
         key: api.key,
         version_min,
         head_bytes: 0,
@@ -55,7 +55,7 @@ const fn list<E: Wire>(api: Api, version_min: i16) -> List {
 }
 
 /// The APIs whose requests can be long. Their responses must end with the list.
-const LISTS: &[List] = {
+const LISTS: &[ListLayout] = {
     use wire::{
         alter_configs, describe_configs, describe_producers,
         describe_share_group_offsets as share_offsets, incremental_alter_configs as incremental,
@@ -73,13 +73,13 @@ const LISTS: &[List] = {
         list::<incremental::AlterConfigsResource>(incremental::API, 0),
         list::<offset_fetch::OffsetFetchRequestGroup>(offset_fetch::API, 8),
         list::<share_offsets::DescribeShareGroupOffsetsRequestGroup>(share_offsets::API, 0),
-        List { head_bytes: 1, ..list::<String>(wire::find_coordinator::API, 4) },
-        List { head_bytes: 5, ..list::<list_offsets::ListOffsetsTopic>(list_offsets::API, 2) },
-        List {
+        ListLayout { head_bytes: 1, ..list::<String>(wire::find_coordinator::API, 4) },
+        ListLayout { head_bytes: 5, ..list::<list_offsets::ListOffsetsTopic>(list_offsets::API, 2) },
+        ListLayout {
             piece_entries: DESCRIBED_RESOURCES_MAX,
             ..list::<describe_configs::DescribeConfigsResource>(describe_configs::API, 0)
         },
-        List {
+        ListLayout {
             head_bytes: 4,
             has_error: true,
             ..list::<moves::ListPartitionReassignmentsTopics>(moves::API, 0)
@@ -90,9 +90,9 @@ const LISTS: &[List] = {
 /// The most resources whose settings one turn describes.
 pub const DESCRIBED_RESOURCES_MAX: usize = 128;
 
-impl List {
+impl ListLayout {
     /// The list of an API, if its requests can be long.
-    pub const fn of(api: &Api) -> Option<&'static List> {
+    pub const fn of(api: &Api) -> Option<&'static ListLayout> {
         let mut rest = LISTS;
         while let [list, others @ ..] = rest {
             if list.key == api.key {
@@ -123,15 +123,15 @@ impl List {
 
 /// Consecutive entries of a list.
 #[derive(Default)]
-struct Entries {
+struct ListEntries {
     count: usize,
     encoded: Vec<u8>,
 }
 
 /// A long request. All of it is read before its first piece runs, so a malformed one does nothing.
-pub struct Cutter {
-    list: &'static List,
-    form: Form,
+pub struct RequestSplitter {
+    list: &'static ListLayout,
+    form: FieldEncoding,
     body: Vec<u8>,
     /// How many bytes of `body` have been read, and how many entries follow them.
     position: usize,
@@ -139,17 +139,17 @@ pub struct Cutter {
     elements: usize,
     /// The hashes of the entries so far, under this set's own secret key.
     seen: HashSet<u64>,
-    pieces: VecDeque<Entries>,
+    pieces: VecDeque<ListEntries>,
 }
 
-impl Cutter {
-    /// Copies a request for which [`List::is_long`] holds.
-    pub fn new(list: &'static List, request: &Request<'_>) -> Cutter {
+impl RequestSplitter {
+    /// Copies a request for which [`ListLayout::is_long`] holds.
+    pub fn new(list: &'static ListLayout, request: &Request<'_>) -> RequestSplitter {
         let (unread, position) = list.open(request).expect("a long request has a list");
         let flexible = request.api.is_flexible(request.version);
-        Cutter {
+        RequestSplitter {
             list,
-            form: Form { version: request.version, flexible, nullable: false },
+            form: FieldEncoding { version: request.version, flexible, nullable: false },
             body: request.body.to_vec(),
             position,
             unread,
@@ -178,7 +178,7 @@ impl Cutter {
 
     fn read_piece(&mut self) -> Result<(), DecodeError> {
         let mut input = Reader::limited(&self.body[self.position..], REQUEST_ELEMENTS_MAX);
-        let mut piece = Entries::default();
+        let mut piece = ListEntries::default();
         let end = self.position + PIECE_BYTES;
         let unread_after = self.unread.saturating_sub(self.list.piece_entries);
         while self.unread > unread_after && self.position < end {
@@ -206,7 +206,7 @@ impl Cutter {
 
 /// The response to a long request, as far as it is known.
 #[derive(Default)]
-pub struct Joiner {
+pub struct ResponseJoiner {
     frame: Vec<u8>,
     /// The bytes of `frame` that hold the number of results.
     count_at: std::ops::Range<usize>,
@@ -214,13 +214,13 @@ pub struct Joiner {
     errors: Vec<ErrorCode>,
 }
 
-impl Joiner {
+impl ResponseJoiner {
     /// Adds the reply to the latest piece of `request`. Returns the client's reply if that piece
     /// was the last, or has failed as a whole.
     pub fn add(
         &mut self,
         to: ResponseTarget,
-        request: &Cutter,
+        request: &RequestSplitter,
         mut reply: EncodedResponse<Slice>,
     ) -> Option<EncodedResponse<Slice>> {
         let flexible = request.form.flexible;
@@ -243,7 +243,7 @@ impl Joiner {
         if !request.pieces.is_empty() {
             return None;
         }
-        let Joiner { frame: mut bytes, count_at, count, errors } = std::mem::take(self);
+        let ResponseJoiner { frame: mut bytes, count_at, count, errors } = std::mem::take(self);
         let mut encoded_count = Vec::new();
         encoded_count.put_count(flexible, Some(count));
         bytes.splice(count_at, encoded_count);
@@ -259,7 +259,7 @@ impl Joiner {
 }
 
 /// A reader at the list in the frame of a response. `None` if the request has failed as a whole.
-fn results_in<'a>(to: ResponseTarget, list: &List, response: &'a [u8]) -> Option<Reader<'a>> {
+fn results_in<'a>(to: ResponseTarget, list: &ListLayout, response: &'a [u8]) -> Option<Reader<'a>> {
     let response = response.get(frame::SIZE_BYTES..)?;
     let (_, body) = header::parse_response(to.api, to.version, response).ok()?;
     let mut input = Reader::new(body);

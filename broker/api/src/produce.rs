@@ -5,15 +5,15 @@
 
 use std::sync::Arc;
 
-use ringlog_metadata::access::{Operation, Resource};
+use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_partition::replica::{Acks, TopicName};
 use ringlog_partition::validate::ProduceError;
 use ringlog_wire::api::produce::{PartitionResult, RecordError, RequestView, ResponseWriter};
 use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, PARTITIONS_MAX, Request, ResponseTarget};
-use crate::guard::{Guard, message_of};
+use super::{MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, ResponseTarget};
+use crate::guard::{AccessGuard, message_of};
 
 /// The most record errors that one response lists, over all batches. An error entry can be larger
 /// than the record that caused it.
@@ -21,7 +21,7 @@ pub const RECORD_ERRORS_MAX: usize = 1000;
 
 /// One partition's part of the reply.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct ProduceResponseEntry {
     /// The partition's index.
     pub index: i32,
     /// Why the batch was not appended, if it was not.
@@ -39,10 +39,10 @@ pub struct Entry {
     pub done: bool,
 }
 
-impl Entry {
+impl ProduceResponseEntry {
     /// Refused with a code.
-    pub fn refused(index: i32, error: ErrorCode) -> Entry {
-        Entry {
+    pub fn refused(index: i32, error: ErrorCode) -> ProduceResponseEntry {
+        ProduceResponseEntry {
             index,
             error,
             refusal: None,
@@ -55,19 +55,19 @@ impl Entry {
     }
 
     /// Refused with a code and a message.
-    pub fn refused_for(index: i32, refusal: ProduceError) -> Entry {
+    pub fn refused_for(index: i32, refusal: ProduceError) -> ProduceResponseEntry {
         let error = refusal.code;
-        Entry { refusal: Some(Box::new(refusal)), ..Entry::refused(index, error) }
+        ProduceResponseEntry { refusal: Some(Box::new(refusal)), ..ProduceResponseEntry::refused(index, error) }
     }
 
     /// Not acknowledged yet.
-    pub fn waiting(index: i32) -> Entry {
-        Entry { done: false, ..Entry::refused(index, ErrorCode::None) }
+    pub fn waiting(index: i32) -> ProduceResponseEntry {
+        ProduceResponseEntry { done: false, ..ProduceResponseEntry::refused(index, ErrorCode::None) }
     }
 
     /// An entry that was accepted with acks = 0.
-    pub fn done(index: i32) -> Entry {
-        Entry::refused(index, ErrorCode::None)
+    pub fn done(index: i32) -> ProduceResponseEntry {
+        ProduceResponseEntry::refused(index, ErrorCode::None)
     }
 }
 
@@ -75,11 +75,11 @@ impl Entry {
 ///
 /// # Errors
 /// An outcome that closes the connection, if the request is malformed or too large.
-pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, Outcome> {
+pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, HandlerOutcome> {
     let view = RequestView::parse(request.version, request.body)
-        .map_err(|error| Outcome::malformed(request.api, error))?;
+        .map_err(|error| HandlerOutcome::malformed(request.api, error))?;
     if view.topics().map(|topic| 1 + topic.partitions().len()).sum::<usize>() > PARTITIONS_MAX {
-        return Err(Outcome::too_many_partitions(request.api));
+        return Err(HandlerOutcome::too_many_partitions(request.api));
     }
     Ok(view)
 }
@@ -105,15 +105,15 @@ pub fn refuse_all(view: &RequestView<'_>) -> Option<ProduceError> {
 /// Whether a client may write to the coordinators' topics, as Kafka's own tools do (rule 24 of
 /// `wire/PROTOCOL.md`). Those records decide every group's offsets, and any client can choose its
 /// id, so it also needs Alter on the cluster.
-pub fn may_write_internal(guard: &Guard<'_>, client_id: Option<&str>) -> bool {
-    client_id == Some("__admin_client") && guard.allows(Operation::Alter, Resource::CLUSTER)
+pub fn may_write_internal(guard: &AccessGuard<'_>, client_id: Option<&str>) -> bool {
+    client_id == Some("__admin_client") && guard.allows(AclOperation::Alter, Resource::CLUSTER)
 }
 
 /// Refuses transactional records that lack a transactional id or the right to it, or come from
 /// several producers.
 /// In Kafka: `KafkaApis.handleProduceRequest`, `ReplicaManager.handleProduceAppend`.
 pub fn refuse_transaction(
-    guard: &Guard<'_>,
+    guard: &AccessGuard<'_>,
     view: &RequestView<'_>,
     landed: Option<&[u8]>,
 ) -> Option<ProduceError> {
@@ -124,7 +124,7 @@ pub fn refuse_transaction(
         return Some(ProduceError::new(ErrorCode::TransactionalIdAuthorizationFailed, why));
     }
     if let Some(id) = view.transactional_id().filter(|_| is_transactional)
-        && let Err(code) = guard.check(Operation::Write, Resource::transactional_id(id))
+        && let Err(code) = guard.check(AclOperation::Write, Resource::transactional_id(id))
     {
         return Some(ProduceError::new(code, message_of(code)));
     }
@@ -164,7 +164,7 @@ pub fn reply(
     metadata: &MetadataCache,
     to: ResponseTarget,
     topics: &[(Arc<TopicName>, usize)],
-    entries: &[Entry],
+    entries: &[ProduceResponseEntry],
 ) -> Vec<u8> {
     let version = to.version;
     let mut leaders = Vec::new();

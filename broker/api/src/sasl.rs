@@ -8,8 +8,8 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use ringlog_wire::api::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 
-use super::{Outcome, Request};
-use crate::controller::{Call, ControllerOutcome, Handled};
+use super::{HandlerOutcome, Request};
+use crate::controller::{ControllerCall, ControllerOutcome, Handled};
 
 fn no_handshake() -> SaslHandshakeResponse {
     SaslHandshakeResponse { error_code: ErrorCode::IllegalSaslState, mechanisms: Vec::new() }
@@ -26,19 +26,19 @@ fn no_exchange() -> SaslAuthenticateResponse {
 }
 
 /// Answers a SaslHandshake request.
-pub fn handshake(request: &Request<'_>) -> Outcome {
+pub fn handshake(request: &Request<'_>) -> HandlerOutcome {
     request.answer(|_: SaslHandshakeRequest| no_handshake())
 }
 
 /// Answers a SaslAuthenticate request.
-pub fn authenticate(request: &Request<'_>) -> Outcome {
+pub fn authenticate(request: &Request<'_>) -> HandlerOutcome {
     request.answer(|_: SaslAuthenticateRequest| no_exchange())
 }
 
-pub(crate) fn handshake_on_controller(_: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn handshake_on_controller(_: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     Ok(ControllerOutcome::Now(request.response_target().answer(&no_handshake()).bytes))
 }
 
-pub(crate) fn authenticate_on_controller(_: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn authenticate_on_controller(_: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     Ok(ControllerOutcome::Now(request.response_target().answer(&no_exchange()).bytes))
 }

@@ -14,13 +14,13 @@ use ringlog_wire::api::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResult,
 };
 
-use super::{MetadataCache, Outcome, Request, forward, screens};
-use crate::controller::{Call, Handled};
+use super::{MetadataCache, HandlerOutcome, Request, forward, screens};
+use crate::controller::{ControllerCall, Handled};
 use crate::right;
-use crate::right::Screened;
+use crate::right::AuthorizedPart;
 
 /// Answers a DescribeUserScramCredentials request, with one result for each user.
-pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     let count =
         |body: &DescribeUserScramCredentialsRequest| body.users.as_ref().map_or(0, Vec::len);
     let security = &metadata.image.security;
@@ -57,7 +57,7 @@ pub fn forward(
     metadata: &MetadataCache,
     request: &Request<'_>,
     mut body: AlterUserScramCredentialsRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let users = NodeUsers { own: metadata.config.cluster.scram_users(), ..NodeUsers::default() };
     let refused = users.take_refused(&mut body);
     if refused.is_empty() {
@@ -65,14 +65,14 @@ pub fn forward(
     }
     let add_refused = |it: &mut AlterUserScramCredentialsResponse| it.results.extend(refused);
     match screens::screened(request, &body, add_refused) {
-        Ok(Screened { body, complete }) => {
+        Ok(AuthorizedPart { body, complete }) => {
             right::completed(forward::handle(&Request { body: &body, ..*request }), complete)
         }
-        Err(error) => Outcome::malformed(request.api, error),
+        Err(error) => HandlerOutcome::malformed(request.api, error),
     }
 }
 
-pub(crate) fn alter(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn alter(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let nodes = (call.node_users)();
     call.administer(request, |it, now_ms, asked, out| it.alter_users(now_ms, asked, nodes, out))
 }

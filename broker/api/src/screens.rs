@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use ringlog_metadata::Image;
-use ringlog_metadata::access::Operation::{
+use ringlog_metadata::MetadataImage;
+use ringlog_metadata::access::AclOperation::{
     Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs,
 };
 use ringlog_metadata::access::Resource;
@@ -28,10 +28,10 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{DecodeError, ErrorCode, Uuid, frame, header};
 
 use crate::Request;
-use crate::guard::{Guard, message_of};
-use crate::right::Screened;
+use crate::guard::{AccessGuard, message_of};
+use crate::right::AuthorizedPart;
 
-type Screening = Result<Screened, DecodeError>;
+type Screening = Result<AuthorizedPart, DecodeError>;
 
 const REFUSED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
@@ -54,7 +54,7 @@ pub(crate) fn screened<R: Message>(
         complete(&mut response);
         to.answer(&response)
     };
-    Ok(Screened { body, complete: Box::new(complete) })
+    Ok(AuthorizedPart { body, complete: Box::new(complete) })
 }
 
 /// Takes the topics that are not allowed out of `topics`, and returns each of their names once.
@@ -69,7 +69,7 @@ fn take_refused<T>(
 }
 
 /// Screens CreateTopics. The response describes a new topic only to a client with DescribeConfigs.
-pub fn create_topics(guard: &Guard<'_>, _: &Image, request: &Request<'_>) -> Screening {
+pub fn create_topics(guard: &AccessGuard<'_>, _: &MetadataImage, request: &Request<'_>) -> Screening {
     let mut body = CreateTopicsRequest::read(request.version, request.body)?;
     let may_create = |name: &str| guard.check_topic_or_cluster(Create, name).is_ok();
     let refused = take_refused(&mut body.topics, |it| &it.name, may_create);
@@ -94,7 +94,7 @@ pub fn create_topics(guard: &Guard<'_>, _: &Image, request: &Request<'_>) -> Scr
 }
 
 /// Screens CreatePartitions.
-pub fn create_partitions(guard: &Guard<'_>, _: &Image, request: &Request<'_>) -> Screening {
+pub fn create_partitions(guard: &AccessGuard<'_>, _: &MetadataImage, request: &Request<'_>) -> Screening {
     let mut body = CreatePartitionsRequest::read(request.version, request.body)?;
     let may_alter = |name: &str| guard.check(Alter, Resource::topic(name)).is_ok();
     let refused = take_refused(&mut body.topics, |it| &it.name, may_alter);
@@ -107,7 +107,7 @@ pub fn create_partitions(guard: &Guard<'_>, _: &Image, request: &Request<'_>) ->
 
 /// Screens DeleteTopics. Only a client with Describe learns whether a name exists, or which name
 /// an id has.
-pub fn delete_topics(guard: &Guard<'_>, image: &Image, request: &Request<'_>) -> Screening {
+pub fn delete_topics(guard: &AccessGuard<'_>, image: &MetadataImage, request: &Request<'_>) -> Screening {
     let mut body = DeleteTopicsRequest::read(request.version, request.body)?;
     let may_delete_all = guard.allows(Delete, Resource::CLUSTER);
     let guard = if may_delete_all { guard.lifted() } else { *guard };
@@ -164,7 +164,7 @@ pub fn of_settings(resource_type: i8, name: &str) -> Resource<'_> {
 macro_rules! settings_screen {
     ($(#[$doc:meta])* $name:ident, $request:ty, $response:ty, $module:ident) => {
         $(#[$doc])*
-        pub fn $name(guard: &Guard<'_>, _: &Image, request: &Request<'_>) -> Screening {
+        pub fn $name(guard: &AccessGuard<'_>, _: &MetadataImage, request: &Request<'_>) -> Screening {
             let mut body = <$request>::read(request.version, request.body)?;
             let mut refused = Vec::new();
             body.resources.retain(|it| {

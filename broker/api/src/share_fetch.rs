@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_coordinators::share::partition::{Acknowledgement, Acquired, Demand, Refusal, Verdict};
+use ringlog_coordinators::share::partition::{Acknowledgement, AcquiredOffsets, FetchDemand, Refusal, AcknowledgeType};
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::access::{Operation, Resource};
+use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::leader::{LeaderIdAndEpoch, NodeEndpoint};
@@ -23,8 +23,8 @@ use ringlog_wire::api::share_fetch::{
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame, header};
 
-use super::{EncodedResponse, MetadataCache, Outcome, PARTITIONS_MAX, Request, ResponseTarget};
-use crate::guard::{Guard, message_of};
+use super::{EncodedResponse, MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, ResponseTarget};
+use crate::guard::{AccessGuard, message_of};
 
 /// The most acknowledge types in one request. Each can become a range that takes 24 bytes.
 const ACKNOWLEDGE_TYPES_MAX: usize = 1_000_000;
@@ -35,7 +35,7 @@ const MEMBER_ID_CHARACTERS_MAX: usize = 36;
 #[derive(Clone, Copy, Debug)]
 pub struct FetchBudget {
     /// The records that it still takes.
-    pub demand: Demand,
+    pub demand: FetchDemand,
     /// The bytes that it still takes. Its first batch may be larger.
     pub bytes_left: usize,
     /// The bytes for which it still waits.
@@ -111,14 +111,14 @@ pub struct ShareResult {
     /// Whole batches.
     pub slices: Vec<Slice>,
     /// The offsets in them that the member has acquired.
-    pub acquired: Vec<Acquired>,
+    pub acquired: Vec<AcquiredOffsets>,
 }
 
 /// Parses a request, and checks all that does not depend on its session.
 ///
 /// # Errors
 /// The reply, or the end of the connection for a request that is malformed or too large.
-pub fn parse(metadata: &MetadataCache, request: &Request<'_>) -> Result<ShareRequest, Outcome> {
+pub fn parse(metadata: &MetadataCache, request: &Request<'_>) -> Result<ShareRequest, HandlerOutcome> {
     let is_fetch = *request.api == share_fetch::API;
     let version = request.version;
     let body = if is_fetch {
@@ -126,12 +126,12 @@ pub fn parse(metadata: &MetadataCache, request: &Request<'_>) -> Result<ShareReq
     } else {
         ShareAcknowledgeRequest::read(version, request.body).map(as_fetch)
     };
-    let body = body.map_err(|error| Outcome::malformed(request.api, error))?;
+    let body = body.map_err(|error| HandlerOutcome::malformed(request.api, error))?;
     if is_too_large(&body) {
-        return Err(Outcome::too_many_partitions(request.api));
+        return Err(HandlerOutcome::too_many_partitions(request.api));
     }
     check(metadata, request, &body).map_err(|(code, message)| {
-        Outcome::Respond(refuse(request.response_target(), code, message))
+        HandlerOutcome::Respond(refuse(request.response_target(), code, message))
     })?;
     let at_least_0 = |number: i32| usize::try_from(number).unwrap_or(0);
     let bytes_left =
@@ -141,7 +141,7 @@ pub fn parse(metadata: &MetadataCache, request: &Request<'_>) -> Result<ShareReq
     let range_records =
         if is_exact || body.batch_size <= 0 { i64::MAX } else { body.batch_size.into() };
     let budget = FetchBudget {
-        demand: Demand { records: body.max_records.into(), is_exact, range_records },
+        demand: FetchDemand { records: body.max_records.into(), is_exact, range_records },
         bytes_left,
         bytes_missing: if body.max_wait_ms > 0 { at_least_0(body.min_bytes) } else { 0 },
         has_records: false,
@@ -194,7 +194,7 @@ fn check(
         return Err((ErrorCode::UnsupportedVersion, "The feature share.version is disabled."));
     }
     let Some(group) = &body.group_id else { return invalid("The group id is null.") };
-    let allowed = metadata.policy().guard(request).check(Operation::Read, Resource::group(group));
+    let allowed = metadata.policy().guard(request).check(AclOperation::Read, Resource::group(group));
     allowed.map_err(|code| (code, message_of(code)))?;
     let member = body.member_id.as_deref().unwrap_or_default();
     let limits = [body.max_bytes, body.min_bytes, body.max_records, body.max_wait_ms];
@@ -259,11 +259,11 @@ fn acknowledgements(
         }
         for same in types.chunk_by(|a, b| a == b) {
             let verdict = match same[0] {
-                share_acknowledge::ACK_GAP => Verdict::Gap,
-                share_acknowledge::ACK_ACCEPT => Verdict::Accept,
-                share_acknowledge::ACK_RELEASE => Verdict::Release,
-                share_acknowledge::ACK_REJECT => Verdict::Reject,
-                share_acknowledge::ACK_RENEW if may_renew => Verdict::Renew,
+                share_acknowledge::ACK_GAP => AcknowledgeType::Gap,
+                share_acknowledge::ACK_ACCEPT => AcknowledgeType::Accept,
+                share_acknowledge::ACK_RELEASE => AcknowledgeType::Release,
+                share_acknowledge::ACK_REJECT => AcknowledgeType::Reject,
+                share_acknowledge::ACK_RENEW if may_renew => AcknowledgeType::Renew,
                 _ => return invalid("The acknowledge type is unknown, or IsRenewAck is missing."),
             };
             let end = if types.len() == 1 { last + 1 } else { first + same.len() as i64 };
@@ -281,11 +281,11 @@ fn acknowledgements(
 /// UNKNOWN_TOPIC_ID, TOPIC_AUTHORIZATION_FAILED or UNKNOWN_TOPIC_OR_PARTITION.
 pub fn shard_of(
     metadata: &MetadataCache,
-    guard: &Guard<'_>,
+    guard: &AccessGuard<'_>,
     topic_partition: TopicPartition,
 ) -> Result<ShardId, ErrorCode> {
     let topic = metadata.topics.with_id(topic_partition.topic).ok_or(ErrorCode::UnknownTopicId)?;
-    guard.check(Operation::Read, Resource::topic(&topic.name.name))?;
+    guard.check(AclOperation::Read, Resource::topic(&topic.name.name))?;
     match topic.location(topic_partition.index).ok_or(ErrorCode::UnknownTopicOrPartition)? {
         PartitionLocation::OtherShard(shard) => Ok(shard),
         _ => Ok(metadata.shard),

@@ -1,42 +1,42 @@
 //! ShareGroupDescribe · key 77 · v1 (KIP-932)
 
 use ringlog_coordinators::group::share;
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_group_describe::{
     DescribedGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
 
-use super::{Outcome, Request, View};
-use crate::coordinators::{Responses, each_once};
-use crate::outcome::Weight;
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::coordinators::{TypedResponses, each_once};
+use crate::outcome::CallWeight;
 
 /// Answers a ShareGroupDescribe request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupDescribeRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ShareGroupDescribeRequest) -> HandlerOutcome {
     let ids = each_once(body.group_ids);
     let with_operations = body.include_authorized_operations;
     if !view.has_share_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = ShareGroupDescribeResponse { throttle_time_ms: 0, groups };
-        return Outcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
     }
     let subrequests = ids.clone().into_iter().map(|id| {
         let group_id = id.clone();
-        (id, share::Describe { group_id })
+        (id, share::DescribeShareGroup { group_id })
     });
-    let respond = move |view: &View<'_>, answers: Responses<share::Describe>| {
+    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<share::DescribeShareGroup>| {
         let groups = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
             Ok(group) => shown(view, group, with_operations),
             Err(code) => refused(id, code),
         });
         ShareGroupDescribeResponse { throttle_time_ms: 0, groups: groups.collect() }
     };
-    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
 }
 
 /// The group as the client may see it: not at all, if it is assigned a topic that is hidden.
-fn shown(view: &View<'_>, mut group: DescribedGroup, with_operations: bool) -> DescribedGroup {
+fn shown(view: &AuthorizedView<'_>, mut group: DescribedGroup, with_operations: bool) -> DescribedGroup {
     let allowed = (group.members.iter().flat_map(|it| &it.assignment.topic_partitions))
         .try_for_each(|it| view.guard.check(Describe, Resource::topic(&it.topic_name)));
     if let Err(code) = allowed {

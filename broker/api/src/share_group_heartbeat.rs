@@ -1,32 +1,32 @@
 //! ShareGroupHeartbeat · key 76 · v1 (KIP-932)
 
 use ringlog_coordinators::group::share;
-use ringlog_metadata::access::Operation::{Describe, Read};
+use ringlog_metadata::access::AclOperation::{Describe, Read};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 
 /// The length of the longest member id in UTF-16 units, as in Kafka: a UUID with its dashes.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 
 /// Answers a ShareGroupHeartbeat request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupHeartbeatRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ShareGroupHeartbeatRequest) -> HandlerOutcome {
     let refused = |error_code| ShareGroupHeartbeatResponse { error_code, ..Default::default() };
     if let Err(code) = check(view, &body) {
-        return Outcome::Respond(request.response_target().answer(&refused(code)));
+        return HandlerOutcome::Respond(request.response_target().answer(&refused(code)));
     }
     let id = body.group_id.clone();
     let client = request.client(view);
-    let subrequest = share::Heartbeat { client, request: body };
+    let subrequest = share::ShareHeartbeat { client, request: body };
     request
         .call_coordinator(view, Read, &id, subrequest, move |answer| answer.unwrap_or_else(refused))
 }
 
-fn check(view: &View<'_>, body: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCode> {
+fn check(view: &AuthorizedView<'_>, body: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCode> {
     if !view.has_share_groups() {
         return Err(ErrorCode::UnsupportedVersion);
     }

@@ -9,8 +9,8 @@ use ringlog_coordinators::group::share::StateResults;
 use ringlog_coordinators::group::{GroupError, share};
 use ringlog_coordinators::share::state::{NO_START_OFFSET, StateError};
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::access::Operation::{Delete, Read};
-use ringlog_metadata::access::{Operation, Resource};
+use ringlog_metadata::access::AclOperation::{Delete, Read};
+use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_wire::api::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition,
@@ -22,7 +22,7 @@ use ringlog_wire::api::delete_share_group_offsets::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{ELEMENTS_MAX, Outcome, PARTITIONS_MAX, Request, View};
+use super::{ELEMENTS_MAX, HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
 use crate::coordinators::each_once;
 use crate::guard::message_of;
 
@@ -45,7 +45,7 @@ fn code_and_message(result: Result<(), StateError>) -> (ErrorCode, Option<String
     result.map_or_else(|error| (error.code, error.message), |()| (ErrorCode::None, None))
 }
 
-fn check_group(view: &View<'_>, operation: Operation, id: &str) -> Result<(), StateError> {
+fn check_group(view: &AuthorizedView<'_>, operation: AclOperation, id: &str) -> Result<(), StateError> {
     if !view.has_share_groups() {
         return Err(explained(ErrorCode::UnsupportedVersion));
     }
@@ -54,7 +54,7 @@ fn check_group(view: &View<'_>, operation: Operation, id: &str) -> Result<(), St
 }
 
 /// The id and the partition count of a topic that the client may read.
-fn readable(view: &View<'_>, name: &str) -> Result<(Uuid, i32), ErrorCode> {
+fn readable(view: &AuthorizedView<'_>, name: &str) -> Result<(Uuid, i32), ErrorCode> {
     let metadata = view.open(Read, Resource::topic(name))?;
     let topic = metadata.image.topic_named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     Ok((topic.id, topic.partitions.len() as i32))
@@ -69,13 +69,13 @@ fn results_of(
 
 /// Answers an AlterShareGroupOffsets request.
 pub fn alter(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     body: AlterShareGroupOffsetsRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let AlterShareGroupOffsetsRequest { group_id, topics } = body;
     if topics.iter().map(|it| it.partitions.len().max(1)).sum::<usize>() > PARTITIONS_MAX {
-        return Outcome::too_many_partitions(request.api);
+        return HandlerOutcome::too_many_partitions(request.api);
     }
     let refused = |StateError { code, message }| AlterShareGroupOffsetsResponse {
         error_code: code,
@@ -83,7 +83,7 @@ pub fn alter(
         ..Default::default()
     };
     if let Err(error) = check_group(view, Read, &group_id) {
-        return Outcome::Respond(request.response_target().answer(&refused(error)));
+        return HandlerOutcome::Respond(request.response_target().answer(&refused(error)));
     }
     let mut offsets = BTreeMap::new();
     let mut responses = Vec::new();
@@ -146,13 +146,13 @@ fn check_offset(
 
 /// Answers a DeleteShareGroupOffsets request.
 pub fn delete(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     body: DeleteShareGroupOffsetsRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let DeleteShareGroupOffsetsRequest { group_id, topics } = body;
     if topics.len() > ELEMENTS_MAX {
-        return Outcome::too_many_elements(request.api);
+        return HandlerOutcome::too_many_elements(request.api);
     }
     let refused = |StateError { code, message }| DeleteShareGroupOffsetsResponse {
         error_code: code,
@@ -160,7 +160,7 @@ pub fn delete(
         ..Default::default()
     };
     if let Err(error) = check_group(view, Delete, &group_id) {
-        return Outcome::Respond(request.response_target().answer(&refused(error)));
+        return HandlerOutcome::Respond(request.response_target().answer(&refused(error)));
     }
     let names = each_once(topics.into_iter().map(|it| it.topic_name).collect());
     let ids: Vec<_> = names.iter().map(|name| readable(view, name).map(|it| it.0)).collect();

@@ -18,7 +18,7 @@ use ringlog_coordinators::share::state::{
     ShareKey, StateError, StateRequest, StateResult, StoredState, converted,
 };
 use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse};
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::api::{
     Api, delete_share_group_state as delete, initialize_share_group_state as initialize,
     read_share_group_state as read, read_share_group_state_summary as summary,
@@ -27,9 +27,9 @@ use ringlog_wire::api::{
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{MetadataCache, Outcome, PARTITIONS_MAX, Request, denied};
+use super::{MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, denied};
 use crate::guard::message_of;
-use crate::outcome::{CoordinatorCall, CoordinatorResponses, Weight};
+use crate::outcome::{CoordinatorCall, CoordinatorResponses, CallWeight};
 
 /// The most bytes of group ids in the keys of one request. The id is hashed and written once for
 /// each partition.
@@ -228,15 +228,15 @@ state_api! {
 
 fn parse<A: StateApi>(
     request: &Request<'_>,
-) -> Result<(String, Vec<Entry<StateRequest>>), Outcome> {
+) -> Result<(String, Vec<Entry<StateRequest>>), HandlerOutcome> {
     let body = A::Request::read(request.version, request.body).map(A::entries);
-    let (group, entries) = body.map_err(|error| Outcome::malformed(request.api, error))?;
+    let (group, entries) = body.map_err(|error| HandlerOutcome::malformed(request.api, error))?;
     if entries.len() > PARTITIONS_MAX {
-        return Err(Outcome::too_many_partitions(request.api));
+        return Err(HandlerOutcome::too_many_partitions(request.api));
     }
     if entries.len() * group.len() > KEY_BYTES_MAX {
         let name = request.api.name;
-        return Err(Outcome::TooLarge(format!("the keys in {name} exceed {KEY_BYTES_MAX} bytes")));
+        return Err(HandlerOutcome::TooLarge(format!("the keys in {name} exceed {KEY_BYTES_MAX} bytes")));
     }
     Ok((group, entries))
 }
@@ -246,26 +246,26 @@ fn has_repeats(partitions: &[(Uuid, i32)]) -> bool {
 }
 
 /// Answers a request of API `A`.
-pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     let (group, entries) = match parse::<A>(request) {
         Ok(parsed) => parsed,
         Err(outcome) => return outcome,
     };
     let named: Vec<_> = entries.iter().map(|(topic, index, _)| (*topic, *index)).collect();
     let weight = match entries.first() {
-        Some((_, _, StateRequest::Read { .. })) => Weight::LargeAnswers,
+        Some((_, _, StateRequest::Read { .. })) => CallWeight::LargeAnswers,
         // A write may have to visit its partition's whole state. The coordinators' memory bounds
         // that work only if no partition is named twice, which an Apache broker may do.
         Some((_, _, StateRequest::Write(_))) if has_repeats(&named) => {
-            Weight::SlowCommit(2 * request.body.len())
+            CallWeight::SlowCommit(2 * request.body.len())
         }
-        Some((_, _, StateRequest::Write(_))) => Weight::Commit(2 * request.body.len()),
-        _ => Weight::Light,
+        Some((_, _, StateRequest::Write(_))) => CallWeight::Commit(2 * request.body.len()),
+        _ => CallWeight::Light,
     };
     let group: Arc<str> = group.into();
     let subrequest = |(topic, partition, asked)| {
         let key = ShareKey { group: Arc::clone(&group), topic, partition };
-        let of = metadata.coordinator_of(Kind::Shares, &key).or(Err(ErrorCode::NotCoordinator));
+        let of = metadata.coordinator_of(CoordinatorKind::Shares, &key).or(Err(ErrorCode::NotCoordinator));
         (of, CoordinatorRequest::Share(key, asked))
     };
     let subrequests = entries.into_iter().map(subrequest).collect();
@@ -273,16 +273,16 @@ pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> O
         let results = answers.into_iter().map(CoordinatorResponse::state_result);
         A::response(named.into_iter().zip(results).map(|((topic, index), it)| (topic, index, it)))
     });
-    Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+    HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
 }
 
 /// Answers a client that lacks the right on the cluster.
-pub fn refuse<A: StateApi>(request: &Request<'_>) -> Outcome {
+pub fn refuse<A: StateApi>(request: &Request<'_>) -> HandlerOutcome {
     let error = StateError { code: denied::CODE, message: Some(message_of(denied::CODE).into()) };
     match parse::<A>(request) {
         Ok((_, entries)) => {
             let results = entries.into_iter().map(|it| (it.0, it.1, Err(error.clone())));
-            Outcome::Respond(request.response_target().answer(&A::response(results)))
+            HandlerOutcome::Respond(request.response_target().answer(&A::response(results)))
         }
         Err(outcome) => outcome,
     }

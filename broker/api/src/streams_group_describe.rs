@@ -1,45 +1,45 @@
 //! StreamsGroupDescribe · key 89 · v0 (KIP-1071)
 
 use ringlog_coordinators::group::streams;
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
-use crate::coordinators::{Responses, each_once};
-use crate::outcome::Weight;
+use super::{HandlerOutcome, Request, AuthorizedView};
+use crate::coordinators::{TypedResponses, each_once};
+use crate::outcome::CallWeight;
 
 /// Answers a StreamsGroupDescribe request.
 pub fn handle(
-    view: &View<'_>,
+    view: &AuthorizedView<'_>,
     request: &Request<'_>,
     body: StreamsGroupDescribeRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let ids = each_once(body.group_ids);
     let with_operations = body.include_authorized_operations;
     if !view.has_streams_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = StreamsGroupDescribeResponse { throttle_time_ms: 0, groups };
-        return Outcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
     }
     let subrequests =
-        ids.clone().into_iter().map(|id| (id.clone(), streams::Describe { group_id: id }));
-    let respond = move |view: &View<'_>, answers: Responses<streams::Describe>| {
+        ids.clone().into_iter().map(|id| (id.clone(), streams::DescribeStreamsGroup { group_id: id }));
+    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<streams::DescribeStreamsGroup>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
             Ok(told) => shown(view, told, with_operations),
             Err(code) => refused(id, code),
         });
         StreamsGroupDescribeResponse { throttle_time_ms: 0, groups: each.collect() }
     };
-    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
 }
 
 /// A group as this client gets it. The whole group is refused if its topology has a topic that the
 /// client may not describe.
-fn shown(view: &View<'_>, mut group: DescribedGroup, with_operations: bool) -> DescribedGroup {
+fn shown(view: &AuthorizedView<'_>, mut group: DescribedGroup, with_operations: bool) -> DescribedGroup {
     let subtopologies = group.topology.iter().flat_map(|it| it.subtopologies.iter().flatten());
     let allowed = subtopologies
         .flat_map(|it| {

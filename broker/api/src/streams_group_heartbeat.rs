@@ -4,36 +4,36 @@
 //! are missing.
 
 use ringlog_coordinators::group::GroupError;
-use ringlog_coordinators::group::streams::{Heartbeat, topology};
-use ringlog_metadata::access::Operation::{Describe, Read};
-use ringlog_metadata::access::{Resource, Subject};
+use ringlog_coordinators::group::streams::{StreamsHeartbeat, topology};
+use ringlog_metadata::access::AclOperation::{Describe, Read};
+use ringlog_metadata::access::{Resource, AclSubject};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 
 /// The largest request, in bytes. What a larger one says could never be stored in one batch.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 
 /// Answers a StreamsGroupHeartbeat request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutcome {
     if request.body.len() > REQUEST_BYTES_MAX {
         let message = format!("The heartbeat has more than {REQUEST_BYTES_MAX} bytes.");
         let refusal = refused(ErrorCode::InvalidRequest, Some(message));
-        return Outcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
     }
     let body = match StreamsGroupHeartbeatRequest::decode(request.version, request.body) {
         Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
+        Err(error) => return HandlerOutcome::malformed(request.api, error),
     };
     if let Err((code, message)) = admit(view, &body) {
-        return Outcome::Respond(request.response_target().answer(&refused(code, message)));
+        return HandlerOutcome::Respond(request.response_target().answer(&refused(code, message)));
     }
     let id = body.group_id.clone();
-    let subject = Subject { principal: request.principal.clone(), host: request.peer };
-    let subrequest = Box::new(Heartbeat { client: request.client(view), subject, request: body });
+    let subject = AclSubject { principal: request.principal.clone(), host: request.peer };
+    let subrequest = Box::new(StreamsHeartbeat { client: request.client(view), subject, request: body });
     request.call_coordinator(view, Read, &id, subrequest, |answer| {
         answer.unwrap_or_else(|code| refused(code, None))
     })
@@ -43,7 +43,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
 type Refusal = (ErrorCode, Option<String>);
 
 /// Checks the feature, the client's rights, and the names in a topology.
-fn admit(view: &View<'_>, body: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
+fn admit(view: &AuthorizedView<'_>, body: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
     if !view.has_streams_groups() {
         return Err((ErrorCode::UnsupportedVersion, None));
     }

@@ -6,18 +6,18 @@
 //! Answered once the group's leader has sent the assignment.
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::AclOperation::Read;
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 
 /// Answers a SyncGroup request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, body: SyncGroupRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: SyncGroupRequest) -> HandlerOutcome {
     // From v5 on, protocol type and name are mandatory (KIP-559), whatever the group's state.
     if request.version >= 5 && (body.protocol_type.is_none() || body.protocol_name.is_none()) {
         let response = refused(ErrorCode::InconsistentGroupProtocol);
-        return Outcome::Respond(request.response_target().answer(&response));
+        return HandlerOutcome::Respond(request.response_target().answer(&response));
     }
     let id = body.group_id.clone();
     let subrequest = group::SyncGroup { request: body };

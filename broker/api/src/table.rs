@@ -3,19 +3,19 @@
 //!
 //! The connections, the answer to ApiVersions and `docs/reference/apis.md` all read this table.
 
-use ringlog_metadata::access::Operation;
-use ringlog_metadata::access::Operation::{
+use ringlog_metadata::access::AclOperation;
+use ringlog_metadata::access::AclOperation::{
     Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs,
 };
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::link;
 use ringlog_wire::message::Message;
 
-use self::Forwarding::{AfterChecks, Always, Never};
-use self::Function::{Plain, Stateless, Viewing};
-use self::Handler::{Fetch, Produce, Share};
+use self::ForwardingMode::{AfterChecks, Always, Never};
+use self::HandlerFunction::{Plain, Stateless, Viewing};
+use self::ApiHandler::{Fetch, Produce, Share};
 use super::{
-    MetadataCache, Outcome, Request, View, acls, add_offsets_to_txn, add_partitions_to_txn,
+    MetadataCache, HandlerOutcome, Request, AuthorizedView, acls, add_offsets_to_txn, add_partitions_to_txn,
     alter_configs, alter_replica_log_dirs, api_versions, client_quotas, consumer_group_describe,
     consumer_group_heartbeat, delegation_tokens, delete_groups, delete_records, denied,
     describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
@@ -26,17 +26,17 @@ use super::{
     share_group_describe, share_group_heartbeat, share_group_offsets, sync_group,
     txn_offset_commit, write_txn_markers,
 };
-use crate::controller::{Call, Handled};
-use crate::cost::Limit;
-use crate::pieces::{List, PIECE_BYTES};
-use crate::right::Right::{Nothing, Screened, Viewed};
-use crate::right::{Refuse, Right};
+use crate::controller::{ControllerCall, Handled};
+use crate::cost::RequestCostLimit;
+use crate::pieces::{ListLayout, PIECE_BYTES};
+use crate::right::RequiredRight::{Nothing, Screened, Viewed};
+use crate::right::{Refuse, RequiredRight};
 use crate::share_state::StateApi;
 use crate::{controller, share_state};
 
 /// The code that handles the requests of an API.
 #[derive(Clone, Copy, Debug)]
-pub enum Handler {
+pub enum ApiHandler {
     /// `node::requests` runs the request, because its records borrow from the receive buffer.
     Produce,
     /// `node::requests` runs the request, because it borrows from the receive buffer.
@@ -47,27 +47,27 @@ pub enum Handler {
     /// response.
     Link,
     /// A function decides what the shard has to do.
-    Function(Function),
+    Function(HandlerFunction),
 }
 
-/// A handler that turns a request into an [`Outcome`].
+/// A handler that turns a request into an [`HandlerOutcome`].
 #[derive(Clone, Copy, Debug)]
-pub enum Function {
+pub enum HandlerFunction {
     /// A function of the request and of the shard's view of the cluster.
-    Plain(fn(&MetadataCache, &Request<'_>) -> Outcome),
+    Plain(fn(&MetadataCache, &Request<'_>) -> HandlerOutcome),
     /// A function of the request alone.
-    Stateless(fn(&Request<'_>) -> Outcome),
+    Stateless(fn(&Request<'_>) -> HandlerOutcome),
     /// A function of the request and of what its client may see.
-    Viewing(fn(&View<'_>, &Request<'_>) -> Outcome),
+    Viewing(fn(&AuthorizedView<'_>, &Request<'_>) -> HandlerOutcome),
 }
 
-impl Function {
+impl HandlerFunction {
     /// Runs the handler.
-    pub fn run(self, metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+    pub fn run(self, metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
         match self {
             Plain(handle) => handle(metadata, request),
             Stateless(handle) => handle(request),
-            Viewing(handle) => handle(&View::new(metadata, request), request),
+            Viewing(handle) => handle(&AuthorizedView::new(metadata, request), request),
         }
     }
 }
@@ -76,7 +76,7 @@ impl Function {
 #[derive(Clone, Copy, Debug)]
 pub enum ControllerHandler {
     /// A function of the request and of the controller.
-    Plain(fn(&mut Call<'_>, &Request<'_>) -> Handled),
+    Plain(fn(&mut ControllerCall<'_>, &Request<'_>) -> Handled),
     /// The controller thread runs the request inside the envelope.
     Envelope,
 }
@@ -92,7 +92,7 @@ pub enum ListenerKind {
 
 /// Whether a broker forwards a request to the active controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Forwarding {
+pub enum ForwardingMode {
     /// The broker answers the request itself.
     Never,
     /// The broker forwards the request as it is.
@@ -105,23 +105,23 @@ const DESCRIBES_SETTINGS: &str = "DescribeConfigs on the topic, the group or the
 
 /// One API that Ringlog serves.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub struct ApiSpec {
     /// Its key, name and versions.
     pub api: &'static Api,
     /// What a client needs on a broker.
-    pub right: Right,
+    pub right: RequiredRight,
     /// What a client needs on the controller listener.
-    pub controller_right: Right,
+    pub controller_right: RequiredRight,
     /// What a request may cost.
-    pub limit: Limit,
+    pub limit: RequestCostLimit,
     /// The list at which a broker cuts a long request into pieces.
-    list: Option<&'static List>,
+    list: Option<&'static ListLayout>,
     /// The code that handles it on a broker.
-    handler: Option<Handler>,
+    handler: Option<ApiHandler>,
     /// The code that handles it on the controller listener.
     pub controller: Option<ControllerHandler>,
     /// Whether it goes to the controller.
-    pub forwarding: Forwarding,
+    pub forwarding: ForwardingMode,
     /// Whether a reply can have megabytes. A connection's next request waits for such a reply, as
     /// it waits for every reply in Kafka.
     pub has_large_response: bool,
@@ -136,39 +136,39 @@ macro_rules! decoded {
     ($handle:path) => {
         |metadata, request| match Message::read(request.version, request.body) {
             Ok(body) => $handle(metadata, request, body),
-            Err(error) => Outcome::malformed(request.api, error),
+            Err(error) => HandlerOutcome::malformed(request.api, error),
         }
     };
 }
 
 /// The right to do one of `operations` on the cluster.
-const fn cluster(operations: &'static [Operation], refuse: Refuse) -> Right {
-    Right::Cluster(operations, refuse)
+const fn cluster(operations: &'static [AclOperation], refuse: Refuse) -> RequiredRight {
+    RequiredRight::Cluster(operations, refuse)
 }
 
 /// A row of an API that brokers serve. The build fails if the right is left to a handler that could
 /// reach the metadata cache without a check.
-const fn served(api: &'static Api, right: Right, handler: Handler) -> Row {
-    let is_function = matches!(handler, Handler::Function(_));
+const fn served(api: &'static Api, right: RequiredRight, handler: ApiHandler) -> ApiSpec {
+    let is_function = matches!(handler, ApiHandler::Function(_));
     assert!(is_function || !matches!(right, Screened(..)), "only a function gets a screened body");
-    let checks_itself = matches!(handler, Handler::Function(Viewing(_)) | Produce | Fetch | Share);
+    let checks_itself = matches!(handler, ApiHandler::Function(Viewing(_)) | Produce | Fetch | Share);
     assert!(checks_itself == matches!(right, Viewed(_)), "the handler must fit the right");
-    assert!(!matches!(right, Right::Checked(_)), "on a broker, the handler takes a view");
-    Row { handler: Some(handler), ..unserved(api, right) }
+    assert!(!matches!(right, RequiredRight::Checked(_)), "on a broker, the handler takes a view");
+    ApiSpec { handler: Some(handler), ..unserved(api, right) }
 }
 
 /// Like [`served`], for an API whose handler is a function.
-const fn row(api: &'static Api, right: Right, function: Function) -> Row {
-    served(api, right, Handler::Function(function))
+const fn row(api: &'static Api, right: RequiredRight, function: HandlerFunction) -> ApiSpec {
+    served(api, right, ApiHandler::Function(function))
 }
 
 /// A row of an API that brokers always forward to the controller.
 const fn forwarded(
     api: &'static Api,
-    right: Right,
-    handle: fn(&mut Call<'_>, &Request<'_>) -> Handled,
-) -> Row {
-    Row {
+    right: RequiredRight,
+    handle: fn(&mut ControllerCall<'_>, &Request<'_>) -> Handled,
+) -> ApiSpec {
+    ApiSpec {
         forwarding: Always,
         ..row(api, right, Stateless(forward::handle)).and_controllers(handle)
     }
@@ -177,19 +177,19 @@ const fn forwarded(
 /// A row of an API that only controllers serve.
 const fn only_controllers(
     api: &'static Api,
-    right: Right,
-    handle: fn(&mut Call<'_>, &Request<'_>) -> Handled,
-) -> Row {
+    right: RequiredRight,
+    handle: fn(&mut ControllerCall<'_>, &Request<'_>) -> Handled,
+) -> ApiSpec {
     unserved(api, right).and_controllers(handle)
 }
 
-const fn unserved(api: &'static Api, right: Right) -> Row {
-    Row {
+const fn unserved(api: &'static Api, right: RequiredRight) -> ApiSpec {
+    ApiSpec {
         api,
         right,
         controller_right: right,
-        limit: Limit::of(api),
-        list: List::of(api),
+        limit: RequestCostLimit::of(api),
+        list: ListLayout::of(api),
         handler: None,
         controller: None,
         forwarding: Never,
@@ -198,19 +198,19 @@ const fn unserved(api: &'static Api, right: Right) -> Row {
     }
 }
 
-impl Row {
-    const fn and_controllers(self, handle: fn(&mut Call<'_>, &Request<'_>) -> Handled) -> Row {
+impl ApiSpec {
+    const fn and_controllers(self, handle: fn(&mut ControllerCall<'_>, &Request<'_>) -> Handled) -> ApiSpec {
         self.and_controllers_with(self.right, handle)
     }
 
-    /// Like [`Row::and_controllers`], for an API that needs another right on a controller.
+    /// Like [`ApiSpec::and_controllers`], for an API that needs another right on a controller.
     const fn and_controllers_with(
         self,
-        controller_right: Right,
-        handle: fn(&mut Call<'_>, &Request<'_>) -> Handled,
-    ) -> Row {
+        controller_right: RequiredRight,
+        handle: fn(&mut ControllerCall<'_>, &Request<'_>) -> Handled,
+    ) -> ApiSpec {
         assert!(!matches!(controller_right, Viewed(_)), "a controller has no views");
-        Row { controller: Some(ControllerHandler::Plain(handle)), controller_right, ..self }
+        ApiSpec { controller: Some(ControllerHandler::Plain(handle)), controller_right, ..self }
     }
 
     /// Whether this kind of listener serves the API.
@@ -228,36 +228,36 @@ impl Row {
         self.forwarding != Never || *self.api == wire::allocate_producer_ids::API
     }
 
-    const fn forwarded_after_checks(self) -> Row {
-        Row { forwarding: AfterChecks, ..self }
+    const fn forwarded_after_checks(self) -> ApiSpec {
+        ApiSpec { forwarding: AfterChecks, ..self }
     }
 
-    const fn large_request(self) -> Row {
-        Row { limit: self.limit.twice_the_bytes(), ..self }
+    const fn large_request(self) -> ApiSpec {
+        ApiSpec { limit: self.limit.twice_the_bytes(), ..self }
     }
 
-    const fn for_all_replicas(self) -> Row {
-        Row { limit: Limit::for_all_replicas(self.api), ..self }
+    const fn for_all_replicas(self) -> ApiSpec {
+        ApiSpec { limit: RequestCostLimit::for_all_replicas(self.api), ..self }
     }
 
-    const fn large_response(self) -> Row {
-        Row { has_large_response: true, ..self }
+    const fn large_response(self) -> ApiSpec {
+        ApiSpec { has_large_response: true, ..self }
     }
 
-    const fn any_version(self, reply: fn(i32) -> Vec<u8>) -> Row {
-        Row { unsupported_version: Some(reply), ..self }
+    const fn any_version(self, reply: fn(i32) -> Vec<u8>) -> ApiSpec {
+        ApiSpec { unsupported_version: Some(reply), ..self }
     }
 
     /// The code that handles a request on a broker's listener, which must serve this API.
     #[inline]
-    pub fn handler(&self) -> Handler {
+    pub fn handler(&self) -> ApiHandler {
         self.handler.expect("a broker serves this row")
     }
 
-    /// The list of a request that a broker has to cut into pieces. [`Row::limit`] then applies to
-    /// each piece.
+    /// The list of a request that a broker has to cut into pieces. [`ApiSpec::limit`] then applies
+    /// to each piece.
     #[inline]
-    pub fn long_list(&self, request: &Request<'_>) -> Option<&'static List> {
+    pub fn long_list(&self, request: &Request<'_>) -> Option<&'static ListLayout> {
         self.list.filter(|list| list.is_long(request))
     }
 
@@ -269,7 +269,7 @@ impl Row {
     /// Whether a request is a report on a peer link.
     #[inline]
     pub fn is_link(&self) -> bool {
-        matches!(self.handler, Some(Handler::Link))
+        matches!(self.handler, Some(ApiHandler::Link))
     }
 
     /// Whether a request reads records, and so may wait for them.
@@ -288,7 +288,7 @@ impl Row {
 
 /// Every API that is served, ascending by key.
 #[rustfmt::skip]
-pub static TABLE: &[Row] = &[
+pub static TABLE: &[ApiSpec] = &[
     served(&wire::produce::API,
         Viewed("Write on the topic, and on the transactional id of transactional records"),
         Produce),
@@ -322,7 +322,7 @@ pub static TABLE: &[Row] = &[
         .and_controllers(sasl::handshake_on_controller),
     row(&wire::api_versions::API, Nothing, Plain(answer_api_versions))
         .and_controllers(answer_controller_versions).any_version(api_versions::unsupported_version),
-    Row { handler: Some(Handler::Function(Plain(decoded!(crate::create_topics::handle)))),
+    ApiSpec { handler: Some(ApiHandler::Function(Plain(decoded!(crate::create_topics::handle)))),
         ..forwarded(&wire::create_topics::API, Screened("Create on the topic or on the cluster",
         screens::create_topics), controller::create_topics) }.large_response(),
     forwarded(&wire::delete_topics::API, Screened("Delete on the topic or on the cluster",
@@ -356,7 +356,7 @@ pub static TABLE: &[Row] = &[
         .and_controllers(acls::delete).forwarded_after_checks().large_response(),
     row(&wire::describe_configs::API, Viewed(DESCRIBES_SETTINGS),
         Viewing(decoded!(describe_configs::handle))).large_response()
-        .and_controllers_with(Right::Checked(DESCRIBES_SETTINGS),
+        .and_controllers_with(RequiredRight::Checked(DESCRIBES_SETTINGS),
             describe_configs::handle_on_controller),
     row(&wire::alter_configs::API, Screened("AlterConfigs on the topic, the group or the cluster",
         screens::replace_configs), Plain(alter_configs::replace))
@@ -371,7 +371,7 @@ pub static TABLE: &[Row] = &[
         screens::create_partitions), controller::create_partitions),
     row(&wire::create_delegation_token::API, Viewed(delegation_tokens::CREATION_RIGHT),
         Viewing(delegation_tokens::create))
-        .and_controllers_with(Right::Checked(delegation_tokens::CREATION_RIGHT),
+        .and_controllers_with(RequiredRight::Checked(delegation_tokens::CREATION_RIGHT),
             delegation_tokens::create_on_controller)
         .forwarded_after_checks(),
     row(&wire::renew_delegation_token::API, Nothing, Stateless(delegation_tokens::renew))
@@ -401,7 +401,7 @@ pub static TABLE: &[Row] = &[
         controller::alter_client_quotas),
     row(&wire::describe_user_scram_credentials::API, cluster(&[Describe], denied::describe_users),
         Plain(scram_credentials::describe)).large_response(),
-    Row { handler: Some(Handler::Function(Plain(decoded!(scram_credentials::forward)))),
+    ApiSpec { handler: Some(ApiHandler::Function(Plain(decoded!(scram_credentials::forward)))),
         ..forwarded(&wire::alter_user_scram_credentials::API, cluster(&[Alter], denied::forwarded),
         scram_credentials::alter) },
     only_controllers(&wire::vote::API, cluster(&[ClusterAction], denied::vote), controller::vote),
@@ -416,7 +416,7 @@ pub static TABLE: &[Row] = &[
         .for_all_replicas(),
     forwarded(&wire::update_features::API, cluster(&[Alter], denied::forwarded),
         controller::update_features),
-    Row { controller: Some(ControllerHandler::Envelope),
+    ApiSpec { controller: Some(ControllerHandler::Envelope),
         ..unserved(&wire::envelope::API, cluster(&[ClusterAction], denied::envelope)) }
         .large_request(),
     only_controllers(&wire::fetch_snapshot::API, cluster(&[ClusterAction], denied::fetch_snapshot),
@@ -494,19 +494,19 @@ pub static TABLE: &[Row] = &[
 ];
 
 /// The row of an API of the share coordinator.
-const fn share_state<A: StateApi>() -> Row {
+const fn share_state<A: StateApi>() -> ApiSpec {
     let right = cluster(&[ClusterAction], share_state::refuse::<A>);
     row(A::API, right, Plain(share_state::handle::<A>))
 }
 
 /// Ringlog's own API for peer links. It is not in [`TABLE`], because clients are not told of it.
-static LINK: Row = served(&link::API, cluster(&[ClusterAction], denied::close), Handler::Link);
+static LINK: ApiSpec = served(&link::API, cluster(&[ClusterAction], denied::close), ApiHandler::Link);
 
 /// One more than the largest key that the table has room for.
 const KEYS: usize = 128;
 
 /// The rows by their key. A key that is too large or appears twice fails the build.
-static BY_KEY: [Option<&Row>; KEYS] = {
+static BY_KEY: [Option<&ApiSpec>; KEYS] = {
     let mut by_key = [None; KEYS];
     let mut at = 0;
     while at < TABLE.len() {
@@ -520,7 +520,7 @@ static BY_KEY: [Option<&Row>; KEYS] = {
 
 /// The row of an API key, if this kind of listener serves it.
 #[inline]
-pub fn find(listener: ListenerKind, key: i16) -> Option<&'static Row> {
+pub fn find(listener: ListenerKind, key: i16) -> Option<&'static ApiSpec> {
     let row = match BY_KEY.get(usize::try_from(key).ok()?) {
         Some(row) => (*row)?,
         None => Some(&LINK).filter(|row| row.api.key == key)?,
@@ -532,7 +532,7 @@ fn served_by(listener: ListenerKind) -> impl Iterator<Item = &'static Api> {
     TABLE.iter().filter(move |row| row.is_served_by(listener)).map(|row| row.api)
 }
 
-fn answer_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+fn answer_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     // A broker's client id is `ringlog-NODE-PURPOSE`.
     let node_id = request.client_id.and_then(|id| id.strip_prefix("ringlog-")?.split_once('-'));
     let is_ringlog = node_id.is_some_and(|(node_id, _)| node_id.parse::<i32>().is_ok());
@@ -540,7 +540,7 @@ fn answer_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> Outco
     api_versions::handle(metadata, request, served_by(ListenerKind::Broker).chain(link))
 }
 
-fn answer_controller_versions(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+fn answer_controller_versions(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     api_versions::handle_on_controller(call, request, served_by(ListenerKind::Controller))
 }
 
@@ -562,7 +562,7 @@ mod tests {
         for row in TABLE.iter().filter(|row| row.forwarding != Never) {
             assert!(row.is_served_by(ListenerKind::Controller), "{}", row.api.name);
             // This panics for an API that has no error response.
-            let _ = forward::refusals::Forwardable::decode(row.api, row.api.max, &[]);
+            let _ = forward::refusals::ForwardableRequest::decode(row.api, row.api.max, &[]);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringlog_config::{Config, Listener};
 use ringlog_metadata::Endpoint;
-use ringlog_partition::datadir::User;
+use ringlog_partition::datadir::DataDirUser;
 
 /// The broker settings that were fixed at the start, by Kafka's names.
 pub fn statics(config: &Config) -> BTreeMap<String, String> {
@@ -12,7 +12,7 @@ pub fn statics(config: &Config) -> BTreeMap<String, String> {
         let items = config.listeners.iter().map(|it| format!("{}://{}", it.name, address_of(it)));
         items.collect::<Vec<_>>().join(",")
     };
-    let roles = if config.user() == User::Broker { "broker" } else { "broker,controller" };
+    let roles = if config.user() == DataDirUser::Broker { "broker" } else { "broker,controller" };
     let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
     let own = [
         ("advertised.listeners", list(|listener| listener.advertised.to_string())),

@@ -8,7 +8,7 @@
 //! `wire/PROTOCOL.md`).
 
 use ringlog_coordinators::group;
-use ringlog_metadata::access::Operation::{Read, Write};
+use ringlog_metadata::access::AclOperation::{Read, Write};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
@@ -16,25 +16,25 @@ use ringlog_wire::api::txn_offset_commit::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View};
+use super::{HandlerOutcome, Request, AuthorizedView};
 use crate::coordinators::with_code;
 
 /// Answers a TxnOffsetCommit request.
-pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: TxnOffsetCommitRequest) -> Outcome {
+pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, mut body: TxnOffsetCommitRequest) -> HandlerOutcome {
     let to = request.response_target();
     let version = request.version;
     let allowed = view.guard.check(Write, Resource::transactional_id(&body.transactional_id));
     if let Err(code) =
         allowed.and_then(|()| view.guard.check(Read, Resource::group(&body.group_id)))
     {
-        return Outcome::Respond(to.answer(&refused(with_code(body.topics, code))));
+        return HandlerOutcome::Respond(to.answer(&refused(with_code(body.topics, code))));
     }
     let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
         ..6 => Ok(&it.name),
         _ => Err(it.topic_id),
     });
     if body.topics.is_empty() && !forbidden.is_empty() {
-        return Outcome::Respond(to.answer(&refused(forbidden)));
+        return HandlerOutcome::Respond(to.answer(&refused(forbidden)));
     }
     let id = body.group_id.clone();
     let unheard = body.topics.clone();

@@ -1,41 +1,41 @@
 //! The broker as one client may see it.
 //!
-//! A handler whose request names topics, groups or transactional ids gets a [`View`] in place of
-//! the [`MetadataCache`]. Whatever a view returns about these needs an operation or checks Describe
-//! itself, so a handler that asks for no right has nothing to work on.
+//! A handler whose request names topics, groups or transactional ids gets a [`AuthorizedView`] in
+//! place of the [`MetadataCache`]. Whatever a view returns about these needs an operation or checks
+//! Describe itself, so a handler that asks for no right has nothing to work on.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use ringlog_config::{Config, ListenerId};
-use ringlog_metadata::access::{Operation, Principal, Resource, ResourceKind, Subject, tokens};
+use ringlog_metadata::access::{AclOperation, Principal, Resource, ResourceKind, AclSubject, tokens};
 use ringlog_metadata::features::GROUP_VERSION;
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::{TopicImage, TopicPartition};
-use ringlog_partition::replica::Role;
+use ringlog_partition::replica::ReplicaRole;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::guard::Guard;
+use crate::guard::AccessGuard;
 use crate::metadata_cache::MetadataCache;
 use crate::request::Request;
 
 /// The [`MetadataCache`], behind the rights of one client.
 #[derive(Clone, Copy)]
-pub struct View<'a> {
+pub struct AuthorizedView<'a> {
     metadata: &'a MetadataCache,
     /// The client's rights.
-    pub guard: Guard<'a>,
+    pub guard: AccessGuard<'a>,
 }
 
 /// A topic that the client may describe, with the metadata cache in which to look up its replicas.
 pub type Visible<'a> = (&'a MetadataCache, &'a Arc<TopicImage>);
 
-impl<'a> View<'a> {
+impl<'a> AuthorizedView<'a> {
     /// The view of the client of `request`.
-    pub fn new(metadata: &'a MetadataCache, request: &Request<'a>) -> View<'a> {
-        View { metadata, guard: metadata.policy().guard(request) }
+    pub fn new(metadata: &'a MetadataCache, request: &Request<'a>) -> AuthorizedView<'a> {
+        AuthorizedView { metadata, guard: metadata.policy().guard(request) }
     }
 
     /// The configuration.
@@ -88,10 +88,10 @@ impl<'a> View<'a> {
     /// Demands a right. Use the result only to act on that resource.
     ///
     /// # Errors
-    /// As [`Guard::check`].
+    /// As [`AccessGuard::check`].
     pub fn open(
         &self,
-        operation: Operation,
+        operation: AclOperation,
         resource: Resource<'_>,
     ) -> Result<&'a MetadataCache, ErrorCode> {
         self.guard.check(operation, resource).map(|()| self.metadata)
@@ -105,14 +105,14 @@ impl<'a> View<'a> {
             let id = Resource { kind: ResourceKind::DelegationToken, name: &token.token_id };
             let owner = Resource { kind: ResourceKind::User, name: &token.owner };
             tokens::holders(token).any(|holder| *holder == who)
-                || guard.allows(Operation::Describe, id)
-                || guard.allows(Operation::DescribeTokens, owner)
+                || guard.allows(AclOperation::Describe, id)
+                || guard.allows(AclOperation::DescribeTokens, owner)
         })
     }
 
     /// The view without limits, if the client has this right on the cluster.
-    pub fn lifted_by(&self, operation: Operation) -> Option<View<'a>> {
-        let lifted = View { guard: self.guard.lifted(), ..*self };
+    pub fn lifted_by(&self, operation: AclOperation) -> Option<AuthorizedView<'a>> {
+        let lifted = AuthorizedView { guard: self.guard.lifted(), ..*self };
         self.guard.allows(operation, Resource::CLUSTER).then_some(lifted)
     }
 
@@ -121,7 +121,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// The client may not describe the name. That comes first, so it learns nothing of the topic.
     pub fn topic(&self, name: &str) -> Result<Option<Visible<'a>>, ErrorCode> {
-        let metadata = self.open(Operation::Describe, Resource::topic(name))?;
+        let metadata = self.open(AclOperation::Describe, Resource::topic(name))?;
         Ok(metadata.image.topic_named(name).map(|topic| (metadata, topic)))
     }
 
@@ -129,7 +129,7 @@ impl<'a> View<'a> {
     ///
     /// # Errors
     /// UNKNOWN_TOPIC_ID for every client, or the client lacks the right on the topic's name.
-    pub fn topic_with_id(&self, operation: Operation, id: Uuid) -> Result<Visible<'a>, ErrorCode> {
+    pub fn topic_with_id(&self, operation: AclOperation, id: Uuid) -> Result<Visible<'a>, ErrorCode> {
         let topic = self.metadata.image.topic(id).ok_or(ErrorCode::UnknownTopicId)?;
         Ok((self.open(operation, Resource::topic(&topic.name))?, topic))
     }
@@ -141,10 +141,10 @@ impl<'a> View<'a> {
 
     /// Whether a list for this client may name the topic.
     pub fn may_describe(&self, name: &str) -> bool {
-        self.guard.allows(Operation::Describe, Resource::topic(name))
+        self.guard.allows(AclOperation::Describe, Resource::topic(name))
     }
 
-    /// Like [`View::may_describe`], for a topic of which only the id is at hand.
+    /// Like [`AuthorizedView::may_describe`], for a topic of which only the id is at hand.
     pub fn may_describe_id(&self, id: Uuid) -> bool {
         !self.guard.is_on()
             || self.metadata.image.topic(id).is_some_and(|it| self.may_describe(&it.name))
@@ -163,7 +163,7 @@ impl<'a> View<'a> {
     /// returns them with their errors. `named` gives a topic's name, or else its id.
     pub fn take_refused<T>(
         &self,
-        operation: Operation,
+        operation: AclOperation,
         topics: &mut Vec<T>,
         named: impl Fn(&T) -> Result<&str, Uuid>,
     ) -> Vec<(T, ErrorCode)> {
@@ -190,32 +190,32 @@ impl<'a> View<'a> {
     /// The client lacks the right on that id, or as [`MetadataCache::coordinator_of`].
     pub fn coordinator_of(
         &self,
-        operation: Operation,
-        kind: Kind,
+        operation: AclOperation,
+        kind: CoordinatorKind,
         id: &str,
     ) -> Result<TopicPartition, ErrorCode> {
         self.open(operation, resource_of(kind, id))?.coordinator_of(kind, id)
     }
 
     /// Whether the topic of this kind of coordinator exists.
-    pub fn has_coordinators(&self, kind: Kind) -> bool {
+    pub fn has_coordinators(&self, kind: CoordinatorKind) -> bool {
         self.metadata.topics.named(kind.topic()).is_some()
     }
 
     /// The partitions of the coordinators' topic that this broker leads.
-    pub(crate) fn own_coordinators(&self, kind: Kind) -> Vec<TopicPartition> {
+    pub(crate) fn own_coordinators(&self, kind: CoordinatorKind) -> Vec<TopicPartition> {
         let partitions = self.metadata.topics.named(kind.topic()).into_iter().flat_map(|topic| {
             let indexes = 0..topic.locations.len() as i32;
             indexes.map(|index| TopicPartition { topic: topic.name.id, index })
         });
         partitions
-            .filter(|topic_partition| self.metadata.role(*topic_partition) == Role::Leader)
+            .filter(|topic_partition| self.metadata.role(*topic_partition) == ReplicaRole::Leader)
             .collect()
     }
 
     /// Makes a function of the metadata cache from a function of this client's view, for a response
     /// that is built later. That view has the ACLs of the later time.
-    pub fn later<A, R, F: FnOnce(&View<'_>, A) -> R>(
+    pub fn later<A, R, F: FnOnce(&AuthorizedView<'_>, A) -> R>(
         &self,
         request: &Request<'_>,
         respond: F,
@@ -225,21 +225,21 @@ impl<'a> View<'a> {
         move |metadata, answers| {
             let nobody = ringlog_metadata::access::Principal::ANONYMOUS;
             let guard = match &subject {
-                Some(Subject { principal, host }) => {
+                Some(AclSubject { principal, host }) => {
                     metadata.policy().guard_of(api, principal, *host)
                 }
                 None => metadata.policy().guard_of(api, &nobody, [0; 4].into()).lifted(),
             };
-            respond(&View { metadata, guard }, answers)
+            respond(&AuthorizedView { metadata, guard }, answers)
         }
     }
 }
 
 /// The resource that a coordinator's id stands for.
-pub fn resource_of(kind: Kind, id: &str) -> Resource<'_> {
+pub fn resource_of(kind: CoordinatorKind, id: &str) -> Resource<'_> {
     match kind {
-        Kind::Groups => Resource::group(id),
-        Kind::Transactions => Resource::transactional_id(id),
-        Kind::Shares => Resource::CLUSTER,
+        CoordinatorKind::Groups => Resource::group(id),
+        CoordinatorKind::Transactions => Resource::transactional_id(id),
+        CoordinatorKind::Shares => Resource::CLUSTER,
     }
 }

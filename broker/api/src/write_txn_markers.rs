@@ -5,32 +5,32 @@
 //! abort`, rule 43 of `wire/PROTOCOL.md`). The response is sent once every marker is replicated.
 
 use ringlog_coordinators::txn::settle::Fingerprint;
-use ringlog_metadata::access::{Operation, Resource};
+use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_metadata::features::has_marker_sender;
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::api::write_txn_markers::{
     SENDER_COORDINATOR, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, Request, denied};
-use crate::partitions::{MarkerSource, Operations, Results, WriteMarker};
+use super::{MetadataCache, HandlerOutcome, Request, denied};
+use crate::partitions::{MarkerSource, PartitionOperationList, Results, WriteMarker};
 
 /// Answers a WriteTxnMarkers request.
 pub fn handle(
     metadata: &MetadataCache,
     request: &Request<'_>,
     body: WriteTxnMarkersRequest,
-) -> Outcome {
+) -> HandlerOutcome {
     let is_broker =
-        metadata.policy().guard(request).allows(Operation::ClusterAction, Resource::CLUSTER);
+        metadata.policy().guard(request).allows(AclOperation::ClusterAction, Resource::CLUSTER);
     // The markers of an Apache coordinator look like those of Kafka's tools.
     let has_unnamed_senders =
         metadata.image.brokers.values().any(|it| !has_marker_sender(&it.features));
-    let mut subrequests = Operations::new();
+    let mut subrequests = PartitionOperationList::new();
     for ending in &body.markers {
-        let marker = Marker {
+        let marker = TxnMarker {
             producer_id: ending.producer_id,
             producer_epoch: ending.producer_epoch,
             committed: ending.transaction_result,
@@ -53,7 +53,7 @@ pub fn handle(
 }
 
 /// Answers a client that lacks the right on the cluster.
-pub fn refuse(request: &Request<'_>) -> Outcome {
+pub fn refuse(request: &Request<'_>) -> HandlerOutcome {
     let count = |body: &WriteTxnMarkersRequest| {
         let topics = body.markers.iter().flat_map(|it| &it.topics);
         topics.map(|it| it.partition_indexes.len()).sum::<usize>()
@@ -62,7 +62,7 @@ pub fn refuse(request: &Request<'_>) -> Outcome {
 }
 
 /// What became of one marker in one partition.
-struct Written<'a> {
+struct MarkerResult<'a> {
     producer_id: i64,
     topic: &'a str,
     index: i32,
@@ -80,7 +80,7 @@ fn response(
     for ending in &request.markers {
         for topic in &ending.topics {
             let answered = topic.partition_indexes.iter().zip(answers.by_ref());
-            all.extend(answered.map(|(&index, answer)| Written {
+            all.extend(answered.map(|(&index, answer)| MarkerResult {
                 producer_id: ending.producer_id,
                 topic: &topic.name,
                 index,
@@ -90,16 +90,16 @@ fn response(
     }
     // The sort is stable, so a partition that is named twice reports its first error.
     all.sort_by_key(|it| (it.producer_id, it.topic, it.index));
-    let partition = |same: &[Written<'_>]| WritableTxnMarkerPartitionResult {
+    let partition = |same: &[MarkerResult<'_>]| WritableTxnMarkerPartitionResult {
         partition_index: same[0].index,
         error_code: same.iter().find_map(|it| it.result.err()).unwrap_or(ErrorCode::None),
         fingerprint: same[0].result.ok().flatten().map_or(0, Fingerprint::get),
     };
-    let topic = |same: &[Written<'_>]| WritableTxnMarkerTopicResult {
+    let topic = |same: &[MarkerResult<'_>]| WritableTxnMarkerTopicResult {
         name: same[0].topic.into(),
         partitions: same.chunk_by(|a, b| a.index == b.index).map(partition).collect(),
     };
-    let producer = |same: &[Written<'_>]| WritableTxnMarkerResult {
+    let producer = |same: &[MarkerResult<'_>]| WritableTxnMarkerResult {
         producer_id: same[0].producer_id,
         topics: same.chunk_by(|a, b| a.topic == b.topic).map(topic).collect(),
     };

@@ -17,14 +17,14 @@ use object_store::{
     BackoffConfig, Error, GetOptions, GetRange, ObjectStore, PutMode, RetryConfig, UpdateVersion,
 };
 use ringlog_partition::tier::bucket::{
-    BucketError, BucketResult, Condition, Request, Response, Version,
+    BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion,
 };
 use ringlog_shard::uring;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tracing::Dispatch;
 
-use crate::{Done, MESSAGE_END, MESSAGE_START, OpenError, REQUESTS_MAX, Store};
+use crate::{Done, MESSAGE_END, MESSAGE_START, OpenError, REQUESTS_MAX, BucketStore};
 
 /// One attempt ends after 30 seconds, unless `AWS_TIMEOUT` or `GOOGLE_TIMEOUT` says otherwise. A
 /// failed put costs the upload of a whole segment, so the retries outlast one hung connection. They
@@ -53,10 +53,10 @@ const MESSAGE_CHARACTERS_MAX: usize = 200;
 const BEFORE_STATUS: &str = "status code: ";
 
 #[derive(Debug)]
-struct CloudStore(UnboundedSender<(Request, Done)>);
+struct CloudStore(UnboundedSender<(BucketRequest, Done)>);
 
-impl Store for CloudStore {
-    fn send(&self, request: Request, done: Done) {
+impl BucketStore for CloudStore {
+    fn send(&self, request: BucketRequest, done: Done) {
         if let Err(mpsc::error::SendError((_, done))) = self.0.send((request, done)) {
             done(Err(super::ended()));
         }
@@ -68,12 +68,12 @@ pub(crate) fn open(
     scheme: &str,
     place: &str,
     variables: &BTreeMap<String, String>,
-) -> Result<Arc<dyn Store>, OpenError> {
-    let client = Arc::new(Client::new(scheme == "gs", place, variables)?);
+) -> Result<Arc<dyn BucketStore>, OpenError> {
+    let client = Arc::new(CloudClient::new(scheme == "gs", place, variables)?);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime =
         builder.enable_all().thread_name("ringlog-bucket").build().map_err(OpenError::Thread)?;
-    let (sender, mut requests) = mpsc::unbounded_channel::<(Request, Done)>();
+    let (sender, mut requests) = mpsc::unbounded_channel::<(BucketRequest, Done)>();
     let serve = async move {
         while let Some((request, done)) = requests.recv().await {
             let client = Arc::clone(&client);
@@ -172,14 +172,14 @@ fn gcs_failed(error: &Error, variables: &BTreeMap<String, String>) -> OpenError 
 }
 
 /// The values of the variables that no error may quote.
-struct Secrets(Vec<String>);
+struct RedactedSecrets(Vec<String>);
 
-impl Secrets {
-    fn among(variables: &BTreeMap<String, String>) -> Secrets {
+impl RedactedSecrets {
+    fn among(variables: &BTreeMap<String, String>) -> RedactedSecrets {
         let all = variables_of(variables, "AWS_").chain(variables_of(variables, "GOOGLE_"));
         let endings = ["_KEY", "_TOKEN", "_KEY_BASE64", "_PROXY_URL"];
         let secrets = all.filter(|(name, _)| endings.iter().any(|ending| name.ends_with(ending)));
-        Secrets(secrets.map(|(_, value)| value.to_string()).collect())
+        RedactedSecrets(secrets.map(|(_, value)| value.to_string()).collect())
     }
 
     fn hide(&self, text: &dyn fmt::Display) -> String {
@@ -208,23 +208,23 @@ fn is_missing_key(error: &Error) -> bool {
     element(&cause(error), "Code") == Some("NoSuchKey")
 }
 
-struct Client {
+struct CloudClient {
     store: Box<dyn ObjectStore>,
     /// Empty, or ending with a slash.
     prefix: String,
     /// GCS compares generation numbers, and S3 compares ETags.
     is_gcs: bool,
-    secrets: Secrets,
+    secrets: RedactedSecrets,
     requests: Semaphore,
     large_puts: Semaphore,
 }
 
-impl Client {
+impl CloudClient {
     fn new(
         is_gcs: bool,
         place: &str,
         variables: &BTreeMap<String, String>,
-    ) -> Result<Client, OpenError> {
+    ) -> Result<CloudClient, OpenError> {
         let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
         if !is_plain_name(bucket) {
             return Err(OpenError::BucketName);
@@ -236,7 +236,7 @@ impl Client {
                 return Err(OpenError::Prefix);
             }
         };
-        let secrets = Secrets::among(variables);
+        let secrets = RedactedSecrets::among(variables);
         let failed = |error: Error| {
             OpenError::Client(secrets.hide(&format_args!("{error} ({})", cause(&error))))
         };
@@ -247,10 +247,10 @@ impl Client {
         };
         let requests = Semaphore::new(REQUESTS_MAX);
         let large_puts = Semaphore::new(LARGE_PUTS_MAX);
-        Ok(Client { store, prefix, is_gcs, secrets, requests, large_puts })
+        Ok(CloudClient { store, prefix, is_gcs, secrets, requests, large_puts })
     }
 
-    async fn answer(&self, request: Request) -> BucketResult {
+    async fn answer(&self, request: BucketRequest) -> BucketResult {
         match tokio::time::timeout(DEADLINE, self.carry_out(request)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => Err(BucketError::Failed(self.describe(&error))),
@@ -289,29 +289,29 @@ impl Client {
         Ok(Path::parse(format!("{}{key}", self.prefix))?)
     }
 
-    fn version(&self, e_tag: Option<String>, generation: Option<String>) -> Version {
-        Version(if self.is_gcs { generation } else { e_tag }.unwrap_or_default())
+    fn version(&self, e_tag: Option<String>, generation: Option<String>) -> ObjectVersion {
+        ObjectVersion(if self.is_gcs { generation } else { e_tag }.unwrap_or_default())
     }
 
-    async fn carry_out(&self, request: Request) -> Result<BucketResult, Error> {
-        let is_large = matches!(&request, Request::Put { bytes, .. } if bytes.len() >= LARGE_BYTES);
+    async fn carry_out(&self, request: BucketRequest) -> Result<BucketResult, Error> {
+        let is_large = matches!(&request, BucketRequest::Put { bytes, .. } if bytes.len() >= LARGE_BYTES);
         let _large = if is_large { Some(self.large_puts.acquire().await) } else { None };
         let _turn = self.requests.acquire().await;
         match request {
-            Request::Get { key, range } => self.get(self.path(&key)?, range).await,
-            Request::Put { key, bytes, condition } => {
+            BucketRequest::Get { key, range } => self.get(self.path(&key)?, range).await,
+            BucketRequest::Put { key, bytes, condition } => {
                 self.put(self.path(&key)?, bytes, condition).await
             }
-            Request::List { prefix } => {
+            BucketRequest::List { prefix } => {
                 let listing = self.store.list_with_delimiter(Some(&self.path(&prefix)?)).await?;
                 let folders = listing.common_prefixes.iter().map(|path| format!("{path}/"));
                 let keys = folders.chain(listing.objects.iter().map(|it| it.location.to_string()));
                 let prefix = format!("{}{prefix}", self.prefix);
                 let names = keys.filter_map(|key| Some(key.strip_prefix(&prefix)?.to_string()));
-                Ok(Ok(Response::Names(names.collect())))
+                Ok(Ok(BucketResponse::Names(names.collect())))
             }
-            Request::Delete { key } => self.delete(vec![self.path(&key)?]).await,
-            Request::DeleteAll { prefix } => {
+            BucketRequest::Delete { key } => self.delete(vec![self.path(&key)?]).await,
+            BucketRequest::DeleteAll { prefix } => {
                 let objects = self.store.list(Some(&self.path(&prefix)?));
                 let paths = objects.map_ok(|object| object.location).try_collect().await?;
                 self.delete(paths).await
@@ -325,7 +325,7 @@ impl Client {
             Err(error) if is_missing_key(&error) => return Ok(Err(BucketError::NotFound)),
             // The range begins beyond the end of the object.
             Err(error) if status(&cause(&error)).is_some_and(|it| it.starts_with("416")) => {
-                return Ok(Ok(Response::Object(Vec::new(), Version::default())));
+                return Ok(Ok(BucketResponse::Object(Vec::new(), ObjectVersion::default())));
             }
             result => result?,
         };
@@ -333,25 +333,25 @@ impl Client {
             return Ok(Err(BucketError::Failed(format!("the object {path} is too large"))));
         }
         let version = self.version(result.meta.e_tag.clone(), result.meta.version.clone());
-        Ok(Ok(Response::Object(result.bytes().await?.into(), version)))
+        Ok(Ok(BucketResponse::Object(result.bytes().await?.into(), version)))
     }
 
     async fn put(
         &self,
         path: Path,
         bytes: Vec<u8>,
-        condition: Condition,
+        condition: PutCondition,
     ) -> Result<BucketResult, Error> {
-        let is_conditional = condition != Condition::Always;
+        let is_conditional = condition != PutCondition::Always;
         let mode = match condition {
-            Condition::Always => PutMode::Overwrite,
-            Condition::Absent => PutMode::Create,
-            Condition::Unchanged(Version(it)) => {
+            PutCondition::Always => PutMode::Overwrite,
+            PutCondition::Absent => PutMode::Create,
+            PutCondition::Unchanged(ObjectVersion(it)) => {
                 PutMode::Update(UpdateVersion { e_tag: Some(it.clone()), version: Some(it) })
             }
         };
         match self.store.put_opts(&path, bytes.into(), mode.into()).await {
-            Ok(stored) => Ok(Ok(Response::Stored(self.version(stored.e_tag, stored.version)))),
+            Ok(stored) => Ok(Ok(BucketResponse::Stored(self.version(stored.e_tag, stored.version)))),
             Err(error @ (Error::Precondition { .. } | Error::AlreadyExists { .. }))
                 if is_conditional && element(&cause(&error), "Code") != Some("NoSuchBucket") =>
             {
@@ -370,6 +370,6 @@ impl Client {
                 return Err(error);
             }
         }
-        Ok(Ok(Response::Deleted))
+        Ok(Ok(BucketResponse::Deleted))
     }
 }

@@ -5,42 +5,42 @@ use std::collections::BTreeSet;
 
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::tier::backup::OFFSETS_PREFIX;
-use ringlog_partition::tier::bucket::{BucketError, Request};
+use ringlog_partition::tier::bucket::{BucketError, BucketRequest};
 use ringlog_partition::tier::layout;
-use ringlog_partition::tier::layout::Keys;
+use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_partition::tier::manifest::Manifest;
-use ringlog_partition::tier::reader::{ManifestError, ManifestReader, Read};
+use ringlog_partition::tier::reader::{ManifestError, ManifestReader, ManifestRead};
 use ringlog_wire::Uuid;
 
-use crate::{Store, ask};
+use crate::{BucketStore, ask};
 
 /// The names directly under `prefix`, in order. The name of a folder ends with a slash.
-pub fn names(store: &dyn Store, prefix: String) -> Result<BTreeSet<String>, BucketError> {
-    Ok(ask(store, Request::List { prefix })?.into_names().into_iter().collect())
+pub fn names(store: &dyn BucketStore, prefix: String) -> Result<BTreeSet<String>, BucketError> {
+    Ok(ask(store, BucketRequest::List { prefix })?.into_names().into_iter().collect())
 }
 
 /// The ids of the topics that have objects.
-pub fn topics(store: &dyn Store) -> Result<Vec<Uuid>, BucketError> {
+pub fn topics(store: &dyn BucketStore) -> Result<Vec<Uuid>, BucketError> {
     let names = names(store, String::new())?;
     Ok(names.iter().filter_map(|name| layout::parse_topic(name)).collect())
 }
 
 /// The partitions of a topic that have objects.
-pub fn partitions(store: &dyn Store, topic: Uuid) -> Result<BTreeSet<TopicPartition>, BucketError> {
+pub fn partitions(store: &dyn BucketStore, topic: Uuid) -> Result<BTreeSet<TopicPartition>, BucketError> {
     let names = names(store, layout::topic_prefix(topic))?;
     let indexes = names.iter().filter_map(|name| layout::parse_partition(name));
     Ok(indexes.map(|index| TopicPartition { topic, index }).collect())
 }
 
 /// Reads a manifest with its pages. A page can expire meanwhile, so this tries twice.
-pub fn manifest(store: &dyn Store, keys: &Keys) -> Result<Option<Manifest>, ManifestError> {
+pub fn manifest(store: &dyn BucketStore, keys: &ObjectKeys) -> Result<Option<Manifest>, ManifestError> {
     let attempt = || {
         let mut reader = ManifestReader::new(keys.clone(), None);
         loop {
             match reader.answered(ask(store, reader.request()))? {
-                Read::More => {}
-                Read::Missing => return Ok(None),
-                Read::Found(manifest, _) => return Ok(Some(manifest)),
+                ManifestRead::More => {}
+                ManifestRead::Missing => return Ok(None),
+                ManifestRead::Found(manifest, _) => return Ok(Some(manifest)),
             }
         }
     };
@@ -49,7 +49,7 @@ pub fn manifest(store: &dyn Store, keys: &Keys) -> Result<Option<Manifest>, Mani
 
 /// The folders that a partition's manifest names and that are gone, or the key of a page that
 /// cannot be read. The listing comes last, so that a new upload is not taken for a loss.
-pub fn vanished(store: &dyn Store, keys: &Keys) -> Result<Vec<String>, BucketError> {
+pub fn vanished(store: &dyn BucketStore, keys: &ObjectKeys) -> Result<Vec<String>, BucketError> {
     let manifest = match manifest(store, keys) {
         Ok(manifest) => manifest.unwrap_or_default(),
         Err(ManifestError::Unreadable(key)) => return Ok(vec![key]),
@@ -63,8 +63,8 @@ pub fn vanished(store: &dyn Store, keys: &Keys) -> Result<Vec<String>, BucketErr
 /// and that have their index, which an upload sends behind the records. If `end_offset` is that of
 /// the manifest, then an upload has not been added to it, or the manifest is an old version.
 pub fn segments_beyond<'a>(
-    store: &dyn Store,
-    keys: &Keys,
+    store: &dyn BucketStore,
+    keys: &ObjectKeys,
     entries: &'a BTreeSet<String>,
     end_offset: i64,
 ) -> Result<Vec<&'a str>, BucketError> {
@@ -80,7 +80,7 @@ pub fn segments_beyond<'a>(
 }
 
 /// The partitions of `__consumer_offsets` that have a backup.
-pub fn offset_backups(store: &dyn Store) -> Result<BTreeSet<i32>, BucketError> {
+pub fn offset_backups(store: &dyn BucketStore) -> Result<BTreeSet<i32>, BucketError> {
     let names = names(store, OFFSETS_PREFIX.into())?;
     Ok(names.iter().filter_map(|name| layout::parse_partition(&format!("{name}/"))).collect())
 }

@@ -27,13 +27,13 @@ use std::thread;
 use std::time::Duration;
 
 use ringlog_partition::tier::bucket::{
-    BucketError, BucketResult, Condition, Request, Response, Version,
+    BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion,
 };
 use ringlog_partition::tier::layout;
 use ringlog_shard::uring;
 use rustix::fs::OFlags;
 
-use crate::{Done, OpenError, Store};
+use crate::{Done, OpenError, BucketStore};
 
 /// How many requests run at a time.
 const THREADS: usize = 8;
@@ -50,10 +50,10 @@ const FOLDER_MODE: u32 = 0o770;
 const TEMPORARY_DIGITS: usize = 32;
 
 #[derive(Debug)]
-struct DirectoryStore(Sender<(Request, Done)>);
+struct DirectoryStore(Sender<(BucketRequest, Done)>);
 
-impl Store for DirectoryStore {
-    fn send(&self, request: Request, done: Done) {
+impl BucketStore for DirectoryStore {
+    fn send(&self, request: BucketRequest, done: Done) {
         if let Err(mpsc::SendError((_, done))) = self.0.send((request, done)) {
             done(Err(super::ended()));
         }
@@ -61,12 +61,12 @@ impl Store for DirectoryStore {
 }
 
 /// Starts the threads, which end with the store.
-pub(crate) fn open(root: PathBuf) -> Result<Arc<dyn Store>, OpenError> {
-    let (sender, requests) = mpsc::channel::<(Request, Done)>();
+pub(crate) fn open(root: PathBuf) -> Result<Arc<dyn BucketStore>, OpenError> {
+    let (sender, requests) = mpsc::channel::<(BucketRequest, Done)>();
     let requests = Arc::new(Mutex::new(requests));
     for _ in 0..THREADS {
         let requests = Arc::clone(&requests);
-        let directory = Directory(root.clone());
+        let directory = DirectoryBucket(root.clone());
         let run = move || {
             uring::run_in_background();
             let next = || requests.lock().ok()?.recv().ok();
@@ -150,28 +150,28 @@ fn has_objects(folder: &Path) -> bool {
 }
 
 /// A free name in the folder `temp`. Whatever has that name in the end is removed.
-struct Temporary {
+struct TemporaryFile {
     path: PathBuf,
     _shared_lock: File,
 }
 
-impl Drop for Temporary {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
         // What is left is removed when the folder is emptied.
         let _ = remove(&self.path);
     }
 }
 
-struct Directory(PathBuf);
+struct DirectoryBucket(PathBuf);
 
-impl Directory {
-    fn answer(&self, request: Request) -> BucketResult {
+impl DirectoryBucket {
+    fn answer(&self, request: BucketRequest) -> BucketResult {
         let result = match request {
-            Request::Get { key, range } => self.get(&key, range),
-            Request::Put { key, bytes, condition } => self.put(&key, &bytes, &condition),
-            Request::List { prefix } => self.list(&prefix).map(|names| Ok(Response::Names(names))),
-            Request::Delete { key } | Request::DeleteAll { prefix: key } => {
-                self.delete(&key).map(|()| Ok(Response::Deleted))
+            BucketRequest::Get { key, range } => self.get(&key, range),
+            BucketRequest::Put { key, bytes, condition } => self.put(&key, &bytes, &condition),
+            BucketRequest::List { prefix } => self.list(&prefix).map(|names| Ok(BucketResponse::Names(names))),
+            BucketRequest::Delete { key } | BucketRequest::DeleteAll { prefix: key } => {
+                self.delete(&key).map(|()| Ok(BucketResponse::Deleted))
             }
         };
         let root = self.0.display();
@@ -212,7 +212,7 @@ impl Directory {
         Ok(lock)
     }
 
-    fn temporary(&self) -> io::Result<Temporary> {
+    fn temporary(&self) -> io::Result<TemporaryFile> {
         let lock = self.open_lock("temp.lock")?;
         let temp = self.0.join(OWN).join("temp");
         create_folder(&temp)?;
@@ -228,7 +228,7 @@ impl Directory {
         let mut random = [0; 16];
         ringlog_shard::fs::random(&mut random)?;
         let path = temp.join(format!("{:0TEMPORARY_DIGITS$x}", u128::from_be_bytes(random)));
-        Ok(Temporary { path, _shared_lock: lock })
+        Ok(TemporaryFile { path, _shared_lock: lock })
     }
 
     fn get(&self, key: &str, range: Option<Range<u64>>) -> io::Result<BucketResult> {
@@ -249,16 +249,16 @@ impl Directory {
                 file.rewind()?;
                 file.read_to_end(&mut whole)?;
             }
-            return Ok(Ok(Response::Object(bytes, Version::of(&whole))));
+            return Ok(Ok(BucketResponse::Object(bytes, ObjectVersion::of(&whole))));
         }
         // A replica deletes segments that it sees in a manifest, so the rename must be durable even
         // if its writer has not flushed it yet. A read-only mount may refuse the flush.
         let _ = path.parent().map(|folder| File::open(folder)?.sync_all());
-        let version = Version::of(&bytes);
-        Ok(Ok(Response::Object(bytes, version)))
+        let version = ObjectVersion::of(&bytes);
+        Ok(Ok(BucketResponse::Object(bytes, version)))
     }
 
-    fn put(&self, key: &str, bytes: &[u8], condition: &Condition) -> io::Result<BucketResult> {
+    fn put(&self, key: &str, bytes: &[u8], condition: &PutCondition) -> io::Result<BucketResult> {
         let path = self.path(key)?;
         let temporary = self.temporary()?;
         let mut file = writing().create_new(true).open(&temporary.path)?;
@@ -266,10 +266,10 @@ impl Directory {
         file.sync_all()?;
         let lock = self.lock_names()?;
         let holds = match condition {
-            Condition::Always => true,
-            Condition::Absent => !path.try_exists()?,
-            Condition::Unchanged(version) => {
-                found(fs::read(&path))?.is_some_and(|old| Version::of(&old) == *version)
+            PutCondition::Always => true,
+            PutCondition::Absent => !path.try_exists()?,
+            PutCondition::Unchanged(version) => {
+                found(fs::read(&path))?.is_some_and(|old| ObjectVersion::of(&old) == *version)
             }
         };
         if !holds {
@@ -283,7 +283,7 @@ impl Directory {
             // A folder is missing if the object has been deleted again.
             found(File::open(folder))?.map_or(Ok(()), |folder| folder.sync_all())?;
         }
-        Ok(Ok(Response::Stored(Version::of(bytes))))
+        Ok(Ok(BucketResponse::Stored(ObjectVersion::of(bytes))))
     }
 
     fn list(&self, prefix: &str) -> io::Result<Vec<String>> {

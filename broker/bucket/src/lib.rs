@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, mpsc};
 
-use ringlog_partition::tier::bucket::{BucketError, BucketResult, Request};
+use ringlog_partition::tier::bucket::{BucketError, BucketResult, BucketRequest};
 
 /// The most requests that a store runs at the same time, for all shards together. Each takes a
 /// socket or a file, so the broker reserves that many file descriptors.
@@ -26,10 +26,10 @@ const MESSAGE_END: &str = "\")";
 pub type Done = Box<dyn FnOnce(BucketResult) + Send>;
 
 /// Something that answers requests to a bucket.
-pub trait Store: Debug + Send + Sync {
+pub trait BucketStore: Debug + Send + Sync {
     /// Begins a request and returns at once. Each request is answered exactly once and within a
     /// bounded time. Requests run concurrently and end in any order.
-    fn send(&self, request: Request, done: Done);
+    fn send(&self, request: BucketRequest, done: Done);
 }
 
 /// Why a bucket cannot be opened. A `name` is that of an environment variable.
@@ -73,7 +73,7 @@ pub enum OpenError {
 ///
 /// # Errors
 /// The URL or a variable is malformed. The message quotes no secret.
-pub fn open(url: &str, variables: &BTreeMap<String, String>) -> Result<Arc<dyn Store>, OpenError> {
+pub fn open(url: &str, variables: &BTreeMap<String, String>) -> Result<Arc<dyn BucketStore>, OpenError> {
     match url.split_once("://") {
         Some(("file", path)) if path.starts_with('/') => directory::open(path.into()),
         Some(("file", _)) => Err(OpenError::RelativePath),
@@ -90,7 +90,7 @@ fn open_cloud(
     scheme: &str,
     _: &str,
     _: &BTreeMap<String, String>,
-) -> Result<Arc<dyn Store>, OpenError> {
+) -> Result<Arc<dyn BucketStore>, OpenError> {
     Err(OpenError::NotBuiltIn { scheme: scheme.into() })
 }
 
@@ -98,7 +98,7 @@ fn open_cloud(
 ///
 /// # Errors
 /// See [`BucketError`].
-pub fn ask(store: &dyn Store, request: Request) -> BucketResult {
+pub fn ask(store: &dyn BucketStore, request: BucketRequest) -> BucketResult {
     let (sender, answer) = mpsc::channel();
     store.send(request, Box::new(move |answer| drop(sender.send(answer))));
     answer.recv().unwrap_or_else(|_| Err(ended()))

@@ -8,18 +8,18 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlog_shard::Stream;
+use ringlog_shard::MaybeTlsStream;
 use ringlog_shard::tls::ClientTls;
 use ringlog_wire::Address;
 use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::login::Credentials;
+use ringlog_wire::sasl::login::SaslCredentials;
 
-use crate::connection::{CallError, Cause, Connection, open_stream};
+use crate::connection::{CallError, FailureCause, Connection, open_stream};
 use crate::error::{Error, ErrorKind, Result, check};
-use crate::security::Security;
+use crate::security::SecurityConfig;
 
-/// The default of [`Bootstrap::with_timeout`].
+/// The default of [`BootstrapServers::with_timeout`].
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The size in bytes of the buffer through which a response is read.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -27,20 +27,20 @@ const NOT_KAFKA: &str = "the response is not in Kafka's protocol";
 
 /// The addresses of some brokers, and what their listener demands of a client.
 #[derive(Clone, Debug)]
-pub struct Bootstrap {
+pub struct BootstrapServers {
     /// `HOST:PORT,HOST:PORT`.
     pub(crate) addresses: String,
     pub(crate) timeout: Duration,
     tls: Option<ClientTls>,
-    credentials: Option<Arc<Credentials>>,
+    credentials: Option<Arc<SaslCredentials>>,
     client_id: String,
     shortcut: Option<(String, SocketAddr)>,
 }
 
-impl Bootstrap {
+impl BootstrapServers {
     /// The brokers at `HOST:PORT,HOST:PORT`, without TLS and without a login.
-    pub fn new(addresses: &str) -> Bootstrap {
-        Bootstrap {
+    pub fn new(addresses: &str) -> BootstrapServers {
+        BootstrapServers {
             addresses: addresses.into(),
             timeout: TIMEOUT,
             tls: None,
@@ -52,55 +52,55 @@ impl Bootstrap {
 
     /// Sets whether connections use TLS, and whom they trust.
     #[must_use]
-    pub fn with_tls(self, tls: Option<ClientTls>) -> Bootstrap {
-        Bootstrap { tls, ..self }
+    pub fn with_tls(self, tls: Option<ClientTls>) -> BootstrapServers {
+        BootstrapServers { tls, ..self }
     }
 
     /// Sets what each connection logs in with.
     #[must_use]
-    pub fn with_credentials(self, credentials: Option<Arc<Credentials>>) -> Bootstrap {
-        Bootstrap { credentials, ..self }
+    pub fn with_credentials(self, credentials: Option<Arc<SaslCredentials>>) -> BootstrapServers {
+        BootstrapServers { credentials, ..self }
     }
 
     /// Sets how long a broker may stay silent, and for how long an operation is tried again while
     /// a leader or a coordinator moves. The default is 30 seconds.
     #[must_use]
-    pub fn with_timeout(self, timeout: Duration) -> Bootstrap {
-        Bootstrap { timeout, ..self }
+    pub fn with_timeout(self, timeout: Duration) -> BootstrapServers {
+        BootstrapServers { timeout, ..self }
     }
 
     /// Sets the client id, by which brokers apply quotas. The default is `ringlog`.
     #[must_use]
-    pub fn with_client_id(self, client_id: &str) -> Bootstrap {
-        Bootstrap { client_id: client_id.into(), ..self }
+    pub fn with_client_id(self, client_id: &str) -> BootstrapServers {
+        BootstrapServers { client_id: client_id.into(), ..self }
     }
 
     /// Makes connections to the advertised `HOST:PORT` go to `socket`. TLS still checks the host.
     #[must_use]
-    pub fn with_shortcut(self, advertised: String, socket: SocketAddr) -> Bootstrap {
-        Bootstrap { shortcut: Some((advertised, socket)), ..self }
+    pub fn with_shortcut(self, advertised: String, socket: SocketAddr) -> BootstrapServers {
+        BootstrapServers { shortcut: Some((advertised, socket)), ..self }
     }
 
     /// The TLS and the login of each connection.
-    pub fn security(&self) -> Security {
-        Security { tls: self.tls.clone(), credentials: self.credentials.clone() }
+    pub fn security(&self) -> SecurityConfig {
+        SecurityConfig { tls: self.tls.clone(), credentials: self.credentials.clone() }
     }
 
-    /// What [`Bootstrap::with_timeout`] has set.
+    /// What [`BootstrapServers::with_timeout`] has set.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
     /// These brokers, and `others` of the same cluster if none of these answers.
     #[must_use]
-    pub fn or_at(&self, others: impl Iterator<Item = String>) -> Bootstrap {
+    pub fn or_at(&self, others: impl Iterator<Item = String>) -> BootstrapServers {
         self.at(others.fold(self.addresses.clone(), |all, other| format!("{all},{other}")))
     }
 
     /// Another broker of the same cluster.
     #[must_use]
-    pub fn at(&self, address: String) -> Bootstrap {
-        Bootstrap { addresses: address, ..self.clone() }
+    pub fn at(&self, address: String) -> BootstrapServers {
+        BootstrapServers { addresses: address, ..self.clone() }
     }
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn address(host: &str, port: i32) -> String {
 
 /// Whether a connection can take another request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum ConnectionState {
     Usable,
     /// The broker has closed the connection, as it does after an idle time or a login's lifetime.
     Closed,
@@ -121,23 +121,23 @@ pub(crate) enum State {
 
 /// A connection to a broker, with the API versions that it supports.
 #[derive(Debug)]
-pub struct Client {
+pub struct BrokerClient {
     connection: Connection,
     /// This broker alone.
-    broker: Bootstrap,
-    pub(crate) state: State,
+    broker: BootstrapServers,
+    pub(crate) state: ConnectionState,
 }
 
-impl Client {
+impl BrokerClient {
     /// A connection to the first broker of `bootstrap` that answers.
     ///
     /// # Errors
     /// No broker answered, and the message gives the reason for each address. Or the login failed.
-    pub fn connect(bootstrap: &Bootstrap) -> Result<Client> {
+    pub fn connect(bootstrap: &BootstrapServers) -> Result<BrokerClient> {
         let mut reasons = Vec::new();
         for address in bootstrap.addresses.split(',').map(str::trim).filter(|part| !part.is_empty())
         {
-            match Client::connect_to(bootstrap.at(address.into())) {
+            match BrokerClient::connect_to(bootstrap.at(address.into())) {
                 Err(error) if error.kind == ErrorKind::CannotConnect => reasons.push(error.message),
                 done => return done,
             }
@@ -160,9 +160,9 @@ impl Client {
     }
 
     /// A connection to the only address of `broker`.
-    pub(crate) fn connect_to(broker: Bootstrap) -> Result<Client> {
+    pub(crate) fn connect_to(broker: BootstrapServers) -> Result<BrokerClient> {
         let stream = open(&broker).map_err(|error| error.about(&broker.addresses))?;
-        Client::begin(stream, broker)
+        BrokerClient::begin(stream, broker)
     }
 
     /// A connection to the broker of this process, which serves the other end of `socket`. It has
@@ -170,19 +170,19 @@ impl Client {
     ///
     /// # Errors
     /// The broker does not answer.
-    pub fn within_process(socket: UnixStream, bootstrap: &Bootstrap) -> Result<Client> {
+    pub fn within_process(socket: UnixStream, bootstrap: &BootstrapServers) -> Result<BrokerClient> {
         let timeout = Some(bootstrap.timeout);
         let limited = socket.set_read_timeout(timeout).and(socket.set_write_timeout(timeout));
         limited.map_err(|error| cannot_connect(error.to_string()))?;
         // A client only reads and writes, which is the same for both kinds of socket.
-        let stream = Stream::plain(TcpStream::from(OwnedFd::from(socket)));
-        Client::begin(stream, bootstrap.at("this node".into()).with_credentials(None))
+        let stream = MaybeTlsStream::plain(TcpStream::from(OwnedFd::from(socket)));
+        BrokerClient::begin(stream, bootstrap.at("this node".into()).with_credentials(None))
     }
 
     /// Asks for the API versions, and logs in.
-    fn begin(stream: Stream<TcpStream>, broker: Bootstrap) -> Result<Client> {
+    fn begin(stream: MaybeTlsStream<TcpStream>, broker: BootstrapServers) -> Result<BrokerClient> {
         let connection = Connection::new(stream, &broker.client_id);
-        let mut client = Client { connection, broker, state: State::Usable };
+        let mut client = BrokerClient { connection, broker, state: ConnectionState::Usable };
         let code = client.connection.ask_versions(0).map_err(|error| {
             let why = client.fail(error);
             cannot_connect(format!(
@@ -243,25 +243,25 @@ impl Client {
             let left = body.limit();
             skip(&mut body, left).map(|()| result)
         });
-        done.map_err(|error| self.fail(Cause::Io(error).of(api, version)))
+        done.map_err(|error| self.fail(FailureCause::Io(error).of(api, version)))
     }
 
     /// Gives the connection up, and says in plain words why a request got no response.
     fn fail(&mut self, CallError { api, cause, .. }: CallError) -> Error {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, TimedOut, UnexpectedEof, WouldBlock};
         let error = match cause {
-            Cause::Io(error) => error,
-            Cause::Size(_) => invalid_data("the response is too large, or not in Kafka's protocol"),
-            Cause::OutOfOrder { .. } => invalid_data(NOT_KAFKA),
-            Cause::Decode(error) => {
+            FailureCause::Io(error) => error,
+            FailureCause::Size(_) => invalid_data("the response is too large, or not in Kafka's protocol"),
+            FailureCause::OutOfOrder { .. } => invalid_data(NOT_KAFKA),
+            FailureCause::Decode(error) => {
                 invalid_data(format!("the response cannot be decoded: {error}"))
             }
-            Cause::Login(why) => {
+            FailureCause::Login(why) => {
                 return Error::new(ErrorKind::LoginFailed, why).about(self.address());
             }
         };
         let is_closed = matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe);
-        self.state = if is_closed { State::Closed } else { State::Broken };
+        self.state = if is_closed { ConnectionState::Closed } else { ConnectionState::Broken };
         let seconds = self.broker.timeout.as_secs_f32();
         let what = match error.kind() {
             _ if is_closed => format!("closed the connection without answering {api}"),
@@ -283,8 +283,8 @@ impl Client {
     }
 }
 
-fn open(broker: &Bootstrap) -> Result<Stream<TcpStream>> {
-    let Bootstrap { addresses: address, timeout, tls, shortcut, .. } = broker;
+fn open(broker: &BootstrapServers) -> Result<MaybeTlsStream<TcpStream>> {
+    let BootstrapServers { addresses: address, timeout, tls, shortcut, .. } = broker;
     let found = match shortcut {
         Some((advertised, socket)) if advertised == address => Ok(vec![*socket].into_iter()),
         _ => address.to_socket_addrs(),

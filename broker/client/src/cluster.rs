@@ -14,12 +14,12 @@ use ringlog_wire::api::describe_quorum::ReplicaState;
 use ringlog_wire::api::list_partition_reassignments::PlanStatus;
 use serde::Serialize;
 
-use crate::client::{Bootstrap, Client};
+use crate::client::{BootstrapServers, BrokerClient};
 use crate::error::{ErrorKind, Result, check};
 use crate::handle::{Admin, now};
-use crate::health::Health;
-use crate::topics::{Partition, Topic};
-use crate::view::{Quorum, address_of, describe_brokers, read_plan};
+use crate::health::PartitionHealth;
+use crate::topics::{PartitionDescription, TopicDescription};
+use crate::view::{QuorumInfo, address_of, describe_brokers, read_plan};
 
 /// A voter counts as unreachable if it has not fetched for this many milliseconds.
 const SILENT_MS: i64 = 3000;
@@ -48,7 +48,7 @@ pub struct ClusterStatus {
     /// Whether the user lacks Describe on the cluster, so that nothing is known of the controllers.
     pub is_quorum_hidden: bool,
     /// All registered brokers, by ascending id.
-    pub brokers: Vec<Broker>,
+    pub brokers: Vec<BrokerStatus>,
     /// The number of partitions in the topics that the user may describe.
     pub partitions: usize,
     /// The partitions that are not healthy.
@@ -95,12 +95,12 @@ pub struct QuorumStatus {
     /// The end of the committed part of the metadata log.
     pub high_watermark: i64,
     /// The voters, by ascending id.
-    pub voters: Vec<Voter>,
+    pub voters: Vec<VoterStatus>,
 }
 
 /// A controller with a vote.
 #[derive(Clone, Debug, Serialize)]
-pub struct Voter {
+pub struct VoterStatus {
     /// The node id.
     pub id: i32,
     /// The id of its data directory.
@@ -115,7 +115,7 @@ pub struct Voter {
 
 /// A registered broker.
 #[derive(Clone, Debug, Serialize)]
-pub struct Broker {
+pub struct BrokerStatus {
     /// The node id.
     pub id: i32,
     /// The advertised `HOST:PORT`.
@@ -138,12 +138,12 @@ pub struct UnhealthyPartition {
     /// The partition's index.
     pub partition: i32,
     /// How bad it is.
-    pub health: Health,
+    pub health: PartitionHealth,
     /// The effect, the cause and the remedy.
     pub problem: String,
 }
 
-impl Quorum {
+impl QuorumInfo {
     /// The leader's clock, in milliseconds since 1970.
     fn now_ms(&self) -> i64 {
         self.state.current_voters.iter().map(|it| it.last_fetch_timestamp).max().unwrap_or(0)
@@ -156,8 +156,8 @@ impl Quorum {
 
     /// Reads the quorum until each voter has fetched again or counts as unreachable. Otherwise a
     /// voter that has just died would look healthy.
-    fn read_confirmed(client: &mut Client) -> Result<Quorum> {
-        let mut quorum = Quorum::read(client)?;
+    fn read_confirmed(client: &mut BrokerClient) -> Result<QuorumInfo> {
+        let mut quorum = QuorumInfo::read(client)?;
         let began_ms = quorum.now_ms();
         for _ in 0..=SILENT_MS as u128 / POLL.as_millis() {
             let is_unconfirmed =
@@ -166,7 +166,7 @@ impl Quorum {
                 break;
             }
             std::thread::sleep(POLL);
-            quorum = Quorum::read(client)?;
+            quorum = QuorumInfo::read(client)?;
         }
         Ok(quorum)
     }
@@ -195,14 +195,14 @@ impl Quorum {
     }
 
     fn status(&self) -> QuorumStatus {
-        let voter = |it: &ReplicaState| Voter {
+        let voter = |it: &ReplicaState| VoterStatus {
             id: it.replica_id,
             directory_id: it.replica_directory_id.to_string(),
             address: self.address(it.replica_id),
             log_end_offset: it.log_end_offset,
             is_reachable: self.is_heard(it),
         };
-        let mut voters: Vec<Voter> = self.state.current_voters.iter().map(voter).collect();
+        let mut voters: Vec<VoterStatus> = self.state.current_voters.iter().map(voter).collect();
         voters.sort_by_key(|it| it.id);
         QuorumStatus {
             leader: self.state.leader_id,
@@ -220,7 +220,7 @@ impl Admin {
     /// # Errors
     /// No broker answers.
     pub fn cluster_status(&mut self) -> Result<ClusterStatus> {
-        let quorum = self.with_any(Quorum::read);
+        let quorum = self.with_any(QuorumInfo::read);
         self.status_with(quorum)
     }
 
@@ -230,7 +230,7 @@ impl Admin {
     /// # Errors
     /// No broker answers.
     pub fn confirmed_cluster_status(&mut self) -> Result<ClusterStatus> {
-        let quorum = self.with_any(Quorum::read_confirmed);
+        let quorum = self.with_any(QuorumInfo::read_confirmed);
         self.status_with(quorum)
     }
 
@@ -248,7 +248,7 @@ impl Admin {
         Ok(cluster.cluster_authorized_operations & MAY_DESCRIBE != 0)
     }
 
-    fn status_with(&mut self, quorum: Result<Quorum>) -> Result<ClusterStatus> {
+    fn status_with(&mut self, quorum: Result<QuorumInfo>) -> Result<ClusterStatus> {
         let cluster = self.with_any(describe_brokers)?;
         let topics = self.layout(&[])?;
         let is_quorum_hidden = quorum.as_ref().is_err_and(|it| it.kind == ErrorKind::NotAuthorized);
@@ -274,10 +274,10 @@ impl Admin {
             "If the stopped brokers are gone for good, run `ringlog cluster force-leaders`.".into()
         }));
         problems.extend(shortage(&topics, "a leader that cannot use its log", |it| {
-            it.leader.is_some() && it.health == Health::Offline
+            it.leader.is_some() && it.health == PartitionHealth::Offline
         }));
         problems.extend(shortage(&topics, "replicas that are not in sync", |it| {
-            matches!(it.health, Health::UnderReplicated | Health::BelowMinIsr)
+            matches!(it.health, PartitionHealth::UnderReplicated | PartitionHealth::BelowMinIsr)
         }));
         let unhealthy = partitions(&topics).filter_map(|(topic, it)| {
             let problem = it.problem.clone()?;
@@ -287,7 +287,7 @@ impl Admin {
         let brokers = Vec::from_iter(cluster.brokers.iter().map(|it| broker(it, &topics)));
         let running = Vec::from_iter(brokers.iter().filter(|it| !it.is_fenced));
         let bootstrap = &self.bootstrap;
-        let mut reports = threads::map(running.len(), running, |it| Report::ask(bootstrap, it));
+        let mut reports = threads::map(running.len(), running, |it| BrokerReport::ask(bootstrap, it));
         reports.sort_by_key(|it| it.id);
         problems.splice(..0, reports.iter().filter_map(|it| it.write_problem.clone()));
         problems.extend(merged(&reports, |it| &it.problems));
@@ -313,7 +313,7 @@ impl Admin {
 }
 
 /// What one broker says about itself.
-struct Report {
+struct BrokerReport {
     id: i32,
     /// A sentence, if the broker cannot write.
     write_problem: Option<String>,
@@ -322,12 +322,12 @@ struct Report {
     warnings: Vec<String>,
 }
 
-impl Report {
-    fn ask(bootstrap: &Bootstrap, Broker { id, address, .. }: &Broker) -> Report {
+impl BrokerReport {
+    fn ask(bootstrap: &BootstrapServers, BrokerStatus { id, address, .. }: &BrokerStatus) -> BrokerReport {
         let direct = bootstrap.at(address.clone()).with_timeout(WRITE_HEALTH_TIMEOUT);
         let began = now();
         let request = DescribeLogDirsRequest::default();
-        let answer: Result<DescribeLogDirsResponse> = Client::connect_to(direct)
+        let answer: Result<DescribeLogDirsResponse> = BrokerClient::connect_to(direct)
             .and_then(|mut it| it.call(&describe_log_dirs::API, &request));
         let what = match &answer {
             Ok(response) => write_problem(response),
@@ -339,7 +339,7 @@ impl Report {
         };
         let DescribeLogDirsResponse { problems, warnings, .. } = answer.unwrap_or_default();
         let write_problem = what.map(|what| format!("Broker {id} {what}. See its /health."));
-        Report { id: *id, write_problem, problems, warnings }
+        BrokerReport { id: *id, write_problem, problems, warnings }
     }
 }
 
@@ -354,7 +354,7 @@ fn write_problem(response: &DescribeLogDirsResponse) -> Option<String> {
 }
 
 /// Each of the reports' `texts` once, behind the ids of the brokers that say it.
-fn merged(reports: &[Report], texts: fn(&Report) -> &Vec<String>) -> Vec<String> {
+fn merged(reports: &[BrokerReport], texts: fn(&BrokerReport) -> &Vec<String>) -> Vec<String> {
     let mut by_text = BTreeMap::<&str, Vec<String>>::new();
     for report in reports {
         for text in texts(report) {
@@ -368,13 +368,13 @@ fn merged(reports: &[Report], texts: fn(&Report) -> &Vec<String>) -> Vec<String>
 }
 
 /// All partitions, each with the name of its topic.
-fn partitions(topics: &[Topic]) -> impl Iterator<Item = (&str, &Partition)> {
+fn partitions(topics: &[TopicDescription]) -> impl Iterator<Item = (&str, &PartitionDescription)> {
     topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.name.as_str(), it)))
 }
 
-fn broker(broker: &DescribeClusterBroker, topics: &[Topic]) -> Broker {
+fn broker(broker: &DescribeClusterBroker, topics: &[TopicDescription]) -> BrokerStatus {
     let id = broker.broker_id;
-    Broker {
+    BrokerStatus {
         id,
         address: address_of(broker),
         rack: broker.rack.clone(),
@@ -385,7 +385,7 @@ fn broker(broker: &DescribeClusterBroker, topics: &[Topic]) -> Broker {
 }
 
 /// A sentence about the partitions that pass `test`, if there are any. They have `what`.
-fn shortage(topics: &[Topic], what: &str, test: fn(&Partition) -> bool) -> Option<String> {
+fn shortage(topics: &[TopicDescription], what: &str, test: fn(&PartitionDescription) -> bool) -> Option<String> {
     let found: Vec<_> = partitions(topics).filter(|(_, it)| test(it)).collect();
     let missing = found.iter().flat_map(|(_, it)| {
         it.replicas.iter().filter(|id| !it.isr.contains(id)).chain(&it.offline_replicas)
@@ -418,7 +418,7 @@ mod tests {
             last_caught_up_timestamp: caught_up,
             ..ReplicaState::default()
         };
-        let mut quorum = Quorum { state: Default::default(), nodes: Vec::new() };
+        let mut quorum = QuorumInfo { state: Default::default(), nodes: Vec::new() };
         quorum.state.high_watermark = 100;
         quorum.state.current_voters = vec![
             voter(1, 100, (10_000, 10_000)),

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_shard::tls::ClientTls;
-use ringlog_shard::{Stream, fs, net};
+use ringlog_shard::{MaybeTlsStream, fs, net};
 use ringlog_wire::api::api_versions::{self, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::api::{Api, sasl_authenticate};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::frame::{self, FrameError};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::login::{self, Credentials, Login};
+use ringlog_wire::sasl::login::{self, SaslCredentials, ClientLogin};
 use ringlog_wire::{DecodeError, ErrorCode, header};
 
 /// The default of [`Connection::response_bytes_max`]. A response with 100,000 partitions takes
@@ -28,12 +28,12 @@ pub struct CallError {
     /// The request's version.
     pub version: i16,
     /// What has gone wrong.
-    pub cause: Cause,
+    pub cause: FailureCause,
 }
 
 /// What has gone wrong with a request.
 #[derive(Debug)]
-pub enum Cause {
+pub enum FailureCause {
     /// The socket has failed, has timed out or was closed.
     Io(io::Error),
     /// The size of the response is negative or too large.
@@ -51,7 +51,7 @@ pub enum Cause {
     Login(String),
 }
 
-impl Cause {
+impl FailureCause {
     pub(crate) fn of(self, api: &Api, version: i16) -> CallError {
         CallError { api: api.name, version, cause: self }
     }
@@ -71,7 +71,7 @@ pub fn read_frame(input: &mut impl Read, bytes_max: u32) -> io::Result<Vec<u8>> 
 #[derive(Debug)]
 pub struct Connection {
     /// The stream. The connection does not read ahead, so its owner may use the stream directly.
-    pub stream: Stream<TcpStream>,
+    pub stream: MaybeTlsStream<TcpStream>,
     /// The client id of the next requests.
     pub client_id: String,
     /// The size in bytes of the largest response that is accepted.
@@ -87,10 +87,10 @@ pub fn open_stream(
     address: &str,
     tls: Option<&ClientTls>,
     timeout: Duration,
-) -> io::Result<Stream<TcpStream>> {
+) -> io::Result<MaybeTlsStream<TcpStream>> {
     let mut refusal = io::Error::other("the name has no address");
     for to in to.to_socket_addrs()? {
-        match net::connect(to, timeout).and_then(|socket| Stream::open(socket, address, tls)) {
+        match net::connect(to, timeout).and_then(|socket| MaybeTlsStream::open(socket, address, tls)) {
             Ok(stream) => return Ok(stream),
             Err(error) => refusal = error,
         }
@@ -100,7 +100,7 @@ pub fn open_stream(
 
 impl Connection {
     /// Takes over a stream on which no request is in flight.
-    pub fn new(stream: Stream<TcpStream>, client_id: &str) -> Connection {
+    pub fn new(stream: MaybeTlsStream<TcpStream>, client_id: &str) -> Connection {
         Connection {
             stream,
             client_id: client_id.into(),
@@ -119,19 +119,19 @@ impl Connection {
     ) -> Result<i32, CallError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = encode_request(api, version, self.correlation_id, Some(&self.client_id), write);
-        self.stream.write_all(&frame).map_err(|error| Cause::Io(error).of(api, version))?;
+        self.stream.write_all(&frame).map_err(|error| FailureCause::Io(error).of(api, version))?;
         Ok(self.correlation_id)
     }
 
     /// Reads the next response, which must have the correlation id `sent`, and returns its body.
     pub fn receive(&mut self, api: &Api, version: i16, sent: i32) -> Result<Vec<u8>, CallError> {
-        let failed = |cause: Cause| cause.of(api, version);
+        let failed = |cause: FailureCause| cause.of(api, version);
         let mut content = read_frame(&mut self.stream, self.response_bytes_max)
-            .map_err(|error| failed(error.downcast().map_or_else(Cause::Io, Cause::Size)))?;
+            .map_err(|error| failed(error.downcast().map_or_else(FailureCause::Io, FailureCause::Size)))?;
         let (received, body) = header::parse_response(api, version, &content)
-            .map_err(|error| failed(Cause::Decode(error)))?;
+            .map_err(|error| failed(FailureCause::Decode(error)))?;
         if received != sent {
-            return Err(failed(Cause::OutOfOrder { sent, received }));
+            return Err(failed(FailureCause::OutOfOrder { sent, received }));
         }
         let header_bytes = content.len() - body.len();
         content.drain(..header_bytes);
@@ -190,18 +190,18 @@ impl Connection {
     }
 
     /// Logs in with SASL.
-    pub fn log_in(&mut self, credentials: &Arc<Credentials>) -> Result<(), CallError> {
-        let refused = |why| Cause::Login(why).of(&sasl_authenticate::API, login::VERSION);
+    pub fn log_in(&mut self, credentials: &Arc<SaslCredentials>) -> Result<(), CallError> {
+        let refused = |why| FailureCause::Login(why).of(&sasl_authenticate::API, login::VERSION);
         let mut nonce = login::Nonce::default();
         fs::random(&mut nonce).map_err(|error| refused(error.to_string()))?;
         let exchange = |api, body: &[u8]| {
             let id = self.send(api, login::VERSION, |out| out.extend(body))?;
             self.receive(api, login::VERSION, id)
         };
-        Login::run(credentials, nonce, exchange, |error| refused(error.to_string()))
+        ClientLogin::run(credentials, nonce, exchange, |error| refused(error.to_string()))
     }
 }
 
 fn decode<R: Message>(api: &Api, version: i16, body: &[u8]) -> Result<R, CallError> {
-    R::read(version, body).map_err(|error| Cause::Decode(error).of(api, version))
+    R::read(version, body).map_err(|error| FailureCause::Decode(error).of(api, version))
 }

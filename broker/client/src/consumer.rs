@@ -10,7 +10,7 @@ use ringlog_wire::batch::Codecs;
 use serde::Deserialize;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::fetched::{Cursor, Delivery, FETCH};
+use crate::fetched::{PartitionCursor, MessageDelivery, FETCH};
 use crate::handle::{Admin, PartitionKey, RETRY_PAUSE, now};
 use crate::message::Message;
 use crate::requests;
@@ -28,7 +28,7 @@ const LAST_WAIT: Duration = Duration::from_millis(200);
 /// end.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Start {
+pub enum StartPosition {
     /// At the oldest message.
     Beginning,
     /// Behind the newest message.
@@ -50,7 +50,7 @@ pub struct ReadOptions {
     /// The indexes of the partitions. If there are none, all partitions are read.
     pub partitions: Vec<i32>,
     /// Where to begin.
-    pub start: Start,
+    pub start: StartPosition,
     /// Whether to wait for new messages. Otherwise reading stops at the ends that the partitions
     /// had when it began.
     pub follow: bool,
@@ -66,7 +66,7 @@ impl ReadOptions {
         ReadOptions {
             topic: topic.into(),
             partitions: Vec::new(),
-            start: Start::Beginning,
+            start: StartPosition::Beginning,
             follow: false,
             read_committed: false,
             bytes_max: BYTES_MAX,
@@ -80,7 +80,7 @@ impl ReadOptions {
 /// [`Codecs`] needs to decompress that batch.
 pub struct Consumer {
     options: ReadOptions,
-    cursors: BTreeMap<i32, Cursor>,
+    cursors: BTreeMap<i32, PartitionCursor>,
     /// The partitions that have no cursor yet, because their leader has not answered.
     unplaced: BTreeSet<i32>,
     codecs: Codecs,
@@ -108,7 +108,7 @@ impl Consumer {
         Ok(consumer)
     }
 
-    fn with_cursors(options: &ReadOptions, cursors: BTreeMap<i32, Cursor>) -> Consumer {
+    fn with_cursors(options: &ReadOptions, cursors: BTreeMap<i32, PartitionCursor>) -> Consumer {
         Consumer {
             options: options.clone(),
             cursors,
@@ -123,7 +123,7 @@ impl Consumer {
 
     /// Whether all messages have been read. A reader that follows is never done.
     pub fn is_done(&self) -> bool {
-        self.unplaced.is_empty() && self.cursors.values().all(Cursor::is_done)
+        self.unplaced.is_empty() && self.cursors.values().all(PartitionCursor::is_done)
     }
 
     /// The offset of the next message in each partition.
@@ -187,7 +187,7 @@ impl Consumer {
             for (_, index) in &keys {
                 if self.options.follow && !self.unplaced.contains(index) {
                     // Everything in a partition that was added meanwhile is new.
-                    self.cursors.entry(*index).or_insert(Cursor { position: 0, end: i64::MAX });
+                    self.cursors.entry(*index).or_insert(PartitionCursor { position: 0, end: i64::MAX });
                 }
             }
         }
@@ -200,20 +200,20 @@ impl Consumer {
         let ReadOptions { start, follow, read_committed, .. } = &self.options;
         let bounds = admin.bounds(&keys, *read_committed);
         let at_time = match start {
-            Start::Time(time) => admin.offsets(&keys, (*time).max(0), *read_committed),
+            StartPosition::Time(time) => admin.offsets(&keys, (*time).max(0), *read_committed),
             _ => BTreeMap::new(),
         };
         let placed = bounds.into_iter().map(|(key, bounds)| {
             let bounds = bounds?;
             let position = bounds.nearest(match start {
-                Start::Beginning => bounds.start,
-                Start::End => bounds.end,
-                Start::Offset(offset) => *offset,
-                Start::Time(_) => bounds.found_or_end(at_time[&key].clone()?),
-                Start::Offsets(offsets) => offsets.get(&key.1).copied().unwrap_or(bounds.start),
+                StartPosition::Beginning => bounds.start,
+                StartPosition::End => bounds.end,
+                StartPosition::Offset(offset) => *offset,
+                StartPosition::Time(_) => bounds.found_or_end(at_time[&key].clone()?),
+                StartPosition::Offsets(offsets) => offsets.get(&key.1).copied().unwrap_or(bounds.start),
             });
             let end = if *follow { i64::MAX } else { bounds.end };
-            self.cursors.insert(key.1, Cursor { position, end });
+            self.cursors.insert(key.1, PartitionCursor { position, end });
             self.unplaced.remove(&key.1);
             Ok(())
         });
@@ -239,7 +239,7 @@ impl Consumer {
         self.round = self.round.wrapping_add(1);
         let mut codecs = std::mem::take(&mut self.codecs);
         let bytes_max = self.options.bytes_max;
-        let mut delivery = Delivery {
+        let mut delivery = MessageDelivery {
             codecs: &mut codecs,
             bytes_max,
             each,
@@ -279,9 +279,9 @@ impl Consumer {
         leader: i32,
         indexes: &[i32],
         wait: Duration,
-        delivery: &mut Delivery<'_>,
+        delivery: &mut MessageDelivery<'_>,
     ) -> Result<BTreeMap<i32, ErrorCode>> {
-        let mut ask = |consumer: &mut Consumer, delivery: &mut Delivery<'_>, request| {
+        let mut ask = |consumer: &mut Consumer, delivery: &mut MessageDelivery<'_>, request| {
             delivery.held_back.clear();
             admin.with_broker(leader, |client| {
                 client.stream(&FETCH, &request, |it| delivery.response(it, &mut consumer.cursors))
@@ -362,7 +362,7 @@ impl Admin {
     ///
     /// # Errors
     /// As for [`Admin::last_messages`].
-    pub fn tail(&mut self, options: &ReadOptions, count: usize) -> Result<(Vec<Message>, Start)> {
+    pub fn tail(&mut self, options: &ReadOptions, count: usize) -> Result<(Vec<Message>, StartPosition)> {
         let options = ReadOptions { follow: false, ..options.clone() };
         let keys = self.partitions(&options.topic, &options.partitions)?;
         let mut unread = BTreeMap::new();
@@ -377,7 +377,7 @@ impl Admin {
                 Err(error) => return Err(error),
             }
         }
-        let behind = Start::Offsets(unread.iter().map(|(index, it)| (*index, it.end)).collect());
+        let behind = StartPosition::Offsets(unread.iter().map(|(index, it)| (*index, it.end)).collect());
         let mut newest = BTreeMap::new();
         let mut found = BTreeMap::<i32, usize>::new();
         // Compaction and transactions leave offsets without a message, so the window may have to
@@ -391,7 +391,7 @@ impl Admin {
             }
             let cursors = unread.iter_mut().map(|(index, it)| {
                 let position = it.nearest(it.end.saturating_sub(window));
-                (*index, Cursor { position, end: std::mem::replace(&mut it.end, position) })
+                (*index, PartitionCursor { position, end: std::mem::replace(&mut it.end, position) })
             });
             let mut consumer = Consumer::with_cursors(&options, cursors.collect());
             while !consumer.is_done() {

@@ -13,7 +13,7 @@ use ringlog_wire::api::{Api, fetch};
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Compression, HEADER_BYTES, OVERHEAD_BYTES};
 
 use crate::client::{array, invalid_data, skip};
-use crate::message::{Message, Uncommitted, prefix};
+use crate::message::{Message, UncommittedReason, prefix};
 
 /// The one version that is read here. It has zstd and no tagged fields. Kafka has it since 2.3.
 pub(crate) const FETCH: Api = Api { min: 11, max: 11, ..fetch::API };
@@ -23,21 +23,21 @@ const HELD_BYTES_MAX: usize = 16 << 20;
 
 /// How far a partition has been read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cursor {
+pub(crate) struct PartitionCursor {
     /// The offset of the next message.
     pub position: i64,
     /// The offset at which reading stops. It is `i64::MAX` for a reader that follows.
     pub end: i64,
 }
 
-impl Cursor {
+impl PartitionCursor {
     pub fn is_done(&self) -> bool {
         self.position >= self.end
     }
 }
 
 /// Passes the messages of Fetch responses to a reader.
-pub(crate) struct Delivery<'a> {
+pub(crate) struct MessageDelivery<'a> {
     pub codecs: &'a mut Codecs,
     pub bytes_max: usize,
     pub each: &'a mut dyn FnMut(Message) -> ControlFlow<()>,
@@ -56,14 +56,14 @@ pub(crate) struct Delivery<'a> {
 
 /// The aborted transactions that a response names for one partition (KIP-98).
 #[derive(Default)]
-struct Aborted {
+struct AbortedTransactions {
     /// The first offset and the producer id of those that have not begun yet.
     ahead: BTreeSet<(i64, i64)>,
     /// The producers whose aborted transaction has begun, and has not reached its marker.
     producers: BTreeSet<i64>,
 }
 
-impl Aborted {
+impl AbortedTransactions {
     /// Whether the next batch has records of an aborted transaction.
     fn contains(&mut self, batch: &BatchHeader) -> bool {
         while self.ahead.first().is_some_and(|(first, _)| *first <= batch.last_offset()) {
@@ -89,12 +89,12 @@ fn count(input: &mut dyn BufRead) -> io::Result<u64> {
     Ok(i32::from_be_bytes(array(input)?).max(0) as u64)
 }
 
-impl Delivery<'_> {
+impl MessageDelivery<'_> {
     /// Reads the response to a request for one topic. Returns the error code of each partition.
     pub fn response(
         &mut self,
         input: &mut dyn BufRead,
-        cursors: &mut BTreeMap<i32, Cursor>,
+        cursors: &mut BTreeMap<i32, PartitionCursor>,
     ) -> io::Result<BTreeMap<i32, ErrorCode>> {
         // The throttle time, then the error code, which only sessions use, and the session id.
         skip(input, 10)?;
@@ -118,13 +118,13 @@ impl Delivery<'_> {
         &mut self,
         input: &mut dyn BufRead,
         index: i32,
-        cursor: &mut Cursor,
+        cursor: &mut PartitionCursor,
     ) -> io::Result<()> {
         let high_watermark = long(input)?;
         let last_stable = long(input)?;
         // The log start offset.
         skip(input, 8)?;
-        let mut aborted = Aborted::default();
+        let mut aborted = AbortedTransactions::default();
         for _ in 0..count(input)? {
             let producer = long(input)?;
             let first_offset = long(input)?;
@@ -170,11 +170,11 @@ impl Delivery<'_> {
         skip(input, left)
     }
 
-    fn outcome(&self, aborted: &mut Aborted, batch: &BatchHeader) -> Option<Uncommitted> {
+    fn outcome(&self, aborted: &mut AbortedTransactions, batch: &BatchHeader) -> Option<UncommittedReason> {
         if self.is_unstable {
-            batch.is_transactional().then_some(Uncommitted::Undecided)
+            batch.is_transactional().then_some(UncommittedReason::Undecided)
         } else {
-            aborted.contains(batch).then_some(Uncommitted::Aborted)
+            aborted.contains(batch).then_some(UncommittedReason::Aborted)
         }
     }
 
@@ -184,7 +184,7 @@ impl Delivery<'_> {
         done: io::Result<()>,
         partition: i32,
         offsets: std::ops::Range<i64>,
-        cursor: &mut Cursor,
+        cursor: &mut PartitionCursor,
     ) -> io::Result<()> {
         use io::ErrorKind::{InvalidData, UnexpectedEof};
         match done {
@@ -207,9 +207,9 @@ impl Delivery<'_> {
         &mut self,
         body: &mut dyn BufRead,
         header: &BatchHeader,
-        transaction: Option<Uncommitted>,
+        transaction: Option<UncommittedReason>,
         partition: i32,
-        cursor: &mut Cursor,
+        cursor: &mut PartitionCursor,
     ) -> io::Result<()> {
         let size = header.size() - HEADER_BYTES;
         let bytes_max = self.bytes_max;

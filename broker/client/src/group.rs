@@ -42,7 +42,7 @@ pub struct GroupSummary {
 
 /// A group with its members and its lag.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Group {
+pub struct GroupDescription {
     /// The group id.
     pub name: String,
     /// As in [`GroupSummary`].
@@ -56,7 +56,7 @@ pub struct Group {
     /// The strategy that assigns the partitions. It may be empty while there are no members.
     pub assignor: String,
     /// The members, sorted by id.
-    pub members: Vec<Member>,
+    pub members: Vec<MemberDescription>,
     /// The partitions that are assigned or have a committed offset, sorted.
     pub partitions: Vec<GroupPartition>,
     /// The sum of the lags that are known, if there are any.
@@ -67,7 +67,7 @@ pub struct Group {
 
 /// A member of a group.
 #[derive(Clone, Debug, Serialize)]
-pub struct Member {
+pub struct MemberDescription {
     /// The member id.
     pub id: String,
     /// The `group.instance.id` of a static member.
@@ -81,12 +81,12 @@ pub struct Member {
     pub assignment: BTreeMap<String, Vec<i32>>,
     /// The tasks of a member of a streams group.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub tasks: Option<Tasks>,
+    pub tasks: Option<StreamsTasks>,
 }
 
 /// The tasks of a member of a streams group. Each map has the partition indexes by subtopology.
 #[derive(Clone, Debug, Serialize)]
-pub struct Tasks {
+pub struct StreamsTasks {
     /// The tasks that process records.
     pub active: BTreeMap<String, Vec<i32>>,
     /// The tasks that keep a copy of another member's state.
@@ -117,7 +117,7 @@ pub struct GroupPartition {
 
 /// A group that reads a certain topic.
 #[derive(Clone, Debug, Serialize)]
-pub struct Reader {
+pub struct ConsumingGroup {
     /// The group id.
     pub name: String,
     /// The group's state, such as `Stable`.
@@ -130,21 +130,21 @@ pub struct Reader {
     pub lag: Option<i64>,
 }
 
-impl Reader {
+impl ConsumingGroup {
     /// The group as a reader of `topic`, if it has offsets or assignments there.
-    pub(crate) fn of(group: Group, topic: &str) -> Option<Reader> {
+    pub(crate) fn of(group: GroupDescription, topic: &str) -> Option<ConsumingGroup> {
         let members = group.members.iter().filter(|it| it.assignment.contains_key(topic)).count();
         let mut partitions = group.partitions.iter().filter(|it| it.topic == topic).peekable();
         let is_reader = members > 0 || partitions.peek().is_some();
         let lag = partitions.filter_map(|it| Some(it.lag?.max(0))).reduce(i64::saturating_add);
-        let Group { name, state, kind, .. } = group;
-        is_reader.then_some(Reader { name, state, kind, members, lag })
+        let GroupDescription { name, state, kind, .. } = group;
+        is_reader.then_some(ConsumingGroup { name, state, kind, members, lag })
     }
 }
 
 /// What a coordinator says of a group's progress.
 #[derive(Default)]
-pub(crate) struct Progress {
+pub(crate) struct GroupProgress {
     /// The committed offsets, or the start offsets of a share group.
     pub offsets: BTreeMap<PartitionKey, i64>,
     /// The lags, which only the coordinator of a share group tells.
@@ -153,10 +153,10 @@ pub(crate) struct Progress {
     pub problem: Option<String>,
 }
 
-impl Progress {
-    pub(crate) fn of_share(found: DescribeShareGroupOffsetsResponseGroup) -> Result<Progress> {
+impl GroupProgress {
+    pub(crate) fn of_share(found: DescribeShareGroupOffsetsResponseGroup) -> Result<GroupProgress> {
         check_group(&found.group_id, found.error_code, &found.error_message)?;
-        let mut progress = Progress::default();
+        let mut progress = GroupProgress::default();
         for topic in &found.topics {
             for it in &topic.partitions {
                 let name = &topic.topic_name;
@@ -214,7 +214,7 @@ fn by_subtopology(tasks: Vec<TaskIds>) -> BTreeMap<String, Vec<i32>> {
     sorted.collect()
 }
 
-impl Group {
+impl GroupDescription {
     /// Whether this is a share group (KIP-932).
     pub fn is_share(&self) -> bool {
         self.kind == SHARE
@@ -225,7 +225,7 @@ impl Group {
         self.kind == STREAMS
     }
 
-    pub(crate) fn of_classic(found: describe_groups::DescribedGroup) -> Result<Group> {
+    pub(crate) fn of_classic(found: describe_groups::DescribedGroup) -> Result<GroupDescription> {
         check_group(&found.group_id, found.error_code, &found.error_message)?;
         if found.group_state == DEAD {
             return Err(missing(&found.group_id));
@@ -234,7 +234,7 @@ impl Group {
             let parsed = ConsumerProtocolAssignment::from_bytes(&it.member_assignment).ok();
             let parsed = parsed.filter(|_| found.protocol_type == PROTOCOL_TYPE);
             let topics = parsed.into_iter().flat_map(|it| it.assigned_partitions);
-            Member {
+            MemberDescription {
                 id: it.member_id,
                 instance_id: it.group_instance_id,
                 client_id: it.client_id,
@@ -243,22 +243,22 @@ impl Group {
                 tasks: None,
             }
         });
-        Ok(Group {
+        Ok(GroupDescription {
             members: members.collect(),
             name: found.group_id,
             state: found.group_state,
             kind: CLASSIC.into(),
             protocol_type: found.protocol_type,
             assignor: found.protocol_data,
-            ..Group::default()
+            ..GroupDescription::default()
         })
     }
 
-    pub(crate) fn of_consumer(found: consumer_group_describe::DescribedGroup) -> Result<Group> {
+    pub(crate) fn of_consumer(found: consumer_group_describe::DescribedGroup) -> Result<GroupDescription> {
         check_group(&found.group_id, found.error_code, &found.error_message)?;
         let members = found.members.into_iter().map(|it| {
             let topics = it.assignment.topic_partitions.into_iter();
-            Member {
+            MemberDescription {
                 id: it.member_id,
                 instance_id: it.instance_id,
                 client_id: it.client_id,
@@ -267,22 +267,22 @@ impl Group {
                 tasks: None,
             }
         });
-        Ok(Group {
+        Ok(GroupDescription {
             members: members.collect(),
             name: found.group_id,
             state: found.group_state,
             kind: CONSUMER.into(),
             protocol_type: PROTOCOL_TYPE.into(),
             assignor: found.assignor_name,
-            ..Group::default()
+            ..GroupDescription::default()
         })
     }
 
-    pub(crate) fn of_share(found: share_group_describe::DescribedGroup) -> Result<Group> {
+    pub(crate) fn of_share(found: share_group_describe::DescribedGroup) -> Result<GroupDescription> {
         check_group(&found.group_id, found.error_code, &found.error_message)?;
         let members = found.members.into_iter().map(|it| {
             let topics = it.assignment.topic_partitions.into_iter();
-            Member {
+            MemberDescription {
                 id: it.member_id,
                 instance_id: None,
                 client_id: it.client_id,
@@ -291,18 +291,18 @@ impl Group {
                 tasks: None,
             }
         });
-        Ok(Group {
+        Ok(GroupDescription {
             members: members.collect(),
             name: found.group_id,
             state: found.group_state,
             kind: SHARE.into(),
             protocol_type: SHARE.into(),
             assignor: found.assignor_name,
-            ..Group::default()
+            ..GroupDescription::default()
         })
     }
 
-    pub(crate) fn of_streams(found: streams_group_describe::DescribedGroup) -> Result<Group> {
+    pub(crate) fn of_streams(found: streams_group_describe::DescribedGroup) -> Result<GroupDescription> {
         check_group(&found.group_id, found.error_code, &found.error_message)?;
         let subtopologies = found.topology.and_then(|it| it.subtopologies).into_iter().flatten();
         let inputs = subtopologies.map(|mut it| {
@@ -317,7 +317,7 @@ impl Group {
         let rows = active.map(|it| it.partitions.len() * topics_of(&it.subtopology_id).len());
         let fits = rows.sum::<usize>() <= ASSIGNMENTS_BYTES_MAX / ROW_BYTES;
         let members = found.members.into_iter().map(|it| {
-            let tasks = Tasks {
+            let tasks = StreamsTasks {
                 active: by_subtopology(it.assignment.active_tasks),
                 standby: by_subtopology(it.assignment.standby_tasks),
                 warmup: by_subtopology(it.assignment.warmup_tasks),
@@ -325,7 +325,7 @@ impl Group {
             let topics = tasks.active.iter().filter(|_| fits).flat_map(|(id, indexes)| {
                 topics_of(id).iter().map(|topic| (topic.clone(), indexes.clone()))
             });
-            Member {
+            MemberDescription {
                 id: it.member_id,
                 instance_id: it.instance_id,
                 client_id: it.client_id,
@@ -334,14 +334,14 @@ impl Group {
                 tasks: Some(tasks),
             }
         });
-        Ok(Group {
+        Ok(GroupDescription {
             members: members.collect(),
             problem: (!fits).then(|| too_large(&found.group_id)),
             name: found.group_id,
             state: found.group_state,
             kind: STREAMS.into(),
             protocol_type: STREAMS.into(),
-            ..Group::default()
+            ..GroupDescription::default()
         })
     }
 
@@ -363,8 +363,8 @@ impl Group {
 
     /// Takes the memory for the assignments from `room`, or else drops them. A group gets at most
     /// half of the room, so that it cannot take the place of all others.
-    pub(crate) fn within(mut self, room: &mut usize) -> Group {
-        let of_member = |member: &Member| -> usize {
+    pub(crate) fn within(mut self, room: &mut usize) -> GroupDescription {
+        let of_member = |member: &MemberDescription| -> usize {
             let row = |topic: &String| ROW_BYTES + 5 * topic.len() + 3 * member.id.len();
             member.assignment.iter().map(|(topic, all)| all.len() * row(topic)).sum()
         };
@@ -381,8 +381,8 @@ impl Group {
     }
 
     /// Fills `partitions` from the members' assignments and the committed offsets.
-    pub(crate) fn with_progress(mut self, progress: Progress) -> Group {
-        let Progress { offsets: commits, lags, problem } = progress;
+    pub(crate) fn with_progress(mut self, progress: GroupProgress) -> GroupDescription {
+        let GroupProgress { offsets: commits, lags, problem } = progress;
         self.problem = self.problem.or(problem);
         self.members.sort_by(|one, other| one.id.cmp(&other.id));
         let mut owners: BTreeMap<_, _> = commits.keys().map(|key| (key.clone(), None)).collect();
@@ -401,6 +401,6 @@ impl Group {
             end_offset: None,
             member,
         });
-        Group { partitions: partitions.collect(), ..self }
+        GroupDescription { partitions: partitions.collect(), ..self }
     }
 }

@@ -31,7 +31,7 @@ use ringlog_wire::api::streams_group_describe::{
 use crate::client::address;
 use crate::error::{Error, ErrorKind, Result, check, only};
 use crate::group::{
-    ASSIGNMENTS_BYTES_MAX, CLASSIC, Group, GroupPartition, GroupSummary, Progress, Reader,
+    ASSIGNMENTS_BYTES_MAX, CLASSIC, GroupDescription, GroupPartition, GroupSummary, GroupProgress, ConsumingGroup,
     check_group, missing,
 };
 use crate::handle::{Admin, by_topic, name_of};
@@ -48,7 +48,7 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 type ByGroup<T> = BTreeMap<String, Result<T>>;
 
 /// Described groups. Each is converted only when it is taken, so that its size can be limited.
-type Described = Box<dyn Iterator<Item = (String, Result<Group>)>>;
+type Described = Box<dyn Iterator<Item = (String, Result<GroupDescription>)>>;
 
 /// Asks a coordinator for the named groups as groups of one type.
 type Describe = fn(&mut Admin, i32, Vec<String>) -> Result<Described>;
@@ -59,25 +59,25 @@ const DESCRIBES: [Describe; 4] = [
         let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
         let ConsumerGroupDescribeResponse { groups, .. } =
             admin.call_at(coordinator, &consumer_group_describe::API, &request)?;
-        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_consumer(it)))))
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_consumer(it)))))
     },
     |admin, coordinator, groups| {
         let request = DescribeGroupsRequest { groups, ..Default::default() };
         let DescribeGroupsResponse { groups, .. } =
             admin.call_at(coordinator, &describe_groups::API, &request)?;
-        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_classic(it)))))
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_classic(it)))))
     },
     |admin, coordinator, group_ids| {
         let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
         let ShareGroupDescribeResponse { groups, .. } =
             admin.call_at(coordinator, &share_group_describe::API, &request)?;
-        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_share(it)))))
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_share(it)))))
     },
     |admin, coordinator, group_ids| {
         let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
         let StreamsGroupDescribeResponse { groups, .. } =
             admin.call_at(coordinator, &streams_group_describe::API, &request)?;
-        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_streams(it)))))
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_streams(it)))))
     },
 ];
 
@@ -120,14 +120,14 @@ impl Admin {
     ///
     /// # Errors
     /// The group does not exist, the user lacks Describe on it, or it has no coordinator.
-    pub fn describe_group(&mut self, name: &str) -> Result<Group> {
+    pub fn describe_group(&mut self, name: &str) -> Result<GroupDescription> {
         let mut group = self.group_without_lag(name)?;
         self.add_lag(std::slice::from_mut(&mut group))?;
         Ok(group)
     }
 
     /// Describes a group with its members and its committed offsets.
-    pub(crate) fn group_without_lag(&mut self, name: &str) -> Result<Group> {
+    pub(crate) fn group_without_lag(&mut self, name: &str) -> Result<GroupDescription> {
         self.expect_groups(name)?;
         self.retrying(|admin| {
             let mut room = ASSIGNMENTS_BYTES_MAX;
@@ -140,7 +140,7 @@ impl Admin {
     ///
     /// # Errors
     /// No broker answers.
-    pub fn describe_listed(&mut self, listed: Vec<GroupSummary>) -> Result<Vec<Group>> {
+    pub fn describe_listed(&mut self, listed: Vec<GroupSummary>) -> Result<Vec<GroupDescription>> {
         let mut found = ByGroup::new();
         let mut room = ASSIGNMENTS_BYTES_MAX;
         for chunk in listed.chunks(GROUPS_PER_REQUEST_MAX) {
@@ -157,10 +157,10 @@ impl Admin {
                     ),
                     _ => error.message,
                 });
-                Group { name, state, kind, protocol_type, coordinator, problem, ..Group::default() }
+                GroupDescription { name, state, kind, protocol_type, coordinator, problem, ..GroupDescription::default() }
             })
         });
-        let mut groups: Vec<Group> = groups.collect();
+        let mut groups: Vec<GroupDescription> = groups.collect();
         self.add_lag(&mut groups)?;
         Ok(groups)
     }
@@ -169,12 +169,12 @@ impl Admin {
     ///
     /// # Errors
     /// The topic does not exist, or a running broker does not answer.
-    pub fn readers_of(&mut self, topic: &str) -> Result<Vec<Reader>> {
+    pub fn readers_of(&mut self, topic: &str) -> Result<Vec<ConsumingGroup>> {
         self.topic_metadata(topic, false)?;
         let mut readers = Vec::new();
         for listed in self.list_groups()?.chunks(GROUPS_PER_REQUEST_MAX) {
             let groups = self.describe_listed(listed.to_vec())?;
-            readers.extend(groups.into_iter().filter_map(|group| Reader::of(group, topic)));
+            readers.extend(groups.into_iter().filter_map(|group| ConsumingGroup::of(group, topic)));
         }
         Ok(readers)
     }
@@ -224,7 +224,7 @@ impl Admin {
 
     /// Asks the coordinators once for the members and the committed offsets of the groups.
     /// `room` is what is left of [`ASSIGNMENTS_BYTES_MAX`].
-    fn read_groups(&mut self, names: &[String], room: &mut usize) -> Result<ByGroup<Group>> {
+    fn read_groups(&mut self, names: &[String], room: &mut usize) -> Result<ByGroup<GroupDescription>> {
         let mut groups = ByGroup::new();
         let mut by_coordinator = BTreeMap::<i32, Vec<_>>::new();
         for (name, coordinator) in self.coordinators(names)? {
@@ -247,7 +247,7 @@ impl Admin {
         coordinator: i32,
         names: &[String],
         room: &mut usize,
-    ) -> Result<ByGroup<Group>> {
+    ) -> Result<ByGroup<GroupDescription>> {
         let groups = self.members(coordinator, names, room)?;
         let names = |is_share: bool| -> Vec<String> {
             let found = groups.values().flatten().filter(|it| it.is_share() == is_share);
@@ -257,7 +257,7 @@ impl Admin {
         progress.extend(self.start_offsets(coordinator, names(true))?);
         let groups = groups.into_iter().map(|(name, group)| {
             let progress = progress.remove(&name).unwrap_or(Err(Error::incomplete()));
-            (name, group.and_then(|it| Ok(Group { coordinator, ..it }.with_progress(progress?))))
+            (name, group.and_then(|it| Ok(GroupDescription { coordinator, ..it }.with_progress(progress?))))
         });
         Ok(groups.collect())
     }
@@ -268,7 +268,7 @@ impl Admin {
         coordinator: i32,
         names: &[String],
         room: &mut usize,
-    ) -> Result<ByGroup<Group>> {
+    ) -> Result<ByGroup<GroupDescription>> {
         let is_other_type = |error: &Error| {
             error.kind == ErrorKind::NotFound || error.code == Some(ErrorCode::UnsupportedVersion)
         };
@@ -290,7 +290,7 @@ impl Admin {
     }
 
     /// The start offsets and lags of share groups.
-    fn start_offsets(&mut self, coordinator: i32, names: Vec<String>) -> Result<ByGroup<Progress>> {
+    fn start_offsets(&mut self, coordinator: i32, names: Vec<String>) -> Result<ByGroup<GroupProgress>> {
         if names.is_empty() {
             return Ok(ByGroup::new());
         }
@@ -300,10 +300,10 @@ impl Admin {
         let response: DescribeShareGroupOffsetsResponse =
             self.call_at(coordinator, &describe_share_group_offsets::API, &request)?;
         let found = response.groups.into_iter();
-        Ok(found.map(|it| (it.group_id.clone(), Progress::of_share(it))).collect())
+        Ok(found.map(|it| (it.group_id.clone(), GroupProgress::of_share(it))).collect())
     }
 
-    fn commits(&mut self, coordinator: i32, names: &[String]) -> Result<ByGroup<Progress>> {
+    fn commits(&mut self, coordinator: i32, names: &[String]) -> Result<ByGroup<GroupProgress>> {
         if names.is_empty() {
             return Ok(ByGroup::new());
         }
@@ -322,7 +322,7 @@ impl Admin {
             });
             let checked = check_group(&group.group_id, group.error_code, &None);
             let commits =
-                checked.map(|()| Progress { offsets: commits.collect(), ..Progress::default() });
+                checked.map(|()| GroupProgress { offsets: commits.collect(), ..GroupProgress::default() });
             (group.group_id, commits)
         });
         Ok(found.collect())
@@ -330,9 +330,9 @@ impl Admin {
 
     /// Adds the end offsets and the lags. The ends are read after the commits, so that a consumer
     /// that keeps up has no negative lag.
-    fn add_lag(&mut self, groups: &mut [Group]) -> Result<()> {
+    fn add_lag(&mut self, groups: &mut [GroupDescription]) -> Result<()> {
         let key = |it: &GroupPartition| (it.topic.clone(), it.partition);
-        let keys = |groups: &[Group]| -> BTreeSet<_> {
+        let keys = |groups: &[GroupDescription]| -> BTreeSet<_> {
             groups.iter().flat_map(|it| &it.partitions).map(key).collect()
         };
         let all = keys(groups);

@@ -8,7 +8,7 @@ use ringlog_wire::api::Api;
 use ringlog_wire::api::metadata::{self, MetadataResponse, MetadataResponseTopic};
 use ringlog_wire::message::Message;
 
-use crate::client::{Bootstrap, Client, State, address};
+use crate::client::{BootstrapServers, BrokerClient, ConnectionState, address};
 use crate::error::{Error, ErrorKind, Result, check, check_topic, only};
 use crate::requests;
 
@@ -24,9 +24,9 @@ pub(crate) type PartitionKey = (String, i32);
 /// it again after a failure.
 #[derive(Debug)]
 pub struct Admin {
-    pub(crate) bootstrap: Bootstrap,
+    pub(crate) bootstrap: BootstrapServers,
     /// The open connections, by address.
-    clients: BTreeMap<String, Client>,
+    clients: BTreeMap<String, BrokerClient>,
     /// The address that gets the requests which any broker can answer.
     home: String,
     /// The addresses of the running brokers by id, as of the last Metadata response.
@@ -37,7 +37,7 @@ pub struct Admin {
 
 /// Where a request goes.
 #[derive(Clone, Copy)]
-enum Target {
+enum RequestTarget {
     Any,
     Broker(i32),
 }
@@ -77,9 +77,9 @@ impl Admin {
     /// Connects to the first broker of `bootstrap` that answers, and logs in.
     ///
     /// # Errors
-    /// As for [`Client::connect`].
-    pub fn connect(bootstrap: &Bootstrap) -> Result<Admin> {
-        let client = Client::connect(bootstrap)?;
+    /// As for [`BrokerClient::connect`].
+    pub fn connect(bootstrap: &BootstrapServers) -> Result<Admin> {
+        let client = BrokerClient::connect(bootstrap)?;
         let home = client.address().to_string();
         Ok(Admin {
             bootstrap: bootstrap.clone(),
@@ -121,23 +121,23 @@ impl Admin {
     ///
     /// # Errors
     /// No broker answers, or `action` fails.
-    pub fn with_any<T>(&mut self, action: impl FnMut(&mut Client) -> Result<T>) -> Result<T> {
-        self.with_client(Target::Any, action)
+    pub fn with_any<T>(&mut self, action: impl FnMut(&mut BrokerClient) -> Result<T>) -> Result<T> {
+        self.with_client(RequestTarget::Any, action)
     }
 
     /// Runs `action` on the connection to the broker with this id.
     pub(crate) fn with_broker<T>(
         &mut self,
         id: i32,
-        action: impl FnMut(&mut Client) -> Result<T>,
+        action: impl FnMut(&mut BrokerClient) -> Result<T>,
     ) -> Result<T> {
-        self.with_client(Target::Broker(id), action)
+        self.with_client(RequestTarget::Broker(id), action)
     }
 
     fn with_client<T>(
         &mut self,
-        target: Target,
-        mut action: impl FnMut(&mut Client) -> Result<T>,
+        target: RequestTarget,
+        mut action: impl FnMut(&mut BrokerClient) -> Result<T>,
     ) -> Result<T> {
         let mut value = None;
         self.run_at(target, &mut |client| {
@@ -151,42 +151,42 @@ impl Admin {
     /// closed it, `action` runs on a new one. This is not generic, so all requests share its code.
     fn run_at(
         &mut self,
-        target: Target,
-        action: &mut dyn FnMut(&mut Client) -> Result<()>,
+        target: RequestTarget,
+        action: &mut dyn FnMut(&mut BrokerClient) -> Result<()>,
     ) -> Result<()> {
         let address = match target {
-            Target::Any => &self.home,
-            Target::Broker(id) => self.brokers.get(&id).ok_or_else(|| {
+            RequestTarget::Any => &self.home,
+            RequestTarget::Broker(id) => self.brokers.get(&id).ok_or_else(|| {
                 Error::new(ErrorKind::Unavailable, format!("broker {id} is not running"))
             })?,
         };
-        let mut run = |mut client: Client| (action(&mut client), client);
+        let mut run = |mut client: BrokerClient| (action(&mut client), client);
         let (result, client) = match self.clients.remove(address).map(&mut run) {
-            Some((result, client)) if client.state != State::Closed => (result, client),
+            Some((result, client)) if client.state != ConnectionState::Closed => (result, client),
             _ => run(match target {
-                Target::Any => self.find_home()?,
-                Target::Broker(id) => self.connect_to(id, address)?,
+                RequestTarget::Any => self.find_home()?,
+                RequestTarget::Broker(id) => self.connect_to(id, address)?,
             }),
         };
-        if client.state == State::Usable {
+        if client.state == ConnectionState::Usable {
             self.clients.insert(client.address().into(), client);
         }
         result
     }
 
     /// Connects to the first known address that answers. The previous home is tried last.
-    fn find_home(&mut self) -> Result<Client> {
+    fn find_home(&mut self) -> Result<BrokerClient> {
         let mut all: Vec<&str> = self.bootstrap.addresses.split(',').map(str::trim).collect();
         let others = self.brokers.values().map(String::as_str);
         all.extend(others.filter(|it| !self.bootstrap.addresses.contains(it)));
         all.sort_by_key(|address| *address == self.home);
-        let client = Client::connect(&self.bootstrap.at(all.join(",")))?;
+        let client = BrokerClient::connect(&self.bootstrap.at(all.join(",")))?;
         self.home = client.address().into();
         Ok(client)
     }
 
-    fn connect_to(&self, id: i32, address: &str) -> Result<Client> {
-        Client::connect_to(self.bootstrap.at(address.to_string()))
+    fn connect_to(&self, id: i32, address: &str) -> Result<BrokerClient> {
+        BrokerClient::connect_to(self.bootstrap.at(address.to_string()))
             .map_err(|error| error.about(format_args!("broker {id}, at its advertised address")))
     }
 

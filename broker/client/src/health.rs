@@ -6,7 +6,7 @@ use serde::Serialize;
 /// The health of a partition, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Health {
+pub enum PartitionHealth {
     /// All replicas are in sync.
     Healthy,
     /// A replica is not in sync, but the partition takes writes.
@@ -32,9 +32,9 @@ pub(crate) fn judge(
     partition: &MetadataResponsePartition,
     min_isr: Option<usize>,
     is_running: impl Fn(i32) -> bool,
-) -> (Health, Option<String>) {
+) -> (PartitionHealth, Option<String>) {
     if !is_impaired(partition) {
-        return (Health::Healthy, None);
+        return (PartitionHealth::Healthy, None);
     }
     let MetadataResponsePartition { leader_id, replica_nodes, isr_nodes, offline_replicas, .. } =
         partition;
@@ -42,16 +42,16 @@ pub(crate) fn judge(
     let count = format!("Only {in_sync} of {} replicas are in sync", replica_nodes.len());
     let (health, effect) = match min_isr.map(|needed| needed.min(replica_nodes.len())) {
         _ if *leader_id < 0 => {
-            (Health::Offline, "The partition has no leader, so nobody can read or write it.".into())
+            (PartitionHealth::Offline, "The partition has no leader, so nobody can read or write it.".into())
         }
         _ if offline_replicas.contains(leader_id) => {
-            (Health::Offline, "The leader refuses writes.".into())
+            (PartitionHealth::Offline, "The leader refuses writes.".into())
         }
         Some(needed) if in_sync < needed => (
-            Health::BelowMinIsr,
+            PartitionHealth::BelowMinIsr,
             format!("{count} and min.insync.replicas is {needed}, so writes with acks=all fail."),
         ),
-        _ => (Health::UnderReplicated, format!("{count}.")),
+        _ => (PartitionHealth::UnderReplicated, format!("{count}.")),
     };
     let causes = replica_nodes.iter().filter_map(|&id| {
         let cause = if !is_running(id) {
@@ -79,12 +79,12 @@ mod tests {
     fn each_kind_of_fault_is_named_with_its_broker() {
         let none: &[i32] = &[];
         for (leader_id, isr, offline, stopped, health, words) in [
-            (1, &[1, 2, 3][..], none, none, Health::Healthy, ""),
-            (1, &[1, 2], none, none, Health::UnderReplicated, "Broker 3 is running, but has not"),
-            (1, &[1, 2], &[3], &[3], Health::UnderReplicated, "2 of 3 replicas are in sync. Br"),
-            (1, &[1], &[2, 3], &[2, 3], Health::BelowMinIsr, "Start it. Broker 3 is stopped"),
-            (1, &[1, 2, 3], &[1], none, Health::Offline, "1 cannot use its log. Its /health"),
-            (-1, &[1], &[1], &[1], Health::Offline, "Broker 2 is running, but may lack records"),
+            (1, &[1, 2, 3][..], none, none, PartitionHealth::Healthy, ""),
+            (1, &[1, 2], none, none, PartitionHealth::UnderReplicated, "Broker 3 is running, but has not"),
+            (1, &[1, 2], &[3], &[3], PartitionHealth::UnderReplicated, "2 of 3 replicas are in sync. Br"),
+            (1, &[1], &[2, 3], &[2, 3], PartitionHealth::BelowMinIsr, "Start it. Broker 3 is stopped"),
+            (1, &[1, 2, 3], &[1], none, PartitionHealth::Offline, "1 cannot use its log. Its /health"),
+            (-1, &[1], &[1], &[1], PartitionHealth::Offline, "Broker 2 is running, but may lack records"),
         ] {
             let partition = MetadataResponsePartition {
                 leader_id,

@@ -5,7 +5,7 @@
 //! [`Admin`] is the handle. Its operations are spread over the files `cluster`, `topics`,
 //! `settings`, `groups`, `reset`, `trim` and `transactions`. [`Consumer`] and [`Producer`] read and
 //! write messages through it.
-//! [`Client`] talks to a single broker, for requests that have no operation here. Below it is
+//! [`BrokerClient`] talks to a single broker, for requests that have no operation here. Below it is
 //! [`Connection`], which the load generator and the tests also use to choose versions, to pipeline
 //! and to reach the socket. [`requests`] builds the requests that all of them send.
 //!
@@ -36,22 +36,22 @@ mod trim;
 pub mod view;
 mod words;
 
-pub use self::client::{Bootstrap, Client};
+pub use self::client::{BootstrapServers, BrokerClient};
 pub use self::cluster::{
-    Broker, ClusterStatus, PlanProgress, QuorumStatus, UnhealthyPartition, Voter,
+    BrokerStatus, ClusterStatus, PlanProgress, QuorumStatus, UnhealthyPartition, VoterStatus,
 };
-pub use self::connection::{CallError, Cause, Connection, open_stream, read_frame};
-pub use self::consumer::{Consumer, ReadOptions, Start};
+pub use self::connection::{CallError, FailureCause, Connection, open_stream, read_frame};
+pub use self::consumer::{Consumer, ReadOptions, StartPosition};
 pub use self::error::{Error, ErrorKind, Result, check};
-pub use self::group::{Group, GroupPartition, GroupSummary, Member, Reader, Tasks};
+pub use self::group::{GroupDescription, GroupPartition, GroupSummary, MemberDescription, ConsumingGroup, StreamsTasks};
 pub use self::handle::{Admin, now, wall_ms};
-pub use self::health::Health;
-pub use self::message::{Decoded, Header, Message, Payload, Uncommitted, Undecodable};
-pub use self::producer::{Identity, NewMessage, Producer, Written};
-pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, Selection};
-pub use self::security::Security;
-pub use self::settings::{Scope, Setting, SettingSource};
-pub use self::topics::{CreatedTopic, NewTopic, Partition, Topic, TopicSummary};
+pub use self::health::PartitionHealth;
+pub use self::message::{DecodedPayload, Header, Message, Payload, UncommittedReason, UndecodablePayload};
+pub use self::producer::{ProducerIdentity, NewMessage, Producer, RecordMetadata};
+pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, PartitionSelection};
+pub use self::security::SecurityConfig;
+pub use self::settings::{ConfigScope, Setting, SettingSource};
+pub use self::topics::{CreatedTopic, NewTopic, PartitionDescription, TopicDescription, TopicSummary};
 pub use self::transactions::OpenTransaction;
-pub use self::trim::Trim;
+pub use self::trim::RecordsToDelete;
 pub use self::words::counted;

@@ -33,25 +33,25 @@ pub struct Message {
     /// If this is set, the message only stands for messages that cannot be read, and this is why.
     pub problem: Option<String>,
     /// Set if a reader with `read_committed` would not get this message.
-    pub transaction: Option<Uncommitted>,
+    pub transaction: Option<UncommittedReason>,
 }
 
 /// Why a message of a transaction does not count as committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Uncommitted {
+pub enum UncommittedReason {
     /// Its transaction was aborted.
     Aborted,
     /// Its transaction is open, or an earlier one is, so that the broker does not tell the outcome.
     Undecided,
 }
 
-impl Uncommitted {
+impl UncommittedReason {
     /// The word for people.
     pub fn name(self) -> &'static str {
         match self {
-            Uncommitted::Aborted => "aborted",
-            Uncommitted::Undecided => "undecided",
+            UncommittedReason::Aborted => "aborted",
+            UncommittedReason::Undecided => "undecided",
         }
     }
 }
@@ -75,12 +75,12 @@ pub struct Payload {
     pub size: usize,
     /// What the schema that the bytes name has made of them, or why it has failed. The crate
     /// `ringlog-schemas` sets this.
-    pub decoded: Option<Result<Decoded, Undecodable>>,
+    pub decoded: Option<Result<DecodedPayload, UndecodablePayload>>,
 }
 
 /// A payload that was decoded with its schema.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decoded {
+pub struct DecodedPayload {
     /// Names the schema, such as `Avro schema 12`.
     pub schema: String,
     /// The content as one line of JSON.
@@ -90,7 +90,7 @@ pub struct Decoded {
 /// Why the schema that a payload names cannot decode it. The text is shown beside the payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{0}")]
-pub struct Undecodable(pub String);
+pub struct UndecodablePayload(pub String);
 
 impl Payload {
     /// Whether bytes are missing at the end.

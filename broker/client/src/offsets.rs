@@ -19,13 +19,13 @@ pub(crate) type Offsets = BTreeMap<PartitionKey, Result<i64>>;
 
 /// The offsets that a partition holds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
+pub(crate) struct OffsetBounds {
     pub start: i64,
     /// The offset behind the last message that can be read.
     pub end: i64,
 }
 
-impl Bounds {
+impl OffsetBounds {
     /// The offset within the bounds that is nearest to `offset`.
     pub fn nearest(self, offset: i64) -> i64 {
         offset.min(self.end).max(self.start)
@@ -43,12 +43,12 @@ impl Admin {
         &mut self,
         keys: &[PartitionKey],
         read_committed: bool,
-    ) -> BTreeMap<PartitionKey, Result<Bounds>> {
+    ) -> BTreeMap<PartitionKey, Result<OffsetBounds>> {
         let starts = self.offsets(keys, EARLIEST, read_committed);
         let known = starts.iter().filter(|(_, start)| start.is_ok()).map(|(key, _)| key.clone());
         let ends = self.offsets(&known.collect::<Vec<_>>(), LATEST, read_committed);
         let bounds = starts.into_iter().map(|(key, start)| {
-            let bounds = start.and_then(|start| Ok(Bounds { start, end: ends[&key].clone()? }));
+            let bounds = start.and_then(|start| Ok(OffsetBounds { start, end: ends[&key].clone()? }));
             (key, bounds)
         });
         bounds.collect()

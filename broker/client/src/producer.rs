@@ -55,7 +55,7 @@ impl NewMessage {
 
 /// Where a message was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Written {
+pub struct RecordMetadata {
     /// The partition's index.
     pub partition: i32,
     /// The message's offset, or -1 if the broker no longer knows it after a retry.
@@ -64,7 +64,7 @@ pub struct Written {
 
 /// How the brokers know an idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct ProducerIdentity {
     /// The producer id.
     pub id: i64,
     /// The epoch. A producer with a higher epoch fences this one.
@@ -78,7 +78,7 @@ pub struct Producer {
     compression: Compression,
     codecs: Codecs,
     /// The producer id and epoch. There are none at first, and after a failure.
-    identity: Option<Identity>,
+    identity: Option<ProducerIdentity>,
     /// The next sequence number of each partition that has been written.
     sequences: BTreeMap<i32, i32>,
     /// The present size limit of a batch in bytes. It shrinks if the topic's limit is lower.
@@ -88,7 +88,7 @@ pub struct Producer {
 }
 
 /// A batch that is not acknowledged yet.
-struct Pending {
+struct PendingBatch {
     /// The places of its messages in the caller's slice.
     places: Vec<usize>,
     bytes: Vec<u8>,
@@ -151,7 +151,7 @@ impl Producer {
         &mut self,
         admin: &mut Admin,
         messages: &[NewMessage],
-        written: &mut dyn FnMut(usize, Written),
+        written: &mut dyn FnMut(usize, RecordMetadata),
     ) -> Result<()> {
         let mut queues = self.partition(admin, messages)?;
         while !queues.is_empty() {
@@ -201,7 +201,7 @@ impl Producer {
         Ok(queues)
     }
 
-    fn identity(&mut self, admin: &mut Admin) -> Result<Identity> {
+    fn identity(&mut self, admin: &mut Admin) -> Result<ProducerIdentity> {
         if let Some(identity) = self.identity {
             return Ok(identity);
         }
@@ -211,7 +211,7 @@ impl Producer {
             let response: InitProducerIdResponse = admin.call(&init_producer_id::API, &request)?;
             let subject = Some(format!("cannot begin to write to topic {}", self.topic));
             check(response.error_code, &subject)?;
-            Ok(Identity { id: response.producer_id, epoch: response.producer_epoch })
+            Ok(ProducerIdentity { id: response.producer_id, epoch: response.producer_epoch })
         });
         Ok(*self.identity.insert(identity?))
     }
@@ -219,11 +219,11 @@ impl Producer {
     /// Makes a batch of the first messages in a partition's queue.
     fn batch(
         &mut self,
-        Identity { id: producer_id, epoch: producer_epoch }: Identity,
+        ProducerIdentity { id: producer_id, epoch: producer_epoch }: ProducerIdentity,
         index: i32,
         queue: &VecDeque<usize>,
         messages: &[NewMessage],
-    ) -> Result<Pending> {
+    ) -> Result<PendingBatch> {
         let base_sequence = self.sequences.get(&index).copied().unwrap_or(0);
         let options =
             BatchOptions { producer_id, producer_epoch, base_sequence, ..Default::default() };
@@ -249,15 +249,15 @@ impl Producer {
             let (_, header) = compressed.map_err(|error| Error::invalid(error.to_string()))?;
             bytes = [&header.encode()[..], self.codecs.body()].concat();
         }
-        Ok(Pending { places, bytes })
+        Ok(PendingBatch { places, bytes })
     }
 
     /// Sends each pending batch to its leader once. The batches that stay should be sent again.
     fn attempt(
         &mut self,
         admin: &mut Admin,
-        pending: &mut BTreeMap<i32, Pending>,
-        written: &mut dyn FnMut(usize, Written),
+        pending: &mut BTreeMap<i32, PendingBatch>,
+        written: &mut dyn FnMut(usize, RecordMetadata),
     ) -> Result<()> {
         let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
         let mut failures = Vec::new();
@@ -293,11 +293,11 @@ impl Producer {
     fn settle(
         &mut self,
         result: &PartitionProduceResponse,
-        pending: &mut BTreeMap<i32, Pending>,
-        written: &mut dyn FnMut(usize, Written),
+        pending: &mut BTreeMap<i32, PendingBatch>,
+        written: &mut dyn FnMut(usize, RecordMetadata),
     ) -> Result<()> {
         let partition = result.index;
-        let Pending { places, bytes } = pending.get(&partition).ok_or_else(Error::incomplete)?;
+        let PendingBatch { places, bytes } = pending.get(&partition).ok_or_else(Error::incomplete)?;
         match result.error_code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
                 let sequence = self.sequences.entry(partition).or_default();
@@ -305,7 +305,7 @@ impl Producer {
                 for (delta, place) in (0..).zip(places) {
                     let offset =
                         if result.base_offset < 0 { -1 } else { result.base_offset + delta };
-                    written(*place, Written { partition, offset });
+                    written(*place, RecordMetadata { partition, offset });
                 }
             }
             // The messages stay in their queue, and the next round makes smaller batches of them.
@@ -342,7 +342,7 @@ impl Admin {
     ///
     /// # Errors
     /// As for [`Producer::open`] and [`Producer::send`].
-    pub fn produce(&mut self, topic: &str, message: NewMessage) -> Result<Written> {
+    pub fn produce(&mut self, topic: &str, message: NewMessage) -> Result<RecordMetadata> {
         let mut producer = Producer::open(self, topic, Compression::None, false)?;
         let mut written = None;
         producer.send(self, &[message], &mut |_, at| written = Some(at))?;

@@ -15,7 +15,7 @@ use ringlog_wire::api::offset_commit::{
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::group::{Group, check_group};
+use crate::group::{GroupDescription, check_group};
 use crate::handle::{Admin, PartitionKey, by_topic};
 
 /// The versions that take the names of topics.
@@ -23,7 +23,7 @@ const OFFSET_COMMIT: Api = Api { max: 9, ..offset_commit::API };
 
 /// Partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Selection {
+pub struct PartitionSelection {
     /// The topic's name.
     pub topic: String,
     /// The indexes of the partitions. If there are none, all partitions are meant.
@@ -90,7 +90,7 @@ impl Admin {
     pub fn plan_reset(
         &mut self,
         name: &str,
-        chosen: &[Selection],
+        chosen: &[PartitionSelection],
         target: ResetTarget,
     ) -> Result<ResetPlan> {
         let group = match self.group_without_lag(name) {
@@ -102,7 +102,7 @@ impl Admin {
             .filter_map(|it| Some(((it.topic.clone(), it.partition), it.committed?)))
             .collect();
         let mut keys: BTreeSet<_> = commits.keys().filter(|_| chosen.is_empty()).cloned().collect();
-        for Selection { topic, partitions } in chosen {
+        for PartitionSelection { topic, partitions } in chosen {
             keys.extend(self.partitions(topic, partitions)?);
         }
         if keys.is_empty() {
@@ -112,7 +112,7 @@ impl Admin {
         Ok(ResetPlan {
             group: name.into(),
             is_new: group.is_none(),
-            is_share: group.as_ref().is_some_and(Group::is_share),
+            is_share: group.as_ref().is_some_and(GroupDescription::is_share),
             members: group.map_or(0, |group| group.members.len()),
             partitions: self.retrying(|admin| admin.new_offsets(&keys, &commits, target))?,
         })

@@ -23,7 +23,7 @@ const TOPICS_PER_REQUEST_MAX: usize = 2000;
 /// Whose settings are meant.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Scope {
+pub enum ConfigScope {
     /// The topic with this name.
     Topic(String),
     /// The group with this id.
@@ -36,34 +36,34 @@ pub enum Scope {
     Loggers(i32),
 }
 
-impl Scope {
+impl ConfigScope {
     /// Kafka's type and name of the resource.
     fn resource(&self) -> (i8, String) {
         match self {
-            Scope::Topic(name) => (RESOURCE_TOPIC, name.clone()),
-            Scope::Broker(id) => (4, id.to_string()),
-            Scope::Cluster => (4, String::new()),
-            Scope::Loggers(id) => (8, id.to_string()),
-            Scope::Group(id) => (32, id.clone()),
+            ConfigScope::Topic(name) => (RESOURCE_TOPIC, name.clone()),
+            ConfigScope::Broker(id) => (4, id.to_string()),
+            ConfigScope::Cluster => (4, String::new()),
+            ConfigScope::Loggers(id) => (8, id.to_string()),
+            ConfigScope::Group(id) => (32, id.clone()),
         }
     }
 
     fn check(&self, code: ErrorCode, message: &Option<String>) -> Result<()> {
         match self {
-            Scope::Topic(name) => check_topic(name, code, message),
+            ConfigScope::Topic(name) => check_topic(name, code, message),
             _ => check(code, message),
         }
     }
 }
 
-impl fmt::Display for Scope {
+impl fmt::Display for ConfigScope {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Scope::Topic(name) => write!(out, "topic {name}"),
-            Scope::Group(id) => write!(out, "group {id}"),
-            Scope::Broker(id) => write!(out, "broker {id}"),
-            Scope::Cluster => write!(out, "the cluster"),
-            Scope::Loggers(id) => write!(out, "the log of broker {id}"),
+            ConfigScope::Topic(name) => write!(out, "topic {name}"),
+            ConfigScope::Group(id) => write!(out, "group {id}"),
+            ConfigScope::Broker(id) => write!(out, "broker {id}"),
+            ConfigScope::Cluster => write!(out, "the cluster"),
+            ConfigScope::Loggers(id) => write!(out, "the log of broker {id}"),
         }
     }
 }
@@ -136,7 +136,7 @@ impl Admin {
     ///
     /// # Errors
     /// The topic does not exist, the broker does not run, or the user lacks DescribeConfigs.
-    pub fn settings(&mut self, scope: &Scope) -> Result<Vec<Setting>> {
+    pub fn settings(&mut self, scope: &ConfigScope) -> Result<Vec<Setting>> {
         let (kind, name) = scope.resource();
         let mut request = requests::describe_configs(kind, &[&name], None);
         request.include_documentation = true;
@@ -183,7 +183,7 @@ impl Admin {
     /// The topic does not exist, a setting is not valid, or the user lacks AlterConfigs.
     pub fn change_settings(
         &mut self,
-        scope: &Scope,
+        scope: &ConfigScope,
         set: &BTreeMap<String, String>,
         delete: &[String],
     ) -> Result<()> {
@@ -209,12 +209,12 @@ impl Admin {
     /// Sends a request about a broker to that broker, and any other request to any broker.
     fn call_for<Q: Message, R: Message>(
         &mut self,
-        scope: &Scope,
+        scope: &ConfigScope,
         api: &Api,
         request: &Q,
     ) -> Result<R> {
         match scope {
-            Scope::Broker(id) | Scope::Loggers(id) => {
+            ConfigScope::Broker(id) | ConfigScope::Loggers(id) => {
                 self.running_brokers()?;
                 self.call_at(*id, api, request)
             }

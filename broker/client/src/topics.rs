@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result, check_topic, only};
 use crate::handle::{Admin, PartitionKey, by_topic, name_of};
-use crate::health::{Health, is_impaired, judge};
+use crate::health::{PartitionHealth, is_impaired, judge};
 use crate::requests;
 use crate::settings::SettingSource;
 
@@ -39,7 +39,7 @@ pub struct TopicSummary {
     /// The number of replicas of the first partition.
     pub replication_factor: usize,
     /// The health of the least healthy partition.
-    pub health: Health,
+    pub health: PartitionHealth,
     /// The number of partitions that are not healthy.
     pub unhealthy_partitions: usize,
     /// The offsets between the start and the end of all partitions, if all are known. Compaction
@@ -51,7 +51,7 @@ pub struct TopicSummary {
 
 /// A topic with its partitions.
 #[derive(Clone, Debug, Serialize)]
-pub struct Topic {
+pub struct TopicDescription {
     /// The topic's name.
     pub name: String,
     /// The topic's id, as Kafka's tools print it.
@@ -63,12 +63,12 @@ pub struct Topic {
     /// The settings that are set on the topic itself. It is empty if the user may not see them.
     pub settings: BTreeMap<String, String>,
     /// The partitions, by ascending index.
-    pub partitions: Vec<Partition>,
+    pub partitions: Vec<PartitionDescription>,
 }
 
 /// A partition of a topic.
 #[derive(Clone, Debug, Serialize)]
-pub struct Partition {
+pub struct PartitionDescription {
     /// The partition's index.
     pub partition: i32,
     /// The id of the leader, if there is one.
@@ -94,7 +94,7 @@ pub struct Partition {
     /// cluster.
     pub size_bytes: Option<i64>,
     /// The partition's health.
-    pub health: Health,
+    pub health: PartitionHealth,
     /// Why the partition is not healthy, or why its offsets are not known.
     pub problem: Option<String>,
 }
@@ -124,7 +124,7 @@ pub struct CreatedTopic {
     pub replication_factor: Option<i16>,
 }
 
-impl Topic {
+impl TopicDescription {
     /// The topic's line in a list.
     pub fn summary(&self) -> TopicSummary {
         let all = || self.partitions.iter();
@@ -135,21 +135,21 @@ impl Topic {
             is_tiered: self.is_tiered,
             partitions: self.partitions.len(),
             replication_factor: all().next().map_or(0, |it| it.replicas.len()),
-            health: all().map(|it| it.health).max().unwrap_or(Health::Healthy),
-            unhealthy_partitions: all().filter(|it| it.health != Health::Healthy).count(),
+            health: all().map(|it| it.health).max().unwrap_or(PartitionHealth::Healthy),
+            unhealthy_partitions: all().filter(|it| it.health != PartitionHealth::Healthy).count(),
             messages: all().map(|it| Some(it.end_offset? - it.start_offset?)).sum(),
             size_bytes: all().map(|it| it.size_bytes).sum(),
         }
     }
 }
 
-impl Partition {
+impl PartitionDescription {
     /// Reports the offsets that the leader finds neither on its disk nor in the bucket.
     fn judge_tiers(&mut self) {
         let gap = self.remote_end_offset.or(self.start_offset).zip(self.local_start_offset);
         let Some((from, upto)) = gap.filter(|(from, upto)| from < upto) else { return };
-        if self.health < Health::PartlyUnreadable {
-            self.health = Health::PartlyUnreadable;
+        if self.health < PartitionHealth::PartlyUnreadable {
+            self.health = PartitionHealth::PartlyUnreadable;
             self.problem = Some(format!(
                 "The leader cannot read the offsets {from} to {} from the bucket. See the /health \
                  and the log of broker {}.",
@@ -184,14 +184,14 @@ impl Admin {
         let mut topics = self.layout(&[])?;
         self.measure(&mut topics);
         self.add_settings(&mut topics, Some(TIERED))?;
-        Ok(topics.iter().map(Topic::summary).collect())
+        Ok(topics.iter().map(TopicDescription::summary).collect())
     }
 
     /// Describes one topic.
     ///
     /// # Errors
     /// As for [`Admin::describe_topics`].
-    pub fn describe_topic(&mut self, name: &str) -> Result<Topic> {
+    pub fn describe_topic(&mut self, name: &str) -> Result<TopicDescription> {
         only(self.describe_topics(&[name.into()])?)
     }
 
@@ -199,7 +199,7 @@ impl Admin {
     ///
     /// # Errors
     /// A named topic does not exist, or the user lacks Describe on it.
-    pub fn describe_topics(&mut self, names: &[String]) -> Result<Vec<Topic>> {
+    pub fn describe_topics(&mut self, names: &[String]) -> Result<Vec<TopicDescription>> {
         let mut topics = self.layout(names)?;
         self.measure(&mut topics);
         self.add_settings(&mut topics, None)?;
@@ -208,7 +208,7 @@ impl Admin {
     }
 
     /// Adds the topics' own settings, or only the one with this name.
-    fn add_settings(&mut self, topics: &mut [Topic], name: Option<&str>) -> Result<()> {
+    fn add_settings(&mut self, topics: &mut [TopicDescription], name: Option<&str>) -> Result<()> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let mut settings = self.settings_of(&names, name)?;
         for topic in topics {
@@ -222,7 +222,7 @@ impl Admin {
     }
 
     /// Adds the offsets of each tier to the tiered partitions whose leaders have answered before.
-    fn measure_tiers(&mut self, topics: &mut [Topic]) {
+    fn measure_tiers(&mut self, topics: &mut [TopicDescription]) {
         let mut keys = Vec::new();
         let mut partitions = Vec::new();
         for topic in topics.iter_mut().filter(|topic| topic.is_tiered) {
@@ -251,7 +251,7 @@ impl Admin {
     ///
     /// # Errors
     /// As for [`Admin::describe_topics`].
-    pub fn layout(&mut self, names: &[String]) -> Result<Vec<Topic>> {
+    pub fn layout(&mut self, names: &[String]) -> Result<Vec<TopicDescription>> {
         let found = self.metadata(Some(names).filter(|names| !names.is_empty()))?;
         found.iter().try_for_each(|it| check_topic(name_of(it), it.error_code, &None))?;
         let impaired = found.iter().filter(|topic| topic.partitions.iter().any(is_impaired));
@@ -261,10 +261,10 @@ impl Admin {
         Ok(found.iter().map(|topic| self.judged(topic, min_isr(name_of(topic)))).collect())
     }
 
-    fn judged(&self, topic: &MetadataResponseTopic, min_isr: Option<usize>) -> Topic {
+    fn judged(&self, topic: &MetadataResponseTopic, min_isr: Option<usize>) -> TopicDescription {
         let partitions = topic.partitions.iter().map(|it| {
             let (health, problem) = judge(it, min_isr, |id| self.brokers.contains_key(&id));
-            Partition {
+            PartitionDescription {
                 partition: it.partition_index,
                 leader: Some(it.leader_id).filter(|id| *id >= 0),
                 leader_epoch: it.leader_epoch,
@@ -280,7 +280,7 @@ impl Admin {
                 problem,
             }
         });
-        Topic {
+        TopicDescription {
             name: name_of(topic).into(),
             id: topic.topic_id.to_string(),
             is_internal: topic.is_internal,
@@ -291,7 +291,7 @@ impl Admin {
     }
 
     /// Adds the offsets and the sizes that the leaders report.
-    fn measure(&mut self, topics: &mut [Topic]) {
+    fn measure(&mut self, topics: &mut [TopicDescription]) {
         let mut keys = Vec::new();
         for topic in &*topics {
             keys.extend(topic.partitions.iter().map(|it| (topic.name.clone(), it.partition)));
@@ -307,8 +307,8 @@ impl Admin {
                     partition.start_offset = Some(it.start);
                     partition.end_offset = Some(it.end);
                 }
-                Err(why) if partition.health != Health::Offline && is_refusal(why) => {
-                    partition.health = Health::Offline;
+                Err(why) if partition.health != PartitionHealth::Offline && is_refusal(why) => {
+                    partition.health = PartitionHealth::Offline;
                     partition.problem = Some(format!(
                         "The leader does not serve the partition ({}). If that lasts, see the \
                          /health and the log of broker {}.",

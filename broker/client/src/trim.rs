@@ -7,14 +7,14 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 use serde::{Deserialize, Serialize};
 
-use crate::consumer::{Consumer, ReadOptions, Start};
+use crate::consumer::{Consumer, ReadOptions, StartPosition};
 use crate::error::{Error, ErrorKind, Result, check_topic};
 use crate::handle::Admin;
 use crate::requests;
 
 /// The messages that one partition is to lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trim {
+pub struct RecordsToDelete {
     /// The partition's index.
     pub partition: i32,
     /// Its first offset now.
@@ -33,15 +33,15 @@ impl Admin {
         &mut self,
         topic: &str,
         partitions: &[i32],
-        first_kept: Start,
-    ) -> Result<Vec<Trim>> {
+        first_kept: StartPosition,
+    ) -> Result<Vec<RecordsToDelete>> {
         let keys = self.partitions(topic, partitions)?;
         let mut offsets_at = |start| {
             let partitions = partitions.to_vec();
             let options = ReadOptions { partitions, start, ..ReadOptions::new(topic) };
             Consumer::open(self, &options).map(|consumer| consumer.positions())
         };
-        let starts = offsets_at(Start::Beginning)?;
+        let starts = offsets_at(StartPosition::Beginning)?;
         let kept = offsets_at(first_kept)?;
         let mut plan = Vec::new();
         for (_, partition) in keys {
@@ -51,7 +51,7 @@ impl Admin {
                 return Err(Error::new(ErrorKind::Unavailable, why));
             };
             if start < before {
-                plan.push(Trim { partition, start, before });
+                plan.push(RecordsToDelete { partition, start, before });
             }
         }
         Ok(plan)
@@ -62,7 +62,7 @@ impl Admin {
     /// # Errors
     /// The user lacks Delete on the topic, or the topic is only compacted. Some partitions may have
     /// lost their messages already.
-    pub fn trim(&mut self, topic: &str, plan: &[Trim]) -> Result<()> {
+    pub fn trim(&mut self, topic: &str, plan: &[RecordsToDelete]) -> Result<()> {
         // In the protocol, the offset -1 stands for all messages.
         if plan.iter().any(|it| it.before < 0) {
             return Err(Error::invalid("an offset must not be negative"));

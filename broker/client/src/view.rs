@@ -9,13 +9,13 @@ use ringlog_wire::api::list_partition_reassignments::{
 };
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 
-use crate::client::{Client, address};
+use crate::client::{BrokerClient, address};
 use crate::error::{Result, check, only};
 use crate::requests;
 
 /// A partition and its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Partition {
+pub struct PartitionInfo {
     /// The topic's name.
     pub topic: String,
     /// The partition's index.
@@ -30,7 +30,7 @@ pub struct Partition {
     pub isr: Vec<i32>,
 }
 
-impl Partition {
+impl PartitionInfo {
     /// The name as `TOPIC-INDEX`.
     pub fn name(&self) -> String {
         format!("{}-{}", self.topic, self.index)
@@ -38,11 +38,11 @@ impl Partition {
 }
 
 /// The brokers and the partitions of a cluster.
-pub struct View {
+pub struct ClusterView {
     /// All registered brokers, including the fenced ones, by ascending id.
     pub brokers: Vec<DescribeClusterBroker>,
     /// The partitions that the user may describe, sorted by topic and index.
-    pub partitions: Vec<Partition>,
+    pub partitions: Vec<PartitionInfo>,
 }
 
 /// A broker's `HOST:PORT`.
@@ -51,7 +51,7 @@ pub fn address_of(broker: &DescribeClusterBroker) -> String {
 }
 
 /// All registered brokers, including the fenced ones, by ascending id.
-pub fn describe_brokers(client: &mut Client) -> Result<DescribeClusterResponse> {
+pub fn describe_brokers(client: &mut BrokerClient) -> Result<DescribeClusterResponse> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
     let mut cluster: DescribeClusterResponse = client.call(&describe_cluster::API, &request)?;
     check(cluster.error_code, &cluster.error_message)?;
@@ -59,15 +59,15 @@ pub fn describe_brokers(client: &mut Client) -> Result<DescribeClusterResponse> 
     Ok(cluster)
 }
 
-impl View {
+impl ClusterView {
     /// Asks one broker for its view of the cluster.
-    pub fn read(client: &mut Client) -> Result<View> {
+    pub fn read(client: &mut BrokerClient) -> Result<ClusterView> {
         let cluster = describe_brokers(client)?;
         let request = MetadataRequest { topics: None, ..Default::default() };
         let metadata: MetadataResponse = client.call(&metadata::API, &request)?;
         let mut partitions = Vec::new();
         for topic in metadata.topics {
-            partitions.extend(topic.partitions.into_iter().map(|it| Partition {
+            partitions.extend(topic.partitions.into_iter().map(|it| PartitionInfo {
                 topic: topic.name.clone().unwrap_or_default(),
                 index: it.partition_index,
                 leader: it.leader_id,
@@ -77,7 +77,7 @@ impl View {
             }));
         }
         partitions.sort_by(|one, other| (&one.topic, one.index).cmp(&(&other.topic, other.index)));
-        Ok(View { brokers: cluster.brokers, partitions })
+        Ok(ClusterView { brokers: cluster.brokers, partitions })
     }
 
     /// The brokers that are not fenced.
@@ -87,7 +87,7 @@ impl View {
 }
 
 /// Asks the active controller about its plan. An Apache controller has none, and takes none.
-pub fn read_plan(client: &mut Client) -> Result<PlanStatus> {
+pub fn read_plan(client: &mut BrokerClient) -> Result<PlanStatus> {
     let request = ListPartitionReassignmentsRequest {
         topics: Some(Vec::new()),
         include_plan: true,
@@ -99,22 +99,22 @@ pub fn read_plan(client: &mut Client) -> Result<PlanStatus> {
 }
 
 /// The state of the controller quorum.
-pub struct Quorum {
+pub struct QuorumInfo {
     /// The leader, the voters and the observers of the metadata log.
     pub state: PartitionData,
     /// The listeners of the voters.
     pub nodes: Vec<describe_quorum::Node>,
 }
 
-impl Quorum {
+impl QuorumInfo {
     /// Asks the active controller, through the broker of `client`.
-    pub fn read(client: &mut Client) -> Result<Quorum> {
+    pub fn read(client: &mut BrokerClient) -> Result<QuorumInfo> {
         let DescribeQuorumResponse { error_code, error_message, topics, nodes } =
             client.call(&describe_quorum::API, &requests::describe_quorum())?;
         check(error_code, &error_message)?;
         let state = only(only(topics)?.partitions)?;
         check(state.error_code, &state.error_message)?;
-        Ok(Quorum { state, nodes })
+        Ok(QuorumInfo { state, nodes })
     }
 
     /// The address of a voter's controller listener.

@@ -8,12 +8,12 @@ use std::time::Duration;
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_shard::tls::ClientTls;
 use ringlog_wire::Address;
-use ringlog_wire::sasl::login::Credentials;
+use ringlog_wire::sasl::login::SaslCredentials;
 use ringlog_wire::security::SecurityProtocol;
 
-use crate::flags::Replication;
-use crate::origin::Report;
-use crate::sources::Sources;
+use crate::flags::ReplicationMode;
+use crate::origin::ConfigReport;
+use crate::sources::ConfigInputs;
 use crate::tls::ListenerTls;
 
 /// The only replica selector that Kafka ships (KIP-392).
@@ -51,9 +51,9 @@ pub struct ClusterConfig {
     /// The same for connections to the controllers.
     pub controller_tls: Option<ClientTls>,
     /// What this node logs in with at other brokers, if their listener has SASL.
-    pub broker_login: Option<Arc<Credentials>>,
+    pub broker_login: Option<Arc<SaslCredentials>>,
     /// What this node logs in with at controllers, if their listener has SASL.
-    pub controller_login: Option<Arc<Credentials>>,
+    pub controller_login: Option<Arc<SaslCredentials>>,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i64,
     /// `replica.lag.time.max.ms`.
@@ -128,7 +128,7 @@ pub(crate) fn replicate_by_default(defaults: &mut BrokerDefaults, nodes: usize) 
 }
 
 /// Reads `--cluster-id`.
-pub(crate) fn id(sources: &Sources, report: &mut Report) -> Option<String> {
+pub(crate) fn id(sources: &ConfigInputs, report: &mut ConfigReport) -> Option<String> {
     let given = sources.option("--cluster-id", sources.flags.cluster_id.as_ref())?;
     let id = given.value;
     let is_printable = id.bytes().all(|byte| byte.is_ascii_graphic());
@@ -142,11 +142,11 @@ pub(crate) fn id(sources: &Sources, report: &mut Report) -> Option<String> {
 /// Gives `defaults` the replication factors of a cluster. For a single node, it checks instead that
 /// one replica is enough. A node that is its own quorum keeps 1, unless a setting asks for more.
 pub(crate) fn resolve_replica_counts(
-    sources: &Sources,
+    sources: &ConfigInputs,
     is_single_node: bool,
     is_own_quorum: bool,
     defaults: &mut BrokerDefaults,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) {
     if is_own_quorum && REPLICA_COUNTS.iter().all(|(name, _)| defaults.number(name) == 1) {
         return;
@@ -166,11 +166,11 @@ pub(crate) fn resolve_replica_counts(
 
 /// Reads the settings of a broker that looks for the active controller among `controllers`.
 pub(crate) fn resolve(
-    sources: &Sources,
+    sources: &ConfigInputs,
     controllers: Vec<Address>,
     listener: String,
     defaults: &BrokerDefaults,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> ClusterConfig {
     let place = |name: &str| sources.setting(name).map(|given| given.origin.place);
     let span = |name: &str| Duration::from_millis(defaults.number(name) as u64);
@@ -202,7 +202,7 @@ pub(crate) fn resolve(
         partition_bytes_max: defaults.number("replica.fetch.max.bytes") as i32,
         socket_timeout: span("replica.socket.timeout.ms"),
         selects_by_rack: selector.is_some_and(|class| class.value == RACK_AWARE_SELECTOR),
-        pushes: sources.flags.replication != Some(Replication::Fetch),
+        pushes: sources.flags.replication != Some(ReplicationMode::Fetch),
         new_address_wait: Duration::from_secs(wait_seconds.into()),
     }
 }

@@ -6,8 +6,8 @@ use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
 use ringlog_wire::Uuid;
 
 use crate::error::invalid;
-use crate::origin::{Given, Level, Origin, Report};
-use crate::sources::{Sources, overrides};
+use crate::origin::{GivenValue, SourcePriority, ConfigOrigin, ConfigReport};
+use crate::sources::{ConfigInputs, overrides};
 use crate::volumes;
 
 const DEFAULT: &str = "./ringlog-data";
@@ -17,16 +17,16 @@ const KAFKA_DEFAULT: &str = "/tmp/kafka-logs";
 const LOG_DIRS_MAX: usize = 64;
 
 /// The directories of a node.
-pub(crate) struct Directories {
+pub(crate) struct NodeDirectories {
     /// The one that has the node's metadata.
     pub data_dir: PathBuf,
     pub log_dirs: Vec<PathBuf>,
     pub lost: Vec<Uuid>,
     /// Where the log directories were given.
-    pub origin: Option<Origin>,
+    pub origin: Option<ConfigOrigin>,
 }
 
-pub(crate) fn resolve(sources: &Sources, report: &mut Report) -> Directories {
+pub(crate) fn resolve(sources: &ConfigInputs, report: &mut ConfigReport) -> NodeDirectories {
     let (log_dirs, origin) = log_dirs(sources, report);
     let metadata = sources.setting("metadata.log.dir").filter(|it| !it.value.trim().is_empty());
     let mut data_dir = log_dirs.first().cloned().unwrap_or_default();
@@ -47,10 +47,10 @@ pub(crate) fn resolve(sources: &Sources, report: &mut Report) -> Directories {
             |it: &str| it.parse().map_err(|_| invalid!("expected a directory.id, found {it:?}"));
         report.check(given.origin.clone(), given.items().map(id).collect::<Result<_, _>>())
     });
-    Directories { data_dir, log_dirs, lost: lost.unwrap_or_default(), origin }
+    NodeDirectories { data_dir, log_dirs, lost: lost.unwrap_or_default(), origin }
 }
 
-fn log_dirs(sources: &Sources, report: &mut Report) -> (Vec<PathBuf>, Option<Origin>) {
+fn log_dirs(sources: &ConfigInputs, report: &mut ConfigReport) -> (Vec<PathBuf>, Option<ConfigOrigin>) {
     let list = sources.setting("log.dirs");
     let single = sources.setting("log.dir");
     if let (Some(list), Some(single)) = (&list, &single) {
@@ -62,7 +62,7 @@ fn log_dirs(sources: &Sources, report: &mut Report) -> (Vec<PathBuf>, Option<Ori
         && overrides(&option, setting.as_ref(), report)
     {
         let is_plain = !option.value.is_empty() && !option.value.contains(',');
-        let is_default = option.origin.level == Level::File;
+        let is_default = option.origin.level == SourcePriority::File;
         if is_default && sources.flags.find_kafka_volume == Some(true) {
             let found = report.check(&option.origin, volumes::find(Path::new("/"), path));
             if let Some(other) = found.as_ref().filter(|found| *found != path) {
@@ -95,7 +95,7 @@ fn log_dirs(sources: &Sources, report: &mut Report) -> (Vec<PathBuf>, Option<Ori
     }
 }
 
-fn paths_of(given: &Given, report: &mut Report) -> Vec<PathBuf> {
+fn paths_of(given: &GivenValue, report: &mut ConfigReport) -> Vec<PathBuf> {
     let paths: Vec<PathBuf> = given.items().map(PathBuf::from).collect();
     match paths.len() {
         0 => report.problem(&given.origin, "expected a directory, found none"),
@@ -111,7 +111,7 @@ pub fn absolute(path: &Path) -> PathBuf {
 }
 
 /// Reports a directory that is given twice, or that lies inside another.
-fn check_apart(paths: &[PathBuf], given: &Given, report: &mut Report) {
+fn check_apart(paths: &[PathBuf], given: &GivenValue, report: &mut ConfigReport) {
     let mut sorted: Vec<_> = paths.iter().map(|path| absolute(path)).collect();
     sorted.sort();
     if let Some([outer, inner]) = sorted.windows(2).find(|it| it[1].starts_with(&it[0])) {

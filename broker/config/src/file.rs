@@ -6,15 +6,15 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer};
 
 use crate::flags::Flags;
-use crate::origin::{Level, Origin, Origins, Report, Setting, WrittenFor};
+use crate::origin::{SourcePriority, ConfigOrigin, ConfigOrigins, ConfigReport, GivenSetting, WrittenFor};
 use crate::retired_option;
 
 /// What a file gives.
 #[derive(Default)]
-pub(crate) struct File {
+pub(crate) struct ConfigFile {
     pub flags: Flags,
-    pub origins: Origins,
-    pub settings: Vec<Setting>,
+    pub origins: ConfigOrigins,
+    pub settings: Vec<GivenSetting>,
 }
 
 /// The problem of a setting without `=`. It quotes only the name, because a secret may follow.
@@ -24,9 +24,9 @@ pub(crate) fn lacks_equals_sign(line: &str) -> String {
 }
 
 /// Reads the `text` of the file at `path`. Keys that have a problem are left out.
-pub(crate) fn parse(path: &str, text: &str, report: &mut Report) -> File {
-    let source = Source { path, text };
-    let mut file = File::default();
+pub(crate) fn parse(path: &str, text: &str, report: &mut ConfigReport) -> ConfigFile {
+    let source = SourceText { path, text };
+    let mut file = ConfigFile::default();
     let root = match DeTable::parse(text) {
         Ok(root) => root,
         Err(error) => {
@@ -59,7 +59,7 @@ pub(crate) fn parse(path: &str, text: &str, report: &mut Report) -> File {
                 Ok(flags) => file.flags = flags.or(file.flags),
                 Err(error) => report.problems.push(source.toml_error(&error)),
             }
-            let origin = Origin::new(format!("{place}: {key}"), Level::File);
+            let origin = ConfigOrigin::new(format!("{place}: {key}"), SourcePriority::File);
             file.origins.set(&format!("--{key}"), origin);
         } else {
             report.problem(place, unknown_option(&key));
@@ -68,23 +68,23 @@ pub(crate) fn parse(path: &str, text: &str, report: &mut Report) -> File {
     file
 }
 
-impl File {
-    fn add_setting(&mut self, place: &str, name: &str, value: &str, report: &mut Report) {
+impl ConfigFile {
+    fn add_setting(&mut self, place: &str, name: &str, value: &str, report: &mut ConfigReport) {
         if Flags::has_option(name) {
             let why = format!("{name} is an option of Ringlog; move it above [kafka]");
             return report.problem(place, why);
         }
-        let origin = Origin::new(format!("{place}: {name}"), Level::File);
-        self.settings.push(Setting::new(name, value, origin, WrittenFor::Ringlog));
+        let origin = ConfigOrigin::new(format!("{place}: {name}"), SourcePriority::File);
+        self.settings.push(GivenSetting::new(name, value, origin, WrittenFor::Ringlog));
     }
 }
 
-struct Source<'a> {
+struct SourceText<'a> {
     path: &'a str,
     text: &'a str,
 }
 
-impl Source<'_> {
+impl SourceText<'_> {
     fn line_index(&self, offset: usize) -> usize {
         self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
     }
@@ -154,13 +154,13 @@ mod tests {
     use super::*;
 
     fn settings(text: &str) -> Vec<String> {
-        let settings = parse("my.toml", text, &mut Report::default()).settings.into_iter();
+        let settings = parse("my.toml", text, &mut ConfigReport::default()).settings.into_iter();
         settings.map(|it| format!("{}={}", it.name, it.given.value)).collect()
     }
 
     #[track_caller]
     fn assert_refused(text: &str, place: &str, advice: &str) {
-        let mut report = Report::default();
+        let mut report = ConfigReport::default();
         parse("my.toml", text, &mut report);
         let [error] = &report.problems[..] else { panic!("{report:?}") };
         assert!(error.starts_with(place) && error.contains(advice), "{error}");
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn a_secret_behind_a_tab_is_not_quoted() {
         for text in ["ssl.key.password\thunter2", "set = ['ssl.key.password\thunter2']"] {
-            let mut report = Report::default();
+            let mut report = ConfigReport::default();
             parse("my.toml", text, &mut report);
             assert!(!report.problems[0].contains("hunter2"), "{report:?}");
         }

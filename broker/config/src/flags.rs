@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Command, ValueEnum};
 use ringlog_metadata::config_value::MEMORY_IS_RETIRED;
-use ringlog_shard::Backend;
+use ringlog_shard::ReactorBackend;
 use serde::Deserialize;
 
 /// What to tell an operator who gives the option `--long` a `value` that only earlier versions had.
@@ -48,7 +48,7 @@ impl DurabilityFlag {
 /// How segments are written and read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Io {
+pub enum IoMode {
     /// Use direct I/O for segments where the file system has it, and the page cache for the
     /// journal.
     Auto,
@@ -71,11 +71,11 @@ pub enum IoBackend {
 
 impl IoBackend {
     /// The backend that the operator demands, or `None` for `auto`.
-    pub fn demanded(self) -> Option<Backend> {
+    pub fn demanded(self) -> Option<ReactorBackend> {
         match self {
             IoBackend::Auto => None,
-            IoBackend::IoUring => Some(Backend::IoUring),
-            IoBackend::Epoll => Some(Backend::Epoll),
+            IoBackend::IoUring => Some(ReactorBackend::IoUring),
+            IoBackend::Epoll => Some(ReactorBackend::Epoll),
         }
     }
 }
@@ -96,7 +96,7 @@ pub enum FetchPath {
 /// How records get from a leader to its followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Replication {
+pub enum ReplicationMode {
     /// Leaders push records over peer links. With a broker that has none, Fetch is used.
     Push,
     /// Followers always send Kafka's Fetch requests.
@@ -193,7 +193,7 @@ pub struct Flags {
     pub add_user_password_file: Option<PathBuf>,
     /// How this broker exchanges records with other replicas [default: push]
     #[arg(long, env = "RINGLOG_REPLICATION", help_heading = CLUSTER)]
-    pub replication: Option<Replication>,
+    pub replication: Option<ReplicationMode>,
     /// For how many seconds a node that restarts at a new IP address leaves its partitions to the
     /// other nodes. Give a little more than DNS caches keep the old address [default: 35]
     #[arg(long, env = "RINGLOG_NEW_ADDRESS_WAIT_SECONDS", value_name = "SECONDS")]
@@ -216,7 +216,7 @@ pub struct Flags {
     pub durability: Option<DurabilityFlag>,
     /// Whether the broker reads and writes log segments through the page cache [default: auto]
     #[arg(long, env = "RINGLOG_IO", help_heading = STORAGE)]
-    pub io: Option<Io>,
+    pub io: Option<IoMode>,
     /// The size of each shard's journal, from 64K to 1G, or 0 for none. A larger journal gives many
     /// partitions larger writes [default: by the memory, at most 256M, and more in a burst]
     #[arg(long, env = "RINGLOG_JOURNAL_SIZE", value_name = "SIZE", help_heading = STORAGE)]

@@ -11,9 +11,9 @@ use crate::error::{InvalidValue, invalid};
 use crate::flags::ConsoleFlag;
 use crate::listeners;
 use crate::listeners::{Listener, ListenerId};
-use crate::origin::Report;
-use crate::sources::Sources;
-use crate::tls::Tls;
+use crate::origin::ConfigReport;
+use crate::sources::ConfigInputs;
+use crate::tls::TlsListeners;
 use crate::web;
 
 /// The name under which the HTTP port has TLS settings, as in `listener.name.https.ssl.…`.
@@ -74,21 +74,21 @@ pub struct ConsoleConfig {
 }
 
 /// Whether the operator has asked for TLS on the HTTP port.
-pub(crate) fn has_tls(sources: &Sources) -> bool {
+pub(crate) fn has_tls(sources: &ConfigInputs) -> bool {
     sources.flags.http_listen.as_ref().is_some_and(|text| text.starts_with(HTTPS_PREFIX))
 }
 
 /// Reads `--http-listen` and the console's options. `inter_broker` is the name of the listener
 /// through which brokers reach each other.
 pub(crate) fn resolve(
-    sources: &Sources,
+    sources: &ConfigInputs,
     listeners: &[Listener],
     inter_broker: &str,
-    tls: &Tls,
+    tls: &TlsListeners,
     has_authorizer: bool,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> (Option<HttpListen>, ConsoleConfig) {
-    let Sources { flags, origins, .. } = sources;
+    let ConfigInputs { flags, origins, .. } = sources;
     let given = flags.http_listen.as_deref().map(|text| text.trim_start_matches(HTTPS_PREFIX));
     let listen =
         report.check(origins.of("--http-listen"), listen(given, has_tls(sources))).flatten();
@@ -144,7 +144,7 @@ pub(crate) fn resolve(
     (listen, ConsoleConfig { access, is_automatic, hosts, schema_registry })
 }
 
-fn registry(sources: &Sources, report: &mut Report) -> Option<Secret> {
+fn registry(sources: &ConfigInputs, report: &mut ConfigReport) -> Option<Secret> {
     let url = sources.flags.schema_registry.as_ref().filter(|url| !url.is_empty())?;
     report.check(sources.origins.of("--schema-registry"), web::check_url(url))?;
     Some(url.into())

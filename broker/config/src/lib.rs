@@ -40,27 +40,27 @@ use ringlog_metadata::config_value::is_true;
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::topic_config::{ConfigSources, DURABILITY};
 use ringlog_metadata::{describe, rules};
-use ringlog_partition::datadir::User;
+use ringlog_partition::datadir::DataDirUser;
 use ringlog_storage::LogConfig;
-use ringlog_storage::journal::Sizes;
+use ringlog_storage::journal::JournalSizes;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
 use self::cluster::ControllerConfig;
 use self::error::invalid;
 pub use self::error::{ConfigError, InvalidValue};
 pub use self::flags::{
-    ConsoleFlag, DurabilityFlag, FetchPath, Flags, Io, IoBackend, LogFormat, Replication,
+    ConsoleFlag, DurabilityFlag, FetchPath, Flags, IoMode, IoBackend, LogFormat, ReplicationMode,
     retired_option,
 };
 pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen};
 pub use self::ids::random_uuid;
 pub use self::listeners::{Listener, ListenerId};
 use self::memory::{MEMORY_PER_DEFAULT_SHARD, MEMORY_PER_SHARD_MIN};
-pub use self::origin::Origins;
-use self::origin::Report;
-use self::role::{ControllerRole, Role};
+pub use self::origin::ConfigOrigins;
+use self::origin::ConfigReport;
+use self::role::{ControllerRole, NodeRole};
 pub use self::sasl::{KeySource, LoginConfig};
-pub use self::sources::{Network, Sources, canonical_host_name};
+pub use self::sources::{HostNetwork, ConfigInputs, canonical_host_name};
 pub use self::tier::TierConfig;
 
 /// The most shards that one process may run.
@@ -94,7 +94,7 @@ pub struct Config {
     /// The broker's listeners, at least one. A [`ListenerId`] is a position in this list.
     pub listeners: Vec<Listener>,
     /// The certificates of the listeners that have TLS.
-    pub tls: tls::Tls,
+    pub tls: tls::TlsListeners,
     /// Who may log in, and how.
     pub logins: LoginConfig,
     /// Kafka's node.id.
@@ -116,9 +116,9 @@ pub struct Config {
     /// When a record is acknowledged, unless its topic says otherwise.
     pub durability: DurabilityFlag,
     /// Whether segments use direct or buffered I/O.
-    pub io: Io,
+    pub io: IoMode,
     /// The sizes of one journal.
-    pub journal_sizes: Sizes,
+    pub journal_sizes: JournalSizes,
     /// Whether the node's threads use io_uring or epoll.
     pub io_backend: IoBackend,
     /// How fetched records are sent: from memory or with zero-copy sends.
@@ -150,7 +150,7 @@ pub struct Config {
     /// `KAFKA_*` variables that are broker settings.
     pub has_kafka_configuration: bool,
     /// Where each option was given, for errors that are found only at the start.
-    pub origins: Origins,
+    pub origins: ConfigOrigins,
     /// Warnings to log about settings that were given but have no effect.
     pub warnings: Vec<String>,
 }
@@ -158,7 +158,7 @@ pub struct Config {
 /// The machine's cores and memory. `main` supplies them, because this module must not read the
 /// environment.
 #[derive(Clone, Debug)]
-pub struct Machine {
+pub struct MachineResources {
     /// One CPU of each physical core that this process may run on, in the order in which shards
     /// get them.
     pub cpus: Vec<usize>,
@@ -170,7 +170,7 @@ pub struct Machine {
     pub memory_bytes: u64,
 }
 
-impl Machine {
+impl MachineResources {
     /// The bytes of `--memory`.
     fn memory(&self, flag: Option<&str>) -> Result<u64, InvalidValue> {
         let default = (self.memory_bytes / 4).max(MEMORY_PER_SHARD_MIN);
@@ -182,11 +182,11 @@ impl Machine {
     /// The number of shards that share `memory` bytes, and the cores to pin them to.
     fn shards(
         &self,
-        sources: &Sources,
+        sources: &ConfigInputs,
         memory: u64,
-        report: &mut Report,
+        report: &mut ConfigReport,
     ) -> (usize, Option<Vec<usize>>) {
-        let Sources { flags, origins, .. } = sources;
+        let ConfigInputs { flags, origins, .. } = sources;
         let allowed = [&self.cpus[..], &self.siblings].concat();
         let listed = flags.cpus.as_deref().filter(|list| *list != "none");
         let listed =
@@ -218,12 +218,12 @@ impl Machine {
 
     /// The files that may hold the memory limit of a process whose `/proc/self/cgroup` is `text`.
     pub fn memory_limit_files(text: &str) -> Vec<String> {
-        Machine::limit_files(text, "memory", ["memory.max", "memory.limit_in_bytes"])
+        MachineResources::limit_files(text, "memory", ["memory.max", "memory.limit_in_bytes"])
     }
 
     /// The files that may hold the process's CPU quota. [`cores_of_quota`] parses them.
     pub fn cpu_quota_files(text: &str) -> Vec<String> {
-        Machine::limit_files(text, "cpu", ["cpu.max", "cpu.cfs_quota_us"])
+        MachineResources::limit_files(text, "cpu", ["cpu.max", "cpu.cfs_quota_us"])
     }
 
     /// The limit files of the process's cgroup and of all its ancestors. `names` has the file name
@@ -263,7 +263,7 @@ pub fn cores_of_quota(text: &str) -> Option<usize> {
 }
 
 /// The parts of the configuration that depend on the node's role.
-struct Membership {
+struct MembershipConfig {
     listeners: Vec<Listener>,
     cluster: cluster::ClusterConfig,
     controller: Option<ControllerConfig>,
@@ -271,15 +271,15 @@ struct Membership {
     defaults: BrokerDefaults,
 }
 
-impl Membership {
+impl MembershipConfig {
     fn resolve(
-        sources: &Sources,
+        sources: &ConfigInputs,
         node_id: Option<i32>,
-        role: Role,
-        report: &mut Report,
-    ) -> Membership {
-        let is_single_node = matches!(role, Role::SingleNode);
-        let is_own_quorum = is_single_node || matches!(role, Role::OnlyVoter(_));
+        role: NodeRole,
+        report: &mut ConfigReport,
+    ) -> MembershipConfig {
+        let is_single_node = matches!(role, NodeRole::SingleNode);
+        let is_own_quorum = is_single_node || matches!(role, NodeRole::OnlyVoter(_));
         let listed = role.listed_address(node_id);
         let (mut controllers, own) = role.into_controllers();
         let is_broker = own.as_ref().is_none_or(|own| own.is_broker);
@@ -327,7 +327,7 @@ impl Membership {
         if !is_single_node {
             outgoing::resolve(sources, is_broker, &mut cluster, report);
         }
-        Membership { listeners, cluster, controller, is_broker, defaults }
+        MembershipConfig { listeners, cluster, controller, is_broker, defaults }
     }
 }
 
@@ -335,9 +335,9 @@ impl Membership {
 /// is the controller listener of a Kafka configuration, so that Apache Kafka can take the directory
 /// back, and otherwise the address of the broker's `first` listener.
 fn unlisted_controller(
-    sources: &Sources,
+    sources: &ConfigInputs,
     first: &Listener,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> ControllerConfig {
     if let Some(given) =
         sources.option("--controller-listen", sources.flags.controller_listen.as_ref())
@@ -347,7 +347,7 @@ fn unlisted_controller(
             "has no effect on a single node. Give --voters to let other nodes join",
         );
     }
-    match listeners::of_controller(sources, None, &mut Report::default()) {
+    match listeners::of_controller(sources, None, &mut ConfigReport::default()) {
         Some(configured) => ControllerConfig { address: None, ..configured },
         None => ControllerConfig::new("CONTROLLER".into(), None, first.advertised.clone()),
     }
@@ -355,9 +355,9 @@ fn unlisted_controller(
 
 /// The settings that the node was started with, including those that an option stands for.
 fn static_settings(
-    sources: &Sources,
+    sources: &ConfigInputs,
     defaults: &BrokerDefaults,
-    report: &mut origin::Report,
+    report: &mut origin::ConfigReport,
 ) -> BTreeMap<String, String> {
     let mut statics = defaults.set.clone();
     let durability = sources.flags.durability.map(DurabilityFlag::name);
@@ -387,11 +387,11 @@ impl Config {
     }
 
     /// The kind of node that this is for its data directory.
-    pub fn user(&self) -> User {
+    pub fn user(&self) -> DataDirUser {
         match &self.controller {
-            None => User::Broker,
-            Some(_) if self.is_single_node() => User::SingleNode,
-            Some(_) => User::Controller,
+            None => DataDirUser::Broker,
+            Some(_) if self.is_single_node() => DataDirUser::SingleNode,
+            Some(_) => DataDirUser::Controller,
         }
     }
 
@@ -400,8 +400,8 @@ impl Config {
     ///
     /// # Errors
     /// As [`Config::from_sources`].
-    pub fn resolve(flags: Flags, weaker: Flags, machine: &Machine) -> Result<Config, ConfigError> {
-        let mut sources = Sources::default();
+    pub fn resolve(flags: Flags, weaker: Flags, machine: &MachineResources) -> Result<Config, ConfigError> {
+        let mut sources = ConfigInputs::default();
         sources.add_flags(flags.or(weaker));
         Config::from_sources(sources, machine)
     }
@@ -410,13 +410,13 @@ impl Config {
     ///
     /// # Errors
     /// One line for each problem: where the value was given, what is wrong, and what to do.
-    pub fn from_sources(mut sources: Sources, machine: &Machine) -> Result<Config, ConfigError> {
+    pub fn from_sources(mut sources: ConfigInputs, machine: &MachineResources) -> Result<Config, ConfigError> {
         let mut report = std::mem::take(&mut sources.report);
         providers::resolve(&mut sources, &mut report);
         let node_id = role::node_id(&sources, &mut report);
         let role = role::resolve(&sources, node_id, &mut report);
-        let Membership { listeners, mut cluster, mut controller, is_broker, defaults } =
-            Membership::resolve(&sources, node_id, role, &mut report);
+        let MembershipConfig { listeners, mut cluster, mut controller, is_broker, defaults } =
+            MembershipConfig::resolve(&sources, node_id, role, &mut report);
         let tls =
             tls::resolve(&sources, &listeners, &mut cluster, controller.as_mut(), &mut report);
         let authorizer = Authorizer::configured(&defaults).map(Arc::new);
@@ -442,7 +442,7 @@ impl Config {
         let has_kafka_configuration = sources.has_kafka_configuration();
         let mut statics = static_settings(&sources, &defaults, &mut report);
         let tier = tier::resolve(&sources, is_broker, &mut statics, &mut report);
-        let Sources { flags, mut origins, .. } = sources;
+        let ConfigInputs { flags, mut origins, .. } = sources;
         let journals = (shards * directories.log_dirs.len()).max(1) as u64;
         let page_cache = machine.memory_bytes.saturating_sub(memory) / journals;
         let memory = memory::per_shard(memory, shards);
@@ -474,7 +474,7 @@ impl Config {
             shards,
             cpus,
             durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
-            io: flags.io.unwrap_or(Io::Auto),
+            io: flags.io.unwrap_or(IoMode::Auto),
             journal_sizes,
             io_backend: flags.io_backend.unwrap_or(IoBackend::Auto),
             fetch_path: flags.fetch_path.unwrap_or(FetchPath::Auto),
@@ -616,13 +616,13 @@ pub fn parse_bytes(text: &str) -> Result<u64, InvalidValue> {
 /// The sizes of one journal, from its part of the broker's `memory` and of the `page_cache`, in
 /// bytes. Its records stay in memory too. And Linux begins to write them back when they take a
 /// tenth of the page cache.
-fn journal_sizes(given: Option<&str>, memory: u64, page_cache: u64) -> Result<Sizes, InvalidValue> {
+fn journal_sizes(given: Option<&str>, memory: u64, page_cache: u64) -> Result<JournalSizes, InvalidValue> {
     let Some(bytes) = given.map(parse_bytes).transpose()? else {
         let burst = (page_cache / 10).clamp(memory / 16, memory / 3).min(2 << 30);
-        return Ok(Sizes { usual: burst.min(memory / 4).min(256 << 20), burst });
+        return Ok(JournalSizes { usual: burst.min(memory / 4).min(256 << 20), burst });
     };
     if bytes == 0 || (64 << 10..=1 << 30).contains(&bytes) {
-        Ok(Sizes { usual: bytes, burst: bytes })
+        Ok(JournalSizes { usual: bytes, burst: bytes })
     } else {
         Err(invalid!("expected 0, or 64K to 1G, found {bytes} bytes"))
     }
@@ -632,8 +632,8 @@ fn journal_sizes(given: Option<&str>, memory: u64, page_cache: u64) -> Result<Si
 mod tests {
     use super::*;
 
-    fn machine() -> Machine {
-        Machine { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 8 << 30 }
+    fn machine() -> MachineResources {
+        MachineResources { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 8 << 30 }
     }
 
     fn resolve(flags: Flags) -> Result<Config, ConfigError> {
@@ -674,7 +674,7 @@ mod tests {
 
     #[test]
     fn memory_limits_are_looked_for_in_all_groups_above() {
-        let files = Machine::memory_limit_files("0::/a/b\n");
+        let files = MachineResources::memory_limit_files("0::/a/b\n");
         let v2 = [
             "/sys/fs/cgroup/a/b/memory.max",
             "/sys/fs/cgroup/unified/a/b/memory.max",
@@ -684,16 +684,16 @@ mod tests {
             "/sys/fs/cgroup/unified/memory.max",
         ];
         assert_eq!(files, v2);
-        let files = Machine::memory_limit_files("4:cpu:/x\n3:memory,y:/a\nnonsense\n");
+        let files = MachineResources::memory_limit_files("4:cpu:/x\n3:memory,y:/a\nnonsense\n");
         let v1 = ["a/", ""].map(|at| format!("/sys/fs/cgroup/memory/{at}memory.limit_in_bytes"));
         assert_eq!(files, v1);
-        assert_eq!(Machine::memory_limit_files("1:memory:/").len(), 1);
+        assert_eq!(MachineResources::memory_limit_files("1:memory:/").len(), 1);
     }
 
     #[test]
     fn shards_share_a_core_only_on_request() {
         let of = |shards, cpus: Option<&str>| {
-            let machine = Machine { cpus: vec![2, 0], siblings: vec![1, 3], ..machine() };
+            let machine = MachineResources { cpus: vec![2, 0], siblings: vec![1, 3], ..machine() };
             let flags = Flags { shards, cpus: cpus.map(String::from), ..Flags::default() };
             let config = Config::resolve(flags, Flags::default(), &machine).unwrap();
             config.cpus.map(|cpus| cpus.into_iter().take(config.shards).collect::<Vec<_>>())
@@ -709,7 +709,7 @@ mod tests {
     #[test]
     fn shards_are_as_many_as_may_run() {
         let of = |quota, shards| {
-            let machine = Machine { cpus: (0..8).collect(), cpu_quota: quota, ..machine() };
+            let machine = MachineResources { cpus: (0..8).collect(), cpu_quota: quota, ..machine() };
             let flags = Flags { shards, ..Flags::default() };
             let config = Config::resolve(flags, Flags::default(), &machine).unwrap();
             (config.shards, config.cpus.is_some())
@@ -732,7 +732,7 @@ mod tests {
     #[test]
     fn little_memory_means_fewer_shards_unless_their_number_is_given() {
         let on = |mib: u64, flags| {
-            let machine = Machine { cpus: (0..8).collect(), memory_bytes: mib << 20, ..machine() };
+            let machine = MachineResources { cpus: (0..8).collect(), memory_bytes: mib << 20, ..machine() };
             Config::resolve(flags, Flags::default(), &machine)
         };
         let small = on(600, Flags::default()).unwrap();

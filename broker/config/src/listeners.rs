@@ -13,8 +13,8 @@ use ringlog_wire::security::SecurityProtocol;
 
 use crate::cluster::ControllerConfig;
 use crate::error::{InvalidValue, invalid};
-use crate::origin::{Given, Level, Origin, Report};
-use crate::sources::{Network, Sources, overrides};
+use crate::origin::{GivenValue, SourcePriority, ConfigOrigin, ConfigReport};
+use crate::sources::{HostNetwork, ConfigInputs, overrides};
 
 /// The most listeners of a broker. Each takes a file descriptor on every shard.
 const LISTENERS_MAX: usize = 64;
@@ -48,7 +48,7 @@ pub struct Listener {
 }
 
 /// One item of `listeners` or `advertised.listeners`.
-struct Entry {
+struct ListenerEntry {
     name: String,
     /// An empty host stands for all addresses of the machine.
     address: Address,
@@ -57,17 +57,17 @@ struct Entry {
 }
 
 /// A list of listeners with the place where it was given.
-struct Entries {
-    items: Vec<Entry>,
-    origin: Origin,
+struct ListenerEntries {
+    items: Vec<ListenerEntry>,
+    origin: ConfigOrigin,
 }
 
 /// Returns the broker's listeners, and the name of the one through which brokers reach each other.
 /// `default_host` is this node's host in `--voters`.
 pub(crate) fn resolve(
-    sources: &Sources,
+    sources: &ConfigInputs,
     default_host: Option<&str>,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> (Vec<Listener>, String) {
     let controllers = controller_names(sources);
     let (mut bound, mut advertised) = choose(sources, default_host, report);
@@ -85,7 +85,7 @@ pub(crate) fn resolve(
             report.problem(&advertised.origin, why);
         }
     }
-    let overrides = Overrides::new(sources, &bound, advertised.as_ref(), report);
+    let overrides = AdvertisedOverrides::new(sources, &bound, advertised.as_ref(), report);
     let mut listeners = Vec::<Listener>::new();
     for entry in &bound.items {
         let advertised = overrides.advertised(entry, &bound, advertised.as_ref(), report);
@@ -104,15 +104,15 @@ pub(crate) fn resolve(
 /// Picks the list of addresses to bind and the list of addresses to advertise. A list is `None` if
 /// it is malformed, and the second also if it is not given.
 fn choose(
-    sources: &Sources,
+    sources: &ConfigInputs,
     default_host: Option<&str>,
-    report: &mut Report,
-) -> (Option<Entries>, Option<Entries>) {
+    report: &mut ConfigReport,
+) -> (Option<ListenerEntries>, Option<ListenerEntries>) {
     let name = named_for_brokers(sources).unwrap_or(PLAINTEXT.into());
     let setting = sources.setting("listeners");
     let mut advertised = sources.setting(ADVERTISED);
     // Without `listeners`, Kafka's container image listens on the ports that are advertised.
-    let implied = advertised.clone().filter(|it| it.origin.level == Level::KafkaVariable);
+    let implied = advertised.clone().filter(|it| it.origin.level == SourcePriority::KafkaVariable);
     let option = sources.option("--listen", sources.flags.listen.as_ref());
     let option = option.filter(|it| overrides(it, setting.as_ref().or(implied.as_ref()), report));
     let bound = match (option, setting, implied) {
@@ -130,7 +130,7 @@ fn choose(
                 );
                 report.problem(&option.origin, why);
             }
-            let is_outdated = |it: &mut Given| it.origin.level < option.origin.level;
+            let is_outdated = |it: &mut GivenValue| it.origin.level < option.origin.level;
             if is_plain
                 && replaced.is_some()
                 && let Some(outdated) = advertised.take_if(is_outdated)
@@ -138,11 +138,11 @@ fn choose(
                 let why = format!("has no effect, since {} replaces the listeners", option.origin);
                 report.warn(outdated.origin, why);
             }
-            Entries::parse(option, Some(&name), report)
+            ListenerEntries::parse(option, Some(&name), report)
         }
-        (None, Some(setting), _) => Entries::parse(setting, None, report),
+        (None, Some(setting), _) => ListenerEntries::parse(setting, None, report),
         (None, None, Some(implied)) => {
-            let mut entries = Entries::parse(implied, None, &mut Report::default());
+            let mut entries = ListenerEntries::parse(implied, None, &mut ConfigReport::default());
             for it in entries.iter_mut().flat_map(|it| &mut it.items) {
                 it.address.host.clear();
             }
@@ -153,20 +153,20 @@ fn choose(
             let is_kafkas = sources.has_properties_file || advertised.is_some();
             let host = default_host.unwrap_or(if is_kafkas { "" } else { "127.0.0.1" });
             let value = Address { host: host.into(), port: 9092 }.to_string();
-            let origin = Origin::new("the default listener", Level::Default);
-            Entries::parse(Given { value, origin }, Some(&name), report)
+            let origin = ConfigOrigin::new("the default listener", SourcePriority::Default);
+            ListenerEntries::parse(GivenValue { value, origin }, Some(&name), report)
         }
     };
-    (bound, advertised.and_then(|given| Entries::parse(given, None, report)))
+    (bound, advertised.and_then(|given| ListenerEntries::parse(given, None, report)))
 }
 
-impl Entries {
+impl ListenerEntries {
     /// Reads `NAME://HOST:PORT,…`. With a `default_name`, an item may be a plain `HOST:PORT`.
-    fn parse(given: Given, default_name: Option<&str>, report: &mut Report) -> Option<Entries> {
+    fn parse(given: GivenValue, default_name: Option<&str>, report: &mut ConfigReport) -> Option<ListenerEntries> {
         let problems_before = report.problems.len();
-        let mut items = Vec::<Entry>::new();
+        let mut items = Vec::<ListenerEntry>::new();
         for text in given.items() {
-            match Entry::parse(text, default_name) {
+            match ListenerEntry::parse(text, default_name) {
                 None => {
                     let form = if default_name.is_some() { "HOST:PORT or " } else { "" };
                     let why = format!("expected {form}NAME://HOST:PORT, found {text:?}");
@@ -185,10 +185,10 @@ impl Entries {
             report.problem(&given.origin, why);
         }
         (report.problems.len() == problems_before)
-            .then_some(Entries { items, origin: given.origin })
+            .then_some(ListenerEntries { items, origin: given.origin })
     }
 
-    fn find(&self, name: &str) -> Option<&Entry> {
+    fn find(&self, name: &str) -> Option<&ListenerEntry> {
         self.items.iter().find(|entry| entry.name == name)
     }
 
@@ -197,15 +197,15 @@ impl Entries {
     }
 }
 
-impl Entry {
-    fn parse(text: &str, default_name: Option<&str>) -> Option<Entry> {
+impl ListenerEntry {
+    fn parse(text: &str, default_name: Option<&str>) -> Option<ListenerEntry> {
         let named = text.split_once("://");
         let (name, address) = named.or(default_name.map(|name| (name, text)))?;
         let (host, port) = address.rsplit_once(':')?;
         let host = host.trim_matches(['[', ']']);
         let is_name = (1..=HOST_BYTES_MAX).contains(&name.len()) && name.chars().all(is_name_part);
         let address = Address { host: host.to_string(), port: port.parse().ok()? };
-        let entry = Entry { name: name.to_uppercase(), address, is_named: named.is_some() };
+        let entry = ListenerEntry { name: name.to_uppercase(), address, is_named: named.is_some() };
         (is_name && (host.is_empty() || is_host(host))).then_some(entry)
     }
 }
@@ -226,7 +226,7 @@ fn is_wildcard(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
 }
 
-fn bind_address(address: &Address, network: &Network) -> Result<SocketAddr, InvalidValue> {
+fn bind_address(address: &Address, network: &HostNetwork) -> Result<SocketAddr, InvalidValue> {
     match (address.host.as_str(), network.has_ipv6) {
         // Java binds 0.0.0.0 to both kinds of address.
         ("" | "0.0.0.0", true) => Ok((Ipv6Addr::UNSPECIFIED, address.port).into()),
@@ -251,22 +251,22 @@ pub(crate) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
 }
 
 /// `--advertised-host` and `--advertised-port`, unless `advertised.listeners` is stronger.
-struct Overrides<'a> {
-    host: Option<Given>,
+struct AdvertisedOverrides<'a> {
+    host: Option<GivenValue>,
     port: Option<u16>,
-    network: &'a Network,
+    network: &'a HostNetwork,
 }
 
-impl<'a> Overrides<'a> {
+impl<'a> AdvertisedOverrides<'a> {
     fn new(
-        sources: &'a Sources,
-        bound: &Entries,
-        advertised: Option<&Entries>,
-        report: &mut Report,
-    ) -> Overrides<'a> {
+        sources: &'a ConfigInputs,
+        bound: &ListenerEntries,
+        advertised: Option<&ListenerEntries>,
+        report: &mut ConfigReport,
+    ) -> AdvertisedOverrides<'a> {
         let flags = &sources.flags;
         let setting = advertised.and(sources.setting(ADVERTISED));
-        let mut wins = |option: &Given| overrides(option, setting.as_ref(), report);
+        let mut wins = |option: &GivenValue| overrides(option, setting.as_ref(), report);
         let host = sources.option("--advertised-host", flags.advertised_host.as_ref());
         let host = host.filter(&mut wins);
         let port = sources.option("--advertised-port", flags.advertised_port).filter(&mut wins);
@@ -282,19 +282,19 @@ impl<'a> Overrides<'a> {
             let why = format!("there are several listeners. Give their ports in {ADVERTISED}");
             report.problem(&port.origin, why);
         }
-        Overrides { host, port: port.and(flags.advertised_port), network: &sources.network }
+        AdvertisedOverrides { host, port: port.and(flags.advertised_port), network: &sources.network }
     }
 
     /// The address that the clients of the listener `entry` are told.
     fn advertised(
         &self,
-        entry: &Entry,
-        bound: &Entries,
-        advertised: Option<&Entries>,
-        report: &mut Report,
+        entry: &ListenerEntry,
+        bound: &ListenerEntries,
+        advertised: Option<&ListenerEntries>,
+        report: &mut ConfigReport,
     ) -> Address {
         let listed = advertised.and_then(|list| Some((list.find(&entry.name)?, &list.origin)));
-        let (Entry { address, .. }, origin) = listed.unwrap_or((entry, &bound.origin));
+        let (ListenerEntry { address, .. }, origin) = listed.unwrap_or((entry, &bound.origin));
         // Kafka starts with a listener that `advertised.listeners` leaves out, whatever its host.
         let is_left_out = advertised.is_some() && listed.is_none();
         let (host, origin) = match &self.host {
@@ -316,7 +316,7 @@ impl<'a> Overrides<'a> {
     }
 }
 
-fn inter_broker_name(sources: &Sources, bound: &Entries, report: &mut Report) -> String {
+fn inter_broker_name(sources: &ConfigInputs, bound: &ListenerEntries, report: &mut ConfigReport) -> String {
     let Some(given) = inter_broker_setting(sources) else {
         if let [only] = &bound.items[..] {
             return only.name.clone();
@@ -343,19 +343,19 @@ fn inter_broker_name(sources: &Sources, bound: &Entries, report: &mut Report) ->
 /// The controller with its listener, but without its quorum and its TLS. `listed` is this node's
 /// address among the voters.
 pub(crate) fn of_controller(
-    sources: &Sources,
+    sources: &ConfigInputs,
     listed: Option<&Address>,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> Option<ControllerConfig> {
     let name = controller_name(sources);
     let find = |setting: &str| {
         let given = sources.setting(setting)?;
         let entry =
-            given.items().filter_map(|it| Entry::parse(it, None)).find(|it| it.name == name)?;
+            given.items().filter_map(|it| ListenerEntry::parse(it, None)).find(|it| it.name == name)?;
         Some((entry.address, given.origin))
     };
     let option = sources.option("--controller-listen", sources.flags.controller_listen.as_ref());
-    let option = option.and_then(|it| Entries::parse(it, Some(&name), report));
+    let option = option.and_then(|it| ListenerEntries::parse(it, Some(&name), report));
     let option = option.map(|mut it| (it.items.remove(0).address, it.origin));
     let of_voters = listed.map(|address| (address.clone(), sources.origins.of("--voters")));
     let Some((bound, origin)) = option.or_else(|| find("listeners")).or(of_voters) else {
@@ -375,21 +375,21 @@ pub(crate) fn of_controller(
 }
 
 /// Checks the protocol map of a node without a broker.
-pub(crate) fn check_controller_protocol(sources: &Sources, report: &mut Report) {
+pub(crate) fn check_controller_protocol(sources: &ConfigInputs, report: &mut ConfigReport) {
     check_protocols(sources, None, report);
 }
 
-fn controller_names(sources: &Sources) -> Vec<String> {
+fn controller_names(sources: &ConfigInputs) -> Vec<String> {
     let given = sources.setting(CONTROLLER_NAMES);
-    given.iter().flat_map(Given::items).map(str::to_uppercase).collect()
+    given.iter().flat_map(GivenValue::items).map(str::to_uppercase).collect()
 }
 
 /// Checks the protocol map, and refuses each of the broker's listeners that has no protocol.
-fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Report) {
+fn check_protocols(sources: &ConfigInputs, bound: Option<&ListenerEntries>, report: &mut ConfigReport) {
     let protocols = protocol_map(sources, report);
     let controllers = controller_names(sources);
-    let Some(Entries { items, origin }) = bound else { return };
-    for Entry { name, .. } in items.iter().filter(|entry| entry.is_named) {
+    let Some(ListenerEntries { items, origin }) = bound else { return };
+    for ListenerEntry { name, .. } in items.iter().filter(|entry| entry.is_named) {
         if !protocols.contains_key(name) && !controllers.contains(name) {
             let why = format!(
                 "the listener {name} has no security protocol. Add {name}:{PLAINTEXT} to \
@@ -402,13 +402,13 @@ fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Repo
 
 /// Refuses a controller listener without a protocol if another listener is protected. It would be
 /// PLAINTEXT, and whoever reaches a controller can change every password.
-pub(crate) fn check_controller_is_mapped(sources: &Sources, own: &[Listener], report: &mut Report) {
+pub(crate) fn check_controller_is_mapped(sources: &ConfigInputs, own: &[Listener], report: &mut ConfigReport) {
     let name = controller_name(sources);
     let map = sources.setting(PROTOCOL_MAP);
     let protects = |item: &str| !item.to_uppercase().ends_with(":PLAINTEXT");
-    let is_any_protected = map.iter().flat_map(Given::items).any(protects)
+    let is_any_protected = map.iter().flat_map(GivenValue::items).any(protects)
         || own.iter().any(|listener| listener.protocol != SecurityProtocol::Plaintext);
-    if is_any_protected && !protocol_map(sources, &mut Report::default()).contains_key(&name) {
+    if is_any_protected && !protocol_map(sources, &mut ConfigReport::default()).contains_key(&name) {
         let place = sources.setting(CONTROLLER_NAMES).or(map).map(|given| given.origin.place);
         let why = format!("the listener {name} has no security protocol. Add it to {PROTOCOL_MAP}");
         report.problem(place.unwrap_or(PROTOCOL_MAP.into()), why);
@@ -416,16 +416,16 @@ pub(crate) fn check_controller_is_mapped(sources: &Sources, own: &[Listener], re
 }
 
 /// Whether a list of listeners has one for clients with TLS or SASL.
-fn has_protected(sources: &Sources, listeners: &Given) -> bool {
-    let entries = listeners.items().filter_map(|text| Entry::parse(text, None));
+fn has_protected(sources: &ConfigInputs, listeners: &GivenValue) -> bool {
+    let entries = listeners.items().filter_map(|text| ListenerEntry::parse(text, None));
     let mut of_clients = entries.filter(|it| !controller_names(sources).contains(&it.name));
     of_clients.any(|it| protocol_of(sources, &it.name) != SecurityProtocol::Plaintext)
 }
 
 /// The names that a listener of this cluster may have, in capitals. Nodes that share a file have
 /// settings for each other's listeners.
-pub(crate) fn all_names(sources: &Sources) -> Vec<String> {
-    let mut names: Vec<_> = protocol_map(sources, &mut Report::default()).into_keys().collect();
+pub(crate) fn all_names(sources: &ConfigInputs) -> Vec<String> {
+    let mut names: Vec<_> = protocol_map(sources, &mut ConfigReport::default()).into_keys().collect();
     names.push(controller_name(sources));
     names.extend(named_for_brokers(sources));
     names.sort();
@@ -434,34 +434,34 @@ pub(crate) fn all_names(sources: &Sources) -> Vec<String> {
 }
 
 /// The inter-broker listener's name, if a setting gives it.
-fn named_for_brokers(sources: &Sources) -> Option<String> {
+fn named_for_brokers(sources: &ConfigInputs) -> Option<String> {
     inter_broker_setting(sources).map(|given| given.value.to_uppercase())
 }
 
 /// As in Kafka, the name of a protocol stands for the listener of that name.
-fn inter_broker_setting(sources: &Sources) -> Option<Given> {
+fn inter_broker_setting(sources: &ConfigInputs) -> Option<GivenValue> {
     sources.setting(INTER_BROKER).or_else(|| sources.setting(INTER_BROKER_PROTOCOL))
 }
 
 /// The security protocol of the listener `name`, given in capitals.
-pub(crate) fn protocol_of(sources: &Sources, name: &str) -> SecurityProtocol {
-    protocol_map(sources, &mut Report::default()).get(name).copied().unwrap_or_default()
+pub(crate) fn protocol_of(sources: &ConfigInputs, name: &str) -> SecurityProtocol {
+    protocol_map(sources, &mut ConfigReport::default()).get(name).copied().unwrap_or_default()
 }
 
 /// The security protocol of the controller listener. It also holds for a broker's connections to
 /// the controllers.
-pub(crate) fn controller_protocol(sources: &Sources) -> SecurityProtocol {
+pub(crate) fn controller_protocol(sources: &ConfigInputs) -> SecurityProtocol {
     protocol_of(sources, &controller_name(sources))
 }
 
 /// The name of the controller listener.
-pub(crate) fn controller_name(sources: &Sources) -> String {
+pub(crate) fn controller_name(sources: &ConfigInputs) -> String {
     controller_names(sources).into_iter().next().unwrap_or("CONTROLLER".into())
 }
 
 /// The security protocol of each listener name. The name of a protocol stands for that protocol
 /// unless the map says otherwise.
-fn protocol_map(sources: &Sources, report: &mut Report) -> BTreeMap<String, SecurityProtocol> {
+fn protocol_map(sources: &ConfigInputs, report: &mut ConfigReport) -> BTreeMap<String, SecurityProtocol> {
     let mut protocols = BTreeMap::from(SecurityProtocol::ALL.map(|it| (it.name().into(), it)));
     let Some(given) = sources.setting(PROTOCOL_MAP) else { return protocols };
     for item in given.items() {
@@ -480,12 +480,12 @@ fn protocol_map(sources: &Sources, report: &mut Report) -> BTreeMap<String, Secu
 
 /// Whether `address` is that of this node's own controller listener, as far as the configuration
 /// shows: it has that listener's port, and a host by which this machine is known.
-pub(crate) fn is_own_controller(sources: &Sources, address: &Address) -> bool {
+pub(crate) fn is_own_controller(sources: &ConfigInputs, address: &Address) -> bool {
     let lists = ["listeners", ADVERTISED].map(|name| sources.setting(name));
-    let items = lists.iter().flatten().flat_map(Given::items);
-    let entries: Vec<_> = items.filter_map(|text| Entry::parse(text, None)).collect();
+    let items = lists.iter().flatten().flat_map(GivenValue::items);
+    let entries: Vec<_> = items.filter_map(|text| ListenerEntry::parse(text, None)).collect();
     let controllers = controller_names(sources);
-    let has_port = |it: &Entry| controllers.contains(&it.name) && it.address.port == address.port;
+    let has_port = |it: &ListenerEntry| controllers.contains(&it.name) && it.address.port == address.port;
     let full_name = sources.network.host_name.as_str();
     let names = ["localhost", full_name, full_name.split('.').next().unwrap_or(full_name)];
     let mut hosts = entries.iter().map(|entry| entry.address.host.as_str()).chain(names);

@@ -4,8 +4,8 @@
 use ringlog_metadata::defaults::BrokerDefaults;
 
 use crate::error::{InvalidValue, invalid};
-use crate::origin::Report;
-use crate::sources::Sources;
+use crate::origin::ConfigReport;
+use crate::sources::ConfigInputs;
 
 /// The least memory that a shard needs, in bytes. The broker refuses to start with less.
 pub(crate) const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
@@ -57,11 +57,11 @@ pub(crate) fn per_shard(memory: u64, shards: usize) -> Result<u64, InvalidValue>
 
 /// Warns of the static settings that ask for more than the memory.
 pub(crate) fn check_settings(
-    sources: &Sources,
+    sources: &ConfigInputs,
     defaults: &BrokerDefaults,
     memory: u64,
     shards: usize,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) {
     const BATCH: &str = "message.max.bytes";
     const WINDOW: &str = "replica.fetch.response.max.bytes";

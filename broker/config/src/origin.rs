@@ -6,7 +6,7 @@ use std::fmt::{self, Display};
 
 /// The kinds of sources, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Level {
+pub(crate) enum SourcePriority {
     Default,
     File,
     KafkaVariable,
@@ -16,18 +16,18 @@ pub(crate) enum Level {
 
 /// The place of a value: `--memory`, `KAFKA_NODE_ID` or `server.properties:3: node.id`.
 #[derive(Clone, Debug)]
-pub(crate) struct Origin {
+pub(crate) struct ConfigOrigin {
     pub place: String,
-    pub level: Level,
+    pub level: SourcePriority,
 }
 
-impl Origin {
-    pub fn new(place: impl Into<String>, level: Level) -> Origin {
-        Origin { place: place.into(), level }
+impl ConfigOrigin {
+    pub fn new(place: impl Into<String>, level: SourcePriority) -> ConfigOrigin {
+        ConfigOrigin { place: place.into(), level }
     }
 }
 
-impl Display for Origin {
+impl Display for ConfigOrigin {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.place)
     }
@@ -35,12 +35,12 @@ impl Display for Origin {
 
 /// A value with the place where it was given.
 #[derive(Clone, Debug)]
-pub(crate) struct Given {
+pub(crate) struct GivenValue {
     pub value: String,
-    pub origin: Origin,
+    pub origin: ConfigOrigin,
 }
 
-impl Given {
+impl GivenValue {
     /// The items of a value that is a comma-separated list. Empty items are left out.
     pub fn items(&self) -> impl Iterator<Item = &str> {
         self.value.split(',').map(str::trim).filter(|item| !item.is_empty())
@@ -59,32 +59,32 @@ pub(crate) enum WrittenFor {
 
 /// One of Kafka's broker settings, as one source gives it.
 #[derive(Clone, Debug)]
-pub(crate) struct Setting {
+pub(crate) struct GivenSetting {
     pub name: String,
-    pub given: Given,
+    pub given: GivenValue,
     pub written_for: WrittenFor,
 }
 
-impl Setting {
-    pub fn new(name: &str, value: &str, origin: Origin, written_for: WrittenFor) -> Setting {
-        let given = Given { value: value.trim().to_string(), origin };
-        Setting { name: name.trim().to_string(), given, written_for }
+impl GivenSetting {
+    pub fn new(name: &str, value: &str, origin: ConfigOrigin, written_for: WrittenFor) -> GivenSetting {
+        let given = GivenValue { value: value.trim().to_string(), origin };
+        GivenSetting { name: name.trim().to_string(), given, written_for }
     }
 }
 
 /// The place where each of Ringlog's options was given.
 #[derive(Clone, Debug, Default)]
-pub struct Origins(BTreeMap<String, Origin>);
+pub struct ConfigOrigins(BTreeMap<String, ConfigOrigin>);
 
-impl Origins {
+impl ConfigOrigins {
     /// Notes that the value of `flag`, such as `--memory`, was given at `origin`.
-    pub(crate) fn set(&mut self, flag: &str, origin: Origin) {
+    pub(crate) fn set(&mut self, flag: &str, origin: ConfigOrigin) {
         self.0.insert(flag.to_string(), origin);
     }
 
     /// The place of the value of `flag`. It is the command line unless another place was noted.
-    pub(crate) fn of(&self, flag: &str) -> Origin {
-        self.0.get(flag).cloned().unwrap_or_else(|| Origin::new(flag, Level::CommandLine))
+    pub(crate) fn of(&self, flag: &str) -> ConfigOrigin {
+        self.0.get(flag).cloned().unwrap_or_else(|| ConfigOrigin::new(flag, SourcePriority::CommandLine))
     }
 
     /// An error about an option begins with its flag, as in `--memory: expected …`. This replaces
@@ -97,14 +97,14 @@ impl Origins {
 
 /// Collects everything that is wrong with a configuration, so that all of it is reported at once.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub(crate) struct ConfigReport {
     /// Each of these stops the start.
     pub problems: Vec<String>,
     /// These go to the log.
     pub warnings: Vec<String>,
 }
 
-impl Report {
+impl ConfigReport {
     pub fn problem(&mut self, place: impl Display, why: impl Display) {
         self.problems.push(format!("{place}: {why}"));
     }
@@ -114,7 +114,7 @@ impl Report {
     }
 
     /// Warns that `winner` takes the place of `loser`.
-    pub fn overridden(&mut self, loser: &Given, winner: &Given) {
+    pub fn overridden(&mut self, loser: &GivenValue, winner: &GivenValue) {
         let why = format!("has no effect, because it is overridden by {}", winner.origin);
         self.warn(&loser.origin, why);
     }

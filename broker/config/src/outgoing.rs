@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringlog_wire::sasl::login::Credentials;
-use ringlog_wire::sasl::{Mechanism, Secret};
+use ringlog_wire::sasl::login::SaslCredentials;
+use ringlog_wire::sasl::{SaslMechanism, Secret};
 
 use crate::cluster::ClusterConfig;
 use crate::error::{InvalidValue, invalid};
 use crate::listeners::{controller_name, protocol_of};
-use crate::origin::Report;
+use crate::origin::ConfigReport;
 use crate::sasl::login_module;
-use crate::sources::Sources;
+use crate::sources::ConfigInputs;
 
 impl ClusterConfig {
     /// The SCRAM users as whom this node logs in to others, with their passwords.
@@ -24,10 +24,10 @@ impl ClusterConfig {
 
 /// Gives a node that has peers its credentials.
 pub(crate) fn resolve(
-    sources: &Sources,
+    sources: &ConfigInputs,
     is_broker: bool,
     cluster: &mut ClusterConfig,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) {
     if is_broker {
         let choice = "sasl.mechanism.inter.broker.protocol";
@@ -40,17 +40,17 @@ pub(crate) fn resolve(
 /// The credentials for the other nodes' listener of the name `listener`, if it has SASL. The
 /// setting `choice` names the mechanism.
 fn credentials(
-    sources: &Sources,
+    sources: &ConfigInputs,
     listener: &str,
     choice: &str,
-    report: &mut Report,
-) -> Option<Arc<Credentials>> {
+    report: &mut ConfigReport,
+) -> Option<Arc<SaslCredentials>> {
     if !protocol_of(sources, listener).has_sasl() {
         return None;
     }
     let given = sources.setting(choice);
-    let mechanism = given.as_ref().and_then(|given| Mechanism::named(&given.value));
-    let Some(mechanism) = mechanism.filter(|mechanism| *mechanism != Mechanism::OAuthBearer) else {
+    let mechanism = given.as_ref().and_then(|given| SaslMechanism::named(&given.value));
+    let Some(mechanism) = mechanism.filter(|mechanism| *mechanism != SaslMechanism::OAuthBearer) else {
         let why = format!(
             "nodes log in to the listener {listener}, so this must be PLAIN, SCRAM-SHA-256 or \
              SCRAM-SHA-512"
@@ -61,6 +61,6 @@ fn credentials(
     let lower = [listener, mechanism.name()].map(str::to_lowercase).join(".");
     let credentials = login_module(sources, listener, mechanism, report)
         .ok_or_else(|| invalid!("this must give the username and password with which nodes log in"))
-        .and_then(|module| Credentials::of_module(mechanism, &module).map_err(InvalidValue::new));
+        .and_then(|module| SaslCredentials::of_module(mechanism, &module).map_err(InvalidValue::new));
     report.check(format!("listener.name.{lower}.sasl.jaas.config"), credentials).map(Arc::new)
 }

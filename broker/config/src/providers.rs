@@ -11,14 +11,14 @@ use regex::Regex;
 use ringlog_wire::properties;
 
 use crate::error::{InvalidValue, invalid};
-use crate::origin::Report;
-use crate::sources::Sources;
+use crate::origin::ConfigReport;
+use crate::sources::ConfigInputs;
 
 const PROVIDERS: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ProviderKind {
     /// `${file:PATH:KEY}` is a value of a properties file.
     File,
     /// `${directory:PATH:NAME}` is the content of a file.
@@ -28,10 +28,10 @@ enum Kind {
 }
 
 /// Each provider's class, and the name under which it works even if it is not declared.
-const KINDS: [(Kind, &str, &str); 3] = [
-    (Kind::File, "FileConfigProvider", "file"),
-    (Kind::Directory, "DirectoryConfigProvider", "directory"),
-    (Kind::Environment, "EnvVarConfigProvider", "env"),
+const KINDS: [(ProviderKind, &str, &str); 3] = [
+    (ProviderKind::File, "FileConfigProvider", "file"),
+    (ProviderKind::Directory, "DirectoryConfigProvider", "directory"),
+    (ProviderKind::Environment, "EnvVarConfigProvider", "env"),
 ];
 
 /// Whether a setting configures the providers.
@@ -40,7 +40,7 @@ pub(crate) fn is_of_providers(name: &str) -> bool {
 }
 
 /// Replaces the placeholders in all settings that count.
-pub(crate) fn resolve(sources: &mut Sources, report: &mut Report) {
+pub(crate) fn resolve(sources: &mut ConfigInputs, report: &mut ConfigReport) {
     let kinds = declared(sources, report);
     for at in 0..sources.settings.len() {
         let setting = &sources.settings[at];
@@ -55,7 +55,7 @@ pub(crate) fn resolve(sources: &mut Sources, report: &mut Report) {
 }
 
 /// The providers by their names.
-fn declared(sources: &Sources, report: &mut Report) -> BTreeMap<String, Kind> {
+fn declared(sources: &ConfigInputs, report: &mut ConfigReport) -> BTreeMap<String, ProviderKind> {
     let mut kinds = BTreeMap::from(KINDS.map(|(kind, _, name)| (name.to_string(), kind)));
     let Some(list) = sources.setting(PROVIDERS) else { return kinds };
     for name in list.items() {
@@ -78,8 +78,8 @@ fn declared(sources: &Sources, report: &mut Report) -> BTreeMap<String, Kind> {
 
 /// As in Kafka, a placeholder that names no provider is ordinary text.
 fn substitute(
-    sources: &Sources,
-    kinds: &BTreeMap<String, Kind>,
+    sources: &ConfigInputs,
+    kinds: &BTreeMap<String, ProviderKind>,
     mut rest: &str,
 ) -> Result<String, InvalidValue> {
     let mut out = String::new();
@@ -102,10 +102,10 @@ fn substitute(
 }
 
 #[allow(clippy::disallowed_methods, reason = "the files are read before there is a shard")]
-fn look_up(sources: &Sources, name: &str, kind: Kind, place: &str) -> Result<String, InvalidValue> {
+fn look_up(sources: &ConfigInputs, name: &str, kind: ProviderKind, place: &str) -> Result<String, InvalidValue> {
     let parameter = |key: &str| sources.setting(&format!("{PROVIDERS}.{name}.param.{key}"));
     let (path, key) = place.split_once(':').unwrap_or(("", place));
-    if kind == Kind::Environment {
+    if kind == ProviderKind::Environment {
         let pattern = parameter("allowlist.pattern").map(|it| format!("^(?:{})$", it.value));
         if pattern.is_some_and(|it| !Regex::new(&it).is_ok_and(|it| it.is_match(key))) {
             return Err(invalid!("the provider's allowlist.pattern does not allow this variable"));
@@ -119,7 +119,7 @@ fn look_up(sources: &Sources, name: &str, kind: Kind, place: &str) -> Result<Str
     if path.is_empty() {
         return Err(invalid!("expected ${{{name}:PATH:KEY}}"));
     }
-    let path = if kind == Kind::File { path.into() } else { Path::new(path).join(key) };
+    let path = if kind == ProviderKind::File { path.into() } else { Path::new(path).join(key) };
     let is_within = |allowed: &str| {
         path.starts_with(allowed) && path.components().all(|it| it != Component::ParentDir)
     };
@@ -128,7 +128,7 @@ fn look_up(sources: &Sources, name: &str, kind: Kind, place: &str) -> Result<Str
     }
     let bytes = std::fs::read(&path).map_err(|error| invalid!("it cannot be read: {error}"))?;
     let text = String::from_utf8(bytes).map_err(|_| invalid!("the file is not UTF-8"))?;
-    if kind == Kind::Directory {
+    if kind == ProviderKind::Directory {
         return Ok(text);
     }
     // Kafka reads this file as UTF-8, unlike `server.properties`.

@@ -10,15 +10,15 @@ use std::collections::BTreeMap;
 use ringlog_wire::Address;
 
 use crate::listeners::{is_own_controller, of_controller};
-use crate::origin::{Given, Report, WrittenFor};
-use crate::sources::{Sources, overrides};
+use crate::origin::{GivenValue, ConfigReport, WrittenFor};
+use crate::sources::{ConfigInputs, overrides};
 
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
 /// What the configuration makes of this node.
-pub(crate) enum Role {
+pub(crate) enum NodeRole {
     /// It is its own controller.
     SingleNode,
     /// It is its own controller, and has a controller listener at which other nodes can join it.
@@ -30,25 +30,25 @@ pub(crate) enum Role {
     Controller(ControllerRole),
 }
 
-impl Role {
+impl NodeRole {
     /// The address that the list of voters gives this node.
     pub fn listed_address(&self, node_id: Option<i32>) -> Option<Address> {
         match self {
-            Role::OnlyVoter(listed) => listed.clone(),
-            Role::Controller(own) => own.voters.get(&node_id?).cloned(),
-            Role::SingleNode | Role::Member(_) => None,
+            NodeRole::OnlyVoter(listed) => listed.clone(),
+            NodeRole::Controller(own) => own.voters.get(&node_id?).cloned(),
+            NodeRole::SingleNode | NodeRole::Member(_) => None,
         }
     }
 
     /// Where the node looks for controllers, and its own controller if that has a listener.
     pub fn into_controllers(self) -> (Vec<Address>, Option<ControllerRole>) {
         match self {
-            Role::SingleNode => (Vec::new(), None),
-            Role::OnlyVoter(_) => {
+            NodeRole::SingleNode => (Vec::new(), None),
+            NodeRole::OnlyVoter(_) => {
                 (Vec::new(), Some(ControllerRole { is_broker: true, ..Default::default() }))
             }
-            Role::Member(controllers) => (controllers, None),
-            Role::Controller(own) => {
+            NodeRole::Member(controllers) => (controllers, None),
+            NodeRole::Controller(own) => {
                 (own.voters.values().chain(&own.bootstrap).cloned().collect(), Some(own))
             }
         }
@@ -68,13 +68,13 @@ pub(crate) struct ControllerRole {
 }
 
 /// One item of a list of controllers. Only voters have ids.
-struct Controller {
+struct ControllerAddress {
     id: Option<i32>,
     address: Address,
 }
 
 /// The node's id, if one was given.
-pub(crate) fn node_id(sources: &Sources, report: &mut Report) -> Option<i32> {
+pub(crate) fn node_id(sources: &ConfigInputs, report: &mut ConfigReport) -> Option<i32> {
     // -1 is the default of `broker.id`, and means that it is not set.
     let synonym = sources.setting("broker.id").filter(|given| given.value != "-1");
     let settings = [synonym, sources.setting("node.id")];
@@ -95,12 +95,12 @@ pub(crate) fn node_id(sources: &Sources, report: &mut Report) -> Option<i32> {
 }
 
 /// Decides the role of the node with the id `node_id`.
-pub(crate) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Report) -> Role {
+pub(crate) fn resolve(sources: &ConfigInputs, node_id: Option<i32>, report: &mut ConfigReport) -> NodeRole {
     let setting = sources.setting(ROLES);
     let option = sources.option("--roles", sources.flags.roles.as_ref());
     let option = option.filter(|it| overrides(it, setting.as_ref(), report));
     let roles = option.clone().or(setting);
-    let has = |role: &str| roles.iter().flat_map(Given::items).any(|item| item == role);
+    let has = |role: &str| roles.iter().flat_map(GivenValue::items).any(|item| item == role);
     if let Some(roles) = &roles
         && (roles.items().any(|it| it != "broker" && it != "controller")
             || roles.items().count() == 0)
@@ -108,13 +108,13 @@ pub(crate) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Repo
         let why =
             format!("expected broker, controller or broker,controller, found {:?}", roles.value);
         report.problem(&roles.origin, why);
-        return Role::Member(Vec::new());
+        return NodeRole::Member(Vec::new());
     }
     let is_broker = roles.is_none() || has("broker");
     let lists = [VOTERS, BOOTSTRAP].map(|name| sources.setting(name));
     // `--join` agrees with process.roles=broker and with --roles, and competes with the rest.
     let combined = roles.as_ref().filter(|_| has("controller") && option.is_none());
-    let strongest = |also: Option<&Given>| {
+    let strongest = |also: Option<&GivenValue>| {
         lists.iter().flatten().chain(also).max_by_key(|it| it.origin.level).cloned()
     };
     let join = sources.option("--join", sources.flags.join.as_ref());
@@ -165,21 +165,21 @@ pub(crate) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Repo
 }
 
 /// As in Kafka, a node opens the controller listener that its configuration describes.
-fn only_controller(sources: &Sources, lists: Vec<(Vec<Controller>, Given)>) -> Role {
-    if lists.is_empty() || of_controller(sources, None, &mut Report::default()).is_none() {
-        return Role::SingleNode;
+fn only_controller(sources: &ConfigInputs, lists: Vec<(Vec<ControllerAddress>, GivenValue)>) -> NodeRole {
+    if lists.is_empty() || of_controller(sources, None, &mut ConfigReport::default()).is_none() {
+        return NodeRole::SingleNode;
     }
     let mut listed = lists.into_iter().flat_map(|(controllers, _)| controllers);
-    Role::OnlyVoter(listed.find(|it| it.id.is_some()).map(|it| it.address))
+    NodeRole::OnlyVoter(listed.find(|it| it.id.is_some()).map(|it| it.address))
 }
 
 /// Completes the role of a controller with its `lists` of controllers.
 fn controller(
     mut role: ControllerRole,
     node_id: Option<i32>,
-    lists: Vec<(Vec<Controller>, Given)>,
-    report: &mut Report,
-) -> Role {
+    lists: Vec<(Vec<ControllerAddress>, GivenValue)>,
+    report: &mut ConfigReport,
+) -> NodeRole {
     if lists.is_empty() {
         report.problem(
             ROLES,
@@ -198,7 +198,7 @@ fn controller(
                        --roles broker to make it only a broker";
             report.problem(&given.origin, why);
         }
-        for Controller { id, address } in controllers {
+        for ControllerAddress { id, address } in controllers {
             match id {
                 Some(id)
                     if role.voters.iter().any(|(other, at)| (*other == id) != (*at == address)) =>
@@ -213,25 +213,25 @@ fn controller(
             }
         }
     }
-    Role::Controller(role)
+    NodeRole::Controller(role)
 }
 
-fn member(controllers: impl IntoIterator<Item = Controller>) -> Role {
+fn member(controllers: impl IntoIterator<Item = ControllerAddress>) -> NodeRole {
     let mut addresses = Vec::new();
-    for Controller { address, .. } in controllers {
+    for ControllerAddress { address, .. } in controllers {
         if !addresses.contains(&address) {
             addresses.push(address);
         }
     }
-    Role::Member(addresses)
+    NodeRole::Member(addresses)
 }
 
 /// Without `process.roles` the node runs alone, unless something shows that it has a cluster.
 fn without_roles(
-    sources: &Sources,
-    lists: Vec<(Vec<Controller>, Given)>,
-    report: &mut Report,
-) -> Role {
+    sources: &ConfigInputs,
+    lists: Vec<(Vec<ControllerAddress>, GivenValue)>,
+    report: &mut ConfigReport,
+) -> NodeRole {
     if !lists.is_empty() {
         return member(lists.into_iter().flat_map(|(controllers, _)| controllers));
     } else if let Some(zookeeper) = sources.setting("zookeeper.connect") {
@@ -239,23 +239,23 @@ fn without_roles(
                    first, or remove this setting to run a new single node";
         report.problem(zookeeper.origin, why);
     } else {
-        return Role::SingleNode;
+        return NodeRole::SingleNode;
     }
-    Role::Member(Vec::new())
+    NodeRole::Member(Vec::new())
 }
 
 /// Whether the lists name no controller but this node.
 fn is_only_controller(
-    sources: &Sources,
+    sources: &ConfigInputs,
     node_id: Option<i32>,
-    lists: &[(Vec<Controller>, Given)],
+    lists: &[(Vec<ControllerAddress>, GivenValue)],
 ) -> bool {
     // A stronger source may give a single node another id than its list of voters has.
     let was_own_id = |id: i32| {
         let mut ids = sources.settings.iter().filter(|setting| setting.name == "node.id");
         ids.any(|setting| setting.given.value.parse() == Ok(id))
     };
-    let is_this_node = |Controller { id, address }: &Controller| {
+    let is_this_node = |ControllerAddress { id, address }: &ControllerAddress| {
         id.is_some_and(|id| id == node_id.unwrap_or(id))
             || id.is_none_or(was_own_id) && is_own_controller(sources, address)
     };
@@ -265,14 +265,14 @@ fn is_only_controller(
 }
 
 /// Reads a list of `HOST:PORT`, each with `ID@` in front of it if the list `needs_ids`.
-fn parse(given: &Given, needs_ids: bool, report: &mut Report) -> Vec<Controller> {
+fn parse(given: &GivenValue, needs_ids: bool, report: &mut ConfigReport) -> Vec<ControllerAddress> {
     let one = |text: &str| {
         let (id, address) = match text.split_once('@') {
             Some((id, address)) => (Some(id.parse().ok()?), address),
             None if needs_ids => return None,
             None => (None, text),
         };
-        Some(Controller { id, address: Address::parse(address)? })
+        Some(ControllerAddress { id, address: Address::parse(address)? })
     };
     let controllers: Option<Vec<_>> = given.items().map(one).collect();
     controllers.filter(|all| !all.is_empty()).unwrap_or_else(|| {

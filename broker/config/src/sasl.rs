@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use ringlog_metadata::access::login::{Credentials, LoginSettings};
+use ringlog_metadata::access::login::{ListenerCredentials, LoginSettings};
 use ringlog_metadata::access::tokens::TokenSettings;
 use ringlog_wire::sasl::jaas::{self, LoginModule};
-use ringlog_wire::sasl::{Mechanism, Secret};
+use ringlog_wire::sasl::{SaslMechanism, Secret};
 
 pub(crate) use self::names::is_for_logins;
 pub use self::oauth::KeySource;
@@ -22,8 +22,8 @@ use crate::environment::PASSWORD_VARIABLE;
 use crate::error::{InvalidValue, invalid};
 use crate::listeners;
 use crate::listeners::{Listener, ListenerId};
-use crate::origin::{Given, Report};
-use crate::sources::Sources;
+use crate::origin::{GivenValue, ConfigReport};
+use crate::sources::ConfigInputs;
 
 /// The longest time that a login may take, in milliseconds. Clients give up after 30 s by default.
 const LOGIN_MS_MAX: i64 = 30_000;
@@ -58,10 +58,10 @@ impl LoginConfig {
 
 /// Reads the settings of the broker's listeners and of the listener of this node's controller.
 pub(crate) fn resolve(
-    sources: &Sources,
+    sources: &ConfigInputs,
     of_broker: &[Listener],
     controller: Option<&ControllerConfig>,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> LoginConfig {
     let has_controller_logins = listeners::controller_protocol(sources).has_sasl();
     let is_used = has_controller_logins || of_broker.iter().any(|it| it.protocol.has_sasl());
@@ -79,27 +79,27 @@ pub(crate) fn resolve(
 
 /// The value of a setting for one mechanism: `listener.name.LISTENER.MECHANISM.NAME`, or else the
 /// listener's value.
-fn setting(sources: &Sources, listener: &str, mechanism: Mechanism, name: &str) -> Option<Given> {
+fn setting(sources: &ConfigInputs, listener: &str, mechanism: SaslMechanism, name: &str) -> Option<GivenValue> {
     let own = sources.setting(&full_name(listener, mechanism, name));
     own.or_else(|| sources.setting_of_listener(listener, name))
 }
 
-fn full_name(listener: &str, mechanism: Mechanism, name: &str) -> String {
+fn full_name(listener: &str, mechanism: SaslMechanism, name: &str) -> String {
     format!("listener.name.{listener}.{mechanism}.{name}").to_lowercase()
 }
 
 /// Reports a problem once, although several listeners may have it.
-fn problem(report: &mut Report, place: impl std::fmt::Display, why: impl std::fmt::Display) {
+fn problem(report: &mut ConfigReport, place: impl std::fmt::Display, why: impl std::fmt::Display) {
     if !report.problems.contains(&format!("{place}: {why}")) {
         report.problem(place, why);
     }
 }
 
 fn number(
-    given: Option<Given>,
+    given: Option<GivenValue>,
     range: RangeInclusive<i64>,
     default: i64,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> i64 {
     let Some(given) = given else { return default };
     given.value.parse().ok().filter(|it| range.contains(it)).unwrap_or_else(|| {
@@ -110,21 +110,21 @@ fn number(
 }
 
 fn of_listener(
-    sources: &Sources,
+    sources: &ConfigInputs,
     listener: &str,
     key_sources: &mut Vec<KeySource>,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> LoginSettings {
     let mechanisms = mechanisms(sources, listener, report);
     let token_key = sources.setting(TOKEN_KEY).map(|it| it.value.into());
-    let mut credentials = Credentials { token_key, ..Credentials::default() };
+    let mut credentials = ListenerCredentials { token_key, ..ListenerCredentials::default() };
     let mut lifetimes_ms = BTreeMap::new();
     for &mechanism in &mechanisms {
         let module = login_module(sources, listener, mechanism, report);
         match mechanism {
-            Mechanism::Plain => credentials.passwords = passwords(listener, module, report),
-            Mechanism::Scram(_) => {}
-            Mechanism::OAuthBearer => {
+            SaslMechanism::Plain => credentials.passwords = passwords(listener, module, report),
+            SaslMechanism::Scram(_) => {}
+            SaslMechanism::OAuthBearer => {
                 credentials.jwt = oauth::resolve(sources, listener, key_sources, report);
             }
         }
@@ -146,8 +146,8 @@ fn of_listener(
     }
 }
 
-fn mechanisms(sources: &Sources, listener: &str, report: &mut Report) -> Vec<Mechanism> {
-    let supported = Mechanism::ALL.map(Mechanism::name).join(", ");
+fn mechanisms(sources: &ConfigInputs, listener: &str, report: &mut ConfigReport) -> Vec<SaslMechanism> {
+    let supported = SaslMechanism::ALL.map(SaslMechanism::name).join(", ");
     let given = sources.setting_of_listener(listener, MECHANISMS);
     let Some(given) = given.filter(|it| it.items().next().is_some()) else {
         let why = format!(
@@ -159,7 +159,7 @@ fn mechanisms(sources: &Sources, listener: &str, report: &mut Report) -> Vec<Mec
     };
     let mut mechanisms = Vec::new();
     for name in given.items() {
-        match Mechanism::named(name) {
+        match SaslMechanism::named(name) {
             Some(mechanism) if mechanisms.contains(&mechanism) => {}
             Some(mechanism) => mechanisms.push(mechanism),
             None => {
@@ -176,7 +176,7 @@ fn mechanisms(sources: &Sources, listener: &str, report: &mut Report) -> Vec<Mec
 fn passwords(
     listener: &str,
     module: Option<LoginModule>,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> BTreeMap<String, Secret> {
     let options = module.into_iter().flat_map(|module| module.options);
     let user = |(name, password): (String, _)| Some((name.strip_prefix("user_")?.into(), password));
@@ -185,18 +185,18 @@ fn passwords(
         let why = format!(
             "the listener {listener} offers PLAIN, but has no users. Set this to: {} required \
              user_NAME=\"PASSWORD\";",
-            module_class(Mechanism::Plain)
+            module_class(SaslMechanism::Plain)
         );
-        report.problem(full_name(listener, Mechanism::Plain, "sasl.jaas.config"), why);
+        report.problem(full_name(listener, SaslMechanism::Plain, "sasl.jaas.config"), why);
     }
     passwords
 }
 
-fn module_class(mechanism: Mechanism) -> &'static str {
+fn module_class(mechanism: SaslMechanism) -> &'static str {
     match mechanism {
-        Mechanism::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
-        Mechanism::Scram(_) => "org.apache.kafka.common.security.scram.ScramLoginModule",
-        Mechanism::OAuthBearer => {
+        SaslMechanism::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
+        SaslMechanism::Scram(_) => "org.apache.kafka.common.security.scram.ScramLoginModule",
+        SaslMechanism::OAuthBearer => {
             "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
         }
     }
@@ -205,10 +205,10 @@ fn module_class(mechanism: Mechanism) -> &'static str {
 /// The login module of a listener for one mechanism. It comes from
 /// `listener.name.LISTENER.MECHANISM.sasl.jaas.config`, or else from Kafka's static JAAS file.
 pub(crate) fn login_module(
-    sources: &Sources,
+    sources: &ConfigInputs,
     listener: &str,
-    mechanism: Mechanism,
-    report: &mut Report,
+    mechanism: SaslMechanism,
+    report: &mut ConfigReport,
 ) -> Option<LoginModule> {
     let class = module_class(mechanism);
     let (place, found) = match sources.setting(&full_name(listener, mechanism, "sasl.jaas.config"))
@@ -247,7 +247,7 @@ fn module_in_file(
     let mut sections = jaas::parse_file(&read_text(path)?).map_err(InvalidValue::new)?;
     let own = sections.remove(&format!("{}.KafkaServer", listener.to_lowercase()));
     let modules = own.or_else(|| sections.remove("KafkaServer")).unwrap_or_default();
-    let is_known = |it: &LoginModule| Mechanism::ALL.map(module_class).contains(&&*it.class);
+    let is_known = |it: &LoginModule| SaslMechanism::ALL.map(module_class).contains(&&*it.class);
     if !modules.iter().all(is_known) {
         return Err(invalid!(
             "the section KafkaServer has a login module other than Kafka's own for PLAIN, SCRAM \
@@ -262,7 +262,7 @@ fn read_text(path: impl AsRef<std::path::Path>) -> Result<String, InvalidValue> 
     std::fs::read_to_string(path).map_err(|error| invalid!("the file cannot be read: {error}"))
 }
 
-fn tokens(sources: &Sources, report: &mut Report) -> Option<TokenSettings> {
+fn tokens(sources: &ConfigInputs, report: &mut ConfigReport) -> Option<TokenSettings> {
     let mut time_ms = |name: &str, default| {
         number(sources.setting(&format!("delegation.token.{name}")), 1..=i64::MAX, default, report)
     };
@@ -274,11 +274,11 @@ fn tokens(sources: &Sources, report: &mut Report) -> Option<TokenSettings> {
 }
 
 fn first_user(
-    sources: &Sources,
+    sources: &ConfigInputs,
     is_controller: bool,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> Option<(String, Secret)> {
-    let Given { value: name, origin } =
+    let GivenValue { value: name, origin } =
         sources.option("--add-user", sources.flags.add_user.as_ref())?;
     if !is_controller {
         report.warn(origin, "has no effect on a node that is not a controller");

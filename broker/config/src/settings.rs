@@ -8,8 +8,8 @@ use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::{access, broker_config, defaults, group_config, no_effect};
 
 use crate::error::{InvalidValue, invalid};
-use crate::origin::{Report, Setting, WrittenFor};
-use crate::sources::Sources;
+use crate::origin::{ConfigReport, GivenSetting, WrittenFor};
+use crate::sources::ConfigInputs;
 use crate::{providers, sasl, tls};
 
 const UNKNOWN: &str = "Kafka 4.4 has no broker setting of this name";
@@ -29,10 +29,10 @@ const LOWER_AND_UPPER: [(&str, &str); 4] = [
 
 /// Returns the settings that take effect.
 pub(crate) fn resolve(
-    sources: &Sources,
+    sources: &ConfigInputs,
     is_controller: bool,
     is_single_node: bool,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> BrokerDefaults {
     // As in Kafka, a node that is only a broker ignores the policies.
     if is_controller || is_single_node {
@@ -46,7 +46,7 @@ pub(crate) fn resolve(
     let mut set = BTreeMap::new();
     let mut without_effect = BTreeMap::<&str, Vec<&str>>::new();
     for setting in sources.effective_settings() {
-        let Setting { name, given, .. } = setting;
+        let GivenSetting { name, given, .. } = setting;
         if tls::is_of_tls(name) || sasl::is_for_logins(name) || providers::is_of_providers(name) {
             continue;
         }
@@ -73,7 +73,7 @@ pub(crate) fn resolve(
 }
 
 /// Reports the settings that contradict each other.
-fn check_order(sources: &Sources, defaults: &BrokerDefaults, report: &mut Report) {
+fn check_order(sources: &ConfigInputs, defaults: &BrokerDefaults, report: &mut ConfigReport) {
     let mut require = |lower: &str, upper: &str, holds: fn(&i64, &i64) -> bool, rule: &str| {
         if let Some(given) = sources.setting(lower).or_else(|| sources.setting(upper))
             && !holds(&defaults.number(lower), &defaults.number(upper))
@@ -93,7 +93,7 @@ fn check_order(sources: &Sources, defaults: &BrokerDefaults, report: &mut Report
 }
 
 /// Says why the broker cannot start with a setting.
-fn check(setting: &Setting) -> Result<(), InvalidValue> {
+fn check(setting: &GivenSetting) -> Result<(), InvalidValue> {
     let name = setting.name.as_str();
     let value = setting.given.value.as_str();
     let base = broker_config::without_listener(name).unwrap_or(name);
@@ -140,7 +140,7 @@ fn is_listeners_rate(name: &str) -> bool {
 
 /// As in Kafka, `log.retention.ms` wins over `log.retention.hours` wherever each is given. That
 /// surprises an operator who gives the latter in a stronger source.
-fn warn_of_stronger_synonym(sources: &Sources, setting: &Setting, report: &mut Report) {
+fn warn_of_stronger_synonym(sources: &ConfigInputs, setting: &GivenSetting, report: &mut ConfigReport) {
     let synonyms = broker_config::synonyms_of(&setting.name);
     let mut stronger = synonyms.into_iter().take_while(|name| *name != setting.name);
     if let Some(winner) = stronger.find_map(|name| sources.setting(name)) {

@@ -11,21 +11,21 @@ use ringlog_wire::properties;
 use ringlog_wire::sasl::Secret;
 
 use crate::flags::Flags;
-use crate::origin::{Given, Level, Origin, Origins, Report, Setting, WrittenFor};
+use crate::origin::{GivenValue, SourcePriority, ConfigOrigin, ConfigOrigins, ConfigReport, GivenSetting, WrittenFor};
 use crate::{environment, file};
 
 /// What the machine offers to a listener that names no host, as in `:9092`.
 #[derive(Clone, Debug)]
-pub struct Network {
+pub struct HostNetwork {
     /// The name that such a listener advertises.
     pub host_name: String,
     /// Whether such a listener can accept IPv6 connections beside IPv4 connections.
     pub has_ipv6: bool,
 }
 
-impl Default for Network {
-    fn default() -> Network {
-        Network { host_name: "localhost".into(), has_ipv6: false }
+impl Default for HostNetwork {
+    fn default() -> HostNetwork {
+        HostNetwork { host_name: "localhost".into(), has_ipv6: false }
     }
 }
 
@@ -40,28 +40,28 @@ pub fn canonical_host_name<'a>(host_name: &'a str, hosts: &'a str) -> &'a str {
 /// The sources of a configuration. Add them from the weakest to the strongest: the file, the
 /// environment, the flags.
 #[derive(Default)]
-pub struct Sources {
+pub struct ConfigInputs {
     /// The strongest value of each option.
     pub(crate) flags: Flags,
-    pub(crate) origins: Origins,
+    pub(crate) origins: ConfigOrigins,
     /// All settings, the overridden ones too. Of several with one name, the last counts.
-    pub(crate) settings: Vec<Setting>,
+    pub(crate) settings: Vec<GivenSetting>,
     /// The process's environment, for `${env:NAME}`.
     pub(crate) variables: BTreeMap<String, String>,
-    pub(crate) network: Network,
+    pub(crate) network: HostNetwork,
     pub(crate) has_properties_file: bool,
     /// `KAFKA_OPTS`, which may name a JAAS file.
     pub(crate) java_options: Secret,
     /// The password for `--add-user`, from the environment.
     pub(crate) first_password: Secret,
     /// The errors of syntax.
-    pub(crate) report: Report,
+    pub(crate) report: ConfigReport,
 }
 
-impl Sources {
+impl ConfigInputs {
     /// No sources yet, on a machine with this network.
-    pub fn new(network: Network) -> Sources {
-        Sources { network, ..Sources::default() }
+    pub fn new(network: HostNetwork) -> ConfigInputs {
+        ConfigInputs { network, ..ConfigInputs::default() }
     }
 
     /// The options that were given so far.
@@ -70,7 +70,7 @@ impl Sources {
     }
 
     /// The places where those options were given.
-    pub fn origins(&self) -> &Origins {
+    pub fn origins(&self) -> &ConfigOrigins {
         &self.origins
     }
 
@@ -88,13 +88,13 @@ impl Sources {
         for (line, pair) in entries {
             let place = format!("{path}:{line}");
             let Some((name, value)) = self.report.check(&place, pair) else { continue };
-            let origin = Origin::new(format!("{place}: {}", name.escape_debug()), Level::File);
+            let origin = ConfigOrigin::new(format!("{place}: {}", name.escape_debug()), SourcePriority::File);
             if is_ringlogs(&name) {
                 let why = "this belongs in Ringlog's TOML file. Beside a properties file, give \
                            Ringlog's own options as flags or as RINGLOG_* variables";
                 self.report.problem(origin, why);
             } else {
-                self.settings.push(Setting::new(&name, &value, origin, WrittenFor::Kafka));
+                self.settings.push(GivenSetting::new(&name, &value, origin, WrittenFor::Kafka));
             }
         }
     }
@@ -126,10 +126,10 @@ impl Sources {
                 self.report.problem(variable, "the value is not UTF-8");
                 continue;
             }
-            let origin = Origin::new(variable, Level::KafkaVariable);
+            let origin = ConfigOrigin::new(variable, SourcePriority::KafkaVariable);
             let (name, text) =
                 environment::secret_file(variable, &text).unwrap_or((name, text.into()));
-            self.settings.push(Setting::new(&name, &text, origin, WrittenFor::Kafka));
+            self.settings.push(GivenSetting::new(&name, &text, origin, WrittenFor::Kafka));
         }
         // Other software uses the name CLUSTER_ID too, so it counts only beside Kafka's settings.
         if !self.has_kafka_configuration() {
@@ -138,7 +138,7 @@ impl Sources {
         for variable in environment::CLUSTER_ID_VARIABLES {
             if let Some(id) = variables.get(variable).filter(|id| !id.is_empty()) {
                 self.flags.cluster_id = Some(id.to_string_lossy().trim().to_string());
-                self.origins.set("--cluster-id", Origin::new(variable, Level::KafkaVariable));
+                self.origins.set("--cluster-id", ConfigOrigin::new(variable, SourcePriority::KafkaVariable));
             }
         }
     }
@@ -148,8 +148,8 @@ impl Sources {
     pub fn note_option(&mut self, long: &str, variable: Option<&str>) {
         let flag = format!("--{long}");
         let origin = match variable {
-            Some(variable) => Origin::new(variable, Level::RinglogVariable),
-            None => Origin::new(&flag, Level::CommandLine),
+            Some(variable) => ConfigOrigin::new(variable, SourcePriority::RinglogVariable),
+            None => ConfigOrigin::new(&flag, SourcePriority::CommandLine),
         };
         self.origins.set(&flag, origin);
     }
@@ -161,48 +161,48 @@ impl Sources {
                 self.report.problem("--set", file::lacks_equals_sign(line));
                 continue;
             };
-            let origin = Origin::new(format!("--set {}", name.trim()), Level::CommandLine);
-            self.settings.push(Setting::new(name, value, origin, WrittenFor::Ringlog));
+            let origin = ConfigOrigin::new(format!("--set {}", name.trim()), SourcePriority::CommandLine);
+            self.settings.push(GivenSetting::new(name, value, origin, WrittenFor::Ringlog));
         }
         self.flags = flags.or(std::mem::take(&mut self.flags));
     }
 
     /// Whether there is a properties file, or a `KAFKA_*` variable that is a broker setting.
     pub(crate) fn has_kafka_configuration(&self) -> bool {
-        let is_kafkas = |setting: &Setting| {
+        let is_kafkas = |setting: &GivenSetting| {
             setting.written_for == WrittenFor::Kafka && broker_config::is_known(&setting.name)
         };
         self.has_properties_file || self.settings.iter().any(is_kafkas)
     }
 
     /// The settings that no later one overrides, in the order in which they were given.
-    pub(crate) fn effective_settings(&self) -> impl Iterator<Item = &Setting> {
+    pub(crate) fn effective_settings(&self) -> impl Iterator<Item = &GivenSetting> {
         self.settings.iter().enumerate().filter_map(|(at, setting)| {
             self.settings[at + 1..].iter().all(|it| it.name != setting.name).then_some(setting)
         })
     }
 
     /// The effective value of a setting. An empty value is the same as none.
-    pub(crate) fn setting(&self, name: &str) -> Option<Given> {
+    pub(crate) fn setting(&self, name: &str) -> Option<GivenValue> {
         let last = self.settings.iter().rfind(|setting| setting.name == name)?;
         (!last.given.value.is_empty()).then(|| last.given.clone())
     }
 
     /// The value of a setting for one listener: `listener.name.LISTENER.NAME`, or else `NAME`.
-    pub(crate) fn setting_of_listener(&self, listener: &str, name: &str) -> Option<Given> {
+    pub(crate) fn setting_of_listener(&self, listener: &str, name: &str) -> Option<GivenValue> {
         let own = format!("listener.name.{}.{name}", listener.to_lowercase());
         self.setting(&own).or_else(|| self.setting(name))
     }
 
     /// The `value` of the option `flag` with its origin.
-    pub(crate) fn option(&self, flag: &str, value: Option<impl ToString>) -> Option<Given> {
-        Some(Given { value: value?.to_string(), origin: self.origins.of(flag) })
+    pub(crate) fn option(&self, flag: &str, value: Option<impl ToString>) -> Option<GivenValue> {
+        Some(GivenValue { value: value?.to_string(), origin: self.origins.of(flag) })
     }
 }
 
 /// Whether one of Ringlog's options wins over the setting of Kafka's that has the same purpose.
 /// To have both in one source is a problem.
-pub(crate) fn overrides(option: &Given, setting: Option<&Given>, report: &mut Report) -> bool {
+pub(crate) fn overrides(option: &GivenValue, setting: Option<&GivenValue>, report: &mut ConfigReport) -> bool {
     let Some(setting) = setting else { return true };
     if option.origin.level == setting.origin.level {
         let why = format!("this conflicts with {}. Remove one of them", option.origin);

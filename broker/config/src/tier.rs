@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ringlog_bucket::Store;
+use ringlog_bucket::BucketStore;
 use ringlog_metadata::config_value::is_true;
 use ringlog_metadata::tiering::{PLUGIN_PREFIX, SYSTEM_ENABLE, is_for_encryption};
 
-use crate::origin::Report;
+use crate::origin::ConfigReport;
 use crate::sources;
-use crate::sources::Sources;
+use crate::sources::ConfigInputs;
 
 /// The broker setting that stands for `--remote-storage` in a properties file.
 const URL_SETTING: &str = "ringlog.remote.storage";
@@ -18,7 +18,7 @@ const URL_SETTING: &str = "ringlog.remote.storage";
 #[derive(Clone, Debug)]
 pub struct TierConfig {
     /// The bucket, if the broker has one.
-    pub store: Option<Arc<dyn Store>>,
+    pub store: Option<Arc<dyn BucketStore>>,
     /// The value of `--remote-storage`, for messages. It is empty without a bucket.
     pub url: String,
     /// The most bytes that one put of an upload carries, unless a batch is larger.
@@ -42,10 +42,10 @@ impl Default for TierConfig {
 
 /// Opens the store, and notes in `statics` that topics may be tiered.
 pub(crate) fn resolve(
-    sources: &Sources,
+    sources: &ConfigInputs,
     is_broker: bool,
     statics: &mut BTreeMap<String, String>,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> TierConfig {
     let setting = sources.setting(URL_SETTING);
     let enable = sources.setting(SYSTEM_ENABLE);
@@ -73,7 +73,7 @@ pub(crate) fn resolve(
 }
 
 /// Refuses the settings with which Kafka's plugin for tiered storage would encrypt its objects.
-fn refuse_encryption(sources: &Sources, report: &mut Report) {
+fn refuse_encryption(sources: &ConfigInputs, report: &mut ConfigReport) {
     let chosen = sources.setting("remote.log.storage.manager.impl.prefix");
     let prefix = chosen.as_ref().map_or(PLUGIN_PREFIX, |it| it.value.as_str());
     let names: BTreeSet<&str> = sources.settings.iter().map(|it| it.name.as_str()).collect();

@@ -21,32 +21,33 @@ pub(crate) fn source(peer: IpAddr) -> IpAddr {
     }
 }
 
-struct Failures {
+struct LoginFailures {
     since: Instant,
     count: u32,
 }
 
 /// The recent logins of each address that have not succeeded.
 #[derive(Default)]
-pub(crate) struct Attempts(HashMap<IpAddr, Failures>);
+pub(crate) struct LoginAttempts(HashMap<IpAddr, LoginFailures>);
 
-impl Attempts {
+impl LoginAttempts {
     pub fn are_used_up(&self, peer: IpAddr) -> bool {
         self.0.get(&source(peer)).is_some_and(|it| it.count >= ATTEMPTS_MAX)
     }
 
-    /// Whether `peer` may try a login. If so, it counts as failed until [`Attempts::succeeded`].
+    /// Whether `peer` may try a login. If so, it counts as failed until
+    /// [`LoginAttempts::succeeded`].
     pub fn try_begin(&mut self, peer: IpAddr, now: Instant) -> bool {
         let is_full = self.0.len() >= ADDRESSES_MAX && !self.0.contains_key(&source(peer));
         if is_full || self.are_used_up(peer) {
             return false;
         }
-        self.0.entry(source(peer)).or_insert(Failures { since: now, count: 0 }).count += 1;
+        self.0.entry(source(peer)).or_insert(LoginFailures { since: now, count: 0 }).count += 1;
         true
     }
 
     pub fn succeeded(&mut self, peer: IpAddr) {
-        if let Some(Failures { count, .. }) = self.0.get_mut(&source(peer)) {
+        if let Some(LoginFailures { count, .. }) = self.0.get_mut(&source(peer)) {
             *count = count.saturating_sub(1);
         }
     }
@@ -64,7 +65,7 @@ mod tests {
 
     #[test]
     fn a_network_may_fail_again_after_a_minute() {
-        let mut attempts = Attempts::default();
+        let mut attempts = LoginAttempts::default();
         let now = Instant::now();
         let from = |host| Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, host).into();
         let allowed = (0..99).filter(|host| attempts.try_begin(from(*host), now));

@@ -4,24 +4,24 @@
 //! `/health` is for people and alerts: it reports everything that makes clients fail. `/ready` is
 //! for probes that restart the broker: it must not fail for a problem elsewhere in the cluster.
 //!
-//! To add a problem, put its facts into [`Snapshot`] or [`ProcessStatus`], write a [`Check`], and
-//! list that in [`HEALTH_CHECKS`].
+//! To add a problem, put its facts into [`ShardSnapshot`] or [`ProcessStatus`], write a [`Check`],
+//! and list that in [`HEALTH_CHECKS`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::time::Duration;
 
 use ringlog_metrics::resources::{ExhaustedResource, ShortageDescription};
-use ringlog_metadata::cluster::availability::{PartitionList, Shortage};
+use ringlog_metadata::cluster::availability::{PartitionList, ReplicaShortage};
 use ringlog_metadata::cluster::write_health::WriteHealth;
-use ringlog_metrics::Snapshot;
-use ringlog_metrics::offline::Cause;
-use ringlog_metrics::outcomes::{Failing, LATE, Symptom};
-use ringlog_metrics::refusals::{Fault};
+use ringlog_metrics::ShardSnapshot;
+use ringlog_metrics::offline::OfflineCause;
+use ringlog_metrics::outcomes::{FailingRequests, LATE, FailureSymptom};
+use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_metrics::snapshot::{LogDirMetrics, shortages};
-use ringlog_metrics::status::{ControllerOutage, Findings, NewAddress, ProcessStatus};
-use ringlog_metrics::waits::Waiting;
-use ringlog_partition::tier::replica::Problem;
+use ringlog_metrics::status::{ControllerOutage, HealthFindings, NewAddress, ProcessStatus};
+use ringlog_metrics::waits::WaitingRequests;
+use ringlog_partition::tier::replica::TierProblem;
 use serde_json::{Value, json};
 
 /// Everything that is known about the broker at one moment.
@@ -30,7 +30,7 @@ pub struct BrokerSnapshot {
     /// How many shards run. It is 0 while the broker starts.
     pub shards: usize,
     /// The snapshots of the shards that have answered.
-    pub snapshots: Vec<Snapshot>,
+    pub snapshots: Vec<ShardSnapshot>,
     /// What the process knows outside its shards.
     pub status: ProcessStatus,
     /// Whether `/ready` has answered 200 before.
@@ -48,7 +48,7 @@ impl BrokerSnapshot {
     }
 
     /// The message about one recent refusal for each resource.
-    fn refusals(&self, fault: Fault) -> BTreeMap<ExhaustedResource, String> {
+    fn refusals(&self, fault: ResponsibleParty) -> BTreeMap<ExhaustedResource, String> {
         let all = shortages(&self.snapshots, &self.status).filter(|it| it.fault == fault);
         all.filter_map(|it| Some((it.resource, it.recent.clone()?))).collect()
     }
@@ -58,11 +58,11 @@ impl BrokerSnapshot {
         found.map(|it| ringlog_bucket::without_message(&it)).collect()
     }
 
-    fn any_shard(&self, test: impl Fn(&Snapshot) -> bool) -> bool {
+    fn any_shard(&self, test: impl Fn(&ShardSnapshot) -> bool) -> bool {
         self.snapshots.iter().any(test)
     }
 
-    fn sum(&self, count: impl Fn(&Snapshot) -> usize) -> usize {
+    fn sum(&self, count: impl Fn(&ShardSnapshot) -> usize) -> usize {
         self.snapshots.iter().map(count).sum()
     }
 }
@@ -125,16 +125,16 @@ const READINESS_CHECKS: &[Check] =
 
 /// The answer of `/health` or `/ready`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Verdict {
+pub struct HealthVerdict {
     /// Whether the HTTP status is 200. Otherwise it is 503.
     pub is_good: bool,
     /// The JSON body.
     pub body: Value,
 }
 
-impl Verdict {
+impl HealthVerdict {
     /// Runs the checks. `word` is the status if none of them finds anything.
-    fn of(survey: &BrokerSnapshot, checks: &[Check], word: &str) -> Verdict {
+    fn of(survey: &BrokerSnapshot, checks: &[Check], word: &str) -> HealthVerdict {
         let mut reasons = survey.run(checks);
         reasons.dedup();
         let is_good = reasons.is_empty();
@@ -155,7 +155,7 @@ impl Verdict {
         if !is_good {
             body["reasons"] = reasons.into();
         }
-        Verdict { is_good, body }
+        HealthVerdict { is_good, body }
     }
 
     /// The body as one line.
@@ -165,9 +165,9 @@ impl Verdict {
 }
 
 /// Whether everything works. A long start is not a problem by itself.
-pub fn health(survey: &BrokerSnapshot) -> Verdict {
+pub fn health(survey: &BrokerSnapshot) -> HealthVerdict {
     let word = if survey.is_starting() { "starting" } else { "healthy" };
-    let mut verdict = Verdict::of(survey, HEALTH_CHECKS, word);
+    let mut verdict = HealthVerdict::of(survey, HEALTH_CHECKS, word);
     let warnings = survey.run(WARNINGS);
     if !warnings.is_empty() {
         verdict.body["warnings"] = warnings.into();
@@ -176,25 +176,25 @@ pub fn health(survey: &BrokerSnapshot) -> Verdict {
 }
 
 /// The reasons and the warnings of [`health`].
-pub fn findings(survey: &BrokerSnapshot) -> Findings {
-    Findings { problems: survey.run(HEALTH_CHECKS), warnings: survey.run(WARNINGS) }
+pub fn findings(survey: &BrokerSnapshot) -> HealthFindings {
+    HealthFindings { problems: survey.run(HEALTH_CHECKS), warnings: survey.run(WARNINGS) }
 }
 
 /// Like [`findings`], for a shard that has surveyed the broker itself.
-pub fn diagnose(shards: usize, snapshots: Vec<Snapshot>, status: ProcessStatus) -> Findings {
+pub fn diagnose(shards: usize, snapshots: Vec<ShardSnapshot>, status: ProcessStatus) -> HealthFindings {
     findings(&BrokerSnapshot { shards, snapshots, status, was_ready: true })
 }
 
 /// Whether this process serves clients, if only with reads.
-pub fn ready(survey: &BrokerSnapshot) -> Verdict {
-    Verdict::of(survey, READINESS_CHECKS, "ready")
+pub fn ready(survey: &BrokerSnapshot) -> HealthVerdict {
+    HealthVerdict::of(survey, READINESS_CHECKS, "ready")
 }
 
 /// Whether this process is ready, its replicas are in sync, its controller has its vote, and the
 /// others can find it. Then the next node may restart.
-pub fn caught_up(survey: &BrokerSnapshot) -> Verdict {
+pub fn caught_up(survey: &BrokerSnapshot) -> HealthVerdict {
     let checks = [READINESS_CHECKS, &[new_address, replicas_behind, missing_vote]].concat();
-    Verdict::of(survey, &checks, "caught up")
+    HealthVerdict::of(survey, &checks, "caught up")
 }
 
 fn missing_vote(survey: &BrokerSnapshot) -> Vec<String> {
@@ -253,7 +253,7 @@ fn silent_shards(survey: &BrokerSnapshot) -> Vec<String> {
 
 fn saturated_shards(survey: &BrokerSnapshot) -> Vec<String> {
     let lowest = survey.snapshots.iter().map(|it| it.busy_percent).min().unwrap_or(0);
-    let warning = |Snapshot { shard, busy_percent, saturated_by, .. }: &Snapshot| {
+    let warning = |ShardSnapshot { shard, busy_percent, saturated_by, .. }: &ShardSnapshot| {
         let named = |(name, records): &(String, i64)| format!("{name} ({records} records/s)");
         let busiest: Vec<_> = saturated_by.as_ref()?.iter().map(named).collect();
         let cause = if busiest.is_empty() {
@@ -340,11 +340,11 @@ fn fenced(survey: &BrokerSnapshot) -> Vec<String> {
 fn offline_replicas(survey: &BrokerSnapshot) -> Vec<String> {
     let mut offline: Vec<_> = survey.snapshots.iter().flat_map(|shard| &shard.offline).collect();
     offline.sort_unstable();
-    let mut by_cause = BTreeMap::<Cause, PartitionList>::new();
+    let mut by_cause = BTreeMap::<OfflineCause, PartitionList>::new();
     for (cause, partition) in offline {
         by_cause.entry(*cause).or_default().push(partition);
     }
-    let problem = |(cause, partitions): (Cause, PartitionList)| {
+    let problem = |(cause, partitions): (OfflineCause, PartitionList)| {
         format!("{} ({} offline: {partitions})", cause.advice(), partitions.count())
     };
     by_cause.into_iter().map(problem).collect()
@@ -395,7 +395,7 @@ fn outdated_leaders(survey: &BrokerSnapshot) -> Vec<String> {
 
 /// One problem for each kind of cause, in the words of the first replica that has it.
 fn stalled_tiers(survey: &BrokerSnapshot) -> Vec<String> {
-    let mut by_cause: Vec<(&Problem, PartitionList)> = Vec::new();
+    let mut by_cause: Vec<(&TierProblem, PartitionList)> = Vec::new();
     for (cause, partition) in survey.snapshots.iter().flat_map(|shard| &shard.stalled_tiers) {
         let known = by_cause.iter().position(|(it, _)| discriminant(*it) == discriminant(cause));
         let at = known.unwrap_or_else(|| {
@@ -404,7 +404,7 @@ fn stalled_tiers(survey: &BrokerSnapshot) -> Vec<String> {
         });
         by_cause[at].1.push(partition);
     }
-    let problem = |(cause, partitions): (&Problem, PartitionList)| {
+    let problem = |(cause, partitions): (&TierProblem, PartitionList)| {
         let which = format!("{} in all: {partitions}", partitions.count());
         format!("Tiered storage is stalled, so the disk may fill up ({which}). {cause}.")
     };
@@ -416,7 +416,7 @@ const LONG_WAIT: Duration = Duration::from_secs(5);
 /// From this time on, it is a problem. Clients give up on a request after 30 seconds.
 const FAILING_WAIT: Duration = Duration::from_secs(15);
 
-fn is_failing(survey: &BrokerSnapshot, waiting: &Waiting) -> bool {
+fn is_failing(survey: &BrokerSnapshot, waiting: &WaitingRequests) -> bool {
     let is_backpressure = matches!(waiting.reason, ExhaustedResource::RecordMemory | ExhaustedResource::RequestMemory)
         && survey.log_dirs().iter().any(|dir| dir.is_saturated);
     waiting.reason.is_fault_of_broker() && waiting.longest >= FAILING_WAIT && !is_backpressure
@@ -431,7 +431,7 @@ fn long_waits(survey: &BrokerSnapshot) -> Vec<String> {
 }
 
 /// One text for each reason whose longest wait passes the `test`.
-fn describe_waits(survey: &BrokerSnapshot, test: impl Fn(&Waiting) -> bool) -> Vec<String> {
+fn describe_waits(survey: &BrokerSnapshot, test: impl Fn(&WaitingRequests) -> bool) -> Vec<String> {
     let describe = |reason: ExhaustedResource| {
         let all = survey.snapshots.iter().flat_map(|shard| &shard.waits);
         let first = all.filter(|it| it.reason == reason).max_by_key(|it| it.longest)?;
@@ -497,7 +497,7 @@ fn failing_backups(survey: &BrokerSnapshot) -> Vec<String> {
 }
 
 fn full_disk(survey: &BrokerSnapshot) -> Vec<String> {
-    let advice = Cause::DiskFull.advice();
+    let advice = OfflineCause::DiskFull.advice();
     let full = survey.log_dirs().iter().filter(|dir| dir.space.is_full);
     full.map(|dir| format!("producers are refused: {advice} ({})", dir.path)).collect()
 }
@@ -510,7 +510,7 @@ fn offline_log_dirs(survey: &BrokerSnapshot) -> Vec<String> {
 }
 
 fn leaderless_partitions(survey: &BrokerSnapshot) -> Vec<String> {
-    let problem = |Shortage { partitions, brokers }: &Shortage| {
+    let problem = |ReplicaShortage { partitions, brokers }: &ReplicaShortage| {
         format!(
             "Partitions of the cluster have no leader and cannot be read or written ({} in all: \
              {partitions}). They wait for {}. Start each broker that is down, and look at the \
@@ -525,7 +525,7 @@ fn leaderless_partitions(survey: &BrokerSnapshot) -> Vec<String> {
 }
 
 fn partitions_under_min_isr(survey: &BrokerSnapshot) -> Vec<String> {
-    let problem = |Shortage { partitions, brokers }: &Shortage| {
+    let problem = |ReplicaShortage { partitions, brokers }: &ReplicaShortage| {
         format!(
             "Partitions that this broker leads are below min.insync.replicas and refuse writes \
              with acks=all ({} in all: {partitions}). They wait for {}. Start each broker that is \
@@ -570,21 +570,21 @@ fn settled_transactions(survey: &BrokerSnapshot) -> Vec<String> {
 }
 
 fn refused_clients(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.refusals(Fault::Broker).into_values().collect()
+    survey.refusals(ResponsibleParty::Broker).into_values().collect()
 }
 
 fn clients_at_their_limit(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.refusals(Fault::Client).into_values().collect()
+    survey.refusals(ResponsibleParty::Client).into_values().collect()
 }
 
 fn failing_requests(survey: &BrokerSnapshot) -> Vec<String> {
-    let excuses = survey.refusals(Fault::Client);
+    let excuses = survey.refusals(ResponsibleParty::Client);
     let failing = survey.snapshots.iter().flat_map(|shard| &shard.failing);
     let failing =
         failing.filter(|it| !excuses.keys().any(|resource| it.symptom.may_come_from(*resource)));
-    let named = Vec::from_iter(failing.map(|Failing { api, symptom }| match symptom {
-        Symptom::Error(code) => format!("{api} gets {}", code.name()),
-        Symptom::Late => format!("{api} is more than {} s late", LATE.as_secs()),
+    let named = Vec::from_iter(failing.map(|FailingRequests { api, symptom }| match symptom {
+        FailureSymptom::Error(code) => format!("{api} gets {}", code.name()),
+        FailureSymptom::Late => format!("{api} is more than {} s late", LATE.as_secs()),
     }));
     let text = format!(
         "Requests keep failing or waiting: {}. If no other reason explains that, read this \
@@ -658,12 +658,12 @@ mod tests {
 
     use super::*;
 
-    fn shard(shard: usize) -> Snapshot {
-        Snapshot { shard, logs_open: 3, ..Snapshot::default() }
+    fn shard(shard: usize) -> ShardSnapshot {
+        ShardSnapshot { shard, logs_open: 3, ..ShardSnapshot::default() }
     }
 
-    fn fenced() -> Snapshot {
-        Snapshot { is_fenced: true, ..shard(1) }
+    fn fenced() -> ShardSnapshot {
+        ShardSnapshot { is_fenced: true, ..shard(1) }
     }
 
     fn without_controller() -> ProcessStatus {
@@ -673,25 +673,25 @@ mod tests {
 
     #[test]
     fn each_reason_is_told() {
-        let stopping = Snapshot { stopping: true, ..shard(1) };
-        let offline = |cause, number| Snapshot {
+        let stopping = ShardSnapshot { stopping: true, ..shard(1) };
+        let offline = |cause, number| ShardSnapshot {
             offline: vec![(cause, format!("orders-{number}"))],
             ..shard(number)
         };
-        let full = |number| offline(Cause::DiskFull, number);
+        let full = |number| offline(OfflineCause::DiskFull, number);
         let dead =
-            |number| Snapshot { logs_lost: 2, logs_open: 0, ..offline(Cause::FlushFailed, number) };
+            |number| ShardSnapshot { logs_lost: 2, logs_open: 0, ..offline(OfflineCause::FlushFailed, number) };
         // Healthy, ready, and a word of why not.
         let cases = [
             (vec![shard(0), shard(1)], true, true, ""),
-            (vec![shard(0), offline(Cause::Io, 1)], false, true, "disk error"),
+            (vec![shard(0), offline(OfflineCause::Io, 1)], false, true, "disk error"),
             (vec![full(0), full(1)], false, true, "by itself (2 offline: orders-0, orders-1)"),
             (vec![dead(0), dead(1)], false, false, "No partition can be used"),
             (vec![shard(0)], false, false, "Shard 1 does not answer"),
             (vec![], false, false, "Shard 0 does not answer"),
             (vec![shard(0), stopping], true, false, "stopping"),
             (vec![shard(0), fenced()], false, false, "This broker is fenced"),
-            (vec![shard(0), Snapshot { is_leaving: true, ..fenced() }], true, false, "stopping"),
+            (vec![shard(0), ShardSnapshot { is_leaving: true, ..fenced() }], true, false, "stopping"),
         ];
         for (snapshots, healthy, is_ready, why) in cases {
             let survey = BrokerSnapshot { shards: 2, snapshots, ..BrokerSnapshot::default() };
@@ -726,8 +726,8 @@ mod tests {
     #[test]
     fn a_saturated_shard_is_a_warning_that_names_its_busiest_partitions() {
         let saturated_by = Some(vec![("orders-3".into(), 9000)]);
-        let busy = Snapshot { busy_percent: 97, saturated_by, ..shard(1) };
-        let idle = Snapshot { busy_percent: 4, ..shard(0) };
+        let busy = ShardSnapshot { busy_percent: 97, saturated_by, ..shard(1) };
+        let idle = ShardSnapshot { busy_percent: 4, ..shard(0) };
         let health = health(&BrokerSnapshot {
             shards: 2,
             snapshots: vec![idle, busy],
@@ -749,8 +749,8 @@ mod tests {
         ];
         for (reason, seconds, is_good, is_named) in cases {
             let longest = Duration::from_secs(seconds);
-            let waits = vec![Waiting { reason, count: 1, longest, who: "orders-3".into() }];
-            let snapshots = vec![Snapshot { waits, ..shard(0) }];
+            let waits = vec![WaitingRequests { reason, count: 1, longest, who: "orders-3".into() }];
+            let snapshots = vec![ShardSnapshot { waits, ..shard(0) }];
             let health =
                 health(&BrokerSnapshot { shards: 1, snapshots, ..BrokerSnapshot::default() });
             assert_eq!((health.is_good, health.line().contains("orders-3")), (is_good, is_named));
@@ -759,14 +759,14 @@ mod tests {
 
     #[test]
     fn the_errors_of_a_client_at_its_own_limit_are_only_a_warning() {
-        let symptom = Symptom::Error(ringlog_wire::ErrorCode::CoordinatorNotAvailable);
-        let failing = vec![Failing { api: "OffsetCommit", symptom }];
-        let mut snapshots = vec![Snapshot { failing, ..shard(0) }, shard(1)];
+        let symptom = FailureSymptom::Error(ringlog_wire::ErrorCode::CoordinatorNotAvailable);
+        let failing = vec![FailingRequests { api: "OffsetCommit", symptom }];
+        let mut snapshots = vec![ShardSnapshot { failing, ..shard(0) }, shard(1)];
         assert_eq!(diagnose(2, snapshots.clone(), Default::default()).problems.len(), 1);
-        let mut refusals = ringlog_metrics::refusals::Refusals::default();
-        refusals.note(0, ExhaustedResource::CoordinatorMemory, Fault::Client, &"the group huge");
+        let mut refusals = ringlog_metrics::refusals::RefusalCounters::default();
+        refusals.note(0, ExhaustedResource::CoordinatorMemory, ResponsibleParty::Client, &"the group huge");
         snapshots[1].shortages = refusals.metrics(0);
-        let Findings { problems, warnings } = diagnose(2, snapshots, Default::default());
+        let HealthFindings { problems, warnings } = diagnose(2, snapshots, Default::default());
         assert!(problems.is_empty() && warnings[0].contains("the group huge"));
     }
 
@@ -820,7 +820,7 @@ mod tests {
             survey.status.new_address = Some(address);
             [health, ready, caught_up].map(|probe| probe(&survey).is_good)
         };
-        assert_eq!(verdicts(Snapshot { is_fenced: true, ..shard(0) }), [true, false, false]);
+        assert_eq!(verdicts(ShardSnapshot { is_fenced: true, ..shard(0) }), [true, false, false]);
         assert_eq!(verdicts(shard(0)), [true, true, false]);
     }
 }

@@ -37,17 +37,17 @@ use health::BrokerSnapshot;
 use ringlog_config::{Config, ConsoleAccess, HTTPS_LISTENER, HttpListen};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
-use ringlog_metrics::{Detail, Query};
-use ringlog_shard::{Remote, net, probe, uring};
-use server::Site;
+use ringlog_metrics::{MetricsDetail, ShardQuery};
+use ringlog_shard::{ShardSender, net, probe, uring};
+use server::HttpServices;
 pub use server::connections_max;
-use shards::{Endpoints, Shards};
+use shards::{MonitoringEndpoints, ShardQuerier};
 use tokio::sync::oneshot;
 
 /// A handle to the HTTP thread. Dropping it ends the thread.
-pub struct Http {
+pub struct HttpServer {
     address: SocketAddr,
-    remote: Arc<OnceLock<Remote<Query>>>,
+    remote: Arc<OnceLock<ShardSender<ShardQuery>>>,
     /// The thread ends when the sender is dropped.
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
@@ -60,8 +60,8 @@ pub struct ListenError {
     error: io::Error,
 }
 
-/// Starts the HTTP thread as configured. Until [`Http::serve`] is called, the broker is reported as
-/// alive but not ready.
+/// Starts the HTTP thread as configured. Until [`HttpServer::serve`] is called, the broker is
+/// reported as alive but not ready.
 ///
 /// # Errors
 /// The operator has set `--http-listen`, and the server cannot listen on that address.
@@ -69,10 +69,10 @@ pub fn start(
     config: &Config,
     clocks: Clocks,
     status: &Arc<SharedStatus>,
-) -> Result<Option<Http>, ListenError> {
+) -> Result<Option<HttpServer>, ListenError> {
     let Some(listen) = config.http_listen else { return Ok(None) };
     let address = listen.address;
-    match Http::start(config, listen, clocks, status) {
+    match HttpServer::start(config, listen, clocks, status) {
         Ok(http) => {
             tracing::info!(address = %http.address, "metrics, health and readiness over HTTP");
             let scheme = if listen.has_tls { "https" } else { "http" };
@@ -101,10 +101,10 @@ pub fn start(
 /// Asks the shards how they are, without HTTP and without waiting. The function that is returned
 /// makes a survey from the answers that have arrived when it is called.
 pub fn begin_survey(
-    remote: &Remote<Query>,
+    remote: &ShardSender<ShardQuery>,
     status: Arc<SharedStatus>,
 ) -> impl FnOnce() -> BrokerSnapshot + use<> {
-    let detail = Detail::All { partitions_max: 0 };
+    let detail = MetricsDetail::All { partitions_max: 0 };
     let shards = remote.shards();
     let answers = shards::request_snapshots(remote, detail);
     move || {
@@ -114,13 +114,13 @@ pub fn begin_survey(
     }
 }
 
-impl Http {
+impl HttpServer {
     fn start(
         config: &Config,
         listen: HttpListen,
         clocks: Clocks,
         status: &Arc<SharedStatus>,
-    ) -> io::Result<Http> {
+    ) -> io::Result<HttpServer> {
         let listener = net::listen(listen.address)?;
         let connections_max = connections_max(probe::raise_open_files());
         // The standard library's backlog is too short for many clients that start together.
@@ -136,9 +136,9 @@ impl Http {
         let entered = runtime.enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let remote = Arc::new(OnceLock::new());
-        let shards = Shards::new(remote.clone(), status.clone(), config, clocks);
-        let endpoints = Endpoints::start(shards)?;
-        let registry = registry::Service::new(config, listen, clocks, status, remote.clone())?;
+        let shards = ShardQuerier::new(remote.clone(), status.clone(), config, clocks);
+        let endpoints = MonitoringEndpoints::start(shards)?;
+        let registry = registry::RegistryService::new(config, listen, clocks, status, remote.clone())?;
         let console = (config.console.access != ConsoleAccess::Off).then(|| {
             let listen = HttpListen { address, ..listen };
             Console::start(config, listen, clocks, status, &endpoints, &registry, remote.clone())
@@ -146,7 +146,7 @@ impl Http {
         let tls = config.tls.of(HTTPS_LISTENER).filter(|_| listen.has_tls).cloned();
         assert_eq!(tls.is_some(), listen.has_tls, "the configuration has loaded the key store");
         let hosts = config.console.hosts.clone();
-        let site = Site { endpoints, console, registry, tls, hosts };
+        let site = HttpServices { endpoints, console, registry, tls, hosts };
         runtime.spawn(server::accept(listener, Arc::new(site), connections_max));
         drop(entered);
         let (stop, stopped) = oneshot::channel();
@@ -155,7 +155,7 @@ impl Http {
             // A Kafka request of the console that still waits must not delay the broker's stop.
             runtime.shutdown_background();
         })?;
-        Ok(Http { address, remote, running: Some((stop, thread)) })
+        Ok(HttpServer { address, remote, running: Some((stop, thread)) })
     }
 
     /// The address that the server listens on.
@@ -164,12 +164,12 @@ impl Http {
     }
 
     /// Tells the HTTP thread that the shards are running and can be asked for snapshots.
-    pub fn serve(&self, remote: Remote<Query>) {
+    pub fn serve(&self, remote: ShardSender<ShardQuery>) {
         assert!(self.remote.set(remote).is_ok(), "the shards start once");
     }
 }
 
-impl Drop for Http {
+impl Drop for HttpServer {
     fn drop(&mut self) {
         if let Some((stop, thread)) = self.running.take() {
             drop(stop);

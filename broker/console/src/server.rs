@@ -36,7 +36,7 @@ use crate::certificates::{AnyCertificate, Chain};
 use crate::guard::check_browser;
 use crate::lock::lock;
 use crate::reply::HttpResponse;
-use crate::shards::{Endpoint, Endpoints};
+use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
 use crate::{registry, reply};
 
 /// The range of [`connections_max`]. Each connection may hold about 100 KiB.
@@ -58,10 +58,10 @@ const DRAIN_BYTES_MAX: usize = 64 << 10;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What the port serves.
-pub(crate) struct Site {
-    pub endpoints: Endpoints,
+pub(crate) struct HttpServices {
+    pub endpoints: MonitoringEndpoints,
     pub console: Option<Arc<Console>>,
-    pub registry: Arc<registry::Service>,
+    pub registry: Arc<registry::RegistryService>,
     pub tls: Option<Arc<ListenerTls>>,
     /// The host names under which a browser may use the port.
     pub hosts: Vec<String>,
@@ -69,42 +69,43 @@ pub(crate) struct Site {
 
 /// What a connection is doing. The connection with the least value is the first to be replaced.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Activity {
+enum ConnectionActivity {
     /// The connection waits for its client.
     Idle { since: Instant, deadline: Instant },
     /// The server works on a request. That work has timeouts of its own.
     Answering { since: Instant },
 }
 
-impl Activity {
-    fn idle_for(time: Duration) -> Activity {
+impl ConnectionActivity {
+    fn idle_for(time: Duration) -> ConnectionActivity {
         let since = Instant::now();
-        Activity::Idle { since, deadline: since + time }
+        ConnectionActivity::Idle { since, deadline: since + time }
     }
 }
 
-/// A connection's [`Activity`], which its task shares with the task that accepts connections.
-struct Progress(Mutex<Activity>);
+/// A connection's [`ConnectionActivity`], which its task shares with the task that accepts
+/// connections.
+struct SharedActivity(Mutex<ConnectionActivity>);
 
-impl Progress {
-    fn get(&self) -> Activity {
+impl SharedActivity {
+    fn get(&self) -> ConnectionActivity {
         *lock(&self.0)
     }
 
-    fn set(&self, activity: Activity) {
+    fn set(&self, activity: ConnectionActivity) {
         *lock(&self.0) = activity;
     }
 
     fn deadline(&self) -> Instant {
         match self.get() {
-            Activity::Idle { deadline, .. } => deadline,
-            Activity::Answering { .. } => Instant::now() + WRITE_TIMEOUT,
+            ConnectionActivity::Idle { deadline, .. } => deadline,
+            ConnectionActivity::Answering { .. } => Instant::now() + WRITE_TIMEOUT,
         }
     }
 }
 
 struct OpenConnection {
-    progress: Arc<Progress>,
+    progress: Arc<SharedActivity>,
     task: JoinHandle<()>,
     source: IpAddr,
 }
@@ -127,7 +128,7 @@ fn close_one(open: &mut Vec<OpenConnection>) {
 }
 
 /// Serves the port until the runtime ends.
-pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>, connections_max: usize) {
+pub(crate) async fn accept(listener: TcpListener, site: Arc<HttpServices>, connections_max: usize) {
     let mut open = Vec::<OpenConnection>::new();
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
@@ -139,7 +140,7 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>, connections_m
         if open.len() >= connections_max {
             close_one(&mut open);
         }
-        let progress = Arc::new(Progress(Mutex::new(Activity::idle_for(READ_TIMEOUT))));
+        let progress = Arc::new(SharedActivity(Mutex::new(ConnectionActivity::idle_for(READ_TIMEOUT))));
         let task = tokio::spawn(connection(stream, peer.ip(), site.clone(), progress.clone()));
         open.push(OpenConnection { progress, task, source: source(peer.ip()) });
         // The new connection reads its request before a flood of others can replace it.
@@ -147,7 +148,7 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>, connections_m
     }
 }
 
-async fn connection(mut stream: TcpStream, peer: IpAddr, site: Arc<Site>, progress: Arc<Progress>) {
+async fn connection(mut stream: TcpStream, peer: IpAddr, site: Arc<HttpServices>, progress: Arc<SharedActivity>) {
     // Without this option, a response only arrives later.
     let _ = stream.set_nodelay(true);
     let Some(tls) = &site.tls else {
@@ -158,7 +159,7 @@ async fn connection(mut stream: TcpStream, peer: IpAddr, site: Arc<Site>, progre
     let secured = timeout(READ_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
     server.count_handshake(matches!(secured, Ok(Ok(_))));
     if let Ok(Ok(mut stream)) = secured {
-        progress.set(Activity::idle_for(READ_TIMEOUT));
+        progress.set(ConnectionActivity::idle_for(READ_TIMEOUT));
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
         serve(&mut stream, peer, chain, &site, &progress).await;
     }
@@ -166,7 +167,7 @@ async fn connection(mut stream: TcpStream, peer: IpAddr, site: Arc<Site>, progre
 
 /// The port's TLS with a request for the certificates that the registry takes. Returns `None` if it
 /// takes none, or if the port has an `ssl.client.auth` of its own.
-fn asking_for_certificates(port: &ListenerTls, site: &Site) -> Option<ServerTls> {
+fn asking_for_certificates(port: &ListenerTls, site: &HttpServices) -> Option<ServerTls> {
     let material = port.state().material;
     if material.client_verifier().is_some() {
         return None;
@@ -176,33 +177,33 @@ fn asking_for_certificates(port: &ListenerTls, site: &Site) -> Option<ServerTls>
 }
 
 /// A connection with or without TLS.
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+trait HttpStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> HttpStream for S {}
 
 /// Answers the requests of one connection until it ends or misses its deadline.
 async fn serve(
-    stream: &mut dyn Stream,
+    stream: &mut dyn HttpStream,
     peer: IpAddr,
     chain: Chain,
-    site: &Arc<Site>,
-    progress: &Arc<Progress>,
+    site: &Arc<HttpServices>,
+    progress: &Arc<SharedActivity>,
 ) {
     let shared = (site.clone(), progress.clone(), chain);
     let service = service_fn(move |mut request: Request<Incoming>| {
         let (site, progress, chain) = shared.clone();
         async move {
             let own = progress.clone();
-            let begin_answer = move || own.set(Activity::Answering { since: Instant::now() });
+            let begin_answer = move || own.set(ConnectionActivity::Answering { since: Instant::now() });
             if request.body().is_end_stream() {
                 begin_answer();
             } else {
-                progress.set(Activity::idle_for(WRITE_TIMEOUT));
+                progress.set(ConnectionActivity::idle_for(WRITE_TIMEOUT));
                 request.extensions_mut().insert(OnBody(Arc::new(begin_answer)));
             }
             let reply = route(&site, request, peer, chain).await;
             let is_small = reply.body().size_hint().lower() <= SMALL_BYTES as u64;
-            progress.set(Activity::idle_for(if is_small { IDLE_TIMEOUT } else { WRITE_TIMEOUT }));
+            progress.set(ConnectionActivity::idle_for(if is_small { IDLE_TIMEOUT } else { WRITE_TIMEOUT }));
             Ok::<_, Infallible>(reply)
         }
     });
@@ -222,7 +223,7 @@ async fn serve(
     let _ = timeout(READ_TIMEOUT, drain(stream)).await;
 }
 
-async fn drain(mut stream: &mut dyn Stream) -> std::io::Result<()> {
+async fn drain(mut stream: &mut dyn HttpStream) -> std::io::Result<()> {
     poll_fn(|cx| Pin::new(&mut stream).poll_shutdown(cx)).await?;
     let mut bytes = [0; 1024];
     let mut drained = 0;
@@ -238,13 +239,13 @@ async fn drain(mut stream: &mut dyn Stream) -> std::io::Result<()> {
 }
 
 async fn route(
-    site: &Site,
+    site: &HttpServices,
     request: Request<Incoming>,
     peer: IpAddr,
     chain: Chain,
 ) -> HttpResponse {
     let path = request.uri().path();
-    let mut reply = match (Endpoint::at(path), &site.console) {
+    let mut reply = match (MonitoringEndpoint::at(path), &site.console) {
         (Some(endpoint), _) if request.method() == Method::GET => {
             match check_browser(request.headers(), &site.hosts) {
                 Ok(()) => site.endpoints.get(endpoint).await.into(),
@@ -256,7 +257,7 @@ async fn route(
             Ok(id) => reply::text(StatusCode::OK, &id),
             Err(why) => reply::text(StatusCode::SERVICE_UNAVAILABLE, &why.message),
         },
-        (None, _) if ringlog_registry::Request::is_for_registry(path) => {
+        (None, _) if ringlog_registry::RegistryRequest::is_for_registry(path) => {
             return site.registry.answer(request, peer, chain).await;
         }
         (None, Some(console)) if Console::serves(path) => {

@@ -13,16 +13,16 @@ use hyper::StatusCode;
 use hyper::body::Bytes;
 use ringlog_config::Config;
 use ringlog_metrics::clocks::Clocks;
-use ringlog_metrics::recent::Recent;
+use ringlog_metrics::recent::RecentSamples;
 use ringlog_metrics::report::{PARTITIONS_MAX, ProcessInfo};
 use ringlog_metrics::snapshot::{CACHE_TIME, SNAPSHOT_TIMEOUT};
 use ringlog_metrics::status::SharedStatus;
-use ringlog_metrics::{Detail, Query, Snapshot, report};
-use ringlog_shard::{Remote, ShardId, process};
+use ringlog_metrics::{MetricsDetail, ShardQuery, ShardSnapshot, report};
+use ringlog_shard::{ShardSender, ShardId, process};
 use tokio::sync::oneshot;
 
 use crate::health;
-use crate::health::{BrokerSnapshot, Verdict};
+use crate::health::{BrokerSnapshot, HealthVerdict};
 use crate::lag::GroupMetrics;
 use crate::reply::{HttpResponse, JSON, reply};
 
@@ -33,20 +33,20 @@ const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The paths that need no login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Endpoint {
+pub(crate) enum MonitoringEndpoint {
     Metrics,
     Health,
     Ready,
     CaughtUp,
 }
 
-impl Endpoint {
-    pub(crate) fn at(path: &str) -> Option<Endpoint> {
+impl MonitoringEndpoint {
+    pub(crate) fn at(path: &str) -> Option<MonitoringEndpoint> {
         match path {
-            "/metrics" => Some(Endpoint::Metrics),
-            "/health" => Some(Endpoint::Health),
-            "/ready" => Some(Endpoint::Ready),
-            "/caught-up" => Some(Endpoint::CaughtUp),
+            "/metrics" => Some(MonitoringEndpoint::Metrics),
+            "/health" => Some(MonitoringEndpoint::Health),
+            "/ready" => Some(MonitoringEndpoint::Ready),
+            "/caught-up" => Some(MonitoringEndpoint::CaughtUp),
             _ => None,
         }
     }
@@ -74,26 +74,26 @@ impl From<EndpointResponse> for HttpResponse {
 
 /// A handle to the thread, which ends with the last clone.
 #[derive(Clone)]
-pub(crate) struct Endpoints(SyncSender<(Endpoint, oneshot::Sender<EndpointResponse>)>);
+pub(crate) struct MonitoringEndpoints(SyncSender<(MonitoringEndpoint, oneshot::Sender<EndpointResponse>)>);
 
-impl Endpoints {
-    pub(crate) fn start(mut shards: Shards) -> io::Result<Endpoints> {
+impl MonitoringEndpoints {
+    pub(crate) fn start(mut shards: ShardQuerier) -> io::Result<MonitoringEndpoints> {
         let (sender, requests) = sync_channel::<(_, oneshot::Sender<_>)>(WAITING_MAX);
         std::thread::Builder::new().name("ringlog-metrics".into()).spawn(move || {
             for (endpoint, to) in requests.iter().filter(|(_, to)| !to.is_closed()) {
                 // The connection may have been closed meanwhile.
                 let _ = to.send(match endpoint {
-                    Endpoint::Metrics => shards.metrics(),
-                    Endpoint::Health => shards.health(),
-                    Endpoint::Ready => shards.ready(),
-                    Endpoint::CaughtUp => shards.caught_up(),
+                    MonitoringEndpoint::Metrics => shards.metrics(),
+                    MonitoringEndpoint::Health => shards.health(),
+                    MonitoringEndpoint::Ready => shards.ready(),
+                    MonitoringEndpoint::CaughtUp => shards.caught_up(),
                 });
             }
         })?;
-        Ok(Endpoints(sender))
+        Ok(MonitoringEndpoints(sender))
     }
 
-    pub(crate) async fn get(&self, endpoint: Endpoint) -> EndpointResponse {
+    pub(crate) async fn get(&self, endpoint: MonitoringEndpoint) -> EndpointResponse {
         let (to, answer) = oneshot::channel();
         // If the queue is full, `to` is dropped, and that ends the wait below.
         let _ = self.0.try_send((endpoint, to));
@@ -102,37 +102,37 @@ impl Endpoints {
 }
 
 /// A cached result and the time when it was collected.
-struct Cached<T> {
+struct CachedResult<T> {
     at: Instant,
     value: T,
 }
 
 /// Queries the shards, and caches their answers.
-pub(crate) struct Shards {
-    remote: Arc<OnceLock<Remote<Query>>>,
+pub(crate) struct ShardQuerier {
+    remote: Arc<OnceLock<ShardSender<ShardQuery>>>,
     status: Arc<SharedStatus>,
     clocks: Clocks,
     node_id: i32,
     started_seconds: f64,
-    page: Option<Cached<Bytes>>,
-    survey: Option<Cached<BrokerSnapshot>>,
+    page: Option<CachedResult<Bytes>>,
+    survey: Option<CachedResult<BrokerSnapshot>>,
     was_ready: bool,
     has_caught_up: bool,
-    recent: Recent,
+    recent: RecentSamples,
     groups: Option<GroupMetrics>,
 }
 
-impl Shards {
+impl ShardQuerier {
     pub(crate) fn new(
-        remote: Arc<OnceLock<Remote<Query>>>,
+        remote: Arc<OnceLock<ShardSender<ShardQuery>>>,
         status: Arc<SharedStatus>,
         config: &Config,
         clocks: Clocks,
-    ) -> Shards {
+    ) -> ShardQuerier {
         let started_seconds = (clocks.wall_ms)() as f64 / 1e3;
         let node_id = config.node_id;
         let groups = GroupMetrics::start(config, clocks);
-        Shards {
+        ShardQuerier {
             remote,
             status,
             clocks,
@@ -142,12 +142,12 @@ impl Shards {
             survey: None,
             was_ready: false,
             has_caught_up: false,
-            recent: Recent::new((clocks.now)()),
+            recent: RecentSamples::new((clocks.now)()),
             groups,
         }
     }
 
-    fn is_fresh<T>(&self, cached: &Cached<T>) -> bool {
+    fn is_fresh<T>(&self, cached: &CachedResult<T>) -> bool {
         (self.clocks.now)().saturating_duration_since(cached.at) < CACHE_TIME
     }
 
@@ -157,7 +157,7 @@ impl Shards {
         }
         // Drop the old page first, so that two pages are not in memory at once.
         self.page = None;
-        let survey = self.take_survey(Detail::All { partitions_max: PARTITIONS_MAX });
+        let survey = self.take_survey(MetricsDetail::All { partitions_max: PARTITIONS_MAX });
         if survey.snapshots.len() < survey.shards {
             // Sums that lack one shard would look like counters that were reset.
             return EndpointResponse::of_silent_shard();
@@ -175,7 +175,7 @@ impl Shards {
             page += &groups.page(remote);
         }
         let page: Bytes = page.into();
-        self.page = Some(Cached { at: (self.clocks.now)(), value: page.clone() });
+        self.page = Some(CachedResult { at: (self.clocks.now)(), value: page.clone() });
         EndpointResponse { is_good: true, kind: TEXT, body: page }
     }
 
@@ -203,20 +203,20 @@ impl Shards {
 
     /// How many shards run.
     fn shards(&self) -> usize {
-        self.remote.get().map_or(0, Remote::shards)
+        self.remote.get().map_or(0, ShardSender::shards)
     }
 
     fn fresh_survey(&mut self) -> &BrokerSnapshot {
         let shards = self.shards();
         let cached = self.survey.take().filter(|it| self.is_fresh(it) && it.value.shards == shards);
         let cached = cached.unwrap_or_else(|| {
-            let value = self.take_survey(Detail::Health);
-            Cached { at: (self.clocks.now)(), value }
+            let value = self.take_survey(MetricsDetail::Health);
+            CachedResult { at: (self.clocks.now)(), value }
         });
         &self.survey.insert(cached).value
     }
 
-    fn take_survey(&self, detail: Detail) -> BrokerSnapshot {
+    fn take_survey(&self, detail: MetricsDetail) -> BrokerSnapshot {
         let shards = self.shards();
         let snapshots = self.ask(detail);
         let mut status = self.status.lock().clone();
@@ -225,7 +225,7 @@ impl Shards {
     }
 
     /// Collects the snapshots of the shards that answer in time, sorted by shard.
-    fn ask(&self, detail: Detail) -> Vec<Snapshot> {
+    fn ask(&self, detail: MetricsDetail) -> Vec<ShardSnapshot> {
         let Some(remote) = self.remote.get() else { return Vec::new() };
         let answers = request_snapshots(remote, detail);
         let until = (self.clocks.now)() + SNAPSHOT_TIMEOUT;
@@ -237,20 +237,20 @@ impl Shards {
                 Err(_) => break,
             }
         }
-        found.sort_by_key(|snapshot: &Snapshot| snapshot.shard);
+        found.sort_by_key(|snapshot: &ShardSnapshot| snapshot.shard);
         found
     }
 }
 
 /// Asks every shard for a snapshot. The answers arrive in any order.
-pub(crate) fn request_snapshots(remote: &Remote<Query>, detail: Detail) -> Receiver<Snapshot> {
+pub(crate) fn request_snapshots(remote: &ShardSender<ShardQuery>, detail: MetricsDetail) -> Receiver<ShardSnapshot> {
     let (to, answers) = channel();
     for shard in ShardId::all(remote.shards()) {
-        remote.post(shard, Query::Snapshot { detail, to: to.clone() });
+        remote.post(shard, ShardQuery::Snapshot { detail, to: to.clone() });
     }
     answers
 }
 
-fn answer_of(verdict: &Verdict) -> EndpointResponse {
+fn answer_of(verdict: &HealthVerdict) -> EndpointResponse {
     EndpointResponse { is_good: verdict.is_good, kind: JSON, body: verdict.line().into() }
 }

@@ -10,7 +10,7 @@ use crate::txn;
 
 /// Readings of the steady clock and the wall clock, taken at the same moment.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Clock {
+pub struct ClockReadings {
     /// The steady clock, milliseconds.
     pub now_ms: i64,
     /// The wall clock at the same moment, milliseconds since 1970.
@@ -21,10 +21,10 @@ pub struct Clock {
 /// loaded timestamp can seem too old by at most this much.
 const STEP_MS_MIN: i64 = 10_000;
 
-impl Clock {
+impl ClockReadings {
     /// Whether the wall clock was set back since `earlier`. Timestamps that were read then seem
     /// older than they are, and would expire early.
-    pub fn was_set_back_since(self, earlier: Clock) -> bool {
+    pub fn was_set_back_since(self, earlier: ClockReadings) -> bool {
         (self.now_ms - earlier.now_ms) - (self.wall_ms - earlier.wall_ms) >= STEP_MS_MIN
     }
 
@@ -50,7 +50,7 @@ impl Clock {
     }
 
     /// Converts the timestamps of outgoing group records to wall-clock time.
-    pub fn stamp_groups(self, output: &mut group::Output) {
+    pub fn stamp_groups(self, output: &mut group::GroupOutput) {
         for record in &mut output.records {
             let (past, future) = times_of_group(record);
             for time_ms in past.into_iter().chain(future) {
@@ -71,14 +71,14 @@ impl Clock {
     }
 
     /// Converts the timestamps of outgoing transaction records to wall-clock time.
-    pub fn stamp_transactions(self, output: &mut txn::Output) {
+    pub fn stamp_transactions(self, output: &mut txn::TxnOutput) {
         for record in &mut output.records {
             for at in times_of_transaction(record).into_iter().flatten() {
                 self.to_wall(at);
             }
         }
         for command in &mut output.commands {
-            if let txn::Command::Respond { response: txn::Response::Describe(described), .. } =
+            if let txn::TxnCommand::Respond { response: txn::TxnResponse::Describe(described), .. } =
                 command
             {
                 self.to_wall(&mut described.transaction_start_time_ms);
@@ -141,7 +141,7 @@ mod tests {
     fn the_log_has_the_wall_clocks_time_however_wrong_it_was_at_the_start() {
         for ahead_ms in [-10 * DAY_MS, 0, DAY_MS] {
             // The process started with a clock that was wrong by so much, and was set right.
-            let clock = Clock { now_ms: NOW_MS + ahead_ms, wall_ms: NOW_MS };
+            let clock = ClockReadings { now_ms: NOW_MS + ahead_ms, wall_ms: NOW_MS };
             let mut none = -1;
             let mut now = clock.now_ms;
             let mut later = clock.now_ms + 5;
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn nothing_has_happened_in_the_future() {
-        let clock = Clock { now_ms: NOW_MS, wall_ms: NOW_MS };
+        let clock = ClockReadings { now_ms: NOW_MS, wall_ms: NOW_MS };
         let mut begun_ms = NOW_MS + DAY_MS;
         clock.of_past(&mut begun_ms);
         assert_eq!(begun_ms, NOW_MS);

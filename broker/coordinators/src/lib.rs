@@ -22,25 +22,25 @@ pub mod txn;
 
 use std::fmt::{self, Display, Write};
 
-pub use clock::Clock;
+pub use clock::ClockReadings;
 pub use machine::{
-    Command, CoordinatorRequest, CoordinatorResponse, Decision, Event, Machine, QueryKind,
+    CoordinatorCommand, CoordinatorRequest, CoordinatorResponse, CoordinatorResult, CoordinatorEvent, CoordinatorMachine, QueryKind,
     StepContext,
 };
-pub use replay::{Read, Replay, Replayed, UnreadableRecord, replay};
+pub use replay::{ReplayOutcome, ReplaySummary, ReplayTarget, UnreadableRecord, replay};
 pub use request::TypedRequest;
 use ringlog_metadata::group_config::{ShareSettings, StreamsSettings};
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_wire::Uuid;
 pub use settings::{group_config, share_config, transaction_config};
-pub use txn::Markers;
+pub use txn::TxnMarkers;
 
 /// The memory limit, in bytes, of the response for one id or for all ids of one request.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Identifies a request that waits for a coordinator; each is answered exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct RequestTicket(pub u64);
 
 /// The topics and the groups' settings, as coordinators need to know them.
 pub trait TopicsView {

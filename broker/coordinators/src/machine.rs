@@ -1,40 +1,40 @@
 //! One interface over the three kinds of coordinator, so that one runtime drives them all.
 
 use ringlog_metadata::defaults::BrokerDefaults;
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::records::txn::TransactionRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::group::{self, Groups};
-use crate::memory::Memory;
-use crate::replay::{Read, Replayed, UnreadableRecord};
+use crate::group::{self, GroupCoordinator};
+use crate::memory::CoordinatorMemory;
+use crate::replay::{ReplayOutcome, ReplayTarget, UnreadableRecord};
 use crate::request::wrong_answer;
-use crate::share::coordinator::{Environment, ShareStates};
+use crate::share::coordinator::{ShareCoordinatorContext, ShareStates};
 use crate::share::state::{ShareKey, StateError, StateRequest, StateResult};
-use crate::txn::{self, Markers, Transactions};
-use crate::{Clock, ImageView, Ticket, group_config, share_config, transaction_config};
+use crate::txn::{self, TxnMarkers, TransactionCoordinator};
+use crate::{ClockReadings, ImageView, RequestTicket, group_config, share_config, transaction_config};
 
-/// A request to a coordinator, which becomes an event once it has a [`Ticket`].
+/// A request to a coordinator, which becomes an event once it has a [`RequestTicket`].
 pub enum CoordinatorRequest {
     /// For a group coordinator.
-    Group(Box<dyn FnOnce(Ticket) -> group::Event + Send>),
+    Group(Box<dyn FnOnce(RequestTicket) -> group::GroupEvent + Send>),
     /// For a transaction coordinator.
-    Transaction(Box<dyn FnOnce(Ticket) -> txn::Event + Send>),
+    Transaction(Box<dyn FnOnce(RequestTicket) -> txn::TxnEvent + Send>),
     /// For a share coordinator.
     Share(ShareKey, StateRequest),
 }
 
 /// An input to a coordinator.
 #[derive(Clone, Debug)]
-pub enum Event {
+pub enum CoordinatorEvent {
     /// For a group coordinator.
-    Group(group::Event),
+    Group(group::GroupEvent),
     /// For a transaction coordinator.
-    Transaction(txn::Event),
+    Transaction(txn::TxnEvent),
     /// A request to a share coordinator.
-    Share(Ticket, ShareKey, StateRequest),
+    Share(RequestTicket, ShareKey, StateRequest),
     /// Tells a share coordinator that these topics were deleted.
     SharedTopicsDeleted(Vec<Uuid>),
 }
@@ -48,11 +48,11 @@ pub enum QueryKind {
     Lookup,
 }
 
-impl Event {
+impl CoordinatorEvent {
     /// Whether handling this event takes time in proportion to the coordinator's whole state.
     pub fn visits_everything(&self) -> bool {
         match self {
-            Event::Transaction(txn::Event::Inquire(_, txn::Inquire { questions, .. })) => {
+            CoordinatorEvent::Transaction(txn::TxnEvent::Inquire(_, txn::QueryTxnOutcomes { questions, .. })) => {
                 questions.iter().any(|it| it.is_abandoned)
             }
             _ => self.query() == Some(QueryKind::List),
@@ -61,18 +61,18 @@ impl Event {
 
     /// The kind of query that this event is, if it changes nothing.
     pub fn query(&self) -> Option<QueryKind> {
-        use group::Event::{ConsumerDescribe, Describe, Fetch, List};
+        use group::GroupEvent::{ConsumerDescribe, Describe, Fetch, List};
         match self {
-            Event::Group(group::Event::Streams(group::streams::Event::Describe(..))) => {
+            CoordinatorEvent::Group(group::GroupEvent::Streams(group::streams::StreamsGroupEvent::Describe(..))) => {
                 Some(QueryKind::Lookup)
             }
-            Event::Group(List(..)) | Event::Transaction(txn::Event::List(..)) => {
+            CoordinatorEvent::Group(List(..)) | CoordinatorEvent::Transaction(txn::TxnEvent::List(..)) => {
                 Some(QueryKind::List)
             }
-            Event::Group(Describe(..) | ConsumerDescribe(..) | Fetch(..))
-            | Event::Share(_, _, StateRequest::Summary)
-            | Event::Transaction(txn::Event::Describe(..)) => Some(QueryKind::Lookup),
-            Event::Group(group::Event::Share(it)) if it.is_query() => Some(QueryKind::Lookup),
+            CoordinatorEvent::Group(Describe(..) | ConsumerDescribe(..) | Fetch(..))
+            | CoordinatorEvent::Share(_, _, StateRequest::Summary)
+            | CoordinatorEvent::Transaction(txn::TxnEvent::Describe(..)) => Some(QueryKind::Lookup),
+            CoordinatorEvent::Group(group::GroupEvent::Share(it)) if it.is_query() => Some(QueryKind::Lookup),
             _ => None,
         }
     }
@@ -80,11 +80,11 @@ impl Event {
 
 impl CoordinatorRequest {
     /// The event whose response will carry `ticket`.
-    pub fn event(self, ticket: Ticket) -> Event {
+    pub fn event(self, ticket: RequestTicket) -> CoordinatorEvent {
         match self {
-            CoordinatorRequest::Group(event) => Event::Group(event(ticket)),
-            CoordinatorRequest::Transaction(event) => Event::Transaction(event(ticket)),
-            CoordinatorRequest::Share(key, request) => Event::Share(ticket, key, request),
+            CoordinatorRequest::Group(event) => CoordinatorEvent::Group(event(ticket)),
+            CoordinatorRequest::Transaction(event) => CoordinatorEvent::Transaction(event(ticket)),
+            CoordinatorRequest::Share(key, request) => CoordinatorEvent::Share(ticket, key, request),
         }
     }
 }
@@ -93,9 +93,9 @@ impl CoordinatorRequest {
 #[derive(Clone, Debug)]
 pub enum CoordinatorResponse {
     /// From a group coordinator.
-    Group(group::Response),
+    Group(group::GroupResponse),
     /// From a transaction coordinator.
-    Transaction(txn::Response),
+    Transaction(txn::TxnResponse),
     /// From a share coordinator.
     Share(StateResult),
 }
@@ -128,7 +128,7 @@ impl CoordinatorResponse {
 /// A coordinator's environment for one step: the time, the topics and the sources of ids.
 pub struct StepContext<'a> {
     /// What time it is.
-    pub clock: Clock,
+    pub clock: ClockReadings,
     /// The offset that the step's first record gets.
     pub end_offset: i64,
     /// The topics.
@@ -141,18 +141,18 @@ pub struct StepContext<'a> {
 
 /// An action that runs once a decision's records are durable.
 #[derive(Debug)]
-pub enum Command {
+pub enum CoordinatorCommand {
     /// Ask the controller for the internal topics of a streams group.
     CreateTopics(group::streams::TopicCreation),
     /// Send a response.
     Respond {
         /// The request to answer.
-        to: Ticket,
+        to: RequestTicket,
         /// The response.
         answer: CoordinatorResponse,
     },
     /// Markers go to the partitions of a transaction.
-    WriteMarkers(Markers),
+    WriteMarkers(TxnMarkers),
     /// The records below this offset are no longer needed.
     Prune(i64),
     /// A share group's requests go to the share coordinator.
@@ -162,69 +162,69 @@ pub enum Command {
 /// The output of one coordinator step: records to append, and commands to run once they are
 /// durable.
 #[derive(Debug, Default)]
-pub struct Decision {
+pub struct CoordinatorResult {
     /// Keys and values for the log, one batch.
     pub records: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// The producer's id and epoch, if the records belong to a transaction.
     pub transactional: Option<(i64, i16)>,
     /// The commands to run, in this order, once the records are durable.
-    pub commands: Vec<Command>,
+    pub commands: Vec<CoordinatorCommand>,
 }
 
 /// A coordinator of one partition.
 #[derive(Debug)]
-pub struct Machine {
-    state: State,
+pub struct CoordinatorMachine {
+    state: CoordinatorState,
     /// The time of the last event, or of creation.
-    clock: Clock,
+    clock: ClockReadings,
 }
 
 #[derive(Debug)]
-enum State {
+enum CoordinatorState {
     /// A group coordinator.
-    Groups(Box<Groups>),
+    Groups(Box<GroupCoordinator>),
     /// A transaction coordinator.
-    Transactions(Box<Transactions>),
+    Transactions(Box<TransactionCoordinator>),
     /// A share coordinator.
     Shares(Box<ShareStates>),
 }
 
-impl Machine {
+impl CoordinatorMachine {
     /// An empty coordinator, ready to replay its log.
-    pub fn new(kind: Kind, defaults: &BrokerDefaults, clock: Clock, memory: &Memory) -> Machine {
+    pub fn new(kind: CoordinatorKind, defaults: &BrokerDefaults, clock: ClockReadings, memory: &CoordinatorMemory) -> CoordinatorMachine {
         let state = match kind {
-            Kind::Groups => State::Groups(Box::new(Groups::new(group_config(defaults), memory))),
-            Kind::Transactions => {
+            CoordinatorKind::Groups => CoordinatorState::Groups(Box::new(GroupCoordinator::new(group_config(defaults), memory))),
+            CoordinatorKind::Transactions => {
                 let config = transaction_config(defaults);
-                State::Transactions(Box::new(Transactions::new(config, memory)))
+                CoordinatorState::Transactions(Box::new(TransactionCoordinator::new(config, memory)))
             }
-            Kind::Shares => {
-                State::Shares(Box::new(ShareStates::new(share_config(defaults), memory)))
+            CoordinatorKind::Shares => {
+                CoordinatorState::Shares(Box::new(ShareStates::new(share_config(defaults), memory)))
             }
         };
-        Machine { state, clock }
+        CoordinatorMachine { state, clock }
     }
 
     /// What this coordinator manages.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> CoordinatorKind {
         match &self.state {
-            State::Groups(_) => Kind::Groups,
-            State::Transactions(_) => Kind::Transactions,
-            State::Shares(_) => Kind::Shares,
+            CoordinatorState::Groups(_) => CoordinatorKind::Groups,
+            CoordinatorState::Transactions(_) => CoordinatorKind::Transactions,
+            CoordinatorState::Shares(_) => CoordinatorKind::Shares,
         }
     }
 
     /// The groups, if this coordinator manages groups.
-    pub fn groups(&self) -> Option<&Groups> {
+    pub fn groups(&self) -> Option<&GroupCoordinator> {
         match &self.state {
-            State::Groups(groups) => Some(groups),
-            State::Transactions(_) | State::Shares(_) => None,
+            CoordinatorState::Groups(groups) => Some(groups),
+            CoordinatorState::Transactions(_) | CoordinatorState::Shares(_) => None,
         }
     }
 
-    /// Whether the event may be answered only after a [`group::Event::ConfirmLeadership`].
-    pub fn needs_confirmed_leadership(&self, event: &Event) -> bool {
-        let Event::Group(group::Event::Fetch(_, fetch)) = event else { return false };
+    /// Whether the event may be answered only after a [`group::GroupEvent::ConfirmLeadership`].
+    pub fn needs_confirmed_leadership(&self, event: &CoordinatorEvent) -> bool {
+        let CoordinatorEvent::Group(group::GroupEvent::Fetch(_, fetch)) = event else { return false };
         let group_id = &fetch.group.group_id;
         fetch.require_stable && self.groups().is_some_and(|it| it.uses_transactions(group_id))
     }
@@ -232,15 +232,15 @@ impl Machine {
     /// The approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
         match &self.state {
-            State::Groups(groups) => groups.bytes(),
-            State::Transactions(transactions) => transactions.bytes(),
-            State::Shares(shares) => shares.bytes(),
+            CoordinatorState::Groups(groups) => groups.bytes(),
+            CoordinatorState::Transactions(transactions) => transactions.bytes(),
+            CoordinatorState::Shares(shares) => shares.bytes(),
         }
     }
 
-    /// See [`Groups::limit_batches`]. It does nothing for other kinds of coordinator.
+    /// See [`GroupCoordinator::limit_batches`]. It does nothing for other kinds of coordinator.
     pub fn limit_batches(&mut self, bytes_max: usize) {
-        if let State::Groups(groups) = &mut self.state {
+        if let CoordinatorState::Groups(groups) = &mut self.state {
             groups.limit_batches(bytes_max);
         }
     }
@@ -248,51 +248,51 @@ impl Machine {
     /// Suspends or resumes the expiration of committed offsets or of transactional ids.
     pub fn suspend_expiration(&mut self, is_suspended: bool) {
         match &mut self.state {
-            State::Groups(groups) => groups.suspend_expiration(is_suspended),
-            State::Transactions(transactions) => transactions.suspend_expiration(is_suspended),
-            State::Shares(_) => {}
+            CoordinatorState::Groups(groups) => groups.suspend_expiration(is_suspended),
+            CoordinatorState::Transactions(transactions) => transactions.suspend_expiration(is_suspended),
+            CoordinatorState::Shares(_) => {}
         }
     }
 
     /// Ends the replay and starts serving in the partition's leader epoch.
-    pub fn loaded(&mut self, context: StepContext<'_>, leader_epoch: i32) -> Decision {
+    pub fn loaded(&mut self, context: StepContext<'_>, leader_epoch: i32) -> CoordinatorResult {
         self.clock = context.clock;
         let now_ms = self.clock.now_ms;
         match &mut self.state {
-            State::Groups(groups) => of_groups(groups.loaded(now_ms, &context.topics), self.clock),
-            State::Transactions(transactions) => {
+            CoordinatorState::Groups(groups) => of_groups(groups.loaded(now_ms, &context.topics), self.clock),
+            CoordinatorState::Transactions(transactions) => {
                 of_transactions(transactions.loaded(now_ms, leader_epoch), self.clock)
             }
-            State::Shares(shares) => {
+            CoordinatorState::Shares(shares) => {
                 let StepContext { clock, end_offset, topics, .. } = context;
-                shares.loaded(Environment { clock, end_offset, topics: &topics });
-                Decision::default()
+                shares.loaded(ShareCoordinatorContext { clock, end_offset, topics: &topics });
+                CoordinatorResult::default()
             }
         }
     }
 
     /// Handles one event.
-    pub fn step(&mut self, event: Event, context: StepContext<'_>) -> Decision {
+    pub fn step(&mut self, event: CoordinatorEvent, context: StepContext<'_>) -> CoordinatorResult {
         let StepContext { clock, end_offset, topics, new_uuid, next_producer_id } = context;
         self.clock = clock;
         match (&mut self.state, event) {
-            (State::Groups(groups), Event::Group(event)) => {
+            (CoordinatorState::Groups(groups), CoordinatorEvent::Group(event)) => {
                 of_groups(groups.step(clock.now_ms, event, &topics, new_uuid), clock)
             }
-            (State::Transactions(transactions), Event::Transaction(mut event)) => {
-                if let txn::Event::Inquire(_, inquire) = &mut event {
+            (CoordinatorState::Transactions(transactions), CoordinatorEvent::Transaction(mut event)) => {
+                if let txn::TxnEvent::Inquire(_, inquire) = &mut event {
                     inquire.look_up_leaders(topics.metadata.image);
                 }
                 transactions.follow_features(topics.metadata.image);
                 of_transactions(transactions.step(clock.now_ms, event, next_producer_id), clock)
             }
-            (State::Shares(shares), Event::Share(to, key, request)) => {
-                let env = Environment { clock, end_offset, topics: &topics };
+            (CoordinatorState::Shares(shares), CoordinatorEvent::Share(to, key, request)) => {
+                let env = ShareCoordinatorContext { clock, end_offset, topics: &topics };
                 let (record, result) = shares.request(env, &key, request);
-                let reply = Command::Respond { to, answer: CoordinatorResponse::Share(result) };
+                let reply = CoordinatorCommand::Respond { to, answer: CoordinatorResponse::Share(result) };
                 of_shares(record.as_slice(), Some(reply))
             }
-            (State::Shares(shares), Event::SharedTopicsDeleted(topics)) => {
+            (CoordinatorState::Shares(shares), CoordinatorEvent::SharedTopicsDeleted(topics)) => {
                 of_shares(&shares.topics_deleted(&topics), None)
             }
             (_, event) => panic!("{:?} is not asked {event:?}", self.kind()),
@@ -303,8 +303,8 @@ impl Machine {
     /// record.
     pub fn query(
         &mut self,
-        event: Event,
-        clock: Clock,
+        event: CoordinatorEvent,
+        clock: ClockReadings,
         topics: ImageView<'_>,
     ) -> CoordinatorResponse {
         assert!(event.query().is_some(), "only a query may come before the end of the replay");
@@ -314,106 +314,106 @@ impl Machine {
         let mut decision = self.step(event, context);
         assert!(decision.records.is_empty(), "a query changes nothing");
         match decision.commands.pop() {
-            Some(Command::Respond { answer, .. }) => answer,
+            Some(CoordinatorCommand::Respond { answer, .. }) => answer,
             other => unreachable!("a query is answered at once, not with {other:?}"),
         }
     }
 
     /// Handles expired timers.
-    pub fn timer(&mut self, context: StepContext<'_>) -> Decision {
+    pub fn timer(&mut self, context: StepContext<'_>) -> CoordinatorResult {
         let StepContext { clock, end_offset, topics, next_producer_id, .. } = context;
         self.clock = clock;
         match &mut self.state {
-            State::Groups(groups) => of_groups(groups.timer(clock.now_ms, &topics), clock),
-            State::Transactions(transactions) => {
+            CoordinatorState::Groups(groups) => of_groups(groups.timer(clock.now_ms, &topics), clock),
+            CoordinatorState::Transactions(transactions) => {
                 transactions.follow_features(topics.metadata.image);
                 of_transactions(transactions.timer(clock.now_ms, next_producer_id), clock)
             }
-            State::Shares(shares) => {
-                let upkeep = shares.timer(Environment { clock, end_offset, topics: &topics });
-                of_shares(&upkeep.records, upkeep.prune_before.map(Command::Prune))
+            CoordinatorState::Shares(shares) => {
+                let upkeep = shares.timer(ShareCoordinatorContext { clock, end_offset, topics: &topics });
+                of_shares(&upkeep.records, upkeep.prune_before.map(CoordinatorCommand::Prune))
             }
         }
     }
 
-    /// When [`Machine::timer`] has something to do, on the steady clock, milliseconds.
+    /// When [`CoordinatorMachine::timer`] has something to do, on the steady clock, milliseconds.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         match &self.state {
-            State::Groups(groups) => groups.next_deadline_ms(),
-            State::Transactions(transactions) => transactions.next_deadline_ms(),
-            State::Shares(shares) => shares.next_deadline_ms(),
+            CoordinatorState::Groups(groups) => groups.next_deadline_ms(),
+            CoordinatorState::Transactions(transactions) => transactions.next_deadline_ms(),
+            CoordinatorState::Shares(shares) => shares.next_deadline_ms(),
         }
     }
 }
 
-impl Replayed for Machine {
+impl ReplayTarget for CoordinatorMachine {
     fn record(
         &mut self,
         key: &[u8],
         value: Option<&[u8]>,
         producer: Option<(i64, i16)>,
         offset: i64,
-    ) -> Result<Read, UnreadableRecord> {
+    ) -> Result<ReplayOutcome, UnreadableRecord> {
         let is_unknown;
         match &mut self.state {
-            State::Groups(groups) => {
+            CoordinatorState::Groups(groups) => {
                 let mut record = GroupRecord::decode(key, value)?;
                 is_unknown = matches!(record, GroupRecord::Unknown { .. });
                 self.clock.read_group(&mut record);
                 groups.replay(record, producer, offset);
             }
-            State::Transactions(transactions) => {
+            CoordinatorState::Transactions(transactions) => {
                 let mut record = TransactionRecord::decode(key, value)?;
                 is_unknown = matches!(record, TransactionRecord::Unknown { .. });
                 self.clock.read_transaction(&mut record);
                 transactions.replay(record)?;
             }
-            State::Shares(shares) => {
+            CoordinatorState::Shares(shares) => {
                 let record = ShareRecord::decode(key, value)?;
                 is_unknown = matches!(record, ShareRecord::Unknown { .. });
                 shares.replay(record, offset);
             }
         }
-        Ok(if is_unknown { Read::OfUnknownType } else { Read::Known })
+        Ok(if is_unknown { ReplayOutcome::OfUnknownType } else { ReplayOutcome::Known })
     }
 
     fn marker(&mut self, producer_id: i64, committed: bool, offset: i64) {
-        if let State::Groups(groups) = &mut self.state {
+        if let CoordinatorState::Groups(groups) = &mut self.state {
             groups.replay_marker(producer_id, committed, offset);
         }
     }
 }
 
-fn of_groups(mut output: group::Output, clock: Clock) -> Decision {
+fn of_groups(mut output: group::GroupOutput, clock: ClockReadings) -> CoordinatorResult {
     clock.stamp_groups(&mut output);
-    let group::Output { records, transactional, commands } = output;
+    let group::GroupOutput { records, transactional, commands } = output;
     let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
     let commands = commands.into_iter().map(|command| match command {
-        group::Command::CreateTopics(creation) => Command::CreateTopics(creation),
-        group::Command::Respond { to, response } => {
-            Command::Respond { to, answer: CoordinatorResponse::Group(response) }
+        group::GroupCommand::CreateTopics(creation) => CoordinatorCommand::CreateTopics(creation),
+        group::GroupCommand::Respond { to, response } => {
+            CoordinatorCommand::Respond { to, answer: CoordinatorResponse::Group(response) }
         }
-        group::Command::CallState(call) => Command::CallState(call),
+        group::GroupCommand::CallState(call) => CoordinatorCommand::CallState(call),
     });
-    Decision { records: records.collect(), transactional, commands: commands.collect() }
+    CoordinatorResult { records: records.collect(), transactional, commands: commands.collect() }
 }
 
-fn of_transactions(mut output: txn::Output, clock: Clock) -> Decision {
+fn of_transactions(mut output: txn::TxnOutput, clock: ClockReadings) -> CoordinatorResult {
     clock.stamp_transactions(&mut output);
-    let txn::Output { records, commands } = output;
+    let txn::TxnOutput { records, commands } = output;
     let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
     let commands = commands.into_iter().map(|command| match command {
-        txn::Command::Respond { to, response } => {
-            Command::Respond { to, answer: CoordinatorResponse::Transaction(response) }
+        txn::TxnCommand::Respond { to, response } => {
+            CoordinatorCommand::Respond { to, answer: CoordinatorResponse::Transaction(response) }
         }
-        txn::Command::WriteMarkers(markers) => Command::WriteMarkers(markers),
+        txn::TxnCommand::WriteMarkers(markers) => CoordinatorCommand::WriteMarkers(markers),
     });
-    Decision { records: records.collect(), transactional: None, commands: commands.collect() }
+    CoordinatorResult { records: records.collect(), transactional: None, commands: commands.collect() }
 }
 
-fn of_shares(records: &[ShareRecord], command: Option<Command>) -> Decision {
+fn of_shares(records: &[ShareRecord], command: Option<CoordinatorCommand>) -> CoordinatorResult {
     let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
-    Decision { records: records.collect(), transactional: None, commands: Vec::from_iter(command) }
+    CoordinatorResult { records: records.collect(), transactional: None, commands: Vec::from_iter(command) }
 }
 
 /// A record's key and value; `encode` says whether there is a value.

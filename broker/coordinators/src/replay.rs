@@ -7,7 +7,7 @@
 //! Skipping is safe because the coordinator never wrote the record, so no response depended on it.)
 //! Records of unknown types are skipped, as in Kafka.
 
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::DecodeError;
 use ringlog_wire::batch::{Batch, BatchError, Codecs, Compression, INFLATED_BYTES_MAX};
 
@@ -18,7 +18,7 @@ const REPORTED_MAX: usize = 8;
 
 /// The outcome of replaying a readable record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Read {
+pub enum ReplayOutcome {
     /// A record type that this build supports.
     Known,
     /// An unknown record type, which was skipped.
@@ -37,7 +37,7 @@ pub enum UnreadableRecord {
 }
 
 /// The receiver of the records that are replayed from a coordinator's log.
-pub trait Replayed {
+pub trait ReplayTarget {
     /// Applies the next record. For a transactional record, `producer` is the producer's id and
     /// epoch.
     ///
@@ -49,7 +49,7 @@ pub trait Replayed {
         value: Option<&[u8]>,
         producer: Option<(i64, i16)>,
         offset: i64,
-    ) -> Result<Read, UnreadableRecord>;
+    ) -> Result<ReplayOutcome, UnreadableRecord>;
 
     /// The next marker.
     fn marker(&mut self, producer_id: i64, committed: bool, offset: i64);
@@ -57,7 +57,7 @@ pub trait Replayed {
 
 /// The result of replaying a range of a log.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Replay {
+pub struct ReplaySummary {
     /// The offset after the last complete batch that was replayed.
     pub next: i64,
     /// How many records were of types that this build does not know.
@@ -68,7 +68,7 @@ pub struct Replay {
     pub why: Vec<String>,
 }
 
-impl Replay {
+impl ReplaySummary {
     fn unreadable(&mut self, why: String) {
         self.unreadable += 1;
         if self.why.len() < REPORTED_MAX {
@@ -83,12 +83,12 @@ impl Replay {
 /// A batch's framing is corrupt, so the start of the next batch is unknown. Data is lost, and the
 /// coordinator cannot serve.
 pub fn replay(
-    into: &mut dyn Replayed,
+    into: &mut dyn ReplayTarget,
     codecs: &mut Codecs,
     mut bytes: &[u8],
     from: i64,
-) -> Result<Replay, BatchError> {
-    let mut done = Replay { next: from, ..Replay::default() };
+) -> Result<ReplaySummary, BatchError> {
+    let mut done = ReplaySummary { next: from, ..ReplaySummary::default() };
     while !bytes.is_empty() {
         let (batch, rest) = Batch::parse(bytes)?;
         bytes = rest;
@@ -102,10 +102,10 @@ pub fn replay(
 }
 
 fn replay_batch(
-    into: &mut dyn Replayed,
+    into: &mut dyn ReplayTarget,
     codecs: &mut Codecs,
     batch: &Batch<'_>,
-    done: &mut Replay,
+    done: &mut ReplaySummary,
 ) -> Result<(), BatchError> {
     match batch.header().compression()? {
         Compression::None => replay_records(into, batch, done),
@@ -121,14 +121,14 @@ fn replay_batch(
 }
 
 fn replay_records(
-    into: &mut dyn Replayed,
+    into: &mut dyn ReplayTarget,
     batch: &Batch<'_>,
-    done: &mut Replay,
+    done: &mut ReplaySummary,
 ) -> Result<(), BatchError> {
     let header = batch.header();
     if header.is_control() {
         // Control records of kinds that are not known end no transaction.
-        if let Some(marker) = Marker::decode(batch) {
+        if let Some(marker) = TxnMarker::decode(batch) {
             into.marker(marker.producer_id, marker.committed, header.base_offset);
         }
         return Ok(());
@@ -150,8 +150,8 @@ fn replay_records(
         least = offset + 1;
         let key = record.key.unwrap_or_default();
         match into.record(key, record.value, producer, offset) {
-            Ok(Read::Known) => {}
-            Ok(Read::OfUnknownType) => done.unknown += 1,
+            Ok(ReplayOutcome::Known) => {}
+            Ok(ReplayOutcome::OfUnknownType) => done.unknown += 1,
             Err(why) => done.unreadable(format!("the record at offset {offset}: {why}")),
         }
     }
@@ -161,33 +161,33 @@ fn replay_records(
 #[cfg(test)]
 mod tests {
     use ringlog_metadata::defaults::BrokerDefaults;
-    use ringlog_metadata::internal_topics::Kind;
+    use ringlog_metadata::internal_topics::CoordinatorKind;
     use ringlog_wire::batch::{BatchBuilder, BatchHeader, BatchOptions};
     use ringlog_wire::records::group::{GroupRecord, OffsetCommitKey, OffsetCommitValue};
     use ringlog_wire::records::txn::{TransactionLogKey, TransactionLogValue, TransactionRecord};
 
-    use super::super::{Clock, Machine};
+    use super::super::{ClockReadings, CoordinatorMachine};
     use super::*;
 
     /// The offsets of the records that a coordinator takes.
     struct Taken {
-        kind: Kind,
+        kind: CoordinatorKind,
         offsets: Vec<i64>,
     }
 
-    impl Replayed for Taken {
+    impl ReplayTarget for Taken {
         fn record(
             &mut self,
             key: &[u8],
             value: Option<&[u8]>,
             producer: Option<(i64, i16)>,
             offset: i64,
-        ) -> Result<Read, UnreadableRecord> {
-            let clock = Clock { now_ms: 0, wall_ms: 0 };
+        ) -> Result<ReplayOutcome, UnreadableRecord> {
+            let clock = ClockReadings { now_ms: 0, wall_ms: 0 };
             let mut machine =
-                Machine::new(self.kind, &BrokerDefaults::default(), clock, &Default::default());
+                CoordinatorMachine::new(self.kind, &BrokerDefaults::default(), clock, &Default::default());
             let read = machine.record(key, value, producer, offset)?;
-            if read == Read::Known {
+            if read == ReplayOutcome::Known {
                 self.offsets.push(offset);
             }
             Ok(read)
@@ -239,7 +239,7 @@ mod tests {
     }
 
     /// What is taken of a log, and what is told of the rest.
-    fn read(kind: Kind, bytes: &[u8]) -> (Vec<i64>, Replay) {
+    fn read(kind: CoordinatorKind, bytes: &[u8]) -> (Vec<i64>, ReplaySummary) {
         let mut taken = Taken { kind, offsets: Vec::new() };
         let done = replay(&mut taken, &mut Codecs::new(), bytes, 0).expect("frames are sound");
         (taken.offsets, done)
@@ -267,8 +267,8 @@ mod tests {
         let of_groups = bad(&key, &good).to_vec();
         let of_transactions = [&bad(&id, &begun)[..], &[transaction(99)]].concat();
         for (kind, good, bad) in [
-            (Kind::Groups, commit(7), of_groups),
-            (Kind::Transactions, transaction(1), of_transactions),
+            (CoordinatorKind::Groups, commit(7), of_groups),
+            (CoordinatorKind::Transactions, transaction(1), of_transactions),
         ] {
             let all = [&[good.clone(), of_unknown_type()][..], &bad, &[good]].concat();
             let end = all.len() as i64;
@@ -299,7 +299,7 @@ mod tests {
             rebodied(&good, at(2), b"?"),
         ] {
             let log = [&good[..], &bad, &rebodied(&good, at(4), body)].concat();
-            let (taken, done) = read(Kind::Groups, &log);
+            let (taken, done) = read(CoordinatorKind::Groups, &log);
             assert_eq!(taken, [0, 1, 4, 5], "{done:?}");
             assert_eq!((done.next, done.unreadable), (6, 1));
             assert!(done.why[0].starts_with("the batch at offset 2: "), "{:?}", done.why);
@@ -307,10 +307,10 @@ mod tests {
         // Offsets beyond what the batch says of itself.
         let short = |header: &mut BatchHeader| header.last_offset_delta = 0;
         let log = [rebodied(&good, short, body), rebodied(&good, at(1), body)].concat();
-        let (taken, done) = read(Kind::Groups, &log);
+        let (taken, done) = read(CoordinatorKind::Groups, &log);
         assert_eq!((taken, done.unreadable), (vec![0, 1, 2], 1), "{done:?}");
         // Where the next batch begins, nobody knows.
-        let mut taken = Taken { kind: Kind::Groups, offsets: Vec::new() };
+        let mut taken = Taken { kind: CoordinatorKind::Groups, offsets: Vec::new() };
         let torn = &good[..good.len() - 1];
         assert!(replay(&mut taken, &mut Codecs::new(), torn, 0).is_err());
     }
@@ -336,7 +336,7 @@ mod tests {
             },
             &snappy,
         );
-        let (taken, done) = read(Kind::Groups, &compressed);
+        let (taken, done) = read(CoordinatorKind::Groups, &compressed);
         assert_eq!((taken, done.next), (vec![0, 5], 6), "{done:?}");
     }
 
@@ -349,6 +349,6 @@ mod tests {
             rebodied(&builder.finish(), |header| header.records_count = 0, &[])
         };
         let log = [emptied(3, false), batch(10, &[commit(7)]), emptied(20, true)].concat();
-        assert_eq!(read(Kind::Groups, &log), (vec![10], Replay { next: 21, ..Replay::default() }));
+        assert_eq!(read(CoordinatorKind::Groups, &log), (vec![10], ReplaySummary { next: 21, ..ReplaySummary::default() }));
     }
 }

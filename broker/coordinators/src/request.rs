@@ -4,7 +4,7 @@
 //! [`CoordinatorResponse`]. So the code that queues and routes them is compiled only once.
 
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{
     add_offsets_to_txn, add_partitions_to_txn, consumer_group_describe, consumer_group_heartbeat,
@@ -20,7 +20,7 @@ use crate::{CoordinatorRequest, CoordinatorResponse, txn};
 /// A request to a coordinator that names the type of its response.
 pub trait TypedRequest: 'static {
     /// The kind of coordinator that answers.
-    const KIND: Kind;
+    const KIND: CoordinatorKind;
     /// What the coordinator answers.
     type Response;
 
@@ -46,7 +46,7 @@ macro_rules! pairs {
         $request:ty => $response:ty: $event:path, $($variant:path),+;
     )+) => {$(
         impl TypedRequest for $request {
-            const KIND: Kind = $kind;
+            const KIND: CoordinatorKind = $kind;
             type Response = $response;
 
             fn untyped(self) -> CoordinatorRequest {
@@ -66,69 +66,69 @@ macro_rules! pairs {
 }
 
 pairs! {
-    Kind::Groups, Group;
+    CoordinatorKind::Groups, Group;
 
-    group::Join => join_group::JoinGroupResponse:
-        group::Event::Join, group::Response::Join;
+    group::JoinGroup => join_group::JoinGroupResponse:
+        group::GroupEvent::Join, group::GroupResponse::Join;
     group::SyncGroup => sync_group::SyncGroupResponse:
-        group::Event::Sync, group::Response::Sync;
-    group::Heartbeat => heartbeat::HeartbeatResponse:
-        group::Event::Heartbeat, group::Response::Heartbeat;
-    group::Leave => leave_group::LeaveGroupResponse:
-        group::Event::Leave, group::Response::Leave;
+        group::GroupEvent::Sync, group::GroupResponse::Sync;
+    group::ClassicHeartbeat => heartbeat::HeartbeatResponse:
+        group::GroupEvent::Heartbeat, group::GroupResponse::Heartbeat;
+    group::LeaveGroup => leave_group::LeaveGroupResponse:
+        group::GroupEvent::Leave, group::GroupResponse::Leave;
     group::ConsumerHeartbeat => consumer_group_heartbeat::ConsumerGroupHeartbeatResponse:
-        group::Event::ConsumerHeartbeat, group::Response::ConsumerHeartbeat;
+        group::GroupEvent::ConsumerHeartbeat, group::GroupResponse::ConsumerHeartbeat;
     group::ConsumerDescribe => consumer_group_describe::DescribedGroup:
-        group::Event::ConsumerDescribe, group::Response::ConsumerDescribe;
-    group::Commit => offset_commit::OffsetCommitResponse:
-        group::Event::Commit, group::Response::Commit;
+        group::GroupEvent::ConsumerDescribe, group::GroupResponse::ConsumerDescribe;
+    group::CommitOffsets => offset_commit::OffsetCommitResponse:
+        group::GroupEvent::Commit, group::GroupResponse::Commit;
     group::TxnCommit => txn_offset_commit::TxnOffsetCommitResponse:
-        group::Event::TxnCommit, group::Response::TxnCommit;
-    group::Fetch => offset_fetch::OffsetFetchResponseGroup:
-        group::Event::Fetch, group::Response::Fetch;
-    group::List => list_groups::ListGroupsResponse:
-        group::Event::List, group::Response::List;
-    group::Describe => describe_groups::DescribedGroup:
-        group::Event::Describe, group::Response::Describe;
-    group::Delete => delete_groups::DeletableGroupResult:
-        group::Event::Delete, group::Response::Delete;
+        group::GroupEvent::TxnCommit, group::GroupResponse::TxnCommit;
+    group::FetchOffsets => offset_fetch::OffsetFetchResponseGroup:
+        group::GroupEvent::Fetch, group::GroupResponse::Fetch;
+    group::ListGroups => list_groups::ListGroupsResponse:
+        group::GroupEvent::List, group::GroupResponse::List;
+    group::DescribeGroup => describe_groups::DescribedGroup:
+        group::GroupEvent::Describe, group::GroupResponse::Describe;
+    group::DeleteGroup => delete_groups::DeletableGroupResult:
+        group::GroupEvent::Delete, group::GroupResponse::Delete;
     group::DeleteOffsets => offset_delete::OffsetDeleteResponse:
-        group::Event::DeleteOffsets, group::Response::DeleteOffsets;
+        group::GroupEvent::DeleteOffsets, group::GroupResponse::DeleteOffsets;
 
-    Box<streams::Heartbeat> => streams_group_heartbeat::StreamsGroupHeartbeatResponse:
-        streams::Event::Heartbeat, group::Response::StreamsHeartbeat;
-    streams::Describe => streams_group_describe::DescribedGroup:
-        streams::Event::Describe, group::Response::StreamsDescribe;
+    Box<streams::StreamsHeartbeat> => streams_group_heartbeat::StreamsGroupHeartbeatResponse:
+        streams::StreamsGroupEvent::Heartbeat, group::GroupResponse::StreamsHeartbeat;
+    streams::DescribeStreamsGroup => streams_group_describe::DescribedGroup:
+        streams::StreamsGroupEvent::Describe, group::GroupResponse::StreamsDescribe;
 
-    share::Heartbeat => share_group_heartbeat::ShareGroupHeartbeatResponse:
-        share::Event::Heartbeat, group::Response::Share, share::Response::Heartbeat;
-    share::Describe => share_group_describe::DescribedGroup:
-        share::Event::Describe, group::Response::Share, share::Response::Describe;
-    share::Initialized => Vec<TopicPartition>:
-        share::Event::Initialized, group::Response::Share, share::Response::Initialized;
+    share::ShareHeartbeat => share_group_heartbeat::ShareGroupHeartbeatResponse:
+        share::ShareGroupEvent::Heartbeat, group::GroupResponse::Share, share::ShareGroupResponse::Heartbeat;
+    share::DescribeShareGroup => share_group_describe::DescribedGroup:
+        share::ShareGroupEvent::Describe, group::GroupResponse::Share, share::ShareGroupResponse::Describe;
+    share::ListInitializedPartitions => Vec<TopicPartition>:
+        share::ShareGroupEvent::Initialized, group::GroupResponse::Share, share::ShareGroupResponse::Initialized;
     share::AlterOffsets => Result<share::StateResults, GroupError>:
-        share::Event::AlterOffsets, group::Response::Share, share::Response::Offsets;
+        share::ShareGroupEvent::AlterOffsets, group::GroupResponse::Share, share::ShareGroupResponse::Offsets;
     share::DeleteOffsets => Result<share::StateResults, GroupError>:
-        share::Event::DeleteOffsets, group::Response::Share, share::Response::Offsets;
+        share::ShareGroupEvent::DeleteOffsets, group::GroupResponse::Share, share::ShareGroupResponse::Offsets;
 }
 
 pairs! {
-    Kind::Transactions, Transaction;
+    CoordinatorKind::Transactions, Transaction;
 
     txn::InitProducerId => init_producer_id::InitProducerIdResponse:
-        txn::Event::InitProducerId, txn::Response::InitProducerId;
+        txn::TxnEvent::InitProducerId, txn::TxnResponse::InitProducerId;
     txn::AddPartitions => add_partitions_to_txn::AddPartitionsToTxnResult:
-        txn::Event::AddPartitions, txn::Response::AddPartitions;
+        txn::TxnEvent::AddPartitions, txn::TxnResponse::AddPartitions;
     txn::AddOffsets => add_offsets_to_txn::AddOffsetsToTxnResponse:
-        txn::Event::AddOffsets, txn::Response::AddOffsets;
+        txn::TxnEvent::AddOffsets, txn::TxnResponse::AddOffsets;
     txn::EndTxn => end_txn::EndTxnResponse:
-        txn::Event::EndTxn, txn::Response::EndTxn;
-    txn::Verify => Vec<(String, i32, ErrorCode)>:
-        txn::Event::Verify, txn::Response::Verify;
-    txn::Describe => describe_transactions::TransactionState:
-        txn::Event::Describe, txn::Response::Describe;
-    txn::List => list_transactions::ListTransactionsResponse:
-        txn::Event::List, txn::Response::List;
-    txn::Inquire => Vec<txn::settle::Finding>:
-        txn::Event::Inquire, txn::Response::Findings;
+        txn::TxnEvent::EndTxn, txn::TxnResponse::EndTxn;
+    txn::VerifyPartitions => Vec<(String, i32, ErrorCode)>:
+        txn::TxnEvent::Verify, txn::TxnResponse::Verify;
+    txn::DescribeTransaction => describe_transactions::TransactionState:
+        txn::TxnEvent::Describe, txn::TxnResponse::Describe;
+    txn::ListTransactions => list_transactions::ListTransactionsResponse:
+        txn::TxnEvent::List, txn::TxnResponse::List;
+    txn::QueryTxnOutcomes => Vec<txn::settle::OpenTxnFinding>:
+        txn::TxnEvent::Inquire, txn::TxnResponse::Findings;
 }

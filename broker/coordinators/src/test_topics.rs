@@ -8,7 +8,7 @@ use ringlog_wire::Uuid;
 use crate::TopicsView;
 
 #[derive(Default)]
-pub struct Topics {
+pub struct TestTopics {
     /// The id and the partition count of each topic.
     pub by_name: BTreeMap<String, (Uuid, i32)>,
     /// Every partition's replicas are in these racks.
@@ -23,15 +23,15 @@ pub fn uuid(number: u128) -> Uuid {
     Uuid(number.to_be_bytes())
 }
 
-impl Topics {
+impl TestTopics {
     /// Topic `a` has id 1 and 4 partitions. Topic `b` has id 2 and 1 partition.
-    pub fn new() -> Topics {
-        Topics::of(&[("a", 4), ("b", 1)])
+    pub fn new() -> TestTopics {
+        TestTopics::of(&[("a", 4), ("b", 1)])
     }
 
     /// Topics with these names and partition counts, and with the ids 1, 2 and so on.
-    pub fn of(counts: &[(&str, i32)]) -> Topics {
-        let mut topics = Topics::default();
+    pub fn of(counts: &[(&str, i32)]) -> TestTopics {
+        let mut topics = TestTopics::default();
         for (name, count) in counts {
             topics.create(name, *count);
         }
@@ -64,7 +64,7 @@ impl Topics {
     }
 }
 
-impl TopicsView for Topics {
+impl TopicsView for TestTopics {
     fn named(&self, name: &str) -> Option<(Uuid, i32)> {
         self.by_name.get(name).copied()
     }

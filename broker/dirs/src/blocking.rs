@@ -44,7 +44,7 @@ fn disk_result<T>(result: io::Result<T>) -> Result<T, DiskError> {
 impl Disk for BlockingDisk {
     fn list(&mut self, dir: &Path) -> Result<Vec<DirEntry>, DiskError> {
         let entries = disk_result(self.0.list(dir))?;
-        let entry = |e: ringlog_shard::fs::Entry| DirEntry {
+        let entry = |e: ringlog_shard::fs::DirEntry| DirEntry {
             name: e.name,
             is_dir: e.is_dir,
             size: e.bytes,

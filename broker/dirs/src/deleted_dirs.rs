@@ -10,9 +10,9 @@ use std::path::Path;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{FileOperation, Found, METADATA_DIR};
+use ringlog_partition::datadir::{FileOperation, FoundDirectories, METADATA_DIR};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_wire::Uuid;
@@ -96,9 +96,9 @@ impl DeletedDirs {
     /// because the metadata log may have been damaged. So this reads that log, from `metadata`.
     pub fn finish_deletions(
         &self,
-        found: &mut Found,
+        found: &mut FoundDirectories,
         ids: &BTreeMap<String, Uuid>,
-        image: &Image,
+        image: &MetadataImage,
         metadata: &DataDir,
     ) -> io::Result<()> {
         for dir in found.deleted.drain(..) {

@@ -3,7 +3,7 @@
 use std::io;
 
 use ringlog_shard::fs::{DataDir, File, OpenMode};
-use ringlog_storage::journal::{FileAction, FileJob, Kind, Name};
+use ringlog_storage::journal::{FileAction, FileJob, JournalKind, JournalName};
 
 /// See [`keep_dirty_share`].
 const WRITE_BACK_SHARE: u64 = 128;
@@ -27,7 +27,7 @@ pub fn open(data: &DataDir, path: &str, is_buffered: bool) -> io::Result<File> {
 /// As for [`open`].
 pub fn run(
     data: &DataDir,
-    name: Name,
+    name: JournalName,
     job: FileJob,
     is_buffered: bool,
 ) -> io::Result<Option<File>> {
@@ -35,7 +35,7 @@ pub fn run(
     if job.action != FileAction::Reuse {
         data.truncate(&path, 0)?;
     }
-    if job.action == FileAction::Renew && name.kind == Kind::Cached {
+    if job.action == FileAction::Renew && name.kind == JournalKind::Cached {
         // Linux remembers when an inode became dirty, even if it is emptied. So a new inode takes
         // the name. If the disk is too full for that, the old one does the same job.
         let new = name.path("new");
@@ -49,9 +49,9 @@ pub fn run(
 /// Linux divides its limit of dirty pages among the devices by what each has lately written back,
 /// and direct writes do not count. Without this, a few log lines on the system's disk would take
 /// most of the limit, and the kernel would begin to write the journal.
-pub fn keep_dirty_share(data: &DataDir, name: Name, previous: &File) {
+pub fn keep_dirty_share(data: &DataDir, name: JournalName, previous: &File) {
     let bytes = previous.size().unwrap_or(0) / WRITE_BACK_SHARE;
-    if name.kind == Kind::Cached && bytes >= ringlog_storage::BLOCK_BYTES {
+    if name.kind == JournalKind::Cached && bytes >= ringlog_storage::BLOCK_BYTES {
         let path = name.path("zeros");
         // A failure only costs speed.
         let _ =

@@ -12,11 +12,11 @@ use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::balance::FREE_SHARE_MIN;
 use ringlog_metadata::cluster::directories::is_cordoned;
-use ringlog_metadata::cluster::throttle::Throttle;
+use ringlog_metadata::cluster::throttle::ReplicationThrottle;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metrics::snapshot::LogDirMetrics;
-use ringlog_partition::datadir::assignments::{Candidate, DirAssignments};
-use ringlog_shard::fs::{DataDir, Lock, Volume};
+use ringlog_partition::datadir::assignments::{CandidateDir, DirAssignments};
+use ringlog_shard::fs::{DataDir, FileLock, Volume};
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::Uuid;
 
@@ -27,7 +27,7 @@ use crate::space::DiskSpace;
 
 /// How the file of a segment grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Growth {
+pub enum FileGrowth {
     /// `fallocate` reserves space ahead of the writes.
     Allocated,
     /// The file system lacks `fallocate`, so the file's size is set ahead of the writes.
@@ -51,22 +51,22 @@ pub struct LogDir {
     /// write-back error since then.
     pub volume: Arc<Volume>,
     /// How segments grow on its file system.
-    pub growth: Growth,
+    pub growth: FileGrowth,
     /// The sizes of each of its journals.
-    pub journal_sizes: ringlog_storage::journal::Sizes,
+    pub journal_sizes: ringlog_storage::journal::JournalSizes,
     /// The free space of its volume.
     pub space: Arc<DiskSpace>,
     /// Removes the directories of deleted partitions.
     pub deleted: Arc<DeletedDirs>,
     /// What changes while the broker runs.
-    pub condition: Condition,
+    pub condition: DiskCondition,
     /// Keeps other processes out.
-    pub lock: Arc<Lock>,
+    pub lock: Arc<FileLock>,
 }
 
 /// How well a directory's disk works.
 #[derive(Debug, Default)]
-pub struct Condition {
+pub struct DiskCondition {
     /// The disk's queue.
     pub load: Arc<VolumeLoad>,
     is_down: AtomicBool,
@@ -74,7 +74,7 @@ pub struct Condition {
     /// How many shards have gone on with the metadata, although they could not yet create or remove
     /// a log here. A new log could get the name of one that is still to be removed.
     lagging_shards: AtomicUsize,
-    /// Each clone is a [`Visit`].
+    /// Each clone is a [`CrossDiskPermit`].
     visits: Arc<()>,
 }
 
@@ -83,7 +83,7 @@ pub struct Condition {
 const VISITS_MAX: usize = 4;
 
 /// The permission for a helper thread of one directory to work in another one.
-pub struct Visit {
+pub struct CrossDiskPermit {
     _count: Arc<()>,
 }
 
@@ -138,8 +138,8 @@ impl LogDir {
     }
 
     /// Admits a helper thread of another directory, unless there are too many already.
-    pub fn visit(&self) -> Option<Visit> {
-        let visit = Visit { _count: Arc::clone(&self.condition.visits) };
+    pub fn visit(&self) -> Option<CrossDiskPermit> {
+        let visit = CrossDiskPermit { _count: Arc::clone(&self.condition.visits) };
         (Arc::strong_count(&self.condition.visits) <= 1 + VISITS_MAX).then_some(visit)
     }
 
@@ -165,7 +165,7 @@ pub struct LogDirs {
     /// These stay absent until a restart.
     pub absent: Vec<AbsentDir>,
     /// Enforces `replica.alter.log.dirs.io.max.bytes.per.second`.
-    pub move_throttle: Throttle,
+    pub move_throttle: ReplicationThrottle,
     assignments: Mutex<DirAssignments>,
 }
 
@@ -175,7 +175,7 @@ impl LogDirs {
         LogDirs {
             open,
             absent,
-            move_throttle: Throttle::default(),
+            move_throttle: ReplicationThrottle::default(),
             assignments: Mutex::new(assignments),
         }
     }
@@ -209,7 +209,7 @@ impl LogDirs {
         let usable: Vec<_> = usable.map(|(at, dir)| (drawbacks(dir), at)).collect();
         let fewest = usable.iter().min()?.0;
         let candidate =
-            |dir: DirIndex| Candidate { dir, room_bytes: self.open[dir].room(FREE_SHARE_MIN) };
+            |dir: DirIndex| CandidateDir { dir, room_bytes: self.open[dir].room(FREE_SHARE_MIN) };
         let best: Vec<_> =
             usable.iter().filter(|it| it.0 == fewest).map(|it| candidate(it.1)).collect();
         let topic = sources.image.topic(topic_partition.topic).map_or("", |it| &it.name);

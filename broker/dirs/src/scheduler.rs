@@ -1,13 +1,13 @@
 //! The disk scheduler. [`VolumeLoad`], which all shards share, keeps the disk's queue short; each
-//! shard's [`Scheduler`] decides which request goes next. Both are pure: time is an argument.
+//! shard's [`IoScheduler`] decides which request goes next. Both are pure: time is an argument.
 //!
-//! Requests wait in order within their [`Class`]. As in Seastar's fair queue, a class is charged
+//! Requests wait in order within their [`IoClass`]. As in Seastar's fair queue, a class is charged
 //! its bytes divided by its share, and the ready class with the lowest charge goes first. Ordering
 //! alone does not protect a commit that arrives behind a large read. So a class that has exceeded
 //! its share pauses after each request that overlapped a more urgent request.
 //!
 //! Invariant: no request waits for ever. It is released by a completion on its own shard, or at
-//! [`Scheduler::deadline`].
+//! [`IoScheduler::deadline`].
 
 mod meter;
 mod volume;
@@ -22,7 +22,7 @@ use ringlog_ids::DirIndex;
 
 use self::meter::WriteMeter;
 pub use self::volume::VolumeLoad;
-use self::volume::{Claim, PORTION_BYTES_MAX};
+use self::volume::{BandwidthClaim, PORTION_BYTES_MAX};
 
 /// The most commits that previously idle logs may have in flight. This is half of a SATA queue,
 /// which leaves room for busy logs and reads. Other logs accumulate records meanwhile, so their
@@ -56,7 +56,7 @@ const CREDIT_BYTES_MAX: u64 = 2 << 20;
 
 /// What a request is for, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Class {
+pub enum IoClass {
     /// A write that producers wait for.
     Commit,
     /// A write of records that a journal has.
@@ -71,39 +71,39 @@ pub enum Class {
     Background,
 }
 
-const CLASSES: [Class; 6] =
-    [Class::Commit, Class::Behind, Class::CatchUp, Class::Load, Class::Read, Class::Background];
+const CLASSES: [IoClass; 6] =
+    [IoClass::Commit, IoClass::Behind, IoClass::CatchUp, IoClass::Load, IoClass::Read, IoClass::Background];
 
-impl Class {
+impl IoClass {
     /// The class's weight, in bytes relative to the others.
     fn share(self) -> u64 {
         match self {
             // Whole consumer groups wait for a coordinator to load.
-            Class::Load => 32,
+            IoClass::Load => 32,
             // Twice the share of writes lets readers catch up. They yield if the volume is full.
-            Class::Read | Class::CatchUp => 8,
-            Class::Commit | Class::Behind => 4,
-            Class::Background => 1,
+            IoClass::Read | IoClass::CatchUp => 8,
+            IoClass::Commit | IoClass::Behind => 4,
+            IoClass::Background => 1,
         }
     }
 
     /// Whether the class waits in the volume's queue.
     fn is_bulk(self) -> bool {
-        !matches!(self, Class::Commit | Class::Background)
+        !matches!(self, IoClass::Commit | IoClass::Background)
     }
 
     /// Whether the class uses what the producers leave of the volume.
     fn yields(self) -> bool {
-        matches!(self, Class::CatchUp | Class::Read)
+        matches!(self, IoClass::CatchUp | IoClass::Read)
     }
 }
 
-/// A request in flight, from [`Scheduler::begin`] to [`Scheduler::end`].
+/// A request in flight, from [`IoScheduler::begin`] to [`IoScheduler::end`].
 #[derive(Clone, Copy, Debug)]
-pub struct Ticket {
+pub struct IoTicket {
     /// The log directory whose scheduler has issued the ticket.
     pub dir: DirIndex,
-    class: Class,
+    class: IoClass,
     units: usize,
     /// What the request has claimed in the volume's queue.
     claimed_bytes: u64,
@@ -114,14 +114,14 @@ pub struct Ticket {
 /// A claim that the volume has not admitted yet.
 #[derive(Clone, Copy)]
 struct PendingClaim {
-    claim: Claim,
+    claim: BandwidthClaim,
     /// The volume's released bytes at the last look, and when they were first seen.
     released: u64,
     moved_at: Instant,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Account {
+struct IoClassAccount {
     /// Bytes moved, divided by the share.
     charge: u64,
     /// The capacity units that the class's requests in flight use.
@@ -132,12 +132,12 @@ struct Account {
 }
 
 /// One shard's queue for one log directory. It is bounded by the logs and the clients' requests.
-pub struct Scheduler<T> {
+pub struct IoScheduler<T> {
     dir: DirIndex,
     /// For each class: the requests by the start of their wait, and by their number.
     waiting: [BTreeMap<(Instant, u64), T>; CLASSES.len()],
     pushed: u64,
-    accounts: [Account; CLASSES.len()],
+    accounts: [IoClassAccount; CLASSES.len()],
     written_at: Option<Instant>,
     volume: Arc<VolumeLoad>,
     /// When the last two turns began, the newer one first.
@@ -163,10 +163,10 @@ fn recount(count: &AtomicUsize, had: bool, has: bool) {
     }
 }
 
-impl<T> Scheduler<T> {
+impl<T> IoScheduler<T> {
     /// An empty queue for the log directory `dir`, which lies on `volume`.
-    pub fn new(dir: DirIndex, volume: Arc<VolumeLoad>) -> Scheduler<T> {
-        Scheduler {
+    pub fn new(dir: DirIndex, volume: Arc<VolumeLoad>) -> IoScheduler<T> {
+        IoScheduler {
             dir,
             waiting: Default::default(),
             accounts: Default::default(),
@@ -184,16 +184,16 @@ impl<T> Scheduler<T> {
     }
 
     /// Whether a commit or a consumer's read may start without being queued.
-    pub fn is_free(&mut self, now: Instant, class: Class) -> bool {
-        let is_empty = |class: Class| self.waiting[class as usize].is_empty();
-        let is_first = is_empty(class) && (class != Class::Read || is_empty(Class::Load));
+    pub fn is_free(&mut self, now: Instant, class: IoClass) -> bool {
+        let is_empty = |class: IoClass| self.waiting[class as usize].is_empty();
+        let is_first = is_empty(class) && (class != IoClass::Read || is_empty(IoClass::Load));
         is_first
             && self.ready_at(now, class, now).is_some_and(|at| at <= now)
             && (!class.is_bulk() || self.acquire(now, true))
     }
 
     /// Queues a request that has waited `since` then.
-    pub fn push(&mut self, since: Instant, class: Class, request: T) {
+    pub fn push(&mut self, since: Instant, class: IoClass, request: T) {
         self.pushed += 1;
         self.waiting[class as usize].insert((since, self.pushed), request);
     }
@@ -206,8 +206,8 @@ impl<T> Scheduler<T> {
         }
         let ready = CLASSES.map(|it| self.next_at(now, it).filter(|at| *at <= now).map(|_| it));
         let ready = ready.into_iter().flatten();
-        let wants_volume = ready.clone().any(Class::is_bulk);
-        let may_read = ready.clone().any(|class| matches!(class, Class::Load | Class::Read));
+        let wants_volume = ready.clone().any(IoClass::is_bulk);
+        let may_read = ready.clone().any(|class| matches!(class, IoClass::Load | IoClass::Read));
         let has_volume = wants_volume && self.acquire(now, may_read);
         let ready = ready.filter(|class| has_volume || !class.is_bulk());
         if let Some(class) = ready.min_by_key(|class| self.accounts[*class as usize].charge) {
@@ -217,10 +217,10 @@ impl<T> Scheduler<T> {
             self.release_unused_claim();
         }
         let [has_commits, has_behind] =
-            [Class::Commit, Class::Behind].map(|class| !self.waiting[class as usize].is_empty());
+            [IoClass::Commit, IoClass::Behind].map(|class| !self.waiting[class as usize].is_empty());
         recount(&self.volume.waiting_writers, self.is_waiting_writer, has_behind);
         self.is_waiting_writer = has_behind;
-        let is_busy = has_behind || self.accounts[Class::Behind as usize].in_flight > 0;
+        let is_busy = has_behind || self.accounts[IoClass::Behind as usize].in_flight > 0;
         self.meter.update(now, is_busy, has_commits || has_behind);
         None
     }
@@ -251,7 +251,7 @@ impl<T> Scheduler<T> {
         }
         let volume = &self.volume;
         let released = volume.released();
-        let age = self.waiting[Class::Behind as usize].keys().next().map(|(since, _)| now - *since);
+        let age = self.waiting[IoClass::Behind as usize].keys().next().map(|(since, _)| now - *since);
         let pending = self.pending.get_or_insert_with(|| PendingClaim {
             claim: if may_read {
                 volume.claim(PORTION_BYTES_MAX)
@@ -273,10 +273,10 @@ impl<T> Scheduler<T> {
         self.pending.is_none()
     }
 
-    /// When to call [`Scheduler::pop`] again even if nothing completes.
+    /// When to call [`IoScheduler::pop`] again even if nothing completes.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let classes = CLASSES.into_iter().filter(|it| !it.is_bulk() || self.pending.is_none());
-        let is_in_flight = |it: Class| it.is_bulk() && self.accounts[it as usize].in_flight > 0;
+        let is_in_flight = |it: IoClass| it.is_bulk() && self.accounts[it as usize].in_flight > 0;
         let poll = (self.has_claim() || CLASSES.into_iter().any(is_in_flight))
             .then(|| self.next_poll(now));
         classes.filter_map(|class| self.next_at(now, class)).chain(poll).min()
@@ -303,26 +303,26 @@ impl<T> Scheduler<T> {
         self.meter.is_saturated && !was_known
     }
 
-    fn next_at(&self, now: Instant, class: Class) -> Option<Instant> {
+    fn next_at(&self, now: Instant, class: IoClass) -> Option<Instant> {
         let (since, _) = self.waiting[class as usize].keys().next()?;
         self.ready_at(now, class, *since)
     }
 
     /// When a request that arrived at `since` may start; `None` if only after a completion.
-    fn ready_at(&self, now: Instant, class: Class, since: Instant) -> Option<Instant> {
-        let in_flight = |class: Class| self.accounts[class as usize].in_flight;
+    fn ready_at(&self, now: Instant, class: IoClass, since: Instant) -> Option<Instant> {
+        let in_flight = |class: IoClass| self.accounts[class as usize].in_flight;
         let has_room = match class {
-            Class::Commit => in_flight(class) < COMMITS_MAX,
-            Class::Behind | Class::CatchUp => true,
-            Class::Load | Class::Read => {
-                in_flight(Class::Load) + in_flight(Class::Read) < READING_BYTES_MAX
+            IoClass::Commit => in_flight(class) < COMMITS_MAX,
+            IoClass::Behind | IoClass::CatchUp => true,
+            IoClass::Load | IoClass::Read => {
+                in_flight(IoClass::Load) + in_flight(IoClass::Read) < READING_BYTES_MAX
                     || !self.is_writing(now)
             }
             // The background thread may be starved of CPU, so its jobs use no capacity that other
             // classes wait for.
-            Class::Background => in_flight(class) == 0,
+            IoClass::Background => in_flight(class) == 0,
         };
-        let Account { begun_at, paused_until, .. } = self.accounts[class as usize];
+        let IoClassAccount { begun_at, paused_until, .. } = self.accounts[class as usize];
         // However many requests wait, only one in each `WAIT_MAX` stops yielding.
         let yields = class.yields()
             && self.volume.must_yield()
@@ -348,7 +348,7 @@ impl<T> Scheduler<T> {
 
     /// Records that a request starts and uses `units` of its class's capacity. A commit that has
     /// skipped the queue uses 0, other commits and background jobs 1, and the rest their bytes.
-    pub fn begin(&mut self, now: Instant, class: Class, units: usize) -> Ticket {
+    pub fn begin(&mut self, now: Instant, class: IoClass, units: usize) -> IoTicket {
         self.accounts[class as usize].in_flight += units;
         self.accounts[class as usize].begun_at = Some(now);
         let was_unqueued = class.is_bulk() && self.volume.is_unqueued();
@@ -361,11 +361,11 @@ impl<T> Scheduler<T> {
             self.claimed_bytes += claimed_bytes;
             self.volume.share_out(claimed_bytes, class.yields());
         }
-        Ticket { dir: self.dir, class, units, claimed_bytes, was_unqueued, begun_at: now }
+        IoTicket { dir: self.dir, class, units, claimed_bytes, was_unqueued, begun_at: now }
     }
 
     /// A request has ended after it has moved `bytes`.
-    pub fn end(&mut self, now: Instant, ticket: Ticket, bytes: u64) {
+    pub fn end(&mut self, now: Instant, ticket: IoTicket, bytes: u64) {
         let class = ticket.class;
         let took = now - ticket.begun_at;
         let volume = &self.volume;
@@ -379,24 +379,24 @@ impl<T> Scheduler<T> {
             self.claimed_bytes -= ticket.claimed_bytes;
             self.has_probed = false;
         }
-        if matches!(class, Class::Commit | Class::Behind) {
-            self.meter.written(bytes, took, class == Class::Behind);
+        if matches!(class, IoClass::Commit | IoClass::Behind) {
+            self.meter.written(bytes, took, class == IoClass::Behind);
         }
         let mut own = self.accounts[class as usize];
         own.in_flight -= ticket.units;
         own.ended_at = Some(now);
         own.charge += (bytes / class.share()).min(CREDIT_BYTES_MAX);
-        let yields_to = |other: Class| {
+        let yields_to = |other: IoClass| {
             let other = &self.accounts[other as usize];
             let has_overlapped = other.in_flight > 0 || other.ended_at > Some(ticket.begun_at);
             has_overlapped && other.charge < own.charge
         };
         let delay = match class {
-            Class::Background if yields_to(Class::Load) || yields_to(Class::Read) => took,
-            Class::Read | Class::Background if yields_to(Class::Commit) => {
+            IoClass::Background if yields_to(IoClass::Load) || yields_to(IoClass::Read) => took,
+            IoClass::Read | IoClass::Background if yields_to(IoClass::Commit) => {
                 took.min(volume.latency(now))
             }
-            Class::Background if yields_to(Class::Behind) => took,
+            IoClass::Background if yields_to(IoClass::Behind) => took,
             _ => Duration::ZERO,
         };
         own.paused_until = own.paused_until.max(Some(now + (delay * PAUSE_FACTOR).min(PAUSE_MAX)));
@@ -404,7 +404,7 @@ impl<T> Scheduler<T> {
         for other in &mut self.accounts {
             other.charge = other.charge.max(own.charge.saturating_sub(CREDIT_BYTES_MAX));
         }
-        if class == Class::Commit {
+        if class == IoClass::Commit {
             volume.observe(now, took);
         }
     }

@@ -16,8 +16,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use ringlog_metrics::snapshot::SpaceMetrics;
 use ringlog_partition::datadir::{RESERVE, SPARE};
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::space::Usage;
-use ringlog_shard::fs::{DataDir, OpenMode, Space};
+use ringlog_partition::space::VolumeUsage;
+use ringlog_shard::fs::{DataDir, OpenMode, VolumeSpace};
 
 /// Bytes that a shard charges ahead, so that small batches do not touch the shared counter.
 const CREDIT_BYTES: u64 = 64 << 10;
@@ -46,7 +46,7 @@ impl DiskSpace {
     /// A volume that admits nothing until it is measured; blocks.
     pub fn new(data: DataDir) -> DiskSpace {
         // A start places replicas by these figures before the first measurement.
-        let space = data.space().unwrap_or(Space { total: 0, usable: 0 });
+        let space = data.space().unwrap_or(VolumeSpace { total: 0, usable: 0 });
         DiskSpace {
             data,
             charged: AtomicU64::new(0),
@@ -101,7 +101,7 @@ impl DiskSpace {
             let _ = self.data.open_buffered(SPARE, OpenMode::Create);
         }
         let settled = self.settled.load(Acquire);
-        let unlimited = Usage { total: 0, free: i64::MAX as u64, reserved: 0 };
+        let unlimited = VolumeUsage { total: 0, free: i64::MAX as u64, reserved: 0 };
         let usage = self.usage().unwrap_or(unlimited);
         self.free.store(usage.free, Relaxed);
         self.total.store(usage.total, Relaxed);
@@ -145,10 +145,10 @@ impl DiskSpace {
         }
     }
 
-    fn usage(&self) -> Option<Usage> {
+    fn usage(&self) -> Option<VolumeUsage> {
         let space = self.data.space().ok().filter(|space| space.total > 0)?;
         let reserved = self.data.size(RESERVE).unwrap_or(0);
-        Some(Usage { total: space.total, free: space.usable, reserved })
+        Some(VolumeUsage { total: space.total, free: space.usable, reserved })
     }
 
     fn resize_reserve(&self, bytes: u64) -> io::Result<()> {

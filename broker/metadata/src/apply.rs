@@ -16,7 +16,7 @@ use crate::config_value::trim;
 use crate::delta::ChangedKeys;
 use crate::fold::FoldError;
 use crate::image::{
-    BrokerImage, ControllerImage, DIRECTORY_MIGRATING, Endpoint, FeatureRange, Image,
+    BrokerImage, ControllerImage, DIRECTORY_MIGRATING, Endpoint, FeatureRange, MetadataImage,
     PartitionImage, RESOURCE_GROUP, RESOURCE_TOPIC, TopicImage,
 };
 use crate::{features, names};
@@ -24,7 +24,7 @@ use crate::{features, names};
 /// The leader id in a PartitionChange record that leaves the leader and its epoch unchanged.
 const LEADER_UNCHANGED: i32 = -2;
 
-impl Image {
+impl MetadataImage {
     /// Applies one record other than a transaction marker, and adds what it wrote to `changed`.
     pub(crate) fn apply(
         &mut self,

@@ -17,7 +17,7 @@ pub const BATCH_RECORDS_MAX: usize = 10_000;
 
 /// The offset, epoch and timestamp of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct BatchStamp {
     /// The first record's offset.
     pub base_offset: i64,
     /// The raft epoch.
@@ -46,12 +46,12 @@ pub fn version_of(record: &MetadataRecord, metadata_version: i16) -> i16 {
 }
 
 /// One batch of metadata records, at the metadata version of a new cluster.
-pub fn data_batch(stamp: Stamp, records: &[MetadataRecord]) -> Vec<u8> {
+pub fn data_batch(stamp: BatchStamp, records: &[MetadataRecord]) -> Vec<u8> {
     data_batch_at(METADATA_VERSION_LEVEL, stamp, records)
 }
 
 /// One batch of metadata records, at the given metadata version.
-pub fn data_batch_at(metadata_version: i16, stamp: Stamp, records: &[MetadataRecord]) -> Vec<u8> {
+pub fn data_batch_at(metadata_version: i16, stamp: BatchStamp, records: &[MetadataRecord]) -> Vec<u8> {
     let mut batch = builder(stamp, false);
     let mut value = Vec::new();
     for record in records {
@@ -70,7 +70,7 @@ pub fn data_batch_at(metadata_version: i16, stamp: Stamp, records: &[MetadataRec
 }
 
 /// One batch of control records.
-pub fn control_batch(stamp: Stamp, records: &[ControlRecord]) -> Vec<u8> {
+pub fn control_batch(stamp: BatchStamp, records: &[ControlRecord]) -> Vec<u8> {
     let mut batch = builder(stamp, true);
     let mut value = Vec::new();
     for record in records {
@@ -81,7 +81,7 @@ pub fn control_batch(stamp: Stamp, records: &[ControlRecord]) -> Vec<u8> {
     finish(batch)
 }
 
-fn builder(stamp: Stamp, control: bool) -> BatchBuilder {
+fn builder(stamp: BatchStamp, control: bool) -> BatchBuilder {
     assert!(stamp.base_offset >= 0, "a batch has a place");
     BatchBuilder::new(BatchOptions {
         base_offset: stamp.base_offset,

@@ -19,7 +19,7 @@ pub const KRAFT_VERSION_MAX: i16 = 1;
 
 /// The identity of this node and of its current process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
+pub struct NodeIdentity {
     /// `node.id`.
     pub id: i32,
     /// The data directory's id, from `meta.properties`.
@@ -32,7 +32,7 @@ pub struct Node {
     pub controller_endpoint: Endpoint,
 }
 
-impl Node {
+impl NodeIdentity {
     /// This node as a voter.
     pub fn as_voter(&self) -> Voter {
         let Endpoint { name, host, port, .. } = &self.controller_endpoint;

@@ -10,14 +10,14 @@
 use std::collections::BTreeMap;
 
 use crate::config_value::{
-    CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
+    CODECS, DURABILITIES, INT_MAX, ConfigType, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
     VALIDATIONS, check_size, check_value, retired, trim,
 };
 use crate::{InvalidSetting, unused_config};
 
 /// When a setting can be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum ConfigUpdateMode {
     /// At the start only.
     Static,
     /// While the broker runs: for one broker or for all.
@@ -30,11 +30,11 @@ pub struct BrokerSetting {
     /// Kafka's name.
     pub name: &'static str,
     /// Its type and valid values.
-    pub kind: Kind,
+    pub kind: ConfigType,
     /// Its default, if it has one.
     pub default: Option<&'static str>,
     /// When it can be changed.
-    pub mode: Mode,
+    pub mode: ConfigUpdateMode,
 }
 
 /// The longest name that an unknown setting may have, in bytes.
@@ -59,13 +59,13 @@ macro_rules! settings {
                 [0] => None,
                 _ => Some($default),
             },
-            mode: Mode::$mode,
+            mode: ConfigUpdateMode::$mode,
         }),*]
     };
 }
 pub(crate) use settings;
 
-use Kind::*;
+use ConfigType::*;
 
 /// The limit on new connections per second. A listener can have its own (KIP-612).
 pub const CREATION_RATE: &str = "max.connection.creation.rate";
@@ -305,7 +305,7 @@ pub fn find(name: &str) -> Option<&'static BrokerSetting> {
 }
 
 /// The type of a setting, used or unused; `None` for names that are not Kafka's.
-pub fn kind_of(name: &str) -> Option<Kind> {
+pub fn kind_of(name: &str) -> Option<ConfigType> {
     let name = without_listener(name).unwrap_or(name);
     find(name).map(|setting| setting.kind).or_else(|| unused_config::dynamic(name))
 }
@@ -324,7 +324,7 @@ pub fn synonyms_of(name: &str) -> Vec<&str> {
 /// True for settings that the broker reads at its start only.
 pub fn is_static(name: &str) -> bool {
     match find(name) {
-        Some(setting) => setting.mode == Mode::Static,
+        Some(setting) => setting.mode == ConfigUpdateMode::Static,
         None => unused_config::is_static(name),
     }
 }

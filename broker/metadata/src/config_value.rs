@@ -33,7 +33,7 @@ pub const MEMORY_IS_RETIRED: &str =
 
 /// The type and valid values of a setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Kind {
+pub enum ConfigType {
     /// A 32-bit integer between these inclusive bounds.
     Int(i32, i32),
     /// A 64-bit integer between these inclusive bounds.
@@ -83,45 +83,45 @@ pub fn retired(name: &str, value: &str) -> Option<&'static str> {
 }
 
 /// Validates a value of the setting `name`. The error is a message for the user.
-pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), InvalidSetting> {
+pub fn check_value(name: &str, kind: ConfigType, value: &str) -> Result<(), InvalidSetting> {
     let refuse = |value: &str, why: &str| Err(InvalidSetting::value(name, value, why));
     let trimmed = trim(value);
     if let Some(advice) = retired(name, value) {
         return refuse(trimmed, advice);
     }
     match kind {
-        Kind::Int(low, high) => match trimmed.parse::<i32>() {
+        ConfigType::Int(low, high) => match trimmed.parse::<i32>() {
             Err(_) => refuse(value, "Not a number of type INT"),
             Ok(number) => check_bounds(name, number.into(), low.into(), high.into()),
         },
-        Kind::Long(low, high) => match trimmed.parse::<i64>() {
+        ConfigType::Long(low, high) => match trimmed.parse::<i64>() {
             Err(_) => refuse(value, "Not a number of type LONG"),
             Ok(number) => check_bounds(name, number, low, high),
         },
-        Kind::GzipLevel => match trimmed.parse::<i32>() {
+        ConfigType::GzipLevel => match trimmed.parse::<i32>() {
             Err(_) => refuse(value, "Not a number of type INT"),
             Ok(-1 | 1..=9) => Ok(()),
             Ok(level) => refuse(&level.to_string(), "Value must be between 1 and 9 or equal to -1"),
         },
-        Kind::Ratio => check_ratio(name, trimmed),
-        Kind::Double => match parse_double(trimmed) {
+        ConfigType::Ratio => check_ratio(name, trimmed),
+        ConfigType::Double => match parse_double(trimmed) {
             None => refuse(value, "Not a number of type DOUBLE"),
             Some(_) => Ok(()),
         },
-        Kind::Short if trimmed.parse::<i16>().is_ok() => Ok(()),
-        Kind::Short => refuse(value, "Not a number of type SHORT"),
-        Kind::AddressLimits => {
+        ConfigType::Short if trimmed.parse::<i16>().is_ok() => Ok(()),
+        ConfigType::Short => refuse(value, "Not a number of type SHORT"),
+        ConfigType::AddressLimits => {
             parse_overrides(value).map(drop).map_err(|why| InvalidSetting::value(name, value, why))
         }
-        Kind::Text | Kind::List | Kind::Class | Kind::Password => Ok(()),
-        Kind::Boolean if is_true(value) || trimmed.eq_ignore_ascii_case("false") => Ok(()),
-        Kind::Boolean => refuse(value, "Expected value to be either true or false"),
-        Kind::Word(words) if words.contains(&trimmed) => Ok(()),
-        Kind::Word(words) => {
+        ConfigType::Text | ConfigType::List | ConfigType::Class | ConfigType::Password => Ok(()),
+        ConfigType::Boolean if is_true(value) || trimmed.eq_ignore_ascii_case("false") => Ok(()),
+        ConfigType::Boolean => refuse(value, "Expected value to be either true or false"),
+        ConfigType::Word(words) if words.contains(&trimmed) => Ok(()),
+        ConfigType::Word(words) => {
             refuse(trimmed, &format!("String must be one of: {}", words.join(", ")))
         }
-        Kind::Words(words) => check_words(name, words, trimmed),
-        Kind::ThrottledReplicas => check_throttled_replicas(trimmed).or_else(|parts| {
+        ConfigType::Words(words) => check_words(name, words, trimmed),
+        ConfigType::ThrottledReplicas => check_throttled_replicas(trimmed).or_else(|parts| {
             let form = "the literal '*' or a list of replicas in the following format: \
                         [partitionId]:[brokerId],[partitionId]:[brokerId],...";
             refuse(&format!("[{}]", parts.join(", ")), &format!("{name} must be {form}"))
@@ -240,19 +240,19 @@ fn java_double(number: f64) -> String {
     format!("{digits}{point}E{exponent}")
 }
 
-impl Kind {
+impl ConfigType {
     /// The number that represents this type in a DescribeConfigs response.
     pub fn config_type(self) -> i8 {
         match self {
-            Kind::Boolean => 1,
-            Kind::Word(_) | Kind::Text | Kind::AddressLimits => 2,
-            Kind::Int(..) | Kind::GzipLevel => 3,
-            Kind::Short => 4,
-            Kind::Long(..) => 5,
-            Kind::Ratio | Kind::Double => 6,
-            Kind::Words(_) | Kind::ThrottledReplicas | Kind::List => 7,
-            Kind::Class => 8,
-            Kind::Password => 9,
+            ConfigType::Boolean => 1,
+            ConfigType::Word(_) | ConfigType::Text | ConfigType::AddressLimits => 2,
+            ConfigType::Int(..) | ConfigType::GzipLevel => 3,
+            ConfigType::Short => 4,
+            ConfigType::Long(..) => 5,
+            ConfigType::Ratio | ConfigType::Double => 6,
+            ConfigType::Words(_) | ConfigType::ThrottledReplicas | ConfigType::List => 7,
+            ConfigType::Class => 8,
+            ConfigType::Password => 9,
         }
     }
 
@@ -266,15 +266,15 @@ impl Kind {
         let trimmed = trim(value);
         let number = |parsed: Option<String>| parsed.unwrap_or_else(|| trimmed.to_string());
         match self {
-            Kind::Int(..) | Kind::Long(..) | Kind::Short | Kind::GzipLevel => {
+            ConfigType::Int(..) | ConfigType::Long(..) | ConfigType::Short | ConfigType::GzipLevel => {
                 number(trimmed.parse::<i64>().ok().map(|number| number.to_string()))
             }
-            Kind::Ratio | Kind::Double => number(parse_double(trimmed).map(java_double)),
-            Kind::Boolean => trimmed.to_ascii_lowercase(),
-            Kind::Word(_) | Kind::Text | Kind::Class | Kind::Password | Kind::AddressLimits => {
+            ConfigType::Ratio | ConfigType::Double => number(parse_double(trimmed).map(java_double)),
+            ConfigType::Boolean => trimmed.to_ascii_lowercase(),
+            ConfigType::Word(_) | ConfigType::Text | ConfigType::Class | ConfigType::Password | ConfigType::AddressLimits => {
                 trimmed.to_string()
             }
-            Kind::Words(_) | Kind::ThrottledReplicas | Kind::List => {
+            ConfigType::Words(_) | ConfigType::ThrottledReplicas | ConfigType::List => {
                 let mut seen = HashSet::new();
                 let words = trimmed.split(',').map(trim).filter(|word| seen.insert(*word));
                 words.collect::<Vec<_>>().join(",")
@@ -302,7 +302,7 @@ mod tests {
             ("5\u{85}", "5\u{85}"),
         ] {
             assert_eq!(trim(value), trimmed, "{value:?}");
-            let is_number = check_value("x", Kind::Long(0, LONG_MAX), value).is_ok();
+            let is_number = check_value("x", ConfigType::Long(0, LONG_MAX), value).is_ok();
             assert_eq!(is_number, trimmed == "5", "{value:?}");
         }
     }
@@ -328,7 +328,7 @@ mod tests {
             ("", None),
         ] {
             assert_eq!(parse_double(value).map(java_double).as_deref(), shown, "{value}");
-            assert_eq!(check_value("x", Kind::Double, value).is_ok(), shown.is_some(), "{value}");
+            assert_eq!(check_value("x", ConfigType::Double, value).is_ok(), shown.is_some(), "{value}");
         }
     }
 }

@@ -16,11 +16,11 @@ const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
 /// Where the dead letters of one share partition go.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Route {
+pub enum DeadLetterRoute {
     /// The group has no dead-letter topic.
     None,
     /// They go to this partition.
-    To(Mailbox),
+    To(DeadLetterPartition),
     /// The broker has to create this topic first.
     Create(CreatableTopic),
     /// They cannot be written until an operator has removed this obstacle.
@@ -29,7 +29,7 @@ pub enum Route {
 
 /// A partition of a dead-letter topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mailbox {
+pub struct DeadLetterPartition {
     /// The topic's name.
     pub name: String,
     /// The partition.
@@ -41,15 +41,15 @@ pub struct Mailbox {
 }
 
 /// The route for the records of the partition with this index, in any of the group's topics.
-pub fn route(sources: ConfigSources<'_>, group_id: &str, index: i32) -> Route {
+pub fn route(sources: ConfigSources<'_>, group_id: &str, index: i32) -> DeadLetterRoute {
     let Some((name, wants_copies)) = group_config::dead_letter_topic(sources, group_id) else {
-        return Route::None;
+        return DeadLetterRoute::None;
     };
     let of_broker = |setting: &str| {
         let value = sources.broker_value(setting);
         trim(value.or_else(|| broker_config::find(setting)?.default).unwrap_or_default())
     };
-    let blocked = |why: &str| Route::Blocked(format!("the topic {name} {why}"));
+    let blocked = |why: &str| DeadLetterRoute::Blocked(format!("the topic {name} {why}"));
     if name.starts_with("__") {
         return blocked("has a name that is reserved for internal topics");
     } else if !name.starts_with(of_broker(PREFIX)) {
@@ -57,7 +57,7 @@ pub fn route(sources: ConfigSources<'_>, group_id: &str, index: i32) -> Route {
     }
     let Some(topic) = sources.image.topic_named(name) else {
         return if is_true(of_broker(AUTO_CREATE)) {
-            Route::Create(new_topic(name))
+            DeadLetterRoute::Create(new_topic(name))
         } else {
             blocked(&format!("does not exist: create it with {ENABLE}=true"))
         };
@@ -66,7 +66,7 @@ pub fn route(sources: ConfigSources<'_>, group_id: &str, index: i32) -> Route {
         return blocked(&format!("lacks the setting {ENABLE}=true"));
     }
     let index = index % topic.partitions.len().max(1) as i32;
-    Route::To(Mailbox {
+    DeadLetterRoute::To(DeadLetterPartition {
         name: name.into(),
         topic_partition: TopicPartition { topic: topic.id, index },
         batch_bytes_max: TopicRules::of(sources, name).message_bytes_max,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 
 use crate::broker_config;
-use crate::image::{Image, RESOURCE_BROKER, RESOURCE_TOPIC, TopicImage};
+use crate::image::{MetadataImage, RESOURCE_BROKER, RESOURCE_TOPIC, TopicImage};
 
 /// The keys that a run of records wrote to.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -22,18 +22,18 @@ pub(crate) struct ChangedKeys {
 
 /// A step from one image to a later one.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Delta {
+pub struct MetadataDelta {
     /// The image before the change.
-    pub old: Arc<Image>,
+    pub old: Arc<MetadataImage>,
     /// The image after the change.
-    pub new: Arc<Image>,
+    pub new: Arc<MetadataImage>,
     pub(crate) keys: ChangedKeys,
 }
 
-impl Delta {
+impl MetadataDelta {
     /// The delta between any two images, such as the first one and an empty one, or the current one
     /// and a snapshot's. It lists everything in both, so it costs their full size.
-    pub fn between(old: Arc<Image>, new: Arc<Image>) -> Delta {
+    pub fn between(old: Arc<MetadataImage>, new: Arc<MetadataImage>) -> MetadataDelta {
         let mut keys = ChangedKeys::default();
         for image in [&old, &new] {
             keys.configs.extend(image.configs.keys().cloned());
@@ -41,7 +41,7 @@ impl Delta {
                 keys.topics.insert(*id, topic.partitions.keys().copied().collect());
             }
         }
-        Delta { old, new, keys }
+        MetadataDelta { old, new, keys }
     }
 
     /// The deleted topics, as they were in the old image.
@@ -58,7 +58,7 @@ impl Delta {
     /// Whether a reassignment takes a replica from broker `node_id`.
     pub fn removes_replica_from(&self, node_id: i32) -> bool {
         self.changed_topics().any(|(topic, indexes)| {
-            let has = |image: &Image, index| {
+            let has = |image: &MetadataImage, index| {
                 image.partition(topic.id, index).is_some_and(|it| it.replicas.contains(&node_id))
             };
             indexes.iter().any(|index| has(&self.old, *index) && !has(&self.new, *index))
@@ -94,7 +94,7 @@ impl Delta {
         let node = node_id.to_string();
         let mut topics = BTreeSet::new();
         for (kind, name) in &self.keys.configs {
-            let known = |image: &Image| {
+            let known = |image: &MetadataImage| {
                 image
                     .configs_of(*kind, name)
                     .map(|all| broker_config::known(all))
@@ -113,7 +113,7 @@ impl Delta {
 
     /// Extends this delta with the next delta. Anything that was created and deleted again in
     /// between is dropped, so the result never has more keys than its two images.
-    pub(crate) fn merge(&mut self, next: Delta) {
+    pub(crate) fn merge(&mut self, next: MetadataDelta) {
         assert!(self.new.applied == next.old.applied, "deltas are merged in order");
         self.new = next.new;
         let images = [&self.old, &self.new];
@@ -135,13 +135,13 @@ impl Delta {
 
     /// If this delta deletes a topic and creates another with the same name, splits the deletion
     /// off into a delta that must be applied first. The intermediate image keeps the old position.
-    pub(crate) fn split_off_replaced_topics(&mut self) -> Option<Delta> {
+    pub(crate) fn split_off_replaced_topics(&mut self) -> Option<MetadataDelta> {
         let is_replaced = |topic: &&Arc<TopicImage>| self.new.topic_ids.contains_key(&topic.name);
         let replaced: Vec<_> = self.deleted_topics().filter(is_replaced).collect();
         if replaced.is_empty() {
             return None;
         }
-        let mut image = Image::clone(&self.old);
+        let mut image = MetadataImage::clone(&self.old);
         let mut keys = ChangedKeys::default();
         for topic in replaced {
             image.remove_topic(topic, &mut keys);
@@ -149,6 +149,6 @@ impl Delta {
         let new = Arc::new(image);
         let old = std::mem::replace(&mut self.old, Arc::clone(&new));
         self.keys.topics.retain(|id, _| !keys.topics.contains_key(id));
-        Some(Delta { old, new, keys })
+        Some(MetadataDelta { old, new, keys })
     }
 }

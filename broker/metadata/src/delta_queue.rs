@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use crate::delta::Delta;
+use crate::delta::MetadataDelta;
 
 /// The deltas on their way to the shards of one node.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct DeltaQueue {
     /// The number of shards that have not applied the delta in flight yet. 0 if none is in flight.
     shards_behind: usize,
     /// All deltas that were published but not sent yet, merged into one.
-    backlog: Option<Delta>,
+    backlog: Option<MetadataDelta>,
     sent_offset: i64,
     applied_offset: i64,
 }
@@ -39,7 +39,7 @@ impl DeltaQueue {
 
     /// Takes the next delta. Returns the delta to send to every shard now, if any.
     #[must_use]
-    pub fn publish(&mut self, delta: Delta) -> Option<Arc<Delta>> {
+    pub fn publish(&mut self, delta: MetadataDelta) -> Option<Arc<MetadataDelta>> {
         match &mut self.backlog {
             Some(backlog) => backlog.merge(delta),
             None => self.backlog = Some(delta),
@@ -50,7 +50,7 @@ impl DeltaQueue {
     /// Notes that one more shard has applied the delta in flight. Returns the delta to send to
     /// every shard now, if any.
     #[must_use]
-    pub fn shard_applied(&mut self) -> Option<Arc<Delta>> {
+    pub fn shard_applied(&mut self) -> Option<Arc<MetadataDelta>> {
         assert!(self.shards_behind > 0, "a shard acknowledges each delta once");
         self.shards_behind -= 1;
         self.send_next()
@@ -61,7 +61,7 @@ impl DeltaQueue {
         self.applied_offset
     }
 
-    fn send_next(&mut self) -> Option<Arc<Delta>> {
+    fn send_next(&mut self) -> Option<Arc<MetadataDelta>> {
         if self.shards_behind > 0 {
             return None;
         }

@@ -8,25 +8,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::broker_config::BrokerSetting;
-use crate::config_value::Kind;
+use crate::config_value::ConfigType;
 use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::topic_config::{ConfigSources, Source};
+use crate::topic_config::{ConfigSources, ConfigSource};
 use crate::{broker_config, config_docs, group_config, no_effect, topic_config, unused_config};
 
 /// The value of a setting in one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Synonym {
+pub struct ConfigSynonym {
     /// The setting's name in that source.
     pub name: String,
     /// The value; `None` if it is sensitive.
     pub value: Option<String>,
     /// The source.
-    pub source: Source,
+    pub source: ConfigSource,
 }
 
 /// One effective setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct ConfigEntry {
     /// The setting's name.
     pub name: String,
     /// The effective value, or `None` if it is unset or sensitive.
@@ -34,11 +34,11 @@ pub struct Entry {
     /// Whether the setting cannot be changed while the broker runs.
     pub read_only: bool,
     /// Where the value comes from.
-    pub source: Source,
+    pub source: ConfigSource,
     /// Whether the value is hidden.
     pub is_sensitive: bool,
     /// Every source that has a value, highest precedence first.
-    pub synonyms: Vec<Synonym>,
+    pub synonyms: Vec<ConfigSynonym>,
     /// Kafka's number for the setting's type.
     pub config_type: i8,
     /// The setting's documentation.
@@ -63,28 +63,28 @@ impl ConfigSources<'_> {
     }
 
     /// Every source that has a value for a broker setting.
-    fn broker_synonyms(&self, name: &str) -> Vec<Synonym> {
+    fn broker_synonyms(&self, name: &str) -> Vec<ConfigSynonym> {
         let node = self.node_id.to_string();
         let broker = self.dynamic(&node);
         let cluster = self.dynamic("");
         let names = broker_config::synonyms_of(name);
         let mut found = Vec::new();
-        for source in [Source::Broker, Source::Cluster, Source::Static, Source::Default] {
+        for source in [ConfigSource::Broker, ConfigSource::Cluster, ConfigSource::Static, ConfigSource::Default] {
             for name in &names {
                 let value = match source {
-                    Source::Broker => broker.and_then(|configs| configs.get(*name)),
-                    Source::Cluster => cluster.and_then(|configs| configs.get(*name)),
-                    Source::Static => self.statics.get(*name),
+                    ConfigSource::Broker => broker.and_then(|configs| configs.get(*name)),
+                    ConfigSource::Cluster => cluster.and_then(|configs| configs.get(*name)),
+                    ConfigSource::Static => self.statics.get(*name),
                     _ => None,
                 };
                 let value = value.map(String::as_str);
                 let value = value.or_else(|| match source {
-                    Source::Default => find(name)?.default,
+                    ConfigSource::Default => find(name)?.default,
                     _ => None,
                 });
                 if let Some(value) = value {
                     let value = shown_kind(name).map(|kind| kind.normal(value));
-                    found.push(Synonym { name: name.to_string(), value, source });
+                    found.push(ConfigSynonym { name: name.to_string(), value, source });
                 }
             }
         }
@@ -93,25 +93,25 @@ impl ConfigSources<'_> {
     }
 
     /// A topic's settings, all or those named.
-    pub fn describe_topic(&self, topic: &str, wanted: &Wanted<'_>) -> Vec<Entry> {
+    pub fn describe_topic(&self, topic: &str, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
         let own = self.image.configs_of(RESOURCE_TOPIC, topic).map(|configs| &**configs);
         let settings = topic_config::shown(own).filter(|setting| wanted.has(setting.name));
-        let entry = |setting: &topic_config::Setting| {
+        let entry = |setting: &topic_config::TopicConfigDef| {
             let effective = self.effective(own, setting);
             let mut synonyms = Vec::new();
             if let Some(value) = own.and_then(|own| own.get(setting.name)) {
                 let value = Some(setting.kind.normal(value));
                 let name = setting.name.to_string();
-                synonyms.push(Synonym { name, value, source: Source::Topic });
+                synonyms.push(ConfigSynonym { name, value, source: ConfigSource::Topic });
             }
             if let Some((broker, _)) = setting.brokers.first() {
                 synonyms.extend(self.broker_synonyms(broker));
             }
-            Entry {
+            ConfigEntry {
                 name: setting.name.to_string(),
                 value: Some(setting.kind.normal(&effective.value)),
                 read_only: false,
-                source: synonyms.first().map_or(Source::Default, |first| first.source),
+                source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
                 is_sensitive: false,
                 synonyms,
                 config_type: setting.kind.config_type(),
@@ -122,24 +122,24 @@ impl ConfigSources<'_> {
     }
 
     /// A group's settings, all or those named. The group need not exist.
-    pub fn describe_group(&self, group_id: &str, wanted: &Wanted<'_>) -> Vec<Entry> {
+    pub fn describe_group(&self, group_id: &str, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
         let own = self.image.configs_of(RESOURCE_GROUP, group_id);
         let entry = |setting: &group_config::GroupSetting| {
             let name = setting.name;
             let broker_name = setting.broker_name();
-            let synonym = |name: &str, value: &str, source| Synonym {
+            let synonym = |name: &str, value: &str, source| ConfigSynonym {
                 name: name.to_string(),
                 value: Some(setting.kind.normal(value)),
                 source,
             };
             let own = own.and_then(|own| own.get(name));
-            let mut synonyms = Vec::from_iter(own.map(|value| synonym(name, value, Source::Group)));
+            let mut synonyms = Vec::from_iter(own.map(|value| synonym(name, value, ConfigSource::Group)));
             synonyms.extend(broker_name.iter().flat_map(|name| self.broker_synonyms(name)));
-            if synonyms.last().is_none_or(|last| last.source != Source::Default) {
+            if synonyms.last().is_none_or(|last| last.source != ConfigSource::Default) {
                 let name = broker_name.as_deref().unwrap_or(name);
-                synonyms.push(synonym(name, setting.default, Source::Default));
+                synonyms.push(synonym(name, setting.default, ConfigSource::Default));
             }
-            Entry {
+            ConfigEntry {
                 name: name.to_string(),
                 value: synonyms[0].value.clone(),
                 read_only: false,
@@ -161,7 +161,7 @@ impl ConfigSources<'_> {
 
     /// This broker's settings, limited to `wanted`: all of Kafka's and Ringlog's, those for a
     /// listener's TLS and SASL that it was started with, and any others that were set dynamically.
-    pub fn describe_broker(&self, wanted: &Wanted<'_>) -> Vec<Entry> {
+    pub fn describe_broker(&self, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
         let node = self.node_id.to_string();
         let dynamic = [self.dynamic(&node), self.dynamic("")];
         let all = broker_config::SETTINGS.iter().chain(unused_config::SETTINGS).map(|it| it.name);
@@ -175,30 +175,30 @@ impl ConfigSources<'_> {
     }
 
     /// The cluster-wide dynamic defaults.
-    pub fn describe_brokers(&self, wanted: &Wanted<'_>) -> Vec<Entry> {
+    pub fn describe_brokers(&self, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
         let names = self.dynamic("").into_iter().flat_map(|configs| configs.keys());
         let names = names.filter(|name| wanted.has(name));
         let entry = |name: &String| {
             let mut synonyms = self.broker_synonyms(name);
-            synonyms.retain(|synonym| synonym.source == Source::Cluster);
+            synonyms.retain(|synonym| synonym.source == ConfigSource::Cluster);
             self.broker_entry(name, synonyms)
         };
         names.map(entry).collect()
     }
 
-    fn broker_entry(&self, name: &str, synonyms: Vec<Synonym>) -> Entry {
+    fn broker_entry(&self, name: &str, synonyms: Vec<ConfigSynonym>) -> ConfigEntry {
         let own = synonyms.iter().find(|synonym| synonym.name == name);
-        Entry {
+        ConfigEntry {
             name: name.to_string(),
             value: own.and_then(|synonym| synonym.value.clone()),
             read_only: match broker_config::find(name) {
                 Some(_) => broker_config::is_static(name),
                 None => unused_config::dynamic(name).is_none(),
             },
-            source: synonyms.first().map_or(Source::Default, |first| first.source),
+            source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
             is_sensitive: is_secret(name),
             synonyms,
-            config_type: kind_of(name).map_or(0, Kind::config_type),
+            config_type: kind_of(name).map_or(0, ConfigType::config_type),
             documentation: config_docs::of_broker(name).or_else(|| note_on_effect(name)),
         }
     }
@@ -209,7 +209,7 @@ fn find(name: &str) -> Option<&'static BrokerSetting> {
     broker_config::find(name).or_else(|| unused_config::find(name))
 }
 
-fn kind_of(name: &str) -> Option<Kind> {
+fn kind_of(name: &str) -> Option<ConfigType> {
     find(broker_config::without_listener(name).unwrap_or(name)).map(|setting| setting.kind)
 }
 
@@ -227,8 +227,8 @@ fn note_on_effect(name: &str) -> Option<String> {
 
 /// The type of a broker setting, or `None` if its value must be hidden. Passwords are hidden, and
 /// so are unknown settings and URLs, which could contain passwords.
-fn shown_kind(name: &str) -> Option<Kind> {
-    kind_of(name).filter(|kind| *kind != Kind::Password && !name.ends_with(".url"))
+fn shown_kind(name: &str) -> Option<ConfigType> {
+    kind_of(name).filter(|kind| *kind != ConfigType::Password && !name.ends_with(".url"))
 }
 
 /// Whether a node keeps this setting of its configuration only for DescribeConfigs.
@@ -250,13 +250,13 @@ fn is_for_security(name: &str) -> bool {
 
 /// Which settings were asked for.
 #[derive(Clone, Debug)]
-pub struct Wanted<'a>(Option<BTreeSet<&'a str>>);
+pub struct RequestedConfigs<'a>(Option<BTreeSet<&'a str>>);
 
-impl<'a> Wanted<'a> {
+impl<'a> RequestedConfigs<'a> {
     /// Selects the given names, or all settings if none is given.
-    pub fn new(names: Option<&'a [String]>) -> Wanted<'a> {
+    pub fn new(names: Option<&'a [String]>) -> RequestedConfigs<'a> {
         let names = names.filter(|names| !names.is_empty());
-        Wanted(names.map(|names| names.iter().map(String::as_str).collect()))
+        RequestedConfigs(names.map(|names| names.iter().map(String::as_str).collect()))
     }
 
     /// True for a setting that was asked for.

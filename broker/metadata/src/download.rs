@@ -20,25 +20,25 @@ pub struct SnapshotTooLarge {
 }
 
 /// The parts of a snapshot that have arrived.
-pub struct Download {
+pub struct SnapshotDownload {
     id: SnapshotId,
     bytes: Vec<u8>,
 }
 
 /// The state of a download after a response.
-pub enum Progress {
+pub enum DownloadProgress {
     /// Request the next part.
-    More(Download),
+    More(SnapshotDownload),
     /// The snapshot is complete.
     Whole(SnapshotId, Vec<u8>),
     /// The download is given up.
     Failed(ErrorCode),
 }
 
-impl Download {
+impl SnapshotDownload {
     /// Begins to download the snapshot `id`.
-    pub fn new(id: SnapshotId) -> Download {
-        Download { id, bytes: Vec::new() }
+    pub fn new(id: SnapshotId) -> SnapshotDownload {
+        SnapshotDownload { id, bytes: Vec::new() }
     }
 
     fn wire_id(&self) -> fetch_snapshot::SnapshotId {
@@ -61,30 +61,30 @@ impl Download {
         }
     }
 
-    /// Takes the response to [`Download::request`].
+    /// Takes the response to [`SnapshotDownload::request`].
     ///
     /// # Errors
     /// The snapshot is too large.
     pub fn received(
         mut self,
         response: &FetchSnapshotResponse,
-    ) -> Result<Progress, SnapshotTooLarge> {
+    ) -> Result<DownloadProgress, SnapshotTooLarge> {
         let Some(part) = response.topics.first().and_then(|topic| topic.partitions.first()) else {
-            return Ok(Progress::Failed(response.error_code));
+            return Ok(DownloadProgress::Failed(response.error_code));
         };
         let continues =
             part.snapshot_id == self.wire_id() && part.position == self.bytes.len() as i64;
         if !part.error_code.is_none() || !continues || part.unaligned_records.is_empty() {
-            return Ok(Progress::Failed(part.error_code));
+            return Ok(DownloadProgress::Failed(part.error_code));
         }
         if part.size > SNAPSHOT_BYTES_MAX {
             return Err(SnapshotTooLarge { bytes: part.size });
         }
         self.bytes.extend(&part.unaligned_records);
         Ok(if (self.bytes.len() as i64) < part.size {
-            Progress::More(self)
+            DownloadProgress::More(self)
         } else {
-            Progress::Whole(self.id, self.bytes)
+            DownloadProgress::Whole(self.id, self.bytes)
         })
     }
 }

@@ -5,7 +5,7 @@
 
 use ringlog_wire::api::broker_registration::Feature;
 
-use crate::image::{FeatureRange, Image};
+use crate::image::{FeatureRange, MetadataImage};
 
 /// The feature that gates record and request versions.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -165,7 +165,7 @@ pub fn knows_metadata_version(level: i16) -> bool {
 
 /// Tells the operator which of a cluster's features keep this node out, if any do. The text names
 /// the smallest downgrade that lets the node in.
-pub fn unsupported(image: &Image) -> Option<String> {
+pub fn unsupported(image: &MetadataImage) -> Option<String> {
     let lacking = image.features.iter().filter(|(name, level)| !supports(name, **level));
     let (levels, flags): (String, String) = lacking
         .map(|(name, level)| {

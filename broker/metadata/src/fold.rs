@@ -1,5 +1,5 @@
-//! Replays the metadata log into an [`Image`], batch by batch in log order (`broker/KRAFT.md` B4,
-//! B5). Applying a record to the image is called folding it.
+//! Replays the metadata log into an [`MetadataImage`], batch by batch in log order
+//! (`broker/KRAFT.md` B4, B5). Applying a record to the image is called folding it.
 //!
 //! Invariants:
 //! - Offsets only grow. A record that this build does not know is an error, never skipped.
@@ -15,9 +15,9 @@ use ringlog_wire::records::MetadataRecord;
 use ringlog_wire::records::control::ControlRecord;
 use ringlog_wire::{DecodeError, Uuid};
 
-use crate::delta::{ChangedKeys, Delta};
+use crate::delta::{ChangedKeys, MetadataDelta};
 use crate::features;
-use crate::image::{Image, Position, Voter};
+use crate::image::{MetadataImage, MetadataPosition, Voter};
 
 /// Why the metadata log cannot be replayed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -137,55 +137,55 @@ pub enum FoldError {
 /// Replays metadata records into an image. Inside a metadata transaction it also keeps the image
 /// from before the transaction.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Fold {
-    image: Image,
-    before: Option<Box<Image>>,
+pub struct ImageBuilder {
+    image: MetadataImage,
+    before: Option<Box<MetadataImage>>,
     /// The image at which the next delta starts; `None` if this fold makes no deltas.
-    delta_base: Option<Arc<Image>>,
+    delta_base: Option<Arc<MetadataImage>>,
     /// The keys written since `delta_base`.
     changed: ChangedKeys,
 }
 
-impl Fold {
+impl ImageBuilder {
     /// Starts from an image: an empty one, or a snapshot's.
-    pub fn new(image: Image) -> Fold {
-        Fold { image, before: None, delta_base: None, changed: ChangedKeys::default() }
+    pub fn new(image: MetadataImage) -> ImageBuilder {
+        ImageBuilder { image, before: None, delta_base: None, changed: ChangedKeys::default() }
     }
 
-    /// Starts to record changes to the published image, for [`Fold::take_delta`].
-    pub fn with_deltas(mut self) -> Fold {
+    /// Starts to record changes to the published image, for [`ImageBuilder::take_delta`].
+    pub fn with_deltas(mut self) -> ImageBuilder {
         self.delta_base = Some(Arc::new(self.published().clone()));
         self
     }
 
     /// What changed since the last delta. `None` if no record was applied since, while a metadata
-    /// transaction is open, and without [`Fold::with_deltas`].
-    pub fn take_delta(&mut self) -> Option<Delta> {
+    /// transaction is open, and without [`ImageBuilder::with_deltas`].
+    pub fn take_delta(&mut self) -> Option<MetadataDelta> {
         let base = self.delta_base.as_mut()?;
         if self.before.is_some() || base.applied == self.image.applied {
             return None;
         }
         let new = Arc::new(self.image.clone());
         let old = std::mem::replace(base, Arc::clone(&new));
-        Some(Delta { old, new, keys: std::mem::take(&mut self.changed) })
+        Some(MetadataDelta { old, new, keys: std::mem::take(&mut self.changed) })
     }
 
     /// Continues from a later snapshot's image. Returns the delta to that image, if this fold makes
     /// deltas.
-    pub fn skip_to(&mut self, snapshot: Image) -> Option<Delta> {
-        let old = std::mem::replace(self, Fold::new(snapshot)).delta_base?;
+    pub fn skip_to(&mut self, snapshot: MetadataImage) -> Option<MetadataDelta> {
+        let old = std::mem::replace(self, ImageBuilder::new(snapshot)).delta_base?;
         let new = self.delta_base.insert(Arc::new(self.published().clone()));
-        Some(Delta::between(old, Arc::clone(new)))
+        Some(MetadataDelta::between(old, Arc::clone(new)))
     }
 
     /// The image that may be published: without the records of an open transaction.
-    pub fn published(&self) -> &Image {
+    pub fn published(&self) -> &MetadataImage {
         self.before.as_deref().unwrap_or(&self.image)
     }
 
     /// The image with every record applied, including an open transaction's. A controller decides
     /// on this image.
-    pub fn staged(&self) -> &Image {
+    pub fn staged(&self) -> &MetadataImage {
         &self.image
     }
 
@@ -216,7 +216,7 @@ impl Fold {
         for record in batch.records() {
             let record = record.map_err(corrupt)?;
             let offset = header.base_offset.saturating_add(record.offset_delta.into());
-            let at = Position { offset, epoch: header.partition_leader_epoch };
+            let at = MetadataPosition { offset, epoch: header.partition_leader_epoch };
             let fail = |error| FoldError::Record { offset, error };
             let value = record.value.ok_or(fail(DecodeError::Null))?;
             if header.is_control() {
@@ -231,7 +231,7 @@ impl Fold {
     }
 
     /// Folds a control record.
-    pub fn apply_control(&mut self, record: &ControlRecord, at: Position) -> Result<(), FoldError> {
+    pub fn apply_control(&mut self, record: &ControlRecord, at: MetadataPosition) -> Result<(), FoldError> {
         self.step_to(at)?;
         // The quorum's own records are not part of a metadata transaction.
         let images = std::iter::once(&mut self.image).chain(self.before.as_deref_mut());
@@ -253,12 +253,12 @@ impl Fold {
     }
 
     /// Folds a metadata record.
-    pub fn apply(&mut self, record: &MetadataRecord, at: Position) -> Result<(), FoldError> {
+    pub fn apply(&mut self, record: &MetadataRecord, at: MetadataPosition) -> Result<(), FoldError> {
         let applied = self.image.applied;
         self.step_to(at)?;
         let result = match record {
             MetadataRecord::BeginTransaction(_) if self.before.is_none() => {
-                self.before = Some(Box::new(Image { applied, ..self.image.clone() }));
+                self.before = Some(Box::new(MetadataImage { applied, ..self.image.clone() }));
                 Ok(())
             }
             MetadataRecord::EndTransaction(_) if self.before.is_some() => {
@@ -268,7 +268,7 @@ impl Fold {
             MetadataRecord::AbortTransaction(_) => match self.before.take() {
                 None => Err(FoldError::Transaction { offset: at.offset }),
                 Some(before) => {
-                    self.image = Image { applied: at, ..*before };
+                    self.image = MetadataImage { applied: at, ..*before };
                     // A delta lists no partition that only the aborted transaction created.
                     for (id, indexes) in &mut self.changed.topics {
                         indexes.retain(|index| self.image.partition(*id, *index).is_some());
@@ -288,7 +288,7 @@ impl Fold {
         result
     }
 
-    fn step_to(&mut self, at: Position) -> Result<(), FoldError> {
+    fn step_to(&mut self, at: MetadataPosition) -> Result<(), FoldError> {
         let applied = self.image.applied.offset;
         if at.offset <= applied {
             return Err(FoldError::Order { offset: at.offset, applied });

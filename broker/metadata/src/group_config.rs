@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use Kind::*;
+use ConfigType::*;
 
-use crate::broker_config::Mode;
-use crate::config_value::{INT_MAX, Kind, LONG_MAX, check_size, check_value, is_true, trim};
+use crate::broker_config::ConfigUpdateMode;
+use crate::config_value::{INT_MAX, ConfigType, LONG_MAX, check_size, check_value, is_true, trim};
 use crate::features::{DEAD_LETTERS_FROM, SHARE_VERSION};
-use crate::image::{Image, RESOURCE_GROUP};
+use crate::image::{MetadataImage, RESOURCE_GROUP};
 pub use crate::offset_reset::OffsetReset;
 use crate::topic_config::ConfigSources;
-use crate::{InvalidSetting, Isolation, broker_config};
+use crate::{InvalidSetting, IsolationLevel, broker_config};
 
 /// Milliseconds without a heartbeat after which a member of a consumer group is removed.
 pub const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
@@ -36,7 +36,7 @@ pub struct GroupSetting {
     /// Kafka's name for the setting.
     pub name: &'static str,
     /// The setting's type and valid values.
-    pub kind: Kind,
+    pub kind: ConfigType,
     /// The value that applies if neither the group nor the broker sets one.
     pub default: &'static str,
 }
@@ -48,7 +48,7 @@ impl GroupSetting {
     }
 }
 
-const fn setting(name: &'static str, kind: Kind, default: &'static str) -> GroupSetting {
+const fn setting(name: &'static str, kind: ConfigType, default: &'static str) -> GroupSetting {
     GroupSetting { name, kind, default }
 }
 
@@ -100,7 +100,7 @@ pub fn find(name: &str) -> Option<&'static GroupSetting> {
 }
 
 /// The ids of the groups that have settings of their own, ascending.
-pub fn configured_groups(image: &Image) -> impl Iterator<Item = &str> {
+pub fn configured_groups(image: &MetadataImage) -> impl Iterator<Item = &str> {
     let groups = (RESOURCE_GROUP, String::new())..(RESOURCE_GROUP + 1, String::new());
     image.configs.range(groups).map(|((_, id), _)| id.as_str())
 }
@@ -170,7 +170,7 @@ pub fn check_bounds(
 /// A group's value of a `consumer.*` setting in milliseconds, or else the broker's value. Returns
 /// `None` if neither sets it.
 pub fn millis(sources: ConfigSources<'_>, group_id: &str, name: &str) -> Option<i32> {
-    let own = Values::of(sources, group_id).own_number(name);
+    let own = GroupConfigValues::of(sources, group_id).own_number(name);
     own.or_else(|| number(sources.broker_value(&format!("group.{name}"))?))
 }
 
@@ -198,8 +198,8 @@ pub struct ShareSettings {
     pub partition_max_record_locks: usize,
     /// Whether members may renew their locks (KIP-1222).
     pub renew_acknowledge_enable: bool,
-    /// Which records the group sees. It is never [`Isolation::Replica`].
-    pub isolation_level: Isolation,
+    /// Which records the group sees. It is never [`IsolationLevel::Replica`].
+    pub isolation_level: IsolationLevel,
     /// Where the group begins in a partition for which it has no start offset.
     pub auto_offset_reset: OffsetReset,
     /// Whether the group has a [`dead_letter_topic`].
@@ -226,19 +226,19 @@ pub struct StreamsSettings {
 
 impl Default for ShareSettings {
     fn default() -> ShareSettings {
-        Values::default().share()
+        GroupConfigValues::default().share()
     }
 }
 
 impl Default for StreamsSettings {
     fn default() -> StreamsSettings {
-        Values::default().streams()
+        GroupConfigValues::default().streams()
     }
 }
 
 /// The settings that apply to the share group with this id now.
 pub fn share_settings(sources: ConfigSources<'_>, group_id: &str) -> ShareSettings {
-    Values::of(sources, group_id).share()
+    GroupConfigValues::of(sources, group_id).share()
 }
 
 /// The name of a share group's dead-letter topic (KIP-1191), and whether the letters have the keys
@@ -247,26 +247,26 @@ pub fn dead_letter_topic<'a>(
     sources: ConfigSources<'a>,
     group_id: &str,
 ) -> Option<(&'a str, bool)> {
-    let values = Values::of(sources, group_id);
+    let values = GroupConfigValues::of(sources, group_id);
     Some((values.dead_letter_topic()?, values.own(DEAD_LETTER_COPIES).is_some_and(is_true)))
 }
 
 /// The settings that apply to the streams group with this id now.
 pub fn streams_settings(sources: ConfigSources<'_>, group_id: &str) -> StreamsSettings {
-    Values::of(sources, group_id).streams()
+    GroupConfigValues::of(sources, group_id).streams()
 }
 
 /// Where one group's values are looked up. The default has no source, and gives Kafka's defaults.
 #[derive(Clone, Copy, Default)]
-struct Values<'a> {
+struct GroupConfigValues<'a> {
     sources: Option<ConfigSources<'a>>,
     own: Option<&'a BTreeMap<String, String>>,
 }
 
-impl<'a> Values<'a> {
-    fn of(sources: ConfigSources<'a>, group_id: &str) -> Values<'a> {
+impl<'a> GroupConfigValues<'a> {
+    fn of(sources: ConfigSources<'a>, group_id: &str) -> GroupConfigValues<'a> {
         let own = sources.image.configs_of(RESOURCE_GROUP, group_id).map(|own| &**own);
-        Values { sources: Some(sources), own }
+        GroupConfigValues { sources: Some(sources), own }
     }
 
     /// The group's own value. Apache controllers store values unchecked, so an invalid one counts
@@ -318,8 +318,8 @@ impl<'a> Values<'a> {
             partition_max_record_locks: self.count("group.share.partition.max.record.locks"),
             renew_acknowledge_enable: self.own(RENEW_ENABLE).is_none_or(is_true),
             isolation_level: match self.own(ISOLATION_LEVEL) {
-                Some("read_committed") => Isolation::Committed,
-                _ => Isolation::Uncommitted,
+                Some("read_committed") => IsolationLevel::Committed,
+                _ => IsolationLevel::Uncommitted,
             },
             auto_offset_reset: reset.unwrap_or(OffsetReset::Latest),
             has_dead_letters: self.dead_letter_topic().is_some(),
@@ -368,8 +368,8 @@ fn bound(sources: ConfigSources<'_>, name: &str, side: &str) -> Option<(String, 
 fn broker_number(sources: ConfigSources<'_>, name: &str) -> Option<i32> {
     let setting = broker_config::find(name)?;
     let value = match setting.mode {
-        Mode::Static => sources.statics.get(name).map(String::as_str),
-        Mode::Dynamic => sources.broker_value(name),
+        ConfigUpdateMode::Static => sources.statics.get(name).map(String::as_str),
+        ConfigUpdateMode::Dynamic => sources.broker_value(name),
     };
     number(value.or(setting.default)?)
 }

@@ -19,7 +19,7 @@ use ringlog_wire::records::control::{self, KRaftVersionFeature, VoterEndpoint};
 
 use crate::access::acls::Acls;
 use crate::map::PersistentMap;
-use crate::quota::Quotas;
+use crate::quota::ClientQuotas;
 use crate::security::SecurityImage;
 use crate::{broker_config, names};
 
@@ -35,16 +35,16 @@ pub const DIRECTORY_MIGRATING: Uuid = Uuid::ZERO;
 
 /// A place in the metadata log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct MetadataPosition {
     /// The offset of a record; -1 before the first.
     pub offset: i64,
     /// The raft epoch in which the record was written.
     pub epoch: i32,
 }
 
-impl Position {
+impl MetadataPosition {
     /// Before the first record.
-    pub const START: Position = Position { offset: -1, epoch: 0 };
+    pub const START: MetadataPosition = MetadataPosition { offset: -1, epoch: 0 };
 
     /// What to tell controllers about the record at this position, which `voters` have committed.
     pub fn as_shared_commit(self, voters: &[Voter]) -> SharedCommit {
@@ -57,11 +57,11 @@ impl Position {
 
 /// The metadata of the cluster at one offset of its log.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Image {
+pub struct MetadataImage {
     /// The cluster id. It comes from `meta.properties`, because the log does not contain it.
     pub cluster_id: Arc<str>,
     /// The position of the last applied record.
-    pub applied: Position,
+    pub applied: MetadataPosition,
     /// Topics by id.
     pub topics: PersistentMap<Uuid, Arc<TopicImage>>,
     /// Topic ids by topic name.
@@ -81,15 +81,15 @@ pub struct Image {
     /// SCRAM credentials and delegation tokens.
     pub security: SecurityImage,
     /// Client quotas. The pointer changes whenever a quota does.
-    pub quotas: Arc<Quotas>,
+    pub quotas: Arc<ClientQuotas>,
     /// The quorum, from control records.
     pub quorum: QuorumImage,
-    pub(crate) indexes: Indexes,
+    pub(crate) indexes: ImageIndexes,
 }
 
 /// Data derived from an image, updated with each record so that no request scans all topics.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Indexes {
+pub(crate) struct ImageIndexes {
     /// The total number of partitions of all topics.
     pub partition_count: usize,
     /// The number of groups that have configs.
@@ -304,17 +304,17 @@ pub struct QuorumImage {
     pub leader: Option<i32>,
 }
 
-impl Image {
+impl MetadataImage {
     /// The number of groups that have settings of their own.
     pub fn configured_group_count(&self) -> usize {
         self.indexes.configured_group_count
     }
 
     /// The image of an empty log.
-    pub fn new(cluster_id: &str) -> Image {
-        Image {
+    pub fn new(cluster_id: &str) -> MetadataImage {
+        MetadataImage {
             cluster_id: cluster_id.into(),
-            applied: Position::START,
+            applied: MetadataPosition::START,
             topics: PersistentMap::default(),
             topic_ids: PersistentMap::default(),
             configs: PersistentMap::default(),
@@ -326,7 +326,7 @@ impl Image {
             security: SecurityImage::default(),
             quotas: Arc::default(),
             quorum: QuorumImage::default(),
-            indexes: Indexes::default(),
+            indexes: ImageIndexes::default(),
         }
     }
 

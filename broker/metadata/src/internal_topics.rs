@@ -13,7 +13,7 @@ pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// What a coordinator coordinates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum CoordinatorKind {
     /// Groups and their offsets.
     Groups,
     /// Transactions.
@@ -22,22 +22,22 @@ pub enum Kind {
     Shares,
 }
 
-impl Kind {
+impl CoordinatorKind {
     /// All kinds.
-    pub const ALL: [Kind; 3] = [Kind::Groups, Kind::Transactions, Kind::Shares];
+    pub const ALL: [CoordinatorKind; 3] = [CoordinatorKind::Groups, CoordinatorKind::Transactions, CoordinatorKind::Shares];
 
     /// The internal topic that stores the state of this kind of coordinator.
     pub const fn topic(self) -> &'static str {
         match self {
-            Kind::Groups => OFFSETS_TOPIC,
-            Kind::Transactions => TRANSACTIONS_TOPIC,
-            Kind::Shares => SHARE_STATE_TOPIC,
+            CoordinatorKind::Groups => OFFSETS_TOPIC,
+            CoordinatorKind::Transactions => TRANSACTIONS_TOPIC,
+            CoordinatorKind::Shares => SHARE_STATE_TOPIC,
         }
     }
 
     /// The kind of coordinator that uses this topic, if any.
-    pub fn of_topic(name: &str) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| kind.topic() == name)
+    pub fn of_topic(name: &str) -> Option<CoordinatorKind> {
+        CoordinatorKind::ALL.into_iter().find(|kind| kind.topic() == name)
     }
 }
 

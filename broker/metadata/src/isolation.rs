@@ -2,7 +2,7 @@
 
 /// Which records a reader wants to see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Isolation {
+pub enum IsolationLevel {
     /// All records below the high watermark.
     #[default]
     Uncommitted,
@@ -12,9 +12,9 @@ pub enum Isolation {
     Replica,
 }
 
-impl Isolation {
+impl IsolationLevel {
     /// Converts a request's isolation level, in which 1 means read_committed.
-    pub fn of(level: i8) -> Isolation {
-        if level == 1 { Isolation::Committed } else { Isolation::Uncommitted }
+    pub fn of(level: i8) -> IsolationLevel {
+        if level == 1 { IsolationLevel::Committed } else { IsolationLevel::Uncommitted }
     }
 }

@@ -11,10 +11,10 @@
 //! - [`cluster`]: how a broker joins its cluster and follows the log.
 //!
 //! Invariants:
-//! - An [`Image`] depends only on the log's records up to its position. Which shard owns a
+//! - An [`MetadataImage`] depends only on the log's records up to its position. Which shard owns a
 //!   partition is not in the log, and each node chooses it ([`placement`]).
 //! - The cost of a change is proportional to its size: images share their unchanged entries, and a
-//!   [`Delta`] lists the changed ones.
+//!   [`MetadataDelta`] lists the changed ones.
 #![forbid(unsafe_code)]
 
 pub mod access;
@@ -56,13 +56,13 @@ pub mod tiering;
 pub mod topic_config;
 pub mod unused_config;
 
-pub use bootstrap::Node;
-pub use delta::Delta;
+pub use bootstrap::NodeIdentity;
+pub use delta::MetadataDelta;
 pub use delta_queue::DeltaQueue;
 pub use error::{InvalidSetting, MetadataError};
-pub use fold::{Fold, FoldError};
-pub use image::{BrokerImage, Endpoint, Image, PartitionImage, Position, TopicImage};
-pub use isolation::Isolation;
+pub use fold::{ImageBuilder, FoldError};
+pub use image::{BrokerImage, Endpoint, MetadataImage, PartitionImage, MetadataPosition, TopicImage};
+pub use isolation::IsolationLevel;
 pub use ringlog_wire::{TopicPartition, by_topic};
 
 pub use ringlog_wire::names;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use crate::config_value::retired;
-use crate::delta::Delta;
+use crate::delta::MetadataDelta;
 use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::internal_topics::Kind;
+use crate::internal_topics::CoordinatorKind;
 use crate::{broker_config, group_config, topic_config};
 
 /// The most settings that one warning lists. A single request may set thousands.
@@ -59,7 +59,7 @@ pub fn of_broker(name: &str) -> Option<&'static str> {
 }
 
 /// Warnings about the settings without effect that `delta` sets or changes, one line per reason.
-pub fn warnings(delta: &Delta) -> Vec<String> {
+pub fn warnings(delta: &MetadataDelta) -> Vec<String> {
     let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
     for key @ (kind, resource) in delta.changed_configs() {
         let Some(configs) = delta.new.configs.get(key) else { continue };
@@ -68,7 +68,7 @@ pub fn warnings(delta: &Delta) -> Vec<String> {
             let (noun, reason) = match *kind {
                 _ if before.is_some_and(|before| before.get(name) == Some(value)) => continue,
                 // The broker itself chooses the settings with which these topics are created.
-                RESOURCE_TOPIC if before.is_none() && Kind::of_topic(resource).is_some() => {
+                RESOURCE_TOPIC if before.is_none() && CoordinatorKind::of_topic(resource).is_some() => {
                     continue;
                 }
                 RESOURCE_TOPIC => ("topic", of_topic(name)),

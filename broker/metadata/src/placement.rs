@@ -28,13 +28,13 @@ pub type Owners = Arc<[ShardId]>;
 
 /// The table that all threads of a node share. Each shard keeps a copy for routing requests.
 #[derive(Debug)]
-pub struct Placement {
+pub struct ShardPlacement {
     node_id: i32,
-    table: Mutex<Table>,
+    table: Mutex<PlacementTable>,
 }
 
 #[derive(Debug)]
-struct Table {
+struct PlacementTable {
     topics: BTreeMap<Uuid, PlacedTopic>,
     /// For each shard, the partitions that it owns for good.
     replicas: Vec<usize>,
@@ -55,15 +55,15 @@ struct ReplicaRole {
     preferred_leader: i32,
 }
 
-impl Placement {
+impl ShardPlacement {
     /// An empty table for the node `node_id`.
     ///
     /// # Panics
     /// If `shards` is 0.
-    pub fn new(node_id: i32, shards: usize) -> Placement {
+    pub fn new(node_id: i32, shards: usize) -> ShardPlacement {
         assert!(shards > 0, "a node has at least one shard");
-        let table = Table { topics: BTreeMap::new(), replicas: vec![0; shards] };
-        Placement { node_id, table: Mutex::new(table) }
+        let table = PlacementTable { topics: BTreeMap::new(), replicas: vec![0; shards] };
+        ShardPlacement { node_id, table: Mutex::new(table) }
     }
 
     /// Chooses the shards for the new partitions of `topic`, and for the `changed` ones that have
@@ -75,7 +75,7 @@ impl Placement {
         changed: impl IntoIterator<Item = &'a i32>,
         is_saturated: impl Fn(ShardId) -> bool,
     ) -> Owners {
-        let Table { topics, replicas } = &mut *self.lock();
+        let PlacementTable { topics, replicas } = &mut *self.lock();
         let placed = topics.entry(topic.id).or_default();
         let has_arrived = |index: &i32| {
             placed.is_final.get(*index as usize) == Some(&false)
@@ -102,7 +102,7 @@ impl Placement {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Table> {
+    fn lock(&self) -> MutexGuard<'_, PlacementTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -179,7 +179,7 @@ mod tests {
         for (brokers, shards) in (1..=8).flat_map(|it| (1..=32).map(move |shards| (it, shards))) {
             for (partitions, factor) in [(7, 1), (48, 1), (48, 2), (50, 3), (256, 3)] {
                 let topic = topic(7, partitions, brokers, factor.min(brokers));
-                let owners = Placement::new(0, shards).place(&topic, &[], |_| false);
+                let owners = ShardPlacement::new(0, shards).place(&topic, &[], |_| false);
                 for positions in [0..1, 1..2, 0..3] {
                     let all = topic.partitions.values().zip(owners.iter().copied());
                     let own = all.filter(|(partition, _)| {
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_growing_topic_keeps_its_owners_and_stays_even() {
-        let placement = Placement::new(0, 4);
+        let placement = ShardPlacement::new(0, 4);
         let mut before = Owners::default();
         for partitions in 1..=48 {
             let owners = placement.place(&topic(7, partitions, 2, 2), &[], |_| false);
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn the_replicas_that_a_reassignment_brings_are_even() {
-        let placement = Placement::new(1, 2);
+        let placement = ShardPlacement::new(1, 2);
         let mut topic = topic(7, 200, 1, 1);
         let mut owners = placement.place(&topic, &[], |_| false);
         for index in (0..200).step_by(2) {
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn small_topics_go_to_the_emptiest_shard_that_is_not_saturated() {
-        let placement = Placement::new(0, 3);
+        let placement = ShardPlacement::new(0, 3);
         let place = |id, saturated| placement.place(&topic(id, 1, 1, 1), &[], |it| it == saturated);
         assert_eq!([1, 2, 3, 4].map(|id| place(id, ShardId(0))[0].index()), [1, 2, 1, 2]);
         placement.forget(Uuid(2u128.to_be_bytes()));

@@ -4,16 +4,16 @@
 //! Values in the image were checked when they were set ([`topic_config::check`]). If an older or
 //! foreign log holds a value that cannot be parsed, the default is used.
 
-use ringlog_storage::cleaner::Limits;
+use ringlog_storage::cleaner::CleanerLimits;
 use ringlog_storage::{
-    CleanupPolicy, Compaction, Durability, FlushPolicy, LogConfig, Retention, Tiering,
+    CleanupPolicy, CompactionConfig, Durability, FlushPolicy, LogConfig, RetentionConfig, TieringConfig,
 };
 use ringlog_wire::batch::{Compression, TimestampType};
 
 use crate::config_value::{is_true, trim};
 use crate::defaults::BrokerDefaults;
 use crate::image::RESOURCE_TOPIC;
-use crate::internal_topics::{Kind, SCHEMAS_TOPIC};
+use crate::internal_topics::{CoordinatorKind, SCHEMAS_TOPIC};
 use crate::topic_config::ConfigSources;
 use crate::{broker_config, tiering, topic_config};
 
@@ -21,7 +21,7 @@ const FLUSH_MESSAGES: &str = "flush.messages";
 
 /// Whether a produced batch is recompressed before it is stored (`compression.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Recompress {
+pub enum RecompressionMode {
     /// `producer`: the batch is stored as it was sent.
     Never,
     /// The batch is stored with this codec. A batch with another codec is recompressed at this
@@ -31,7 +31,7 @@ pub enum Recompress {
 
 /// How thoroughly a compressed batch is validated before it is appended (`ringlog.validation`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Validation {
+pub enum BatchValidation {
     /// Check every record, as Kafka does.
     Records,
     /// Check only the header and the CRC. This is for producers that are trusted to send valid
@@ -51,11 +51,11 @@ pub struct TopicRules {
     /// `message.timestamp.after.max.ms`: how far a record's time may lie in the future.
     pub timestamp_after_max_ms: i64,
     /// `compression.type` and its level.
-    pub recompress: Recompress,
+    pub recompress: RecompressionMode,
     /// `cleanup.policy` contains `compact`: every record needs a key.
     pub compacted: bool,
     /// `ringlog.validation`.
-    pub validation: Validation,
+    pub validation: BatchValidation,
     /// The broker's `transaction.partition.verification.enable`: a transaction's coordinator is
     /// asked before its first batch is appended.
     pub verifies_transactions: bool,
@@ -73,9 +73,9 @@ impl Default for TopicRules {
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: i64::MAX,
-            recompress: Recompress::Never,
+            recompress: RecompressionMode::Never,
             compacted: false,
-            validation: Validation::Records,
+            validation: BatchValidation::Records,
             verifies_transactions: true,
             min_isr: 1,
             takes_conditions: false,
@@ -84,12 +84,12 @@ impl Default for TopicRules {
 }
 
 /// One topic's effective settings.
-struct Values<'a> {
+struct TopicConfigValues<'a> {
     sources: ConfigSources<'a>,
     topic: &'a str,
 }
 
-impl Values<'_> {
+impl TopicConfigValues<'_> {
     fn text(&self, name: &str) -> String {
         let setting = topic_config::find(name).expect("named in this file");
         let own = self.sources.image.configs_of(RESOURCE_TOPIC, self.topic);
@@ -101,23 +101,23 @@ impl Values<'_> {
         self.text(name).parse().ok().or_else(default).unwrap_or(0)
     }
 
-    fn recompress(&self) -> Recompress {
+    fn recompress(&self) -> RecompressionMode {
         let level = |name: &str| i32::try_from(self.number(name)).unwrap_or(0);
         match self.text("compression.type").as_str() {
-            "uncompressed" => Recompress::To(Compression::None, 0),
-            "gzip" => Recompress::To(Compression::Gzip, level("compression.gzip.level")),
-            "snappy" => Recompress::To(Compression::Snappy, 0),
-            "lz4" => Recompress::To(Compression::Lz4, level("compression.lz4.level")),
-            "zstd" => Recompress::To(Compression::Zstd, level("compression.zstd.level")),
-            _ => Recompress::Never,
+            "uncompressed" => RecompressionMode::To(Compression::None, 0),
+            "gzip" => RecompressionMode::To(Compression::Gzip, level("compression.gzip.level")),
+            "snappy" => RecompressionMode::To(Compression::Snappy, 0),
+            "lz4" => RecompressionMode::To(Compression::Lz4, level("compression.lz4.level")),
+            "zstd" => RecompressionMode::To(Compression::Zstd, level("compression.zstd.level")),
+            _ => RecompressionMode::Never,
         }
     }
 
     /// Retention never applies to a coordinator's log, whatever its topic says, because it would
     /// lose state. A share coordinator prunes its log itself, and the others are compacted.
     fn cleanup(&self) -> CleanupPolicy {
-        if let Some(kind) = Kind::of_topic(self.topic) {
-            return CleanupPolicy { delete: false, compact: kind != Kind::Shares };
+        if let Some(kind) = CoordinatorKind::of_topic(self.topic) {
+            return CleanupPolicy { delete: false, compact: kind != CoordinatorKind::Shares };
         }
         let policy = self.text("cleanup.policy");
         let has = |word: &str| policy.split(',').any(|part| trim(part) == word);
@@ -130,12 +130,12 @@ impl Values<'_> {
     }
 
     /// A coordinator reads its log only from the disk, so that log is never tiered.
-    fn tiering(&self) -> Option<Tiering> {
+    fn tiering(&self) -> Option<TieringConfig> {
         // A broker's default may exceed the topic's total limit. The value -2 stands for that
         // limit.
         let local = |name, total| self.limit(name).into_iter().chain(self.limit(total)).min();
         let is_tiered = tiering::is_enabled(self.sources.image, self.topic);
-        (is_tiered && Kind::of_topic(self.topic).is_none()).then(|| Tiering {
+        (is_tiered && CoordinatorKind::of_topic(self.topic).is_none()).then(|| TieringConfig {
             local_ms: local("local.retention.ms", "retention.ms"),
             local_bytes: local("local.retention.bytes", "retention.bytes").map(|it| it as u64),
             is_paused: is_true(&self.text("remote.log.copy.disable")),
@@ -160,11 +160,11 @@ impl Values<'_> {
             return Durability::Synced;
         }
         let own = self.own_durability();
-        if Kind::of_topic(self.topic).is_none() {
+        if CoordinatorKind::of_topic(self.topic).is_none() {
             return own;
         }
         // A name that no topic has yields the default durability.
-        let own = own.max(Values { topic: "", ..*self }.own_durability());
+        let own = own.max(TopicConfigValues { topic: "", ..*self }.own_durability());
         let image = self.sources.image;
         let asks_for_flushes = |value: &str| value.parse().is_ok_and(|count: i64| count == 1);
         if image.topic_config_values(FLUSH_MESSAGES).any(asks_for_flushes) {
@@ -185,7 +185,7 @@ fn durability_of(value: &str) -> Durability {
 impl TopicRules {
     /// The rules of `topic`.
     pub fn of(sources: ConfigSources<'_>, topic: &str) -> TopicRules {
-        let values = Values { sources, topic };
+        let values = TopicConfigValues { sources, topic };
         TopicRules {
             message_bytes_max: usize::try_from(values.number("max.message.bytes")).unwrap_or(0),
             timestamp_type: match values.text("message.timestamp.type").as_str() {
@@ -197,8 +197,8 @@ impl TopicRules {
             recompress: values.recompress(),
             compacted: values.cleanup().compact,
             validation: match values.text(topic_config::VALIDATION).as_str() {
-                "header" => Validation::Header,
-                _ => Validation::Records,
+                "header" => BatchValidation::Header,
+                _ => BatchValidation::Records,
             },
             min_isr: values.number(topic_config::MIN_INSYNC_REPLICAS).max(1) as usize,
             takes_conditions: topic == SCHEMAS_TOPIC,
@@ -211,7 +211,7 @@ impl TopicRules {
 
 /// The settings of a log of `topic`.
 pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: &str) -> LogConfig {
-    let values = Values { sources, topic };
+    let values = TopicConfigValues { sources, topic };
     let at_least = |name: &str, low: i64| values.number(name).max(low) as u64;
     let internal = topic_config::INTERNAL_SEGMENT_BYTES.name;
     let segment_setting =
@@ -224,15 +224,15 @@ pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: 
         durability: values.durability(),
         cleanup: values.cleanup(),
         segment_jitter_ms: values.number("segment.jitter.ms"),
-        retention: Retention {
+        retention: RetentionConfig {
             ms: values.limit("retention.ms"),
             bytes: values.limit("retention.bytes").map(|bytes| bytes as u64),
             file_delete_delay_ms: values.number("file.delete.delay.ms"),
         },
         tiering: values.tiering(),
-        compaction: Compaction {
+        compaction: CompactionConfig {
             dirty_ratio_min: double(&values.text("min.cleanable.dirty.ratio"))
-                .unwrap_or(Compaction::default().dirty_ratio_min),
+                .unwrap_or(CompactionConfig::default().dirty_ratio_min),
             lag_ms_min: values.number("min.compaction.lag.ms"),
             lag_ms_max: values.number("max.compaction.lag.ms"),
             delete_retention_ms: values.number("delete.retention.ms"),
@@ -265,7 +265,7 @@ pub struct CleanerSettings {
     /// `log.cleaner.io.max.bytes.per.second`, read and written together; at least 1.
     pub bytes_per_second: f64,
     /// The memory limits of one round of compaction.
-    pub limits: Limits,
+    pub limits: CleanerLimits,
 }
 
 impl CleanerSettings {
@@ -281,7 +281,7 @@ impl CleanerSettings {
             is_enabled: enable.is_none_or(|value| trim(value).eq_ignore_ascii_case("true")),
             backoff_ms: number("log.cleaner.backoff.ms") as i64,
             bytes_per_second: share("log.cleaner.io.max.bytes.per.second").max(1.0),
-            limits: Limits {
+            limits: CleanerLimits {
                 map_bytes: share("log.cleaner.dedupe.buffer.size") as usize,
                 load_factor: number("log.cleaner.io.buffer.load.factor"),
                 // Smaller steps would write every block alone, and larger ones delay other disk
@@ -297,25 +297,25 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::Image;
+    use crate::MetadataImage;
 
-    fn image(settings: &[(&str, &str, &str)]) -> Image {
-        let mut image = Image::new("cluster");
+    fn image(settings: &[(&str, &str, &str)]) -> MetadataImage {
+        let mut image = MetadataImage::new("cluster");
         for (topic, name, value) in settings {
             image.set_config(RESOURCE_TOPIC, topic, name, Some(value));
         }
         image
     }
 
-    fn config_of(image: &Image, topic: &str) -> LogConfig {
+    fn config_of(image: &MetadataImage, topic: &str) -> LogConfig {
         let sources = ConfigSources { image, statics: &BTreeMap::new(), node_id: 1 };
         log_config(sources, &BrokerDefaults::default(), topic)
     }
 
     #[test]
     fn a_coordinators_log_is_compacted_whatever_its_topic_says() {
-        let image = image(&[(Kind::Groups.topic(), "cleanup.policy", "delete")]);
-        for kind in [Kind::Groups, Kind::Transactions] {
+        let image = image(&[(CoordinatorKind::Groups.topic(), "cleanup.policy", "delete")]);
+        for kind in [CoordinatorKind::Groups, CoordinatorKind::Transactions] {
             let cleanup = config_of(&image, kind.topic()).cleanup;
             assert_eq!(cleanup, CleanupPolicy { delete: false, compact: true }, "{kind:?}");
         }
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn neither_retention_nor_compaction_touches_the_share_coordinators_log() {
-        let topic = Kind::Shares.topic();
+        let topic = CoordinatorKind::Shares.topic();
         let image = image(&[(topic, "cleanup.policy", "delete,compact")]);
         let nothing = CleanupPolicy { delete: false, compact: false };
         assert_eq!(config_of(&image, topic).cleanup, nothing);

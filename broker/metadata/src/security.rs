@@ -6,7 +6,7 @@ use crate::map::PersistentMap;
 
 /// Identifies the item that a record sets or removes. Keys sort in the order of Kafka's snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Key {
+enum SecurityRecordKey {
     /// The user and the mechanism.
     Scram(String, i8),
     Token(String),
@@ -14,7 +14,7 @@ enum Key {
 
 /// The latest record of each credential and token that has not been removed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SecurityImage(PersistentMap<Key, MetadataRecord>);
+pub struct SecurityImage(PersistentMap<SecurityRecordKey, MetadataRecord>);
 
 impl SecurityImage {
     /// The records that rebuild this image.
@@ -38,7 +38,7 @@ impl SecurityImage {
         &self,
         from: &str,
     ) -> impl Iterator<Item = &UserScramCredentialRecord> + use<'_> {
-        self.0.range(Key::Scram(from.into(), i8::MIN)..).map_while(|(_, record)| match record {
+        self.0.range(SecurityRecordKey::Scram(from.into(), i8::MIN)..).map_while(|(_, record)| match record {
             MetadataRecord::UserScramCredential(credential) => Some(credential),
             _ => None,
         })
@@ -50,7 +50,7 @@ impl SecurityImage {
         user: &str,
         mechanism: i8,
     ) -> Option<&UserScramCredentialRecord> {
-        match self.0.get(&Key::Scram(user.into(), mechanism))? {
+        match self.0.get(&SecurityRecordKey::Scram(user.into(), mechanism))? {
             MetadataRecord::UserScramCredential(credential) => Some(credential),
             _ => None,
         }
@@ -58,7 +58,7 @@ impl SecurityImage {
 
     /// The delegation tokens, ascending by id. Some may have expired.
     pub fn tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord> {
-        self.0.range(Key::Token(String::new())..).map_while(|(_, record)| match record {
+        self.0.range(SecurityRecordKey::Token(String::new())..).map_while(|(_, record)| match record {
             MetadataRecord::DelegationToken(token) => Some(token),
             _ => None,
         })
@@ -66,26 +66,26 @@ impl SecurityImage {
 
     /// The delegation token with this id. It may have expired.
     pub fn token(&self, id: &str) -> Option<&DelegationTokenRecord> {
-        match self.0.get(&Key::Token(id.into()))? {
+        match self.0.get(&SecurityRecordKey::Token(id.into()))? {
             MetadataRecord::DelegationToken(token) => Some(token),
             _ => None,
         }
     }
 
     pub(crate) fn set_credential(&mut self, credential: &UserScramCredentialRecord) {
-        let key = Key::Scram(credential.name.clone(), credential.mechanism);
+        let key = SecurityRecordKey::Scram(credential.name.clone(), credential.mechanism);
         self.0.insert(key, credential.clone().into());
     }
 
     pub(crate) fn remove_credential(&mut self, user: &str, mechanism: i8) {
-        self.0.remove(&Key::Scram(user.into(), mechanism));
+        self.0.remove(&SecurityRecordKey::Scram(user.into(), mechanism));
     }
 
     pub(crate) fn set_token(&mut self, token: &DelegationTokenRecord) {
-        self.0.insert(Key::Token(token.token_id.clone()), token.clone().into());
+        self.0.insert(SecurityRecordKey::Token(token.token_id.clone()), token.clone().into());
     }
 
     pub(crate) fn remove_token(&mut self, id: &str) {
-        self.0.remove(&Key::Token(id.into()));
+        self.0.remove(&SecurityRecordKey::Token(id.into()));
     }
 }

@@ -18,12 +18,12 @@ use ringlog_wire::records::{
     RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
 };
 
-use crate::batches::{Stamp, control_batch, data_batch_at};
+use crate::batches::{BatchStamp, control_batch, data_batch_at};
 use crate::bootstrap;
 use crate::features::METADATA_VERSION;
-use crate::fold::{Fold, FoldError};
+use crate::fold::{ImageBuilder, FoldError};
 use crate::format::{footer, header};
-use crate::image::{BrokerImage, ControllerImage, Image, PartitionImage, Position};
+use crate::image::{BrokerImage, ControllerImage, MetadataImage, PartitionImage, MetadataPosition};
 
 /// The most records in one batch of a snapshot. Even with 3 strings of 32 KiB in each record, a
 /// batch stays within Kafka's limit of 8 MiB.
@@ -40,7 +40,7 @@ pub struct SnapshotId {
 
 impl SnapshotId {
     /// The id of a snapshot of `image`.
-    pub fn of(image: &Image) -> SnapshotId {
+    pub fn of(image: &MetadataImage) -> SnapshotId {
         SnapshotId { end_offset: image.applied.offset + 1, epoch: image.applied.epoch }
     }
 
@@ -72,7 +72,7 @@ pub enum SnapshotError {
 }
 
 /// The snapshot of an image whose last record has the timestamp `last_record_ms`.
-pub fn encode(image: &Image, last_record_ms: i64) -> Vec<u8> {
+pub fn encode(image: &MetadataImage, last_record_ms: i64) -> Vec<u8> {
     let mut first = vec![header(last_record_ms)];
     if let Some(kraft_version @ 1..) = image.quorum.kraft_version {
         first.push(ControlRecord::KRaftVersion(KRaftVersionRecord {
@@ -81,7 +81,7 @@ pub fn encode(image: &Image, last_record_ms: i64) -> Vec<u8> {
         }));
         first.push(bootstrap::voters(&image.quorum.voters));
     }
-    let mut stamp = Stamp { base_offset: 0, epoch: image.applied.epoch, now_ms: last_record_ms };
+    let mut stamp = BatchStamp { base_offset: 0, epoch: image.applied.epoch, now_ms: last_record_ms };
     let mut bytes = control_batch(stamp, &first);
     stamp.base_offset += first.len() as i64;
     let mut records = records(image).peekable();
@@ -98,8 +98,8 @@ pub fn encode(image: &Image, last_record_ms: i64) -> Vec<u8> {
 ///
 /// # Errors
 /// See [`SnapshotError`].
-pub fn decode(cluster_id: &str, id: SnapshotId, mut bytes: &[u8]) -> Result<Image, SnapshotError> {
-    let mut fold = Fold::new(Image::new(cluster_id));
+pub fn decode(cluster_id: &str, id: SnapshotId, mut bytes: &[u8]) -> Result<MetadataImage, SnapshotError> {
+    let mut fold = ImageBuilder::new(MetadataImage::new(cluster_id));
     let mut has_footer = false;
     while !bytes.is_empty() {
         let (batch, rest) = Batch::parse(bytes).map_err(SnapshotError::Corrupt)?;
@@ -117,8 +117,8 @@ pub fn decode(cluster_id: &str, id: SnapshotId, mut bytes: &[u8]) -> Result<Imag
     if !has_footer || fold.in_transaction() {
         return Err(SnapshotError::Incomplete);
     }
-    let applied = Position { offset: id.end_offset - 1, epoch: id.epoch };
-    Ok(Image { applied, ..fold.published().clone() })
+    let applied = MetadataPosition { offset: id.end_offset - 1, epoch: id.epoch };
+    Ok(MetadataImage { applied, ..fold.published().clone() })
 }
 
 fn first_control_record(batch: &Batch<'_>) -> Option<ControlRecord> {
@@ -131,7 +131,7 @@ fn first_control_record(batch: &Batch<'_>) -> Option<ControlRecord> {
 }
 
 /// The metadata records that rebuild `image` from nothing; `metadata.version` is the first.
-pub fn records(image: &Image) -> impl Iterator<Item = MetadataRecord> {
+pub fn records(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {
     let mut features: Vec<_> = image.features.clone().into_iter().collect();
     features.sort_by_key(|(name, _)| name != METADATA_VERSION);
     let feature =

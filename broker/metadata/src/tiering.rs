@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use ringlog_storage::epochs::EpochCache;
 
 use crate::config_value::is_true;
-use crate::image::Image;
-use crate::internal_topics::Kind;
+use crate::image::MetadataImage;
+use crate::internal_topics::CoordinatorKind;
 use crate::{InvalidSetting, features};
 
 /// The broker setting with which a controller lets topics be tiered.
@@ -33,7 +33,7 @@ pub fn is_for_encryption(prefix: &str, name: &str) -> bool {
 
 /// Whether the topic has tiered storage switched on. That includes a topic whose uploads are
 /// paused with `remote.log.copy.disable`.
-pub fn is_enabled(image: &Image, topic: &str) -> bool {
+pub fn is_enabled(image: &MetadataImage, topic: &str) -> bool {
     image.topic_config(topic, "remote.storage.enable").is_some_and(is_true)
 }
 
@@ -42,13 +42,13 @@ pub fn is_enabled(image: &Image, topic: &str) -> bool {
 /// # Errors
 /// A message for the user.
 pub fn check_switch(
-    image: &Image,
+    image: &MetadataImage,
     topic: &str,
     next: &BTreeMap<&str, &str>,
 ) -> Result<(), InvalidSetting> {
     let is_set = |name: &str| next.get(name).is_some_and(|value| is_true(value));
     match (is_enabled(image, topic), is_set("remote.storage.enable")) {
-        (_, true) if Kind::of_topic(topic).is_some() => Err(InvalidSetting(format!(
+        (_, true) if CoordinatorKind::of_topic(topic).is_some() => Err(InvalidSetting(format!(
             "The topic {topic} cannot use tiered storage, because a coordinator reads it from the \
              disk."
         ))),
@@ -74,7 +74,7 @@ pub fn check_switch(
 /// # Errors
 /// A message for the user.
 pub fn check_brokers<'a>(
-    image: &Image,
+    image: &MetadataImage,
     ids: impl Iterator<Item = &'a i32>,
 ) -> Result<(), InvalidSetting> {
     let has_apache_tiering = image.topic_named(REMOTE_LOG_METADATA).is_some();
@@ -97,20 +97,20 @@ pub fn check_brokers<'a>(
 
 /// Whether this broker's replicas of the topic stay closed. `has_bucket` says whether the broker
 /// has `--remote-storage`. The two kinds of tiering never mix in one cluster.
-pub fn is_withheld(image: &Image, topic: &str, has_bucket: bool) -> bool {
+pub fn is_withheld(image: &MetadataImage, topic: &str, has_bucket: bool) -> bool {
     is_enabled(image, topic) && (!has_bucket || image.topic_named(REMOTE_LOG_METADATA).is_some())
 }
 
 /// Whether the operator has switched tiered storage off and has asked Kafka to delete the remote
 /// segments. The log then starts with its first local segment on an Apache broker too.
-pub fn is_given_up(image: &Image, topic: &str) -> bool {
+pub fn is_given_up(image: &MetadataImage, topic: &str) -> bool {
     let deletes = image.topic_config(topic, "remote.log.delete.on.disable");
     !is_enabled(image, topic) && deletes.is_some_and(is_true)
 }
 
 /// Whether the topic may have remote segments from an earlier time. Before Kafka 3.9, an operator
 /// could switch tiered storage off and keep them. [`starts_remotely`] decides for each replica.
-pub fn may_have_remains(image: &Image, topic: &str) -> bool {
+pub fn may_have_remains(image: &MetadataImage, topic: &str) -> bool {
     image.topic_named(REMOTE_LOG_METADATA).is_some() && !is_given_up(image, topic)
 }
 

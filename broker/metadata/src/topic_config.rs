@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use crate::InvalidSetting;
 use crate::config_value::{
-    CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
+    CODECS, DURABILITIES, INT_MAX, ConfigType, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
     VALIDATIONS, check_size, check_value, is_true, list_items, trim,
 };
-use crate::image::{Image, RESOURCE_TOPIC};
+use crate::image::{MetadataImage, RESOURCE_TOPIC};
 use crate::tiering::{AS_TOTAL, SYSTEM_ENABLE};
 
 /// The setting that chooses when a record of the topic counts as acknowledged.
@@ -23,11 +23,11 @@ pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// The definition of one topic setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Setting {
+pub struct TopicConfigDef {
     /// The setting's name on a topic.
     pub name: &'static str,
     /// The setting's type and valid values.
-    pub kind: Kind,
+    pub kind: ConfigType,
     /// The value that applies if no source sets one.
     pub default: &'static str,
     /// The broker-level synonyms, highest precedence first. Each has the factor that converts its
@@ -40,7 +40,7 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 macro_rules! settings {
     ($($name:literal, $kind:expr, $default:expr, [$($broker:literal * $unit:expr),*];)*) => {
-        &[$(Setting {
+        &[$(TopicConfigDef {
             name: $name,
             kind: $kind,
             default: $default,
@@ -49,11 +49,11 @@ macro_rules! settings {
     };
 }
 
-use Kind::*;
+use ConfigType::*;
 
 /// Every topic setting, ascending by name.
 #[rustfmt::skip]
-pub const SETTINGS: &[Setting] = settings! {
+pub const SETTINGS: &[TopicConfigDef] = settings! {
     "cleanup.policy", Words(POLICIES), "delete", ["log.cleanup.policy" * 1];
     "compression.gzip.level", GzipLevel, "-1", ["compression.gzip.level" * 1];
     "compression.lz4.level", Int(1, 17), "9", ["compression.lz4.level" * 1];
@@ -105,7 +105,7 @@ pub const SETTINGS: &[Setting] = settings! {
 
 /// Takes the place of `segment.bytes` and may be smaller than 1 MiB; test suites use it. It is
 /// internal in Kafka: it has no default, and is shown only for topics that set it.
-pub const INTERNAL_SEGMENT_BYTES: Setting = Setting {
+pub const INTERNAL_SEGMENT_BYTES: TopicConfigDef = TopicConfigDef {
     name: "internal.segment.bytes",
     kind: Int(i32::MIN, INT_MAX),
     default: "",
@@ -113,13 +113,13 @@ pub const INTERNAL_SEGMENT_BYTES: Setting = Setting {
 };
 
 /// The settings to show for a topic whose own configs are `own`.
-pub fn shown(own: Option<&BTreeMap<String, String>>) -> impl Iterator<Item = &'static Setting> {
+pub fn shown(own: Option<&BTreeMap<String, String>>) -> impl Iterator<Item = &'static TopicConfigDef> {
     let is_set = own.is_some_and(|own| own.contains_key(INTERNAL_SEGMENT_BYTES.name));
     SETTINGS.iter().chain(is_set.then_some(&INTERNAL_SEGMENT_BYTES))
 }
 
 /// The topic setting whose default the broker setting `name` gives.
-pub fn with_broker_name(name: &str) -> Option<&'static Setting> {
+pub fn with_broker_name(name: &str) -> Option<&'static TopicConfigDef> {
     SETTINGS.iter().find(|setting| setting.brokers.iter().any(|(broker, _)| *broker == name))
 }
 
@@ -127,7 +127,7 @@ pub fn with_broker_name(name: &str) -> Option<&'static Setting> {
 /// CreateTopics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
-pub enum Source {
+pub enum ConfigSource {
     /// A Config record of the topic.
     Topic = 1,
     /// A Config record of this broker.
@@ -144,17 +144,17 @@ pub enum Source {
 
 /// A setting and its effective value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Effective {
+pub struct EffectiveSetting {
     /// The setting's name.
     pub name: &'static str,
     /// The effective value.
     pub value: String,
     /// The source of the value.
-    pub source: Source,
+    pub source: ConfigSource,
 }
 
 /// The topic setting with this name.
-pub fn find(name: &str) -> Option<&'static Setting> {
+pub fn find(name: &str) -> Option<&'static TopicConfigDef> {
     if name == INTERNAL_SEGMENT_BYTES.name {
         return Some(&INTERNAL_SEGMENT_BYTES);
     }
@@ -251,7 +251,7 @@ fn check_local_limits(
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigSources<'a> {
     /// The cluster's and the broker's Config records.
-    pub image: &'a Image,
+    pub image: &'a MetadataImage,
     /// The broker's own configuration, under the broker's names.
     pub statics: &'a BTreeMap<String, String>,
     /// The broker whose dynamic settings apply.
@@ -264,24 +264,24 @@ impl ConfigSources<'_> {
     pub fn effective(
         &self,
         topic: Option<&BTreeMap<String, String>>,
-        setting: &Setting,
-    ) -> Effective {
+        setting: &TopicConfigDef,
+    ) -> EffectiveSetting {
         let name = setting.name;
         if let Some(value) = topic.and_then(|topic| topic.get(name)) {
-            return Effective { name, value: value.clone(), source: Source::Topic };
+            return EffectiveSetting { name, value: value.clone(), source: ConfigSource::Topic };
         }
         for (broker_name, unit) in setting.brokers {
             let found = [
-                (self.image.broker_config(self.node_id, broker_name), Source::Broker),
-                (self.image.cluster_config(broker_name), Source::Cluster),
-                (self.statics.get(*broker_name).map(String::as_str), Source::Static),
+                (self.image.broker_config(self.node_id, broker_name), ConfigSource::Broker),
+                (self.image.cluster_config(broker_name), ConfigSource::Cluster),
+                (self.statics.get(*broker_name).map(String::as_str), ConfigSource::Static),
             ];
             let set = found.into_iter().find_map(|(value, source)| value.zip(Some(source)));
             if let Some((value, source)) = set {
-                return Effective { name, value: in_units(value, *unit), source };
+                return EffectiveSetting { name, value: in_units(value, *unit), source };
             }
         }
-        Effective { name, value: setting.default.to_string(), source: Source::Default }
+        EffectiveSetting { name, value: setting.default.to_string(), source: ConfigSource::Default }
     }
 
     /// How many in-sync replicas a commit needs in a partition that has this many `replicas`.
@@ -292,7 +292,7 @@ impl ConfigSources<'_> {
     }
 
     /// Every effective setting of a topic, as CreateTopics (v5+) returns them.
-    pub fn effective_all(&self, topic: Option<&BTreeMap<String, String>>) -> Vec<Effective> {
+    pub fn effective_all(&self, topic: Option<&BTreeMap<String, String>>) -> Vec<EffectiveSetting> {
         shown(topic).map(|setting| self.effective(topic, setting)).collect()
     }
 }

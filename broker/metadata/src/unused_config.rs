@@ -8,13 +8,13 @@
 //!
 //! Invariant: the table is sorted by name, and has no name of [`super::broker_config`].
 
-use Kind::*;
+use ConfigType::*;
 
-use crate::broker_config::{BrokerSetting, Mode, NONE, settings};
-use crate::config_value::{INT_MAX, Kind, LONG_MAX};
+use crate::broker_config::{BrokerSetting, ConfigUpdateMode, NONE, settings};
+use crate::config_value::{INT_MAX, ConfigType, LONG_MAX};
 
-const INT: Kind = Int(i32::MIN, INT_MAX);
-const LONG: Kind = Long(i64::MIN, LONG_MAX);
+const INT: ConfigType = Int(i32::MIN, INT_MAX);
+const LONG: ConfigType = Long(i64::MIN, LONG_MAX);
 
 /// The settings with Kafka's types and defaults. A default is left out if it names a mechanism or a
 /// Java class of which Ringlog has no equivalent.
@@ -230,11 +230,11 @@ pub fn find(name: &str) -> Option<&'static BrokerSetting> {
 }
 
 /// The type of an unused dynamic setting; `None` for any other name.
-pub fn dynamic(name: &str) -> Option<Kind> {
-    find(name).filter(|setting| setting.mode == Mode::Dynamic).map(|setting| setting.kind)
+pub fn dynamic(name: &str) -> Option<ConfigType> {
+    find(name).filter(|setting| setting.mode == ConfigUpdateMode::Dynamic).map(|setting| setting.kind)
 }
 
 /// Whether this is an unused static setting.
 pub fn is_static(name: &str) -> bool {
-    find(name).is_some_and(|setting| setting.mode == Mode::Static)
+    find(name).is_some_and(|setting| setting.mode == ConfigUpdateMode::Static)
 }

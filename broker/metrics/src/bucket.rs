@@ -4,31 +4,31 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringlog_partition::tier::bucket::{BucketError, BucketResult, Request, Response};
+use ringlog_partition::tier::bucket::{BucketError, BucketResult, BucketRequest, BucketResponse};
 
 use crate::status::{BucketMetrics, BucketStatus};
-use crate::text::{Kind, Text};
+use crate::text::{MetricKind, PrometheusText};
 
 /// The kinds of request, as labels.
 const KINDS: [&str; 4] = ["get", "put", "list", "delete"];
 
 /// What the counters need to know of a request when it has ended.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked {
+pub struct BucketRequestInfo {
     kind: usize,
     bytes: usize,
 }
 
-impl Asked {
+impl BucketRequestInfo {
     /// Describes a request.
-    pub fn of(request: &Request) -> Asked {
+    pub fn of(request: &BucketRequest) -> BucketRequestInfo {
         let (kind, bytes) = match request {
-            Request::Get { .. } => (0, 0),
-            Request::Put { bytes, .. } => (1, bytes.len()),
-            Request::List { .. } => (2, 0),
-            Request::Delete { .. } | Request::DeleteAll { .. } => (3, 0),
+            BucketRequest::Get { .. } => (0, 0),
+            BucketRequest::Put { bytes, .. } => (1, bytes.len()),
+            BucketRequest::List { .. } => (2, 0),
+            BucketRequest::Delete { .. } | BucketRequest::DeleteAll { .. } => (3, 0),
         };
-        Asked { kind, bytes }
+        BucketRequestInfo { kind, bytes }
     }
 }
 
@@ -43,10 +43,10 @@ pub struct BucketTraffic {
 
 impl BucketTraffic {
     /// Counts a request that has ended. A missing key or a failed condition is not an error.
-    pub fn count(&self, asked: Asked, answer: &BucketResult) {
+    pub fn count(&self, asked: BucketRequestInfo, answer: &BucketResult) {
         self.requests[asked.kind].fetch_add(1, Relaxed);
         let (counter, amount) = match answer {
-            Ok(Response::Object(bytes, _)) => (&self.received_bytes, bytes.len()),
+            Ok(BucketResponse::Object(bytes, _)) => (&self.received_bytes, bytes.len()),
             Err(BucketError::Failed(_)) => (&self.errors[asked.kind], 1),
             _ => (&self.sent_bytes, asked.bytes),
         };
@@ -64,9 +64,9 @@ impl BucketTraffic {
     }
 }
 
-pub(crate) fn families(text: &mut Text, status: Option<&BucketStatus>) {
+pub(crate) fn families(text: &mut PrometheusText, status: Option<&BucketStatus>) {
     let help = "1 while the bucket answers and belongs to this cluster. Absent without a bucket.";
-    text.family("ringlog_bucket_usable", Kind::Gauge, help);
+    text.family("ringlog_bucket_usable", MetricKind::Gauge, help);
     if let Some(status) = &status {
         text.sample(&[], u8::from(status.is_usable));
     }
@@ -84,7 +84,7 @@ pub(crate) fn families(text: &mut Text, status: Option<&BucketStatus>) {
         ),
     ];
     for (name, help, counts) in by_kind {
-        text.family(name, Kind::Counter, help);
+        text.family(name, MetricKind::Counter, help);
         for (kind, count) in KINDS.into_iter().zip(counts) {
             text.sample(&[("kind", kind)], count);
         }

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::Delta;
+use ringlog_metadata::MetadataDelta;
 use ringlog_metadata::cluster::availability::PartitionList;
-use ringlog_metadata::cluster::changes::{Change, summarize};
+use ringlog_metadata::cluster::changes::{PartitionEvent, summarize};
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metadata::topic_config::ConfigSources;
 
-use crate::status::{Election, SharedStatus};
+use crate::status::{LeaderChange, SharedStatus};
 
 /// The most changes of leaders that are kept for the console.
 const ELECTIONS_MAX: usize = 200;
@@ -28,7 +28,7 @@ pub struct ChangeLog {
 
 impl ChangeLog {
     /// Logs what `delta` does to partitions. `sources` has the delta's new image.
-    pub fn write(&mut self, delta: &Delta, sources: ConfigSources<'_>) {
+    pub fn write(&mut self, delta: &MetadataDelta, sources: ConfigSources<'_>) {
         for (change, partitions) in summarize(delta, sources) {
             if self.written < LINES_PER_TICK_MAX {
                 self.written += 1;
@@ -51,13 +51,13 @@ impl ChangeLog {
 }
 
 /// Keeps the changes of leaders in `delta` for the console. `at_ms` is the time since 1970.
-pub fn record_elections(delta: &Delta, at_ms: i64, status: &SharedStatus) {
+pub fn record_elections(delta: &MetadataDelta, at_ms: i64, status: &SharedStatus) {
     let broker = |leader| Some(leader).filter(|id| *id != NO_LEADER);
     let found = delta.changed_topics().flat_map(|(topic, indexes)| {
         indexes.iter().filter_map(move |&partition| {
             let from = broker(delta.old.partition(topic.id, partition)?.leader);
             let to = broker(topic.partitions.get(&partition)?.leader);
-            (from != to).then(|| Election { at_ms, topic: topic.name.clone(), partition, from, to })
+            (from != to).then(|| LeaderChange { at_ms, topic: topic.name.clone(), partition, from, to })
         })
     });
     let found: Vec<_> = found.take(ELECTIONS_MAX).collect();
@@ -70,7 +70,7 @@ pub fn record_elections(delta: &Delta, at_ms: i64, status: &SharedStatus) {
 
 /// Logs which brokers `delta` fences and unfences. `is_stopping` says whether this broker has asked
 /// to shut down.
-pub fn log_brokers(delta: &Delta, node_id: i32, is_stopping: bool) {
+pub fn log_brokers(delta: &MetadataDelta, node_id: i32, is_stopping: bool) {
     for (&broker, now) in &delta.new.brokers {
         let was_fenced = delta.old.brokers.get(&broker).is_none_or(|before| before.fenced);
         match (now.fenced, broker == node_id) {
@@ -87,49 +87,49 @@ pub fn log_brokers(delta: &Delta, node_id: i32, is_stopping: bool) {
     }
 }
 
-fn log_partitions(change: &Change, list: &PartitionList) {
+fn log_partitions(change: &PartitionEvent, list: &PartitionList) {
     let count = list.count();
     let partitions = list.to_string();
     match change {
-        Change::LeaderLost { from } => tracing::warn!(
+        PartitionEvent::LeaderLost { from } => tracing::warn!(
             last_leader = from,
             count,
             partitions,
             "partitions have no leader and cannot be read or written"
         ),
-        Change::UnderMinIsr => tracing::warn!(
+        PartitionEvent::UnderMinIsr => tracing::warn!(
             count,
             partitions,
             "partitions are below min.insync.replicas and refuse writes with acks=all"
         ),
-        Change::LeaderFound { to } => {
+        PartitionEvent::LeaderFound { to } => {
             tracing::info!(leader = to, count, partitions, "partitions have a leader again")
         }
-        Change::MinIsrReached => tracing::info!(
+        PartitionEvent::MinIsrReached => tracing::info!(
             count,
             partitions,
             "partitions have reached min.insync.replicas again and accept writes with acks=all"
         ),
-        Change::LeaderMoved { from, to } => {
+        PartitionEvent::LeaderMoved { from, to } => {
             tracing::info!(from, to, count, partitions, "partitions have a new leader")
         }
-        Change::IsrShrunk { left } => {
+        PartitionEvent::IsrShrunk { left } => {
             tracing::info!(brokers = ?left, count, partitions, "replicas have left the ISR")
         }
-        Change::IsrExpanded { joined } => {
+        PartitionEvent::IsrExpanded { joined } => {
             tracing::info!(brokers = ?joined, count, partitions, "replicas have joined the ISR")
         }
     }
 }
 
-fn kind(change: &Change) -> &'static str {
+fn kind(change: &PartitionEvent) -> &'static str {
     match change {
-        Change::LeaderLost { .. } => "no leader",
-        Change::UnderMinIsr => "below min.insync.replicas",
-        Change::LeaderFound { .. } => "a leader again",
-        Change::MinIsrReached => "min.insync.replicas reached again",
-        Change::LeaderMoved { .. } => "new leader",
-        Change::IsrShrunk { .. } => "smaller ISR",
-        Change::IsrExpanded { .. } => "larger ISR",
+        PartitionEvent::LeaderLost { .. } => "no leader",
+        PartitionEvent::UnderMinIsr => "below min.insync.replicas",
+        PartitionEvent::LeaderFound { .. } => "a leader again",
+        PartitionEvent::MinIsrReached => "min.insync.replicas reached again",
+        PartitionEvent::LeaderMoved { .. } => "new leader",
+        PartitionEvent::IsrShrunk { .. } => "smaller ISR",
+        PartitionEvent::IsrExpanded { .. } => "larger ISR",
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::snapshot::{ListenerMetrics, ShardMetrics};
-use crate::text::{Kind, Text};
+use crate::text::{MetricKind, PrometheusText};
 
 /// The sums of all shards for each listener.
 pub(crate) fn by_listener<'a>(
@@ -19,9 +19,9 @@ pub(crate) fn by_listener<'a>(
 }
 
 /// Writes the open connections. Each shard comes with its label.
-pub(crate) fn report(text: &mut Text, shards: &[(&str, &ShardMetrics)]) {
+pub(crate) fn report(text: &mut PrometheusText, shards: &[(&str, &ShardMetrics)]) {
     let help = "Connections, by the shard that serves them and by their client's software.";
-    text.family("kafka_server_socketservermetrics_connections", Kind::Gauge, help);
+    text.family("kafka_server_socketservermetrics_connections", MetricKind::Gauge, help);
     for (shard, metrics) in shards {
         for ((name, version), count) in &metrics.connections.by_software {
             let software =
@@ -30,7 +30,7 @@ pub(crate) fn report(text: &mut Text, shards: &[(&str, &ShardMetrics)]) {
         }
     }
     let help = "Connections, by listener.";
-    text.family("kafka_server_socketservermetrics_connection_count", Kind::Untyped, help);
+    text.family("kafka_server_socketservermetrics_connection_count", MetricKind::Untyped, help);
     for (name, it) in by_listener(shards.iter().map(|(_, metrics)| *metrics)) {
         text.sample(&[("listener", &name)], it.opened - it.closed);
     }

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::broker_config::CREATION_RATE;
-use ringlog_metadata::quota::{Quota, Throttle};
+use ringlog_metadata::quota::{QuotaType, ThrottleTime};
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
 use crate::Histogram;
-use crate::refusals::Refusals;
+use crate::refusals::RefusalCounters;
 
 /// The size of the per-API counter table. Requests with a higher API key are not counted.
 pub const API_KEYS_MAX: usize = 96;
@@ -63,7 +63,7 @@ impl TopicCounters {
 
 /// The traffic of all topics of one shard.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Traffic {
+pub struct TrafficCounters {
     /// Records that were appended.
     pub messages_in: u64,
     /// Bytes of batches that were appended, as they came.
@@ -74,7 +74,7 @@ pub struct Traffic {
 
 /// The bytes of requests that a shard has copied, apart from the journal's copies.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Copied {
+pub struct CopiedBytes {
     /// Bytes that were copied because their request was incomplete, or had to wait.
     pub to_buffer: u64,
     /// Bytes that were copied for another shard, because their buffer could not be lent.
@@ -153,7 +153,7 @@ pub struct DiskCounters {
 
 /// Why a connection was turned away or ended by the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum DisconnectReason {
     /// `max.connections` is reached.
     Connections,
     /// `max.connections.per.ip` is reached.
@@ -170,35 +170,35 @@ pub enum Refused {
     UnackedFailed,
 }
 
-impl Refused {
+impl DisconnectReason {
     /// All reasons, in the order of the counter array.
-    pub const ALL: [Refused; 7] = [
-        Refused::Connections,
-        Refused::Address,
-        Refused::Rate,
-        Refused::AddressRate,
-        Refused::Stopping,
-        Refused::Protocol,
-        Refused::UnackedFailed,
+    pub const ALL: [DisconnectReason; 7] = [
+        DisconnectReason::Connections,
+        DisconnectReason::Address,
+        DisconnectReason::Rate,
+        DisconnectReason::AddressRate,
+        DisconnectReason::Stopping,
+        DisconnectReason::Protocol,
+        DisconnectReason::UnackedFailed,
     ];
 
     /// The value of the metric label.
     pub fn name(self) -> &'static str {
         match self {
-            Refused::Connections => "max.connections",
-            Refused::Address => "max.connections.per.ip",
-            Refused::Rate => CREATION_RATE,
-            Refused::AddressRate => Quota::Connections.name(),
-            Refused::Stopping => "stopping",
-            Refused::Protocol => "protocol",
-            Refused::UnackedFailed => "acks_0_failed",
+            DisconnectReason::Connections => "max.connections",
+            DisconnectReason::Address => "max.connections.per.ip",
+            DisconnectReason::Rate => CREATION_RATE,
+            DisconnectReason::AddressRate => QuotaType::Connections.name(),
+            DisconnectReason::Stopping => "stopping",
+            DisconnectReason::Protocol => "protocol",
+            DisconnectReason::UnackedFailed => "acks_0_failed",
         }
     }
 }
 
 /// Connections that have ended.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Closed {
+pub struct ClosedConnections {
     /// All closed connections, whatever the reason.
     pub all: u64,
     /// Connections closed for exceeding `connections.max.idle.ms`.
@@ -207,7 +207,7 @@ pub struct Closed {
 
 /// The throttling for one kind of quota.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Throttled {
+pub struct ThrottleCounters {
     /// Requests or new connections that were throttled.
     pub count: u64,
     /// The sum of their throttle times, in milliseconds.
@@ -216,7 +216,7 @@ pub struct Throttled {
 
 /// All counters of one shard.
 #[derive(Debug)]
-pub struct Counters {
+pub struct ShardCounters {
     /// The request counters, indexed by API key.
     pub apis: Box<[ApiCounters]>,
     /// Errors that were answered, by API key and code. Bounded by APIs times codes.
@@ -224,13 +224,13 @@ pub struct Counters {
     /// The disk counters, indexed by [`DiskKindOf`].
     pub disk: [DiskCounters; DiskKindOf::ALL.len()],
     /// Connections that have ended.
-    pub connections_closed: Closed,
-    /// Refused connections, indexed by [`Refused`].
-    pub connections_refused: [u64; Refused::ALL.len()],
+    pub connections_closed: ClosedConnections,
+    /// Refused connections, indexed by [`DisconnectReason`].
+    pub connections_refused: [u64; DisconnectReason::ALL.len()],
     /// What was refused for lack of a resource.
-    pub refusals: Refusals,
-    /// Throttling, indexed by [`Quota`].
-    pub throttled: [Throttled; Quota::ALL.len()],
+    pub refusals: RefusalCounters,
+    /// Throttling, indexed by [`QuotaType`].
+    pub throttled: [ThrottleCounters; QuotaType::ALL.len()],
     /// The longest disk operation since this was last taken.
     pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
     /// Counts of log failures and corrupt reads.
@@ -255,16 +255,16 @@ pub struct Counters {
     /// The counts of topics that were deleted or never existed.
     pub gone: TopicCounters,
     /// The sums over all topics, which can be read without visiting each partition.
-    pub traffic: Traffic,
+    pub traffic: TrafficCounters,
     /// The copies of requests.
-    pub copied: Copied,
+    pub copied: CopiedBytes,
 }
 
 /// Retention and compaction on one shard.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CleanupCounters {
     /// What retention has deleted.
-    pub expired: ringlog_storage::Expired,
+    pub expired: ringlog_storage::ExpiredSegments,
     /// Rounds of compaction that were completed.
     pub rounds: u64,
     /// Rounds that ended in an error.
@@ -272,7 +272,7 @@ pub struct CleanupCounters {
     /// Rounds that kept all tombstones and markers, because a replica was not in sync.
     pub rounds_keeping_tombstones: u64,
     /// The cleaner's reads and writes.
-    pub traffic: ringlog_storage::cleaner::Traffic,
+    pub traffic: ringlog_storage::cleaner::CleanerTraffic,
     /// Partitions that are not compacted because a file is corrupt.
     pub uncleanable: u64,
     /// The dirty share of the dirtiest log that was due when the cleaner last looked.
@@ -298,15 +298,15 @@ pub struct LogFaults {
     pub transactions_forgotten: u64,
 }
 
-impl Default for Counters {
-    fn default() -> Counters {
-        Counters {
+impl Default for ShardCounters {
+    fn default() -> ShardCounters {
+        ShardCounters {
             apis: vec![ApiCounters::default(); API_KEYS_MAX].into(),
             errors: HashMap::new(),
             disk: Default::default(),
-            connections_closed: Closed::default(),
-            connections_refused: [0; Refused::ALL.len()],
-            refusals: Refusals::default(),
+            connections_closed: ClosedConnections::default(),
+            connections_refused: [0; DisconnectReason::ALL.len()],
+            refusals: RefusalCounters::default(),
             throttled: Default::default(),
             slowest_disk_operation: None,
             faults: LogFaults::default(),
@@ -319,13 +319,13 @@ impl Default for Counters {
             tier_reads: Default::default(),
             apart: HashMap::new(),
             gone: TopicCounters::default(),
-            traffic: Traffic::default(),
-            copied: Copied::default(),
+            traffic: TrafficCounters::default(),
+            copied: CopiedBytes::default(),
         }
     }
 }
 
-impl Counters {
+impl ShardCounters {
     /// A request was read.
     pub fn request(&mut self, key: i16, version: i16) {
         let api = usize::try_from(key).ok().and_then(|key| self.apis.get_mut(key));
@@ -348,12 +348,12 @@ impl Counters {
     }
 
     /// A connection was turned away.
-    pub fn refused(&mut self, why: Refused) {
+    pub fn refused(&mut self, why: DisconnectReason) {
         self.connections_refused[why as usize] += 1;
     }
 
     /// A request or a new connection was throttled.
-    pub fn throttled(&mut self, throttle: Throttle) {
+    pub fn throttled(&mut self, throttle: ThrottleTime) {
         let throttled = &mut self.throttled[throttle.quota as usize];
         throttled.count += 1;
         throttled.ms += u64::from(throttle.ms.unsigned_abs());
@@ -390,7 +390,7 @@ mod tests {
             assert!((api.key as usize) < API_KEYS_MAX, "{}", api.name);
             assert!((api.max as usize) < VERSIONS_MAX, "{}", api.name);
         }
-        let mut counters = Counters::default();
+        let mut counters = ShardCounters::default();
         for (key, version) in [(-1, 0), (0, -1), (i16::MAX, 3), (3, i16::MAX)] {
             counters.request(key, version);
             counters.answered(key, Duration::ZERO);
@@ -405,7 +405,7 @@ mod tests {
         for (at, kind) in DiskKindOf::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, at);
         }
-        for (at, why) in Refused::ALL.into_iter().enumerate() {
+        for (at, why) in DisconnectReason::ALL.into_iter().enumerate() {
             assert_eq!(why as usize, at);
         }
     }

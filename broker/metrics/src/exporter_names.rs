@@ -2,7 +2,7 @@
 //! and Strimzi's rules differ from Confluent's. Ringlog serves both, so that the dashboards and the
 //! alerts of either work.
 
-use crate::text::Text;
+use crate::text::PrometheusText;
 
 /// Each name that Ringlog uses in its own dashboard, and another name for the same samples.
 #[rustfmt::skip]
@@ -29,7 +29,7 @@ const SECOND_NAMES: [(&str, &str); 12] = [
 ];
 
 /// Repeats the families that `text` has under their second names.
-pub(crate) fn repeat(text: &mut Text) {
+pub(crate) fn repeat(text: &mut PrometheusText) {
     for (original, name) in SECOND_NAMES {
         text.repeat(original, name);
     }

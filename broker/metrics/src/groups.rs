@@ -10,11 +10,11 @@ use std::sync::mpsc::Sender;
 
 use ringlog_coordinators::group::{GroupSummary, TopicOffsets};
 use ringlog_coordinators::share::state::ShareKey;
-use ringlog_metadata::placement::Placement;
-use ringlog_metadata::{Image, TopicPartition};
+use ringlog_metadata::placement::ShardPlacement;
+use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_partition::slab::LogKey;
 
-use crate::text::{Kind, Text};
+use crate::text::{MetricKind, PrometheusText};
 
 /// The longest group id that becomes a label, in bytes. Kafka's protocol allows 32,767.
 const NAME_BYTES_MAX: usize = 255;
@@ -52,9 +52,9 @@ pub struct GroupPage {
     /// Where the next page begins. `None` on the last page.
     pub next: Option<GroupCursor>,
     /// The shard's metadata, which names the partitions' leaders.
-    pub image: Arc<Image>,
+    pub image: Arc<MetadataImage>,
     /// Says which shard to ask about a partition that this broker leads.
-    pub placement: Arc<Placement>,
+    pub placement: Arc<ShardPlacement>,
 }
 
 /// A question to a shard, and the channel for its answer.
@@ -73,7 +73,7 @@ pub enum GroupQuery {
 type PartitionProgress = (i32, i64, Option<i64>);
 
 /// A group's progress in one topic.
-struct Progress<'a> {
+struct TopicProgress<'a> {
     topic: &'a str,
     partitions: Vec<PartitionProgress>,
     /// The sum of the committed offsets.
@@ -82,15 +82,15 @@ struct Progress<'a> {
     lag: Option<i64>,
 }
 
-impl<'a> Progress<'a> {
-    fn of(topic: &'a TopicOffsets, ends: &EndOffsets) -> Progress<'a> {
+impl<'a> TopicProgress<'a> {
+    fn of(topic: &'a TopicOffsets, ends: &EndOffsets) -> TopicProgress<'a> {
         // A client can commit any offset, also one beyond the end.
         let with_lag = |&(index, offset): &(i32, i64)| {
             let end = ends.get(&TopicPartition { topic: topic.id, index });
             (index, offset, end.map(|end| end.saturating_sub(offset).max(0)))
         };
         let partitions: Vec<_> = topic.offsets.iter().map(with_lag).collect();
-        Progress {
+        TopicProgress {
             topic: &topic.name,
             committed: partitions.iter().map(|it| it.1).fold(0, i64::saturating_add),
             lag: partitions.iter().filter_map(|it| it.2).reduce(i64::saturating_add),
@@ -104,7 +104,7 @@ impl<'a> Progress<'a> {
 }
 
 /// The groups that get series, by id, each with the topics that get series.
-type Listed<'a> = BTreeMap<&'a str, (&'a GroupSummary, Vec<Progress<'a>>)>;
+type Listed<'a> = BTreeMap<&'a str, (&'a GroupSummary, Vec<TopicProgress<'a>>)>;
 
 /// Whether a group id may become a label. Control characters could attack the terminal of an
 /// operator who reads the page.
@@ -122,8 +122,8 @@ fn choose<'a>(
     let mut candidates = Vec::new();
     let mut series_all = 0;
     for group in groups {
-        let topics: Vec<_> = group.topics.iter().map(|topic| Progress::of(topic, ends)).collect();
-        series_all += SERIES_PER_GROUP + topics.iter().map(Progress::series).sum::<usize>();
+        let topics: Vec<_> = group.topics.iter().map(|topic| TopicProgress::of(topic, ends)).collect();
+        series_all += SERIES_PER_GROUP + topics.iter().map(TopicProgress::series).sum::<usize>();
         if is_printable(&group.id) {
             candidates.extend(topics.is_empty().then_some((group, None)));
             candidates.extend(topics.into_iter().map(|progress| (group, Some(progress))));
@@ -136,7 +136,7 @@ fn choose<'a>(
     let mut series_listed = 0;
     for (group, progress) in candidates {
         let of_group = if listed.contains_key(&*group.id) { 0 } else { SERIES_PER_GROUP };
-        let series = of_group + progress.as_ref().map_or(0, Progress::series);
+        let series = of_group + progress.as_ref().map_or(0, TopicProgress::series);
         if series_listed + series > series_max {
             break;
         }
@@ -155,9 +155,9 @@ pub fn page(
     series_max: usize,
 ) -> String {
     let (listed, chosen, left_out) = choose(groups, ends, series_max);
-    let mut text = Text::default();
+    let mut text = PrometheusText::default();
     let help = "Groups that this broker coordinates, by state.";
-    text.family("ringlog_groups", Kind::Gauge, help);
+    text.family("ringlog_groups", MetricKind::Gauge, help);
     for state in STATES {
         text.sample(&[("state", state)], groups.iter().filter(|it| it.state == state).count());
     }
@@ -173,25 +173,25 @@ pub fn page(
     text.finish()
 }
 
-fn states(text: &mut Text, listed: &Listed<'_>) {
+fn states(text: &mut PrometheusText, listed: &Listed<'_>) {
     let help = "Always 1. The labels tell the group's state and its type.";
-    text.family("ringlog_group_state", Kind::Gauge, help);
+    text.family("ringlog_group_state", MetricKind::Gauge, help);
     for (id, (group, _)) in listed {
         text.sample(&[("group", id), ("state", group.state), ("type", group.kind)], 1);
     }
-    text.family("ringlog_group_members", Kind::Gauge, "The members of the group.");
+    text.family("ringlog_group_members", MetricKind::Gauge, "The members of the group.");
     for (id, (group, _)) in listed {
         text.sample(&[("group", id)], group.members);
     }
     let help = "The generation of a classic group, or the epoch of any other group.";
-    text.family("ringlog_group_rebalances_total", Kind::Counter, help);
+    text.family("ringlog_group_rebalances_total", MetricKind::Counter, help);
     for (id, (group, _)) in listed {
         text.sample(&[("group", id)], group.epoch.max(0));
     }
 }
 
-fn lags(text: &mut Text, listed: &Listed<'_>) {
-    type Figure = fn(&Progress<'_>) -> Option<i64>;
+fn lags(text: &mut PrometheusText, listed: &Listed<'_>) {
+    type Figure = fn(&TopicProgress<'_>) -> Option<i64>;
     let families: [(&'static str, &'static str, Figure); 2] = [
         (
             "ringlog_group_lag",
@@ -207,7 +207,7 @@ fn lags(text: &mut Text, listed: &Listed<'_>) {
         ),
     ];
     for (name, help, figure) in families {
-        text.family(name, Kind::Gauge, help);
+        text.family(name, MetricKind::Gauge, help);
         for (id, (_, topics)) in listed {
             for progress in topics {
                 let Some(value) = figure(progress) else { continue };
@@ -219,10 +219,10 @@ fn lags(text: &mut Text, listed: &Listed<'_>) {
 
 /// Writes the offset and the lag of each partition under the names of kafka_exporter, in at most
 /// `room` series. The partitions with the largest lag come first.
-fn partitions(text: &mut Text, listed: &Listed<'_>, room: usize) {
+fn partitions(text: &mut PrometheusText, listed: &Listed<'_>, room: usize) {
     let mut all = Vec::new();
     for (id, (_, topics)) in listed {
-        for Progress { topic, partitions, .. } in topics {
+        for TopicProgress { topic, partitions, .. } in topics {
             all.extend(partitions.iter().map(|partition| (*id, *topic, partition)));
         }
     }
@@ -231,7 +231,7 @@ fn partitions(text: &mut Text, listed: &Listed<'_>, room: usize) {
     all.sort_by_key(|(.., (_, _, lag))| Reverse(*lag));
     all.truncate(room / 2);
     let mut family = |name, help, figure: fn(&PartitionProgress) -> Option<i64>| {
-        text.family(name, Kind::Gauge, help);
+        text.family(name, MetricKind::Gauge, help);
         for (id, topic, partition) in &all {
             let index = partition.0.to_string();
             let labels = [("consumergroup", *id), ("topic", topic), ("partition", &index)];
@@ -246,7 +246,7 @@ fn partitions(text: &mut Text, listed: &Listed<'_>, room: usize) {
 }
 
 /// Kafka counts only the groups of the classic protocol under these names.
-fn classic_groups(text: &mut Text, groups: &[GroupSummary]) {
+fn classic_groups(text: &mut PrometheusText, groups: &[GroupSummary]) {
     let classic = || groups.iter().filter(|group| group.kind == "classic");
     let help = "Groups of the classic protocol that this broker coordinates.";
     text.gauge("kafka_coordinator_group_groupmetadatamanager_numgroups", help, classic().count());

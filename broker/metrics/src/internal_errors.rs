@@ -1,6 +1,6 @@
 //! Counts the panics that were contained in a coordinator or a share partition.
 
-use crate::text::Text;
+use crate::text::PrometheusText;
 
 /// For how many milliseconds `/health` reports an internal error. This is longer than the pause
 /// before a failed part is loaded again, so an error that keeps coming back is always reported.
@@ -29,7 +29,7 @@ impl InternalErrors {
 }
 
 /// Writes the sum of the shards' counts.
-pub(crate) fn report(text: &mut Text, counts: impl Iterator<Item = u64>) {
+pub(crate) fn report(text: &mut PrometheusText, counts: impl Iterator<Item = u64>) {
     let help = "Failures of a coordinator or a share partition because of a defect in Ringlog.";
     text.counter("ringlog_internal_errors_total", help, counts.sum::<u64>());
 }

@@ -53,7 +53,7 @@ pub mod tier_reads;
 mod tls;
 pub mod waits;
 
-pub use counters::{Closed, Counters, DiskBegun, DiskKindOf, Refused, TopicCounters};
+pub use counters::{ClosedConnections, ShardCounters, DiskBegun, DiskKindOf, DisconnectReason, TopicCounters};
 pub use histogram::Histogram;
-pub use query::Query;
-pub use snapshot::{Detail, PartitionMetrics, Snapshot, TopicMetrics, Totals};
+pub use query::ShardQuery;
+pub use snapshot::{MetricsDetail, PartitionMetrics, ShardSnapshot, TopicMetrics, ShardTotals};

@@ -1,7 +1,7 @@
 //! The metrics of the log directories and their volumes.
 
 use crate::snapshot::LogDirMetrics;
-use crate::text::{Kind, Text};
+use crate::text::{MetricKind, PrometheusText};
 
 /// A gauge's name, its help text, and its value for a directory.
 type Gauge = (&'static str, &'static str, fn(&LogDirMetrics) -> u64);
@@ -43,9 +43,9 @@ const OF_EACH: [Gauge; 7] = [
 ];
 
 /// Writes the figures of each directory, and those of the one that is closest to being full.
-pub(crate) fn write(text: &mut Text, dirs: &[LogDirMetrics]) {
+pub(crate) fn write(text: &mut PrometheusText, dirs: &[LogDirMetrics]) {
     for (name, help, value) in OF_EACH {
-        text.family(name, Kind::Gauge, help);
+        text.family(name, MetricKind::Gauge, help);
         for dir in dirs {
             text.sample(&[("dir", &dir.path)], value(dir));
         }

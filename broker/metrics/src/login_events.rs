@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
-use ringlog_metadata::access::login::Event;
+use ringlog_metadata::access::login::LoginEvent;
 
 use crate::limiter::LogLimiter;
 use crate::status::SharedStatus;
 
 /// Counts `event`, which happened to the client at `peer`, and logs it unless `lines` is used up.
 pub fn record_login(
-    event: &Event,
+    event: &LoginEvent,
     listener: &str,
     peer: IpAddr,
     status: &SharedStatus,
@@ -18,22 +18,22 @@ pub fn record_login(
     {
         let counts = &mut status.lock().logins;
         *match event {
-            Event::LoggedIn(_) => &mut counts.successful,
-            Event::Renewed => &mut counts.renewed,
-            Event::Failed(_) => &mut counts.failed,
-            Event::RenewalFailed(_) => &mut counts.renewals_failed,
-            Event::SessionExpired(_) => &mut counts.lapsed,
+            LoginEvent::LoggedIn(_) => &mut counts.successful,
+            LoginEvent::Renewed => &mut counts.renewed,
+            LoginEvent::Failed(_) => &mut counts.failed,
+            LoginEvent::RenewalFailed(_) => &mut counts.renewals_failed,
+            LoginEvent::SessionExpired(_) => &mut counts.lapsed,
         } += 1;
     }
     match event {
-        Event::LoggedIn(who) => tracing::debug!(%peer, listener, user = &*who.name, "logged in"),
-        Event::Renewed => tracing::debug!(%peer, listener, "re-authenticated"),
+        LoginEvent::LoggedIn(who) => tracing::debug!(%peer, listener, user = &*who.name, "logged in"),
+        LoginEvent::Renewed => tracing::debug!(%peer, listener, "re-authenticated"),
         _ if !lines.allow() => {}
-        Event::Failed(why) => tracing::warn!(%peer, listener, why, "login failed"),
-        Event::RenewalFailed(why) => {
+        LoginEvent::Failed(why) => tracing::warn!(%peer, listener, why, "login failed"),
+        LoginEvent::RenewalFailed(why) => {
             tracing::warn!(%peer, listener, why, "re-authentication failed");
         }
-        Event::SessionExpired(who) => tracing::info!(
+        LoginEvent::SessionExpired(who) => tracing::info!(
             %peer,
             listener,
             user = &*who.name,

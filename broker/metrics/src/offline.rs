@@ -7,12 +7,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::write_health::WriteHealth;
-use ringlog_storage::{DiskError, DiskErrorKind, Failure, OpenError};
+use ringlog_storage::{DiskError, DiskErrorKind, LogFailure, OpenError};
 use ringlog_wire::Uuid;
 
 /// Why a partition takes no writes, by what the operator has to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cause {
+pub enum OfflineCause {
     /// The volume is full, or a quota is reached.
     DiskFull,
     /// The limit of open files is reached.
@@ -37,67 +37,67 @@ pub enum Cause {
     Tiered,
 }
 
-impl Cause {
+impl OfflineCause {
     /// The cause of an open log's failure.
-    pub fn of_failure(failure: &Failure) -> Cause {
-        if failure.is_flush() { Cause::FlushFailed } else { Cause::of_error(failure.error) }
+    pub fn of_failure(failure: &LogFailure) -> OfflineCause {
+        if failure.is_flush() { OfflineCause::FlushFailed } else { OfflineCause::of_error(failure.error) }
     }
 
     /// The cause of a failure to open a log.
-    pub fn of_open_error(error: &OpenError) -> Cause {
+    pub fn of_open_error(error: &OpenError) -> OfflineCause {
         match error {
-            OpenError::Disk { error, .. } => Cause::of_error(*error),
-            OpenError::RecordsLost { .. } => Cause::RecordsLost,
-            OpenError::Stranded => Cause::Stranded,
-            OpenError::Flush { .. } => Cause::FlushFailed,
-            _ => Cause::BadDirectory,
+            OpenError::Disk { error, .. } => OfflineCause::of_error(*error),
+            OpenError::RecordsLost { .. } => OfflineCause::RecordsLost,
+            OpenError::Stranded => OfflineCause::Stranded,
+            OpenError::Flush { .. } => OfflineCause::FlushFailed,
+            _ => OfflineCause::BadDirectory,
         }
     }
 
     /// The cause of any disk error but that of a flush.
-    pub fn of_error(error: DiskError) -> Cause {
+    pub fn of_error(error: DiskError) -> OfflineCause {
         match error.kind {
-            DiskErrorKind::NoSpace => Cause::DiskFull,
-            DiskErrorKind::NoDescriptors => Cause::NoDescriptors,
-            DiskErrorKind::Denied => Cause::Denied,
-            DiskErrorKind::NotFound | DiskErrorKind::Exists | DiskErrorKind::Io => Cause::Io,
+            DiskErrorKind::NoSpace => OfflineCause::DiskFull,
+            DiskErrorKind::NoDescriptors => OfflineCause::NoDescriptors,
+            DiskErrorKind::Denied => OfflineCause::Denied,
+            DiskErrorKind::NotFound | DiskErrorKind::Exists | DiskErrorKind::Io => OfflineCause::Io,
         }
     }
 
     /// Whether this replica may have lost records that it had acknowledged.
     pub fn may_be_loss(self) -> bool {
-        matches!(self, Cause::FlushFailed | Cause::RecordsLost)
+        matches!(self, OfflineCause::FlushFailed | OfflineCause::RecordsLost)
     }
 
     /// What is wrong and what to do, for the log and `/health`.
     pub fn advice(self) -> &'static str {
         match self {
-            Cause::DiskFull => "disk full: free space, writing resumes by itself",
-            Cause::NoDescriptors => {
+            OfflineCause::DiskFull => "disk full: free space, writing resumes by itself",
+            OfflineCause::NoDescriptors => {
                 "too many open files: raise the limit (ulimit -n), writing resumes by itself"
             }
-            Cause::Denied => {
+            OfflineCause::Denied => {
                 "writing is not permitted: check the mount and the owner, writing resumes by itself"
             }
-            Cause::Io => "disk error: check the disk (dmesg), writing resumes by itself",
-            Cause::FlushFailed => "a flush failed: check the disk (dmesg), then restart the broker",
-            Cause::RecordsLost => "records are missing: check the disk, then restart the broker",
-            Cause::Stranded => {
+            OfflineCause::Io => "disk error: check the disk (dmesg), writing resumes by itself",
+            OfflineCause::FlushFailed => "a flush failed: check the disk (dmesg), then restart the broker",
+            OfflineCause::RecordsLost => "records are missing: check the disk, then restart the broker",
+            OfflineCause::Stranded => {
                 "records wait in the journal: free space or check the disk; restart if it lasts"
             }
-            Cause::BadDirectory => {
+            OfflineCause::BadDirectory => {
                 "unusable directory: see the broker's log, repair the directory, then restart the \
                  broker"
             }
-            Cause::DirectoryAbsent => {
+            OfflineCause::DirectoryAbsent => {
                 "the replica may be in a log directory that is absent: bring that disk back and \
                  restart the broker, or reassign the replica to another broker"
             }
-            Cause::NoDirectory => {
+            OfflineCause::NoDirectory => {
                 "no log directory takes new replicas: check the disks, the replica is created by \
                  itself"
             }
-            Cause::Tiered => {
+            OfflineCause::Tiered => {
                 "the topic uses tiered storage, and this broker cannot read its remote segments, \
                  so this replica stays offline and untouched: give the broker its cluster's \
                  --remote-storage. If Apache Kafka has tiered the topic, move the replica to an \
@@ -110,14 +110,14 @@ impl Cause {
 
 /// The table of offline partitions. It is never locked on the data path.
 #[derive(Debug, Default)]
-pub struct Offline {
-    partitions: Mutex<BTreeMap<TopicPartition, Cause>>,
+pub struct OfflinePartitions {
+    partitions: Mutex<BTreeMap<TopicPartition, OfflineCause>>,
     write_health: AtomicI8,
 }
 
-impl Offline {
+impl OfflinePartitions {
     /// Records why a partition is offline, or with `None` that it no longer is.
-    pub fn set(&self, topic_partition: TopicPartition, cause: Option<Cause>) {
+    pub fn set(&self, topic_partition: TopicPartition, cause: Option<OfflineCause>) {
         match cause {
             Some(cause) => self.lock().insert(topic_partition, cause),
             None => self.lock().remove(&topic_partition),
@@ -125,12 +125,12 @@ impl Offline {
     }
 
     /// Why a partition is offline, if it is.
-    pub fn cause(&self, topic: Uuid, index: i32) -> Option<Cause> {
+    pub fn cause(&self, topic: Uuid, index: i32) -> Option<OfflineCause> {
         self.lock().get(&TopicPartition { topic, index }).copied()
     }
 
     /// All offline partitions.
-    pub fn all(&self) -> BTreeMap<TopicPartition, Cause> {
+    pub fn all(&self) -> BTreeMap<TopicPartition, OfflineCause> {
         self.lock().clone()
     }
 
@@ -144,7 +144,7 @@ impl Offline {
         self.write_health.store(write_health as i8, Ordering::Relaxed);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Cause>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, OfflineCause>> {
         self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

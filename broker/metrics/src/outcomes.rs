@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::ErrorCode;
 
 use crate::resources::ExhaustedResource;
@@ -23,25 +23,25 @@ const QUIET: Duration = Duration::from_secs(8);
 
 /// How a request has gone wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Symptom {
+pub enum FailureSymptom {
     /// It was answered with this error.
     Error(ErrorCode),
     /// It is [`LATE`].
     Late,
 }
 
-impl Symptom {
+impl FailureSymptom {
     /// Whether this is also what a client gets that is refused for `resource`. Only the refusal can
     /// tell whose fault that is.
     pub fn may_come_from(self, resource: ExhaustedResource) -> bool {
         use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotEnoughReplicas};
         match self {
             // A producer gets the second code if its transaction cannot grow.
-            Symptom::Error(CoordinatorNotAvailable | NotEnoughReplicas) => {
+            FailureSymptom::Error(CoordinatorNotAvailable | NotEnoughReplicas) => {
                 resource == ExhaustedResource::CoordinatorMemory
             }
-            Symptom::Error(CoordinatorLoadInProgress) => resource == ExhaustedResource::CallMemory,
-            Symptom::Error(_) | Symptom::Late => false,
+            FailureSymptom::Error(CoordinatorLoadInProgress) => resource == ExhaustedResource::CallMemory,
+            FailureSymptom::Error(_) | FailureSymptom::Late => false,
         }
     }
 }
@@ -63,34 +63,34 @@ pub fn may_be_fixed_limit(api: &Api, code: ErrorCode) -> bool {
                 api::incremental_alter_configs::API,
             ];
             limited.contains(api)
-                || Watched::find(api.key).is_some_and(|it| it.coordinator == GROUPS)
+                || WatchedApi::find(api.key).is_some_and(|it| it.coordinator == GROUPS)
         }
         _ => false,
     }
 }
 
 /// An API on which running applications depend.
-pub struct Watched {
+pub struct WatchedApi {
     /// The API.
     pub api: &'static Api,
     /// The kind of coordinator that answers it.
-    pub coordinator: Option<Kind>,
+    pub coordinator: Option<CoordinatorKind>,
     /// Whether its requests never wait for other clients or for new records.
     pub is_prompt: bool,
 }
 
-const fn prompt(api: &'static Api, coordinator: Option<Kind>) -> Watched {
-    Watched { api, coordinator, is_prompt: true }
+const fn prompt(api: &'static Api, coordinator: Option<CoordinatorKind>) -> WatchedApi {
+    WatchedApi { api, coordinator, is_prompt: true }
 }
 
-const fn waiting(api: &'static Api, coordinator: Option<Kind>) -> Watched {
-    Watched { api, coordinator, is_prompt: false }
+const fn waiting(api: &'static Api, coordinator: Option<CoordinatorKind>) -> WatchedApi {
+    WatchedApi { api, coordinator, is_prompt: false }
 }
 
-const GROUPS: Option<Kind> = Some(Kind::Groups);
-const TRANSACTIONS: Option<Kind> = Some(Kind::Transactions);
+const GROUPS: Option<CoordinatorKind> = Some(CoordinatorKind::Groups);
+const TRANSACTIONS: Option<CoordinatorKind> = Some(CoordinatorKind::Transactions);
 
-const WATCHED: &[Watched] = &[
+const WATCHED: &[WatchedApi] = &[
     prompt(&api::produce::API, None),
     waiting(&api::fetch::API, None),
     prompt(&api::list_offsets::API, None),
@@ -113,15 +113,15 @@ const WATCHED: &[Watched] = &[
     prompt(&api::end_txn::API, TRANSACTIONS),
 ];
 
-impl Watched {
+impl WatchedApi {
     /// The API with this key, if it is watched.
-    pub fn find(key: i16) -> Option<&'static Watched> {
+    pub fn find(key: i16) -> Option<&'static WatchedApi> {
         WATCHED.iter().find(|it| it.api.key == key)
     }
 
     /// Whether an error of this API is the broker's fault. `has_topic` says whether the topic of a
     /// kind of coordinator exists.
-    pub fn is_brokers_fault(&self, code: ErrorCode, has_topic: impl Fn(Kind) -> bool) -> bool {
+    pub fn is_brokers_fault(&self, code: ErrorCode, has_topic: impl Fn(CoordinatorKind) -> bool) -> bool {
         match code {
             ErrorCode::KafkaStorageError
             | ErrorCode::NotEnoughReplicas
@@ -141,15 +141,15 @@ impl Watched {
 
 /// One way in which the requests of one API go wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Failing {
+pub struct FailingRequests {
     /// The API's name.
     pub api: &'static str,
     /// What its clients get.
-    pub symptom: Symptom,
+    pub symptom: FailureSymptom,
 }
 
 #[derive(Debug)]
-struct Streak {
+struct FailureStreak {
     first: Instant,
     last: Instant,
 }
@@ -157,15 +157,15 @@ struct Streak {
 /// The failures of all shards. They are judged together, because a client that reconnects after
 /// each failure meets another shard each time.
 #[derive(Debug, Default)]
-pub struct Outcomes {
-    streaks: BTreeMap<Failing, Streak>,
+pub struct RequestFailures {
+    streaks: BTreeMap<FailingRequests, FailureStreak>,
     producers_excused_until: Option<Instant>,
 }
 
-impl Outcomes {
+impl RequestFailures {
     /// At least one request has gone wrong in this way in the last second.
-    pub fn note(&mut self, now: Instant, failing: Failing) {
-        let streak = self.streaks.entry(failing).or_insert(Streak { first: now, last: now });
+    pub fn note(&mut self, now: Instant, failing: FailingRequests) {
+        let streak = self.streaks.entry(failing).or_insert(FailureStreak { first: now, last: now });
         if now > streak.last + QUIET {
             streak.first = now;
         }
@@ -177,14 +177,14 @@ impl Outcomes {
         self.producers_excused_until = Some(now + LATE);
     }
 
-    /// Whether [`Outcomes::excuse_producers`] still holds.
+    /// Whether [`RequestFailures::excuse_producers`] still holds.
     pub fn are_producers_excused(&self, now: Instant) -> bool {
         self.producers_excused_until.is_some_and(|until| now < until)
     }
 
     /// What has kept going wrong until now.
-    pub fn lasting(&self, now: Instant) -> Vec<Failing> {
-        let lasts = |it: &Streak| it.last >= it.first + LASTING && now <= it.last + QUIET;
+    pub fn lasting(&self, now: Instant) -> Vec<FailingRequests> {
+        let lasts = |it: &FailureStreak| it.last >= it.first + LASTING && now <= it.last + QUIET;
         self.streaks
             .iter()
             .filter(|(_, streak)| lasts(streak))
@@ -201,11 +201,11 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "any time will do")]
     fn reported(cases: &[u64]) -> Vec<u64> {
         let start = Instant::now();
-        let mut outcomes = Outcomes::default();
+        let mut outcomes = RequestFailures::default();
         let seconds = (0..60).filter(|second| {
             let now = start + Duration::from_secs(*second);
             if cases.contains(second) {
-                outcomes.note(now, Failing { api: "Produce", symptom: Symptom::Late });
+                outcomes.note(now, FailingRequests { api: "Produce", symptom: FailureSymptom::Late });
             }
             !outcomes.lasting(now).is_empty()
         });
@@ -222,8 +222,8 @@ mod tests {
     #[test]
     fn a_clients_own_mistake_does_not_count() {
         let counts = |api: Api, code| {
-            let has_topic = |kind| kind == Kind::Groups;
-            Watched::find(api.key).is_some_and(|it| it.is_brokers_fault(code, has_topic))
+            let has_topic = |kind| kind == CoordinatorKind::Groups;
+            WatchedApi::find(api.key).is_some_and(|it| it.is_brokers_fault(code, has_topic))
         };
         for code in [
             ErrorCode::RequestTimedOut,

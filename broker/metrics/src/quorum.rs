@@ -3,9 +3,9 @@
 
 use ringlog_controller::quorum::Quorum;
 use ringlog_metadata::image::NO_LEADER;
-use ringlog_metadata::{Image, Position};
+use ringlog_metadata::{MetadataImage, MetadataPosition};
 
-use crate::text::{Kind, Row, Text};
+use crate::text::{MetricKind, Row, PrometheusText};
 
 /// What has passed over the connections that a node has made, since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,29 +62,29 @@ struct TimedAppend {
 }
 
 /// Collects the [`QuorumMetrics`] on the controller's thread.
-pub struct Meter {
+pub struct QuorumMeter {
     /// What has been measured so far.
     pub metrics: QuorumMetrics,
     end_offset: Option<i64>,
     timed: Option<TimedAppend>,
     /// The position of the metadata at which the partitions were counted.
-    counted_at: Position,
+    counted_at: MetadataPosition,
 }
 
-impl Default for Meter {
+impl Default for QuorumMeter {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Meter {
+impl QuorumMeter {
     /// A meter that has seen nothing yet.
-    pub fn new() -> Meter {
-        Meter {
+    pub fn new() -> QuorumMeter {
+        QuorumMeter {
             metrics: QuorumMetrics::default(),
             end_offset: None,
             timed: None,
-            counted_at: Position::START,
+            counted_at: MetadataPosition::START,
         }
     }
 
@@ -114,7 +114,7 @@ impl Meter {
     }
 
     /// Visits all partitions, if the metadata has changed.
-    pub fn count_partitions(&mut self, image: &Image) {
+    pub fn count_partitions(&mut self, image: &MetadataImage) {
         if self.counted_at != image.applied {
             self.counted_at = image.applied;
             let all = || image.topics.values().flat_map(|topic| topic.partitions.values());
@@ -127,27 +127,27 @@ impl Meter {
 
 #[rustfmt::skip]
 const ROWS: [Row<QuorumMetrics>; 7] = [
-    ("kafka_controller_kafkacontroller_offlinepartitionscount", Kind::Gauge,
+    ("kafka_controller_kafkacontroller_offlinepartitionscount", MetricKind::Gauge,
      "Partitions that have no leader.", |it| it.offline_partitions as u64),
-    ("kafka_controller_kafkacontroller_preferredreplicaimbalancecount", Kind::Gauge,
+    ("kafka_controller_kafkacontroller_preferredreplicaimbalancecount", MetricKind::Gauge,
      "Partitions that their first replica does not lead.", |it| it.imbalanced_partitions as u64),
-    ("kafka_controller_controllerstats_uncleanleaderelections_total", Kind::Counter,
+    ("kafka_controller_controllerstats_uncleanleaderelections_total", MetricKind::Counter,
      "Leaders that this controller has elected although they were not known to be in sync.",
      |it| it.unclean_elections),
-    ("kafka_server_raftchannelmetrics_request_total", Kind::Counter,
+    ("kafka_server_raftchannelmetrics_request_total", MetricKind::Counter,
      "Requests that this controller has sent to others.", |it| it.traffic.requests),
-    ("kafka_server_raftchannelmetrics_response_total", Kind::Counter,
+    ("kafka_server_raftchannelmetrics_response_total", MetricKind::Counter,
      "Responses that it has got from them.", |it| it.traffic.responses),
-    ("kafka_server_raftchannelmetrics_outgoing_byte_total", Kind::Counter,
+    ("kafka_server_raftchannelmetrics_outgoing_byte_total", MetricKind::Counter,
      "The bytes of its requests to other controllers.", |it| it.traffic.bytes_out),
-    ("kafka_server_raftchannelmetrics_incoming_byte_total", Kind::Counter,
+    ("kafka_server_raftchannelmetrics_incoming_byte_total", MetricKind::Counter,
      "The bytes of the responses to those requests.", |it| it.traffic.bytes_in),
 ];
 
-pub(crate) fn report(text: &mut Text, it: &QuorumMetrics, leader: Option<i32>) {
+pub(crate) fn report(text: &mut PrometheusText, it: &QuorumMetrics, leader: Option<i32>) {
     text.sums(&ROWS, std::slice::from_ref(it));
     let help = "Always 1. The label tells this controller's role in the quorum.";
-    text.family("kafka_server_raftmetrics_current_state", Kind::Gauge, help);
+    text.family("kafka_server_raftmetrics_current_state", MetricKind::Gauge, help);
     text.sample(&[("current_state", it.state)], 1);
     let help = "The node id of the quorum's leader, or -1.";
     text.gauge("kafka_server_raftmetrics_current_leader", help, leader.unwrap_or(-1));

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use ringlog_wire::api;
 
-use super::{Histogram, Snapshot, connections};
+use super::{Histogram, ShardSnapshot, connections};
 use crate::quorum::QuorumMetrics;
 use crate::snapshot::ListenerMetrics;
 use crate::status::ProcessStatus;
-use crate::text::{Kind, Text};
+use crate::text::{MetricKind, PrometheusText};
 
 /// The default of Kafka's `metrics.sample.window.ms`.
 const SAMPLE_TIME: Duration = Duration::from_secs(30);
@@ -29,14 +29,14 @@ const QUANTILES: [(&str, f64); 6] = [
 
 /// The counters at one scrape.
 #[derive(Clone, Default)]
-struct Sample {
+struct CounterSample {
     latencies: BTreeMap<&'static str, Histogram>,
     listeners: BTreeMap<String, ListenerMetrics>,
     quorum: Option<QuorumMetrics>,
 }
 
-impl Sample {
-    fn of(snapshots: &[Snapshot], status: &ProcessStatus) -> Sample {
+impl CounterSample {
+    fn of(snapshots: &[ShardSnapshot], status: &ProcessStatus) -> CounterSample {
         let shards = || snapshots.iter().filter_map(|shard| shard.metrics.as_deref());
         let mut latencies = BTreeMap::new();
         for api in api::API_LIST {
@@ -47,32 +47,32 @@ impl Sample {
             latencies.extend((sum.count() > 0).then_some((api.name, sum)));
         }
         let quorum = status.controller.as_ref().map(|it| it.metrics);
-        Sample { latencies, listeners: connections::by_listener(shards()), quorum }
+        CounterSample { latencies, listeners: connections::by_listener(shards()), quorum }
     }
 }
 
 /// The counters at two earlier scrapes, each with its time.
-pub struct Recent {
-    older: (Instant, Sample),
-    newer: (Instant, Sample),
+pub struct RecentSamples {
+    older: (Instant, CounterSample),
+    newer: (Instant, CounterSample),
 }
 
-impl Recent {
+impl RecentSamples {
     /// The state at the start of the process, when all counters are 0.
-    pub fn new(started: Instant) -> Recent {
-        Recent { older: (started, Sample::default()), newer: (started, Sample::default()) }
+    pub fn new(started: Instant) -> RecentSamples {
+        RecentSamples { older: (started, CounterSample::default()), newer: (started, CounterSample::default()) }
     }
 
     /// Renders these metrics for a scrape that has collected `snapshots` from all shards.
-    pub fn page(&mut self, now: Instant, snapshots: &[Snapshot], status: &ProcessStatus) -> String {
-        let sample = Sample::of(snapshots, status);
+    pub fn page(&mut self, now: Instant, snapshots: &[ShardSnapshot], status: &ProcessStatus) -> String {
+        let sample = CounterSample::of(snapshots, status);
         if now >= self.newer.0 + SAMPLE_TIME {
             self.older = std::mem::replace(&mut self.newer, (now, sample.clone()));
         }
         let (since, before) = &self.older;
         let seconds = now.saturating_duration_since(*since).as_secs_f64().max(1.0);
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
-        let mut text = Text::default();
+        let mut text = PrometheusText::default();
         latencies(&mut text, &sample, before);
         listeners(&mut text, &sample, before, rate);
         if let Some(quorum) = sample.quorum {
@@ -82,10 +82,10 @@ impl Recent {
     }
 }
 
-fn latencies(text: &mut Text, now: &Sample, before: &Sample) {
+fn latencies(text: &mut PrometheusText, now: &CounterSample, before: &CounterSample) {
     const TOTAL: &str = "kafka_network_requestmetrics_totaltimems";
     let help = "Recent quantiles of the milliseconds from reading a request to answering it.";
-    text.family(TOTAL, Kind::Untyped, help);
+    text.family(TOTAL, MetricKind::Untyped, help);
     let none = Histogram::default();
     for (request, histogram) in &now.latencies {
         let earlier = before.latencies.get(request).unwrap_or(&none);
@@ -99,9 +99,9 @@ fn latencies(text: &mut Text, now: &Sample, before: &Sample) {
     text.repeat(TOTAL, "kafka_network_requestmetrics_remotetimems");
 }
 
-fn listeners(text: &mut Text, now: &Sample, before: &Sample, rate: impl Fn(u64, u64) -> f64) {
+fn listeners(text: &mut PrometheusText, now: &CounterSample, before: &CounterSample, rate: impl Fn(u64, u64) -> f64) {
     let mut family = |name, help, count: fn(&ListenerMetrics) -> u64| {
-        text.family(name, Kind::Gauge, help);
+        text.family(name, MetricKind::Gauge, help);
         for (listener, metrics) in &now.listeners {
             let earlier = before.listeners.get(listener).map_or(0, count);
             text.sample(&[("listener", listener)], rate(count(metrics), earlier));
@@ -114,7 +114,7 @@ fn listeners(text: &mut Text, now: &Sample, before: &Sample, rate: impl Fn(u64, 
 }
 
 fn metadata_log(
-    text: &mut Text,
+    text: &mut PrometheusText,
     now: QuorumMetrics,
     before: QuorumMetrics,
     rate: impl Fn(u64, u64) -> f64,

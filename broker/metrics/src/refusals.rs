@@ -1,7 +1,7 @@
 //! The one place that counts and logs what the node refuses for lack of a resource.
 //!
-//! Each shard and the controller keep their own [`Refusals`]. `/metrics` adds their counts up, and
-//! `/health` shows the recent ones.
+//! Each shard and the controller keep their own [`RefusalCounters`]. `/metrics` adds their counts
+//! up, and `/health` shows the recent ones.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -20,19 +20,19 @@ const WHOM_CHARS_MAX: usize = 400;
 
 /// Who has to act on a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub enum ResponsibleParty {
     /// An ordinary client was refused, so the node is unhealthy.
     Broker,
     /// The refused client has used the resource up by itself, and others are served.
     Client,
 }
 
-impl Fault {
+impl ResponsibleParty {
     /// The label in the metrics.
     pub fn label(self) -> &'static str {
         match self {
-            Fault::Broker => "broker",
-            Fault::Client => "client",
+            ResponsibleParty::Broker => "broker",
+            ResponsibleParty::Client => "client",
         }
     }
 }
@@ -43,7 +43,7 @@ pub struct RefusalMetrics {
     /// What was lacking.
     pub resource: ExhaustedResource,
     /// Who has to act.
-    pub fault: Fault,
+    pub fault: ResponsibleParty,
     /// The refusals since the start.
     pub count: u64,
     /// If there was a refusal recently: who was refused, and what to do.
@@ -51,7 +51,7 @@ pub struct RefusalMetrics {
 }
 
 #[derive(Debug, Default)]
-struct Entry {
+struct RefusalEntry {
     count: u64,
     message: String,
     /// When `message` was written.
@@ -61,15 +61,15 @@ struct Entry {
 
 /// The refusals of one thread. Times are milliseconds of its steady clock.
 #[derive(Debug, Default)]
-pub struct Refusals(BTreeMap<(ExhaustedResource, Fault), Entry>);
+pub struct RefusalCounters(BTreeMap<(ExhaustedResource, ResponsibleParty), RefusalEntry>);
 
-impl Refusals {
+impl RefusalCounters {
     /// Counts that `whom` was refused, and logs it unless a similar line is recent.
     pub fn note(
         &mut self,
         now_ms: i64,
         resource: ExhaustedResource,
-        fault: Fault,
+        fault: ResponsibleParty,
         whom: &dyn Display,
     ) {
         let entry = self.0.entry((resource, fault)).or_default();
@@ -101,15 +101,15 @@ impl Refusals {
     }
 }
 
-fn message(resource: ExhaustedResource, fault: Fault, whom: &str) -> String {
+fn message(resource: ExhaustedResource, fault: ResponsibleParty, whom: &str) -> String {
     let ShortageDescription { name, remedy, .. } = resource.description();
     let whom: String = whom.chars().filter(|it| !it.is_control()).take(WHOM_CHARS_MAX).collect();
     match fault {
         _ if resource == ExhaustedResource::FixedLimit => {
             format!("The node has refused {whom}. It may lack {name}. {remedy}")
         }
-        Fault::Broker => format!("The node lacks {name} for {whom}. {remedy}"),
-        Fault::Client => {
+        ResponsibleParty::Broker => format!("The node lacks {name} for {whom}. {remedy}"),
+        ResponsibleParty::Client => {
             format!("The node lacks {name} for {whom}, but serves others. {remedy}")
         }
     }
@@ -121,9 +121,9 @@ mod tests {
 
     #[test]
     fn a_refusal_is_shown_for_a_while_and_counted_for_good() {
-        let mut refusals = Refusals::default();
+        let mut refusals = RefusalCounters::default();
         for now_ms in 0..=5000 {
-            refusals.note(now_ms, ExhaustedResource::Connections, Fault::Broker, &now_ms);
+            refusals.note(now_ms, ExhaustedResource::Connections, ResponsibleParty::Broker, &now_ms);
         }
         assert!(refusals.metrics(6000)[0].recent.as_ref().unwrap().contains("for 5000. Raise"));
         let later = refusals.metrics(5000 + RECENT_MS).remove(0);
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn a_clients_id_cannot_forge_or_flood_the_log() {
         let text =
-            message(ExhaustedResource::CoordinatorMemory, Fault::Client, &"a\nERROR".repeat(5000));
+            message(ExhaustedResource::CoordinatorMemory, ResponsibleParty::Client, &"a\nERROR".repeat(5000));
         assert!(text.len() < 1000 && !text.contains('\n'), "{text}");
     }
 }

@@ -1,6 +1,6 @@
 //! The state and the metrics of the schema registry.
 
-use crate::text::{Kind, Text};
+use crate::text::{MetricKind, PrometheusText};
 
 /// The schema registry of this node. All figures are 0 until it gets its first request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,10 +29,10 @@ pub struct RegistryStatus {
     pub warning: Option<String>,
 }
 
-pub(crate) fn families(text: &mut Text, it: &RegistryStatus) {
+pub(crate) fn families(text: &mut PrometheusText, it: &RegistryStatus) {
     let help = "HTTP requests to the schema registry. Refused ones have got a status from 400 to \
                 499, and failed ones a higher status.";
-    text.family("ringlog_registry_requests_total", Kind::Counter, help);
+    text.family("ringlog_registry_requests_total", MetricKind::Counter, help);
     text.sample(&[("outcome", "answered")], it.answered);
     text.sample(&[("outcome", "refused")], it.refused);
     text.sample(&[("outcome", "failed")], it.failed);

@@ -7,19 +7,19 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::quota::Quota;
+use ringlog_metadata::quota::QuotaType;
 use ringlog_shard::process::ProcessStats;
 use ringlog_wire::api;
 use ringlog_wire::error::ErrorCode;
 
-use super::{DiskKindOf, Histogram, Refused, Snapshot};
+use super::{DiskKindOf, Histogram, DisconnectReason, ShardSnapshot};
 use crate::resources::ExhaustedResource;
 use crate::counters::{ApiCounters, DiskCounters, TopicCounters};
 use crate::log_dirs;
-use crate::refusals::{Fault};
+use crate::refusals::{ResponsibleParty};
 use crate::snapshot::{PartitionMetrics, ShardMetrics, shortages};
-use crate::status::{ControllerStatus, Findings, ProcessStatus};
-use crate::text::{Kind, Row, Text};
+use crate::status::{ControllerStatus, HealthFindings, ProcessStatus};
+use crate::text::{MetricKind, Row, PrometheusText};
 
 /// The most topics that get their own series, in order of name. The remaining topics are summed
 /// under [`OTHER`].
@@ -40,19 +40,19 @@ pub struct ProcessInfo {
     /// The broker's id.
     pub node_id: i32,
     /// What `/health` says.
-    pub findings: Findings,
+    pub findings: HealthFindings,
     /// What the process knows outside its shards.
     pub status: ProcessStatus,
 }
 
 /// Renders the metrics page. `snapshots` has one entry for each shard that answered.
-pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
-    let mut text = Text::default();
-    let shards: Vec<Shard<'_>> = snapshots
+pub fn page(snapshots: &[ShardSnapshot], info: &ProcessInfo) -> String {
+    let mut text = PrometheusText::default();
+    let shards: Vec<LabelledShard<'_>> = snapshots
         .iter()
         .filter_map(|snapshot| {
             let metrics = snapshot.metrics.as_deref()?;
-            Some(Shard { name: snapshot.shard.to_string(), metrics })
+            Some(LabelledShard { name: snapshot.shard.to_string(), metrics })
         })
         .collect();
     topics(&mut text, &shards);
@@ -98,41 +98,41 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
 }
 
 /// One shard's figures, and its number as a label.
-struct Shard<'a> {
+struct LabelledShard<'a> {
     name: String,
     metrics: &'a ShardMetrics,
 }
 
-fn total(shards: &[Shard<'_>], figure: impl Fn(&ShardMetrics) -> u64) -> u64 {
+fn total(shards: &[LabelledShard<'_>], figure: impl Fn(&ShardMetrics) -> u64) -> u64 {
     shards.iter().map(|shard| figure(shard.metrics)).sum()
 }
 
-fn hanging_transactions(text: &mut Text, snapshots: &[Snapshot]) {
+fn hanging_transactions(text: &mut PrometheusText, snapshots: &[ShardSnapshot]) {
     let hanging = snapshots.iter().map(|it| it.hanging_transactions.len() as u64).sum::<u64>();
     let help = "Hanging transactions that could not be settled so far.";
     text.gauge("ringlog_transactions_hanging", help, hanging);
 }
 
-fn refusals(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
+fn refusals(text: &mut PrometheusText, snapshots: &[ShardSnapshot], status: &ProcessStatus) {
     let of_controller = status.controller.as_ref().map_or(0, |it| it.refusals);
     let help = "Rights that this node's broker and controller have refused to clients.";
     let count = snapshots.iter().map(|shard| shard.refusals).sum::<u64>() + of_controller;
     text.counter("ringlog_authorization_refusals_total", help, count);
     let all = ExhaustedResource::REFUSING
         .iter()
-        .flat_map(|resource| [(*resource, Fault::Broker), (*resource, Fault::Client)]);
+        .flat_map(|resource| [(*resource, ResponsibleParty::Broker), (*resource, ResponsibleParty::Client)]);
     let mut counts = BTreeMap::from_iter(all.map(|kind| (kind, 0)));
     for it in shortages(snapshots, status) {
         *counts.entry((it.resource, it.fault)).or_default() += it.count;
     }
     let help = "Refusals for lack of a resource. The fault is the client's if others are served.";
-    text.family("ringlog_refusals_total", Kind::Counter, help);
+    text.family("ringlog_refusals_total", MetricKind::Counter, help);
     for ((resource, fault), count) in counts {
         text.sample(&[("resource", resource.description().label), ("fault", fault.label())], count);
     }
 }
 
-fn console(text: &mut Text, ProcessStatus { console, .. }: &ProcessStatus) {
+fn console(text: &mut PrometheusText, ProcessStatus { console, .. }: &ProcessStatus) {
     let help = "Users' sessions in the console.";
     text.gauge("ringlog_console_sessions", help, console.sessions);
     let help = "Requests of browsers for which the console has asked the cluster.";
@@ -142,7 +142,7 @@ fn console(text: &mut Text, ProcessStatus { console, .. }: &ProcessStatus) {
 }
 
 /// The figures of a node that has a controller.
-fn quorum(text: &mut Text, it: &ControllerStatus) {
+fn quorum(text: &mut PrometheusText, it: &ControllerStatus) {
     let help = "1 if this node is the active controller.";
     text.gauge(
         "kafka_controller_kafkacontroller_activecontrollercount",
@@ -189,7 +189,7 @@ fn quorum(text: &mut Text, it: &ControllerStatus) {
 }
 
 /// The broker's place in its cluster, and the progress of its start.
-fn membership(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
+fn membership(text: &mut PrometheusText, snapshots: &[ShardSnapshot], status: &ProcessStatus) {
     let help = "1 while this broker cannot reach an active controller.";
     text.gauge(
         "ringlog_cluster_controller_missing",
@@ -236,7 +236,7 @@ fn membership(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     );
 }
 
-fn logins(text: &mut Text, status: &ProcessStatus) {
+fn logins(text: &mut PrometheusText, status: &ProcessStatus) {
     let help = "SASL logins that have succeeded.";
     text.counter(
         "kafka_server_socketservermetrics_successful_authentication_total",
@@ -271,7 +271,7 @@ fn logins(text: &mut Text, status: &ProcessStatus) {
     text.gauge("ringlog_signing_key_sets_failing", help, status.key_problems.len());
 }
 
-fn topics(text: &mut Text, shards: &[Shard<'_>]) {
+fn topics(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let mut all = TopicCounters::default();
     let mut by_name: BTreeMap<&str, TopicCounters> = BTreeMap::new();
     for shard in shards {
@@ -333,44 +333,44 @@ fn topics(text: &mut Text, shards: &[Shard<'_>]) {
     }
 }
 
-fn cleaner(text: &mut Text, shards: &[Shard<'_>]) {
+fn cleaner(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let rows: [Row<ShardMetrics>; 7] = [
         (
             "ringlog_cleaner_rounds_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Completed rounds of log compaction.",
             |it| it.cleanup.rounds,
         ),
         (
             "ringlog_cleaner_failed_rounds_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Rounds abandoned because of a full disk, an I/O error or a corrupt file.",
             |it| it.cleanup.rounds_failed,
         ),
-        ("ringlog_cleaner_read_bytes_total", Kind::Counter, "Bytes read by compaction.", |it| {
+        ("ringlog_cleaner_read_bytes_total", MetricKind::Counter, "Bytes read by compaction.", |it| {
             it.cleanup.traffic.read
         }),
         (
             "ringlog_cleaner_written_bytes_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Bytes written by compaction.",
             |it| it.cleanup.traffic.written,
         ),
         (
             "ringlog_cleaner_uncleanable_partitions",
-            Kind::Gauge,
+            MetricKind::Gauge,
             "Partitions that are not compacted because a file is corrupt.",
             |it| it.cleanup.uncleanable,
         ),
         (
             "ringlog_cleaner_dirty_bytes",
-            Kind::Gauge,
+            MetricKind::Gauge,
             "Bytes of compacted partitions that are not compacted yet, with their newest segments.",
             |it| it.cleanup.dirty_bytes,
         ),
         (
             "ringlog_cleaner_shards_falling_behind",
-            Kind::Gauge,
+            MetricKind::Gauge,
             "Shards on which compaction does not keep up with the writes.",
             |it| it.cleanup.is_falling_behind.into(),
         ),
@@ -384,7 +384,7 @@ fn cleaner(text: &mut Text, shards: &[Shard<'_>]) {
     text.gauge("kafka_log_logcleanermanager_max_dirty_percent", help, percent);
 }
 
-fn requests(text: &mut Text, shards: &[Shard<'_>]) {
+fn requests(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let of_api = |key: i16| {
         let mut sum = ApiCounters::default();
         for shard in shards {
@@ -399,7 +399,7 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
     let apis: Vec<_> = api::API_LIST.iter().map(|api| (api, of_api(api.key))).collect();
     text.family(
         "kafka_network_requestmetrics_requests_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Requests read, by API and version.",
     );
     for (api, counters) in &apis {
@@ -408,7 +408,7 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
         }
     }
     let help = "Requests read, by API. Each Fetch also counts as FetchConsumer or FetchFollower.";
-    text.family("kafka_network_requestmetrics_requestspersec", Kind::Untyped, help);
+    text.family("kafka_network_requestmetrics_requestspersec", MetricKind::Untyped, help);
     for (api, counters) in &apis {
         let count: u64 = counters.requests.iter().sum();
         text.sample(&[("request", api.name)], count);
@@ -424,7 +424,7 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
     }
     text.family(
         "kafka_network_requestmetrics_errors_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Errors answered, by API and Kafka's name for the error.",
     );
     for ((key, code), count) in errors {
@@ -433,7 +433,7 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
     }
     text.family(
         "kafka_network_requestmetrics_totaltime_seconds",
-        Kind::Histogram,
+        MetricKind::Histogram,
         "Time from reading a request to answering it.",
     );
     for (api, counters) in apis.iter().filter(|(_, counters)| counters.latency.count() > 0) {
@@ -446,7 +446,7 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
     );
 }
 
-fn fetches(text: &mut Text, shards: &[Shard<'_>]) {
+fn fetches(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let sessions = total(shards, |metrics| metrics.fetches.sessions);
     let name = "kafka_server_fetchsessioncache_numincrementalfetchsessions";
     text.gauge(name, "Fetch sessions.", sessions);
@@ -458,31 +458,31 @@ fn fetches(text: &mut Text, shards: &[Shard<'_>]) {
     text.untyped("kafka_server_brokertopicmetrics_fetchmessageconversionspersec", help, 0);
 }
 
-fn connections(text: &mut Text, shards: &[Shard<'_>]) {
+fn connections(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let labelled = Vec::from_iter(shards.iter().map(|shard| (&*shard.name, shard.metrics)));
     crate::connections::report(text, &labelled);
     let each: [Row<ShardMetrics>; 4] = [
         (
             "kafka_server_socketservermetrics_connection_creation_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Connections accepted.",
             |metrics| metrics.connections.by_listener.iter().map(|(_, it)| it.opened).sum(),
         ),
         (
             "kafka_server_socketservermetrics_connection_close_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Connections that have ended.",
             |metrics| metrics.connections_closed.all,
         ),
         (
             "ringlog_connections_idle_closed_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Connections closed after being idle for connections.max.idle.ms.",
             |metrics| metrics.connections_closed.idle,
         ),
         (
             "ringlog_connections_stalled",
-            Kind::Gauge,
+            MetricKind::Gauge,
             "Connections whose next request waits for memory or for their turn.",
             |metrics| metrics.held_back.stalled as u64,
         ),
@@ -496,10 +496,10 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
     }
     text.family(
         "ringlog_connections_refused_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Connections refused or closed by the broker, by reason.",
     );
-    for (at, why) in Refused::ALL.into_iter().enumerate() {
+    for (at, why) in DisconnectReason::ALL.into_iter().enumerate() {
         let count = total(shards, |metrics| metrics.connections_refused[at]);
         text.sample(&[("reason", why.name())], count);
     }
@@ -507,25 +507,25 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
     text.sample(&[("reason", "resources")], count);
 }
 
-fn quotas(text: &mut Text, shards: &[Shard<'_>]) {
+fn quotas(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let help = "Connections that are not read now because of a quota.";
     let count = total(shards, |metrics| metrics.held_back.throttled as u64);
     text.gauge("ringlog_connections_throttled", help, count);
     let help = "Requests and new connections that were throttled, by quota.";
-    text.family("ringlog_throttled_total", Kind::Counter, help);
-    for quota in Quota::ALL {
+    text.family("ringlog_throttled_total", MetricKind::Counter, help);
+    for quota in QuotaType::ALL {
         let count = total(shards, |metrics| metrics.held_back.by_quota[quota as usize].count);
         text.sample(&[("quota", quota.name())], count);
     }
     let help = "The sum of the throttle times that clients were given, by quota.";
-    text.family("ringlog_throttled_seconds_total", Kind::Counter, help);
-    for quota in Quota::ALL {
+    text.family("ringlog_throttled_seconds_total", MetricKind::Counter, help);
+    for quota in QuotaType::ALL {
         let ms = total(shards, |metrics| metrics.held_back.by_quota[quota as usize].ms);
         text.sample(&[("quota", quota.name())], ms as f64 / 1000.0);
     }
 }
 
-fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
+fn partitions(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let mut all: Vec<&PartitionMetrics> =
         shards.iter().flat_map(|shard| &shard.metrics.partitions).collect();
     all.sort_by(|a, b| (&a.topic.name, a.index).cmp(&(&b.topic.name, b.index)));
@@ -539,7 +539,7 @@ fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
         ("kafka_log_log_numlogsegments", "Segments.", |p| p.segments as i64),
     ];
     for (name, help, figure) in families {
-        text.family(name, Kind::Gauge, help);
+        text.family(name, MetricKind::Gauge, help);
         for partition in &all {
             let index = partition.index.to_string();
             let labels = [("topic", &*partition.topic.name), ("partition", &*index)];
@@ -554,7 +554,7 @@ fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
     );
 }
 
-fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
+fn replicas(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let replication: Vec<_> = shards.iter().map(|shard| shard.metrics.replication).collect();
     crate::replication::report(text, &replication);
     let online = total(shards, |metrics| metrics.partitions_online as u64);
@@ -599,10 +599,10 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
     text.counter("ringlog_cleaner_rounds_keeping_tombstones_total", help, rounds);
 }
 
-fn sends(text: &mut Text, shards: &[Shard<'_>]) {
+fn sends(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let help = "Bytes sent to clients and other brokers: with a copy in the kernel, without one, \
                 or with a copy although the broker asked for none.";
-    text.family("ringlog_sent_bytes_total", Kind::Counter, help);
+    text.family("ringlog_sent_bytes_total", MetricKind::Counter, help);
     let sent = || shards.iter().map(|shard| shard.metrics.core.sent);
     for (path, bytes) in [
         ("copy", sent().map(|it| it.copy).sum::<u64>()),
@@ -613,10 +613,10 @@ fn sends(text: &mut Text, shards: &[Shard<'_>]) {
     }
 }
 
-fn loops(text: &mut Text, shards: &[Shard<'_>]) {
+fn loops(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     text.family(
         "ringlog_shard_cpu_seconds_total",
-        Kind::Counter,
+        MetricKind::Counter,
         "Processor time of the shard's thread.",
     );
     for shard in shards {
@@ -625,46 +625,46 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
     let each: [Row<ShardMetrics>; 8] = [
         (
             "ringlog_shard_turns_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Iterations of the shard's event loop.",
             |f| f.core.turns,
         ),
         (
             "ringlog_shard_turns_busy_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Iterations of the event loop that found work.",
             |metrics| metrics.core.turns_busy,
         ),
         (
             "ringlog_shard_submissions_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "System calls that submitted work to io_uring, or waited in io_uring or in epoll.",
             |metrics| metrics.core.submissions,
         ),
         (
             "ringlog_shard_bus_messages_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Messages from other shards and from outside.",
             |metrics| metrics.core.messages,
         ),
         (
             "ringlog_shard_bus_wakeups_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Times that the shard woke a sleeping shard to deliver messages.",
             |metrics| metrics.core.wakeups,
         ),
         (
             "ringlog_shard_bus_waiting",
-            Kind::Gauge,
+            MetricKind::Gauge,
             "Messages from other shards that wait to be processed.",
             |metrics| metrics.core.messages_waiting as u64,
         ),
-        ("ringlog_shard_leaders", Kind::Gauge, "Partitions that the shard leads.", |metrics| {
+        ("ringlog_shard_leaders", MetricKind::Gauge, "Partitions that the shard leads.", |metrics| {
             metrics.replication.leaders
         }),
         (
             "ringlog_shard_bus_held",
-            Kind::Gauge,
+            MetricKind::Gauge,
             "Messages for other shards held back by a full queue.",
             |metrics| metrics.messages_held as u64,
         ),
@@ -677,9 +677,9 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
     }
 }
 
-fn shard_copies(text: &mut Text, shards: &[Shard<'_>]) {
+fn shard_copies(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let help = "Bytes of requests that were copied in memory, apart from the journal's copies.";
-    text.family("ringlog_shard_copied_bytes_total", Kind::Counter, help);
+    text.family("ringlog_shard_copied_bytes_total", MetricKind::Counter, help);
     for shard in shards {
         let ShardMetrics { copied, core, .. } = shard.metrics;
         let to_buffer = copied.to_buffer + core.copied;
@@ -690,29 +690,29 @@ fn shard_copies(text: &mut Text, shards: &[Shard<'_>]) {
     }
 }
 
-fn waits(text: &mut Text, snapshots: &[Snapshot]) {
+fn waits(text: &mut PrometheusText, snapshots: &[ShardSnapshot]) {
     let all = snapshots.iter().flat_map(|shard| &shard.waits);
     let with = |reason: ExhaustedResource| all.clone().filter(move |it| it.reason == reason);
     let help = "Connections and partitions whose requests wait for a resource, by reason.";
-    text.family("ringlog_waiting", Kind::Gauge, help);
+    text.family("ringlog_waiting", MetricKind::Gauge, help);
     for reason in ExhaustedResource::AWAITED {
         let count: u64 = with(reason).map(|it| it.count as u64).sum();
         text.sample(&[("reason", reason.description().label)], count);
     }
     let help = "The longest current wait for a resource, by reason.";
-    text.family("ringlog_waiting_seconds", Kind::Gauge, help);
+    text.family("ringlog_waiting_seconds", MetricKind::Gauge, help);
     for reason in ExhaustedResource::AWAITED {
         let longest = with(reason).map(|it| it.longest).max().unwrap_or_default();
         text.sample(&[("reason", reason.description().label)], longest.as_secs_f64());
     }
 }
 
-fn shard_memory(text: &mut Text, shards: &[Shard<'_>]) {
+fn shard_memory(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     for (name, help) in [
         ("ringlog_memory_used_bytes", "Memory that a shard uses, by purpose."),
         ("ringlog_memory_budget_bytes", "Memory that a shard may use, by purpose."),
     ] {
-        text.family(name, Kind::Gauge, help);
+        text.family(name, MetricKind::Gauge, help);
         for shard in shards {
             for share in &shard.metrics.memory {
                 let is_used = name == "ringlog_memory_used_bytes";
@@ -723,21 +723,21 @@ fn shard_memory(text: &mut Text, shards: &[Shard<'_>]) {
     }
 }
 
-fn disks(text: &mut Text, shards: &[Shard<'_>]) {
+fn disks(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let families: [Row<DiskCounters>; 4] = [
-        ("ringlog_disk_operations_total", Kind::Counter, "Disk operations completed.", |disk| {
+        ("ringlog_disk_operations_total", MetricKind::Counter, "Disk operations completed.", |disk| {
             disk.latency.count()
         }),
         (
             "ringlog_disk_operations_failed_total",
-            Kind::Counter,
+            MetricKind::Counter,
             "Disk operations that ended with an error.",
             |disk| disk.failed,
         ),
-        ("ringlog_disk_bytes_total", Kind::Counter, "Bytes read or written.", |disk| disk.bytes),
+        ("ringlog_disk_bytes_total", MetricKind::Counter, "Bytes read or written.", |disk| disk.bytes),
         (
             "ringlog_disk_operations_in_flight",
-            Kind::Gauge,
+            MetricKind::Gauge,
             "Disk operations submitted and not yet completed.",
             |disk| disk.begun.saturating_sub(disk.latency.count()),
         ),
@@ -752,7 +752,7 @@ fn disks(text: &mut Text, shards: &[Shard<'_>]) {
     }
     text.family(
         "ringlog_disk_latency_seconds",
-        Kind::Histogram,
+        MetricKind::Histogram,
         "Time from submitting a disk operation until the shard sees its completion.",
     );
     for (at, of) in DiskKindOf::ALL.into_iter().enumerate() {
@@ -764,7 +764,7 @@ fn disks(text: &mut Text, shards: &[Shard<'_>]) {
     }
 }
 
-fn process(text: &mut Text, info: &ProcessInfo) {
+fn process(text: &mut PrometheusText, info: &ProcessInfo) {
     let process = &info.process;
     let mut gauge = |name, help, value: Option<u64>| {
         if let Some(value) = value {
@@ -792,10 +792,10 @@ fn process(text: &mut Text, info: &ProcessInfo) {
     text.gauge("process_start_time_seconds", help, info.started_seconds);
     if let Some(backend) = info.status.io_backend {
         let help = "Always 1. The label says whether the node uses io_uring or epoll.";
-        text.family("ringlog_io_backend_info", Kind::Gauge, help);
+        text.family("ringlog_io_backend_info", MetricKind::Gauge, help);
         text.sample(&[("backend", backend.name())], 1);
     }
-    text.family("ringlog_build_info", Kind::Gauge, "Always 1. The labels describe the build.");
+    text.family("ringlog_build_info", MetricKind::Gauge, "Always 1. The labels describe the build.");
     let node = info.node_id.to_string();
     text.sample(&[("version", env!("CARGO_PKG_VERSION")), ("node_id", &node)], 1);
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_ids::DirIndex;
-use ringlog_metadata::cluster::availability::Unavailable;
+use ringlog_metadata::cluster::availability::UnavailablePartitions;
 use ringlog_partition::replica::TopicName;
-use ringlog_partition::tier::replica::Problem;
+use ringlog_partition::tier::replica::TierProblem;
 use ringlog_shard::CoreStats;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Histogram, TopicCounters};
-use crate::counters::{ApiCounters, CleanupCounters, Closed, DiskCounters, Traffic};
-use crate::outcomes::Failing;
+use crate::counters::{ApiCounters, CleanupCounters, ClosedConnections, DiskCounters, TrafficCounters};
+use crate::outcomes::FailingRequests;
 use crate::refusals::RefusalMetrics;
 use crate::status::ProcessStatus;
 
@@ -24,7 +24,7 @@ pub const CACHE_TIME: Duration = Duration::from_millis(100);
 
 /// How much a snapshot contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Detail {
+pub enum MetricsDetail {
     /// Only the shard's health.
     Health,
     /// All metrics, with per-partition metrics for a limited number of partitions.
@@ -121,7 +121,7 @@ pub struct HeldBack {
     /// Connections that are held back by a quota.
     pub throttled: usize,
     /// All throttling since the start, by kind of quota.
-    pub by_quota: Vec<crate::counters::Throttled>,
+    pub by_quota: Vec<crate::counters::ThrottleCounters>,
 }
 
 /// All figures of a shard.
@@ -130,7 +130,7 @@ pub struct ShardMetrics {
     /// The statistics of the shard's loop.
     pub core: CoreStats,
     /// The copies of requests.
-    pub copied: crate::counters::Copied,
+    pub copied: crate::counters::CopiedBytes,
     /// The request counters, indexed by API key.
     pub apis: Box<[ApiCounters]>,
     /// Errors that were answered, by API key and code.
@@ -142,8 +142,8 @@ pub struct ShardMetrics {
     /// The fetch sessions, and the fetches of followers.
     pub fetches: FetchMetrics,
     /// Connections that have ended.
-    pub connections_closed: Closed,
-    /// Refused connections, by [`crate::Refused`].
+    pub connections_closed: ClosedConnections,
+    /// Refused connections, by [`crate::DisconnectReason`].
     pub connections_refused: Vec<u64>,
     /// Connections whose next request waits.
     pub held_back: HeldBack,
@@ -233,14 +233,14 @@ pub struct ReplicaSize {
     pub bytes: u64,
 }
 
-/// The few sums of one shard from which the console draws its charts. Unlike a [`Snapshot`], they
-/// cost the same for any number of partitions.
+/// The few sums of one shard from which the console draws its charts. Unlike a [`ShardSnapshot`],
+/// they cost the same for any number of partitions.
 #[derive(Clone, Debug, Default)]
-pub struct Totals {
+pub struct ShardTotals {
     /// The shard's index.
     pub shard: usize,
     /// The traffic since the start.
-    pub traffic: Traffic,
+    pub traffic: TrafficCounters,
     /// The latencies of Produce requests, of Fetch requests and of disk writes.
     pub latencies: [Histogram; 3],
     /// Processor time that the shard's thread has used.
@@ -255,7 +255,7 @@ pub struct Totals {
 
 /// The state of one shard at one moment.
 #[derive(Clone, Debug, Default)]
-pub struct Snapshot {
+pub struct ShardSnapshot {
     /// The shard's index.
     pub shard: usize,
     /// Whether the shard is stopping.
@@ -273,13 +273,13 @@ pub struct Snapshot {
     /// Logs that can be used, or will be in a moment.
     pub logs_open: usize,
     /// The partitions that take no writes, each with the cause and its directory name.
-    pub offline: Vec<(crate::offline::Cause, String)>,
+    pub offline: Vec<(crate::offline::OfflineCause, String)>,
     /// The directories of the logs with damage that could not be repaired.
     pub unrepaired: Vec<String>,
     /// The directories of the logs that this shard leads in an older epoch than they end in.
     pub outdated_leaders: Vec<String>,
     /// The tiered replicas whose work keeps failing, each with the cause and its directory name.
-    pub stalled_tiers: Vec<(Problem, String)>,
+    pub stalled_tiers: Vec<(TierProblem, String)>,
     /// How many share partitions cannot reach their share coordinator.
     pub stalled_shares: usize,
     /// A share group whose dead letters keep failing, with the reason.
@@ -300,9 +300,9 @@ pub struct Snapshot {
     /// partitions that got the most records, each with their number per second.
     pub saturated_by: Option<Vec<(String, i64)>>,
     /// What the requests of clients wait for.
-    pub waits: Vec<crate::waits::Waiting>,
+    pub waits: Vec<crate::waits::WaitingRequests>,
     /// The partitions that lack replicas. Only shard 0 looks for them.
-    pub unavailable: Unavailable,
+    pub unavailable: UnavailablePartitions,
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.
     pub configuration_problems: Vec<String>,
     /// The log directories. Every shard reports the same values.
@@ -315,7 +315,7 @@ pub struct Snapshot {
     /// What was refused for lack of a resource.
     pub shortages: Vec<RefusalMetrics>,
     /// The requests of all shards that keep failing. Only shard 0 reports them.
-    pub failing: Vec<Failing>,
+    pub failing: Vec<FailingRequests>,
     /// The limits on connections that are nearly reached. Only shard 0 reports them.
     pub connection_warnings: Vec<String>,
     /// The partitions with a transaction that should have ended, each with its first offset.
@@ -332,7 +332,7 @@ pub struct Snapshot {
 
 /// What the shards and the controller have refused for lack of a resource.
 pub fn shortages<'a>(
-    snapshots: &'a [Snapshot],
+    snapshots: &'a [ShardSnapshot],
     status: &'a ProcessStatus,
 ) -> impl Iterator<Item = &'a RefusalMetrics> {
     let of_controller = status.controller.iter().flat_map(|it| &it.shortages);

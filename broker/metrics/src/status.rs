@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use ringlog_controller::decisions::Balancing;
-use ringlog_metadata::Image;
+use ringlog_controller::decisions::BalancingStatus;
+use ringlog_metadata::MetadataImage;
 use ringlog_metadata::cluster::write_health::WriteHealth;
-use ringlog_shard::Backend;
+use ringlog_shard::ReactorBackend;
 use ringlog_wire::api::quorum::SharedCommit;
 
 use crate::quorum::QuorumMetrics;
@@ -91,7 +91,7 @@ pub struct ControllerStatus {
     /// What is wrong, and what to do about it.
     pub problem: Option<String>,
     /// How far it has come, if it is active and balances the cluster.
-    pub balancing: Option<Balancing>,
+    pub balancing: Option<BalancingStatus>,
 }
 
 /// A certificate that a listener uses.
@@ -139,7 +139,7 @@ pub struct LoginCounts {
 
 /// A partition has got another leader, or has lost its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Election {
+pub struct LeaderChange {
     /// When this node learned of it, in milliseconds since 1970.
     pub at_ms: i64,
     /// The partition's topic.
@@ -217,7 +217,7 @@ pub struct ProcessStatus {
     /// Whether the broker can write.
     pub write_health: WriteHealth,
     /// What the shards use, or the controller while there are no shards.
-    pub io_backend: Option<Backend>,
+    pub io_backend: Option<ReactorBackend>,
     /// The listeners with TLS that this node has or connects to.
     pub tls: Vec<TlsStatus>,
     /// Present if the broker has a bucket.
@@ -229,9 +229,9 @@ pub struct ProcessStatus {
     /// The backups in the bucket, by shard. It is empty if the broker has no bucket.
     pub backups: BTreeMap<usize, BackupStatus>,
     /// The latest changes of leaders, the newest last.
-    pub elections: VecDeque<Election>,
+    pub elections: VecDeque<LeaderChange>,
     /// The cluster's metadata as shard 0 has it, once the shards run.
-    pub image: Option<Arc<Image>>,
+    pub image: Option<Arc<MetadataImage>>,
     /// The use of the console.
     pub console: ConsoleCounts,
     /// The state of the schema registry.
@@ -257,7 +257,7 @@ impl ProcessStatus {
 
 /// What `/health` says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Findings {
+pub struct HealthFindings {
     /// What makes clients fail, and what to do about it.
     pub problems: Vec<String>,
     /// What slows clients down, affects only its own cause, or will soon be a problem.

@@ -9,7 +9,7 @@ use crate::Histogram;
 
 /// The type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricKind {
     /// Only grows.
     Counter,
     /// Goes up and down.
@@ -23,25 +23,25 @@ pub enum Kind {
 
 /// A metrics page that is being written.
 #[derive(Debug, Default)]
-pub struct Text {
+pub struct PrometheusText {
     out: String,
     family: &'static str,
 }
 
 /// A metric family: its name, type, help text, and the function that reads its value.
-pub type Row<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
+pub type Row<T> = (&'static str, MetricKind, &'static str, fn(&T) -> u64);
 
 /// A label's name and value.
 pub type Label<'a> = (&'a str, &'a str);
 
-impl Text {
+impl PrometheusText {
     /// Begins a family; its samples follow.
-    pub fn family(&mut self, name: &'static str, kind: Kind, help: &'static str) {
+    pub fn family(&mut self, name: &'static str, kind: MetricKind, help: &'static str) {
         let kind = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
-            Kind::Untyped => "untyped",
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
+            MetricKind::Histogram => "histogram",
+            MetricKind::Untyped => "untyped",
         };
         self.family = name;
         self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
@@ -56,19 +56,19 @@ impl Text {
 
     /// A counter without labels.
     pub fn counter(&mut self, name: &'static str, help: &'static str, value: impl Display) {
-        self.family(name, Kind::Counter, help);
+        self.family(name, MetricKind::Counter, help);
         self.sample(&[], value);
     }
 
     /// A gauge without labels.
     pub fn gauge(&mut self, name: &'static str, help: &'static str, value: impl Display) {
-        self.family(name, Kind::Gauge, help);
+        self.family(name, MetricKind::Gauge, help);
         self.sample(&[], value);
     }
 
-    /// A sample of [`Kind::Untyped`] without labels.
+    /// A sample of [`MetricKind::Untyped`] without labels.
     pub fn untyped(&mut self, name: &'static str, help: &'static str, value: impl Display) {
-        self.family(name, Kind::Untyped, help);
+        self.family(name, MetricKind::Untyped, help);
         self.sample(&[], value);
     }
 
@@ -148,8 +148,8 @@ mod tests {
 
     #[test]
     fn samples_look_as_prometheus_reads_them() {
-        let mut text = Text::default();
-        text.family("a_total", Kind::Counter, "What it is.");
+        let mut text = PrometheusText::default();
+        text.family("a_total", MetricKind::Counter, "What it is.");
         text.sample(&[], 7);
         text.sample(&[("topic", "x\"y\\z\nw"), ("shard", "0")], 1.5);
         let expected = "# HELP a_total What it is.\n# TYPE a_total counter\na_total 7\n\
@@ -161,8 +161,8 @@ mod tests {
     fn a_histogram_ends_with_its_sum_and_count() {
         let mut histogram = Histogram::default();
         histogram.record(std::time::Duration::from_millis(500));
-        let mut text = Text::default();
-        text.family("t_seconds", Kind::Histogram, "Time.");
+        let mut text = PrometheusText::default();
+        text.family("t_seconds", MetricKind::Histogram, "Time.");
         text.histogram(&[("request", "Fetch")], &histogram);
         let text = text.finish();
         for line in [

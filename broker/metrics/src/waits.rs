@@ -17,14 +17,14 @@ use crate::resources::ExhaustedResource;
 
 /// A principal at an address. Scarce resources are shared fairly among these.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Client {
+pub struct ClientIdentity {
     /// Who has logged in.
     pub principal: Rc<Principal>,
     /// Where the connection comes from.
     pub address: IpAddr,
 }
 
-impl fmt::Display for Client {
+impl fmt::Display for ClientIdentity {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} at {}", self.principal, self.address)
     }
@@ -33,19 +33,19 @@ impl fmt::Display for Client {
 /// The connections that wait for one resource. The clients take turns, so many connections give a
 /// client no advantage. Each client's connections go in the order of their arrival.
 #[derive(Debug)]
-pub struct Line<C> {
-    by_client: BTreeMap<Client, VecDeque<C>>,
+pub struct WaitQueue<C> {
+    by_client: BTreeMap<ClientIdentity, VecDeque<C>>,
     /// Each client, with the time of its arrival or of its last turn.
-    turns: VecDeque<(Client, Instant)>,
+    turns: VecDeque<(ClientIdentity, Instant)>,
 }
 
-impl<C> Default for Line<C> {
-    fn default() -> Line<C> {
-        Line { by_client: BTreeMap::new(), turns: VecDeque::new() }
+impl<C> Default for WaitQueue<C> {
+    fn default() -> WaitQueue<C> {
+        WaitQueue { by_client: BTreeMap::new(), turns: VecDeque::new() }
     }
 }
 
-impl<C: Copy + PartialEq> Line<C> {
+impl<C: Copy + PartialEq> WaitQueue<C> {
     /// Whether no connection waits.
     pub fn is_empty(&self) -> bool {
         self.turns.is_empty()
@@ -57,7 +57,7 @@ impl<C: Copy + PartialEq> Line<C> {
     }
 
     /// Queues a connection behind the others of its client.
-    pub fn push(&mut self, now: Instant, client: Client, conn: C) {
+    pub fn push(&mut self, now: Instant, client: ClientIdentity, conn: C) {
         let own = self.by_client.entry(client.clone()).or_default();
         if own.is_empty() {
             self.turns.push_back((client, now));
@@ -66,7 +66,7 @@ impl<C: Copy + PartialEq> Line<C> {
     }
 
     /// Gives the next turn to the first client that `is_preferred`. Returns whether there is one.
-    pub fn prefer(&mut self, is_preferred: impl Fn(&Client) -> bool) -> bool {
+    pub fn prefer(&mut self, is_preferred: impl Fn(&ClientIdentity) -> bool) -> bool {
         let at = self.turns.iter().position(|(client, _)| is_preferred(client));
         let Some(turn) = at.and_then(|at| self.turns.remove(at)) else { return false };
         self.turns.push_front(turn);
@@ -92,7 +92,7 @@ impl<C: Copy + PartialEq> Line<C> {
     }
 
     /// Takes a connection out, if it waits here.
-    pub fn remove(&mut self, client: &Client, conn: C) {
+    pub fn remove(&mut self, client: &ClientIdentity, conn: C) {
         let Some(own) = self.by_client.get_mut(client) else { return };
         own.retain(|it| *it != conn);
         if own.is_empty() {
@@ -107,15 +107,15 @@ impl<C: Copy + PartialEq> Line<C> {
     }
 
     /// The line's entry in a list of waits, unless it is empty.
-    pub fn describe(&self, now: Instant, reason: ExhaustedResource) -> Option<Waiting> {
+    pub fn describe(&self, now: Instant, reason: ExhaustedResource) -> Option<WaitingRequests> {
         let who = self.turns.front()?.0.to_string();
-        Some(Waiting { reason, count: self.len(), longest: self.longest(now), who })
+        Some(WaitingRequests { reason, count: self.len(), longest: self.longest(now), who })
     }
 }
 
 /// The requests of one shard that wait for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct WaitingRequests {
     /// The reason.
     pub reason: ExhaustedResource,
     /// How many connections or partitions wait.
@@ -128,13 +128,13 @@ pub struct Waiting {
 
 /// Adds one connection or partition to the `list`, which has one entry for each reason.
 pub fn tally(
-    list: &mut Vec<Waiting>,
+    list: &mut Vec<WaitingRequests>,
     reason: ExhaustedResource,
     waited: Duration,
     who: impl FnOnce() -> String,
 ) {
     let Some(known) = list.iter_mut().find(|it| it.reason == reason) else {
-        list.push(Waiting { reason, count: 1, longest: waited, who: who() });
+        list.push(WaitingRequests { reason, count: 1, longest: waited, who: who() });
         return;
     };
     known.count += 1;
@@ -153,8 +153,8 @@ mod tests {
     fn clients_take_turns_however_many_connections_they_have() {
         let now = Instant::now();
         let client =
-            |name| Client { principal: Rc::new(Principal::user(name)), address: [0; 4].into() };
-        let mut line = Line::default();
+            |name| ClientIdentity { principal: Rc::new(Principal::user(name)), address: [0; 4].into() };
+        let mut line = WaitQueue::default();
         for conn in 1..=3 {
             line.push(now, client("greedy"), conn);
         }

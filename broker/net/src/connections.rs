@@ -2,7 +2,7 @@
 //! and its overrides).
 //!
 //! Connections and logs share the process's file descriptors: each shard reserves some for its logs
-//! ([`Connections::reserve_descriptors`]), and connections may have the rest.
+//! ([`ConnectionQuotas::reserve_descriptors`]), and connections may have the rest.
 //!
 //! Invariants: all shards share one table, because an address may connect to several. It is used
 //! only when a connection opens or closes, and holds only currently connected addresses.
@@ -15,14 +15,14 @@ use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metadata::config_value::{parse_overrides, trim};
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metrics::Refused;
+use ringlog_metrics::DisconnectReason;
 
 /// `/health` warns when this percentage of a limit is in use.
 const WARNING_PERCENT: usize = 80;
 
 /// The limits on open connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct ConnectionLimits {
     /// The limit for the whole process.
     pub all: usize,
     /// File descriptors for connections and logs together.
@@ -33,10 +33,10 @@ pub struct Limits {
     pub overrides: HashMap<IpAddr, usize>,
 }
 
-impl Limits {
+impl ConnectionLimits {
     /// The configured limits, with this many file descriptors.
-    pub fn new(defaults: &BrokerDefaults, descriptors: usize) -> Limits {
-        Limits {
+    pub fn new(defaults: &BrokerDefaults, descriptors: usize) -> ConnectionLimits {
+        ConnectionLimits {
             all: defaults.max_connections as usize,
             descriptors,
             per_address: defaults.max_connections_per_ip as usize,
@@ -50,7 +50,7 @@ impl Limits {
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct ConnectionCounts {
     all: usize,
     /// File descriptors that are reserved for logs.
     reserved: usize,
@@ -59,24 +59,24 @@ struct Counts {
 
 /// Counts the open connections of all shards and enforces the limits.
 #[derive(Debug)]
-pub struct Connections {
+pub struct ConnectionQuotas {
     /// The limits that were configured at startup.
-    limits: Limits,
+    limits: ConnectionLimits,
     /// The current limits, including dynamic changes.
-    current: Mutex<Limits>,
-    counts: Mutex<Counts>,
+    current: Mutex<ConnectionLimits>,
+    counts: Mutex<ConnectionCounts>,
 }
 
-impl Connections {
+impl ConnectionQuotas {
     /// Creates the table with no open connections.
-    pub fn new(limits: Limits) -> Connections {
+    pub fn new(limits: ConnectionLimits) -> ConnectionQuotas {
         let overrides = limits
             .overrides
             .into_iter()
             .map(|(address, max)| (address.to_canonical(), max))
             .collect();
-        let limits = Limits { overrides, ..limits };
-        Connections { current: Mutex::new(limits.clone()), limits, counts: Mutex::default() }
+        let limits = ConnectionLimits { overrides, ..limits };
+        ConnectionQuotas { current: Mutex::new(limits.clone()), limits, counts: Mutex::default() }
     }
 
     /// Applies the dynamic broker settings to new connections; open ones stay.
@@ -84,7 +84,7 @@ impl Connections {
         let number = |name| trim(sources.dynamic_value(name)?).parse().ok();
         let overrides = sources.dynamic_value("max.connections.per.ip.overrides");
         let overrides = overrides.and_then(|text| parse_overrides(text).ok());
-        let next = Limits {
+        let next = ConnectionLimits {
             all: number("max.connections").unwrap_or(self.limits.all),
             descriptors: self.limits.descriptors,
             per_address: number("max.connections.per.ip").unwrap_or(self.limits.per_address),
@@ -93,25 +93,26 @@ impl Connections {
         *self.current() = next;
     }
 
-    fn current(&self) -> MutexGuard<'_, Limits> {
+    fn current(&self) -> MutexGuard<'_, ConnectionLimits> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Admits a connection from this address, and counts it until [`Connections::leave`] is called.
+    /// Admits a connection from this address, and counts it until [`ConnectionQuotas::leave`] is
+    /// called.
     ///
     /// # Errors
     /// The limit that is reached. The connection is then not counted.
-    pub fn enter(&self, address: IpAddr) -> Result<(), Refused> {
+    pub fn enter(&self, address: IpAddr) -> Result<(), DisconnectReason> {
         let address = address.to_canonical();
         let current = self.current();
         let count_max = current.of_address(address);
         let mut counts = self.lock();
         if counts.all >= current.all.min(self.limits.descriptors - counts.reserved) {
-            return Err(Refused::Connections);
+            return Err(DisconnectReason::Connections);
         }
         let count = counts.by_address.get(&address).copied().unwrap_or(0);
         if count >= count_max {
-            return Err(Refused::Address);
+            return Err(DisconnectReason::Address);
         }
         counts.all += 1;
         counts.by_address.insert(address, count + 1);
@@ -184,7 +185,7 @@ impl Connections {
         counts.all -= 1;
     }
 
-    fn lock(&self) -> MutexGuard<'_, Counts> {
+    fn lock(&self) -> MutexGuard<'_, ConnectionCounts> {
         // No holder of the lock panics after changing the table, so a poisoned table is still
         // consistent.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
@@ -199,9 +200,9 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn connections(all: usize, per_address: usize, overrides: &str) -> Connections {
+    fn connections(all: usize, per_address: usize, overrides: &str) -> ConnectionQuotas {
         let overrides = parse_overrides(overrides).unwrap();
-        Connections::new(Limits { all, descriptors: 8, per_address, overrides })
+        ConnectionQuotas::new(ConnectionLimits { all, descriptors: 8, per_address, overrides })
     }
 
     #[test]
@@ -209,11 +210,11 @@ mod tests {
         let table = connections(4, 2, "10.0.0.9:3, ::2:0");
         assert_eq!(table.enter(address("10.0.0.1")), Ok(()));
         assert_eq!(table.enter(address("::ffff:10.0.0.1")), Ok(()), "the same address");
-        assert_eq!(table.enter(address("10.0.0.1")), Err(Refused::Address));
-        assert_eq!(table.enter(address("::2")), Err(Refused::Address), "none at all");
+        assert_eq!(table.enter(address("10.0.0.1")), Err(DisconnectReason::Address));
+        assert_eq!(table.enter(address("::2")), Err(DisconnectReason::Address), "none at all");
         assert_eq!(table.enter(address("10.0.0.9")), Ok(()));
         assert_eq!(table.enter(address("10.0.0.9")), Ok(()));
-        assert_eq!(table.enter(address("10.0.0.9")), Err(Refused::Connections));
+        assert_eq!(table.enter(address("10.0.0.9")), Err(DisconnectReason::Connections));
         table.leave(address("10.0.0.1"));
         assert_eq!(table.enter(address("10.0.0.9")), Ok(()), "its own limit is 3");
         for who in ["10.0.0.1", "10.0.0.9", "10.0.0.9", "10.0.0.9"] {

@@ -1,9 +1,10 @@
 //! Fair scheduling: limits the work for one connection before the shard serves the others.
 //!
 //! In each turn of the shard's loop, a connection may handle a limited number of frames and bytes:
-//! its [`Share`]. A connection with more input waits in the [`Rotation`]. At the end of the turn,
-//! the waiting connections get further shares, round-robin, until the [`Rotation`]'s budget for the
-//! turn is spent. The remaining input is handled in the next turn, after newly arrived requests.
+//! its [`ConnectionShare`]. A connection with more input waits in the [`RoundRobin`]. At the end of
+//! the turn, the waiting connections get further shares, round-robin, until the [`RoundRobin`]'s
+//! budget for the turn is spent. The remaining input is handled in the next turn, after newly
+//! arrived requests.
 //!
 //! Invariants: a connection within its share is delayed by at most one share per busy connection
 //! plus one budget of the rotation. No connection waits while the shard is idle. A frame larger
@@ -25,18 +26,18 @@ const _: () = assert!(ROTATION_FRAMES >= SHARE_FRAMES, "a rotation gives a whole
 
 /// The frames and bytes that one connection has used in a turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Share {
+pub struct ConnectionShare {
     turn: u64,
     frames: u32,
     bytes: usize,
 }
 
-impl Share {
+impl ConnectionShare {
     /// Charges a frame of `bytes` to the share of `turn`. Returns false, and charges nothing, if
     /// the share is used up. The first frame of a turn is always allowed.
     pub fn take(&mut self, turn: u64, bytes: usize) -> bool {
         if self.turn != turn {
-            *self = Share { turn, frames: 0, bytes: 0 };
+            *self = ConnectionShare { turn, frames: 0, bytes: 0 };
         }
         if self.frames >= SHARE_FRAMES || self.bytes >= SHARE_BYTES {
             return false;
@@ -63,19 +64,19 @@ impl Share {
 
 /// Connections that have more to be handled than their share, in the order of their turns.
 #[derive(Debug)]
-pub struct Rotation<C> {
+pub struct RoundRobin<C> {
     waiting: VecDeque<C>,
     frames: u32,
     bytes: usize,
 }
 
-impl<C> Default for Rotation<C> {
-    fn default() -> Rotation<C> {
-        Rotation { waiting: VecDeque::new(), frames: 0, bytes: 0 }
+impl<C> Default for RoundRobin<C> {
+    fn default() -> RoundRobin<C> {
+        RoundRobin { waiting: VecDeque::new(), frames: 0, bytes: 0 }
     }
 }
 
-impl<C: Copy> Rotation<C> {
+impl<C: Copy> RoundRobin<C> {
     /// Queues a connection that has more frames. It must not be queued already.
     pub fn push(&mut self, conn: C) {
         self.waiting.push_back(conn);
@@ -113,7 +114,7 @@ mod tests {
     #[test]
     fn a_share_ends_by_frames_or_by_bytes_and_begins_with_the_turn() {
         let check = |bytes: usize, frames: u32| {
-            let mut share = Share::default();
+            let mut share = ConnectionShare::default();
             for turn in 1..4 {
                 assert_eq!((0..1000).filter(|_| share.take(turn, bytes)).count(), frames as usize);
             }
@@ -131,8 +132,8 @@ mod tests {
 
     /// Handles what `conns` have waiting (frames of `bytes`), for some turns: who was served when.
     fn turns(mut frames: Vec<u32>, bytes: usize) -> Vec<Vec<u32>> {
-        let mut shares = vec![Share::default(); frames.len()];
-        let mut rotation = Rotation::default();
+        let mut shares = vec![ConnectionShare::default(); frames.len()];
+        let mut rotation = RoundRobin::default();
         let mut served = Vec::new();
         for turn in 1..100 {
             let before = frames.clone();

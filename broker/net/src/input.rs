@@ -18,12 +18,12 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_metrics::waits::{Client, Line, Waiting};
+use ringlog_metrics::waits::{ClientIdentity, WaitQueue, WaitingRequests};
 use ringlog_shard::buf::Slice;
-use ringlog_shard::{ConnId, Core};
+use ringlog_shard::{ConnId, Reactor};
 use rustc_hash::FxHashMap;
 
-use crate::session::{Session, Stall};
+use crate::session::{ClientSession, StallReason};
 
 /// A connection that holds at most this many bytes of input is never paused for the budget.
 pub const INPUT_SMALL: usize = 16 << 10;
@@ -39,29 +39,29 @@ const LONG_WAIT: Duration = Duration::from_secs(1);
 
 /// The memory of a shard's unfinished requests.
 #[derive(Debug, Default)]
-pub struct Input {
+pub struct RequestMemory {
     /// Bytes that sessions hold.
     pub bytes: usize,
     /// Connections that wait for room.
-    waiting: Line<ConnId>,
+    waiting: WaitQueue<ConnId>,
     /// The connection whose oversized request is being received or handled.
     oversized: Option<ConnId>,
     /// The other connections that have begun an oversized request.
-    waiting_oversized: Line<ConnId>,
+    waiting_oversized: WaitQueue<ConnId>,
     /// The number of requests whose records have a separate receive chunk.
     pub landings: usize,
     /// Bytes reserved for resumed connections to complete their requests.
-    reserved: FairShare<Client>,
+    reserved: FairShare<ClientIdentity>,
 }
 
-type Sessions = FxHashMap<ConnId, Session<Slice>>;
+type Sessions = FxHashMap<ConnId, ClientSession<Slice>>;
 
-fn is_oversized(session: &Session<Slice>, budget: usize) -> bool {
+fn is_oversized(session: &ClientSession<Slice>, budget: usize) -> bool {
     session.input_bytes() + session.missing_bytes() > budget
 }
 
 /// In these methods, `stashed` bytes have arrived for connections that are paused.
-impl Input {
+impl RequestMemory {
     /// Whether any connection has memory reserved to complete its request.
     pub fn has_reservations(&self) -> bool {
         self.reserved.total() > 0 || self.oversized.is_some()
@@ -70,7 +70,7 @@ impl Input {
     /// The bytes that count against the budget.
     fn held(&self, sessions: &Sessions, stashed: usize) -> usize {
         let oversized = self.oversized.and_then(|conn| sessions.get(&conn));
-        self.bytes + stashed - oversized.map_or(0, Session::input_bytes)
+        self.bytes + stashed - oversized.map_or(0, ClientSession::input_bytes)
     }
 
     /// Whether a connection whose input has grown must be paused.
@@ -90,7 +90,7 @@ impl Input {
     }
 
     /// Lets a paused connection wait for its turn.
-    pub fn queue(&mut self, now: Instant, conn: ConnId, session: &Session<Slice>, budget: usize) {
+    pub fn queue(&mut self, now: Instant, conn: ConnId, session: &ClientSession<Slice>, budget: usize) {
         if is_oversized(session, budget) {
             self.waiting_oversized.push(now, session.client(), conn)
         } else {
@@ -104,24 +104,24 @@ impl Input {
     }
 
     /// The connections that wait, for `/health` and `/metrics`.
-    pub fn waits(&self, now: Instant) -> impl Iterator<Item = Waiting> {
+    pub fn waits(&self, now: Instant) -> impl Iterator<Item = WaitingRequests> {
         let ordinary = self.waiting.describe(now, ExhaustedResource::RequestMemory);
         ordinary.into_iter().chain(self.waiting_oversized.describe(now, ExhaustedResource::OversizedRequest))
     }
 
     /// Releases the memory that was reserved for a request that has been handled.
-    pub fn handled(&mut self, conn: ConnId, session: &mut Session<Slice>) {
+    pub fn handled(&mut self, conn: ConnId, session: &mut ClientSession<Slice>) {
         self.end_turn(conn, session);
         session.reserved = 0;
     }
 
-    fn end_turn(&mut self, conn: ConnId, session: &Session<Slice>) {
+    fn end_turn(&mut self, conn: ConnId, session: &ClientSession<Slice>) {
         self.oversized.take_if(|it| *it == conn);
         self.reserved.remove(&session.client(), session.reserved);
     }
 
     /// Releases the input accounting of a closed connection.
-    pub fn left(&mut self, conn: ConnId, session: &Session<Slice>) {
+    pub fn left(&mut self, conn: ConnId, session: &ClientSession<Slice>) {
         self.bytes -= session.input_bytes();
         self.landings -= usize::from(session.landed.is_some());
         self.end_turn(conn, session);
@@ -132,7 +132,7 @@ impl Input {
     /// Throttles receives from when the budget is exceeded until half of it is free again.
     pub fn throttle<M: Send + 'static>(
         &self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         sessions: &Sessions,
         budget: usize,
     ) {
@@ -159,7 +159,7 @@ impl Input {
         // A client without a resumed connection goes first.
         let is_first = self.waiting.prefer(|client| self.reserved.held_by(client) == 0);
         let conn = self.waiting.front()?;
-        let missing = sessions.get(&conn).map_or(0, Session::missing_bytes);
+        let missing = sessions.get(&conn).map_or(0, ClientSession::missing_bytes);
         let reserved = self.reserved.total();
         let has_room = if is_first {
             reserved + missing <= 3 * budget
@@ -192,7 +192,7 @@ impl Input {
             let is_oversized = self.oversized == Some(*conn);
             // A client can also keep its turn behind a long fetch, or behind unread responses.
             let keeps_turn = (session.reserved > 0 || is_oversized)
-                && session.stalled == Some(Stall::Replies)
+                && session.stalled == Some(StallReason::Replies)
                 && (session.is_held() || !session.is_saturated());
             let is_up_to_client = session.stalled.is_none() || keeps_turn;
             let expected = if is_oversized {

@@ -2,8 +2,9 @@
 //! versions, logs in, and has one request in flight. It can also become a stream, on which its
 //! owner sends requests without responses and reads the arriving bytes itself.
 //!
-//! Invariant: a request ends either in [`Link::received`] or in [`Link::closed`]. Timeouts and
-//! malformed responses close the connection, so its owner handles every failure in one place.
+//! Invariant: a request ends either in [`OutgoingLink::received`] or in [`OutgoingLink::closed`].
+//! Timeouts and malformed responses close the connection, so its owner handles every failure in one
+//! place.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,14 +12,14 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::MetadataCache;
 use ringlog_metrics::quorum::LinkTraffic;
-use ringlog_shard::{CloseReason, ConnId, Core};
+use ringlog_shard::{CloseReason, ConnId, Reactor};
 use ringlog_wire::api::Api;
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::login::{self, ClientLoginStep, Credentials, Login};
+use ringlog_wire::sasl::login::{self, ClientLoginStep, SaslCredentials, ClientLogin};
 use ringlog_wire::{Address, ErrorCode, client, frame, header};
 
-use crate::resolver::{Dialed, LOOKUP_POLL, Protection, Resolver, Target};
+use crate::resolver::{ConnectOutcome, LOOKUP_POLL, ListenerSecurity, AddressResolver, TargetListener};
 
 /// How long connecting and ApiVersions may take: enough for one lost packet to be sent again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +47,7 @@ pub fn backoff(failures: u32) -> Duration {
 /// Where a link connects, and who has to answer there. Addresses pass from one node to another, and
 /// the name service may lag behind.
 #[derive(Clone, PartialEq)]
-pub struct Destination {
+pub struct LinkDestination {
     address: Address,
     /// If present, the link uses this in place of a lookup.
     socket: Option<SocketAddr>,
@@ -54,10 +55,10 @@ pub struct Destination {
     node_id: Option<i32>,
 }
 
-impl Destination {
+impl LinkDestination {
     /// The node `id` of this cluster.
-    pub fn node(address: Address, cluster_id: &str, id: i32) -> Destination {
-        Destination {
+    pub fn node(address: Address, cluster_id: &str, id: i32) -> LinkDestination {
+        LinkDestination {
             address,
             socket: None,
             cluster_id: Some(cluster_id.into()),
@@ -66,13 +67,13 @@ impl Destination {
     }
 
     /// The broker `id`, unless it is fenced or unknown.
-    pub fn broker(metadata: &MetadataCache, id: i32) -> Option<Destination> {
-        Some(Destination::node(metadata.address_of(id)?, &metadata.image.cluster_id, id))
+    pub fn broker(metadata: &MetadataCache, id: i32) -> Option<LinkDestination> {
+        Some(LinkDestination::node(metadata.address_of(id)?, &metadata.image.cluster_id, id))
     }
 }
 
 /// A whole response.
-pub struct Response {
+pub struct ResponseFrame {
     /// The API of the request that it answers.
     pub api: &'static Api,
     /// The version of that request.
@@ -81,7 +82,7 @@ pub struct Response {
     body_at: usize,
 }
 
-impl Response {
+impl ResponseFrame {
     /// What follows the header.
     pub fn body(&self) -> &[u8] {
         &self.frame[self.body_at..]
@@ -99,7 +100,7 @@ enum BadResponse {
     Mismatch { api: &'static str },
 }
 
-enum State {
+enum LinkState {
     Down,
     Idle,
     /// A request is in flight. It fails if nothing arrives by `deadline`; each arrival extends the
@@ -120,22 +121,22 @@ enum State {
 }
 
 /// How far the connection has come with its SASL login.
-enum Session {
+enum LoginPhase {
     /// The listener needs no login, or the login holds for as long as the connection.
     Open,
     /// The login begins when the peer has answered ApiVersions.
-    Due(Arc<Credentials>),
-    LoggingIn(Arc<Credentials>, Login),
+    Due(Arc<SaslCredentials>),
+    LoggingIn(Arc<SaslCredentials>, ClientLogin),
     /// The peer ends the session soon after this time (KIP-368).
-    Until(Arc<Credentials>, Instant),
+    Until(Arc<SaslCredentials>, Instant),
 }
 
 /// An outgoing connection to one broker or controller.
-pub struct Link {
+pub struct OutgoingLink {
     client_id: String,
-    target: Target,
-    session: Session,
-    destination: Option<Destination>,
+    target: TargetListener,
+    session: LoginPhase,
+    destination: Option<LinkDestination>,
     /// Since when the link waits for a lookup.
     resolving_since: Option<Instant>,
     conn: Option<ConnId>,
@@ -143,9 +144,9 @@ pub struct Link {
     socket: Option<SocketAddr>,
     /// Whether the peer has named its node id. Apache Kafka and older Ringlogs do not.
     is_identified: bool,
-    /// When [`Link::check_place`] is due.
+    /// When [`OutgoingLink::check_place`] is due.
     check_at: Option<Instant>,
-    state: State,
+    state: LinkState,
     versions: Vec<ApiVersion>,
     correlation_id: i32,
     input: Vec<u8>,
@@ -158,30 +159,30 @@ pub struct Link {
     pub traffic: LinkTraffic,
 }
 
-impl Link {
+impl OutgoingLink {
     /// A link to a broker, without an address so far. The peer's logs show `purpose` and `node_id`
     /// as its client id.
-    pub fn to_broker(purpose: &str, node_id: i32) -> Link {
-        Link::new(Target::Broker, purpose, node_id)
+    pub fn to_broker(purpose: &str, node_id: i32) -> OutgoingLink {
+        OutgoingLink::new(TargetListener::Broker, purpose, node_id)
     }
 
-    /// Like [`Link::to_broker`], but for the listener of a controller.
-    pub fn to_controller(purpose: &str, node_id: i32) -> Link {
-        Link::new(Target::Controller, purpose, node_id)
+    /// Like [`OutgoingLink::to_broker`], but for the listener of a controller.
+    pub fn to_controller(purpose: &str, node_id: i32) -> OutgoingLink {
+        OutgoingLink::new(TargetListener::Controller, purpose, node_id)
     }
 
-    fn new(target: Target, purpose: &str, node_id: i32) -> Link {
-        Link {
+    fn new(target: TargetListener, purpose: &str, node_id: i32) -> OutgoingLink {
+        OutgoingLink {
             client_id: format!("ringlog-{node_id}-{purpose}"),
             target,
-            session: Session::Open,
+            session: LoginPhase::Open,
             destination: None,
             resolving_since: None,
             conn: None,
             socket: None,
             is_identified: false,
             check_at: None,
-            state: State::Down,
+            state: LinkState::Down,
             versions: Vec::new(),
             correlation_id: 0,
             input: Vec::new(),
@@ -208,24 +209,25 @@ impl Link {
     }
 
     /// The destination with which other links reach the very node that has answered on this one.
-    pub fn reached(&self, cluster_id: &str) -> Option<Destination> {
+    pub fn reached(&self, cluster_id: &str) -> Option<LinkDestination> {
         let socket = self.socket;
         let cluster_id = Some(cluster_id.into());
-        Some(Destination { socket, cluster_id, ..self.destination.clone()? })
+        Some(LinkDestination { socket, cluster_id, ..self.destination.clone()? })
     }
 
-    /// Like [`Link::set_destination`], for an owner that finds out by itself who has answered.
-    pub fn set_address<M: Send + 'static>(&mut self, core: &mut Core<M>, address: Option<Address>) {
+    /// Like [`OutgoingLink::set_destination`], for an owner that finds out by itself who has
+    /// answered.
+    pub fn set_address<M: Send + 'static>(&mut self, core: &mut Reactor<M>, address: Option<Address>) {
         let anyone =
-            |address| Destination { address, socket: None, cluster_id: None, node_id: None };
+            |address| LinkDestination { address, socket: None, cluster_id: None, node_id: None };
         self.set_destination(core, address.map(anyone));
     }
 
     /// Sets or clears the destination. A change closes the current connection.
     pub fn set_destination<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
-        to: Option<Destination>,
+        core: &mut Reactor<M>,
+        to: Option<LinkDestination>,
     ) {
         if self.destination != to {
             self.destination = to;
@@ -255,10 +257,10 @@ impl Link {
         self.paused_until = Some(until);
     }
 
-    /// When [`Link::poll`] may do something that it cannot do now. It may lie in the past.
+    /// When [`OutgoingLink::poll`] may do something that it cannot do now. It may lie in the past.
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
-            State::Waiting { deadline, .. } | State::Streaming { deadline, .. } => {
+            LinkState::Waiting { deadline, .. } | LinkState::Streaming { deadline, .. } => {
                 Some(self.check_at.map_or(deadline, |at| at.min(deadline)))
             }
             _ => self.paused_until,
@@ -269,28 +271,28 @@ impl Link {
     /// whether there is work and a request can be sent.
     pub fn poll<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
-        resolver: &Resolver,
+        core: &mut Reactor<M>,
+        resolver: &AddressResolver,
         has_work: bool,
     ) -> bool {
         if self.check_at.take_if(|at| *at <= core.now()).is_some() {
             self.check_place(core, resolver, has_work);
         }
         match self.state {
-            State::Waiting { api, deadline, .. } if deadline <= core.now() => {
+            LinkState::Waiting { api, deadline, .. } if deadline <= core.now() => {
                 self.abort(core, Some(format!("no response to {}", api.name)));
             }
-            State::Streaming { deadline, timeout } if deadline <= core.now() => {
+            LinkState::Streaming { deadline, timeout } if deadline <= core.now() => {
                 self.abort(core, Some(format!("it has sent nothing for {timeout:?}")));
             }
             _ if !has_work => self.resolving_since = None,
             _ if self.paused_until.is_some_and(|until| core.now() < until) => {}
-            State::Down => self.connect(core, resolver),
-            State::Idle if self.is_lapsing(core.now()) => self.log_in(core),
+            LinkState::Down => self.connect(core, resolver),
+            LinkState::Idle if self.is_lapsing(core.now()) => self.log_in(core),
             // A stream has no room for a login, so its owner starts a new one.
-            State::Streaming { .. } if self.is_lapsing(core.now()) => self.abort(core, None),
-            State::Idle | State::Streaming { .. } => return true,
-            State::Waiting { .. } | State::Closing(_) => {}
+            LinkState::Streaming { .. } if self.is_lapsing(core.now()) => self.abort(core, None),
+            LinkState::Idle | LinkState::Streaming { .. } => return true,
+            LinkState::Waiting { .. } | LinkState::Closing(_) => {}
         }
         false
     }
@@ -299,8 +301,8 @@ impl Link {
     /// moved elsewhere, unless that node is known to answer on it.
     fn check_place<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
-        resolver: &Resolver,
+        core: &mut Reactor<M>,
+        resolver: &AddressResolver,
         has_work: bool,
     ) {
         let (Some(conn), Some(socket), Some(to)) = (self.conn, self.socket, &self.destination)
@@ -314,43 +316,43 @@ impl Link {
         }
         self.check_at = Some(core.now() + CHECK_INTERVAL);
         let is_in_doubt = match self.state {
-            State::Waiting { timeout, deadline, .. } | State::Streaming { timeout, deadline } => {
+            LinkState::Waiting { timeout, deadline, .. } | LinkState::Streaming { timeout, deadline } => {
                 !self.is_identified || deadline + SILENCE_TRUSTED <= core.now() + timeout
             }
-            State::Idle => !self.is_identified && has_work,
-            State::Down | State::Closing(_) => false,
+            LinkState::Idle => !self.is_identified && has_work,
+            LinkState::Down | LinkState::Closing(_) => false,
         };
         if is_in_doubt && resolver.has_moved(&to.address, socket, core.now()) {
             self.abort(core, Some(format!("its name no longer leads to {socket}")));
         }
     }
 
-    fn connect<M: Send + 'static>(&mut self, core: &mut Core<M>, resolver: &Resolver) {
-        let Some(Destination { address, socket, cluster_id, .. }) = &self.destination else {
+    fn connect<M: Send + 'static>(&mut self, core: &mut Reactor<M>, resolver: &AddressResolver) {
+        let Some(LinkDestination { address, socket, cluster_id, .. }) = &self.destination else {
             return;
         };
         let since = self.resolving_since.take().unwrap_or(core.now());
         let dialed = match socket {
-            Some(socket) => Dialed::to(core, *socket),
+            Some(socket) => ConnectOutcome::to(core, *socket),
             None => resolver.connect(core, address, since, self.attempt),
         };
         let (conn, socket) = match dialed {
-            Dialed::Begun(conn, socket) => (conn, socket),
-            Dialed::Resolving => {
+            ConnectOutcome::Begun(conn, socket) => (conn, socket),
+            ConnectOutcome::Resolving => {
                 self.resolving_since = Some(since);
                 return self.pause(core.now() + LOOKUP_POLL);
             }
-            Dialed::Failed => return self.back_off(core.now()),
+            ConnectOutcome::Failed => return self.back_off(core.now()),
         };
         self.conn = Some(conn);
         self.socket = socket;
         self.is_identified = false;
         self.check_at = Some(core.now() + CHECK_INTERVAL);
-        let Protection { tls, credentials } = resolver.protection(self.target, address);
+        let ListenerSecurity { tls, credentials } = resolver.protection(self.target, address);
         if let Some(tls) = tls {
             core.start_tls(conn, tls, &address.host);
         }
-        self.session = credentials.clone().map_or(Session::Open, Session::Due);
+        self.session = credentials.clone().map_or(LoginPhase::Open, LoginPhase::Due);
         // Every peer answers version 0. Every node of a KRaft cluster answers version 3, which has
         // tagged fields.
         let api_key = api_versions::API.key;
@@ -365,7 +367,7 @@ impl Link {
     }
 
     /// Takes the response to ApiVersions, which may show that the wrong node has answered.
-    fn greeted<M: Send + 'static>(&mut self, core: &mut Core<M>, response: ApiVersionsResponse) {
+    fn greeted<M: Send + 'static>(&mut self, core: &mut Reactor<M>, response: ApiVersionsResponse) {
         let ApiVersionsResponse { error_code, api_keys, node_id, .. } = response;
         let expected = self.destination.as_ref().and_then(|it| it.node_id);
         self.versions = api_keys;
@@ -380,25 +382,25 @@ impl Link {
     }
 
     fn is_lapsing(&self, now: Instant) -> bool {
-        matches!(self.session, Session::Until(_, renewal) if renewal <= now)
+        matches!(self.session, LoginPhase::Until(_, renewal) if renewal <= now)
     }
 
     /// Begins the first login of the connection, or a further one. It does nothing if none is due.
-    fn log_in<M: Send + 'static>(&mut self, core: &mut Core<M>) {
-        let (Session::Due(credentials) | Session::Until(credentials, _)) = &self.session else {
+    fn log_in<M: Send + 'static>(&mut self, core: &mut Reactor<M>) {
+        let (LoginPhase::Due(credentials) | LoginPhase::Until(credentials, _)) = &self.session else {
             return;
         };
         let mut nonce = login::Nonce::default();
         ringlog_shard::fs::random(&mut nonce).expect("the kernel's random source works");
-        let (login, step) = Login::begin(credentials, nonce);
+        let (login, step) = ClientLogin::begin(credentials, nonce);
         self.take_step(core, Arc::clone(credentials), login, step);
     }
 
     fn take_step<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
-        credentials: Arc<Credentials>,
-        login: Login,
+        core: &mut Reactor<M>,
+        credentials: Arc<SaslCredentials>,
+        login: ClientLogin,
         step: ClientLoginStep,
     ) {
         self.session = match step {
@@ -407,12 +409,12 @@ impl Link {
                 let timeout = CONNECT_TIMEOUT;
                 self.post_as(core, api, version, |out| out.extend(body));
                 self.state =
-                    State::Waiting { api, version, timeout, deadline: core.now() + timeout };
-                Session::LoggingIn(credentials, login)
+                    LinkState::Waiting { api, version, timeout, deadline: core.now() + timeout };
+                LoginPhase::LoggingIn(credentials, login)
             }
             ClientLoginStep::Done(lifetime) => {
                 let renewal = lifetime.and_then(|it| core.now().checked_add(it / 4 * 3));
-                renewal.map_or(Session::Open, |at| Session::Until(credentials, at))
+                renewal.map_or(LoginPhase::Open, |at| LoginPhase::Until(credentials, at))
             }
         };
     }
@@ -429,11 +431,11 @@ impl Link {
         Some(theirs.max_version.min(api.max)).filter(|it| *it >= theirs.min_version.max(api.min))
     }
 
-    /// Sends the request that `make` builds for the negotiated version, after [`Link::poll`] has
-    /// allowed it.
+    /// Sends the request that `make` builds for the negotiated version, after
+    /// [`OutgoingLink::poll`] has allowed it.
     pub fn send<M: Send + 'static, R: Message>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         api: &'static Api,
         timeout: Duration,
         make: impl FnOnce(i16) -> R,
@@ -442,14 +444,14 @@ impl Link {
             return self.abort(core, Some(format!("it does not serve {}", api.name)));
         };
         self.post(core, api, |out| make(version).write(version, out));
-        self.state = State::Waiting { api, version, timeout, deadline: core.now() + timeout };
+        self.state = LinkState::Waiting { api, version, timeout, deadline: core.now() + timeout };
     }
 
-    /// Sends a request without waiting for a response, after [`Link::poll`] has allowed it. Nothing
-    /// is sent unless the peer serves `api`.
+    /// Sends a request without waiting for a response, after [`OutgoingLink::poll`] has allowed it.
+    /// Nothing is sent unless the peer serves `api`.
     pub fn post<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         api: &Api,
         body: impl FnOnce(&mut Vec<u8>),
     ) {
@@ -460,7 +462,7 @@ impl Link {
 
     fn post_as<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         api: &Api,
         version: i16,
         body: impl FnOnce(&mut Vec<u8>),
@@ -475,14 +477,14 @@ impl Link {
     }
 
     /// Turns an idle connection into a stream, which fails if the peer is silent for `timeout`. The
-    /// owner then calls [`Link::heard`] in place of [`Link::received`].
+    /// owner then calls [`OutgoingLink::heard`] in place of [`OutgoingLink::received`].
     pub fn begin_streaming(&mut self, now: Instant, timeout: Duration) {
-        self.state = State::Streaming { timeout, deadline: now + timeout };
+        self.state = LinkState::Streaming { timeout, deadline: now + timeout };
     }
 
     /// Notes that bytes have arrived, and whether they have completed a valid message.
     pub fn heard(&mut self, now: Instant, is_valid: bool) {
-        if let State::Waiting { timeout, deadline, .. } | State::Streaming { timeout, deadline } =
+        if let LinkState::Waiting { timeout, deadline, .. } | LinkState::Streaming { timeout, deadline } =
             &mut self.state
         {
             *deadline = now + *timeout;
@@ -495,14 +497,14 @@ impl Link {
     /// Takes bytes of its connection. Returns the response once it is whole.
     pub fn received<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         bytes: &[u8],
-    ) -> Option<Response> {
+    ) -> Option<ResponseFrame> {
         let response = self.assemble(core.now(), bytes).unwrap_or_else(|why| {
             self.abort(core, Some(why.to_string()));
             None
         })?;
-        self.state = State::Idle;
+        self.state = LinkState::Idle;
         self.traffic.responses += 1;
         self.traffic.bytes_in += response.frame.len() as u64;
         if response.api.key == api_versions::API.key {
@@ -510,8 +512,8 @@ impl Link {
             self.greeted(core, response);
             return None;
         }
-        match std::mem::replace(&mut self.session, Session::Open) {
-            Session::LoggingIn(credentials, mut login) => {
+        match std::mem::replace(&mut self.session, LoginPhase::Open) {
+            LoginPhase::LoggingIn(credentials, mut login) => {
                 match login.advance(response.body()) {
                     Ok(step) => self.take_step(core, credentials, login, step),
                     Err(why) => self.abort(core, Some(why.to_string())),
@@ -524,8 +526,8 @@ impl Link {
         Some(response)
     }
 
-    fn assemble(&mut self, now: Instant, bytes: &[u8]) -> Result<Option<Response>, BadResponse> {
-        let State::Waiting { api, version, timeout, ref mut deadline } = self.state else {
+    fn assemble(&mut self, now: Instant, bytes: &[u8]) -> Result<Option<ResponseFrame>, BadResponse> {
+        let LinkState::Waiting { api, version, timeout, ref mut deadline } = self.state else {
             return Err(BadResponse::Unasked);
         };
         *deadline = now + timeout;
@@ -537,7 +539,7 @@ impl Link {
         match header::parse_response(api, version, &frame[frame::SIZE_BYTES..]) {
             Ok((id, body)) if id == self.correlation_id && size == frame.len() => {
                 let body_at = size - body.len();
-                Ok(Some(Response { api, version, frame, body_at }))
+                Ok(Some(ResponseFrame { api, version, frame, body_at }))
             }
             _ => Err(BadResponse::Mismatch { api: api.name }),
         }
@@ -546,7 +548,7 @@ impl Link {
     /// The connection, and what has arrived of the response if one to `api` is awaited.
     pub fn arriving(&mut self, api: &Api) -> Option<(ConnId, &mut Vec<u8>)> {
         let is_awaited =
-            matches!(self.state, State::Waiting { api: sent, .. } if sent.key == api.key);
+            matches!(self.state, LinkState::Waiting { api: sent, .. } if sent.key == api.key);
         Some((self.conn.filter(|_| is_awaited)?, &mut self.input))
     }
 
@@ -554,8 +556,8 @@ impl Link {
     /// may lead to several controllers.
     pub fn decode<M: Send + 'static, R: Message>(
         &mut self,
-        core: &mut Core<M>,
-        response: &Response,
+        core: &mut Reactor<M>,
+        response: &ResponseFrame,
     ) -> Option<R> {
         let why = |error| Some(format!("malformed {} response: {error}", response.api.name));
         let decoded = R::read(response.version, response.body())
@@ -568,18 +570,18 @@ impl Link {
     }
 
     /// Keeps a response's memory for the next one.
-    pub fn recycle(&mut self, response: Response) {
+    pub fn recycle(&mut self, response: ResponseFrame) {
         self.input = response.frame;
         self.input.clear();
     }
 
     /// Closes the connection. `fault` says what the peer did wrong, if anything.
-    pub fn abort<M: Send + 'static>(&mut self, core: &mut Core<M>, fault: Option<String>) {
+    pub fn abort<M: Send + 'static>(&mut self, core: &mut Reactor<M>, fault: Option<String>) {
         if let Some(conn) = self.conn {
             // A request must not arrive after its repetition on the next connection. A late marker
             // of transaction version 1 would end its producer's next transaction.
             core.revoke(conn);
-            self.state = State::Closing(fault);
+            self.state = LinkState::Closing(fault);
         }
     }
 
@@ -587,8 +589,8 @@ impl Link {
     pub fn closed(&mut self, now: Instant, why: CloseReason) -> Option<String> {
         self.conn = None;
         self.input = Vec::new();
-        let fault = match std::mem::replace(&mut self.state, State::Down) {
-            State::Closing(fault) => fault?,
+        let fault = match std::mem::replace(&mut self.state, LinkState::Down) {
+            LinkState::Closing(fault) => fault?,
             _ => why.error().map_or("it closed the connection".into(), |error| error.to_string()),
         };
         self.back_off(now);

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use ringlog_config::cluster::ClusterConfig;
 use ringlog_shard::tls::ClientTls;
-use ringlog_shard::{ConnId, Core, Pipe};
+use ringlog_shard::{ConnId, Reactor, Pipe};
 use ringlog_wire::Address;
-use ringlog_wire::sasl::login::Credentials;
+use ringlog_wire::sasl::login::SaslCredentials;
 
 use crate::own_controller::{BrokerMessage, OwnController};
 
@@ -21,11 +21,11 @@ use crate::own_controller::{BrokerMessage, OwnController};
 /// It is a small part of a broker's session of 2 seconds.
 const LOOKUP_SPAN: Duration = Duration::from_millis(200);
 
-/// How soon to call again after [`Dialed::Resolving`].
+/// How soon to call again after [`ConnectOutcome::Resolving`].
 pub const LOOKUP_POLL: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
-struct Entry {
+struct DnsEntry {
     /// The result of the last lookup that has succeeded.
     found: Vec<SocketAddr>,
     /// When the last lookup began.
@@ -33,8 +33,8 @@ struct Entry {
     is_running: bool,
 }
 
-/// The outcome of [`Resolver::connect`].
-pub enum Dialed {
+/// The outcome of [`AddressResolver::connect`].
+pub enum ConnectOutcome {
     /// The connection has begun. One to this process's controller has no socket address.
     Begun(ConnId, Option<SocketAddr>),
     /// The name is being looked up.
@@ -43,22 +43,22 @@ pub enum Dialed {
     Failed,
 }
 
-impl Dialed {
+impl ConnectOutcome {
     /// Begins a connection without a lookup.
-    pub fn to<M: Send + 'static>(core: &mut Core<M>, socket: SocketAddr) -> Dialed {
-        core.connect(socket).map_or(Dialed::Failed, |conn| Dialed::Begun(conn, Some(socket)))
+    pub fn to<M: Send + 'static>(core: &mut Reactor<M>, socket: SocketAddr) -> ConnectOutcome {
+        core.connect(socket).map_or(ConnectOutcome::Failed, |conn| ConnectOutcome::Begun(conn, Some(socket)))
     }
 }
 
-type Cache = Mutex<BTreeMap<Address, Entry>>;
+type Cache = Mutex<BTreeMap<Address, DnsEntry>>;
 
-fn lock(cache: &Cache) -> MutexGuard<'_, BTreeMap<Address, Entry>> {
+fn lock(cache: &Cache) -> MutexGuard<'_, BTreeMap<Address, DnsEntry>> {
     cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The two kinds of listener that a node connects to.
 #[derive(Clone, Copy, Debug)]
-pub enum Target {
+pub enum TargetListener {
     /// The inter-broker listener of a broker.
     Broker,
     /// The listener of a controller.
@@ -66,29 +66,29 @@ pub enum Target {
 }
 
 /// What a listener demands of this node.
-pub struct Protection {
+pub struct ListenerSecurity {
     /// Present if the connection uses TLS.
     pub tls: Option<ClientTls>,
     /// Present if the connection logs in with SASL.
-    pub credentials: Option<Arc<Credentials>>,
+    pub credentials: Option<Arc<SaslCredentials>>,
 }
 
 /// A cache of the addresses of brokers and controllers. Background threads fill it.
-pub struct Resolver {
+pub struct AddressResolver {
     cache: Arc<Cache>,
     own: Option<OwnController>,
-    brokers: Protection,
-    controllers: Protection,
+    brokers: ListenerSecurity,
+    controllers: ListenerSecurity,
 }
 
-impl Resolver {
+impl AddressResolver {
     /// `own` is the controller that runs in the same process as this broker.
-    pub fn new(config: &ClusterConfig, own: Option<OwnController>) -> Resolver {
-        let protection = |tls: &Option<_>, credentials: &Option<_>| Protection {
+    pub fn new(config: &ClusterConfig, own: Option<OwnController>) -> AddressResolver {
+        let protection = |tls: &Option<_>, credentials: &Option<_>| ListenerSecurity {
             tls: tls.clone(),
             credentials: credentials.clone(),
         };
-        Resolver {
+        AddressResolver {
             cache: Arc::default(),
             own,
             brokers: protection(&config.broker_tls, &config.broker_login),
@@ -97,11 +97,11 @@ impl Resolver {
     }
 
     /// What the listener at `address` demands. The process's own controller demands nothing.
-    pub fn protection(&self, target: Target, address: &Address) -> &Protection {
+    pub fn protection(&self, target: TargetListener, address: &Address) -> &ListenerSecurity {
         match target {
-            _ if self.own_at(address).is_some() => &Protection { tls: None, credentials: None },
-            Target::Broker => &self.brokers,
-            Target::Controller => &self.controllers,
+            _ if self.own_at(address).is_some() => &ListenerSecurity { tls: None, credentials: None },
+            TargetListener::Broker => &self.brokers,
+            TargetListener::Controller => &self.controllers,
         }
     }
 
@@ -118,20 +118,20 @@ impl Resolver {
     /// the addresses of a name.
     pub fn connect<M: Send + 'static>(
         &self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         address: &Address,
         since: Instant,
         attempt: usize,
-    ) -> Dialed {
+    ) -> ConnectOutcome {
         if let Some(own) = self.own_at(address) {
-            let Ok([near, far]) = Pipe::pair() else { return Dialed::Failed };
+            let Ok([near, far]) = Pipe::pair() else { return ConnectOutcome::Failed };
             (own.post)(BrokerMessage::Connect(far));
-            return Dialed::Begun(core.adopt(near), None);
+            return ConnectOutcome::Begun(core.adopt(near), None);
         }
         match self.resolve(address, since, core.now()) {
-            (_, true) => Dialed::Resolving,
-            (found, false) if found.is_empty() => Dialed::Failed,
-            (found, false) => Dialed::to(core, found[attempt % found.len()]),
+            (_, true) => ConnectOutcome::Resolving,
+            (found, false) if found.is_empty() => ConnectOutcome::Failed,
+            (found, false) => ConnectOutcome::to(core, found[attempt % found.len()]),
         }
     }
 
@@ -146,7 +146,7 @@ impl Resolver {
         if let Ok(ip) = address.host.parse() {
             return (vec![SocketAddr::new(ip, address.port)], false);
         }
-        let is_recent = |entry: &Entry, at| entry.began.is_some_and(|it| it + LOOKUP_SPAN > at);
+        let is_recent = |entry: &DnsEntry, at| entry.began.is_some_and(|it| it + LOOKUP_SPAN > at);
         let mut cache = lock(&self.cache);
         let entry = cache.entry(address.clone()).or_default();
         if !entry.is_running && !is_recent(entry, since) {

@@ -15,12 +15,12 @@ use ringlog_api::EncodedResponse;
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_metrics::waits::Client;
-use ringlog_shard::buf::Landing;
+use ringlog_metrics::waits::ClientIdentity;
+use ringlog_shard::buf::ReceiveChunk;
 use ringlog_wire::Uuid;
 use ringlog_wire::frame::{FrameError, SIZE_BYTES, frame_size};
 
-use crate::fair::Share;
+use crate::fair::ConnectionShare;
 
 /// Requests of one connection that may wait for their replies at once.
 pub const INFLIGHT_PER_CONNECTION_MAX: usize = 64;
@@ -39,7 +39,7 @@ const STUCK_TICKS: u32 = 5;
 
 /// The API and arrival time of a request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Started {
+pub struct InFlightRequest {
     /// The API's key.
     pub key: i16,
     /// When its handling began.
@@ -50,7 +50,7 @@ pub struct Started {
     bytes: u32,
 }
 
-impl Started {
+impl InFlightRequest {
     /// The time since the request arrived.
     pub fn latency(self, now: Instant) -> Duration {
         now.saturating_duration_since(self.at) + Duration::from_millis(self.held_ms.into())
@@ -58,19 +58,19 @@ impl Started {
 }
 
 #[derive(Debug)]
-enum Slot<S> {
-    Waiting(Started),
+enum ResponseSlot<S> {
+    Waiting(InFlightRequest),
     /// The reply, or `None` for a Produce with acks = 0, and the bytes that it counts as queued.
     Ready {
         reply: Option<EncodedResponse<S>>,
         bytes: usize,
-        started: Started,
+        started: InFlightRequest,
     },
 }
 
 /// Why a connection's next request is not looked at yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stall {
+pub enum StallReason {
     /// The limit on requests in flight or on queued replies is reached, or a request with
     /// a possibly large reply, such as a fetch, is unanswered.
     Replies,
@@ -97,27 +97,27 @@ pub enum Stall {
 
 /// The part of a produce request that is received directly into pool memory.
 #[derive(Debug)]
-pub struct LandedPart {
+pub struct PooledRequestPart {
     /// Whether the part is the whole body. Otherwise it is the records of the only partition.
     pub is_body: bool,
     /// The part's size.
     pub bytes: usize,
     /// The part, once it has arrived.
-    pub landing: Option<Landing>,
+    pub landing: Option<ReceiveChunk>,
 }
 
 /// The bytes that were encoded for a connection's replies since it last had nothing to send.
 #[derive(Debug, Default)]
-pub struct Encoded {
+pub struct EncodedBytes {
     all: usize,
     largest: usize,
 }
 
-impl Encoded {
+impl EncodedBytes {
     /// Counts a reply of `bytes` without its records, which follows `unsent` bytes.
     pub fn add(&mut self, bytes: usize, unsent: usize) {
         let before = self.held(unsent);
-        *self = Encoded { all: before + bytes, largest: self.largest.min(before).max(bytes) };
+        *self = EncodedBytes { all: before + bytes, largest: self.largest.min(before).max(bytes) };
     }
 
     /// About how many of the bytes are in memory. A reply is freed only when all of it is sent.
@@ -148,27 +148,27 @@ pub struct InputSeen {
 
 /// The state of one connection.
 #[derive(Debug)]
-pub struct Session<S> {
+pub struct ClientSession<S> {
     /// The start of an incomplete frame or, while stalled, all input that has arrived since. The
     /// first `handled` bytes are already processed.
     input: Vec<u8>,
     handled: usize,
     /// The bytes that were copied into `input`. The metrics take this number from time to time.
     pub copied: usize,
-    slots: VecDeque<Slot<S>>,
+    slots: VecDeque<ResponseSlot<S>>,
     /// Sequence of the request in `slots[0]`.
     first: u64,
     ready_bytes: usize,
     /// The bytes of the requests that have no reply yet.
     unanswered_bytes: usize,
     /// The memory of the replies; see `node::clients::output`.
-    pub encoded: Encoded,
+    pub encoded: EncodedBytes,
     /// The frames and bytes that the connection has used in the current turn.
-    pub share: Share,
+    pub share: ConnectionShare,
     /// The part of the first buffered request that is not in `input`.
-    pub landed: Option<LandedPart>,
+    pub landed: Option<PooledRequestPart>,
     /// Why the connection's requests are held back, if they are.
-    pub stalled: Option<Stall>,
+    pub stalled: Option<StallReason>,
     /// No request is read any more; the connection closes when its replies are out.
     pub closing: bool,
     /// The sequence number of a pending request whose reply may be large. Later requests wait until
@@ -193,20 +193,20 @@ pub struct Session<S> {
     pub active_ms: i64,
 }
 
-impl<S: Deref<Target = [u8]>> Session<S> {
+impl<S: Deref<Target = [u8]>> ClientSession<S> {
     /// A connection that has just been accepted.
-    pub fn new(peer: std::net::SocketAddr, listener: ListenerId, now_ms: i64) -> Session<S> {
-        Session {
+    pub fn new(peer: std::net::SocketAddr, listener: ListenerId, now_ms: i64) -> ClientSession<S> {
+        ClientSession {
             input: Vec::new(),
             handled: 0,
             copied: 0,
             landed: None,
-            share: Share::default(),
+            share: ConnectionShare::default(),
             slots: VecDeque::new(),
             first: 0,
             ready_bytes: 0,
             unanswered_bytes: 0,
-            encoded: Encoded::default(),
+            encoded: EncodedBytes::default(),
             stalled: None,
             closing: false,
             blocking_request: None,
@@ -237,14 +237,14 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     }
 
     /// For how long no bytes have arrived or left, in milliseconds. Call it after
-    /// [`Session::is_stuck`], which looks at the output.
+    /// [`ClientSession::is_stuck`], which looks at the output.
     pub fn silent_ms(&self, now_ms: i64) -> i64 {
         now_ms - self.output_seen.moved_ms.map_or(self.active_ms, |it| it.max(self.active_ms))
     }
 
     /// The client that the connection belongs to.
-    pub fn client(&self) -> Client {
-        Client { principal: Rc::clone(&self.principal), address: self.peer.ip() }
+    pub fn client(&self) -> ClientIdentity {
+        ClientIdentity { principal: Rc::clone(&self.principal), address: self.peer.ip() }
     }
 
     /// The input that is held.
@@ -275,8 +275,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         }
     }
 
-    /// Takes the input buffer, which [`Session::restore`] gives back. Also returns the position of
-    /// the first unprocessed byte.
+    /// Takes the input buffer, which [`ClientSession::restore`] gives back. Also returns the
+    /// position of the first unprocessed byte.
     pub fn take_input(&mut self) -> (Vec<u8>, usize) {
         (std::mem::take(&mut self.input), std::mem::take(&mut self.handled))
     }
@@ -341,7 +341,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     /// Blocks later requests until request `sequence` is answered.
     pub fn hold_behind(&mut self, sequence: u64) {
         let index = sequence.checked_sub(self.first).and_then(|index| usize::try_from(index).ok());
-        if matches!(index.and_then(|index| self.slots.get(index)), Some(Slot::Waiting(_))) {
+        if matches!(index.and_then(|index| self.slots.get(index)), Some(ResponseSlot::Waiting(_))) {
             self.blocking_request = Some(sequence);
         }
     }
@@ -364,58 +364,58 @@ impl<S: Deref<Target = [u8]>> Session<S> {
 
     /// Describes a request of the API `key` whose handling begins now. It has been complete at
     /// least since bytes last arrived.
-    pub fn started(&self, key: i16, frame: &[u8], now: Instant, now_ms: i64) -> Started {
+    pub fn started(&self, key: i16, frame: &[u8], now: Instant, now_ms: i64) -> InFlightRequest {
         // Two readings that differ by 1 ms may be only microseconds apart.
         let held_ms = u32::try_from(now_ms - self.active_ms - 1).unwrap_or(0);
-        Started { key, at: now, held_ms, bytes: (frame.len() + self.landed_bytes()) as u32 }
+        InFlightRequest { key, at: now, held_ms, bytes: (frame.len() + self.landed_bytes()) as u32 }
     }
 
     /// Registers a new request. Returns the sequence number with which it must be answered.
-    pub fn begin(&mut self, started: Started) -> u64 {
+    pub fn begin(&mut self, started: InFlightRequest) -> u64 {
         assert!(self.slots.len() < INFLIGHT_PER_CONNECTION_MAX, "the caller stalls before");
         self.unanswered_bytes += started.bytes as usize;
-        self.slots.push_back(Slot::Waiting(started));
+        self.slots.push_back(ResponseSlot::Waiting(started));
         self.input_seen = InputSeen::default();
         self.first + self.slots.len() as u64 - 1
     }
 
     /// Stores the reply to request `sequence`; `None` means that nothing is sent. Returns the value
-    /// that was passed to [`Session::begin`].
-    pub fn answer(&mut self, sequence: u64, reply: Option<EncodedResponse<S>>) -> Started {
+    /// that was passed to [`ClientSession::begin`].
+    pub fn answer(&mut self, sequence: u64, reply: Option<EncodedResponse<S>>) -> InFlightRequest {
         self.blocking_request.take_if(|it| *it == sequence);
         let index = sequence.checked_sub(self.first).expect("a request is answered once");
         // The oldest request's reply is sent at once, so it does not count as queued.
         let bytes = if index == 0 { 0 } else { reply.as_ref().map_or(0, EncodedResponse::size) };
         self.ready_bytes += bytes;
         let slot = &mut self.slots[usize::try_from(index).expect("a small index")];
-        let Slot::Waiting(started) = *slot else { panic!("a request is answered once") };
+        let ResponseSlot::Waiting(started) = *slot else { panic!("a request is answered once") };
         self.unanswered_bytes -= started.bytes as usize;
-        *slot = Slot::Ready { reply, bytes, started };
+        *slot = ResponseSlot::Ready { reply, bytes, started };
         started
     }
 
     /// The requests that have no reply yet.
-    pub fn unanswered(&self) -> impl Iterator<Item = Started> {
+    pub fn unanswered(&self) -> impl Iterator<Item = InFlightRequest> {
         self.slots.iter().filter_map(|slot| match slot {
-            Slot::Waiting(started) => Some(*started),
-            Slot::Ready { .. } => None,
+            ResponseSlot::Waiting(started) => Some(*started),
+            ResponseSlot::Ready { .. } => None,
         })
     }
 
-    /// The requests whose replies [`Session::next_response`] can take now.
-    pub fn leaving(&self) -> impl Iterator<Item = Started> {
+    /// The requests whose replies [`ClientSession::next_response`] can take now.
+    pub fn leaving(&self) -> impl Iterator<Item = InFlightRequest> {
         self.slots.iter().map_while(|slot| match slot {
-            Slot::Waiting(_) => None,
-            Slot::Ready { started, .. } => Some(*started),
+            ResponseSlot::Waiting(_) => None,
+            ResponseSlot::Ready { started, .. } => Some(*started),
         })
     }
 
     /// The next reply in request order, if it is ready.
     pub fn next_response(&mut self) -> Option<EncodedResponse<S>> {
-        while let Some(&Slot::Ready { bytes, .. }) = self.slots.front() {
+        while let Some(&ResponseSlot::Ready { bytes, .. }) = self.slots.front() {
             self.first += 1;
             self.ready_bytes -= bytes;
-            if let Some(Slot::Ready { reply: Some(reply), .. }) = self.slots.pop_front() {
+            if let Some(ResponseSlot::Ready { reply: Some(reply), .. }) = self.slots.pop_front() {
                 return Some(reply);
             }
         }
@@ -427,13 +427,13 @@ impl<S: Deref<Target = [u8]>> Session<S> {
 mod tests {
     use super::*;
 
-    fn session() -> Session<&'static [u8]> {
-        Session::new("127.0.0.1:1".parse().unwrap(), ListenerId(0), 0)
+    fn session() -> ClientSession<&'static [u8]> {
+        ClientSession::new("127.0.0.1:1".parse().unwrap(), ListenerId(0), 0)
     }
 
     #[allow(clippy::disallowed_methods, reason = "any time will do")]
-    fn started() -> Started {
-        Started { key: 0, at: Instant::now(), held_ms: 0, bytes: 0 }
+    fn started() -> InFlightRequest {
+        InFlightRequest { key: 0, at: Instant::now(), held_ms: 0, bytes: 0 }
     }
 
     fn reply(n: u8) -> Option<EncodedResponse<&'static [u8]>> {
@@ -452,7 +452,7 @@ mod tests {
     #[test]
     fn large_requests_saturate_a_connection_until_one_is_answered() {
         let mut s = session();
-        let half = Started { bytes: UNANSWERED_BYTES_MAX as u32 / 2, ..started() };
+        let half = InFlightRequest { bytes: UNANSWERED_BYTES_MAX as u32 / 2, ..started() };
         s.begin(half);
         let second = s.begin(half);
         assert!(s.is_saturated());

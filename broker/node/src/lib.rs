@@ -51,8 +51,8 @@ mod service;
 mod shares;
 mod tier;
 
-pub use self::context::shared::{ClosedLog, Shared, StoppedShard};
+pub use self::context::shared::{ClosedLog, ProcessState, StoppedShard};
 pub use self::logs::closing::close_logs;
 pub use self::logs::lifecycle::{OpenedLog, open_at_start};
 pub use self::message::ShardMessage;
-pub use self::service::{Startup, run_shards};
+pub use self::service::{ShardStartup, run_shards};

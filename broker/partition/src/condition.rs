@@ -15,21 +15,21 @@ use ringlog_wire::batch::{BatchHeader, BatchOptions};
 
 /// What must hold at the moment when a batch is appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Condition {
+pub struct AppendCondition {
     /// The offset that the batch must get.
     pub end_offset: i64,
     /// The epoch that the leader must have.
     pub leader_epoch: i32,
 }
 
-impl Condition {
+impl AppendCondition {
     /// The leader's answer if its log ends at another offset.
     pub const UNMET: ErrorCode = ErrorCode::OffsetOutOfRange;
 
     /// The condition of a produced batch, if it has one.
     #[inline]
-    pub fn of(header: &BatchHeader) -> Option<Condition> {
-        (header.base_offset < 0).then(|| Condition {
+    pub fn of(header: &BatchHeader) -> Option<AppendCondition> {
+        (header.base_offset < 0).then(|| AppendCondition {
             end_offset: -1 - header.base_offset,
             leader_epoch: header.partition_leader_epoch,
         })

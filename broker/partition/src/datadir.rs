@@ -42,14 +42,14 @@ pub use member::{
     promised_directory,
 };
 pub use restore::{is_left_by_restore, restore_steps, restoring_step};
-use ringlog_metadata::bootstrap::Node;
+use ringlog_metadata::bootstrap::NodeIdentity;
 use ringlog_metadata::{format, ids};
 use ringlog_storage::checkpoint::MetaProperties;
 use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_storage::journal;
 use ringlog_wire::Uuid;
-pub use start::{Found, LivePartition, OwnedFiles, Placement, Root, open, place, removed_topics};
+pub use start::{FoundDirectories, LivePartition, OwnedFiles, PartitionDirs, RootFiles, open, place, removed_topics};
 pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, stray_dir};
 
 /// The file that marks a data directory as Ringlog's. Kafka ignores it.
@@ -86,7 +86,7 @@ const UNEXPECTED_LISTED_MAX: usize = 3;
 
 /// A file or directory at the root of the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct DataDirEntry {
     /// Its name.
     pub name: String,
     /// True for a directory.
@@ -121,7 +121,7 @@ impl FileOperation {
 
 /// The kind of node that wants to use a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum User {
+pub enum DataDirUser {
     /// A node that is a cluster of its own.
     SingleNode,
     /// A broker whose controllers are other nodes.
@@ -132,7 +132,7 @@ pub enum User {
 
 /// The classification of a usable data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum DataDirKind {
     /// The directory is empty, or its formatting was interrupted. Run [`format_steps`].
     Blank,
     /// The directory is formatted and can be read with [`open`].
@@ -280,14 +280,14 @@ impl std::error::Error for DataDirError {}
 ///
 /// # Errors
 /// The directory must not be used or modified.
-pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Kind, DataDirError> {
+pub fn classify(entries: &[DataDirEntry], ours: Option<&[u8]>, user: DataDirUser) -> Result<DataDirKind, DataDirError> {
     let Some(ours) = ours else {
         if has(entries, META_PROPERTIES) {
-            return Ok(Kind::Ours);
+            return Ok(DataDirKind::Ours);
         }
         let names = unexpected_entries(entries, &[]);
         return if names.is_empty() {
-            Ok(Kind::Blank)
+            Ok(DataDirKind::Blank)
         } else {
             Err(DataDirError::Foreign { names })
         };
@@ -304,16 +304,16 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Ki
     };
     match keys.get("state").map(String::as_str) {
         Some("ready") => match (user, owner) {
-            (User::Controller, _)
-            | (User::SingleNode, DataDirError::SingleNode)
-            | (User::Broker, DataDirError::Member | DataDirError::Controller) => Ok(Kind::Ours),
+            (DataDirUser::Controller, _)
+            | (DataDirUser::SingleNode, DataDirError::SingleNode)
+            | (DataDirUser::Broker, DataDirError::Member | DataDirError::Controller) => Ok(DataDirKind::Ours),
             (_, owner) => Err(owner),
         },
         Some(restore::RESTORING) => Err(DataDirError::Restoring),
         Some("formatting") => {
             let known = [RINGLOG_PROPERTIES, METADATA_DIR, BOOTSTRAP_CHECKPOINT];
             let names = unexpected_entries(entries, &known);
-            if names.is_empty() { Ok(Kind::Blank) } else { Err(DataDirError::Unfinished { names }) }
+            if names.is_empty() { Ok(DataDirKind::Blank) } else { Err(DataDirError::Unfinished { names }) }
         }
         state => {
             let found = state.unwrap_or("nothing");
@@ -327,22 +327,22 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Ki
 ///
 /// # Errors
 /// The directory must not be used or modified.
-pub fn classify_further(entries: &[Entry]) -> Result<Kind, DataDirError> {
+pub fn classify_further(entries: &[DataDirEntry]) -> Result<DataDirKind, DataDirError> {
     if has(entries, META_PROPERTIES) {
-        return Ok(Kind::Ours);
+        return Ok(DataDirKind::Ours);
     }
     let names = unexpected_entries(entries, &[]);
-    if names.is_empty() { Ok(Kind::Blank) } else { Err(DataDirError::Foreign { names }) }
+    if names.is_empty() { Ok(DataDirKind::Blank) } else { Err(DataDirError::Foreign { names }) }
 }
 
-fn has(entries: &[Entry], name: &str) -> bool {
+fn has(entries: &[DataDirEntry], name: &str) -> bool {
     entries.iter().any(|entry| entry.name == name)
 }
 
 /// The entries that a new node could take for its own logs, or for facts about them.
-fn unexpected_entries(entries: &[Entry], known: &[&str]) -> Vec<String> {
+fn unexpected_entries(entries: &[DataDirEntry], known: &[&str]) -> Vec<String> {
     let own = [RINGLOG_PROPERTIES, PRODUCER_HISTORIES, several::DIRECTORIES, journal::LIST];
-    let is_unexpected = |Entry { name, is_dir }: &&Entry| {
+    let is_unexpected = |DataDirEntry { name, is_dir }: &&DataDirEntry| {
         let is_state = name.ends_with("checkpoint") || own.contains(&name.as_str());
         (*is_dir || is_state) && name != LOST_AND_FOUND && !known.contains(&name.as_str())
     };
@@ -370,17 +370,17 @@ fn ringlog_properties(version: i32, state: &str) -> Vec<u8> {
 
 /// The ids of a new cluster and of its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct DataDirIdentity {
     /// 22 characters of base64url.
     pub cluster_id: String,
     /// The directory's id.
     pub directory: Uuid,
 }
 
-impl Identity {
+impl DataDirIdentity {
     /// Draws both ids from a random source, skipping the ids that Kafka's own tools avoid.
-    pub fn draw(source: &mut dyn FnMut() -> Uuid) -> Identity {
-        Identity {
+    pub fn draw(source: &mut dyn FnMut() -> Uuid) -> DataDirIdentity {
+        DataDirIdentity {
             cluster_id: ids::draw(source, |_| false).to_string(),
             directory: ids::draw(source, |_| false),
         }
@@ -402,9 +402,9 @@ pub fn blank_step() -> FileOperation {
 }
 
 /// The steps that format an empty directory, as `kafka-storage format --standalone` would. The ids
-/// in `node` and `cluster_id` must be new ([`Identity::draw`]), even if an earlier formatting was
-/// interrupted.
-pub fn format_steps(now_ms: i64, node: &Node, cluster_id: &str) -> Vec<FileOperation> {
+/// in `node` and `cluster_id` must be new ([`DataDirIdentity::draw`]), even if an earlier
+/// formatting was interrupted.
+pub fn format_steps(now_ms: i64, node: &NodeIdentity, cluster_id: &str) -> Vec<FileOperation> {
     let meta = MetaProperties {
         cluster_id: cluster_id.to_string(),
         node_id: node.id,

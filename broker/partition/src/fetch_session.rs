@@ -2,8 +2,8 @@
 //! responses carry only changes (rule 49 of `wire/PROTOCOL.md`).
 //!
 //! A session's partitions are *active* or idle. A fetch examines only the active ones. A partition
-//! with nothing to report becomes idle until it changes ([`Sessions::activate`]), so the cost of a
-//! fetch depends on the changed partitions, not on the size of the session.
+//! with nothing to report becomes idle until it changes ([`FetchSessionCache::activate`]), so the
+//! cost of a fetch depends on the changed partitions, not on the size of the session.
 //!
 //! Invariants: a session is on one shard at a time, and keeps its id when it moves to another. The
 //! number of sessions and their memory are bounded; beyond a bound, consumers fetch without a
@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ringlog_ids::ShardId;
-use ringlog_metadata::access::Subject;
+use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::names::TOPIC_NAME_BYTES_MAX;
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
@@ -40,7 +40,7 @@ const NEVER_SENT: i64 = -1;
 
 /// How a fetch request identifies a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Named {
+pub enum TopicNameOrId {
     /// By name, up to Fetch version 12.
     Name(Arc<str>),
     /// By topic id, from Fetch version 13.
@@ -49,7 +49,7 @@ pub enum Named {
 
 /// The consumer's fetch parameters for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct PartitionFetchParams {
     /// The leader epoch that the client believes is current, or -1 for none.
     pub leader_epoch: i32,
     /// The offset to fetch from.
@@ -64,7 +64,7 @@ pub struct Wanted {
 
 /// The result of reading a partition for a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct PartitionReadState {
     /// Whether the read returned records.
     pub has_records: bool,
     /// Whether there is an error, or the reader's log has diverged.
@@ -80,13 +80,13 @@ pub struct Seen {
 
 /// One partition of a session.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct CachedPartition {
     /// The partition's topic, as it was resolved when the client added the topic to the session.
     pub topic: Arc<TopicName>,
     /// The partition index.
     pub index: i32,
     /// The client's latest fetch parameters for the partition.
-    pub wanted: Wanted,
+    pub wanted: PartitionFetchParams,
     /// The high watermark and log start offset of the last response.
     sent_high_watermark: i64,
     sent_log_start: i64,
@@ -94,9 +94,9 @@ pub struct Entry {
     turn: u64,
 }
 
-impl Entry {
+impl CachedPartition {
     /// Whether the response must include this partition.
-    pub fn has_changed(&self, seen: &Seen) -> bool {
+    pub fn has_changed(&self, seen: &PartitionReadState) -> bool {
         let known = self.sent_high_watermark == seen.high_watermark
             && self.sent_log_start == seen.log_start;
         seen.has_records || seen.must_be_sent || !known
@@ -104,7 +104,7 @@ impl Entry {
 
     /// Whether the partition can become idle after this response. A partition with records that did
     /// not fit into the response stays active.
-    pub fn may_become_idle(&self, seen: &Seen) -> bool {
+    pub fn may_become_idle(&self, seen: &PartitionReadState) -> bool {
         let is_behind = self.wanted.offset < seen.high_watermark || seen.is_catching_up;
         !seen.has_records && !seen.must_be_sent && !is_behind
     }
@@ -112,14 +112,14 @@ impl Entry {
 
 /// A topic's partitions in a session.
 #[derive(Debug)]
-struct Member {
+struct CachedTopic {
     name: Arc<TopicName>,
     places: HashMap<i32, u32>,
 }
 
 /// The kind of client that owns a session.
 #[derive(Clone, Copy, Debug)]
-pub struct Owner {
+pub struct SessionOwner {
     /// Whether the client identifies topics by id.
     pub by_id: bool,
     /// Whether the client is a follower. A follower may evict a consumer's session, because
@@ -132,11 +132,11 @@ pub struct Owner {
 pub struct FetchSession {
     id: i32,
     epoch: i32,
-    owner: Owner,
+    owner: SessionOwner,
     created_ms: i64,
     used_ms: i64,
-    topics: HashMap<Named, Member>,
-    entries: Vec<Option<Entry>>,
+    topics: HashMap<TopicNameOrId, CachedTopic>,
+    entries: Vec<Option<CachedPartition>>,
     free: Vec<u32>,
     active: BTreeSet<(u64, u32)>,
     turns: u64,
@@ -145,7 +145,7 @@ pub struct FetchSession {
     /// The fetch request that is in progress on this session, if any.
     pub waiting: Option<FetchKey>,
     /// The only client that may use the session, if the broker has an authorizer.
-    pub subject: Option<Subject>,
+    pub subject: Option<AclSubject>,
 }
 
 impl FetchSession {
@@ -165,26 +165,26 @@ impl FetchSession {
     }
 
     /// The partition in slot `session_index` of the session.
-    pub fn entry(&self, session_index: u32) -> Option<&Entry> {
+    pub fn entry(&self, session_index: u32) -> Option<&CachedPartition> {
         self.entries.get(session_index as usize)?.as_ref()
     }
 
     /// The slot that holds the given partition.
-    pub fn session_index_of(&self, named: &Named, index: i32) -> Option<u32> {
+    pub fn session_index_of(&self, named: &TopicNameOrId, index: i32) -> Option<u32> {
         self.topics.get(named)?.places.get(&index).copied()
     }
 
     /// The active partitions and their slots, in the order of the response.
-    pub fn active(&self) -> impl Iterator<Item = (u32, &Entry)> {
+    pub fn active(&self) -> impl Iterator<Item = (u32, &CachedPartition)> {
         self.active
             .iter()
             .filter_map(|&(_, session_index)| Some((session_index, self.entry(session_index)?)))
     }
 
     /// Adds a partition, or updates its fetch parameters.
-    fn put(&mut self, named: &Named, name: &Arc<TopicName>, index: i32, wanted: Wanted) {
+    fn put(&mut self, named: &TopicNameOrId, name: &Arc<TopicName>, index: i32, wanted: PartitionFetchParams) {
         if !self.topics.contains_key(named) {
-            let member = Member { name: Arc::clone(name), places: HashMap::new() };
+            let member = CachedTopic { name: Arc::clone(name), places: HashMap::new() };
             self.topics.insert(named.clone(), member);
             self.bytes += topic_bytes(name);
         }
@@ -201,7 +201,7 @@ impl FetchSession {
         self.turns += 1;
         let sent_high_watermark = NEVER_SENT;
         let sent_log_start = NEVER_SENT;
-        let entry = Some(Entry { topic, index, wanted, sent_high_watermark, sent_log_start, turn });
+        let entry = Some(CachedPartition { topic, index, wanted, sent_high_watermark, sent_log_start, turn });
         let session_index = match self.free.pop() {
             Some(session_index) => session_index,
             None => {
@@ -215,7 +215,7 @@ impl FetchSession {
         self.active.insert((turn, session_index));
     }
 
-    fn forget(&mut self, named: &Named, index: i32) {
+    fn forget(&mut self, named: &TopicNameOrId, index: i32) {
         let Some(member) = self.topics.get_mut(named) else { return };
         let Some(session_index) = member.places.remove(&index) else { return };
         if member.places.is_empty() {
@@ -245,7 +245,7 @@ impl FetchSession {
 
     /// Records what the response says of a partition. A partition with records or an error moves to
     /// the back of the order, so that none is starved.
-    pub fn mark_sent(&mut self, session_index: u32, seen: &Seen) {
+    pub fn mark_sent(&mut self, session_index: u32, seen: &PartitionReadState) {
         let Some(Some(entry)) = self.entries.get_mut(session_index as usize) else { return };
         entry.sent_high_watermark = seen.high_watermark;
         entry.sent_log_start = seen.log_start;
@@ -266,7 +266,7 @@ impl FetchSession {
 
 /// The sessions of a shard.
 #[derive(Debug)]
-pub struct Sessions {
+pub struct FetchSessionCache {
     table: Slab<SessionKey, FetchSession>,
     by_id: HashMap<i32, SessionKey>,
     /// The memory of all sessions.
@@ -278,19 +278,19 @@ pub struct Sessions {
     pub evictions: u64,
 }
 
-impl Default for Sessions {
-    fn default() -> Sessions {
-        Sessions::new(SESSIONS_MAX, usize::MAX)
+impl Default for FetchSessionCache {
+    fn default() -> FetchSessionCache {
+        FetchSessionCache::new(SESSIONS_MAX, usize::MAX)
     }
 }
 
 /// A partition as a request names it.
-pub type RequestedPartition = (Named, Arc<TopicName>, i32, Wanted);
+pub type RequestedPartition = (TopicNameOrId, Arc<TopicName>, i32, PartitionFetchParams);
 
-impl Sessions {
+impl FetchSessionCache {
     /// An empty cache with limits on the number of sessions and on their memory.
-    pub fn new(sessions_max: usize, bytes_max: usize) -> Sessions {
-        Sessions {
+    pub fn new(sessions_max: usize, bytes_max: usize) -> FetchSessionCache {
+        FetchSessionCache {
             table: Slab::default(),
             by_id: HashMap::new(),
             bytes: 0,
@@ -328,7 +328,7 @@ impl Sessions {
         draw: &mut dyn FnMut() -> u32,
         shard: ShardId,
         shards: usize,
-        owner: Owner,
+        owner: SessionOwner,
         asked: Vec<RequestedPartition>,
     ) -> Option<SessionKey> {
         let topics = asked.chunk_by(|a, b| a.0 == b.0).map(|run| topic_bytes(&run[0].1));
@@ -393,7 +393,7 @@ impl Sessions {
     }
 
     /// Evicts idle sessions to make room for `size` more bytes.
-    fn make_room(&mut self, now_ms: i64, owner: Owner, size: usize) -> bool {
+    fn make_room(&mut self, now_ms: i64, owner: SessionOwner, size: usize) -> bool {
         while self.bytes + size > self.bytes_max {
             let freed: usize = self.yielding(now_ms, owner).map(|(_, it)| it.bytes).sum();
             match self.evictable(now_ms, owner) {
@@ -409,7 +409,7 @@ impl Sessions {
     fn yielding(
         &self,
         now_ms: i64,
-        owner: Owner,
+        owner: SessionOwner,
     ) -> impl Iterator<Item = (SessionKey, &FetchSession)> {
         let all = self.by_id.values().filter_map(|key| Some((*key, self.table.get(*key)?)));
         all.filter(move |(_, it)| {
@@ -418,13 +418,13 @@ impl Sessions {
     }
 
     /// The least recently used session that may be evicted for a session of `owner`.
-    fn evictable(&self, now_ms: i64, owner: Owner) -> Option<SessionKey> {
+    fn evictable(&self, now_ms: i64, owner: SessionOwner) -> Option<SessionKey> {
         self.yielding(now_ms, owner).min_by_key(|(_, it)| (it.used_ms, it.id)).map(|(key, _)| key)
     }
 
     /// Frees a slot by Kafka's rule: evict an idle session, or else an old session that is smaller
     /// than the new session.
-    fn free_slot(&mut self, now_ms: i64, owner: Owner, size: usize) -> bool {
+    fn free_slot(&mut self, now_ms: i64, owner: SessionOwner, size: usize) -> bool {
         if self.table.len() < self.sessions_max {
             return true;
         }
@@ -475,7 +475,7 @@ impl Sessions {
     }
 
     /// Whether the session with this id, if there is one, may be used by `subject`.
-    pub fn is_of(&self, id: i32, subject: Option<&Subject>) -> bool {
+    pub fn is_of(&self, id: i32, subject: Option<&AclSubject>) -> bool {
         let session = || self.by_id.get(&id).and_then(|key| self.table.get(*key));
         subject.is_none() || session().is_none_or(|it| it.subject.as_ref() == subject)
     }
@@ -497,7 +497,7 @@ impl Sessions {
         key: SessionKey,
         now_ms: i64,
         asked: &[RequestedPartition],
-        forgotten: &[(Named, i32)],
+        forgotten: &[(TopicNameOrId, i32)],
     ) -> bool {
         let Some(session) = self.table.get_mut(key) else { return false };
         let before = session.bytes;
@@ -546,19 +546,19 @@ pub(crate) fn next_epoch(epoch: i32) -> i32 {
 mod tests {
     use super::*;
 
-    const CONSUMER: Owner = Owner { by_id: true, is_follower: false };
-    const NONE: [(Named, i32); 0] = [];
+    const CONSUMER: SessionOwner = SessionOwner { by_id: true, is_follower: false };
+    const NONE: [(TopicNameOrId, i32); 0] = [];
 
     fn asked(indexes: &[i32]) -> Vec<RequestedPartition> {
         let name = Arc::new(TopicName { name: "t".into(), id: Uuid([1; 16]) });
-        let wanted = Wanted {
+        let wanted = PartitionFetchParams {
             leader_epoch: -1,
             offset: 0,
             last_fetched_epoch: -1,
             bytes_max: 9,
             log_start: -1,
         };
-        let one = |&index: &i32| (Named::Id(name.id), Arc::clone(&name), index, wanted);
+        let one = |&index: &i32| (TopicNameOrId::Id(name.id), Arc::clone(&name), index, wanted);
         indexes.iter().map(one).collect()
     }
 
@@ -575,16 +575,16 @@ mod tests {
         }
     }
 
-    fn create(sessions: &mut Sessions, now_ms: i64, indexes: &[i32]) -> Option<SessionKey> {
+    fn create(sessions: &mut FetchSessionCache, now_ms: i64, indexes: &[i32]) -> Option<SessionKey> {
         sessions.create(now_ms, &mut counter(), ShardId(0), 1, CONSUMER, asked(indexes))
     }
 
-    fn active(sessions: &Sessions, key: SessionKey) -> Vec<i32> {
+    fn active(sessions: &FetchSessionCache, key: SessionKey) -> Vec<i32> {
         sessions.get(key).expect("a session").active().map(|(_, entry)| entry.index).collect()
     }
 
-    fn seen(records: bool, high_watermark: i64) -> Seen {
-        Seen {
+    fn seen(records: bool, high_watermark: i64) -> PartitionReadState {
+        PartitionReadState {
             has_records: records,
             must_be_sent: false,
             is_catching_up: false,
@@ -595,7 +595,7 @@ mod tests {
 
     #[test]
     fn epochs_follow_each_other_and_wrap() {
-        let mut sessions = Sessions::default();
+        let mut sessions = FetchSessionCache::default();
         let key = create(&mut sessions, 0, &[0]).expect("room");
         let id = sessions.get(key).unwrap().id();
         assert_eq!(sessions.find(id + 1, 1, true), Err(ErrorCode::FetchSessionIdNotFound));
@@ -614,7 +614,7 @@ mod tests {
 
     #[test]
     fn what_has_nothing_to_tell_rests_until_it_moves() {
-        let mut sessions = Sessions::default();
+        let mut sessions = FetchSessionCache::default();
         let key = create(&mut sessions, 0, &[0, 1, 2]).expect("room");
         let session = sessions.get_mut(key).unwrap();
         for session_index in 0..3 {
@@ -644,11 +644,11 @@ mod tests {
 
     #[test]
     fn what_has_records_or_fails_goes_behind_the_others_and_an_error_is_told_again() {
-        let mut sessions = Sessions::default();
+        let mut sessions = FetchSessionCache::default();
         let key = create(&mut sessions, 0, &[0, 1, 2]).expect("room");
         let session = sessions.get_mut(key).unwrap();
         session.mark_sent(0, &seen(true, 5));
-        session.mark_sent(1, &Seen { must_be_sent: true, ..seen(false, -1) });
+        session.mark_sent(1, &PartitionReadState { must_be_sent: true, ..seen(false, -1) });
         assert_eq!(active(&sessions, key), [2, 0, 1]);
         let entry = sessions.get(key).unwrap().entry(1).unwrap();
         assert!(entry.has_changed(&seen(false, 0)), "the error is gone");
@@ -656,10 +656,10 @@ mod tests {
 
     #[test]
     fn forgotten_partitions_leave_and_an_empty_session_is_over() {
-        let mut sessions = Sessions::new(10, bytes(1, 4));
+        let mut sessions = FetchSessionCache::new(10, bytes(1, 4));
         let key = create(&mut sessions, 0, &[0, 1]).expect("room");
-        let topic = Named::Id(Uuid([1; 16]));
-        let gone = [(topic.clone(), 0), (topic.clone(), 7), (Named::Name("t".into()), 1)];
+        let topic = TopicNameOrId::Id(Uuid([1; 16]));
+        let gone = [(topic.clone(), 0), (topic.clone(), 7), (TopicNameOrId::Name("t".into()), 1)];
         assert!(sessions.update(key, 0, &asked(&[2]), &gone));
         assert_eq!((active(&sessions, key), sessions.bytes), (vec![1, 2], bytes(1, 3)));
         assert!(!sessions.update(key, 0, &[], &[(topic.clone(), 1), (topic, 2)]));
@@ -673,7 +673,7 @@ mod tests {
 
     #[test]
     fn the_stale_and_then_the_small_make_room() {
-        let mut sessions = Sessions::new(2, usize::MAX);
+        let mut sessions = FetchSessionCache::new(2, usize::MAX);
         let small = create(&mut sessions, 0, &[0]).expect("room");
         let large = create(&mut sessions, 0, &[0, 1, 2]).expect("room");
         // Both are young, then both are old and in use: only a larger one gets in.
@@ -689,7 +689,7 @@ mod tests {
         assert!(sessions.update(larger, later + 1, &[], &NONE));
         assert!(create(&mut sessions, 2 * later, &[]).is_some());
         assert!(sessions.get(large).is_none() && sessions.get(larger).is_some());
-        let mut sessions = Sessions::new(9, bytes(2, 4));
+        let mut sessions = FetchSessionCache::new(9, bytes(2, 4));
         let a = create(&mut sessions, 0, &[0, 1]);
         let b = create(&mut sessions, 9, &[0, 1]);
         assert_eq!(create(&mut sessions, EVICT_AFTER_MS, &[0]), None);
@@ -702,10 +702,10 @@ mod tests {
 
     #[test]
     fn forgotten_partitions_and_long_names_hold_no_uncounted_memory() {
-        let mut sessions = Sessions::new(9, bytes(2, 1500));
+        let mut sessions = FetchSessionCache::new(9, bytes(2, 1500));
         let many = Vec::from_iter(0..1000);
         let key = create(&mut sessions, 0, &many).expect("room");
-        let topic = Named::Id(Uuid([1; 16]));
+        let topic = TopicNameOrId::Id(Uuid([1; 16]));
         let forgotten: Vec<_> = (1..1000).map(|index| (topic.clone(), index)).collect();
         assert!(sessions.update(key, 0, &[], &forgotten));
         assert!(sessions.get(key).unwrap().topics[&topic].places.capacity() < 32);
@@ -717,8 +717,8 @@ mod tests {
 
     #[test]
     fn a_follower_evicts_a_consumer_but_not_the_reverse() {
-        let mut sessions = Sessions::new(1, usize::MAX);
-        let follower = Owner { is_follower: true, ..CONSUMER };
+        let mut sessions = FetchSessionCache::new(1, usize::MAX);
+        let follower = SessionOwner { is_follower: true, ..CONSUMER };
         create(&mut sessions, 0, &[0, 1]).expect("room");
         let key =
             sessions.create(0, &mut counter(), ShardId(0), 1, follower, asked(&[0])).expect("room");
@@ -728,7 +728,7 @@ mod tests {
 
     #[test]
     fn ids_tell_shards_apart() {
-        let mut sessions = Sessions::default();
+        let mut sessions = FetchSessionCache::default();
         for draw in [0, 1, u32::MAX, i32::MAX as u32] {
             let mut draws = [draw, 77].into_iter();
             let mut draw = || draws.next().expect("two are enough");

@@ -1,9 +1,10 @@
 //! The one way to split a request among shards and gather their answers, with a deadline.
 //!
-//! A request is stored in [`Gathers`] and counts its open *parts*. A part is anything that answers
-//! later: another shard, a disk read, or a write that waits for its replicas. The caller stores the
-//! results in its own request type, and sends the response when [`Gathers::part_done`] reports the
-//! last part or when [`Gathers::overdue`] names the request.
+//! A request is stored in [`FanOutRequests`] and counts its open *parts*. A part is anything that
+//! answers later: another shard, a disk read, or a write that waits for its replicas. The caller
+//! stores the results in its own request type, and sends the response when
+//! [`FanOutRequests::part_done`] reports the last part or when [`FanOutRequests::overdue`] names
+//! the request.
 //!
 //! Invariant: a key never matches a later request, so a part that answers late is ignored.
 
@@ -49,7 +50,7 @@ impl<E> ByShard<E> {
 }
 
 #[derive(Debug)]
-struct Gather<T> {
+struct FanOutRequest<T> {
     request: T,
     open_parts: usize,
     deadline: Option<Instant>,
@@ -57,27 +58,27 @@ struct Gather<T> {
 
 /// The requests of one kind that wait for their parts.
 #[derive(Debug)]
-pub struct Gathers<K: Key, T> {
-    gathers: Slab<K, Gather<T>>,
+pub struct FanOutRequests<K: Key, T> {
+    gathers: Slab<K, FanOutRequest<T>>,
     /// No request is overdue before this time. The request that set it may be gone.
     search_at: Option<Instant>,
 }
 
-impl<K: Key, T> Default for Gathers<K, T> {
-    fn default() -> Gathers<K, T> {
-        Gathers { gathers: Slab::default(), search_at: None }
+impl<K: Key, T> Default for FanOutRequests<K, T> {
+    fn default() -> FanOutRequests<K, T> {
+        FanOutRequests { gathers: Slab::default(), search_at: None }
     }
 }
 
-impl<K: Key, T> Gathers<K, T> {
-    /// The key that the next [`Gathers::insert`] returns.
+impl<K: Key, T> FanOutRequests<K, T> {
+    /// The key that the next [`FanOutRequests::insert`] returns.
     pub fn next_key(&mut self) -> K {
         next_key(&mut self.gathers)
     }
 
     /// Stores a request that has no open parts and no deadline yet.
     pub fn insert(&mut self, request: T) -> K {
-        self.gathers.insert(Gather { request, open_parts: 0, deadline: None })
+        self.gathers.insert(FanOutRequest { request, open_parts: 0, deadline: None })
     }
 
     /// Adds `count` open parts to a request.
@@ -105,7 +106,7 @@ impl<K: Key, T> Gathers<K, T> {
         gather.open_parts == 0
     }
 
-    /// The time at which [`Gathers::overdue`] should be called next.
+    /// The time at which [`FanOutRequests::overdue`] should be called next.
     pub fn due_at(&self) -> Option<Instant> {
         self.search_at
     }
@@ -163,7 +164,7 @@ mod tests {
     fn a_request_ends_with_its_last_part_or_at_its_deadline() {
         let start = Instant::now();
         let second = Duration::from_secs(1);
-        let mut gathers = Gathers::<crate::slab::FetchKey, _>::default();
+        let mut gathers = FanOutRequests::<crate::slab::FetchKey, _>::default();
         let [quick, slow, slower] = [1, 2, 3].map(|seconds| {
             let key = gathers.insert(());
             gathers.add_parts(key, 2);

@@ -27,34 +27,35 @@ const REFUSALS_KEPT: usize = 75_000;
 type Key = (TopicPartition, i64);
 
 #[derive(Debug)]
-struct Dated<R> {
+struct DatedRefusal<R> {
     refusal: R,
     at_ms: i64,
 }
 
 /// One refusal `R` for each owner `O` and [`Key`].
 #[derive(Debug)]
-struct Table<O, R> {
-    by_owner: BTreeMap<O, HashMap<Key, Dated<R>>>,
+struct RefusalTable<O, R> {
+    by_owner: BTreeMap<O, HashMap<Key, DatedRefusal<R>>>,
     count: usize,
-    /// The owner that had the most refusals at an overflow, until [`Table::expire`] reports it.
+    /// The owner that had the most refusals at an overflow, until [`RefusalTable::expire`] reports
+    /// it.
     overflowed: Option<O>,
 }
 
-impl<O, R> Default for Table<O, R> {
+impl<O, R> Default for RefusalTable<O, R> {
     fn default() -> Self {
-        Table { by_owner: BTreeMap::new(), count: 0, overflowed: None }
+        RefusalTable { by_owner: BTreeMap::new(), count: 0, overflowed: None }
     }
 }
 
-impl<O: Ord + Clone, R> Table<O, R> {
+impl<O: Ord + Clone, R> RefusalTable<O, R> {
     fn get_mut(&mut self, owner: &O, key: Key) -> Option<&mut R> {
         Some(&mut self.by_owner.get_mut(owner)?.get_mut(&key)?.refusal)
     }
 
     fn insert(&mut self, owner: &O, key: Key, refusal: R, now_ms: i64) {
         let own = self.by_owner.entry(owner.clone()).or_default();
-        if own.insert(key, Dated { refusal, at_ms: now_ms }).is_none() {
+        if own.insert(key, DatedRefusal { refusal, at_ms: now_ms }).is_none() {
             self.count += 1;
         }
         if self.count > REFUSALS_MAX {
@@ -105,7 +106,7 @@ impl<O: Ord + Clone, R> Table<O, R> {
     }
 }
 
-fn keep_latest<R>(refusals: &mut HashMap<Key, Dated<R>>, count: usize) {
+fn keep_latest<R>(refusals: &mut HashMap<Key, DatedRefusal<R>>, count: usize) {
     if refusals.len() > count {
         // The keys break ties, so that a simulation does not depend on the order of a hash table.
         let mut dates = Vec::from_iter(refusals.iter().map(|(key, it)| (it.at_ms, *key)));
@@ -126,20 +127,20 @@ mod tests {
     const MAX: i64 = REFUSALS_MAX as i64;
 
     /// Refuses one producer in each millisecond. A lower id is refused later.
-    fn refuse(table: &mut Table<i64, ()>, owner: i64, times: Range<i64>) {
+    fn refuse(table: &mut RefusalTable<i64, ()>, owner: i64, times: Range<i64>) {
         for now_ms in times {
             table.insert(&owner, (OF, -now_ms), (), now_ms);
             assert!(table.count <= REFUSALS_MAX);
         }
     }
 
-    fn has_all(table: &mut Table<i64, ()>, owner: i64, mut times: Range<i64>) -> bool {
+    fn has_all(table: &mut RefusalTable<i64, ()>, owner: i64, mut times: Range<i64>) -> bool {
         times.all(|at_ms| table.get_mut(&owner, (OF, -at_ms)).is_some())
     }
 
     #[test]
     fn one_owner_may_fill_the_table_and_then_loses_its_oldest_refusals() {
-        let mut table = Table::default();
+        let mut table = RefusalTable::default();
         refuse(&mut table, 0, 0..MAX);
         assert_eq!(table.expire(-1), None);
         assert!(has_all(&mut table, 0, 0..MAX));
@@ -153,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_flood_under_many_owners_leaves_another_its_share() {
-        let mut table = Table::default();
+        let mut table = RefusalTable::default();
         refuse(&mut table, 0, 0..1500);
         for owner in 1..50 {
             refuse(&mut table, owner, 2000..6000);

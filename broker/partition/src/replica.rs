@@ -1,5 +1,5 @@
-//! One replica of a partition as a state machine: its log, its [`Role`], its high watermark and the
-//! requests that wait for them.
+//! One replica of a partition as a state machine: its log, its [`ReplicaRole`], its high watermark
+//! and the requests that wait for them.
 //!
 //! All rules of replication are in this folder. `leader.rs` and `follower.rs` have the rules for
 //! one replica, and [`schedule`] decides which partitions a follower asks about. Two transports
@@ -27,29 +27,29 @@ mod verification;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use follower::Follower;
+use follower::FollowerState;
 pub use follower::{FetchPosition, FollowerError, WRITE_WAIT_MAX};
-pub use leader::{FollowerFetch, IsrChange, Leader, Replica};
+pub use leader::{FollowerFetch, IsrChange, LeaderState, RemoteReplica};
 use ringlog_ids::ShardId;
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metadata::rules::TopicRules;
-use ringlog_metadata::{Isolation, PartitionImage};
-use ringlog_storage::producer::{Origin, ProducerError};
-use ringlog_storage::transaction::Marker;
+use ringlog_metadata::{IsolationLevel, PartitionImage};
+use ringlog_storage::producer::{AppendOrigin, ProducerError};
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_storage::{
-    AppendError, Appended, Chunk, Expired, Log, LogConfig, Memory, ReadError, ReadPlan,
+    AppendError, AppendInfo, Chunk, ExpiredSegments, Log, LogConfig, ChunkAllocator, ReadError, ReadPlan,
 };
 use ringlog_wire::Uuid;
 use ringlog_wire::api::delete_records::HIGH_WATERMARK;
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
-pub use verification::{Claim, Guard, VERIFICATIONS_MAX, Verifications};
+pub use verification::{ClaimedTransactionalId, VerificationGuard, VERIFICATIONS_MAX, TxnVerifications};
 
-use crate::datadir::assignments::Extent;
+use crate::datadir::assignments::LogExtent;
 use crate::slab::{
     FetchKey, PartitionCallKey, ProduceKey, SessionKey, VerificationKey, is_later, place_of,
 };
-use crate::tier::replica::Tier;
+use crate::tier::replica::TieringState;
 
 /// A topic's name and id.
 #[derive(Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub struct TopicName {
 
 /// A node's role for one partition, according to the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum ReplicaRole {
     /// The node leads the partition, and serves clients and followers.
     Leader,
     /// The node has a replica, but another node leads or there is no leader.
@@ -71,23 +71,23 @@ pub enum Role {
     NoReplica,
 }
 
-impl Role {
+impl ReplicaRole {
     /// The role of node `node_id`.
-    pub fn of(node_id: i32, metadata: &PartitionImage) -> Role {
+    pub fn of(node_id: i32, metadata: &PartitionImage) -> ReplicaRole {
         if !metadata.replicas.contains(&node_id) {
-            Role::NoReplica
+            ReplicaRole::NoReplica
         } else if metadata.leader == node_id {
-            Role::Leader
+            ReplicaRole::Leader
         } else {
-            Role::Follower
+            ReplicaRole::Follower
         }
     }
 }
 
 /// The part of a replica's state that is replaced with every leader epoch.
-enum State {
-    Leader(Leader),
-    Follower(Follower),
+enum RoleState {
+    Leader(LeaderState),
+    Follower(FollowerState),
 }
 
 /// Which acknowledgement a producer asked for.
@@ -112,7 +112,7 @@ pub enum WaitsFor {
 
 /// A write that waits to be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Waiter {
+pub struct AckWaiter {
     /// The request.
     pub what: WaitsFor,
     /// The shard on which the request waits.
@@ -127,7 +127,7 @@ pub struct Waiter {
 
 /// A fetch on some shard that wants to know when the high watermark moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Watcher {
+pub struct FetchWatcher {
     /// The shard on which the fetch waits.
     pub shard: ShardId,
     /// The request's key on that shard.
@@ -147,20 +147,20 @@ pub struct SessionWatcher {
 
 /// Events that [`Partition::advance`] found.
 #[derive(Debug, Default)]
-pub struct Advanced {
+pub struct PartitionProgress {
     /// The writes that are complete, each with its error code.
-    pub acknowledged: Vec<(Waiter, ErrorCode)>,
+    pub acknowledged: Vec<(AckWaiter, ErrorCode)>,
     /// The waiting fetches to wake.
-    pub woken: Vec<Watcher>,
+    pub woken: Vec<FetchWatcher>,
     /// Fetch session entries to mark as changed.
     pub moved: Vec<SessionWatcher>,
     /// Markers just appended, with their offsets, in log order. A coordinator that owns this log
     /// must apply them before anything else is appended.
-    pub ended: Vec<(Marker, i64)>,
+    pub ended: Vec<(TxnMarker, i64)>,
 }
 
 /// A replica on this node whose log is open.
-pub struct Partition<M: Memory> {
+pub struct Partition<M: ChunkAllocator> {
     /// The topic's name and id.
     pub topic: Arc<TopicName>,
     /// The partition index.
@@ -172,7 +172,7 @@ pub struct Partition<M: Memory> {
     /// The replica's log.
     pub log: Log<M>,
     /// Present if the topic uses tiered storage, once the replica has a role.
-    pub tier: Option<Box<Tier>>,
+    pub tier: Option<Box<TieringState>>,
     /// Whether the log was recovered after a crash, and was not compared with a leader's since.
     pub is_recovered: bool,
     /// Compaction may have removed tombstones and transaction markers below this offset.
@@ -183,21 +183,21 @@ pub struct Partition<M: Memory> {
     tiers_made: u32,
     /// How often readers were woken because something has arrived from the bucket.
     bucket_wakes: u32,
-    state: State,
+    state: RoleState,
     high_watermark: i64,
     /// The durable offset at the last `advance`. Waiting followers are woken when it grows.
     announced: i64,
     /// Writes with acks = 1 and with acks = all, sorted by their exclusive end offsets.
-    leader_waiters: VecDeque<(i64, Waiter)>,
-    all_waiters: VecDeque<(i64, Waiter)>,
-    watchers: Vec<Watcher>,
+    leader_waiters: VecDeque<(i64, AckWaiter)>,
+    all_waiters: VecDeque<(i64, AckWaiter)>,
+    watchers: Vec<FetchWatcher>,
     session_watchers: Vec<SessionWatcher>,
-    verifications: Verifications,
+    verifications: TxnVerifications,
 }
 
-type SliceOf<M> = <<M as Memory>::Chunk as Chunk>::Slice;
+type SliceOf<M> = <<M as ChunkAllocator>::Chunk as Chunk>::Slice;
 
-impl<M: Memory> Partition<M> {
+impl<M: ChunkAllocator> Partition<M> {
     /// A replica that follows nobody until [`Partition::apply_metadata`] gives it a role.
     /// `high_watermark` is the last one known, from the checkpoint file, or 0.
     pub fn new(
@@ -220,45 +220,46 @@ impl<M: Memory> Partition<M> {
             is_recovered: false,
             tiers_made: 0,
             bucket_wakes: 0,
-            state: State::Follower(Follower::new(NO_LEADER)),
+            state: RoleState::Follower(FollowerState::new(NO_LEADER)),
             high_watermark,
             announced: 0,
             leader_waiters: VecDeque::new(),
             all_waiters: VecDeque::new(),
             watchers: Vec::new(),
             session_watchers: Vec::new(),
-            verifications: Verifications::default(),
+            verifications: TxnVerifications::default(),
         }
     }
 
     /// Takes role, leader epoch, replicas and ISR from the metadata. Returns whether the role or
     /// the leader epoch has changed. A deposed leader fails its waiting writes with
     /// NOT_LEADER_OR_FOLLOWER: the next leader may or may not have them. A leader that still
-    /// [reconciles](crate::tier::replica::Reconciliation) behaves like a follower without a leader.
+    /// [reconciles](crate::tier::replica::ManifestReconciliation) behaves like a follower without a
+    /// leader.
     pub fn apply_metadata(
         &mut self,
         node_id: i32,
         metadata: &PartitionImage,
-        out: &mut Advanced,
+        out: &mut PartitionProgress,
     ) -> bool {
-        let role = Role::of(node_id, metadata);
-        let leads = self.apply_tier_role(node_id, metadata) && role == Role::Leader;
+        let role = ReplicaRole::of(node_id, metadata);
+        let leads = self.apply_tier_role(node_id, metadata) && role == ReplicaRole::Leader;
         let has_changed = leads != self.is_leader() || metadata.leader_epoch != self.leader_epoch;
         self.leader_epoch = metadata.leader_epoch;
-        let leader_id = if role == Role::Follower { metadata.leader } else { NO_LEADER };
-        let follows_it = matches!(&self.state, State::Follower(it) if it.leader_id == leader_id);
+        let leader_id = if role == ReplicaRole::Follower { metadata.leader } else { NO_LEADER };
+        let follows_it = matches!(&self.state, RoleState::Follower(it) if it.leader_id == leader_id);
         if has_changed && leads {
             let start = self.log.log_start_offset();
             let end = self.log.end_offset();
-            self.state = State::Leader(Leader::new(self.leader_epoch, start, end));
+            self.state = RoleState::Leader(LeaderState::new(self.leader_epoch, start, end));
         } else if !leads && (has_changed || !follows_it) {
-            self.state = State::Follower(Follower::new(leader_id));
+            self.state = RoleState::Follower(FollowerState::new(leader_id));
             self.verifications.clear();
             self.fail(ErrorCode::NotLeaderOrFollower, out);
         }
         match &mut self.state {
-            State::Leader(leader) => leader.set_replicas(metadata),
-            State::Follower(follower) => follower.is_in_sync = metadata.isr.contains(&node_id),
+            RoleState::Leader(leader) => leader.set_replicas(metadata),
+            RoleState::Follower(follower) => follower.is_in_sync = metadata.isr.contains(&node_id),
         }
         // Waiting fetches must be checked against the new epoch and ISR, on a follower too.
         self.wake_all(out);
@@ -268,7 +269,7 @@ impl<M: Memory> Partition<M> {
 
     /// Whether this node leads the partition.
     pub fn is_leader(&self) -> bool {
-        matches!(self.state, State::Leader(_))
+        matches!(self.state, RoleState::Leader(_))
     }
 
     /// Whether this node leads in an older epoch than its log ends in, so that the log refuses all
@@ -299,35 +300,35 @@ impl<M: Memory> Partition<M> {
     }
 
     /// The offset below which a reader may see everything.
-    pub fn readable_offset(&self, isolation: Isolation) -> i64 {
+    pub fn readable_offset(&self, isolation: IsolationLevel) -> i64 {
         match isolation {
-            Isolation::Uncommitted => self.high_watermark,
-            Isolation::Committed => self.last_stable_offset(),
-            Isolation::Replica => self.log.durable_offset(),
+            IsolationLevel::Uncommitted => self.high_watermark,
+            IsolationLevel::Committed => self.last_stable_offset(),
+            IsolationLevel::Replica => self.log.durable_offset(),
         }
     }
 
     /// How much the log has.
-    pub fn extent(&self) -> Extent {
-        Extent { bytes: self.log.size_bytes(), end_offset: self.log.end_offset() }
+    pub fn extent(&self) -> LogExtent {
+        LogExtent { bytes: self.log.size_bytes(), end_offset: self.log.end_offset() }
     }
 
     /// Whether a batch belongs to a transaction that its coordinator has to confirm (rule 33 of
     /// `wire/PROTOCOL.md`). Transaction version 2 cannot disable that, because the same request
     /// adds the partition to the transaction (rule 34).
-    fn is_subject_to_verification(&self, header: &BatchHeader, origin: Origin) -> bool {
-        let is_asked = self.rules.verifies_transactions || origin == Origin::ClientOfVersion2;
+    fn is_subject_to_verification(&self, header: &BatchHeader, origin: AppendOrigin) -> bool {
+        let is_asked = self.rules.verifies_transactions || origin == AppendOrigin::ClientOfVersion2;
         header.is_transactional() && header.has_producer_id() && is_asked
     }
 
     /// Whether a batch would open a transaction here that its coordinator has to confirm.
-    fn opens_transaction(&self, header: &BatchHeader, origin: Origin) -> bool {
+    fn opens_transaction(&self, header: &BatchHeader, origin: AppendOrigin) -> bool {
         self.is_subject_to_verification(header, origin)
             && !self.log.has_open_transaction(header.producer_id, header.producer_epoch)
     }
 
     /// Whether the producer's transaction is open here, and was verified under this claim.
-    fn continues_transaction(&self, id: i64, epoch: i16, claim: Claim<'_>) -> bool {
+    fn continues_transaction(&self, id: i64, epoch: i16, claim: ClaimedTransactionalId<'_>) -> bool {
         self.log.has_open_transaction(id, epoch) && self.verifications.is_confirmed(id, claim)
     }
 
@@ -336,8 +337,8 @@ impl<M: Memory> Partition<M> {
     pub fn needs_verification(
         &self,
         header: &BatchHeader,
-        origin: Origin,
-        claim: Claim<'_>,
+        origin: AppendOrigin,
+        claim: ClaimedTransactionalId<'_>,
     ) -> bool {
         self.is_subject_to_verification(header, origin)
             && !self.continues_transaction(header.producer_id, header.producer_epoch, claim)
@@ -350,13 +351,13 @@ impl<M: Memory> Partition<M> {
     pub fn begin_verification(
         &mut self,
         header: &BatchHeader,
-        claim: Claim<'_>,
-    ) -> Result<Guard, ErrorCode> {
+        claim: ClaimedTransactionalId<'_>,
+    ) -> Result<VerificationGuard, ErrorCode> {
         self.verifications.begin(header, claim).ok_or(ErrorCode::NotEnoughReplicas)
     }
 
     /// The verification request in flight for this producer and the claim of `guard`, if any.
-    pub fn verifying(&self, producer_id: i64, epoch: i16, guard: Guard) -> Option<VerificationKey> {
+    pub fn verifying(&self, producer_id: i64, epoch: i16, guard: VerificationGuard) -> Option<VerificationKey> {
         self.verifications.in_flight(producer_id, epoch, guard)
     }
 
@@ -370,7 +371,7 @@ impl<M: Memory> Partition<M> {
         &mut self,
         producer_id: i64,
         epoch: i16,
-        guard: Guard,
+        guard: VerificationGuard,
         request: Option<VerificationKey>,
     ) {
         self.verifications.set_in_flight(producer_id, epoch, guard, request);
@@ -385,13 +386,13 @@ impl<M: Memory> Partition<M> {
     pub fn append(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
-    ) -> Result<Appended, ErrorCode> {
-        if self.opens_transaction(batch.header(), Origin::Client) {
+    ) -> Result<AppendInfo, ErrorCode> {
+        if self.opens_transaction(batch.header(), AppendOrigin::Client) {
             return Err(ErrorCode::InvalidTxnState);
         }
-        self.append_from(Origin::Client, now_ms, memory, batch)
+        self.append_from(AppendOrigin::Client, now_ms, memory, batch)
     }
 
     /// Appends a client's batch without a copy: it was received into a chunk, at the position given
@@ -404,8 +405,8 @@ impl<M: Memory> Partition<M> {
         now_ms: i64,
         header: &BatchHeader,
         make: impl FnOnce(&[u8], &[u8; HEADER_BYTES]) -> M::Chunk,
-    ) -> Result<Appended, ErrorCode> {
-        if self.opens_transaction(header, Origin::Client) {
+    ) -> Result<AppendInfo, ErrorCode> {
+        if self.opens_transaction(header, AppendOrigin::Client) {
             return Err(ErrorCode::InvalidTxnState);
         }
         self.check_leader()?;
@@ -420,12 +421,12 @@ impl<M: Memory> Partition<M> {
     /// Returns Kafka's error code. Nothing was appended.
     pub fn append_verified(
         &mut self,
-        guard: Guard,
-        origin: Origin,
+        guard: VerificationGuard,
+        origin: AppendOrigin,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
-    ) -> Result<Appended, ErrorCode> {
+    ) -> Result<AppendInfo, ErrorCode> {
         self.check_leader()?;
         let header = batch.header();
         if self.opens_transaction(header, origin) {
@@ -443,11 +444,11 @@ impl<M: Memory> Partition<M> {
     /// Returns Kafka's error code. Nothing was appended.
     pub fn append_from(
         &mut self,
-        origin: Origin,
+        origin: AppendOrigin,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
-    ) -> Result<Appended, ErrorCode> {
+    ) -> Result<AppendInfo, ErrorCode> {
         self.check_leader()?;
         let appended = self.log.append_from(origin, now_ms, memory, batch, self.leader_epoch);
         self.appended(batch.header(), appended)
@@ -456,8 +457,8 @@ impl<M: Memory> Partition<M> {
     fn appended(
         &mut self,
         header: &BatchHeader,
-        appended: Result<Appended, AppendError>,
-    ) -> Result<Appended, ErrorCode> {
+        appended: Result<AppendInfo, AppendError>,
+    ) -> Result<AppendInfo, ErrorCode> {
         let appended = appended.map_err(append_error)?;
         if header.is_transactional() && !appended.duplicate {
             self.verifications.end(header.producer_id);
@@ -473,10 +474,10 @@ impl<M: Memory> Partition<M> {
     pub fn append_as_coordinator(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
-    ) -> Result<Appended, ErrorCode> {
-        self.append_from(Origin::Coordinator, now_ms, memory, batch)
+    ) -> Result<AppendInfo, ErrorCode> {
+        self.append_from(AppendOrigin::Coordinator, now_ms, memory, batch)
     }
 
     /// Starts verifying a transactional offset commit. Returns `None` if the transaction is open
@@ -489,8 +490,8 @@ impl<M: Memory> Partition<M> {
         &mut self,
         producer_id: i64,
         producer_epoch: i16,
-        claim: Claim<'_>,
-    ) -> Result<Option<Guard>, ErrorCode> {
+        claim: ClaimedTransactionalId<'_>,
+    ) -> Result<Option<VerificationGuard>, ErrorCode> {
         self.check_producer_epoch(producer_id, producer_epoch)?;
         if self.continues_transaction(producer_id, producer_epoch, claim) {
             return Ok(None);
@@ -513,7 +514,7 @@ impl<M: Memory> Partition<M> {
         &mut self,
         producer_id: i64,
         producer_epoch: i16,
-        guard: Guard,
+        guard: VerificationGuard,
     ) -> Result<(), ErrorCode> {
         self.check_producer_epoch(producer_id, producer_epoch)?;
         if !self.log.has_open_transaction(producer_id, producer_epoch) {
@@ -540,11 +541,11 @@ impl<M: Memory> Partition<M> {
     pub fn append_marker(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
-        marker: &Marker,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
+        marker: &TxnMarker,
         version: i8,
-        out: &mut Advanced,
-    ) -> Result<Appended, ErrorCode> {
+        out: &mut PartitionProgress,
+    ) -> Result<AppendInfo, ErrorCode> {
         self.check_leader()?;
         if self.is_under_min_isr() {
             return Err(ErrorCode::NotEnoughReplicas);
@@ -558,7 +559,7 @@ impl<M: Memory> Partition<M> {
 
     /// Registers a write. [`Partition::advance`] returns `waiter` once everything below `end` is
     /// acknowledged.
-    pub fn wait(&mut self, acks: Acks, end: i64, waiter: Waiter) {
+    pub fn wait(&mut self, acks: Acks, end: i64, waiter: AckWaiter) {
         let queue = match acks {
             Acks::None => return,
             Acks::Leader => &mut self.leader_waiters,
@@ -576,9 +577,9 @@ impl<M: Memory> Partition<M> {
 
     /// Registers a fetch. [`Partition::advance`] returns `watcher` when the high watermark next
     /// moves.
-    pub fn watch(&mut self, watcher: Watcher) {
+    pub fn watch(&mut self, watcher: FetchWatcher) {
         // A fetch that reuses the slot of an earlier one replaces its watcher.
-        let same = |other: &&mut Watcher| {
+        let same = |other: &&mut FetchWatcher| {
             other.shard == watcher.shard && place_of(other.request) == place_of(watcher.request)
         };
         match self.watchers.iter_mut().find(same) {
@@ -602,25 +603,25 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    fn wake_all(&mut self, out: &mut Advanced) {
+    fn wake_all(&mut self, out: &mut PartitionProgress) {
         out.woken.append(&mut self.watchers);
         out.moved.append(&mut self.session_watchers);
     }
 
     /// Unregisters `watcher`.
-    pub fn unwatch(&mut self, watcher: Watcher) {
+    pub fn unwatch(&mut self, watcher: FetchWatcher) {
         self.watchers.retain(|other| *other != watcher);
     }
 
     /// Recomputes the high watermark, and collects the writes and fetches that this completes.
-    pub fn advance(&mut self, out: &mut Advanced) {
+    pub fn advance(&mut self, out: &mut PartitionProgress) {
         if self.log.is_failed() {
             return self.fail(ErrorCode::KafkaStorageError, out);
         }
         let durable = self.log.durable_offset();
         let replicated = match &self.state {
-            State::Leader(leader) => leader.replicated_offset(durable, self.rules.min_isr),
-            State::Follower(follower) => follower.replicated_offset(durable),
+            RoleState::Leader(leader) => leader.replicated_offset(durable, self.rules.min_isr),
+            RoleState::Follower(follower) => follower.replicated_offset(durable),
         };
         // The durable offset goes back when a topic gets a stronger durability, and a follower's
         // offset is unknown in a new epoch. The high watermark must not go back in either case.
@@ -648,13 +649,13 @@ impl<M: Memory> Partition<M> {
         if has_advanced && !self.followers().is_empty() {
             self.wake_all(out);
         }
-        if let State::Follower(follower) = &self.state {
+        if let RoleState::Follower(follower) = &self.state {
             self.log.advance_log_start(follower.leader_log_start.min(high_watermark));
         }
     }
 
     /// Fails every waiting write with `code`, and wakes every waiting fetch.
-    pub fn fail(&mut self, code: ErrorCode, out: &mut Advanced) {
+    pub fn fail(&mut self, code: ErrorCode, out: &mut PartitionProgress) {
         for (_, waiter) in self.leader_waiters.drain(..).chain(self.all_waiters.drain(..)) {
             out.acknowledged.push((waiter, code));
         }
@@ -675,7 +676,7 @@ impl<M: Memory> Partition<M> {
     pub fn read(
         &self,
         from: i64,
-        isolation: Isolation,
+        isolation: IsolationLevel,
         bytes_max: usize,
         min_one: bool,
     ) -> Result<ReadPlan<SliceOf<M>>, ErrorCode> {
@@ -694,7 +695,7 @@ impl<M: Memory> Partition<M> {
 
     /// Deletes the segments that have expired at wall clock time `now_ms`, on a leader or a
     /// follower. Waiting fetches are woken, because their offset may be gone.
-    pub fn apply_retention(&mut self, now_ms: i64, out: &mut Advanced) -> Option<Expired> {
+    pub fn apply_retention(&mut self, now_ms: i64, out: &mut PartitionProgress) -> Option<ExpiredSegments> {
         let expired = self.log.apply_retention(now_ms, self.high_watermark)?;
         self.wake_all(out);
         Some(expired)
@@ -707,7 +708,7 @@ impl<M: Memory> Partition<M> {
     /// # Errors
     /// POLICY_VIOLATION for a log that is compacted only, OFFSET_OUT_OF_RANGE above the high
     /// watermark, KAFKA_STORAGE_ERROR for a log that failed.
-    pub fn delete_records(&mut self, before: i64, out: &mut Advanced) -> Result<i64, ErrorCode> {
+    pub fn delete_records(&mut self, before: i64, out: &mut PartitionProgress) -> Result<i64, ErrorCode> {
         self.check_leader()?;
         if self.log.is_failed() {
             return Err(ErrorCode::KafkaStorageError);
@@ -725,7 +726,7 @@ impl<M: Memory> Partition<M> {
         }
         if before > self.log.log_start_offset() {
             self.log.advance_log_start(before);
-            if let State::Leader(leader) = &mut self.state {
+            if let RoleState::Leader(leader) = &mut self.state {
                 leader.deleting_below = before;
             }
             self.wake_all(out);
@@ -745,7 +746,7 @@ impl<M: Memory> Partition<M> {
     }
 }
 
-fn release(queue: &mut VecDeque<(i64, Waiter)>, reached: i64, out: &mut Advanced) {
+fn release(queue: &mut VecDeque<(i64, AckWaiter)>, reached: i64, out: &mut PartitionProgress) {
     while queue.front().is_some_and(|(end, _)| *end <= reached) {
         let (_, waiter) = queue.pop_front().expect("just seen");
         out.acknowledged.push((waiter, ErrorCode::None));

@@ -18,7 +18,7 @@ const RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 /// One measurement of a volume, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Usage {
+pub struct VolumeUsage {
     /// The size of the volume.
     pub total: u64,
     /// The free bytes that the broker can still use.
@@ -27,7 +27,7 @@ pub struct Usage {
     pub reserved: u64,
 }
 
-impl Usage {
+impl VolumeUsage {
     /// The bytes that producers must leave free.
     pub fn margin(&self) -> u64 {
         (self.total / VOLUME_SHARE).min(MARGIN_BYTES_MAX)
@@ -73,19 +73,19 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
-    const SMALL: Usage = Usage { total: 256 * MIB, free: 100 * MIB, reserved: 16 * MIB };
+    const SMALL: VolumeUsage = VolumeUsage { total: 256 * MIB, free: 100 * MIB, reserved: 16 * MIB };
 
     #[test]
     fn producers_leave_the_margin_and_what_the_reserve_lacks() {
         assert_eq!(SMALL.for_producers(), 84 * MIB);
-        assert_eq!(Usage { reserved: 4 * MIB, ..SMALL }.for_producers(), 72 * MIB);
-        assert_eq!(Usage { free: 10 * MIB, ..SMALL }.for_producers(), 0);
-        assert_eq!(Usage { total: 1 << 44, ..SMALL }.margin(), 1024 * MIB);
+        assert_eq!(VolumeUsage { reserved: 4 * MIB, ..SMALL }.for_producers(), 72 * MIB);
+        assert_eq!(VolumeUsage { free: 10 * MIB, ..SMALL }.for_producers(), 0);
+        assert_eq!(VolumeUsage { total: 1 << 44, ..SMALL }.margin(), 1024 * MIB);
     }
 
     #[test]
     fn a_process_that_takes_every_free_byte_does_not_get_the_last_quarter() {
-        let mut usage = Usage { free: 0, ..SMALL };
+        let mut usage = VolumeUsage { free: 0, ..SMALL };
         for left in [12, 8, 4, 4] {
             usage.reserved = usage.reserve_wanted();
             assert_eq!(usage.reserved, left * MIB);
@@ -94,8 +94,8 @@ mod tests {
 
     #[test]
     fn the_reserve_grows_back_only_from_space_that_has_returned() {
-        let released = Usage { free: 5 * MIB, reserved: 12 * MIB, ..SMALL };
+        let released = VolumeUsage { free: 5 * MIB, reserved: 12 * MIB, ..SMALL };
         assert_eq!(released.reserve_wanted(), 12 * MIB);
-        assert_eq!(Usage { free: 50 * MIB, ..released }.reserve_wanted(), 16 * MIB);
+        assert_eq!(VolumeUsage { free: 50 * MIB, ..released }.reserve_wanted(), 16 * MIB);
     }
 }

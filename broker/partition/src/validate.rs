@@ -11,14 +11,14 @@
 //! Invariants: a batch that needs no change is not copied, and a valid uncompressed batch is
 //! scanned only once. Memory is bounded by [`Codecs`]. A batch is accepted or refused as a whole.
 
-use ringlog_metadata::rules::{Recompress, TopicRules, Validation};
+use ringlog_metadata::rules::{RecompressionMode, TopicRules, BatchValidation};
 use ringlog_wire::batch::{
     Batch, BatchError, BatchHeader, Codecs, Compression, HEADER_BYTES, INFLATED_BYTES_MAX, MAGIC,
-    NO_PRODUCER_ID, OVERHEAD_BYTES, Seen, TimestampType, WalkSummary,
+    NO_PRODUCER_ID, OVERHEAD_BYTES, ScannedRecord, TimestampType, WalkSummary,
 };
 use ringlog_wire::error::ErrorCode;
 
-use crate::condition::Condition;
+use crate::condition::AppendCondition;
 
 /// The most invalid records of one batch that a refusal lists.
 pub const RECORD_PROBLEMS_MAX: usize = 100;
@@ -96,7 +96,7 @@ pub fn check<'a>(
     check_header_fields(batch.header())?;
     let compression = batch.header().compression().map_err(refuse)?;
     match context.rules.recompress {
-        Recompress::To(to, level) if to != compression => {
+        RecompressionMode::To(to, level) if to != compression => {
             recompressed(&batch, context, codecs, to, level)
         }
         _ if compression == Compression::None => {
@@ -126,7 +126,7 @@ pub fn effort(records: &[u8], rules: &TopicRules) -> Option<u64> {
     let is_compressed = records.get(CODEC_AT)? & CODEC_BITS != 0;
     let from = || BatchHeader::parse(records).and_then(|it| it.compression());
     match rules.recompress {
-        Recompress::To(to, level) if from() != Ok(to) => Some(match (to, level) {
+        RecompressionMode::To(to, level) if from() != Ok(to) => Some(match (to, level) {
             (Compression::Zstd, ..=3) => 4,
             (Compression::Zstd, ..=8) | (Compression::Gzip, ..=6) => 16,
             (Compression::Gzip, _) => 256,
@@ -134,7 +134,7 @@ pub fn effort(records: &[u8], rules: &TopicRules) -> Option<u64> {
             (Compression::Zstd, _) => u32::MAX.into(),
             _ => 2,
         }),
-        _ => (is_compressed && rules.validation == Validation::Records).then_some(1),
+        _ => (is_compressed && rules.validation == BatchValidation::Records).then_some(1),
     }
 }
 
@@ -193,7 +193,7 @@ fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, ProduceError> {
 fn check_header(batch: &Batch<'_>, rules: &TopicRules) -> Result<(), ProduceError> {
     let header = batch.header();
     assert!(header.size() >= HEADER_BYTES, "parse() checked it");
-    let is_conditional = || rules.takes_conditions && Condition::of(header).is_some();
+    let is_conditional = || rules.takes_conditions && AppendCondition::of(header).is_some();
     let (code, why) = if header.base_offset != 0 && !is_conditional() {
         (ErrorCode::InvalidRecord, "The base offset of a produced batch must be 0.")
     } else if header.size() > rules.message_bytes_max {
@@ -229,7 +229,7 @@ fn compressed(
     context: BatchContext<'_>,
     codecs: &mut Codecs,
 ) -> Result<i64, ProduceError> {
-    if context.rules.validation == Validation::Header {
+    if context.rules.validation == BatchValidation::Header {
         check_stated_timestamps(batch.header(), context)?;
         return Ok(batch.header().max_timestamp);
     }
@@ -312,7 +312,7 @@ fn find_problems(
     let mut code = None;
     let is_ours = is_marked(batch.header(), context.rules);
     let records_max = context.problems_max.min(RECORD_PROBLEMS_MAX);
-    let note = |seen: &Seen| {
+    let note = |seen: &ScannedRecord| {
         if let Some(problem) = problem_of(seen, is_ours, context) {
             // A timestamp error takes precedence over other errors.
             if code != Some(ErrorCode::InvalidTimestamp) {
@@ -347,38 +347,38 @@ fn is_marked(header: &BatchHeader, rules: &TopicRules) -> bool {
 }
 
 /// A record's defect. Its message is built only if the response lists the record.
-enum Problem {
+enum RecordDefect {
     NoKey,
     Marked,
     TimestampOutOfRange { timestamp: i64, low: i64, high: i64 },
 }
 
-impl Problem {
+impl RecordDefect {
     fn code(&self) -> ErrorCode {
         match self {
-            Problem::NoKey => ErrorCode::InvalidRecord,
-            Problem::Marked | Problem::TimestampOutOfRange { .. } => ErrorCode::InvalidTimestamp,
+            RecordDefect::NoKey => ErrorCode::InvalidRecord,
+            RecordDefect::Marked | RecordDefect::TimestampOutOfRange { .. } => ErrorCode::InvalidTimestamp,
         }
     }
 
     fn why(&self) -> String {
         match self {
-            Problem::NoKey => "The record has no key.".into(),
-            Problem::Marked => "Clients may not set the log append time.".into(),
-            Problem::TimestampOutOfRange { timestamp, low, high } => {
+            RecordDefect::NoKey => "The record has no key.".into(),
+            RecordDefect::Marked => "Clients may not set the log append time.".into(),
+            RecordDefect::TimestampOutOfRange { timestamp, low, high } => {
                 format!("The record's timestamp {timestamp} is not within {low} to {high}.")
             }
         }
     }
 }
 
-fn problem_of(seen: &Seen, is_ours: bool, context: BatchContext<'_>) -> Option<Problem> {
+fn problem_of(seen: &ScannedRecord, is_ours: bool, context: BatchContext<'_>) -> Option<RecordDefect> {
     let BatchContext { rules, now_ms, .. } = context;
     if rules.compacted && !seen.has_key {
-        return Some(Problem::NoKey);
+        return Some(RecordDefect::NoKey);
     }
     if is_ours {
-        return Some(Problem::Marked);
+        return Some(RecordDefect::Marked);
     }
     let limits = rules.timestamp_type == TimestampType::CreateTime;
     if !limits || seen.timestamp == NO_TIMESTAMP || is_timestamp_in_range(seen.timestamp, context) {
@@ -387,7 +387,7 @@ fn problem_of(seen: &Seen, is_ours: bool, context: BatchContext<'_>) -> Option<P
     let timestamp = seen.timestamp;
     let low = now_ms.saturating_sub(rules.timestamp_before_max_ms);
     let high = now_ms.saturating_add(rules.timestamp_after_max_ms);
-    Some(Problem::TimestampOutOfRange { timestamp, low, high })
+    Some(RecordDefect::TimestampOutOfRange { timestamp, low, high })
 }
 
 /// Whether `timestamp` is within the topic's limits. As in Kafka, the subtraction wraps on
@@ -505,7 +505,7 @@ mod tests {
             assert_eq!(code(Some(&bytes), &rules(), 9), ErrorCode::None);
         }
         // The header's word is taken for what cannot be opened, if the topic says so.
-        let trusting = TopicRules { validation: Validation::Header, ..rules() };
+        let trusting = TopicRules { validation: BatchValidation::Header, ..rules() };
         for bytes in [sealed(22, 1), sealed(22, 2), sealed(22, 3), sealed(22, 4)] {
             assert_eq!(code(Some(&bytes), &trusting, 9), ErrorCode::None);
             assert_eq!(code(Some(&bytes), &rules(), 9), ErrorCode::InvalidRecord);
@@ -597,7 +597,7 @@ mod tests {
         let plain = at(0, &[NO_TIMESTAMP; 9], 1 << 20);
         let rules = TopicRules {
             message_bytes_max: 16 << 20,
-            recompress: Recompress::To(Compression::None, 0),
+            recompress: RecompressionMode::To(Compression::None, 0),
             ..timely()
         };
         let context =

@@ -4,7 +4,7 @@ use serde_json::json;
 
 /// The `error_code` of an answer. Its first three digits are the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Code {
+pub enum RegistryErrorCode {
     /// The body or a parameter is malformed.
     BadRequest = 400,
     /// The API has no such method and path.
@@ -64,19 +64,19 @@ pub enum Code {
 #[error("{message}")]
 pub struct Error {
     /// The reason, for programs.
-    pub code: Code,
+    pub code: RegistryErrorCode,
     /// The reason, for people.
     pub message: String,
 }
 
 impl Error {
     /// An error with a message in whole sentences.
-    pub fn new(code: Code, message: impl Into<String>) -> Self {
+    pub fn new(code: RegistryErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
 
     pub(crate) fn unsupported(feature: &str) -> Self {
-        Self::new(Code::NotPermitted, format!("Ringlog's registry does not support {feature}."))
+        Self::new(RegistryErrorCode::NotPermitted, format!("Ringlog's registry does not support {feature}."))
     }
 
     /// The answer's HTTP status.
@@ -91,10 +91,10 @@ impl Error {
     }
 }
 
-/// Returns an [`Error`] with the given [`Code`] and a formatted message.
+/// Returns an [`Error`] with the given [`RegistryErrorCode`] and a formatted message.
 macro_rules! refuse {
     ($code:ident, $($message:tt)+) => {
-        return Err($crate::Error::new($crate::Code::$code, format!($($message)+)).into())
+        return Err($crate::Error::new($crate::RegistryErrorCode::$code, format!($($message)+)).into())
     };
 }
 pub(crate) use refuse;

@@ -1,7 +1,7 @@
 //! The rules of the schema registry, which has Confluent's REST API and record format.
 //!
 //! This crate does no I/O and parses no schema. The caller replays the topic `_schemas` with
-//! [`Registry::apply`], and calls [`Registry::handle`] until a [`Request`] has its answer:
+//! [`Registry::apply`], and calls [`Registry::handle`] until a [`RegistryRequest`] has its answer:
 //!
 //! ```text
 //! Step::Answer   send it
@@ -30,18 +30,18 @@ mod state;
 mod tests;
 mod versions;
 
-pub use error::{Code, Error};
-pub use findings::{Findings, Parser, Question, Texts};
-pub use handle::{RegistryAction, Verdict, Write};
-pub use record::{Record, Skipped};
-pub use request::{BODY_BYTES_MAX, Request};
-pub use rights::{Right, topic_of};
+pub use error::{RegistryErrorCode, Error};
+pub use findings::{ParserResults, SchemaParser, ParserRequest, SchemaTexts};
+pub use handle::{RegistryAction, CompatibilityVerdict, RegistryWrite};
+pub use record::{RegistryRecord, SkipReason};
+pub use request::{BODY_BYTES_MAX, RegistryRequest};
+pub use rights::{RegistryRight, topic_of};
 pub use schema::{
-    Format, Guid, Import, Metadata, Reference, Registered, Resolved, Schema, SchemaId,
+    SchemaFormat, Guid, SchemaImport, SchemaMetadata, SchemaReference, RegisteredSchema, ResolvedSchema, Schema, SchemaId,
     SubjectVersion,
 };
-pub use settings::{Level, Mode};
-pub use state::{Registry, Statistics};
+pub use settings::{CompatibilityLevel, RegistryMode};
+pub use state::{Registry, RegistryStatistics};
 
 /// What users and operators are told when the state has reached its limit.
 pub const FULL: &str = "The schema registry is full: it holds half of the broker's --memory, and \

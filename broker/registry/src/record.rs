@@ -19,26 +19,26 @@ use crate::schema::{Guid, Schema, SchemaId, SubjectVersion, to_json};
 
 /// A record to append to the topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct RegistryRecord {
     /// The key, which compaction compares byte by byte.
     pub key: Vec<u8>,
     /// The value, or `None` for a tombstone.
     pub value: Option<Vec<u8>>,
 }
 
-impl Record {
-    pub(crate) fn new(key: &Key, value: &impl Serialize) -> Self {
+impl RegistryRecord {
+    pub(crate) fn new(key: &RecordKey, value: &impl Serialize) -> Self {
         Self { key: key.to_bytes(), value: Some(to_json(value).into_bytes()) }
     }
 
     pub(crate) fn retire(id: SchemaId, guid: Option<Guid>) -> Self {
-        Self::new(&Key::Noop { retired: Some(id) }, &Retired { guid })
+        Self::new(&RecordKey::Noop { retired: Some(id) }, &RetiredSchemaId { guid })
     }
 }
 
 /// Why a record was not applied. The replay goes on after it.
 #[derive(Debug, thiserror::Error)]
-pub enum Skipped {
+pub enum SkipReason {
     /// The key or the value is not as expected.
     #[error("the record is not understood: {0}")]
     Malformed(#[from] serde_json::Error),
@@ -65,7 +65,7 @@ pub enum Skipped {
 /// What a record is about. Without a subject, it is about the whole registry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "keytype", rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum Key {
+pub(crate) enum RecordKey {
     Schema(SubjectVersion),
     Config {
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,7 +95,7 @@ pub(crate) enum Key {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredKey {
     #[serde(flatten)]
-    pub key: Key,
+    pub key: RecordKey,
     #[serde(default)]
     pub magic: u8,
     /// The offset at which Redpanda's registry expected the record.
@@ -103,7 +103,7 @@ pub(crate) struct StoredKey {
     pub seq: Option<i64>,
 }
 
-impl Key {
+impl RecordKey {
     pub fn config(subject: Option<&str>) -> Self {
         Self::Config { subject: subject.map(str::to_owned) }
     }
@@ -157,19 +157,19 @@ impl StoredVersion {
 
 /// The value of the NOOP record for a retired id.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Retired {
+pub(crate) struct RetiredSchemaId {
     /// The schema that had the id, if it is known.
     pub guid: Option<Guid>,
 }
 
 /// What can still be found in the key or the value of a record that is not understood.
-pub(crate) struct Remains {
+pub(crate) struct SalvagedFields {
     pub keytype: Option<String>,
     pub subject: Option<String>,
     pub id: Option<SchemaId>,
 }
 
-impl Remains {
+impl SalvagedFields {
     pub fn of(key: &[u8], value: &[u8]) -> Self {
         let key: Value = serde_json::from_slice(key).unwrap_or_default();
         let value: Value = serde_json::from_slice(value).unwrap_or_default();

@@ -6,12 +6,12 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::{Code, Error, refuse};
+use crate::error::{RegistryErrorCode, Error, refuse};
 use crate::record::has_context;
-use crate::rights::{Right, topic_of};
+use crate::rights::{RegistryRight, topic_of};
 use crate::schema::{Guid, Schema, SchemaId};
-use crate::settings::{Config, Mode};
-use crate::versions::Show;
+use crate::settings::{CompatibilityConfig, RegistryMode};
+use crate::versions::VersionFilter;
 
 /// The largest body in bytes. It exceeds the largest record, to allow for white space and base64.
 pub const BODY_BYTES_MAX: usize = 2 << 20;
@@ -32,13 +32,13 @@ const ROOTS: [&str; 9] = [
 
 /// A well-formed request.
 #[derive(Clone, Debug)]
-pub struct Request {
-    pub(crate) call: Call,
-    pub(crate) options: Options,
+pub struct RegistryRequest {
+    pub(crate) call: RegistryCall,
+    pub(crate) options: QueryOptions,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Call {
+pub(crate) enum RegistryCall {
     Formats,
     Contexts,
     Subjects,
@@ -61,38 +61,38 @@ pub(crate) enum IdCall {
 #[derive(Clone, Debug)]
 pub(crate) enum SubjectCall {
     Versions,
-    Version(Which),
-    Text(Which),
-    Referrers(Which),
+    Version(VersionSelector),
+    Text(VersionSelector),
+    Referrers(VersionSelector),
     LatestWithMetadata,
-    LookUp(Proposal),
+    LookUp(ProposedSchema),
     /// Without a version, the level decides which versions count.
-    Check(Proposal, Option<Which>),
-    Register(Proposal),
+    Check(ProposedSchema, Option<VersionSelector>),
+    Register(ProposedSchema),
     Delete,
-    DeleteVersion(Which),
+    DeleteVersion(VersionSelector),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum SettingsCall {
     GetConfig,
-    SetConfig(Config),
+    SetConfig(CompatibilityConfig),
     DeleteConfig,
     GetMode,
-    SetMode(Mode),
+    SetMode(RegistryMode),
     DeleteMode,
 }
 
 /// A version as a request names it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Which {
+pub(crate) enum VersionSelector {
     Latest,
     Number(i32),
 }
 
 /// A schema in a request.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Proposal {
+pub(crate) struct ProposedSchema {
     pub id: Option<SchemaId>,
     pub version: Option<i32>,
     #[serde(flatten)]
@@ -101,7 +101,7 @@ pub(crate) struct Proposal {
 
 /// The query's parameters.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Options {
+pub(crate) struct QueryOptions {
     deleted: bool,
     deleted_only: bool,
     pub latest_only: bool,
@@ -118,7 +118,7 @@ pub(crate) struct Options {
     pub values: Vec<String>,
 }
 
-impl Request {
+impl RegistryRequest {
     /// Whether a path of the HTTP port belongs to the registry.
     pub fn is_for_registry(path: &str) -> bool {
         segments(path).next().is_some_and(|root| ROOTS.contains(&root))
@@ -130,32 +130,32 @@ impl Request {
             refuse!(TooLarge, "The request is larger than {BODY_BYTES_MAX} bytes.");
         }
         let path: Vec<&str> = segments(path).collect();
-        Ok(Self { call: route(method, &path, body)?, options: Options::parse(query)? })
+        Ok(Self { call: route(method, &path, body)?, options: QueryOptions::parse(query)? })
     }
 
     /// Whether the request asks for the schema of an id or a GUID. That schema never changes, so a
     /// state that is out of date may answer, unless it gives an error.
     pub fn is_by_id(&self) -> bool {
-        matches!(self.call, Call::Id(_, IdCall::Schema | IdCall::Text) | Call::Guid(_))
+        matches!(self.call, RegistryCall::Id(_, IdCall::Schema | IdCall::Text) | RegistryCall::Guid(_))
     }
 
     /// The right that the path demands. Lists, ids and references are checked as they are found.
-    pub(crate) fn right(&self) -> Option<Right<'_>> {
+    pub(crate) fn right(&self) -> Option<RegistryRight<'_>> {
         match &self.call {
-            Call::Formats | Call::Contexts | Call::Subjects | Call::Schemas => None,
-            Call::Id(..) | Call::Guid(_) => None,
-            Call::Subject(subject, call) => Some(call.right(topic_of(subject))),
-            Call::Settings(subject, SettingsCall::GetConfig | SettingsCall::GetMode) => {
-                subject.as_deref().map(topic_of).map(Right::Read)
+            RegistryCall::Formats | RegistryCall::Contexts | RegistryCall::Subjects | RegistryCall::Schemas => None,
+            RegistryCall::Id(..) | RegistryCall::Guid(_) => None,
+            RegistryCall::Subject(subject, call) => Some(call.right(topic_of(subject))),
+            RegistryCall::Settings(subject, SettingsCall::GetConfig | SettingsCall::GetMode) => {
+                subject.as_deref().map(topic_of).map(RegistryRight::Read)
             }
-            Call::Settings(Some(subject), _) => Some(Right::Configure(topic_of(subject))),
-            Call::Settings(None, _) => Some(Right::ConfigureCluster),
+            RegistryCall::Settings(Some(subject), _) => Some(RegistryRight::Configure(topic_of(subject))),
+            RegistryCall::Settings(None, _) => Some(RegistryRight::ConfigureCluster),
         }
     }
 }
 
 impl SubjectCall {
-    fn right<'a>(&self, topic: &'a str) -> Right<'a> {
+    fn right<'a>(&self, topic: &'a str) -> RegistryRight<'a> {
         match self {
             Self::Versions
             | Self::Version(_)
@@ -163,9 +163,9 @@ impl SubjectCall {
             | Self::Referrers(_)
             | Self::LatestWithMetadata
             | Self::LookUp(_)
-            | Self::Check(..) => Right::Read(topic),
-            Self::Register(_) => Right::Write(topic),
-            Self::Delete | Self::DeleteVersion(_) => Right::Delete(topic),
+            | Self::Check(..) => RegistryRight::Read(topic),
+            Self::Register(_) => RegistryRight::Write(topic),
+            Self::Delete | Self::DeleteVersion(_) => RegistryRight::Delete(topic),
         }
     }
 }
@@ -175,16 +175,16 @@ fn segments(path: &str) -> impl Iterator<Item = &str> {
     path.trim_matches('/').split('/')
 }
 
-fn route(method: &str, path: &[&str], body: &[u8]) -> Result<Call, Error> {
+fn route(method: &str, path: &[&str], body: &[u8]) -> Result<RegistryCall, Error> {
     let unknown = || {
         let path = path.join("/");
-        Error::new(Code::NotFound, format!("The registry has no request {method} /{path}."))
+        Error::new(RegistryErrorCode::NotFound, format!("The registry has no request {method} /{path}."))
     };
     Ok(match (method, path) {
-        ("GET", ["subjects"]) => Call::Subjects,
-        ("GET", ["schemas"]) => Call::Schemas,
-        ("GET", ["schemas", "types"]) => Call::Formats,
-        ("GET", ["schemas", "guids", guid]) => Call::Guid(parse("GUID", guid)?),
+        ("GET", ["subjects"]) => RegistryCall::Subjects,
+        ("GET", ["schemas"]) => RegistryCall::Schemas,
+        ("GET", ["schemas", "types"]) => RegistryCall::Formats,
+        ("GET", ["schemas", "guids", guid]) => RegistryCall::Guid(parse("GUID", guid)?),
         ("GET", ["schemas", "ids", id, rest @ ..]) => {
             let call = match rest {
                 [] => IdCall::Schema,
@@ -193,7 +193,7 @@ fn route(method: &str, path: &[&str], body: &[u8]) -> Result<Call, Error> {
                 ["versions"] => IdCall::Versions,
                 _ => return Err(unknown()),
             };
-            Call::Id(SchemaId(parse("id", id)?), call)
+            RegistryCall::Id(SchemaId(parse("id", id)?), call)
         }
         (_, ["subjects", name, rest @ ..]) => {
             let call = match (method, rest) {
@@ -208,11 +208,11 @@ fn route(method: &str, path: &[&str], body: &[u8]) -> Result<Call, Error> {
                 ("DELETE", ["versions", it]) => SubjectCall::DeleteVersion(which(it)?),
                 _ => return Err(unknown()),
             };
-            Call::Subject(subject(name)?, call)
+            RegistryCall::Subject(subject(name)?, call)
         }
         ("POST", ["compatibility", "subjects", name, "versions", rest @ ..]) if rest.len() <= 1 => {
             let version = rest.first().copied().map(which).transpose()?;
-            Call::Subject(subject(name)?, SubjectCall::Check(proposal(body)?, version))
+            RegistryCall::Subject(subject(name)?, SubjectCall::Check(proposal(body)?, version))
         }
         (_, [root @ ("config" | "mode"), rest @ ..]) if rest.len() <= 1 => {
             let call = match (method, *root) {
@@ -224,21 +224,21 @@ fn route(method: &str, path: &[&str], body: &[u8]) -> Result<Call, Error> {
                 ("DELETE", "mode") => SettingsCall::DeleteMode,
                 _ => return Err(unknown()),
             };
-            Call::Settings(rest.first().copied().map(subject).transpose()?, call)
+            RegistryCall::Settings(rest.first().copied().map(subject).transpose()?, call)
         }
-        ("GET", ["contexts"]) => Call::Contexts,
+        ("GET", ["contexts"]) => RegistryCall::Contexts,
         (_, ["contexts", ..]) => return Err(Error::unsupported("contexts")),
         (_, ["exporters", ..]) => return Err(Error::unsupported("exporters")),
         (_, ["dek-registry", ..]) => return Err(Error::unsupported("data rules and their keys")),
         // Serializers ask for associations first, and use the topic's name only after a 404.
         (_, ["associations", ..]) => {
-            return Err(Error { code: Code::NotFound, ..Error::unsupported("associations") });
+            return Err(Error { code: RegistryErrorCode::NotFound, ..Error::unsupported("associations") });
         }
         _ => return Err(unknown()),
     })
 }
 
-impl Options {
+impl QueryOptions {
     fn parse(query: &str) -> Result<Self, Error> {
         let mut options = Self::default();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
@@ -277,24 +277,24 @@ impl Options {
         Ok(options)
     }
 
-    pub fn show(&self) -> Show {
+    pub fn show(&self) -> VersionFilter {
         match (self.deleted_only, self.deleted) {
-            (true, _) => Show::Deleted,
-            (false, true) => Show::All,
-            (false, false) => Show::Live,
+            (true, _) => VersionFilter::Deleted,
+            (false, true) => VersionFilter::All,
+            (false, false) => VersionFilter::Live,
         }
     }
 }
 
 fn parse<T: FromStr>(name: &str, text: &str) -> Result<T, Error> {
     text.parse()
-        .map_err(|_| Error::new(Code::BadRequest, format!("'{text}' is invalid as {name}.")))
+        .map_err(|_| Error::new(RegistryErrorCode::BadRequest, format!("'{text}' is invalid as {name}.")))
 }
 
-fn which(segment: &str) -> Result<Which, Error> {
+fn which(segment: &str) -> Result<VersionSelector, Error> {
     match segment.parse::<i32>() {
-        Ok(number @ 1..) => Ok(Which::Number(number)),
-        _ if matches!(segment, "latest" | "-1") => Ok(Which::Latest),
+        Ok(number @ 1..) => Ok(VersionSelector::Number(number)),
+        _ if matches!(segment, "latest" | "-1") => Ok(VersionSelector::Latest),
         _ => {
             refuse!(InvalidVersion, "A version is a positive number or 'latest', not '{segment}'.")
         }
@@ -320,30 +320,30 @@ fn subject(segment: &str) -> Result<String, Error> {
 }
 
 /// Parses a body. `code` is for valid JSON of the wrong shape.
-fn json<T: DeserializeOwned>(body: &[u8], code: Code) -> Result<T, Error> {
+fn json<T: DeserializeOwned>(body: &[u8], code: RegistryErrorCode) -> Result<T, Error> {
     serde_json::from_slice(body).map_err(|error| {
-        let code = if error.is_data() { code } else { Code::BadRequest };
+        let code = if error.is_data() { code } else { RegistryErrorCode::BadRequest };
         Error::new(code, format!("The request's body is invalid: {error}."))
     })
 }
 
-fn proposal(body: &[u8]) -> Result<Proposal, Error> {
-    let Proposal { id, version, mut schema } = json(body, Code::InvalidSchema)?;
+fn proposal(body: &[u8]) -> Result<ProposedSchema, Error> {
+    let ProposedSchema { id, version, mut schema } = json(body, RegistryErrorCode::InvalidSchema)?;
     for reference in &mut schema.references {
         reference.subject = without_context(&reference.subject)?.to_owned();
     }
     // Clients send 0 or -1 for none.
-    Ok(Proposal { id: id.filter(|id| id.0 > 0), version: version.filter(|it| *it > 0), schema })
+    Ok(ProposedSchema { id: id.filter(|id| id.0 > 0), version: version.filter(|it| *it > 0), schema })
 }
 
-fn config(body: &[u8]) -> Result<Config, Error> {
+fn config(body: &[u8]) -> Result<CompatibilityConfig, Error> {
     #[derive(Deserialize)]
     struct Body {
         compatibility: Option<String>,
         #[serde(flatten)]
-        config: Config,
+        config: CompatibilityConfig,
     }
-    let Body { compatibility, mut config } = json(body, Code::InvalidLevel)?;
+    let Body { compatibility, mut config } = json(body, RegistryErrorCode::InvalidLevel)?;
     if let Some(name) = config.unsupported() {
         return Err(Error::unsupported(&format!("the setting '{name}'")));
     }
@@ -353,10 +353,10 @@ fn config(body: &[u8]) -> Result<Config, Error> {
     Ok(config)
 }
 
-fn mode(body: &[u8]) -> Result<Mode, Error> {
+fn mode(body: &[u8]) -> Result<RegistryMode, Error> {
     #[derive(Deserialize)]
     struct Body {
         mode: String,
     }
-    json::<Body>(body, Code::InvalidMode)?.mode.parse()
+    json::<Body>(body, RegistryErrorCode::InvalidMode)?.mode.parse()
 }

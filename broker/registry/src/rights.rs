@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A right on the named topic, or on the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right<'a> {
+pub enum RegistryRight<'a> {
     /// Read or Write on the topic, to see its schemas.
     Read(&'a str),
     /// Write on the topic, to register schemas.
@@ -17,7 +17,7 @@ pub enum Right<'a> {
     ConfigureCluster,
 }
 
-impl fmt::Display for Right<'_> {
+impl fmt::Display for RegistryRight<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Read(topic) => write!(formatter, "Read or Write on the topic '{topic}'"),

@@ -28,7 +28,7 @@ pub type Guid = uuid::Uuid;
 /// The language of a schema. It is displayed as the API spells it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Format {
+pub enum SchemaFormat {
     /// Apache Avro.
     #[default]
     Avro,
@@ -38,13 +38,13 @@ pub enum Format {
     Json,
 }
 
-impl Format {
+impl SchemaFormat {
     fn is_avro(&self) -> bool {
         *self == Self::Avro
     }
 }
 
-impl fmt::Display for Format {
+impl fmt::Display for SchemaFormat {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(formatter)
     }
@@ -73,7 +73,7 @@ impl fmt::Display for SubjectVersion {
 
 /// Says where a schema that another one uses is registered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Reference {
+pub struct SchemaReference {
     /// The name of an Avro type, the path of a Protobuf import, or the URL of a `$ref`.
     pub name: String,
     /// The subject of the used schema.
@@ -82,7 +82,7 @@ pub struct Reference {
     pub version: i32,
 }
 
-impl Reference {
+impl SchemaReference {
     pub(crate) fn target(&self) -> SubjectVersion {
         SubjectVersion::new(&self.subject, self.version)
     }
@@ -91,7 +91,7 @@ impl Reference {
 /// What users note about a schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Metadata {
+pub struct SchemaMetadata {
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) tags: BTreeMap<String, BTreeSet<String>>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
@@ -107,13 +107,13 @@ pub struct Schema {
     /// The language of the text.
     #[serde(rename = "schemaType", default, deserialize_with = "or_default")]
     #[serde(skip_serializing_if = "Format::is_avro")]
-    pub format: Format,
+    pub format: SchemaFormat,
     /// The schemas that the text uses directly.
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
-    pub references: Vec<Reference>,
+    pub references: Vec<SchemaReference>,
     /// Tags and properties.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub metadata: Option<Box<Metadata>>,
+    pub metadata: Option<Box<SchemaMetadata>>,
     /// Data rules. Those that another registry has stored are served, but none are accepted.
     #[serde(rename = "ruleSet", skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Box<Value>>,
@@ -148,7 +148,7 @@ impl Schema {
 
 /// One version of a subject, with its schema.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Registered {
+pub struct RegisteredSchema {
     /// The subject.
     pub subject: String,
     /// The version, counted from 1.
@@ -168,18 +168,18 @@ pub struct Registered {
 
 /// A schema with all that is needed to parse it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Resolved {
+pub struct ResolvedSchema {
     /// The language of all the texts.
-    pub format: Format,
+    pub format: SchemaFormat,
     /// The definition.
     pub text: String,
     /// The direct and indirect references. Each name occurs once, after those that it uses.
-    pub imports: Vec<Import>,
+    pub imports: Vec<SchemaImport>,
 }
 
-/// The text that a [`Reference`] leads to.
+/// The text that a [`SchemaReference`] leads to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Import {
+pub struct SchemaImport {
     /// The reference's name.
     pub name: String,
     /// The definition.

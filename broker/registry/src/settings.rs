@@ -6,12 +6,12 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::error::{Code, Error};
+use crate::error::{RegistryErrorCode, Error};
 
 /// What a new version must be compatible with. It is displayed as the API spells it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Level {
+pub enum CompatibilityLevel {
     /// Nothing is checked.
     None,
     /// The new version reads the data of the latest one.
@@ -31,18 +31,18 @@ pub enum Level {
 
 /// Which of two versions reads the other's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reader {
+pub(crate) enum CompatibilityDirection {
     New,
     Old,
 }
 
-impl Level {
-    pub(crate) fn readers(self) -> &'static [Reader] {
+impl CompatibilityLevel {
+    pub(crate) fn readers(self) -> &'static [CompatibilityDirection] {
         match self {
             Self::None => &[],
-            Self::Backward | Self::BackwardTransitive => &[Reader::New],
-            Self::Forward | Self::ForwardTransitive => &[Reader::Old],
-            Self::Full | Self::FullTransitive => &[Reader::New, Reader::Old],
+            Self::Backward | Self::BackwardTransitive => &[CompatibilityDirection::New],
+            Self::Forward | Self::ForwardTransitive => &[CompatibilityDirection::Old],
+            Self::Full | Self::FullTransitive => &[CompatibilityDirection::New, CompatibilityDirection::Old],
         }
     }
 
@@ -51,18 +51,18 @@ impl Level {
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for CompatibilityLevel {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(formatter)
     }
 }
 
-impl FromStr for Level {
+impl FromStr for CompatibilityLevel {
     type Err = Error;
 
     fn from_str(name: &str) -> Result<Self, Error> {
         Self::deserialize(Value::from(name.to_uppercase())).map_err(|error| {
-            Error::new(Code::InvalidLevel, format!("The compatibility level is invalid: {error}."))
+            Error::new(RegistryErrorCode::InvalidLevel, format!("The compatibility level is invalid: {error}."))
         })
     }
 }
@@ -70,7 +70,7 @@ impl FromStr for Level {
 /// Which changes are accepted. It is displayed as the API spells it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Mode {
+pub enum RegistryMode {
     /// The registry checks new versions and gives them their ids.
     #[default]
     ReadWrite,
@@ -83,36 +83,36 @@ pub enum Mode {
     Import,
 }
 
-impl fmt::Display for Mode {
+impl fmt::Display for RegistryMode {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(formatter)
     }
 }
 
-impl FromStr for Mode {
+impl FromStr for RegistryMode {
     type Err = Error;
 
     fn from_str(name: &str) -> Result<Self, Error> {
         Self::deserialize(Value::from(name.to_uppercase())).map_err(|error| {
-            Error::new(Code::InvalidMode, format!("The mode is invalid: {error}."))
+            Error::new(RegistryErrorCode::InvalidMode, format!("The mode is invalid: {error}."))
         })
     }
 }
 
 /// The value of a CONFIG record.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Config {
+pub(crate) struct CompatibilityConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub normalize: Option<bool>,
     #[serde(rename = "compatibilityLevel", skip_serializing_if = "Option::is_none")]
-    pub level: Option<Level>,
+    pub level: Option<CompatibilityLevel>,
     #[serde(flatten)]
     pub other: Map<String, Value>,
 }
 
-impl Config {
+impl CompatibilityConfig {
     /// The name of a setting that is switched on, and that Ringlog cannot obey.
     pub fn unsupported(&self) -> Option<&str> {
         let is_on = |value: &Value| !matches!(value, Value::Null | Value::Bool(false));
@@ -127,7 +127,7 @@ impl Config {
 pub(crate) struct StoredMode {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
-    pub mode: Mode,
+    pub mode: RegistryMode,
     #[serde(flatten)]
     pub other: Map<String, Value>,
 }

@@ -9,11 +9,11 @@ use md5::{Digest, Md5};
 use serde_json::from_slice;
 
 use crate::record::{
-    Key, Record, Remains, Retired, Skipped, StoredKey, StoredVersion, has_context,
+    RecordKey, RegistryRecord, SalvagedFields, RetiredSchemaId, SkipReason, StoredKey, StoredVersion, has_context,
 };
 use crate::schema::{Guid, SchemaId, SubjectVersion, to_json};
-use crate::settings::{Config, Mode, StoredMode};
-use crate::versions::{Show, Versions};
+use crate::settings::{CompatibilityConfig, RegistryMode, StoredMode};
+use crate::versions::{VersionFilter, SchemaVersions};
 
 /// The bytes of state at which only deletions are accepted: about 300,000 versions of 1 KB.
 const STATE_BYTES_MAX: usize = 512 << 20;
@@ -27,9 +27,9 @@ const PARSED_FACTOR: usize = 16;
 /// The registry's state at some offset of its topic.
 #[derive(Debug)]
 pub struct Registry {
-    pub(crate) versions: Versions,
-    configs: BTreeMap<Key, Config>,
-    modes: BTreeMap<Key, StoredMode>,
+    pub(crate) versions: SchemaVersions,
+    configs: BTreeMap<RecordKey, CompatibilityConfig>,
+    modes: BTreeMap<RecordKey, StoredMode>,
     /// The highest id in any record so far, or 0.
     pub(crate) highest_id: SchemaId,
     /// The highest id that a NOOP record has retired, or 0.
@@ -37,9 +37,9 @@ pub struct Registry {
     /// The ids of removed or unreadable schemas, with the GUID if it is known.
     pub(crate) retired: BTreeMap<SchemaId, Option<Guid>>,
     /// The keys that other registries have spelled differently. Each needs its own tombstone.
-    spellings: BTreeMap<Key, BTreeSet<Vec<u8>>>,
+    spellings: BTreeMap<RecordKey, BTreeSet<Vec<u8>>>,
     /// The records that are not understood, by their keys.
-    pub(crate) unreadable: BTreeMap<Vec<u8>, Unreadable>,
+    pub(crate) unreadable: BTreeMap<Vec<u8>, UnreadableRecord>,
     /// The estimated memory for the last record of each key, by the key's digest.
     sizes: BTreeMap<[u8; 16], usize>,
     /// The sum of `sizes`.
@@ -51,7 +51,7 @@ pub struct Registry {
 
 /// A record that is not understood, and that a change could overwrite or contradict.
 #[derive(Debug)]
-pub(crate) struct Unreadable {
+pub(crate) struct UnreadableRecord {
     pub offset: i64,
     /// The subject that must not change, or `None` if nothing may change.
     pub subject: Option<String>,
@@ -60,7 +60,7 @@ pub(crate) struct Unreadable {
 
 /// Figures for the metrics and for `/health`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Statistics {
+pub struct RegistryStatistics {
     /// The number of subjects, including soft-deleted ones.
     pub subjects: usize,
     /// The number of versions, including soft-deleted ones.
@@ -86,7 +86,7 @@ impl Registry {
     /// limit, so the replay goes on up to twice as much.
     pub fn new(bytes_max: usize) -> Self {
         Self {
-            versions: Versions::default(),
+            versions: SchemaVersions::default(),
             configs: BTreeMap::new(),
             modes: BTreeMap::new(),
             highest_id: SchemaId(0),
@@ -102,9 +102,9 @@ impl Registry {
     }
 
     /// The current figures.
-    pub fn statistics(&self) -> Statistics {
+    pub fn statistics(&self) -> RegistryStatistics {
         let bytes = self.bytes + self.retired.len() * RETIRED_BYTES;
-        Statistics {
+        RegistryStatistics {
             subjects: self.versions.subject_count(),
             versions: self.versions.count(),
             schemas: self.versions.schema_count(),
@@ -115,10 +115,10 @@ impl Registry {
     }
 
     /// Applies the topic's next record. An error is only for the log.
-    pub fn apply(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) -> Result<(), Skipped> {
+    pub fn apply(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) -> Result<(), SkipReason> {
         if self.statistics().bytes >= 2 * self.bytes_max {
             self.is_incomplete = true;
-            return Err(Skipped::Full);
+            return Err(SkipReason::Full);
         }
         let digest: [u8; 16] = Md5::digest(key).into();
         self.bytes -= self.sizes.remove(&digest).unwrap_or(0);
@@ -136,16 +136,16 @@ impl Registry {
         applied.map(drop)
     }
 
-    fn apply_tombstone(&mut self, spelling: &[u8]) -> Result<(), Skipped> {
+    fn apply_tombstone(&mut self, spelling: &[u8]) -> Result<(), SkipReason> {
         let key = parse_key(spelling)?.key;
         match &key {
-            Key::Schema(name) => self.remove_version(name),
-            Key::Config { .. } => _ = self.configs.remove(&key),
-            Key::Mode { .. } => _ = self.modes.remove(&key),
-            Key::DeleteSubject { .. }
-            | Key::ClearSubject { .. }
-            | Key::Noop { .. }
-            | Key::Other => {}
+            RecordKey::Schema(name) => self.remove_version(name),
+            RecordKey::Config { .. } => _ = self.configs.remove(&key),
+            RecordKey::Mode { .. } => _ = self.modes.remove(&key),
+            RecordKey::DeleteSubject { .. }
+            | RecordKey::ClearSubject { .. }
+            | RecordKey::Noop { .. }
+            | RecordKey::Other => {}
         }
         if let Some(spellings) = self.spellings.get_mut(&key) {
             spellings.remove(spelling);
@@ -162,32 +162,32 @@ impl Registry {
         offset: i64,
         spelling: &[u8],
         value: &[u8],
-    ) -> Result<usize, Skipped> {
+    ) -> Result<usize, SkipReason> {
         let StoredKey { key, seq, .. } = parse_key(spelling)?;
         if let Some(expected) = seq.filter(|expected| *expected != offset) {
-            return Err(Skipped::Misplaced(expected));
+            return Err(SkipReason::Misplaced(expected));
         }
         let mut extra_bytes = 0;
         match &key {
-            Key::Schema(name) => extra_bytes = self.put_version(name, from_slice(value)?)?,
-            Key::Config { .. } => _ = self.configs.insert(key.clone(), from_slice(value)?),
-            Key::Mode { .. } => _ = self.modes.insert(key.clone(), from_slice(value)?),
-            Key::DeleteSubject { subject } => {
+            RecordKey::Schema(name) => extra_bytes = self.put_version(name, from_slice(value)?)?,
+            RecordKey::Config { .. } => _ = self.configs.insert(key.clone(), from_slice(value)?),
+            RecordKey::Mode { .. } => _ = self.modes.insert(key.clone(), from_slice(value)?),
+            RecordKey::DeleteSubject { subject } => {
                 let last: SubjectVersion = from_slice(value)?;
                 self.versions.soft_delete_up_to(subject, last.version);
             }
-            Key::ClearSubject { subject } => {
-                let deleted = self.versions.of(subject.as_deref(), Show::Deleted);
+            RecordKey::ClearSubject { subject } => {
+                let deleted = self.versions.of(subject.as_deref(), VersionFilter::Deleted);
                 for name in deleted.map(|it| it.name.clone()).collect::<Vec<_>>() {
                     self.remove_version(&name);
                 }
             }
-            Key::Noop { retired: Some(id) } => {
-                self.retire(*id, from_slice::<Retired>(value)?.guid);
+            RecordKey::Noop { retired: Some(id) } => {
+                self.retire(*id, from_slice::<RetiredSchemaId>(value)?.guid);
                 self.highest_retired_id = self.highest_retired_id.max(*id);
             }
-            Key::Noop { retired: None } | Key::Other => {
-                if let Some(id) = Remains::of(spelling, value).id {
+            RecordKey::Noop { retired: None } | RecordKey::Other => {
+                if let Some(id) = SalvagedFields::of(spelling, value).id {
                     self.retire(id, None);
                 }
                 return Ok(0);
@@ -204,9 +204,9 @@ impl Registry {
         &mut self,
         name: &SubjectVersion,
         value: StoredVersion,
-    ) -> Result<usize, Skipped> {
+    ) -> Result<usize, SkipReason> {
         if value.subject != name.subject || value.version != name.version {
-            return Err(Skipped::Mismatch);
+            return Err(SkipReason::Mismatch);
         }
         let StoredVersion { id, deleted, .. } = value;
         let other = to_json(&value.other);
@@ -214,7 +214,7 @@ impl Registry {
         let schema = value.into_schema()?;
         self.remove_version(name);
         if self.versions.schema(id).is_some_and(|entry| entry.schema != schema) {
-            return Err(Skipped::DuplicateId(id));
+            return Err(SkipReason::DuplicateId(id));
         }
         self.versions.insert(name, id, schema, deleted, &other);
         self.retired.remove(&id);
@@ -235,12 +235,12 @@ impl Registry {
     }
 
     /// Protects a record that was not applied, and its id.
-    fn skip(&mut self, offset: i64, key: &[u8], value: &[u8], reason: &Skipped) {
-        let Remains { keytype, subject, id } = Remains::of(key, value);
+    fn skip(&mut self, offset: i64, key: &[u8], value: &[u8], reason: &SkipReason) {
+        let SalvagedFields { keytype, subject, id } = SalvagedFields::of(key, value);
         if let Some(id) = id {
             self.retire(id, None);
         }
-        if matches!(reason, Skipped::Context | Skipped::Misplaced(_)) {
+        if matches!(reason, SkipReason::Context | SkipReason::Misplaced(_)) {
             return;
         }
         let subject = match keytype.as_deref() {
@@ -249,28 +249,28 @@ impl Registry {
             Some("SCHEMA" | "CONFIG" | "MODE" | "DELETE_SUBJECT" | "CLEAR_SUBJECT") => subject,
             _ => return,
         };
-        self.unreadable.insert(key.to_vec(), Unreadable { offset, subject, id });
+        self.unreadable.insert(key.to_vec(), UnreadableRecord { offset, subject, id });
     }
 
     /// The records that remove `key` from the topic in all its spellings.
-    pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
+    pub(crate) fn tombstones(&self, key: &RecordKey) -> Vec<RegistryRecord> {
         let spellings = self.spellings.get(key).into_iter().flatten().cloned();
-        spellings.chain([key.to_bytes()]).map(|key| Record { key, value: None }).collect()
+        spellings.chain([key.to_bytes()]).map(|key| RegistryRecord { key, value: None }).collect()
     }
 
     /// The record that preserves the highest id after another registry has removed its schema.
-    pub(crate) fn preserve_highest_id(&self) -> Option<Record> {
+    pub(crate) fn preserve_highest_id(&self) -> Option<RegistryRecord> {
         let id = self.highest_id;
         let guid = self.retired.get(&id).filter(|_| id > self.highest_retired_id)?;
-        Some(Record::retire(id, *guid))
+        Some(RegistryRecord::retire(id, *guid))
     }
 
-    pub(crate) fn own_config(&self, subject: Option<&str>) -> Option<&Config> {
-        self.configs.get(&Key::config(subject))
+    pub(crate) fn own_config(&self, subject: Option<&str>) -> Option<&CompatibilityConfig> {
+        self.configs.get(&RecordKey::config(subject))
     }
 
     /// The configuration in effect. What a subject does not set comes from the global one.
-    pub(crate) fn config(&self, subject: Option<&str>) -> Config {
+    pub(crate) fn config(&self, subject: Option<&str>) -> CompatibilityConfig {
         let mut config = self.own_config(None).cloned().unwrap_or_default();
         if let Some(own) = self.own_config(subject) {
             config.level = own.level.or(config.level);
@@ -282,26 +282,26 @@ impl Registry {
     }
 
     pub(crate) fn own_mode(&self, subject: Option<&str>) -> Option<&StoredMode> {
-        self.modes.get(&Key::mode(subject))
+        self.modes.get(&RecordKey::mode(subject))
     }
 
     /// The mode in effect.
-    pub(crate) fn mode(&self, subject: Option<&str>) -> Mode {
+    pub(crate) fn mode(&self, subject: Option<&str>) -> RegistryMode {
         let global = self.own_mode(None).map(|it| it.mode).unwrap_or_default();
         match self.own_mode(subject) {
-            Some(own) if global != Mode::ReadOnlyOverride => own.mode,
+            Some(own) if global != RegistryMode::ReadOnlyOverride => own.mode,
             _ => global,
         }
     }
 }
 
-fn parse_key(spelling: &[u8]) -> Result<StoredKey, Skipped> {
+fn parse_key(spelling: &[u8]) -> Result<StoredKey, SkipReason> {
     let stored: StoredKey = from_slice(spelling)?;
     if stored.key.subject().is_some_and(has_context) {
-        return Err(Skipped::Context);
+        return Err(SkipReason::Context);
     }
     if stored.magic > stored.key.magic() {
-        return Err(Skipped::Magic(stored.magic));
+        return Err(SkipReason::Magic(stored.magic));
     }
     Ok(stored)
 }

@@ -9,49 +9,49 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Serialize, Serializer};
 
-use crate::schema::{Guid, Registered, Schema, SchemaId, SubjectVersion};
+use crate::schema::{Guid, RegisteredSchema, Schema, SchemaId, SubjectVersion};
 
 /// A schema, which all versions with its id share.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct SchemaEntry {
     pub id: SchemaId,
     pub guid: Guid,
     pub schema: Schema,
     /// A cache that is filled when the schema is first parsed. `None` means that it is invalid.
-    pub digests: OnceLock<Option<Digests>>,
+    pub digests: OnceLock<Option<SchemaDigests>>,
 }
 
 /// Digests of the two texts that the parser gives for a schema.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Digests {
+pub(crate) struct SchemaDigests {
     pub stored: [u8; 16],
     pub normalized: [u8; 16],
 }
 
 #[derive(Debug)]
-struct Slot {
-    entry: Arc<Entry>,
+struct VersionSlot {
+    entry: Arc<SchemaEntry>,
     deleted: bool,
     other: Box<str>,
 }
 
 /// One version of a subject.
 #[derive(Clone, Copy)]
-pub(crate) struct Version<'a> {
+pub(crate) struct SchemaVersion<'a> {
     pub name: &'a SubjectVersion,
-    pub entry: &'a Arc<Entry>,
+    pub entry: &'a Arc<SchemaEntry>,
     pub deleted: bool,
     /// The JSON of [`crate::record::StoredVersion::other`].
     pub other: &'a str,
 }
 
-impl<'a> Version<'a> {
-    fn new(name: &'a SubjectVersion, slot: &'a Slot) -> Self {
+impl<'a> SchemaVersion<'a> {
+    fn new(name: &'a SubjectVersion, slot: &'a VersionSlot) -> Self {
         Self { name, entry: &slot.entry, deleted: slot.deleted, other: &slot.other }
     }
 
-    pub fn registered(self) -> Registered {
-        Registered {
+    pub fn registered(self) -> RegisteredSchema {
+        RegisteredSchema {
             subject: self.name.subject.clone(),
             version: self.name.version,
             id: self.entry.id,
@@ -62,7 +62,7 @@ impl<'a> Version<'a> {
     }
 }
 
-impl Serialize for Version<'_> {
+impl Serialize for SchemaVersion<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.registered().serialize(serializer)
     }
@@ -70,14 +70,14 @@ impl Serialize for Version<'_> {
 
 /// Which versions a request sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Show {
+pub(crate) enum VersionFilter {
     Live,
     Deleted,
     All,
 }
 
-impl Show {
-    pub fn includes(self, version: &Version<'_>) -> bool {
+impl VersionFilter {
+    pub fn includes(self, version: &SchemaVersion<'_>) -> bool {
         match self {
             Self::Live => !version.deleted,
             Self::Deleted => version.deleted,
@@ -87,10 +87,10 @@ impl Show {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Versions {
-    by_name: BTreeMap<SubjectVersion, Slot>,
+pub(crate) struct SchemaVersions {
+    by_name: BTreeMap<SubjectVersion, VersionSlot>,
     by_id: BTreeSet<(SchemaId, SubjectVersion)>,
-    schemas: BTreeMap<SchemaId, Arc<Entry>>,
+    schemas: BTreeMap<SchemaId, Arc<SchemaEntry>>,
     by_guid: BTreeSet<(Guid, SchemaId)>,
     by_reference: BTreeSet<(SubjectVersion, SchemaId)>,
     subject_count: usize,
@@ -100,7 +100,7 @@ fn up_to(subject: &str, version: i32) -> RangeInclusive<SubjectVersion> {
     SubjectVersion::new(subject, i32::MIN)..=SubjectVersion::new(subject, version)
 }
 
-impl Versions {
+impl SchemaVersions {
     pub fn count(&self) -> usize {
         self.by_name.len()
     }
@@ -113,11 +113,11 @@ impl Versions {
         self.subject_count
     }
 
-    pub fn get(&self, name: &SubjectVersion) -> Option<Version<'_>> {
-        self.by_name.get_key_value(name).map(|(name, slot)| Version::new(name, slot))
+    pub fn get(&self, name: &SubjectVersion) -> Option<SchemaVersion<'_>> {
+        self.by_name.get_key_value(name).map(|(name, slot)| SchemaVersion::new(name, slot))
     }
 
-    pub fn schema(&self, id: SchemaId) -> Option<&Entry> {
+    pub fn schema(&self, id: SchemaId) -> Option<&SchemaEntry> {
         self.schemas.get(&id).map(Arc::as_ref)
     }
 
@@ -125,16 +125,16 @@ impl Versions {
     pub fn of<'a>(
         &'a self,
         subject: Option<&str>,
-        show: Show,
-    ) -> impl DoubleEndedIterator<Item = Version<'a>> + use<'a> {
+        show: VersionFilter,
+    ) -> impl DoubleEndedIterator<Item = SchemaVersion<'a>> + use<'a> {
         let range = match subject {
             Some(subject) => self.by_name.range(up_to(subject, i32::MAX)),
             None => self.by_name.range::<SubjectVersion, _>(..),
         };
-        range.map(|(name, slot)| Version::new(name, slot)).filter(move |it| show.includes(it))
+        range.map(|(name, slot)| SchemaVersion::new(name, slot)).filter(move |it| show.includes(it))
     }
 
-    pub fn latest(&self, subject: &str, show: Show) -> Option<Version<'_>> {
+    pub fn latest(&self, subject: &str, show: VersionFilter) -> Option<SchemaVersion<'_>> {
         self.of(Some(subject), show).next_back()
     }
 
@@ -149,13 +149,13 @@ impl Versions {
     }
 
     /// The versions that have the id, in ascending order.
-    pub fn with_id(&self, id: SchemaId) -> impl Iterator<Item = Version<'_>> {
+    pub fn with_id(&self, id: SchemaId) -> impl Iterator<Item = SchemaVersion<'_>> {
         let onwards = self.by_id.range((id, SubjectVersion::new("", i32::MIN))..);
         onwards.take_while(move |(it, _)| *it == id).filter_map(|(_, name)| self.get(name))
     }
 
     /// There can be several schemas, because an import may bring a known one under a second id.
-    pub fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &Entry> {
+    pub fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &SchemaEntry> {
         let range = self.by_guid.range((guid, SchemaId::MIN)..=(guid, SchemaId::MAX));
         range.filter_map(|(_, id)| self.schema(*id))
     }
@@ -165,7 +165,7 @@ impl Versions {
     }
 
     /// The subject's latest version with exactly this schema.
-    pub fn find(&self, subject: &str, schema: &Schema, show: Show) -> Option<Version<'_>> {
+    pub fn find(&self, subject: &str, schema: &Schema, show: VersionFilter) -> Option<SchemaVersion<'_>> {
         let names = self.ids_of(schema).flat_map(|id| {
             let (first, last) = up_to(subject, i32::MAX).into_inner();
             self.by_id.range((id, first)..=(id, last))
@@ -175,7 +175,7 @@ impl Versions {
     }
 
     /// The versions that refer directly to the named one, ordered by their ids.
-    pub fn referrers(&self, name: &SubjectVersion) -> impl Iterator<Item = Version<'_>> {
+    pub fn referrers(&self, name: &SubjectVersion) -> impl Iterator<Item = SchemaVersion<'_>> {
         let range = (name.clone(), SchemaId::MIN)..=(name.clone(), SchemaId::MAX);
         self.by_reference.range(range).flat_map(|(_, id)| self.with_id(*id))
     }
@@ -189,14 +189,14 @@ impl Versions {
         deleted: bool,
         other: &str,
     ) {
-        self.subject_count += usize::from(self.latest(&name.subject, Show::All).is_none());
+        self.subject_count += usize::from(self.latest(&name.subject, VersionFilter::All).is_none());
         let entry = self.schemas.entry(id).or_insert_with(|| {
             let guid = schema.guid();
             self.by_guid.insert((guid, id));
             self.by_reference.extend(schema.references.iter().map(|it| (it.target(), id)));
-            Arc::new(Entry { id, guid, schema, digests: OnceLock::new() })
+            Arc::new(SchemaEntry { id, guid, schema, digests: OnceLock::new() })
         });
-        let slot = Slot { entry: Arc::clone(entry), deleted, other: other.into() };
+        let slot = VersionSlot { entry: Arc::clone(entry), deleted, other: other.into() };
         let replaced = self.by_name.insert(name.clone(), slot);
         assert!(replaced.is_none(), "the name is free");
         self.by_id.insert((id, name.clone()));
@@ -209,9 +209,9 @@ impl Versions {
     }
 
     /// Removes a version. Returns its schema if that is gone too.
-    pub fn remove(&mut self, name: &SubjectVersion) -> Option<Arc<Entry>> {
+    pub fn remove(&mut self, name: &SubjectVersion) -> Option<Arc<SchemaEntry>> {
         let entry = self.by_name.remove(name)?.entry;
-        self.subject_count -= usize::from(self.latest(&name.subject, Show::All).is_none());
+        self.subject_count -= usize::from(self.latest(&name.subject, VersionFilter::All).is_none());
         self.by_id.remove(&(entry.id, name.clone()));
         if self.with_id(entry.id).next().is_some() {
             return None;

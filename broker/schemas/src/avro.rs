@@ -26,40 +26,40 @@ use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value;
 use apache_avro::writer::datum::GenericDatumWriter;
 use apache_avro::{Decimal, Schema};
-use ringlog_registry::{Resolved, Texts};
+use ringlog_registry::{ResolvedSchema, SchemaTexts};
 
 use self::decode::Datum;
-use self::document::{Document, Order};
-use self::library::Types;
-use crate::format::{Codec, Incompatibility, Invalid, Parsed, invalid};
+use self::document::{AvroDocument, PropertyOrder};
+use self::library::NamedTypes;
+use crate::format::{SchemaCodec, Incompatibility, InvalidInput, ParsedSchema, invalid};
 use crate::json;
 
 /// A schema with all the types that it refers to.
-pub(crate) struct Avro {
-    document: Document,
+pub(crate) struct AvroSchema {
+    document: AvroDocument,
     root: Schema,
 }
 
-impl Parsed for Avro {
-    fn parse(schema: &Resolved) -> Result<Avro, Invalid> {
-        let document = Document::read(schema)?;
-        Ok(Avro { root: library::parse(&document.standalone()?)?, document })
+impl ParsedSchema for AvroSchema {
+    fn parse(schema: &ResolvedSchema) -> Result<AvroSchema, InvalidInput> {
+        let document = AvroDocument::read(schema)?;
+        Ok(AvroSchema { root: library::parse(&document.standalone()?)?, document })
     }
 
-    fn texts(&self) -> Result<Texts, Invalid> {
-        validate::names_and_defaults(&Types::of(&self.root))?;
-        let stored = self.document.text(Order::AsWritten)?;
-        Ok(Texts { stored, normalized: self.document.text(Order::Sorted)? })
+    fn texts(&self) -> Result<SchemaTexts, InvalidInput> {
+        validate::names_and_defaults(&NamedTypes::of(&self.root))?;
+        let stored = self.document.text(PropertyOrder::AsWritten)?;
+        Ok(SchemaTexts { stored, normalized: self.document.text(PropertyOrder::Sorted)? })
     }
 
-    fn check(&self, writer: &Avro) -> Vec<Incompatibility> {
+    fn check(&self, writer: &AvroSchema) -> Vec<Incompatibility> {
         compatibility::check(&self.root, &writer.root)
     }
 }
 
 /// If the whole schema is `bytes`, Confluent's serializers write the bytes without their length.
-impl Codec for Avro {
-    fn decode(&self, mut data: &[u8]) -> Result<String, Invalid> {
+impl SchemaCodec for AvroSchema {
+    fn decode(&self, mut data: &[u8]) -> Result<String, InvalidInput> {
         let value = match &self.root {
             Schema::Bytes => Value::Bytes(data.to_vec()),
             Schema::Decimal(_) => Value::Decimal(Decimal::new(data)?),
@@ -71,11 +71,11 @@ impl Codec for Avro {
                 value
             }
         };
-        let types = Types::of(&self.root);
+        let types = NamedTypes::of(&self.root);
         Ok(json::write(&Datum { value: &value, schema: &self.root, types: &types })?)
     }
 
-    fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+    fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>, InvalidInput> {
         Ok(match encode::from_json(&self.root, &serde_json::from_str(json)?)? {
             Value::Bytes(bytes) => bytes,
             Value::Decimal(decimal) => Vec::try_from(&decimal)?,

@@ -1,7 +1,8 @@
 //! The child process. It is this program with the argument [`COMMAND`].
 //!
-//! It reads a [`Job`] from each line of its standard input, and answers with a line that holds a
-//! `Result<_, Invalid>`. Both are JSON, with binary data in Base64. It ends when its input does.
+//! It reads a [`WorkerJob`] from each line of its standard input, and answers with a line that
+//! holds a `Result<_, Invalid>`. Both are JSON, with binary data in Base64. It ends when its input
+//! does.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -9,17 +10,17 @@ use std::thread;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_registry::{Format, Resolved};
+use ringlog_registry::{SchemaFormat, ResolvedSchema};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::avro::Avro;
-use crate::format::{Codec, Incompatibility, Invalid, Parsed, shortened};
+use crate::avro::AvroSchema;
+use crate::format::{SchemaCodec, Incompatibility, InvalidInput, ParsedSchema, shortened};
 use crate::json;
 use crate::json_schema::JsonSchema;
-use crate::protobuf::Protobuf;
+use crate::protobuf::ProtobufSchema;
 
 /// The subcommand for which the program must call [`serve`].
 pub const COMMAND: &str = "schema-worker";
@@ -34,15 +35,15 @@ const INCOMPATIBILITIES_MAX: usize = 50;
 
 /// What a child is asked to do.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Job<'a> {
+pub(crate) enum WorkerJob<'a> {
     /// The answer is the schema's texts.
-    Parse(Cow<'a, Resolved>),
+    Parse(Cow<'a, ResolvedSchema>),
     /// The answer is a list of incompatibilities.
-    Check { reader: Cow<'a, Resolved>, writer: Cow<'a, Resolved> },
+    Check { reader: Cow<'a, ResolvedSchema>, writer: Cow<'a, ResolvedSchema> },
     /// The answer is the descriptor of a Protobuf schema.
-    Serialize(Cow<'a, Resolved>),
+    Serialize(Cow<'a, ResolvedSchema>),
     /// Keeps a schema in a slot, and frees all later slots.
-    Load { slot: usize, schema: Cow<'a, Resolved> },
+    Load { slot: usize, schema: Cow<'a, ResolvedSchema> },
     /// The answer is the data as JSON.
     Decode { slot: usize, data: String },
     /// The answer is the data.
@@ -81,61 +82,61 @@ fn limit(resource: Resource, value: u64) -> io::Result<()> {
 }
 
 /// A loaded schema. It is parsed when it is first needed.
-struct Slot {
-    schema: Resolved,
-    codec: Option<Result<Box<dyn Codec>, Invalid>>,
+struct LoadedSchema {
+    schema: ResolvedSchema,
+    codec: Option<Result<Box<dyn SchemaCodec>, InvalidInput>>,
 }
 
-impl Slot {
-    fn codec(&mut self) -> Result<&dyn Codec, Invalid> {
+impl LoadedSchema {
+    fn codec(&mut self) -> Result<&dyn SchemaCodec, InvalidInput> {
         match self.codec.get_or_insert_with(|| codec(&self.schema)) {
             Ok(codec) => Ok(&**codec),
-            Err(why) => Err(Invalid::new(format!("the schema is invalid: {why}"))),
+            Err(why) => Err(InvalidInput::new(format!("the schema is invalid: {why}"))),
         }
     }
 }
 
-fn codec(schema: &Resolved) -> Result<Box<dyn Codec>, Invalid> {
+fn codec(schema: &ResolvedSchema) -> Result<Box<dyn SchemaCodec>, InvalidInput> {
     Ok(match schema.format {
-        Format::Avro => Box::new(Avro::parse(schema)?),
-        Format::Protobuf => Box::new(Protobuf::parse(schema)?),
-        Format::Json => Box::new(JsonSchema::parse(schema)?),
+        SchemaFormat::Avro => Box::new(AvroSchema::parse(schema)?),
+        SchemaFormat::Protobuf => Box::new(ProtobufSchema::parse(schema)?),
+        SchemaFormat::Json => Box::new(JsonSchema::parse(schema)?),
     })
 }
 
-fn run(job: Job<'_>, slots: &mut Vec<Slot>) -> Result<Value, Invalid> {
+fn run(job: WorkerJob<'_>, slots: &mut Vec<LoadedSchema>) -> Result<Value, InvalidInput> {
     Ok(match job {
-        Job::Parse(schema) => match schema.format {
-            Format::Avro => json!(Avro::parse(&schema)?.texts()?),
-            Format::Protobuf => json!(Protobuf::parse(&schema)?.texts()?),
-            Format::Json => json!(JsonSchema::parse(&schema)?.texts()?),
+        WorkerJob::Parse(schema) => match schema.format {
+            SchemaFormat::Avro => json!(AvroSchema::parse(&schema)?.texts()?),
+            SchemaFormat::Protobuf => json!(ProtobufSchema::parse(&schema)?.texts()?),
+            SchemaFormat::Json => json!(JsonSchema::parse(&schema)?.texts()?),
         },
-        Job::Check { reader, writer } => match reader.format {
-            Format::Avro => check::<Avro>(&reader, &writer)?.into(),
-            Format::Protobuf => check::<Protobuf>(&reader, &writer)?.into(),
-            Format::Json => check::<JsonSchema>(&reader, &writer)?.into(),
+        WorkerJob::Check { reader, writer } => match reader.format {
+            SchemaFormat::Avro => check::<AvroSchema>(&reader, &writer)?.into(),
+            SchemaFormat::Protobuf => check::<ProtobufSchema>(&reader, &writer)?.into(),
+            SchemaFormat::Json => check::<JsonSchema>(&reader, &writer)?.into(),
         },
-        Job::Serialize(schema) => Protobuf::parse(&schema)?.serialized().into(),
-        Job::Load { slot, schema } => {
+        WorkerJob::Serialize(schema) => ProtobufSchema::parse(&schema)?.serialized().into(),
+        WorkerJob::Load { slot, schema } => {
             slots.truncate(slot);
-            slots.push(Slot { schema: schema.into_owned(), codec: None });
+            slots.push(LoadedSchema { schema: schema.into_owned(), codec: None });
             Value::Null
         }
-        Job::Decode { slot, data } => {
-            let data = STANDARD.decode(data).map_err(Invalid::new)?;
+        WorkerJob::Decode { slot, data } => {
+            let data = STANDARD.decode(data).map_err(InvalidInput::new)?;
             match slots[slot].schema.format {
                 // JSON is readable even if its schema is not.
-                Format::Json => json::compact(&data)?.into(),
-                Format::Avro | Format::Protobuf => slots[slot].codec()?.decode(&data)?.into(),
+                SchemaFormat::Json => json::compact(&data)?.into(),
+                SchemaFormat::Avro | SchemaFormat::Protobuf => slots[slot].codec()?.decode(&data)?.into(),
             }
         }
-        Job::Encode { slot, json, message } => {
+        WorkerJob::Encode { slot, json, message } => {
             STANDARD.encode(slots[slot].codec()?.encode(&json, message.as_deref())?).into()
         }
     })
 }
 
-fn check<T: Parsed>(reader: &Resolved, writer: &Resolved) -> Result<Vec<String>, Invalid> {
+fn check<T: ParsedSchema>(reader: &ResolvedSchema, writer: &ResolvedSchema) -> Result<Vec<String>, InvalidInput> {
     let found = T::parse(reader)?.check(&T::parse(writer)?);
     let describe = |it: &Incompatibility| shortened(&it.to_string());
     Ok(found.iter().take(INCOMPATIBILITIES_MAX).map(describe).collect())

@@ -5,12 +5,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringlog_client::{Decoded, Header, Message, Payload, Undecodable, now};
-use ringlog_registry::{Format, Resolved, SchemaId, topic_of};
+use ringlog_client::{DecodedPayload, Header, Message, Payload, UndecodablePayload, now};
+use ringlog_registry::{SchemaFormat, ResolvedSchema, SchemaId, topic_of};
 
 use crate::format::shortened;
-use crate::source::{Cache, resolve, text_bytes};
-use crate::{Error, SchemaName, Source, SourceError, Workers, framing};
+use crate::source::{SchemaCache, resolve, text_bytes};
+use crate::{Error, SchemaName, SchemaSource, SourceError, SchemaWorkers, framing};
 
 /// The largest payload that is decoded, in bytes. It is Kafka's default limit for a message.
 const PAYLOAD_BYTES_MAX: usize = 1 << 20;
@@ -19,31 +19,31 @@ const BAN_TIME: Duration = Duration::from_secs(60);
 const KEY_HEADER: &str = "__key_schema_id";
 const VALUE_HEADER: &str = "__value_schema_id";
 
-type Schemas = Mutex<Cache<Arc<Resolved>>>;
+type Schemas = Mutex<SchemaCache<Arc<ResolvedSchema>>>;
 
 /// Decodes messages with the schemas of one registry.
-pub struct Decoder<'a> {
-    workers: Workers,
-    source: Box<dyn Source + 'a>,
+pub struct MessageDecoder<'a> {
+    workers: SchemaWorkers,
+    source: Box<dyn SchemaSource + 'a>,
     /// Keys have their own cache, so that binary keys do not use up the requests for values.
     keys: Schemas,
     values: Schemas,
-    subjects: Mutex<Cache<Arc<[String]>>>,
+    subjects: Mutex<SchemaCache<Arc<[String]>>>,
 }
 
 /// A schema's name, and the data for its format.
-struct Framed {
+struct FramedMessage {
     name: SchemaName,
     data: Vec<u8>,
 }
 
-impl<'a> Decoder<'a> {
+impl<'a> MessageDecoder<'a> {
     /// A decoder that has fetched nothing yet. It keeps what it fetches, so users with different
     /// rights must not share it.
-    pub fn new(workers: Workers, source: impl Source + 'a) -> Self {
-        let schemas = || Mutex::new(Cache::new(|it: &Arc<Resolved>| text_bytes(it)));
-        let subjects = Cache::new(|it: &Arc<[String]>| it.iter().map(String::len).sum());
-        Decoder {
+    pub fn new(workers: SchemaWorkers, source: impl SchemaSource + 'a) -> Self {
+        let schemas = || Mutex::new(SchemaCache::new(|it: &Arc<ResolvedSchema>| text_bytes(it)));
+        let subjects = SchemaCache::new(|it: &Arc<[String]>| it.iter().map(String::len).sum());
+        MessageDecoder {
             workers,
             source: Box::new(source),
             keys: schemas(),
@@ -81,50 +81,50 @@ impl<'a> Decoder<'a> {
         &self,
         schemas: &Schemas,
         payload: &Payload,
-        framed: &Framed,
-    ) -> Result<Decoded, Undecodable> {
+        framed: &FramedMessage,
+    ) -> Result<DecodedPayload, UndecodablePayload> {
         if payload.size > PAYLOAD_BYTES_MAX {
-            return Err(Undecodable("only payloads of up to 1 MiB are decoded".into()));
+            return Err(UndecodablePayload("only payloads of up to 1 MiB are decoded".into()));
         } else if payload.is_cut() {
-            return Err(Undecodable("only the beginning of the payload was read".into()));
+            return Err(UndecodablePayload("only the beginning of the payload was read".into()));
         }
         let name = framed.name;
         let fetch = || resolve(&*self.source, &self.source.schema(name)?).map(Arc::new);
         let resolved = lock(schemas).get(name, now(), fetch).map_err(|why| {
-            Undecodable(shortened(&format!("schema {name} cannot be used: {why}")))
+            UndecodablePayload(shortened(&format!("schema {name} cannot be used: {why}")))
         })?;
         let schema = match resolved.format {
-            Format::Avro => format!("Avro schema {name}"),
-            Format::Protobuf => format!("Protobuf schema {name}"),
-            Format::Json => format!("JSON Schema {name}"),
+            SchemaFormat::Avro => format!("Avro schema {name}"),
+            SchemaFormat::Protobuf => format!("Protobuf schema {name}"),
+            SchemaFormat::Json => format!("JSON Schema {name}"),
         };
         let json = self.workers.decode(&resolved, &framed.data).map_err(|why| {
             if matches!(why, Error::Limit) {
                 lock(schemas).refuse(name, SourceError::Refused(why.to_string()), now() + BAN_TIME);
             }
-            Undecodable(format!("{schema} cannot read it: {why}"))
+            UndecodablePayload(format!("{schema} cannot read it: {why}"))
         })?;
-        Ok(Decoded { schema, json })
+        Ok(DecodedPayload { schema, json })
     }
 }
 
-/// Whether a [`Decoder`] may find a schema for the key or the value.
+/// Whether a [`MessageDecoder`] may find a schema for the key or the value.
 pub fn names_schema(message: &Message) -> bool {
     let mut payloads = message.key.iter().chain(&message.value);
     payloads.any(|it| framing::split_id(&it.bytes).is_some())
         || message.headers.iter().any(|it| it.name == KEY_HEADER || it.name == VALUE_HEADER)
 }
 
-fn by_header(headers: &[Header], header_name: &str, payload: &Payload) -> Option<Framed> {
+fn by_header(headers: &[Header], header_name: &str, payload: &Payload) -> Option<FramedMessage> {
     let header = headers.iter().rfind(|it| it.name == header_name)?;
     let value = header.value.as_ref().filter(|it| !it.is_cut())?;
     let (name, message_path) = framing::split_header(&value.bytes)?;
-    Some(Framed { name, data: [message_path, &payload.bytes].concat() })
+    Some(FramedMessage { name, data: [message_path, &payload.bytes].concat() })
 }
 
-fn by_prefix(payload: &Payload, is_id: impl FnOnce(SchemaId) -> bool) -> Option<Framed> {
+fn by_prefix(payload: &Payload, is_id: impl FnOnce(SchemaId) -> bool) -> Option<FramedMessage> {
     let (id, data) = framing::split_id(&payload.bytes)?;
-    is_id(id).then(|| Framed { name: SchemaName::Id(id), data: data.to_vec() })
+    is_id(id).then(|| FramedMessage { name: SchemaName::Id(id), data: data.to_vec() })
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -2,37 +2,38 @@
 
 use std::sync::Arc;
 
-use ringlog_registry::{Format, Registered, Resolved, SchemaId};
+use ringlog_registry::{SchemaFormat, RegisteredSchema, ResolvedSchema, SchemaId};
 
 use crate::format::invalid;
 use crate::source::resolve;
-use crate::{Error, Source, Workers, framing};
+use crate::{Error, SchemaSource, SchemaWorkers, framing};
 
-/// Encodes JSON with one schema. It accepts the form that a [`Decoder`](crate::Decoder) writes.
-pub struct Encoder {
-    workers: Workers,
+/// Encodes JSON with one schema. It accepts the form that a
+/// [`MessageDecoder`](crate::MessageDecoder) writes.
+pub struct MessageEncoder {
+    workers: SchemaWorkers,
     id: SchemaId,
-    schema: Arc<Resolved>,
+    schema: Arc<ResolvedSchema>,
     message: Option<String>,
 }
 
-impl Encoder {
+impl MessageEncoder {
     /// An encoder for a version of a subject. `message` names a message type of Protobuf, and the
     /// default is the first one of the file.
     ///
     /// # Errors
     /// A reference cannot be fetched, or `message` is given for another format.
     pub fn new(
-        workers: Workers,
-        source: &dyn Source,
-        registered: &Registered,
+        workers: SchemaWorkers,
+        source: &dyn SchemaSource,
+        registered: &RegisteredSchema,
         message: Option<&str>,
-    ) -> Result<Encoder, Error> {
-        if message.is_some() && registered.schema.format != Format::Protobuf {
+    ) -> Result<MessageEncoder, Error> {
+        if message.is_some() && registered.schema.format != SchemaFormat::Protobuf {
             return Err(invalid!("only a Protobuf schema has message types").into());
         }
         let schema = Arc::new(resolve(source, &registered.schema)?);
-        Ok(Encoder { workers, id: registered.id, schema, message: message.map(String::from) })
+        Ok(MessageEncoder { workers, id: registered.id, schema, message: message.map(String::from) })
     }
 
     /// The payload for one JSON value. It begins with the schema's id.

@@ -1,27 +1,27 @@
 //! What each format provides. All of it runs in the child process.
 
-use ringlog_registry::{Resolved, Texts};
+use ringlog_registry::{ResolvedSchema, SchemaTexts};
 use serde::{Deserialize, Serialize};
 
 /// A parsed schema of one format.
-pub(crate) trait Parsed: Sized {
+pub(crate) trait ParsedSchema: Sized {
     /// Parses a schema and its imports.
-    fn parse(schema: &Resolved) -> Result<Self, Invalid>;
+    fn parse(schema: &ResolvedSchema) -> Result<Self, InvalidInput>;
 
     /// The texts that the registry stores, without and with `normalize`.
-    fn texts(&self) -> Result<Texts, Invalid>;
+    fn texts(&self) -> Result<SchemaTexts, InvalidInput>;
 
     /// Why this schema cannot read all data of `writer`. The list is empty if it can.
     fn check(&self, writer: &Self) -> Vec<Incompatibility>;
 }
 
 /// Converts between a schema's data and JSON. The data is all that follows the schema's id.
-pub(crate) trait Codec {
+pub(crate) trait SchemaCodec {
     /// Returns one line of JSON, which `encode` accepts.
-    fn decode(&self, data: &[u8]) -> Result<String, Invalid>;
+    fn decode(&self, data: &[u8]) -> Result<String, InvalidInput>;
 
     /// `message` names a message type of Protobuf. The default is the first one of the file.
-    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid>;
+    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, InvalidInput>;
 }
 
 /// One reason why a reader's schema cannot read a writer's data.
@@ -37,24 +37,24 @@ pub(crate) struct Incompatibility {
 /// What is wrong with a schema or with data, for people.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{0}")]
-pub struct Invalid(String);
+pub struct InvalidInput(String);
 
-impl Invalid {
+impl InvalidInput {
     /// Keeps only the beginning of the reason, because libraries quote whole schemas and payloads.
-    pub(crate) fn new(reason: impl ToString) -> Invalid {
-        Invalid(shortened(&reason.to_string()))
+    pub(crate) fn new(reason: impl ToString) -> InvalidInput {
+        InvalidInput(shortened(&reason.to_string()))
     }
 }
 
-impl From<serde_json::Error> for Invalid {
-    fn from(error: serde_json::Error) -> Invalid {
-        Invalid::new(error)
+impl From<serde_json::Error> for InvalidInput {
+    fn from(error: serde_json::Error) -> InvalidInput {
+        InvalidInput::new(error)
     }
 }
 
-/// Makes an [`Invalid`] with a formatted reason.
+/// Makes an [`InvalidInput`] with a formatted reason.
 macro_rules! invalid {
-    ($($reason:tt)+) => { $crate::format::Invalid::new(format_args!($($reason)+)) };
+    ($($reason:tt)+) => { $crate::format::InvalidInput::new(format_args!($($reason)+)) };
 }
 pub(crate) use invalid;
 

@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 64;
 
 /// The JSON of `value`. Bytes become Base64, as in Protobuf's JSON mapping.
 pub(crate) fn write(value: &impl Serialize) -> serde_json::Result<String> {
-    let mut serializer = Serializer::with_formatter(Bounded::default(), Shallow::default());
+    let mut serializer = Serializer::with_formatter(BoundedBuffer::default(), DepthLimit::default());
     value.serialize(&mut serializer)?;
     Ok(String::from_utf8_lossy(&serializer.into_inner().0).into_owned())
 }
@@ -38,9 +38,9 @@ fn check_limits(data: &[u8]) -> serde_json::Result<()> {
 }
 
 #[derive(Default)]
-struct Bounded(Vec<u8>);
+struct BoundedBuffer(Vec<u8>);
 
-impl Write for Bounded {
+impl Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0.len() + bytes.len() <= BYTES_MAX {
             self.0.write(bytes)
@@ -55,11 +55,11 @@ impl Write for Bounded {
 }
 
 #[derive(Default)]
-struct Shallow {
+struct DepthLimit {
     depth: usize,
 }
 
-impl Shallow {
+impl DepthLimit {
     fn open<W: ?Sized + Write>(&mut self, out: &mut W, bracket: &[u8]) -> io::Result<()> {
         self.depth += 1;
         if self.depth <= DEPTH_MAX {
@@ -75,7 +75,7 @@ impl Shallow {
     }
 }
 
-impl Formatter for Shallow {
+impl Formatter for DepthLimit {
     fn begin_object<W: ?Sized + Write>(&mut self, out: &mut W) -> io::Result<()> {
         self.open(out, b"{")
     }

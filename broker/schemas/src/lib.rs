@@ -2,14 +2,15 @@
 //!
 //! | type | what it does | for whom |
 //! |--|--|--|
-//! | [`Workers`] | parses and compares schemas | the registry |
-//! | [`Decoder`] | turns keys and values into JSON | `ringlog consume` and the console |
-//! | [`Encoder`] | turns JSON into keys and values | `ringlog produce` |
+//! | [`SchemaWorkers`] | parses and compares schemas | the registry |
+//! | [`MessageDecoder`] | turns keys and values into JSON | `ringlog consume` and the console |
+//! | [`MessageEncoder`] | turns JSON into keys and values | `ringlog produce` |
 //!
 //! Invariants:
 //! - Any client chooses the schemas and the data, and can make a library panic, loop or take
 //!   gigabytes. So the formats' code runs only in child processes, which the kernel limits.
-//! - A child uses no network and knows no password. Its parent gets schemas from a [`Source`].
+//! - A child uses no network and knows no password. Its parent gets schemas from a
+//!   [`SchemaSource`].
 //! - Every call blocks, so nothing here runs on a shard.
 #![forbid(unsafe_code)]
 
@@ -29,19 +30,19 @@ mod tree;
 mod workers;
 
 pub use self::child::{COMMAND, serve};
-pub use self::decoder::{Decoder, names_schema};
-pub use self::encoder::Encoder;
-pub use self::format::Invalid;
+pub use self::decoder::{MessageDecoder, names_schema};
+pub use self::encoder::MessageEncoder;
+pub use self::format::InvalidInput;
 pub use self::framing::SchemaName;
-pub use self::source::{Source, SourceError};
-pub use self::workers::{WORKERS_MAX, Workers};
+pub use self::source::{SchemaSource, SourceError};
+pub use self::workers::{WORKERS_MAX, SchemaWorkers};
 
 /// Why the work with a schema has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The schema or the data is wrong.
     #[error(transparent)]
-    Invalid(#[from] Invalid),
+    Invalid(#[from] InvalidInput),
     /// A schema cannot be fetched.
     #[error(transparent)]
     Source(#[from] SourceError),
@@ -59,12 +60,12 @@ pub enum Error {
 /// A schema with the names and the texts of its imports.
 #[cfg(test)]
 fn resolved(
-    format: ringlog_registry::Format,
+    format: ringlog_registry::SchemaFormat,
     text: &str,
     imports: &[(&str, &str)],
-) -> ringlog_registry::Resolved {
+) -> ringlog_registry::ResolvedSchema {
     let imports = imports
         .iter()
-        .map(|&(name, text)| ringlog_registry::Import { name: name.into(), text: text.into() });
-    ringlog_registry::Resolved { format, text: text.into(), imports: imports.collect() }
+        .map(|&(name, text)| ringlog_registry::SchemaImport { name: name.into(), text: text.into() });
+    ringlog_registry::ResolvedSchema { format, text: text.into(), imports: imports.collect() }
 }

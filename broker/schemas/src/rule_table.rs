@@ -2,9 +2,9 @@
 //! schema, the verdict if the changed one is the reader, and the verdict if it is the writer. A
 //! verdict is `ok`, or a part of the reasons. Lines that begin with `#` are comments.
 
-use crate::format::Parsed;
+use crate::format::ParsedSchema;
 
-pub(crate) fn run<S: Parsed>(table: &str, parse: fn(&str) -> S) {
+pub(crate) fn run<S: ParsedSchema>(table: &str, parse: fn(&str) -> S) {
     let mut failures = Vec::new();
     for case in table.split("\n\n") {
         let lines: Vec<_> = case.lines().filter(|it| !it.starts_with('#')).collect();

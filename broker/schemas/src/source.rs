@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use ringlog_client::now;
-use ringlog_registry::{Import, Reference, Resolved, Schema, SchemaId};
+use ringlog_registry::{SchemaImport, SchemaReference, ResolvedSchema, Schema, SchemaId};
 
 use crate::SchemaName;
 
@@ -27,12 +27,12 @@ const CACHE_BYTES_MAX: usize = 8 << 20;
 const ENTRY_BYTES: usize = 256;
 
 /// A schema registry. Each call must limit its time and the size of its answer.
-pub trait Source: Send + Sync {
+pub trait SchemaSource: Send + Sync {
     /// The schema that a message names.
     fn schema(&self, name: SchemaName) -> Result<Schema, SourceError>;
 
     /// The schema that a reference leads to, even if its version is soft-deleted.
-    fn referenced(&self, reference: &Reference) -> Result<Schema, SourceError>;
+    fn referenced(&self, reference: &SchemaReference) -> Result<Schema, SourceError>;
 
     /// The subjects that have this schema, including the soft-deleted ones.
     fn subjects(&self, id: SchemaId) -> Result<Vec<String>, SourceError>;
@@ -53,30 +53,30 @@ pub enum SourceError {
 }
 
 /// Fetches all that a schema refers to.
-pub(crate) fn resolve(source: &dyn Source, schema: &Schema) -> Result<Resolved, SourceError> {
+pub(crate) fn resolve(source: &dyn SchemaSource, schema: &Schema) -> Result<ResolvedSchema, SourceError> {
     let until = now() + RESOLVE_TIME_MAX;
-    let mut walk = Walk { source, until, seen: HashSet::new(), bytes: 0, imports: Vec::new() };
+    let mut walk = ReferenceWalk { source, until, seen: HashSet::new(), bytes: 0, imports: Vec::new() };
     walk.follow(&schema.references)?;
-    Ok(Resolved { format: schema.format, text: schema.text.clone(), imports: walk.imports })
+    Ok(ResolvedSchema { format: schema.format, text: schema.text.clone(), imports: walk.imports })
 }
 
 /// The size of a schema together with its imports.
-pub(crate) fn text_bytes(schema: &Resolved) -> usize {
+pub(crate) fn text_bytes(schema: &ResolvedSchema) -> usize {
     let imports = schema.imports.iter().map(|it| it.name.len() + it.text.len());
     schema.text.len() + imports.sum::<usize>()
 }
 
-struct Walk<'a> {
-    source: &'a dyn Source,
+struct ReferenceWalk<'a> {
+    source: &'a dyn SchemaSource,
     until: Instant,
     seen: HashSet<String>,
     bytes: usize,
-    imports: Vec<Import>,
+    imports: Vec<SchemaImport>,
 }
 
-impl Walk<'_> {
+impl ReferenceWalk<'_> {
     /// Adds each referenced schema after its own references.
-    fn follow(&mut self, references: &[Reference]) -> Result<(), SourceError> {
+    fn follow(&mut self, references: &[SchemaReference]) -> Result<(), SourceError> {
         for reference in references {
             if !self.seen.insert(reference.name.clone()) {
                 continue;
@@ -94,29 +94,29 @@ impl Walk<'_> {
             })?;
             self.bytes += reference.name.len() + schema.text.len();
             self.follow(&schema.references)?;
-            self.imports.push(Import { name: reference.name.clone(), text: schema.text });
+            self.imports.push(SchemaImport { name: reference.name.clone(), text: schema.text });
         }
         Ok(())
     }
 }
 
 /// What a registry has answered about schemas, and its recent failures.
-pub(crate) struct Cache<T> {
+pub(crate) struct SchemaCache<T> {
     answers: HashMap<SchemaName, T>,
     bytes_of: fn(&T) -> usize,
     bytes: usize,
-    failures: Vec<Failure>,
+    failures: Vec<LookupFailure>,
 }
 
-struct Failure {
+struct LookupFailure {
     name: SchemaName,
     error: SourceError,
     until: Instant,
 }
 
-impl<T: Clone> Cache<T> {
+impl<T: Clone> SchemaCache<T> {
     pub fn new(bytes_of: fn(&T) -> usize) -> Self {
-        Cache { answers: HashMap::new(), bytes_of, bytes: 0, failures: Vec::new() }
+        SchemaCache { answers: HashMap::new(), bytes_of, bytes: 0, failures: Vec::new() }
     }
 
     /// Returns what is remembered about a schema, or else calls `fetch`.
@@ -130,7 +130,7 @@ impl<T: Clone> Cache<T> {
             return Ok(answer.clone());
         }
         self.failures.retain(|it| now < it.until);
-        let applies = |it: &&Failure| it.name == name || matches!(it.error, SourceError::Down(_));
+        let applies = |it: &&LookupFailure| it.name == name || matches!(it.error, SourceError::Down(_));
         if let Some(failure) = self.failures.iter().find(applies) {
             return Err(failure.error.clone());
         } else if self.failures.len() >= FAILURES_MAX {
@@ -150,7 +150,7 @@ impl<T: Clone> Cache<T> {
     /// Answers with `error` for this schema until the given time.
     pub fn refuse(&mut self, name: SchemaName, error: SourceError, until: Instant) {
         self.answers.remove(&name);
-        self.failures.push(Failure { name, error, until });
+        self.failures.push(LookupFailure { name, error, until });
     }
 }
 
@@ -166,7 +166,7 @@ mod tests {
             (Err(SourceError::Down("timeout".into())), [1, 0, 1]),
         ];
         for (answer, expected) in cases {
-            let mut cache = Cache::<()>::new(|_| 0);
+            let mut cache = SchemaCache::<()>::new(|_| 0);
             let start = now();
             let requests = [start, start + FAILURE_TIME / 2, start + FAILURE_TIME].map(|time| {
                 let mut count = 0;

@@ -6,7 +6,7 @@ use indexmap::IndexMap;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::format::{Invalid, invalid};
+use crate::format::{InvalidInput, invalid};
 
 /// The most objects and arrays around a value. A nested record takes 3 or 4 of them.
 const DEPTH_MAX: usize = 256;
@@ -24,9 +24,9 @@ pub(crate) enum Json {
 }
 
 impl FromStr for Json {
-    type Err = Invalid;
+    type Err = InvalidInput;
 
-    fn from_str(text: &str) -> Result<Json, Invalid> {
+    fn from_str(text: &str) -> Result<Json, InvalidInput> {
         let raw: &RawValue = serde_json::from_str(text)?;
         // This comes first, because building the tree reads the text once for each level.
         if depth_of(text) > DEPTH_MAX {
@@ -37,7 +37,7 @@ impl FromStr for Json {
 }
 
 impl Json {
-    fn from_raw(raw: &RawValue) -> Result<Json, Invalid> {
+    fn from_raw(raw: &RawValue) -> Result<Json, InvalidInput> {
         Ok(match raw.get().bytes().next() {
             Some(b'{') => {
                 let entries: IndexMap<String, &RawValue> = serde_json::from_str(raw.get())?;

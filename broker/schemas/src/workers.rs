@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringlog_client::now;
-use ringlog_registry::{self as registry, Code, Parser, Resolved, Texts};
+use ringlog_registry::{self as registry, RegistryErrorCode, SchemaParser, ResolvedSchema, SchemaTexts};
 use serde::de::DeserializeOwned;
 
-use crate::child::{COMMAND, Job};
+use crate::child::{COMMAND, WorkerJob};
 use crate::source::text_bytes;
-use crate::{Error, Invalid};
+use crate::{Error, InvalidInput};
 
 /// The most children of one pool. While a hostile schema occupies one, the others go on.
 pub const WORKERS_MAX: usize = 4;
@@ -38,51 +38,51 @@ const LOADED_MAX: usize = 64;
 
 /// A pool of child processes, which start when they are needed. Clones share the pool.
 #[derive(Clone, Default)]
-pub struct Workers(Arc<Pool>);
+pub struct SchemaWorkers(Arc<WorkerPool>);
 
 #[derive(Default)]
-struct Pool {
-    state: Mutex<State>,
+struct WorkerPool {
+    state: Mutex<PoolState>,
     job_ended: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct PoolState {
     /// The last one gets the next job, so that surplus children stay idle and end.
-    idle: Vec<Worker>,
+    idle: Vec<WorkerProcess>,
     busy: usize,
-    /// Whether a thread runs [`Workers::end_idle_children`].
+    /// Whether a thread runs [`SchemaWorkers::end_idle_children`].
     has_reaper: bool,
 }
 
-impl Workers {
-    pub(crate) fn decode(&self, schema: &Arc<Resolved>, data: &[u8]) -> Result<String, Error> {
+impl SchemaWorkers {
+    pub(crate) fn decode(&self, schema: &Arc<ResolvedSchema>, data: &[u8]) -> Result<String, Error> {
         self.with_worker(|worker| {
             let slot = worker.load(schema)?;
-            worker.ask(&Job::Decode { slot, data: STANDARD.encode(data) })
+            worker.ask(&WorkerJob::Decode { slot, data: STANDARD.encode(data) })
         })
     }
 
     pub(crate) fn encode(
         &self,
-        schema: &Arc<Resolved>,
+        schema: &Arc<ResolvedSchema>,
         json: &str,
         message: Option<String>,
     ) -> Result<Vec<u8>, Error> {
         let data: String = self.with_worker(|worker| {
             let slot = worker.load(schema)?;
-            worker.ask(&Job::Encode { slot, json: json.into(), message })
+            worker.ask(&WorkerJob::Encode { slot, json: json.into(), message })
         })?;
-        Ok(STANDARD.decode(data).map_err(Invalid::new)?)
+        Ok(STANDARD.decode(data).map_err(InvalidInput::new)?)
     }
 
-    fn ask_for_registry<T: DeserializeOwned>(&self, job: &Job<'_>) -> Result<T, registry::Error> {
+    fn ask_for_registry<T: DeserializeOwned>(&self, job: &WorkerJob<'_>) -> Result<T, registry::Error> {
         self.with_worker(|worker| worker.ask(job)).map_err(|error| {
             let (code, verdict) = match error {
-                Error::Invalid(_) => (Code::InvalidSchema, "is invalid"),
-                Error::Limit => (Code::TooLarge, "is refused"),
-                Error::Busy => (Code::Unavailable, "was not checked"),
-                Error::Source(_) | Error::Start(_) => (Code::Store, "was not checked"),
+                Error::Invalid(_) => (RegistryErrorCode::InvalidSchema, "is invalid"),
+                Error::Limit => (RegistryErrorCode::TooLarge, "is refused"),
+                Error::Busy => (RegistryErrorCode::Unavailable, "was not checked"),
+                Error::Source(_) | Error::Start(_) => (RegistryErrorCode::Store, "was not checked"),
             };
             registry::Error::new(code, format!("The schema {verdict}: {error}."))
         })
@@ -90,12 +90,12 @@ impl Workers {
 
     fn with_worker<T>(
         &self,
-        work: impl FnOnce(&mut Worker) -> Result<T, Error>,
+        work: impl FnOnce(&mut WorkerProcess) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let mut worker = self.reserve()?;
         let result = match &mut worker {
             Some(worker) => work(worker),
-            None => Worker::start().map_err(Error::Start).and_then(|it| work(worker.insert(it))),
+            None => WorkerProcess::start().map_err(Error::Start).and_then(|it| work(worker.insert(it))),
         };
         let worker = worker.filter(|_| !matches!(result, Err(Error::Limit)));
 
@@ -112,8 +112,8 @@ impl Workers {
     }
 
     /// Waits until another job may run. Returns an idle child, if there is one.
-    fn reserve(&self) -> Result<Option<Worker>, Error> {
-        let is_full = |state: &mut State| state.busy == WORKERS_MAX;
+    fn reserve(&self) -> Result<Option<WorkerProcess>, Error> {
+        let is_full = |state: &mut PoolState| state.busy == WORKERS_MAX;
         let waited = self.0.job_ended.wait_timeout_while(self.state(), QUEUE_TIME_MAX, is_full);
         let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
         if wait.timed_out() {
@@ -140,42 +140,42 @@ impl Workers {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PoolState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Parser for Workers {
-    fn parse(&mut self, schema: &Resolved) -> Result<Texts, registry::Error> {
-        self.ask_for_registry(&Job::Parse(Cow::Borrowed(schema)))
+impl SchemaParser for SchemaWorkers {
+    fn parse(&mut self, schema: &ResolvedSchema) -> Result<SchemaTexts, registry::Error> {
+        self.ask_for_registry(&WorkerJob::Parse(Cow::Borrowed(schema)))
     }
 
     fn check(
         &mut self,
-        reader: &Resolved,
-        writer: &Resolved,
+        reader: &ResolvedSchema,
+        writer: &ResolvedSchema,
     ) -> Result<Vec<String>, registry::Error> {
-        let job = Job::Check { reader: Cow::Borrowed(reader), writer: Cow::Borrowed(writer) };
+        let job = WorkerJob::Check { reader: Cow::Borrowed(reader), writer: Cow::Borrowed(writer) };
         self.ask_for_registry(&job)
     }
 
-    fn serialize(&mut self, schema: &Resolved) -> Result<String, registry::Error> {
-        self.ask_for_registry(&Job::Serialize(Cow::Borrowed(schema)))
+    fn serialize(&mut self, schema: &ResolvedSchema) -> Result<String, registry::Error> {
+        self.ask_for_registry(&WorkerJob::Serialize(Cow::Borrowed(schema)))
     }
 }
 
 /// One child. Dropping it ends the process.
-struct Worker {
+struct WorkerProcess {
     child: Child,
     /// The child's standard input and output. Unlike a pipe, a socket has timeouts.
     socket: BufReader<UnixStream>,
     /// The schemas in the child's slots.
-    loaded: Vec<Arc<Resolved>>,
+    loaded: Vec<Arc<ResolvedSchema>>,
     used_at: Instant,
 }
 
-impl Worker {
-    fn start() -> io::Result<Worker> {
+impl WorkerProcess {
+    fn start() -> io::Result<WorkerProcess> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_read_timeout(Some(SILENCE_MAX))?;
         ours.set_write_timeout(Some(SILENCE_MAX))?;
@@ -184,11 +184,11 @@ impl Worker {
         let mut command = Command::new("/proc/self/exe");
         command.arg(COMMAND).env_clear().stderr(Stdio::null());
         let child = command.stdin(theirs.try_clone()?).stdout(theirs).spawn()?;
-        Ok(Worker { child, socket: BufReader::new(ours), loaded: Vec::new(), used_at: now() })
+        Ok(WorkerProcess { child, socket: BufReader::new(ours), loaded: Vec::new(), used_at: now() })
     }
 
     /// Returns the schema's slot, and sends the schema if the child lacks it.
-    fn load(&mut self, schema: &Arc<Resolved>) -> Result<usize, Error> {
+    fn load(&mut self, schema: &Arc<ResolvedSchema>) -> Result<usize, Error> {
         if let Some(slot) = self.loaded.iter().position(|it| it == schema) {
             return Ok(slot);
         }
@@ -197,18 +197,18 @@ impl Worker {
             self.loaded.clear();
         }
         let slot = self.loaded.len();
-        self.ask::<()>(&Job::Load { slot, schema: Cow::Borrowed(&**schema) })?;
+        self.ask::<()>(&WorkerJob::Load { slot, schema: Cow::Borrowed(&**schema) })?;
         self.loaded.push(Arc::clone(schema));
         Ok(slot)
     }
 
-    fn ask<T: DeserializeOwned>(&mut self, job: &Job<'_>) -> Result<T, Error> {
-        let answer: Result<T, Invalid> = self.exchange(job).map_err(|_| Error::Limit)?;
+    fn ask<T: DeserializeOwned>(&mut self, job: &WorkerJob<'_>) -> Result<T, Error> {
+        let answer: Result<T, InvalidInput> = self.exchange(job).map_err(|_| Error::Limit)?;
         self.used_at = now();
         Ok(answer?)
     }
 
-    fn exchange<T: DeserializeOwned>(&mut self, job: &Job<'_>) -> io::Result<T> {
+    fn exchange<T: DeserializeOwned>(&mut self, job: &WorkerJob<'_>) -> io::Result<T> {
         let mut line = serde_json::to_vec(job)?;
         line.push(b'\n');
         self.socket.get_mut().write_all(&line)?;
@@ -219,7 +219,7 @@ impl Worker {
     }
 }
 
-impl Drop for Worker {
+impl Drop for WorkerProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -12,24 +12,24 @@ use std::time::Duration;
 use ringlog_config::Config;
 use ringlog_metrics::status::NewAddress;
 
-use super::Starting;
+use super::StartingBroker;
 use super::inspect::read;
 
-/// The file in the data directory that holds a [`Residence`].
+/// The file in the data directory that holds a [`HostIdentity`].
 const ADDRESS_FILE: &str = "ringlog.address";
 
 /// Where a node runs, and since when.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Residence {
+struct HostIdentity {
     ip: IpAddr,
     /// Milliseconds since 1970, or 0 if the node has never been elsewhere.
     since_ms: i64,
 }
 
-impl Residence {
-    fn parse(bytes: &[u8]) -> Option<Residence> {
+impl HostIdentity {
+    fn parse(bytes: &[u8]) -> Option<HostIdentity> {
         let (ip, since_ms) = str::from_utf8(bytes).ok()?.trim().split_once(' ')?;
-        Some(Residence { ip: ip.parse().ok()?, since_ms: since_ms.parse().ok()? })
+        Some(HostIdentity { ip: ip.parse().ok()?, since_ms: since_ms.parse().ok()? })
     }
 
     /// What is left of `wait`. A clock that was set back does not prolong it.
@@ -39,7 +39,7 @@ impl Residence {
     }
 }
 
-impl fmt::Display for Residence {
+impl fmt::Display for HostIdentity {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(out, "{} {}", self.ip, self.since_ms)
     }
@@ -47,20 +47,20 @@ impl fmt::Display for Residence {
 
 /// Records the node's address in its formatted data directory. If the address is new, or the last
 /// one is unknown, the wait begins.
-pub(super) fn record(starting: &Starting) {
-    let Starting { config, clocks, data, status, .. } = starting;
+pub(super) fn record(starting: &StartingBroker) {
+    let StartingBroker { config, clocks, data, status, .. } = starting;
     if config.is_own_quorum() || !is_known_by_name(config) {
         return;
     }
     let Some(ip) = ringlog_shard::net::own_ip() else { return };
     let now_ms = (clocks.wall_ms)();
-    let saved = read(data, ADDRESS_FILE).ok().flatten().and_then(|it| Residence::parse(&it));
+    let saved = read(data, ADDRESS_FILE).ok().flatten().and_then(|it| HostIdentity::parse(&it));
     let residence = match saved {
         Some(saved) if saved.ip == ip => saved,
-        _ if starting.was_blank => Residence { ip, since_ms: 0 },
+        _ if starting.was_blank => HostIdentity { ip, since_ms: 0 },
         _ => {
             let elapsed = (clocks.now)() - starting.begun;
-            Residence { ip, since_ms: now_ms - elapsed.as_millis() as i64 }
+            HostIdentity { ip, since_ms: now_ms - elapsed.as_millis() as i64 }
         }
     };
     if saved != Some(residence)
@@ -93,8 +93,8 @@ mod tests {
 
     #[test]
     fn a_restart_continues_the_wait_and_no_clock_prolongs_it() {
-        let written = Residence { ip: "fd00::7".parse().unwrap(), since_ms: 100_000 };
-        let read = Residence::parse(written.to_string().as_bytes()).unwrap();
+        let written = HostIdentity { ip: "fd00::7".parse().unwrap(), since_ms: 100_000 };
+        let read = HostIdentity::parse(written.to_string().as_bytes()).unwrap();
         let seconds_left = |now_ms| read.remaining(Duration::from_secs(35), now_ms).as_secs();
         assert_eq!([0, 100_000, 110_000, 200_000].map(seconds_left), [35, 35, 25, 0]);
     }

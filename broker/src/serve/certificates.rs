@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use ringlog_config::Config;
-use ringlog_config::tls::{ListenerTls, Tls};
+use ringlog_config::tls::{ListenerTls, TlsListeners};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::{CertificateStatus, SharedStatus, TlsStatus};
 use ringlog_shard::tls::Certificate;
@@ -19,27 +19,27 @@ const DAY_SECONDS: i64 = 86_400;
 const WARNING_DAYS: i64 = 30;
 
 /// The thread that watches the stores. It ends when this is dropped.
-pub(super) struct Watcher {
-    tls: Tls,
+pub(super) struct CertificateWatcher {
+    tls: TlsListeners,
     /// Held during a refresh.
     refreshing: Arc<Mutex<()>>,
     _stop: Sender<()>,
 }
 
-impl Watcher {
+impl CertificateWatcher {
     /// Starts the thread, if the node uses TLS.
     pub fn start(
-        tls: &Tls,
+        tls: &TlsListeners,
         clocks: Clocks,
         status: &Arc<SharedStatus>,
-    ) -> anyhow::Result<Option<Watcher>> {
+    ) -> anyhow::Result<Option<CertificateWatcher>> {
         if tls.listeners().is_empty() {
             return Ok(None);
         }
         let (stop, stopped) = channel();
         let refreshing = Arc::default();
         let watcher =
-            Watcher { tls: tls.clone(), refreshing: Arc::clone(&refreshing), _stop: stop };
+            CertificateWatcher { tls: tls.clone(), refreshing: Arc::clone(&refreshing), _stop: stop };
         let tls = tls.clone();
         let status = Arc::clone(status);
         let mut warns_at = i64::MIN;
@@ -82,7 +82,7 @@ impl Watcher {
     }
 }
 
-fn refresh(tls: &Tls, refreshing: &Mutex<()>) {
+fn refresh(tls: &TlsListeners, refreshing: &Mutex<()>) {
     let _alone = refreshing.lock();
     for listener in tls.listeners() {
         listener.refresh();
@@ -142,7 +142,7 @@ pub fn security_warnings(config: &Config, now: i64) -> Vec<String> {
     exposed.chain(certificate_warnings(&config.tls, now)).collect()
 }
 
-fn certificate_warnings(tls: &Tls, now: i64) -> Vec<String> {
+fn certificate_warnings(tls: &TlsListeners, now: i64) -> Vec<String> {
     let mut warnings = Vec::new();
     for listener in tls.listeners() {
         let name = &listener.name;

@@ -8,36 +8,36 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use ringlog_api::topology;
 use ringlog_cluster::controller::founding::FoundingThread;
-use ringlog_cluster::controller::load::{Loaded, START_EMPTY};
-use ringlog_cluster::controller::logins::{Logins, first_users};
+use ringlog_cluster::controller::load::{LoadedMetadataLog, START_EMPTY};
+use ringlog_cluster::controller::logins::{ControllerLogins, first_users};
 use ringlog_cluster::controller::{ControllerMessage, ControllerThread};
 use ringlog_config::cluster::ControllerConfig;
 use ringlog_config::{Config, random_uuid};
-use ringlog_controller::decisions::{ControllerNode, NodeStart, Settings};
-use ringlog_controller::quorum::founding::Verdict;
+use ringlog_controller::decisions::{ControllerNode, NodeStart, ControllerSettings};
+use ringlog_controller::quorum::founding::FoundingVerdict;
 use ringlog_controller::quorum::{Quorum, QuorumConfig, ReplicaKey, SUPERSEDED, force};
 use ringlog_metadata::cluster::admission;
-use ringlog_metadata::{Endpoint, Image, Node, bootstrap, ids};
+use ringlog_metadata::{Endpoint, MetadataImage, NodeIdentity, bootstrap, ids};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_net::own_controller::{BrokerMessage, OwnController};
-use ringlog_net::resolver::Resolver;
+use ringlog_net::resolver::AddressResolver;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{Identity, METADATA_DIR, RINGLOG_PROPERTIES, Root, takeover};
+use ringlog_partition::datadir::{DataDirIdentity, METADATA_DIR, RINGLOG_PROPERTIES, RootFiles, takeover};
 use ringlog_shard::fs::DataDir;
-use ringlog_shard::{Backend, Handle, Host, ShardConfig, ShardId};
+use ringlog_shard::{ReactorBackend, ShardsHandle, EventLoopHost, ShardConfig, ShardId};
 use ringlog_wire::Uuid;
 
-use super::inspect::{Contents, applicant, inspect, read_root};
+use super::inspect::{DataDirContents, applicant, inspect, read_root};
 use super::log_dirs::FurtherDirs;
 use super::steps::run_steps;
-use super::{Starting, in_dir};
+use super::{StartingBroker, in_dir};
 
 /// A thread that has its own ring but no logs, and never spins.
 pub(super) fn thread_config(config: &Config, thread_name: &'static str) -> ShardConfig {
     ShardConfig {
         thread_name,
         backend: config.io_backend.demanded(),
-        host: Host::Bare,
+        host: EventLoopHost::Bare,
         spin: Duration::ZERO,
         memory: 4 << 20,
         receive_buffers: 4,
@@ -66,29 +66,29 @@ fn listening_thread(config: &Config, controller: &ControllerConfig) -> ShardConf
 const CANNOT_START: &str = "the controller cannot start";
 
 /// A thread that is stopped and waited for when this is dropped.
-pub(super) struct Owned<M: Send + 'static>(Option<Handle<M>>);
+pub(super) struct OwnedThread<M: Send + 'static>(Option<ShardsHandle<M>>);
 
-impl<M: Send + 'static> Owned<M> {
-    pub(super) fn new(thread: Handle<M>) -> Owned<M> {
-        Owned(Some(thread))
+impl<M: Send + 'static> OwnedThread<M> {
+    pub(super) fn new(thread: ShardsHandle<M>) -> OwnedThread<M> {
+        OwnedThread(Some(thread))
     }
 
     /// Waits until the thread has ended by itself.
     pub(super) fn join(&mut self) -> anyhow::Result<()> {
-        let joined = self.0.take().map_or(Ok(()), Handle::join);
+        let joined = self.0.take().map_or(Ok(()), ShardsHandle::join);
         joined.context("a thread that talks to the controllers has failed")
     }
 }
 
-impl<M: Send + 'static> Drop for Owned<M> {
+impl<M: Send + 'static> Drop for OwnedThread<M> {
     fn drop(&mut self) {
-        self.0.iter().for_each(Handle::stop);
+        self.0.iter().for_each(ShardsHandle::stop);
         // The error that has caused the drop is the one to report.
         let _ = self.join();
     }
 }
 
-impl Owned<ControllerMessage> {
+impl OwnedThread<ControllerMessage> {
     /// The handle through which other threads reach the controller with this configuration.
     pub(super) fn handle(&self, controller: &ControllerConfig) -> OwnController {
         let remote = self.0.as_ref().expect("only `join` takes it").remote();
@@ -103,10 +103,10 @@ fn node(
     controller: &ControllerConfig,
     directory: Uuid,
     incarnation: Uuid,
-) -> Node {
+) -> NodeIdentity {
     let name = controller.listener.clone();
     let (host, port) = controller.advertised.host_port();
-    Node {
+    NodeIdentity {
         id: config.node_id,
         directory,
         incarnation,
@@ -122,11 +122,11 @@ fn node(
 
 /// Formats the empty directory of a single node, which has nobody to agree with.
 pub(super) fn format_alone(
-    starting: &Starting,
+    starting: &StartingBroker,
     controller: &ControllerConfig,
-) -> anyhow::Result<Option<Contents>> {
-    let Starting { config, data, clocks, .. } = starting;
-    let Identity { cluster_id, directory } = Identity::draw(&mut random_uuid);
+) -> anyhow::Result<Option<DataDirContents>> {
+    let StartingBroker { config, data, clocks, .. } = starting;
+    let DataDirIdentity { cluster_id, directory } = DataDirIdentity::draw(&mut random_uuid);
     let cluster_id = config.cluster_id.clone().unwrap_or(cluster_id);
     let node = node(config, controller, directory, Uuid::ZERO);
     run_steps(data, &datadir::format_steps((clocks.wall_ms)(), &node, &cluster_id))
@@ -137,17 +137,17 @@ pub(super) fn format_alone(
 }
 
 /// A controller with an empty data directory that waits for the other controllers.
-pub(super) struct Founding {
-    thread: Owned<()>,
-    verdicts: Receiver<Verdict>,
+pub(super) struct FoundingController {
+    thread: OwnedThread<()>,
+    verdicts: Receiver<FoundingVerdict>,
     directory: Uuid,
 }
 
-impl Founding {
+impl FoundingController {
     pub(super) fn begin(
-        starting: &Starting,
+        starting: &StartingBroker,
         controller: &ControllerConfig,
-    ) -> anyhow::Result<Founding> {
+    ) -> anyhow::Result<FoundingController> {
         let ours = starting.data.read_file(RINGLOG_PROPERTIES).unwrap_or_default();
         let directory = datadir::promised_directory(&ours);
         let directory = directory.unwrap_or_else(|| ids::draw(&mut random_uuid, |_| false));
@@ -162,16 +162,16 @@ impl Founding {
         };
         let thread = ringlog_shard::run(listening_thread(&starting.config, controller), make)
             .context(CANNOT_START)?;
-        Ok(Founding { thread: Owned::new(thread), verdicts, directory })
+        Ok(FoundingController { thread: OwnedThread::new(thread), verdicts, directory })
     }
 
     /// Formats the data directory once its cluster is known, and returns its contents. Returns
     /// `None` if the cluster is not known yet and the call must not block.
     pub(super) fn finish(
         &mut self,
-        starting: &Starting,
+        starting: &StartingBroker,
         may_block: bool,
-    ) -> anyhow::Result<Option<Contents>> {
+    ) -> anyhow::Result<Option<DataDirContents>> {
         let verdict = if may_block {
             self.verdicts.recv().map_err(|_| TryRecvError::Disconnected)
         } else {
@@ -180,15 +180,15 @@ impl Founding {
         let (cluster_id, voters) = match verdict {
             Err(TryRecvError::Empty) => return Ok(None),
             Err(TryRecvError::Disconnected) => bail!("the controller thread has ended"),
-            Ok(Verdict::Refuse(why) | Verdict::Wait(why)) => bail!(why),
-            Ok(Verdict::Join(id)) => (id, Vec::new()),
-            Ok(Verdict::Found(voters, id)) => {
-                (id.unwrap_or_else(|| Identity::draw(&mut random_uuid).cluster_id), voters)
+            Ok(FoundingVerdict::Refuse(why) | FoundingVerdict::Wait(why)) => bail!(why),
+            Ok(FoundingVerdict::Join(id)) => (id, Vec::new()),
+            Ok(FoundingVerdict::Found(voters, id)) => {
+                (id.unwrap_or_else(|| DataDirIdentity::draw(&mut random_uuid).cluster_id), voters)
             }
         };
         self.thread.join()?;
-        let Starting { config, data, clocks, .. } = starting;
-        let identity = Identity { cluster_id: cluster_id.clone(), directory: self.directory };
+        let StartingBroker { config, data, clocks, .. } = starting;
+        let identity = DataDirIdentity { cluster_id: cluster_id.clone(), directory: self.directory };
         let steps =
             datadir::controller_format_steps((clocks.wall_ms)(), config.node_id, identity, &voters);
         run_steps(data, &steps).map_err(in_dir(config))?;
@@ -201,7 +201,7 @@ impl Founding {
     }
 }
 
-fn quorum_config(config: &Config, controller: &ControllerConfig, root: &Root) -> QuorumConfig {
+fn quorum_config(config: &Config, controller: &ControllerConfig, root: &RootFiles) -> QuorumConfig {
     let voter = |(id, at): (&i32, &ringlog_wire::Address)| {
         bootstrap::voter(*id, Uuid::ZERO, &controller.listener, &at.host, at.port)
     };
@@ -229,8 +229,8 @@ fn quorum_config(config: &Config, controller: &ControllerConfig, root: &Root) ->
 fn moved_quorum(
     config: &Config,
     controller: &ControllerConfig,
-    contents: &Contents,
-    loaded: &Loaded,
+    contents: &DataDirContents,
+    loaded: &LoadedMetadataLog,
 ) -> Option<Quorum> {
     // A node that was fetching the log of a grown cluster may have only its beginning.
     if controller.voters.len() > 1 || !controller.bootstrap.is_empty() {
@@ -247,11 +247,11 @@ pub(super) fn load(
     config: &Config,
     controller: &ControllerConfig,
     data: &DataDir,
-    contents: &Contents,
+    contents: &DataDirContents,
     further: &FurtherDirs,
-) -> anyhow::Result<Loaded> {
+) -> anyhow::Result<LoadedMetadataLog> {
     let root = &contents.root;
-    let loaded = Loaded::read(data, root)?;
+    let loaded = LoadedMetadataLog::read(data, root)?;
     let quorum = moved_quorum(config, controller, contents, &loaded).unwrap_or_else(|| {
         Quorum::new(0, quorum_config(config, controller, root), loaded.stored.clone(), 0)
     });
@@ -305,8 +305,8 @@ pub(super) fn load(
 fn check_alone(
     config: &Config,
     quorum: &Quorum,
-    image: &Image,
-    contents: &Contents,
+    image: &MetadataImage,
+    contents: &DataDirContents,
     further: &FurtherDirs,
 ) -> anyhow::Result<()> {
     let has_listener = !config.is_single_node();
@@ -323,29 +323,29 @@ fn check_alone(
 
 /// Makes the directory to which the only voter's log was moved the voter, and reads the log again.
 fn move_vote(
-    starting: &Starting,
+    starting: &StartingBroker,
     controller: &ControllerConfig,
-    contents: &Contents,
-    loaded: Loaded,
-) -> anyhow::Result<Loaded> {
-    let Starting { config, data, space, clocks, .. } = starting;
+    contents: &DataDirContents,
+    loaded: LoadedMetadataLog,
+) -> anyhow::Result<LoadedMetadataLog> {
+    let StartingBroker { config, data, space, clocks, .. } = starting;
     let voter = node(config, controller, contents.root.directory, Uuid::ZERO).as_voter();
     let work = force::sole_voter((clocks.wall_ms)(), &loaded.stored, loaded.image, voter)?;
     run_steps(data, &contents.controller_steps)?;
     loaded.repairs.carry_out(data, space, config)?.write(work)?;
     tracing::info!("the metadata log was moved, and its new directory is now the voter");
-    Ok(Loaded::read(data, &read_root(data, config)?)?)
+    Ok(LoadedMetadataLog::read(data, &read_root(data, config)?)?)
 }
 
 /// Loads the metadata log of a formatted directory, and starts the controller thread. The broker of
 /// this process will register with `incarnation`.
 pub(super) fn run(
-    starting: &Starting,
+    starting: &StartingBroker,
     controller: &ControllerConfig,
-    contents: &Contents,
+    contents: &DataDirContents,
     incarnation: Uuid,
-) -> anyhow::Result<Owned<ControllerMessage>> {
-    let Starting { config, data, status, space, .. } = starting;
+) -> anyhow::Result<OwnedThread<ControllerMessage>> {
+    let StartingBroker { config, data, status, space, .. } = starting;
     let root = &contents.root;
     let mut loaded =
         load(config, controller, data, contents, &starting.further).map_err(in_dir(config))?;
@@ -354,7 +354,7 @@ pub(super) fn run(
     }
     // The controller writes these records only to a log that has no metadata.
     loaded.initial.extend(first_users(config));
-    let mut logins = Logins::new(config, &loaded.initial, Arc::clone(status));
+    let mut logins = ControllerLogins::new(config, &loaded.initial, Arc::clone(status));
     // A single node's log has been checked already.
     if !config.is_single_node() {
         let image = loaded.final_image().map_err(in_dir(config))?;
@@ -364,13 +364,13 @@ pub(super) fn run(
         logins.follow(&image);
         // The static trust store may hold an authority that was removed later.
         config.tls.reconfigure(&image, config.node_id);
-        starting.watcher.iter().try_for_each(super::Watcher::refresh)?;
+        starting.watcher.iter().try_for_each(super::CertificateWatcher::refresh)?;
     }
-    let Loaded { stored, image, initial, repairs } = loaded;
+    let LoadedMetadataLog { stored, image, initial, repairs } = loaded;
     run_steps(data, &contents.controller_steps).map_err(in_dir(config))?;
     let store = repairs.carry_out(data, space, config);
     let store = store.context(METADATA_DIR).map_err(in_dir(config))?;
-    let settings = Settings {
+    let settings = ControllerSettings {
         num_partitions: config.defaults.num_partitions,
         replication_factor: config.defaults.default_replication_factor,
         delete_topic_enable: config.defaults.delete_topic_enable,
@@ -393,7 +393,7 @@ pub(super) fn run(
         let seed = u128::from_be_bytes(random_uuid().0) as u64;
         // The thread's steady clock begins at the wall clock.
         let node = ControllerNode::new(Quorum::new(wall_ms(), quorum, stored, seed), start);
-        let resolver = Resolver::new(&own.cluster, None);
+        let resolver = AddressResolver::new(&own.cluster, None);
         let status = Arc::clone(&status);
         ControllerThread::new(node, store, resolver, status, is_alone, logins, &own)
             .with_authorizer_decided(is_decided)
@@ -405,7 +405,7 @@ pub(super) fn run(
     {
         tracing::info!(%address, name, %advertised, "listening as a controller");
     }
-    Ok(Owned::new(thread))
+    Ok(OwnedThread::new(thread))
 }
 
 /// `ringlog force-quorum`: makes a stopped controller the only voter of its cluster, if
@@ -417,12 +417,12 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> anyho
     let controller = config.controller.clone();
     let controller = controller
         .context("give the options with which the controller is started, such as --voters")?;
-    let (Starting { config, data, space, lock: _lock, .. }, contents) =
-        Starting::new(Config { http_listen: None, ..config }, clocks)?;
-    let Contents { root, controller_steps, .. } =
+    let (StartingBroker { config, data, space, lock: _lock, .. }, contents) =
+        StartingBroker::new(Config { http_listen: None, ..config }, clocks)?;
+    let DataDirContents { root, controller_steps, .. } =
         contents.context("it is empty").map_err(in_dir(&config))?;
-    let Loaded { stored, image, repairs, .. } =
-        Loaded::read(&data, &root).map_err(in_dir(&config))?;
+    let LoadedMetadataLog { stored, image, repairs, .. } =
+        LoadedMetadataLog::read(&data, &root).map_err(in_dir(&config))?;
     let id = config.node_id;
     let last = stored.log.last();
     let survivor = bootstrap::voter(
@@ -457,9 +457,9 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> anyho
 
 /// A process that is a controller and has no broker.
 pub struct ControllerServer {
-    thread: Owned<ControllerMessage>,
+    thread: OwnedThread<ControllerMessage>,
     handle: OwnController,
-    starting: Starting,
+    starting: StartingBroker,
 }
 
 impl ControllerServer {
@@ -469,15 +469,15 @@ impl ControllerServer {
     /// What is in the way, and what to do about it.
     pub fn start(config: Config, clocks: Clocks) -> anyhow::Result<ControllerServer> {
         let controller = config.controller.clone().context("this node is not a controller")?;
-        let (starting, mut contents) = Starting::new(config, clocks)?;
+        let (starting, mut contents) = StartingBroker::new(config, clocks)?;
         if contents.is_none() {
-            contents = Founding::begin(&starting, &controller)?.finish(&starting, true)?;
+            contents = FoundingController::begin(&starting, &controller)?.finish(&starting, true)?;
         }
         let contents = contents.context("the data directory is empty")?;
         super::address::record(&starting);
         let thread = run(&starting, &controller, &contents, random_uuid())?;
         let data_dir = starting.config.data_dir.display().to_string();
-        let io_backend = starting.status.lock().io_backend.map(Backend::name);
+        let io_backend = starting.status.lock().io_backend.map(ReactorBackend::name);
         tracing::info!(
             version = super::VERSION,
             node_id = starting.config.node_id,

@@ -9,9 +9,9 @@ use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, random_uuid};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_ids::DirIndex;
-use ringlog_metadata::{Image, TopicPartition};
-use ringlog_partition::datadir::several::{Listed, MoveNames};
-use ringlog_partition::datadir::{self, FileOperation, Found};
+use ringlog_metadata::{MetadataImage, TopicPartition};
+use ringlog_partition::datadir::several::{ListedDirectory, MoveNames};
+use ringlog_partition::datadir::{self, FileOperation, FoundDirectories};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_storage::EPOCHS_NAME;
@@ -25,17 +25,17 @@ use super::progress::DISK_THREADS;
 use super::steps::run_steps;
 
 /// What a log directory has.
-pub(super) struct Listing {
-    pub found: Found,
+pub(super) struct LogDirListing {
+    pub found: FoundDirectories,
     /// The topic of each partition's directory that says which it is.
     pub ids: BTreeMap<String, Uuid>,
 }
 
-impl Listing {
-    pub fn read(data: &DataDir) -> anyhow::Result<Listing> {
+impl LogDirListing {
+    pub fn read(data: &DataDir) -> anyhow::Result<LogDirListing> {
         let entries = list(data)?;
-        let found = Found::sort(&entries)?;
-        Ok(Listing { ids: topic_ids(data, &found)?, found })
+        let found = FoundDirectories::sort(&entries)?;
+        Ok(LogDirListing { ids: topic_ids(data, &found)?, found })
     }
 
     fn has_log(&self, name: &str) -> bool {
@@ -45,7 +45,7 @@ impl Listing {
 
 /// What each directory says of its topic. One that cannot be read is not one that says nothing: its
 /// partition would begin anew beside it.
-fn topic_ids(data: &DataDir, found: &Found) -> anyhow::Result<BTreeMap<String, Uuid>> {
+fn topic_ids(data: &DataDir, found: &FoundDirectories) -> anyhow::Result<BTreeMap<String, Uuid>> {
     let mut ids = BTreeMap::new();
     let dirs = found.partitions.iter().chain(&found.futures).map(|(dir, ..)| dir).collect();
     let path = |dir: &String| Path::new(dir).join(PARTITION_METADATA);
@@ -64,7 +64,7 @@ fn topic_ids(data: &DataDir, found: &Found) -> anyhow::Result<BTreeMap<String, U
 
 /// What has become of the moves.
 #[derive(Default)]
-pub(super) struct Settled {
+pub(super) struct SettledMoves {
     /// The moves that begin again, each with its target.
     pub resumed: Vec<(TopicPartition, DirIndex)>,
     /// The replicas of which there is only a copy, which may be incomplete. They stay offline.
@@ -82,11 +82,11 @@ fn rename(dir: &LogDir, from: &str, to: &str) -> anyhow::Result<()> {
 /// A disk fails.
 pub(super) fn settle(
     dirs: &[LogDir],
-    listings: &mut [Listing],
-    image: &Image,
+    listings: &mut [LogDirListing],
+    image: &MetadataImage,
     node_id: i32,
-) -> anyhow::Result<Settled> {
-    let mut settled = Settled::default();
+) -> anyhow::Result<SettledMoves> {
+    let mut settled = SettledMoves::default();
     (0..dirs.len()).try_for_each(|target| complete_decided(dirs, listings, target))?;
     for (target, dir) in dirs.iter().enumerate() {
         for (future, topic, index) in std::mem::take(&mut listings[target].found.futures) {
@@ -124,7 +124,7 @@ pub(super) fn settle(
 /// Gives the copies in `target` their logs' names, if those logs were renamed for them.
 fn complete_decided(
     dirs: &[LogDir],
-    listings: &mut [Listing],
+    listings: &mut [LogDirListing],
     target: usize,
 ) -> anyhow::Result<()> {
     for (future, topic, index) in listings[target].found.futures.clone() {
@@ -151,7 +151,7 @@ fn complete_decided(
 
 /// The directory in which the metadata has this broker's replica, if it has one.
 pub(super) fn recorded_dir(
-    image: &Image,
+    image: &MetadataImage,
     topic_partition: TopicPartition,
     node_id: i32,
 ) -> Option<Uuid> {
@@ -170,12 +170,12 @@ pub(super) fn recorded_dir(
 /// A disk fails, or a replica has two logs and nothing tells which one counts.
 pub(super) fn set_duplicates_aside(
     dirs: &[LogDir],
-    listings: &mut [Listing],
-    image: &Image,
+    listings: &mut [LogDirListing],
+    image: &MetadataImage,
     config: &Config,
 ) -> anyhow::Result<()> {
     let mut logs = BTreeMap::<_, Vec<_>>::new();
-    for (at, Listing { found, ids }) in listings.iter().enumerate().filter(|_| dirs.len() > 1) {
+    for (at, LogDirListing { found, ids }) in listings.iter().enumerate().filter(|_| dirs.len() > 1) {
         for (name, topic, index) in &found.partitions {
             let Some(&id) = ids.get(name) else { continue };
             let topic_partition = TopicPartition { topic: id, index: *index };
@@ -238,18 +238,18 @@ fn is_newest(name: &str, dir: &LogDir, others: &[&LogDir]) -> anyhow::Result<boo
 /// a log may be the result of a move, or an outdated one on a disk that has returned.
 pub(super) fn check_absent(
     dirs: &[LogDir],
-    listings: &[Listing],
-    missing: &[Listed],
-    image: &Image,
+    listings: &[LogDirListing],
+    missing: &[ListedDirectory],
+    image: &MetadataImage,
     node_id: i32,
 ) -> anyhow::Result<()> {
-    for (dir, Listing { found, ids }) in dirs.iter().zip(listings) {
+    for (dir, LogDirListing { found, ids }) in dirs.iter().zip(listings) {
         for (name, _, index) in &found.partitions {
             let topic_partition =
                 ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
             let recorded = topic_partition
                 .and_then(|topic_partition| recorded_dir(image, topic_partition, node_id));
-            if let Some(Listed { id, path }) = missing.iter().find(|it| Some(it.id) == recorded) {
+            if let Some(ListedDirectory { id, path }) = missing.iter().find(|it| Some(it.id) == recorded) {
                 bail!(
                     "{name} is in {}, but the metadata has it in {path}, which is absent and may \
                      have newer records. Bring it back, or give it up with --lost-dirs {id}",
@@ -265,8 +265,8 @@ pub(super) fn check_absent(
 /// log. One of them may be a complete log that a copy on the lost disk was to replace.
 pub(super) fn keep_replaced_logs(
     dirs: &[LogDir],
-    listings: &mut [Listing],
-    image: &Image,
+    listings: &mut [LogDirListing],
+    image: &MetadataImage,
     node_id: i32,
 ) -> anyhow::Result<()> {
     for (at, dir) in dirs.iter().enumerate() {

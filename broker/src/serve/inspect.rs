@@ -6,13 +6,13 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, random_uuid};
-use ringlog_metadata::cluster::admission::Applicant;
+use ringlog_metadata::cluster::admission::JoiningBroker;
 use ringlog_metadata::cluster::survey::{RetentionReports, SURVEY_FILE};
-use ringlog_metadata::{Image, ids, tiering};
+use ringlog_metadata::{MetadataImage, ids, tiering};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::several::DIRECTORIES;
 use ringlog_partition::datadir::{
-    DataDirError, Entry, FileOperation, Found, Identity, Kind, OwnedFiles, Root, User, takeover,
+    DataDirError, DataDirEntry, FileOperation, FoundDirectories, DataDirIdentity, DataDirKind, OwnedFiles, RootFiles, DataDirUser, takeover,
 };
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::EPOCHS_NAME;
@@ -23,10 +23,10 @@ use super::log_dirs::FurtherDirs;
 use super::moved::FormerDir;
 
 /// What a data directory holds that has been formatted.
-pub(super) struct Contents {
+pub(super) struct DataDirContents {
     /// The files at its root. Their steps have to be run before any log is touched.
-    pub root: Root,
-    pub found: Found,
+    pub root: RootFiles,
+    pub found: FoundDirectories,
     /// Whether an Apache broker has run on it and Ringlog never has.
     pub is_takeover: bool,
     /// What the other brokers have told in earlier runs.
@@ -46,7 +46,7 @@ pub(super) struct Contents {
 ///
 /// # Errors
 /// Why the broker must not use the directory.
-pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<Contents>> {
+pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<DataDirContents>> {
     let mut entries = list(data)?;
     let mut ours = read(data, datadir::RINGLOG_PROPERTIES)?;
     let mut files = read_root_files(data)?;
@@ -61,7 +61,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
             let others = entries.iter().filter(|it| it.name != datadir::METADATA_DIR);
             datadir::classify_further(&Vec::from_iter(others.cloned()))?;
             let cluster_id = former.root.cluster_id.clone();
-            let identity = Identity { cluster_id, ..Identity::draw(&mut random_uuid) };
+            let identity = DataDirIdentity { cluster_id, ..DataDirIdentity::draw(&mut random_uuid) };
             let meta = identity.meta_properties(config.node_id);
             inherited.push(FileOperation::Replace(meta::META_PROPERTIES.into(), meta.clone()));
             files.meta = Some(meta);
@@ -71,14 +71,14 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         inherited.extend(
             ours.clone().map(|it| FileOperation::Replace(datadir::RINGLOG_PROPERTIES.into(), it)),
         );
-        entries.extend(inherited.iter().map(|it| Entry { name: it.path().into(), is_dir: false }));
+        entries.extend(inherited.iter().map(|it| DataDirEntry { name: it.path().into(), is_dir: false }));
     }
     let kind = datadir::classify(&entries, ours.as_deref(), config.user());
-    if kind? == Kind::Blank {
+    if kind? == DataDirKind::Blank {
         return Ok(None);
     }
     let mut root = parse_root(config, &files)?;
-    let found = Found::sort(&entries)?;
+    let found = FoundDirectories::sort(&entries)?;
     super::journals::find(data)?;
     if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
         bail!("it belongs to cluster {}, not to {given}", root.cluster_id);
@@ -94,8 +94,8 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         || config.has_kafka_configuration
         || takeover::has_explicit_retention(&config.statics);
     let checked = match config.user() {
-        User::Broker => takeover::check(&entries, &root, config.node_id, knows_retention),
-        User::Controller | User::SingleNode => {
+        DataDirUser::Broker => takeover::check(&entries, &root, config.node_id, knows_retention),
+        DataDirUser::Controller | DataDirUser::SingleNode => {
             takeover::check_combined(&entries, knows_retention || !config.is_broker)
         }
     };
@@ -118,7 +118,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     if config.controller.is_none() {
         root.steps.append(&mut inherited);
     }
-    Ok(Some(Contents {
+    Ok(Some(DataDirContents {
         root,
         found,
         is_takeover,
@@ -135,16 +135,16 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
 pub(super) fn applicant(
     config: &Config,
     first: Uuid,
-    contents: Option<&Contents>,
+    contents: Option<&DataDirContents>,
     further: &FurtherDirs,
-) -> Applicant {
+) -> JoiningBroker {
     let found =
         contents.map(|it| &it.found).into_iter().chain(further.usable.iter().map(|it| &it.found));
     let partitions = found.flat_map(|it| it.partitions.iter().chain(&it.futures));
     let listener = config.listeners.iter().find(|it| it.name == config.cluster.listener);
     let unavailable =
         further.missing.iter().map(|it| it.id).chain(config.lost_dirs.iter().copied());
-    Applicant {
+    JoiningBroker {
         node_id: config.node_id,
         directories: further.ids(config, first),
         unavailable: (!further.listed.is_empty()).then(|| unavailable.collect()),
@@ -158,7 +158,7 @@ pub(super) fn applicant(
 }
 
 /// Reads and parses the files at the root of a formatted directory.
-pub(super) fn read_root(data: &DataDir, config: &Config) -> anyhow::Result<Root> {
+pub(super) fn read_root(data: &DataDir, config: &Config) -> anyhow::Result<RootFiles> {
     parse_root(config, &read_root_files(data)?)
 }
 
@@ -174,7 +174,7 @@ pub(super) fn read_root_files(data: &DataDir) -> anyhow::Result<OwnedFiles> {
     })
 }
 
-pub(super) fn parse_root(config: &Config, files: &OwnedFiles) -> anyhow::Result<Root> {
+pub(super) fn parse_root(config: &Config, files: &OwnedFiles) -> anyhow::Result<RootFiles> {
     let spare_id = Some(ids::draw(&mut random_uuid, |_| false));
     Ok(datadir::open(config.node_id, files, spare_id)?)
 }
@@ -183,7 +183,7 @@ pub(super) fn parse_root(config: &Config, files: &OwnedFiles) -> anyhow::Result<
 /// that this broker cannot read.
 pub(super) fn is_tiered(
     data: &DataDir,
-    image: &Image,
+    image: &MetadataImage,
     replica: &datadir::LivePartition,
     has_bucket: bool,
 ) -> anyhow::Result<bool> {
@@ -193,7 +193,7 @@ pub(super) fn is_tiered(
 
 fn has_remains(
     data: &DataDir,
-    image: &Image,
+    image: &MetadataImage,
     live: &datadir::LivePartition,
 ) -> anyhow::Result<bool> {
     if !live.exists || !tiering::may_have_remains(image, &live.topic) {
@@ -210,9 +210,9 @@ fn has_remains(
 }
 
 /// The entries at the root of the directory.
-pub(super) fn list(data: &DataDir) -> io::Result<Vec<datadir::Entry>> {
+pub(super) fn list(data: &DataDir) -> io::Result<Vec<datadir::DataDirEntry>> {
     let entries = data.list("")?;
-    Ok(entries.into_iter().map(|e| datadir::Entry { name: e.name, is_dir: e.is_dir }).collect())
+    Ok(entries.into_iter().map(|e| datadir::DataDirEntry { name: e.name, is_dir: e.is_dir }).collect())
 }
 
 /// The content of a file, or `None` if there is no such file.

@@ -10,38 +10,38 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use ringlog_api::topology;
 use ringlog_cluster::controller::ControllerMessage;
-use ringlog_cluster::membership::handle::{Cluster, MembershipMessage};
+use ringlog_cluster::membership::handle::{ClusterHandle, MembershipMessage};
 use ringlog_cluster::membership::{MembershipError, MembershipStart, MembershipThread};
 use ringlog_config::{Config, random_uuid};
 use ringlog_metadata::cluster::admission;
-use ringlog_metadata::cluster::membership::Membership;
-use ringlog_metadata::placement::Placement;
-use ringlog_metadata::{Image, features, ids};
+use ringlog_metadata::cluster::membership::BrokerLifecycle;
+use ringlog_metadata::placement::ShardPlacement;
+use ringlog_metadata::{MetadataImage, features, ids};
 use ringlog_metrics::status::{ControllerOutage, SharedStatus};
 use ringlog_net::own_controller::OwnController;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{Identity, Root};
+use ringlog_partition::datadir::{DataDirIdentity, RootFiles};
 use ringlog_shard::ShardConfig;
-use ringlog_shard::fs::{DataDir, Lock};
+use ringlog_shard::fs::{DataDir, FileLock};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 
-use super::controller::{self, Founding, Owned, thread_config};
-use super::inspect::{Contents, applicant, read_root};
+use super::controller::{self, FoundingController, OwnedThread, thread_config};
+use super::inspect::{DataDirContents, applicant, read_root};
 use super::log_dirs::FurtherDirs;
 use super::steps::run_steps;
-use super::{Clocks, Server, Starting, in_dir};
+use super::{Clocks, Server, StartingBroker, in_dir};
 
 const ENDED: &str = "the membership thread has ended";
 
 /// How long `ringlog check` tries to reach a controller. It waits on while metadata arrives.
 const DRY_RUN_WAIT: Duration = Duration::from_secs(5);
 
-type Reports = Receiver<Result<Arc<Image>, MembershipError>>;
+type Reports = Receiver<Result<Arc<MetadataImage>, MembershipError>>;
 
 /// The process that registers as a broker. A dry run has none.
 #[derive(Default)]
-struct Process {
+struct BrokerProcess {
     incarnation_id: Uuid,
     /// The controller that runs in the same process.
     controller: Option<OwnController>,
@@ -49,13 +49,13 @@ struct Process {
 
 /// The membership thread and the controller of this process. Both stop when this is dropped.
 pub(super) struct MembershipHandle {
-    thread: Owned<MembershipMessage>,
+    thread: OwnedThread<MembershipMessage>,
     /// Behind a lock only so that threads can share a [`Server`].
     reports: Mutex<Reports>,
     /// The membership thread stops it when the broker has left.
-    controller: Option<Owned<ControllerMessage>>,
+    controller: Option<OwnedThread<ControllerMessage>>,
     /// This is the last field, so that it is released after both threads have ended.
-    lock: Arc<Lock>,
+    lock: Arc<FileLock>,
 }
 
 impl MembershipHandle {
@@ -64,14 +64,14 @@ impl MembershipHandle {
     }
 
     /// The lock of the data directory.
-    pub(super) fn lock(&self) -> Arc<Lock> {
+    pub(super) fn lock(&self) -> Arc<FileLock> {
         Arc::clone(&self.lock)
     }
 
     /// Waits for the end of both threads. The error is why the broker had to stop.
     pub(super) fn join(mut self) -> anyhow::Result<()> {
         self.thread.join()?;
-        self.controller.as_mut().map_or(Ok(()), Owned::join)?;
+        self.controller.as_mut().map_or(Ok(()), OwnedThread::join)?;
         for report in self.reports().try_iter() {
             report?;
         }
@@ -80,78 +80,78 @@ impl MembershipHandle {
 }
 
 /// A membership thread that has just been started.
-struct Started {
-    thread: Owned<MembershipMessage>,
+struct StartedMembership {
+    thread: OwnedThread<MembershipMessage>,
     reports: Reports,
-    cluster: Arc<Cluster>,
+    cluster: Arc<ClusterHandle>,
     /// The id of the data directory, which is new for a blank one.
     directory: Uuid,
 }
 
 /// A broker that waits for the controllers.
-pub struct Joining {
+pub struct JoiningNode {
     /// `None` once it serves or has failed.
-    starting: Option<Starting>,
+    starting: Option<StartingBroker>,
     /// Present while this node's controller does not know its cluster.
-    founding: Option<Founding>,
+    founding: Option<FoundingController>,
     /// Present from then on.
-    registering: Option<Registering>,
+    registering: Option<RegisteringBroker>,
 }
 
 /// A broker whose membership thread runs.
-struct Registering {
+struct RegisteringBroker {
     membership: MembershipHandle,
     /// `None` for a blank directory.
-    root: Option<Root>,
+    root: Option<RootFiles>,
     directory: Uuid,
-    cluster: Arc<Cluster>,
+    cluster: Arc<ClusterHandle>,
 }
 
 /// Takes the data directory and begins to contact the controllers.
 ///
 /// # Errors
 /// One sentence: what is in the way, and what to do about it.
-pub fn join(config: Config, clocks: Clocks) -> anyhow::Result<Joining> {
-    let (starting, mut contents) = Starting::new(config, clocks)?;
+pub fn join(config: Config, clocks: Clocks) -> anyhow::Result<JoiningNode> {
+    let (starting, mut contents) = StartingBroker::new(config, clocks)?;
     let alone = starting.config.controller.as_ref().filter(|_| starting.config.is_own_quorum());
     if let (Some(own), None) = (alone, &contents) {
         contents = controller::format_alone(&starting, own)?;
     }
     let (founding, registering) = match (&starting.config.controller, contents) {
-        (Some(own), None) => (Some(Founding::begin(&starting, own)?), None),
-        (_, contents) => (None, Some(Registering::begin(&starting, contents)?)),
+        (Some(own), None) => (Some(FoundingController::begin(&starting, own)?), None),
+        (_, contents) => (None, Some(RegisteringBroker::begin(&starting, contents)?)),
     };
-    Ok(Joining { starting: Some(starting), founding, registering })
+    Ok(JoiningNode { starting: Some(starting), founding, registering })
 }
 
-impl Registering {
-    fn begin(starting: &Starting, contents: Option<Contents>) -> anyhow::Result<Registering> {
-        let Starting { config, data, further, status, lock, .. } = starting;
+impl RegisteringBroker {
+    fn begin(starting: &StartingBroker, contents: Option<DataDirContents>) -> anyhow::Result<RegisteringBroker> {
+        let StartingBroker { config, data, further, status, lock, .. } = starting;
         let incarnation = random_uuid();
         let own = config.controller.as_ref().zip(contents.as_ref());
         let run = |(own, contents)| controller::run(starting, own, contents, incarnation);
         let controller = own.map(run).transpose()?;
         let handle = controller.as_ref().zip(own).map(|(thread, (own, _))| thread.handle(own));
-        let Started { thread, reports, cluster, directory } = start_membership(
+        let StartedMembership { thread, reports, cluster, directory } = start_membership(
             config,
             data,
             further,
             contents.as_ref(),
             status,
-            Some(Process { incarnation_id: incarnation, controller: handle }),
+            Some(BrokerProcess { incarnation_id: incarnation, controller: handle }),
         )?;
         let reports = Mutex::new(reports);
         let lock = Arc::clone(lock);
         let membership = MembershipHandle { thread, reports, controller, lock };
-        Ok(Registering { membership, root: contents.map(|it| it.root), directory, cluster })
+        Ok(RegisteringBroker { membership, root: contents.map(|it| it.root), directory, cluster })
     }
 
-    fn open_directory(&mut self, starting: &Starting, image: &Image) -> anyhow::Result<Root> {
+    fn open_directory(&mut self, starting: &StartingBroker, image: &MetadataImage) -> anyhow::Result<RootFiles> {
         let data = &starting.data;
         let node_id = starting.config.node_id;
         let Some(root) = self.root.take() else {
             let identity =
-                Identity { cluster_id: image.cluster_id.to_string(), directory: self.directory };
+                DataDirIdentity { cluster_id: image.cluster_id.to_string(), directory: self.directory };
             run_steps(data, &datadir::member_format_steps(node_id, identity))?;
             tracing::info!(cluster_id = &*image.cluster_id, "formatted a new data directory");
             return read_root(data, &starting.config);
@@ -170,7 +170,7 @@ pub(super) fn dry_run(
     config: &Config,
     data: &DataDir,
     further: &FurtherDirs,
-    contents: Option<&Contents>,
+    contents: Option<&DataDirContents>,
 ) -> anyhow::Result<Vec<String>> {
     let status = Arc::<SharedStatus>::default();
     let membership = start_membership(config, data, further, contents, &status, None)?;
@@ -198,10 +198,10 @@ fn start_membership(
     config: &Config,
     data: &DataDir,
     further: &FurtherDirs,
-    contents: Option<&Contents>,
+    contents: Option<&DataDirContents>,
     status: &Arc<SharedStatus>,
-    process: Option<Process>,
-) -> anyhow::Result<Started> {
+    process: Option<BrokerProcess>,
+) -> anyhow::Result<StartedMembership> {
     let settings = config.cluster.clone();
     let root = contents.map(|it| &it.root);
     let cluster_id = root.map(|root| &root.cluster_id).or(config.cluster_id.as_ref());
@@ -209,7 +209,7 @@ fn start_membership(
     let directory = root.map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
     let applicant = applicant(config, directory, contents, further);
     let is_dry_run = process.is_none();
-    let Process { incarnation_id, controller } = process.unwrap_or_default();
+    let BrokerProcess { incarnation_id, controller } = process.unwrap_or_default();
 
     // A directory that a registration leaves out counts as replaced, and its replicas as empty. So
     // an absent one is registered, and then reported as offline.
@@ -223,8 +223,8 @@ fn start_membership(
     };
     let interval_ms = settings.heartbeat_interval_ms;
 
-    let placement = Placement::new(config.node_id, config.shards);
-    let cluster = Arc::new(Cluster::new(settings, controller, placement));
+    let placement = ShardPlacement::new(config.node_id, config.shards);
+    let cluster = Arc::new(ClusterHandle::new(settings, controller, placement));
     let (report, reports) = channel();
     let start = MembershipStart {
         cluster: Arc::clone(&cluster),
@@ -247,7 +247,7 @@ fn start_membership(
     let login = config.cluster.broker_login.as_ref().and_then(|it| it.scram_user());
     let scram_user = login.map(|(name, _)| name.to_string());
     let make = move |_| {
-        let mut membership = Membership::new(registration.clone(), interval_ms);
+        let mut membership = BrokerLifecycle::new(registration.clone(), interval_ms);
         membership.offline_dirs.clone_from(&absent);
         membership.scram_user.clone_from(&scram_user);
         MembershipThread::new(start.clone(), membership)
@@ -256,7 +256,7 @@ fn start_membership(
         ShardConfig { disks: config.log_dirs.len(), ..thread_config(config, "membership") };
     let thread = ringlog_shard::run(threads, make)?;
     cluster.attach(thread.remote());
-    Ok(Started { thread: Owned::new(thread), reports, cluster, directory })
+    Ok(StartedMembership { thread: OwnedThread::new(thread), reports, cluster, directory })
 }
 
 fn registration(config: &Config, log_dirs: Vec<Uuid>) -> BrokerRegistrationRequest {
@@ -282,7 +282,7 @@ fn registration(config: &Config, log_dirs: Vec<Uuid>) -> BrokerRegistrationReque
     }
 }
 
-impl Joining {
+impl JoiningNode {
     /// Waits, for as long as it takes, until the broker is registered. Then opens its logs.
     ///
     /// # Errors
@@ -291,10 +291,10 @@ impl Joining {
         self.advance(true)?.context(ENDED)
     }
 
-    /// Like [`Joining::wait`], but returns `None` instead of waiting.
+    /// Like [`JoiningNode::wait`], but returns `None` instead of waiting.
     ///
     /// # Errors
-    /// As [`Joining::wait`].
+    /// As [`JoiningNode::wait`].
     pub fn poll(&mut self) -> anyhow::Result<Option<Server>> {
         self.advance(false)
     }
@@ -304,7 +304,7 @@ impl Joining {
         if let Some(founding) = &mut self.founding {
             let Some(contents) = founding.finish(starting, may_block)? else { return Ok(None) };
             self.founding = None;
-            self.registering = Some(Registering::begin(starting, Some(contents))?);
+            self.registering = Some(RegisteringBroker::begin(starting, Some(contents))?);
         }
         let reports = self.registering.as_mut().context(ENDED)?.membership.reports();
         let report = match reports.try_recv() {

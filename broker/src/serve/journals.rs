@@ -12,32 +12,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
-use ringlog_config::{Config, Io, random_uuid};
+use ringlog_config::{Config, IoMode, random_uuid};
 use ringlog_dirs::blocking::{BlockingDisk, partition_dir};
 use ringlog_dirs::journal_files;
 use ringlog_dirs::log_dirs::LogDir;
-use ringlog_metadata::{Image, TopicPartition};
-use ringlog_partition::datadir::Root;
+use ringlog_metadata::{MetadataImage, TopicPartition};
+use ringlog_partition::datadir::RootFiles;
 use ringlog_shard::fs::{DataDir, File, Volume};
 use ringlog_shard::threads;
 use ringlog_storage::DiskError;
 use ringlog_storage::journal::{
-    self, Contents, DIR, Entry, Fence, Files, Flush, Kind, LIST, Leftover, Name, Restored, Sizes,
+    self, JournalContents, DIR, JournalEntry, JournalFence, JournalFiles, ReplayFlush, JournalKind, LIST, LeftoverEntries, JournalName, RestoredEntries, JournalSizes,
 };
 use ringlog_wire::Uuid;
 
-use super::copies::Listing;
+use super::copies::LogDirListing;
 use super::progress::DISK_THREADS;
 
 /// The journals of one kind usually take at most 1/64 of the volume together, and 1/8 in a burst.
-const VOLUME_SHARES: Sizes = Sizes { usual: 64, burst: 8 };
+const VOLUME_SHARES: JournalSizes = JournalSizes { usual: 64, burst: 8 };
 
 /// Lists the journals of an earlier run.
 ///
 /// # Errors
 /// The broker must not start, because acknowledged records may be missing.
-pub(super) fn find(data: &DataDir) -> anyhow::Result<Files> {
-    let files = Files::find(&mut BlockingDisk(data.clone()));
+pub(super) fn find(data: &DataDir) -> anyhow::Result<JournalFiles> {
+    let files = JournalFiles::find(&mut BlockingDisk(data.clone()));
     let files = files.with_context(|| format!("{DIR} cannot be read"))?;
     if let Some(name) = files.unknown.first() {
         bail!(
@@ -55,26 +55,26 @@ pub(super) fn find(data: &DataDir) -> anyhow::Result<Files> {
 }
 
 /// Where the logs of this node's replicas are. They are named by their topic id and partition.
-pub(super) struct Replicas<'a> {
+pub(super) struct ReplicaLocations<'a> {
     /// The log directories that have each log, with the name of the log's own directory.
     places: BTreeMap<(Uuid, i32), Vec<(&'a LogDir, String)>>,
-    image: &'a Image,
+    image: &'a MetadataImage,
     node_id: i32,
     /// Whether a log directory is absent, so that a log without a place may still exist.
     has_absent: bool,
 }
 
-impl<'a> Replicas<'a> {
+impl<'a> ReplicaLocations<'a> {
     /// Finds them in the `listings` of `dirs`.
     pub fn find(
         dirs: &'a [LogDir],
-        listings: &[Listing],
+        listings: &[LogDirListing],
         has_absent: bool,
-        image: &'a Image,
+        image: &'a MetadataImage,
         node_id: i32,
     ) -> Self {
-        let mut all = Replicas { places: BTreeMap::new(), image, node_id, has_absent };
-        for (dir, Listing { found, ids }) in dirs.iter().zip(listings) {
+        let mut all = ReplicaLocations { places: BTreeMap::new(), image, node_id, has_absent };
+        for (dir, LogDirListing { found, ids }) in dirs.iter().zip(listings) {
             for (name, _, index) in &found.partitions {
                 if let Some(&topic) = ids.get(name)
                     && all.is_own(topic, *index)
@@ -103,7 +103,7 @@ impl<'a> Replicas<'a> {
         source: &LogDir,
         topic_id: Uuid,
         index: i32,
-        entries: &[Entry<'_>],
+        entries: &[JournalEntry<'_>],
     ) -> anyhow::Result<()> {
         let place = match self.places.get(&(topic_id, index)) {
             Some(places) if places.iter().any(|(dir, _)| dir.id == source.id) => return Ok(()),
@@ -127,13 +127,13 @@ impl<'a> Replicas<'a> {
              those records, create the empty file {source}/{fence}",
             name = partition_dir(&topic.name, index),
             source = source.path,
-            fence = Fence::last(topic_id, index).path().display(),
+            fence = JournalFence::last(topic_id, index).path().display(),
         ))
     }
 }
 
 /// Whether some of the `entries` lie beyond what the log `name` in `dir` is known to have flushed.
-fn needs_entries(dir: &LogDir, name: &str, entries: &[Entry<'_>]) -> anyhow::Result<bool> {
+fn needs_entries(dir: &LogDir, name: &str, entries: &[JournalEntry<'_>]) -> anyhow::Result<bool> {
     let files = dir.data.list(name).with_context(|| format!("{}/{name}", dir.path))?;
     let mut needed = entries.to_vec();
     let missing = journal::select(&mut needed, files.iter().map(|it| it.name.as_str()), 0);
@@ -142,11 +142,11 @@ fn needs_entries(dir: &LogDir, name: &str, entries: &[Entry<'_>]) -> anyhow::Res
 
 /// The outcome of a replay. Logs are named by their topic id and partition.
 #[derive(Default)]
-pub(super) struct Replayed {
+pub(super) struct ReplayedJournals {
     /// The logs that had entries.
     pub logs: BTreeSet<(Uuid, i32)>,
     /// The logs whose segments could not be written. They stay closed until that succeeds.
-    pub stranded: BTreeMap<(Uuid, i32), Arc<Leftover>>,
+    pub stranded: BTreeMap<(Uuid, i32), Arc<LeftoverEntries>>,
     /// Whether flushed records are missing. A power cut explains a torn last frame, and any loss in
     /// a journal that is never flushed.
     pub is_damaged: bool,
@@ -154,28 +154,28 @@ pub(super) struct Replayed {
     pub flushed_volume: Option<Arc<Volume>>,
 }
 
-impl Replayed {
+impl ReplayedJournals {
     /// Takes the result for one log, and returns the bytes that were written.
     fn note(
         &mut self,
         topic_partition: TopicPartition,
-        entries: &[Entry<'_>],
-        kind: Kind,
+        entries: &[JournalEntry<'_>],
+        kind: JournalKind,
         partition: &str,
-        result: Result<Restored, DiskError>,
+        result: Result<RestoredEntries, DiskError>,
     ) -> u64 {
-        let Restored { bytes, missing } = result.unwrap_or_else(|error| {
+        let RestoredEntries { bytes, missing } = result.unwrap_or_else(|error| {
             tracing::error!(partition, %error, "the journal cannot be replayed");
             let leftover = Arc::get_mut(
                 self.stranded.entry((topic_partition.topic, topic_partition.index)).or_default(),
             );
             leftover.expect("it is not shared yet").extend(entries);
-            Restored::default()
+            RestoredEntries::default()
         });
         if !missing.is_empty() {
             let what = "segments are missing, so their records in the journal are dropped";
             tracing::error!(partition, ?missing, "{what}");
-            self.is_damaged |= kind == Kind::Flushed;
+            self.is_damaged |= kind == JournalKind::Flushed;
         }
         bytes
     }
@@ -184,15 +184,15 @@ impl Replayed {
 /// Writes the content of all journals into the segments, and keeps the journals.
 fn restore(
     dir: &LogDir,
-    root: &Root,
-    Listing { found, ids }: &Listing,
-    replicas: &Replicas<'_>,
-    flush: Flush,
-) -> anyhow::Result<Replayed> {
+    root: &RootFiles,
+    LogDirListing { found, ids }: &LogDirListing,
+    replicas: &ReplicaLocations<'_>,
+    flush: ReplayFlush,
+) -> anyhow::Result<ReplayedJournals> {
     let data = &dir.data;
     let volume = &dir.volume;
     let files = find(data)?;
-    let mut replayed = Replayed::default();
+    let mut replayed = ReplayedJournals::default();
     let dirs = found.partitions.iter().filter_map(|it| Some(((*ids.get(&it.0)?, it.2), it)));
     let read = |path: &String| {
         data.read_file(path).map_err(|error| {
@@ -205,7 +205,7 @@ fn restore(
     for (&name, paths) in &files.journals {
         let journal = name.path("*");
         let bytes = paths.iter().map(read).collect::<anyhow::Result<Vec<_>>>()?;
-        let Contents { logs, lost_bytes, is_torn } = Contents::parse(name, &bytes, &files.fences);
+        let JournalContents { logs, lost_bytes, is_torn } = JournalContents::parse(name, &bytes, &files.fences);
         let is_damaged = lost_bytes > 0 && files.is_listed;
         if is_damaged {
             let what = "a journal is damaged, and logs end where their records are missing: \
@@ -214,7 +214,7 @@ fn restore(
         } else if is_torn {
             tracing::warn!(journal, "the last write to a journal is incomplete, and is left out");
         }
-        replayed.is_damaged |= is_damaged && name.kind == Kind::Flushed;
+        replayed.is_damaged |= is_damaged && name.kind == JournalKind::Flushed;
         replayed.logs.extend(logs.keys());
         for (&(topic, index), entries) in &logs {
             replicas.check_not_moved(dir, topic, index, entries)?;
@@ -223,7 +223,7 @@ fn restore(
         let restored = threads::map(DISK_THREADS, work, |(log, (dir, topic, index))| {
             let flushed = root.recovery_points.offsets.get(&(topic.clone(), *index)).unwrap_or(&0);
             let disk = &mut BlockingDisk(data.clone());
-            let flush = if volume.contains(dir) { flush } else { Flush::EachFile };
+            let flush = if volume.contains(dir) { flush } else { ReplayFlush::EachFile };
             (log, dir, journal::restore(disk, dir.as_ref(), *flushed, logs[&log].clone(), flush))
         });
         let written = restored.into_iter().map(|((topic, index), dir, result)| {
@@ -240,16 +240,16 @@ fn restore(
 /// Like [`restore`], with as few flushes as the volume allows.
 fn restore_durably(
     dir: &LogDir,
-    root: &Root,
-    listing: &Listing,
-    replicas: &Replicas<'_>,
-) -> anyhow::Result<Replayed> {
+    root: &RootFiles,
+    listing: &LogDirListing,
+    replicas: &ReplicaLocations<'_>,
+) -> anyhow::Result<ReplayedJournals> {
     let has_crashed = root.clean.is_none() && !listing.found.partitions.is_empty();
     if has_crashed && dir.volume.is_sync_reliable() {
-        let replayed = restore(dir, root, listing, replicas, Flush::Volume)?;
+        let replayed = restore(dir, root, listing, replicas, ReplayFlush::Volume)?;
         match dir.volume.sync() {
             Ok(()) => {
-                return Ok(Replayed { flushed_volume: Some(Arc::clone(&dir.volume)), ..replayed });
+                return Ok(ReplayedJournals { flushed_volume: Some(Arc::clone(&dir.volume)), ..replayed });
             }
             Err(error) => {
                 let what = "the volume cannot be flushed, so each log is flushed: check the disk";
@@ -257,7 +257,7 @@ fn restore_durably(
             }
         }
     }
-    restore(dir, root, listing, replicas, Flush::EachFile)
+    restore(dir, root, listing, replicas, ReplayFlush::EachFile)
 }
 
 /// If a replica has two logs, gives the logs in `dir` all their records before one is set aside.
@@ -267,14 +267,14 @@ fn restore_durably(
 /// As for [`replay`].
 pub(super) fn complete_duplicates(
     dir: &LogDir,
-    root: &Root,
-    listing: &Listing,
-    replicas: &Replicas<'_>,
+    root: &RootFiles,
+    listing: &LogDirListing,
+    replicas: &ReplicaLocations<'_>,
 ) -> anyhow::Result<()> {
     if replicas.duplicates().next().is_none() {
         return Ok(());
     }
-    let Replayed { stranded, .. } = restore(dir, root, listing, replicas, Flush::EachFile)?;
+    let ReplayedJournals { stranded, .. } = restore(dir, root, listing, replicas, ReplayFlush::EachFile)?;
     match replicas.duplicates().find(|(log, _)| stranded.contains_key(log)) {
         None => Ok(()),
         Some((_, name)) => Err(anyhow!(
@@ -290,7 +290,7 @@ pub(super) fn forget(dir: &LogDir, topic_partition: TopicPartition) -> anyhow::R
         return Ok(());
     }
     let written =
-        Fence::last(topic_partition.topic, topic_partition.index).write(&mut dir.blocking(), None);
+        JournalFence::last(topic_partition.topic, topic_partition.index).write(&mut dir.blocking(), None);
     written.with_context(|| format!("{}/{DIR} cannot be written", dir.path))
 }
 
@@ -301,10 +301,10 @@ pub(super) fn forget(dir: &LogDir, topic_partition: TopicPartition) -> anyhow::R
 /// The disk fails, or a log that needs these journals has been moved to another directory.
 pub(super) fn replay(
     dir: &LogDir,
-    root: &Root,
-    listing: &Listing,
-    replicas: &Replicas<'_>,
-) -> anyhow::Result<Replayed> {
+    root: &RootFiles,
+    listing: &LogDirListing,
+    replicas: &ReplicaLocations<'_>,
+) -> anyhow::Result<ReplayedJournals> {
     let data = &dir.data;
     let mut replayed = restore_durably(dir, root, listing, replicas)?;
     // The directory of a replica that is no longer here is set aside, and its name is used again.
@@ -313,14 +313,14 @@ pub(super) fn replay(
         return remove(data).map(|()| replayed);
     }
     // The other logs go on, so the next start must not replay their entries again.
-    let fence = |&(topic, partition)| Fence::last(topic, partition);
+    let fence = |&(topic, partition)| JournalFence::last(topic, partition);
     let fences: Vec<_> = replayed
         .logs
         .iter()
         .filter(|log| !replayed.stranded.contains_key(log))
         .map(fence)
         .collect();
-    if let Err(error) = Fence::write_all(&mut BlockingDisk(data.clone()), &fences) {
+    if let Err(error) = JournalFence::write_all(&mut BlockingDisk(data.clone()), &fences) {
         bail!("the replay is incomplete, and {DIR} cannot be written: {error}");
     }
     Ok(replayed)
@@ -340,8 +340,8 @@ pub(super) fn remove(data: &DataDir) -> anyhow::Result<()> {
 }
 
 /// The sizes of the journals in a directory. They are smaller on a small disk.
-pub(super) fn fit_to_volume(config: &Config, data: &DataDir) -> Sizes {
-    let Sizes { usual, burst } = config.journal_sizes;
+pub(super) fn fit_to_volume(config: &Config, data: &DataDir) -> JournalSizes {
+    let JournalSizes { usual, burst } = config.journal_sizes;
     let total = data.space().ok().map(|space| space.total).filter(|total| *total > 0);
     let part = |share: u64| {
         total.map_or(u64::MAX, |it| (it / share / config.shards as u64).next_multiple_of(64 << 10))
@@ -351,20 +351,20 @@ pub(super) fn fit_to_volume(config: &Config, data: &DataDir) -> Sizes {
         let dir = data.root().display();
         tracing::info!(%dir, bytes, "the disk is small, so the journals are below --journal-size");
     }
-    Sizes { usual: usual.min(bytes), burst: burst.min(part(VOLUME_SHARES.burst)) }
+    JournalSizes { usual: usual.min(bytes), burst: burst.min(part(VOLUME_SHARES.burst)) }
 }
 
 /// Creates and opens the journals of all shards, unless the old ones were kept. A broker also works
 /// without journals, so it can start on a full disk.
-pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(Name, File)> {
+pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(JournalName, File)> {
     if config.journal_sizes.usual == 0 || data.exists(DIR).unwrap_or(true) {
         return Vec::new();
     }
     let salt = u128::from_be_bytes(random_uuid().0) as u64;
-    let of_shard = |shard| Kind::ALL.map(|kind| Name { shard, salt, kind });
+    let of_shard = |shard| JournalKind::ALL.map(|kind| JournalName { shard, salt, kind });
     let names: Vec<_> = (0..config.shards).flat_map(of_shard).collect();
-    let open = |name: &Name| {
-        let is_buffered = name.kind == Kind::Cached || config.io == Io::Buffered;
+    let open = |name: &JournalName| {
+        let is_buffered = name.kind == JournalKind::Cached || config.io == IoMode::Buffered;
         journal_files::open(data, &name.path(0), is_buffered)
     };
     let create = || -> anyhow::Result<_> {

@@ -12,13 +12,13 @@ use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_storage::journal;
 
-use super::copies::Listing;
+use super::copies::LogDirListing;
 use super::progress::DISK_THREADS;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns when no segment and no journal in `data` has a write in flight.
-pub(super) fn wait(data: &DataDir, listing: &Listing) {
+pub(super) fn wait(data: &DataDir, listing: &LogDirListing) {
     let logs = listing.found.partitions.iter().map(|(dir, ..)| dir.as_str());
     threads::map(DISK_THREADS, logs.chain([journal::DIR]).collect(), |dir| {
         // The replay and the recovery report a directory that cannot be read.

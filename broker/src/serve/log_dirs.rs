@@ -12,43 +12,43 @@ use ringlog_config::{Config, absolute, random_uuid};
 use ringlog_dirs::blocking::BlockingDisk;
 use ringlog_dirs::log_dirs::AbsentDir;
 use ringlog_metadata::ids;
-use ringlog_partition::datadir::several::{DIRECTORIES, Listed, MoveNames};
-use ringlog_partition::datadir::{self, DataDirError, Found, Kind, Root, User};
-use ringlog_shard::fs::{DataDir, Lock};
-use ringlog_storage::journal::Files;
+use ringlog_partition::datadir::several::{DIRECTORIES, ListedDirectory, MoveNames};
+use ringlog_partition::datadir::{self, DataDirError, FoundDirectories, DataDirKind, RootFiles, DataDirUser};
+use ringlog_shard::fs::{DataDir, FileLock};
+use ringlog_storage::journal::JournalFiles;
 use ringlog_wire::Uuid;
 
-use super::copies::Listing;
-use super::inspect::{Contents, list, parse_root, read, read_root_files};
+use super::copies::LogDirListing;
+use super::inspect::{DataDirContents, list, parse_root, read, read_root_files};
 use super::moved::FormerDir;
 
 /// A further log directory that can be used.
-pub(super) struct Further {
+pub(super) struct AdditionalLogDir {
     /// Its position in `log.dirs`.
     pub disk: usize,
     pub data: DataDir,
     /// Its id, which is new if it has to be formatted.
     pub id: Uuid,
     /// `None` if it has to be formatted.
-    pub root: Option<Root>,
-    pub found: Found,
-    pub lock: Option<Arc<Lock>>,
+    pub root: Option<RootFiles>,
+    pub found: FoundDirectories,
+    pub lock: Option<Arc<FileLock>>,
 }
 
 /// What a start knows about the further log directories.
 #[derive(Default)]
 pub(super) struct FurtherDirs {
-    pub usable: Vec<Further>,
+    pub usable: Vec<AdditionalLogDir>,
     /// The directories of `log.dirs` that are absent.
     pub absent: Vec<AbsentDir>,
     /// All directories of the last start, if there were several.
-    pub listed: Vec<Listed>,
+    pub listed: Vec<ListedDirectory>,
     /// Those of them that were not found, and were not declared lost.
-    pub missing: Vec<Listed>,
+    pub missing: Vec<ListedDirectory>,
 }
 
 /// Why a directory cannot be used.
-enum Trouble {
+enum LogDirProblem {
     /// The operating system reports an error.
     Unreadable(anyhow::Error),
     /// It has files, but is not formatted. They may lie in the mount point of its disk.
@@ -76,7 +76,7 @@ impl FurtherDirs {
     pub fn inspect(
         config: &Config,
         first: &DataDir,
-        contents: Option<&Contents>,
+        contents: Option<&DataDirContents>,
     ) -> anyhow::Result<FurtherDirs> {
         let mut dirs = FurtherDirs::default();
         let mut troubled = Vec::new();
@@ -87,8 +87,8 @@ impl FurtherDirs {
         for (disk, path) in paths.filter(|(_, path)| **path != config.data_dir) {
             match inspect_one(config, disk, path) {
                 Ok(further) => dirs.usable.push(further),
-                Err(Trouble::Refused(why)) => return Err(refusal(path, why)),
-                Err(Trouble::HasMetadata { cluster_id }) => {
+                Err(LogDirProblem::Refused(why)) => return Err(refusal(path, why)),
+                Err(LogDirProblem::HasMetadata { cluster_id }) => {
                     let why = explain_metadata(config, first, contents, &cluster_id);
                     return Err(refusal(path, why));
                 }
@@ -98,8 +98,8 @@ impl FurtherDirs {
         dirs.read_list(config, first, contents)?;
         for (path, trouble) in troubled {
             match trouble {
-                Trouble::Unreadable(why) => dirs.note_absent(path, &format!("{why:#}")),
-                Trouble::Foreign(why) if !dirs.is_missing(path) => return Err(refusal(path, why)),
+                LogDirProblem::Unreadable(why) => dirs.note_absent(path, &format!("{why:#}")),
+                LogDirProblem::Foreign(why) if !dirs.is_missing(path) => return Err(refusal(path, why)),
                 _ => dirs.note_absent(path, NOT_MOUNTED),
             }
         }
@@ -120,14 +120,14 @@ impl FurtherDirs {
         &mut self,
         config: &Config,
         first: &DataDir,
-        contents: Option<&Contents>,
+        contents: Option<&DataDirContents>,
     ) -> anyhow::Result<()> {
         for data in [first].into_iter().chain(self.usable.iter().map(|it| &it.data)) {
             let in_dir = |why| refusal(data.root(), why);
             if let Some(bytes) = read(data, DIRECTORIES).map_err(in_dir)? {
                 let damaged = |why| anyhow!(DataDirError::Damaged { file: DIRECTORIES, why });
                 self.listed =
-                    Listed::parse(&bytes).map_err(|why| in_dir(damaged(why.to_string())))?;
+                    ListedDirectory::parse(&bytes).map_err(|why| in_dir(damaged(why.to_string())))?;
                 break;
             }
         }
@@ -135,7 +135,7 @@ impl FurtherDirs {
             contents.is_some_and(|it| it.root.directory == id)
                 || self.usable.iter().any(|it| it.id == id)
         };
-        let is_missing = |it: &&Listed| !is_found(it.id) && !config.lost_dirs.contains(&it.id);
+        let is_missing = |it: &&ListedDirectory| !is_found(it.id) && !config.lost_dirs.contains(&it.id);
         self.missing = self.listed.iter().filter(is_missing).cloned().collect();
         Ok(())
     }
@@ -165,14 +165,14 @@ impl FurtherDirs {
         &self,
         config: &Config,
         first: &DataDir,
-        contents: Option<&Contents>,
+        contents: Option<&DataDirContents>,
     ) -> anyhow::Result<()> {
         let own = contents.map(|it| it.root.directory);
         let is_used = self.usable.iter().any(|it| it.root.is_some());
         let has_log = first.exists(datadir::METADATA_DIR)?;
         let is_moved = (has_log && own.is_some() || can_fetch_metadata(config, first))
             && FormerDir::find(config, first).is_some();
-        let is_retired = |old: &Listed| {
+        let is_retired = |old: &ListedDirectory| {
             let mut configured = config.log_dirs.iter().chain([&config.data_dir]);
             configured.all(|path| name(path) != old.path)
                 && (!has_log || self.listed.iter().any(|it| Some(it.id) == own))
@@ -189,7 +189,7 @@ impl FurtherDirs {
                  metadata. Mount its disk, or correct metadata.log.dir"
                     .into()
             }
-            Some(old @ Listed { id, path })
+            Some(old @ ListedDirectory { id, path })
                 if own != Some(*id)
                     && !config.lost_dirs.contains(id)
                     && !is_moved
@@ -216,12 +216,12 @@ impl FurtherDirs {
         &self,
         config: &Config,
         first: &DataDir,
-        contents: Option<&Contents>,
+        contents: Option<&DataDirContents>,
     ) -> anyhow::Result<()> {
         let cluster_id = contents.map(|it| &it.root.cluster_id).or(config.cluster_id.as_ref());
         let cluster_id = cluster_id.or(self.cluster_id());
         let mut seen = vec![(first, contents.map(|it| it.root.directory))];
-        for Further { data, id, root, .. } in &self.usable {
+        for AdditionalLogDir { data, id, root, .. } in &self.usable {
             let twin = seen.iter().find(|(it, other)| it.is_same_as(data) || *other == Some(*id));
             let why = match (twin, root.as_ref().map(|it| &it.cluster_id)) {
                 (Some((twin, _)), _) => format!("it is {}, or a copy of it", twin.root().display()),
@@ -270,7 +270,7 @@ impl FurtherDirs {
                 }
                 Err(error) => {
                     let path = name(further.data.root());
-                    let listed = further.root.map(|_| Listed { id: further.id, path });
+                    let listed = further.root.map(|_| ListedDirectory { id: further.id, path });
                     self.missing.extend(listed);
                     self.note_absent(
                         further.data.root(),
@@ -300,7 +300,7 @@ impl FurtherDirs {
     }
 
     /// The broker epoch of the last stop, if that was clean in every directory.
-    pub fn clean_epoch(&self, config: &Config, first: Option<&Root>) -> Option<i64> {
+    pub fn clean_epoch(&self, config: &Config, first: Option<&RootFiles>) -> Option<i64> {
         let first =
             config.log_dirs.contains(&config.data_dir).then(|| first.and_then(|it| it.clean));
         let further = self.usable.iter().filter_map(|it| Some(it.root.as_ref()?.clean));
@@ -327,7 +327,7 @@ fn can_fetch_metadata(config: &Config, first: &DataDir) -> bool {
 fn explain_metadata(
     config: &Config,
     first: &DataDir,
-    contents: Option<&Contents>,
+    contents: Option<&DataDirContents>,
     cluster_id: &str,
 ) -> String {
     let has_own = first.exists(datadir::RINGLOG_PROPERTIES).unwrap_or(false);
@@ -368,34 +368,34 @@ pub(super) fn absent(path: String, why: &str, id: Option<Uuid>) -> AbsentDir {
     AbsentDir { path, problem }
 }
 
-fn inspect_one(config: &Config, disk: usize, path: &Path) -> Result<Further, Trouble> {
-    let unreadable = |error| Trouble::Unreadable(anyhow!("it cannot be read ({error})"));
+fn inspect_one(config: &Config, disk: usize, path: &Path) -> Result<AdditionalLogDir, LogDirProblem> {
+    let unreadable = |error| LogDirProblem::Unreadable(anyhow!("it cannot be read ({error})"));
     let data = DataDir::create(path).map_err(unreadable)?;
     let entries = list(&data).map_err(unreadable)?;
-    let (root, found) = match datadir::classify_further(&entries).map_err(Trouble::Foreign)? {
-        Kind::Blank => (None, Found::default()),
-        Kind::Ours => {
-            let files = read_root_files(&data).map_err(Trouble::Unreadable)?;
-            let root = parse_root(config, &files).map_err(Trouble::Refused)?;
-            let ours = read(&data, datadir::RINGLOG_PROPERTIES).map_err(Trouble::Unreadable)?;
+    let (root, found) = match datadir::classify_further(&entries).map_err(LogDirProblem::Foreign)? {
+        DataDirKind::Blank => (None, FoundDirectories::default()),
+        DataDirKind::Ours => {
+            let files = read_root_files(&data).map_err(LogDirProblem::Unreadable)?;
+            let root = parse_root(config, &files).map_err(LogDirProblem::Refused)?;
+            let ours = read(&data, datadir::RINGLOG_PROPERTIES).map_err(LogDirProblem::Unreadable)?;
             // A former first directory may have any format that this build knows.
-            datadir::classify(&entries, ours.as_deref(), User::Controller)
-                .map_err(|it| Trouble::Refused(it.into()))?;
+            datadir::classify(&entries, ours.as_deref(), DataDirUser::Controller)
+                .map_err(|it| LogDirProblem::Refused(it.into()))?;
             if entries.iter().any(|entry| entry.name == datadir::METADATA_DIR) {
-                return Err(Trouble::HasMetadata { cluster_id: root.cluster_id });
+                return Err(LogDirProblem::HasMetadata { cluster_id: root.cluster_id });
             }
-            let found = Found::sort(&entries).map_err(|it| Trouble::Refused(it.into()))?;
+            let found = FoundDirectories::sort(&entries).map_err(|it| LogDirProblem::Refused(it.into()))?;
             // Later in the start, an error of this disk would stop the whole broker.
-            Listing::read(&data).map_err(Trouble::Unreadable)?;
-            let journals = Files::find(&mut BlockingDisk(data.clone()));
-            journals.map_err(|error| Trouble::Unreadable(error.into()))?;
-            super::journals::find(&data).map_err(Trouble::Refused)?;
+            LogDirListing::read(&data).map_err(LogDirProblem::Unreadable)?;
+            let journals = JournalFiles::find(&mut BlockingDisk(data.clone()));
+            journals.map_err(|error| LogDirProblem::Unreadable(error.into()))?;
+            super::journals::find(&data).map_err(LogDirProblem::Refused)?;
             (Some(root), found)
         }
     };
     let id =
         root.as_ref().map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
-    Ok(Further { disk, data, id, root, found, lock: None })
+    Ok(AdditionalLogDir { disk, data, id, root, found, lock: None })
 }
 
 /// Finds a disk that fails, by a write that changes nothing. A full disk is no failure.

@@ -11,29 +11,29 @@ use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, absolute, random_uuid};
 use ringlog_dirs::blocking::carry_out;
 use ringlog_dirs::deleted_dirs::DeletedDirs;
-use ringlog_dirs::log_dirs::{Growth, LogDir, LogDirs};
+use ringlog_dirs::log_dirs::{FileGrowth, LogDir, LogDirs};
 use ringlog_dirs::space::DiskSpace;
 use ringlog_ids::{DirIndex, ShardId};
-use ringlog_metadata::placement::Placement;
+use ringlog_metadata::placement::ShardPlacement;
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{Image, TopicPartition, ids};
+use ringlog_metadata::{MetadataImage, TopicPartition, ids};
 use ringlog_node::{OpenedLog, open_at_start};
 use ringlog_partition::datadir::assignments::DirAssignments;
-use ringlog_partition::datadir::several::{self, DIRECTORIES, Listed};
+use ringlog_partition::datadir::several::{self, DIRECTORIES, ListedDirectory};
 use ringlog_partition::datadir::{
-    self, FileOperation, Identity, LivePartition, PRODUCER_HISTORIES, PartitionEnd, Root,
+    self, FileOperation, DataDirIdentity, LivePartition, PRODUCER_HISTORIES, PartitionEnd, RootFiles,
 };
-use ringlog_shard::fs::{DataDir, Lock, Volume};
-use ringlog_shard::probe::{self, Level};
+use ringlog_shard::fs::{DataDir, FileLock, Volume};
+use ringlog_shard::probe::{self, Severity};
 use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{LookBack, OpenError, RecoveryHint};
 use ringlog_wire::Uuid;
 
-use super::copies::{self, Listing};
+use super::copies::{self, LogDirListing};
 use super::inspect::{self, read_root};
-use super::journals::{self, Replayed, Replicas};
-use super::log_dirs::{Further, FurtherDirs, absent};
-use super::progress::{DISK_THREADS, OpeningDisk, Progress};
+use super::journals::{self, ReplayedJournals, ReplicaLocations};
+use super::log_dirs::{AdditionalLogDir, FurtherDirs, absent};
+use super::progress::{DISK_THREADS, OpeningDisk, LogLoadingProgress};
 use super::steps::run_steps;
 
 /// Bytes of all logs together that are read once more at a start for what the snapshots of their
@@ -44,16 +44,16 @@ const LOOK_BACK_BYTES_MAX: u64 = 1 << 30;
 type Histories = HashMap<(Uuid, i32), ProducerHistory>;
 
 /// A formatted directory that the broker has locked.
-pub(super) struct Locked {
+pub(super) struct LockedDir {
     pub data: DataDir,
-    pub root: Root,
+    pub root: RootFiles,
     pub volume: Arc<Volume>,
     pub space: Arc<DiskSpace>,
-    pub lock: Arc<Lock>,
+    pub lock: Arc<FileLock>,
 }
 
 /// The logs with which the shards begin.
-pub(super) struct Opened {
+pub(super) struct OpenedLogs {
     pub dirs: LogDirs,
     /// By shard.
     pub logs: Vec<Vec<OpenedLog>>,
@@ -64,10 +64,10 @@ pub(super) struct Opened {
 }
 
 /// A log directory whose journals have been replayed.
-struct Recovered {
-    root: Root,
+struct RecoveredDir {
+    root: RootFiles,
     histories: Histories,
-    replayed: Replayed,
+    replayed: ReplayedJournals,
     /// The topic of each partition's directory that was found.
     ids: BTreeMap<String, Uuid>,
     /// The replicas that are here, and those that are not, which do not `exist`.
@@ -85,19 +85,19 @@ fn partition_of(live: &LivePartition) -> TopicPartition {
 /// Opens the logs that `image` gives this node. `first` is the directory that has its metadata.
 pub(super) fn open(
     config: &Config,
-    first: Locked,
+    first: LockedDir,
     mut further: FurtherDirs,
-    image: &Image,
-    placement: &Placement,
-    progress: &Progress<'_>,
-) -> anyhow::Result<Opened> {
+    image: &MetadataImage,
+    placement: &ShardPlacement,
+    progress: &LogLoadingProgress<'_>,
+) -> anyhow::Result<OpenedLogs> {
     let metadata = first.data.clone();
     let first_id = first.root.directory;
     let (open, roots) = prepare(config, first, std::mem::take(&mut further.usable), image)?;
     let assignments = DirAssignments::new(open.len(), config.shards);
     let mut dirs = LogDirs::new(open, std::mem::take(&mut further.absent), assignments);
     let has_absent = !dirs.absent.is_empty() || !further.missing.is_empty();
-    let listings = dirs.open.iter().map(|dir| Listing::read(&dir.data).map_err(in_dir(dir)));
+    let listings = dirs.open.iter().map(|dir| LogDirListing::read(&dir.data).map_err(in_dir(dir)));
     let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
     for ((dir, root), listing) in dirs.open.iter().zip(&roots).zip(&listings) {
         if root.clean.is_none() {
@@ -105,7 +105,7 @@ pub(super) fn open(
         }
     }
     let settled = copies::settle(&dirs.open, &mut listings, image, config.node_id)?;
-    let replicas = Replicas::find(&dirs.open, &listings, has_absent, image, config.node_id);
+    let replicas = ReplicaLocations::find(&dirs.open, &listings, has_absent, image, config.node_id);
     for ((dir, root), listing) in dirs.open.iter().zip(&roots).zip(&listings) {
         journals::complete_duplicates(dir, root, listing, &replicas).map_err(in_dir(dir))?;
     }
@@ -115,8 +115,8 @@ pub(super) fn open(
     if has_given_up {
         copies::keep_replaced_logs(&dirs.open, &mut listings, image, config.node_id)?;
     }
-    let replicas = Replicas::find(&dirs.open, &listings, has_absent, image, config.node_id);
-    let recover = |((dir, root), mut listing): ((&LogDir, Root), Listing)| {
+    let replicas = ReplicaLocations::find(&dirs.open, &listings, has_absent, image, config.node_id);
+    let recover = |((dir, root), mut listing): ((&LogDir, RootFiles), LogDirListing)| {
         if has_absent {
             listing.found.deleted.clear();
         }
@@ -133,7 +133,7 @@ pub(super) fn open(
     let may_create = |live: &LivePartition| !has_absent && !settled.unproven.contains(&live.dir);
     let homeless = assign_dirs(config, &dirs, &mut recovered, image, shard_of, may_create);
     let mut is_intact = !has_given_up;
-    let first = Listed { id: first_id, path: absolute(&config.data_dir).display().to_string() };
+    let first = ListedDirectory { id: first_id, path: absolute(&config.data_dir).display().to_string() };
     save_list(&mut dirs, first, &metadata, further.missing, homeless.is_empty())?;
     for (dir, it) in dirs.open.iter().zip(&mut recovered) {
         is_intact &= forget_lost_logs(&dir.data, it).map_err(in_dir(dir))?;
@@ -155,11 +155,11 @@ pub(super) fn open(
     for log in opened.into_iter().chain(homeless) {
         logs[shard_of(log.topic_partition)].push(log);
     }
-    Ok(Opened { dirs, logs, ends, is_intact })
+    Ok(OpenedLogs { dirs, logs, ends, is_intact })
 }
 
 /// The producer ids that these `logs` know, although `image` has not given them out yet.
-pub(super) fn taken_producer_ids(logs: &[Vec<OpenedLog>], image: &Image) -> BTreeSet<i64> {
+pub(super) fn taken_producer_ids(logs: &[Vec<OpenedLog>], image: &MetadataImage) -> BTreeSet<i64> {
     let open = logs.iter().flatten().filter_map(|it| it.opened.as_ref()?.as_ref().ok());
     let known = open.flat_map(|(log, _)| log.producers().iter().map(|(id, _)| id));
     let taken = BTreeSet::from_iter(known.filter(|id| *id >= image.next_producer_id));
@@ -172,7 +172,7 @@ pub(super) fn taken_producer_ids(logs: &[Vec<OpenedLog>], image: &Image) -> BTre
 }
 
 /// Whether `--lost-dirs` names a directory that the last start had, and that is gone.
-fn gives_up_directories(config: &Config, listed: &[Listed], dirs: &LogDirs) -> bool {
+fn gives_up_directories(config: &Config, listed: &[ListedDirectory], dirs: &LogDirs) -> bool {
     let is_gone = |id: &&Uuid| {
         listed.iter().any(|it| it.id == **id) && dirs.open.iter().all(|it| it.id != **id)
     };
@@ -187,10 +187,10 @@ fn gives_up_directories(config: &Config, listed: &[Listed], dirs: &LogDirs) -> b
 /// in the order of `log.dirs`.
 fn prepare(
     config: &Config,
-    first: Locked,
-    further: Vec<Further>,
-    image: &Image,
-) -> anyhow::Result<(Vec<LogDir>, Vec<Root>)> {
+    first: LockedDir,
+    further: Vec<AdditionalLogDir>,
+    image: &MetadataImage,
+) -> anyhow::Result<(Vec<LogDir>, Vec<RootFiles>)> {
     let mut all = BTreeMap::new();
     for it in further {
         let disk = it.disk;
@@ -202,7 +202,7 @@ fn prepare(
         // The metadata log draws on the reserve.
         None => first.space.measure(false),
     }
-    let log_dir = |(disk, Locked { data, root, volume, space, lock })| {
+    let log_dir = |(disk, LockedDir { data, root, volume, space, lock })| {
         let dir = LogDir {
             id: root.directory,
             disk,
@@ -221,8 +221,8 @@ fn prepare(
     Ok(all.into_iter().map(log_dir).unzip())
 }
 
-fn prepare_further(config: &Config, further: Further, image: &Image) -> anyhow::Result<Locked> {
-    let Further { data, id, root, lock, .. } = further;
+fn prepare_further(config: &Config, further: AdditionalLogDir, image: &MetadataImage) -> anyhow::Result<LockedDir> {
+    let AdditionalLogDir { data, id, root, lock, .. } = further;
     let volume = data.volume().map(Arc::new)?;
     let space = Arc::new(DiskSpace::new(data.clone()));
     space.release_if_short();
@@ -232,25 +232,25 @@ fn prepare_further(config: &Config, further: Further, image: &Image) -> anyhow::
         }
         Some(root) => run_steps(&data, &root.steps).map(|()| root)?,
         None => {
-            let identity = Identity { cluster_id: image.cluster_id.to_string(), directory: id };
+            let identity = DataDirIdentity { cluster_id: image.cluster_id.to_string(), directory: id };
             let format = several::further_format_step(config.node_id, identity);
             run_steps(&data, &[datadir::blank_step(), format])?;
             tracing::info!(dir = %data.root().display(), %id, "formatted a new log directory");
             read_root(&data, config)?
         }
     };
-    Ok(Locked { data, root, volume, space, lock: lock.expect("a start locks its directories") })
+    Ok(LockedDir { data, root, volume, space, lock: lock.expect("a start locks its directories") })
 }
 
 /// Finds out how segments grow on the file system.
-fn probe_volume(data: &DataDir) -> Growth {
+fn probe_volume(data: &DataDir) -> FileGrowth {
     let findings = probe::directory(data.root());
     if probe::is_in_memory(&findings) {
-        Growth::ByWrites
-    } else if findings.iter().all(|it| it.name != "fallocate" || it.level == Level::Ok) {
-        Growth::Allocated
+        FileGrowth::ByWrites
+    } else if findings.iter().all(|it| it.name != "fallocate" || it.level == Severity::Ok) {
+        FileGrowth::Allocated
     } else {
-        Growth::Resized
+        FileGrowth::Resized
     }
 }
 
@@ -258,17 +258,17 @@ fn probe_volume(data: &DataDir) -> Growth {
 fn recover(
     config: &Config,
     dir: &LogDir,
-    root: Root,
-    mut listing: Listing,
-    replicas: &Replicas<'_>,
-    image: &Image,
+    root: RootFiles,
+    mut listing: LogDirListing,
+    replicas: &ReplicaLocations<'_>,
+    image: &MetadataImage,
     metadata: &DataDir,
-) -> anyhow::Result<Recovered> {
+) -> anyhow::Result<RecoveredDir> {
     dir.deleted
         .finish_deletions(&mut listing.found, &listing.ids, image, metadata)
         .context("the directory of a deleted topic cannot be removed")?;
     let replayed = journals::replay(dir, &root, &listing, replicas)?;
-    let Listing { found, ids } = listing;
+    let LogDirListing { found, ids } = listing;
     let placed = datadir::place(&found, &ids, image, config.node_id, &mut random_uuid);
     for step in &placed.steps {
         tracing::warn!(
@@ -279,7 +279,7 @@ fn recover(
     }
     let histories = inspect::read(&dir.data, PRODUCER_HISTORIES)?
         .map_or_else(Histories::new, |bytes| history::decode(&bytes));
-    Ok(Recovered { root, histories, replayed, ids, live: placed.live })
+    Ok(RecoveredDir { root, histories, replayed, ids, live: placed.live })
 }
 
 /// Records the directory of each replica, and chooses one for those that are in none and that the
@@ -288,8 +288,8 @@ fn recover(
 fn assign_dirs(
     config: &Config,
     dirs: &LogDirs,
-    recovered: &mut [Recovered],
-    image: &Image,
+    recovered: &mut [RecoveredDir],
+    image: &MetadataImage,
     shard_of: impl Fn(TopicPartition) -> ShardId,
     may_create: impl Fn(&LivePartition) -> bool,
 ) -> Vec<OpenedLog> {
@@ -337,12 +337,12 @@ fn assign_dirs(
 /// forgotten if all replicas were found. Otherwise it counts as absent.
 fn save_list(
     dirs: &mut LogDirs,
-    first: Listed,
+    first: ListedDirectory,
     metadata: &DataDir,
-    mut missing: Vec<Listed>,
+    mut missing: Vec<ListedDirectory>,
     has_all_replicas: bool,
 ) -> anyhow::Result<()> {
-    missing.retain(|Listed { id, path }| {
+    missing.retain(|ListedDirectory { id, path }| {
         let is_configured = dirs.absent.iter().any(|it| it.path == *path);
         if !is_configured && !has_all_replicas {
             dirs.absent.push(absent(path.clone(), "it is no longer in log.dirs", Some(*id)));
@@ -353,8 +353,8 @@ fn save_list(
         tracing::error!(dir = dir.path, "a log directory is offline: {}", dir.problem);
     }
     let further = dirs.open.iter().filter(|dir| dir.id != first.id);
-    let listed = further.clone().map(|dir| Listed { id: dir.id, path: dir.path.clone() });
-    let step = Listed::step(&[vec![first.clone()], listed.collect(), missing].concat());
+    let listed = further.clone().map(|dir| ListedDirectory { id: dir.id, path: dir.path.clone() });
+    let step = ListedDirectory::step(&[vec![first.clone()], listed.collect(), missing].concat());
     let wanted = if let FileOperation::Replace(_, bytes) = &step { Some(bytes) } else { None };
     for data in [metadata].into_iter().chain(further.map(|dir| &dir.data)) {
         if inspect::read(data, DIRECTORIES)?.as_ref() != wanted {
@@ -367,9 +367,9 @@ fn save_list(
 fn open_logs(
     config: &Config,
     dirs: &LogDirs,
-    recovered: &[Recovered],
-    image: &Image,
-    progress: &Progress<'_>,
+    recovered: &[RecoveredDir],
+    image: &MetadataImage,
+    progress: &LogLoadingProgress<'_>,
 ) -> anyhow::Result<Vec<OpenedLog>> {
     let mut work = Vec::new();
     for (dir, (LogDir { data, .. }, it)) in DirIndex::enumerate(dirs.open.iter().zip(recovered)) {
@@ -393,7 +393,7 @@ fn open_logs(
 }
 
 /// Whether a log has all that its checkpoints know of.
-fn has_all_records(log: &OpenedLog, image: &Image) -> bool {
+fn has_all_records(log: &OpenedLog, image: &MetadataImage) -> bool {
     let Some(Ok((opened, report))) = &log.opened else { return true };
     !report.lost_below_recovery_point
         && opened.end_offset() >= log.hint.high_watermark
@@ -402,13 +402,13 @@ fn has_all_records(log: &OpenedLog, image: &Image) -> bool {
 
 /// By how many leader epochs a log is ahead of the metadata, if it is. Such an epoch comes from a
 /// damaged batch header, or the metadata was restored from a backup.
-fn epochs_ahead(log: &OpenedLog, image: &Image) -> Option<i32> {
+fn epochs_ahead(log: &OpenedLog, image: &MetadataImage) -> Option<i32> {
     let (opened, _) = log.opened.as_ref()?.as_ref().ok()?;
     let known = image.partition(log.topic_partition.topic, log.topic_partition.index)?.leader_epoch;
     Some(opened.epochs().latest()?.epoch.saturating_sub(known)).filter(|ahead| *ahead > 0)
 }
 
-fn report_epochs_ahead(logs: &[OpenedLog], image: &Image) {
+fn report_epochs_ahead(logs: &[OpenedLog], image: &MetadataImage) {
     let ahead = Vec::from_iter(
         logs.iter().filter_map(|it| Some((epochs_ahead(it, image)?, it.topic_partition))),
     );
@@ -424,8 +424,8 @@ fn report_epochs_ahead(logs: &[OpenedLog], image: &Image) {
 }
 
 /// Drops the checkpoints of partitions that have no directory. Returns false if one had records.
-fn forget_lost_logs(data: &DataDir, recovered: &mut Recovered) -> anyhow::Result<bool> {
-    let Recovered { root, live, replayed, ids, .. } = recovered;
+fn forget_lost_logs(data: &DataDir, recovered: &mut RecoveredDir) -> anyhow::Result<bool> {
+    let RecoveredDir { root, live, replayed, ids, .. } = recovered;
     for lost in
         live.iter().filter(|it| !it.exists && replayed.logs.contains(&(it.topic_id, it.partition)))
     {
@@ -455,8 +455,8 @@ fn forget_lost_logs(data: &DataDir, recovered: &mut Recovered) -> anyhow::Result
 /// scan. What is said of topics that are gone ends here. Returns what the files say now.
 fn write_recovery_points<'a>(
     data: &DataDir,
-    root: &Root,
-    image: &Image,
+    root: &RootFiles,
+    image: &MetadataImage,
     logs: impl Iterator<Item = &'a OpenedLog>,
 ) -> anyhow::Result<Vec<(TopicPartition, PartitionEnd)>> {
     let end = |opened: &OpenedLog| {
@@ -491,9 +491,9 @@ fn write_recovery_points<'a>(
 fn open_log(
     config: &Config,
     disk: &mut OpeningDisk<'_>,
-    image: &Image,
+    image: &MetadataImage,
     dir: DirIndex,
-    Recovered { root, histories, replayed, .. }: &Recovered,
+    RecoveredDir { root, histories, replayed, .. }: &RecoveredDir,
     look_back: LookBack<'_>,
     live: &LivePartition,
     is_tiered: bool,

@@ -6,15 +6,15 @@
 use std::path::PathBuf;
 
 use ringlog_config::Config;
-use ringlog_partition::datadir::several::{DIRECTORIES, Listed};
-use ringlog_partition::datadir::{METADATA_DIR, RINGLOG_PROPERTIES, Root};
+use ringlog_partition::datadir::several::{DIRECTORIES, ListedDirectory};
+use ringlog_partition::datadir::{METADATA_DIR, RINGLOG_PROPERTIES, RootFiles};
 use ringlog_shard::fs::DataDir;
 
 use super::inspect::{read, read_root};
 
 /// The directory that had the node's metadata at the last start, and has no metadata log now.
 pub(super) struct FormerDir {
-    pub root: Root,
+    pub root: RootFiles,
     /// The content of its `ringlog.properties`.
     pub ours: Option<Vec<u8>>,
 }
@@ -24,7 +24,7 @@ impl FormerDir {
     /// cannot be read.
     pub fn find(config: &Config, first: &DataDir) -> Option<FormerDir> {
         let has_log = |data: &DataDir| data.exists(METADATA_DIR).ok();
-        let list_of = |data: &DataDir| Listed::parse(&read(data, DIRECTORIES).ok()??).ok();
+        let list_of = |data: &DataDir| ListedDirectory::parse(&read(data, DIRECTORIES).ok()??).ok();
         let others = |last: Option<PathBuf>| {
             let paths = config.log_dirs.iter().cloned().chain(last);
             paths.map(DataDir::at).filter(|it| !it.is_same_as(first))

@@ -20,17 +20,17 @@ pub(super) const DISK_THREADS: usize = 16;
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The progress of all threads that open logs.
-pub(super) struct Progress<'a> {
+pub(super) struct LogLoadingProgress<'a> {
     status: &'a SharedStatus,
     clocks: Clocks,
     begun: Instant,
     next_line: Mutex<Instant>,
 }
 
-impl Progress<'_> {
-    pub(super) fn new(status: &SharedStatus, clocks: Clocks) -> Progress<'_> {
+impl LogLoadingProgress<'_> {
+    pub(super) fn new(status: &SharedStatus, clocks: Clocks) -> LogLoadingProgress<'_> {
         let begun = (clocks.now)();
-        Progress { status, clocks, begun, next_line: Mutex::new(begun + LINE_INTERVAL) }
+        LogLoadingProgress { status, clocks, begun, next_line: Mutex::new(begun + LINE_INTERVAL) }
     }
 
     /// Calls `open` for each of `logs` on up to `threads` threads, and returns the results in any
@@ -80,17 +80,17 @@ impl Progress<'_> {
     }
 }
 
-/// The disk through which one log is opened. It adds what is read to a [`Progress`].
+/// The disk through which one log is opened. It adds what is read to a [`LogLoadingProgress`].
 pub(super) struct OpeningDisk<'a> {
     disk: BlockingDisk,
-    progress: &'a Progress<'a>,
+    progress: &'a LogLoadingProgress<'a>,
     /// Whether all files of the log and its directory are durable, so that a flush has nothing to
     /// do. Any change ends that.
     pub is_flushed: bool,
 }
 
 impl<'a> OpeningDisk<'a> {
-    fn new(data: DataDir, progress: &'a Progress<'a>) -> Self {
+    fn new(data: DataDir, progress: &'a LogLoadingProgress<'a>) -> Self {
         OpeningDisk { disk: BlockingDisk(data), progress, is_flushed: false }
     }
 
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn the_progress_within_one_large_log_is_reported() {
         let status = SharedStatus::default();
-        let progress = Progress::new(&status, Clocks { wall_ms: || 0, now: racing_clock });
+        let progress = LogLoadingProgress::new(&status, Clocks { wall_ms: || 0, now: racing_clock });
         let data = DataDir::create("/dev").unwrap();
         let mut disk = OpeningDisk::new(data, &progress);
         let (mut reader, writer) = std::io::pipe().unwrap();

@@ -1,6 +1,6 @@
 //! Creating, listing and deleting ACLs, and what an operator sees of refusals.
 
-use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::AclOperation::Read;
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::access::acls::{ALLOW, ANY, MATCH};
 use ringlog_wire::ErrorCode::{self, InvalidRequest, PolicyViolation};

@@ -7,7 +7,7 @@ use ringlog_api::share_state::StateApi;
 use ringlog_api::table::ListenerKind;
 use ringlog_api::table::ListenerKind::{Broker, Controller};
 use ringlog_coordinators::share::state::StateRequest;
-use ringlog_metadata::access::Operation::*;
+use ringlog_metadata::access::AclOperation::*;
 use ringlog_metadata::access::{Principal, Resource};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{self, Api};

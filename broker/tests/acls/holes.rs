@@ -3,14 +3,14 @@
 use std::io::Write as _;
 
 use ringlog_client::requests;
-use ringlog_metadata::access::Operation::{Alter, ClusterAction, Delete, Describe, Read, Write};
+use ringlog_metadata::access::AclOperation::{Alter, ClusterAction, Delete, Describe, Read, Write};
 use ringlog_metadata::access::acls::ALLOW;
 use ringlog_metadata::access::{Principal, Resource};
 use ringlog_wire::ErrorCode::{self, ClusterAuthorizationFailed, TopicAuthorizationFailed};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::client::encode_request;
-use ringlog_wire::link::{self, Report};
+use ringlog_wire::link::{self, FollowerReport};
 use ringlog_wire::message::Message;
 use ringlog_wire::{api, header};
 
@@ -132,7 +132,7 @@ fn a_peer_link_needs_cluster_action_for_as_long_as_it_is_open() {
     super::close_to_others(&mut broker.client());
     let open = || {
         let mut client = guest(&broker);
-        let report = with!(Report { is_keepalive: true });
+        let report = with!(FollowerReport { is_keepalive: true });
         let frame = encode_request(&link::API, link::API.max, 1, None, |out| report.encode(out));
         client.stream.write_all(&frame).unwrap();
         client

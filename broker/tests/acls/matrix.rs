@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use ringlog_api::table::{ListenerKind, TABLE};
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::AclOperation::Describe;
 use ringlog_metadata::access::acls::{ALLOW, DENY};
 use ringlog_metadata::access::{Resource, ResourceKind};
 use ringlog_wire::api::api_versions::{self, ApiVersionsRequest, ApiVersionsResponse};

@@ -12,7 +12,7 @@ mod transactions;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 
 use ringlog_metadata::access::acls::{ALLOW, ANY, LITERAL};
-use ringlog_metadata::access::{Operation, Resource, ResourceKind};
+use ringlog_metadata::access::{AclOperation, Resource, ResourceKind};
 use ringlog_wire::api::create_acls::{self, AclCreation, CreateAclsRequest, CreateAclsResponse};
 use ringlog_wire::api::delete_acls::{
     self, DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse,
@@ -31,7 +31,7 @@ const OPEN_AT_FIRST: &str = "allow.everyone.if.no.acl.found=true";
 const GUEST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// An operation on a resource.
-type Need = (Operation, Resource<'static>);
+type Need = (AclOperation, Resource<'static>);
 
 /// Starts a node with 2 shards and a controller listener, on which only 127.0.0.1 has rights.
 fn start() -> Broker {
@@ -66,10 +66,10 @@ fn close_to_others(admin: &mut Client) {
         ResourceKind::Cluster => Resource::CLUSTER,
         _ => Resource { kind, name: "*" },
     });
-    create(admin, all.map(|it| acl(Ipv4Addr::LOCALHOST, ALLOW, Operation::All, it)).into());
+    create(admin, all.map(|it| acl(Ipv4Addr::LOCALHOST, ALLOW, AclOperation::All, it)).into());
 }
 
-fn acl(host: Ipv4Addr, permission_type: i8, operation: Operation, of: Resource<'_>) -> AclCreation {
+fn acl(host: Ipv4Addr, permission_type: i8, operation: AclOperation, of: Resource<'_>) -> AclCreation {
     AclCreation {
         resource_type: of.kind as i8,
         resource_name: of.name.into(),

@@ -1,6 +1,6 @@
 //! Only a client with ClusterAction is exempt from quotas when it claims to be a broker.
 
-use ringlog_metadata::access::{Operation, Resource};
+use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_wire::api::alter_client_quotas::{
     self, AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
 };
@@ -30,7 +30,7 @@ fn a_replica_id_avoids_a_quota_only_with_cluster_action() {
     let broker = start();
     let topic = broker.client().create("t", 1);
     broker.client().append(&topic, 0, batch_of_size(10_000));
-    grant(&broker, &[(Operation::Read, Resource::topic("t"))]);
+    grant(&broker, &[(AclOperation::Read, Resource::topic("t"))]);
     limit_every_user(broker.client(), "consumer_byte_rate", 1.0);
     let is_throttled = |replica_id| {
         let request = FetchRequest { replica_id, ..fetch_request(&topic, &[(0, 0)]) };
@@ -38,7 +38,7 @@ fn a_replica_id_avoids_a_quota_only_with_cluster_action() {
         response.throttle_time_ms > 0
     };
     assert_eq!([-1, -1, -2, 2].map(is_throttled), [false, true, true, true]);
-    grant(&broker, &[(Operation::ClusterAction, Resource::CLUSTER)]);
+    grant(&broker, &[(AclOperation::ClusterAction, Resource::CLUSTER)]);
     assert_eq!([-1, 2].map(is_throttled), [true, false]);
 }
 
@@ -74,7 +74,7 @@ fn the_client_id_of_another_broker_avoids_no_quota() {
 #[test]
 fn a_partly_refused_request_keeps_the_controllers_throttle_time() {
     let broker = start();
-    grant(&broker, &[(Operation::Create, Resource::topic("allowed"))]);
+    grant(&broker, &[(AclOperation::Create, Resource::topic("allowed"))]);
     limit_every_user(broker.client(), "controller_mutation_rate", 0.001);
     let topic = |name: &str| {
         with!(CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: 1 })

@@ -1,6 +1,6 @@
 //! The rights that a streams group's member needs for its internal topics.
 
-use ringlog_metadata::access::Operation::{Create, Describe, Read};
+use ringlog_metadata::access::AclOperation::{Create, Describe, Read};
 use ringlog_metadata::access::Resource;
 
 use super::{grant, guest, start};

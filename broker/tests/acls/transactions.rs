@@ -1,6 +1,6 @@
 //! A client with the right to one transactional id must not write into another id's transaction.
 
-use ringlog_metadata::access::Operation::{Alter, Read, Write};
+use ringlog_metadata::access::AclOperation::{Alter, Read, Write};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode::{self, InvalidProducerIdMapping, InvalidTxnState};
 use ringlog_wire::api::produce::{self, ProduceResponse};

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::ops::{Deref, DerefMut, Range};
 
 use ringlog_client::{Connection, read_frame, requests};
-use ringlog_shard::{Stream, net};
+use ringlog_shard::{MaybeTlsStream, net};
 use ringlog_wire::api::create_topics::CreateTopicsResponse;
 use ringlog_wire::api::delete_records::{DeleteRecordsPartitionResult, DeleteRecordsResponse};
 use ringlog_wire::api::delete_topics::DeleteTopicsResponse;
@@ -54,11 +54,11 @@ impl Client {
 
     /// Wraps an existing socket.
     pub fn of(socket: TcpStream) -> Client {
-        Client::over(Stream::plain(socket))
+        Client::over(MaybeTlsStream::plain(socket))
     }
 
     /// Wraps an existing stream, which may have TLS.
-    pub fn over(stream: Stream<TcpStream>) -> Client {
+    pub fn over(stream: MaybeTlsStream<TcpStream>) -> Client {
         let mut connection = Connection::new(stream, CLIENT_ID);
         connection.response_bytes_max = u32::MAX;
         Client(connection)

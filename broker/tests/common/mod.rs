@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 pub use client::Client;
 use ringlog_broker::serve::{self, Clocks, Server};
-use ringlog_config::{Config, Flags, Machine};
+use ringlog_config::{Config, Flags, MachineResources};
 pub use ringlog_testkit::{TemporaryFolder as Dir, free_ports, now_ms};
 
 /// How long a test waits for anything before it fails. The timeout is meant to detect hangs, and is
@@ -208,7 +208,7 @@ fn resolve(path: &Path, options: &Options) -> Config {
         ..Flags::default()
     };
     let machine =
-        Machine { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
+        MachineResources { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
     Config::resolve(flags, Flags::default(), &machine).expect("a good configuration")
 }
 

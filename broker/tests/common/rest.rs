@@ -5,14 +5,14 @@ use std::net::{SocketAddr, TcpStream};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_shard::Stream;
+use ringlog_shard::MaybeTlsStream;
 use ringlog_shard::tls::ClientTls;
 use serde_json::Value;
 
 use super::TIMEOUT;
 
 pub struct Rest {
-    stream: BufReader<Stream<TcpStream>>,
+    stream: BufReader<MaybeTlsStream<TcpStream>>,
     headers: String,
 }
 
@@ -33,7 +33,7 @@ impl Rest {
     pub fn open(to: SocketAddr, tls: Option<&ClientTls>, headers: &str) -> Rest {
         let socket = TcpStream::connect(to).unwrap();
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let stream = Stream::open(socket, "localhost", tls).unwrap();
+        let stream = MaybeTlsStream::open(socket, "localhost", tls).unwrap();
         Rest { stream: BufReader::new(stream), headers: headers.into() }
     }
 

@@ -1,6 +1,6 @@
 //! Requests that name all topics or groups of a big cluster, which the broker runs in pieces.
 
-use ringlog_api::pieces::List;
+use ringlog_api::pieces::ListLayout;
 use ringlog_api::table::TABLE;
 use ringlog_client::requests;
 use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
@@ -52,7 +52,7 @@ fn ask(
 fn a_long_request_gets_the_same_results_as_a_short_one_in_every_version() {
     for has_rights in [true, false] {
         let node = Node::start(has_rights);
-        for api in TABLE.iter().map(|row| row.api).filter(|api| List::of(api).is_some()) {
+        for api in TABLE.iter().map(|row| row.api).filter(|api| ListLayout::of(api).is_some()) {
             for version in api.versions() {
                 let (short, mut expected) = ask(&node, api, version, 1, 1);
                 let (long, mut errors) = ask(&node, api, version, 1001, 1);

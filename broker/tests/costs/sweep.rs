@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use ringlog_api::cost::BODY_BYTES_MAX;
-use ringlog_api::table::{ListenerKind, Row, TABLE};
+use ringlog_api::table::{ListenerKind, ApiSpec, TABLE};
 use ringlog_wire::Uuid;
 use ringlog_wire::codec::{REQUEST_ELEMENTS_MAX, STRING_BYTES_MAX};
 use ringlog_wire::edit::Field;
@@ -46,7 +46,7 @@ struct Case {
 }
 
 /// The cases of an API. Each field is tried in the last version that has it.
-fn cases(row: &Row) -> Vec<Case> {
+fn cases(row: &ApiSpec) -> Vec<Case> {
     use Shape::{Aliases, Distinct, LongAround, LongInside, Repeated, Value};
     let mut cases: Vec<Case> = Vec::new();
     for version in row.api.versions().rev() {
@@ -98,7 +98,7 @@ impl Case {
         }
     }
 
-    fn frame(&self, node: &Node, row: &Row, length: usize, serial: usize) -> Vec<u8> {
+    fn frame(&self, node: &Node, row: &ApiSpec, length: usize, serial: usize) -> Vec<u8> {
         let shape = self.shape;
         let api = row.api.name;
         let joins = api == "JoinGroup" || api.ends_with("GroupHeartbeat");
@@ -161,7 +161,7 @@ struct Sweep {
 
 impl Sweep {
     /// Returns the cases that cost too much.
-    fn run(&self, rows: &[&Row], has_rights: bool) -> Vec<String> {
+    fn run(&self, rows: &[&ApiSpec], has_rights: bool) -> Vec<String> {
         let mut node = Node::start(has_rights);
         let mut failures = Vec::new();
         let rows = rows.iter().filter(|row| has_rights || row.is_served_by(ListenerKind::Broker));

@@ -8,7 +8,7 @@ use ringlog_controller::decisions::users::first_user;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::access::jwt::{JwtRules, SigningKeys};
 use ringlog_metadata::access::login::{
-    Credentials, Event, Login, LoginContext, LoginOutcome, LoginSettings,
+    ListenerCredentials, LoginEvent, ServerLogin, LoginContext, LoginOutcome, LoginSettings,
 };
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metadata::security::SecurityImage;
@@ -18,8 +18,8 @@ use ringlog_wire::api::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeRespo
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::Mechanism;
-use ringlog_wire::sasl::scram::Hash;
+use ringlog_wire::sasl::SaslMechanism;
+use ringlog_wire::sasl::scram::ScramHash;
 use ringlog_wire::{ErrorCode, Uuid};
 use serde_json::{Value, json};
 
@@ -57,15 +57,15 @@ impl Listener {
             ["alice", "bob"].map(|it| (it.into(), format!("{it}-secret").into())).into();
         let settings = Arc::new(LoginSettings {
             listener: "IN".into(),
-            mechanisms: Mechanism::ALL.into(),
-            lifetimes_ms: Mechanism::ALL
+            mechanisms: SaslMechanism::ALL.into(),
+            lifetimes_ms: SaslMechanism::ALL
                 .iter()
                 .filter_map(|it| Some((*it, lifetime_ms?)))
                 .collect(),
             frame_bytes_max: 1000,
             failure_delay_ms: 100,
             login_ms_max: 30_000,
-            credentials: Credentials { passwords, token_key: None, jwt: Some(rules(&provider)) },
+            credentials: ListenerCredentials { passwords, token_key: None, jwt: Some(rules(&provider)) },
         });
         let users = ["alice", "a,b=c"].map(|it| first_user(it, &"alice-secret".into(), counter));
         let security = SecurityImage::of_users(&users.concat());
@@ -73,7 +73,7 @@ impl Listener {
     }
 
     fn connect(&self) -> Connection<'_> {
-        Connection { listener: self, login: Login::new(Arc::clone(&self.settings)), now_ms: 0 }
+        Connection { listener: self, login: ServerLogin::new(Arc::clone(&self.settings)), now_ms: 0 }
     }
 
     fn with(&self, mechanism: &str) -> Connection<'_> {
@@ -85,7 +85,7 @@ impl Listener {
 
 struct Connection<'a> {
     listener: &'a Listener,
-    login: Login,
+    login: ServerLogin,
     now_ms: i64,
 }
 
@@ -111,7 +111,7 @@ impl Connection<'_> {
         self.send(frame).expect("the frame is not admitted")
     }
 
-    fn say(&mut self, message: impl AsRef<[u8]>) -> (SaslAuthenticateResponse, Option<Event>) {
+    fn say(&mut self, message: impl AsRef<[u8]>) -> (SaslAuthenticateResponse, Option<LoginEvent>) {
         let step = self.step(&token(message.as_ref()));
         let response = SaslAuthenticateResponse::read(1, &step.reply[8..]).unwrap();
         assert_eq!(step.closes, response.error_code == ErrorCode::SaslAuthenticationFailed);
@@ -120,10 +120,10 @@ impl Connection<'_> {
     }
 
     /// Runs SCRAM as `name`, and lets `nonce` change the nonce of the second message.
-    fn scram(&mut self, name: &str, nonce: impl Fn(&str) -> String) -> (String, Option<Event>) {
+    fn scram(&mut self, name: &str, nonce: impl Fn(&str) -> String) -> (String, Option<LoginEvent>) {
         let bare = format!("n={name},r=client");
         let challenge = self.say(format!("n,,{bare}")).0.auth_bytes;
-        let proof = scram_proof(Hash::Sha256, "alice-secret", &bare, &challenge, nonce);
+        let proof = scram_proof(ScramHash::Sha256, "alice-secret", &bare, &challenge, nonce);
         (proof.clone(), self.say(proof).1)
     }
 }
@@ -146,12 +146,12 @@ fn metadata() -> Vec<u8> {
     frame(&api::metadata::API, 1, |out| out.extend([0; 4]))
 }
 
-fn logged_in(name: &str) -> Option<Event> {
-    Some(Event::LoggedIn(Principal::user(name)))
+fn logged_in(name: &str) -> Option<LoginEvent> {
+    Some(LoginEvent::LoggedIn(Principal::user(name)))
 }
 
-fn has_failed(event: Option<Event>) -> bool {
-    matches!(event, Some(Event::Failed(_)))
+fn has_failed(event: Option<LoginEvent>) -> bool {
+    matches!(event, Some(LoginEvent::Failed(_)))
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn an_unknown_mechanism_gets_the_list_and_an_interrupted_login_is_an_illegal_sta
     };
     let unknown = response(listener.connect().step(&handshake(1, "GSSAPI")));
     assert_eq!(unknown.error_code, ErrorCode::UnsupportedSaslMechanism);
-    assert_eq!(unknown.mechanisms, Mechanism::ALL.map(Mechanism::name));
+    assert_eq!(unknown.mechanisms, SaslMechanism::ALL.map(SaslMechanism::name));
     let second = response(listener.with("PLAIN").step(&handshake(1, "PLAIN")));
     assert_eq!(second.error_code, ErrorCode::IllegalSaslState);
     assert!(listener.with("PLAIN").step(&metadata()).closes);
@@ -241,7 +241,7 @@ fn scram_refuses_a_password_that_was_replaced_during_the_login() {
     let bare = "n=alice,r=client";
     let challenge = connection.say(format!("n,,{bare}")).0.auth_bytes;
     connection.listener = &after;
-    let proof = scram_proof(Hash::Sha256, "alice-secret", bare, &challenge, str::to_string);
+    let proof = scram_proof(ScramHash::Sha256, "alice-secret", bare, &challenge, str::to_string);
     assert!(has_failed(connection.say(proof).1));
 }
 
@@ -252,7 +252,7 @@ fn scram_treats_an_unknown_user_like_a_wrong_password() {
         let bare = format!("n={name},r=client");
         let (first, event) = connection.say(format!("n,,{bare}"));
         assert_eq!((first.error_code, event), (ErrorCode::None, None));
-        let proof = scram_proof(Hash::Sha256, "wrong", &bare, &first.auth_bytes, str::to_string);
+        let proof = scram_proof(ScramHash::Sha256, "wrong", &bare, &first.auth_bytes, str::to_string);
         let (refusal, event) = connection.say(proof);
         assert!(has_failed(event));
         let challenge = String::from_utf8(first.auth_bytes).unwrap();
@@ -281,7 +281,7 @@ fn a_session_ends_unless_the_same_principal_renews_it_with_the_same_mechanism() 
     };
     assert_eq!(
         begin().step(&metadata()).event,
-        Some(Event::SessionExpired(Principal::user("alice")))
+        Some(LoginEvent::SessionExpired(Principal::user("alice")))
     );
     let renew = |mechanism, message: &[u8]| {
         let mut connection = begin();
@@ -290,10 +290,10 @@ fn a_session_ends_unless_the_same_principal_renews_it_with_the_same_mechanism() 
         assert_eq!(connection.login.frame_bytes_max(), Some(1000));
         (connection.say(message).1.unwrap(), connection)
     };
-    assert!(matches!(renew("PLAIN", &plain("bob")).0, Event::RenewalFailed(_)));
-    assert!(matches!(renew(SCRAM, b"n,,n=alice,r=c").0, Event::RenewalFailed(_)));
+    assert!(matches!(renew("PLAIN", &plain("bob")).0, LoginEvent::RenewalFailed(_)));
+    assert!(matches!(renew(SCRAM, b"n,,n=alice,r=c").0, LoginEvent::RenewalFailed(_)));
     let (event, connection) = renew("PLAIN", &plain("alice"));
-    assert_eq!(event, Event::Renewed);
+    assert_eq!(event, LoginEvent::Renewed);
     assert!(connection.login.admits(9999, &metadata()));
     // The handler of an admitted handshake answers ILLEGAL_SASL_STATE.
     assert!(connection.login.admits(5999, &handshake(1, "PLAIN")), "it is too early");
@@ -410,7 +410,7 @@ fn random_frames_admit_nobody_who_has_not_shown_a_secret() {
                 let message = random.choice(&messages).unwrap();
                 let mut frame = match if round == 0 { random.u8(..2) } else { random.u8(..8) } {
                     0 | 1 => {
-                        handshake(random.i16(0..2), random.choice(Mechanism::ALL).unwrap().name())
+                        handshake(random.i16(0..2), random.choice(SaslMechanism::ALL).unwrap().name())
                     }
                     2 => metadata(),
                     3 => message.clone(),
@@ -426,7 +426,7 @@ fn random_frames_admit_nobody_who_has_not_shown_a_secret() {
                     assert!(is_allowed && !has_ended, "RINGLOG_SEED={seed}");
                     continue;
                 };
-                if let Some(Event::LoggedIn(who)) = &step.event {
+                if let Some(LoginEvent::LoggedIn(who)) = &step.event {
                     let has = |secret: &[u8]| frame.windows(secret.len()).any(|it| it == secret);
                     let has_secret = has(b"alice-secret") || has(valid.as_bytes());
                     assert!(who.name == "alice" && has_secret && !has_ended, "RINGLOG_SEED={seed}");

@@ -12,15 +12,15 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, EncodingKey};
-use ringlog_config::{Config, ConfigError, Flags, Machine, Sources};
+use ringlog_config::{Config, ConfigError, Flags, MachineResources, ConfigInputs};
 use ringlog_testkit::http;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::sasl_authenticate::{
     self, SaslAuthenticateRequest, SaslAuthenticateResponse,
 };
 use ringlog_wire::api::sasl_handshake::{self, SaslHandshakeRequest, SaslHandshakeResponse};
-use ringlog_wire::sasl::Mechanism;
-use ringlog_wire::sasl::scram::Hash;
+use ringlog_wire::sasl::SaslMechanism;
+use ringlog_wire::sasl::scram::ScramHash;
 use serde_json::{Value, json};
 
 use crate::common::{Client, Dir, Embedded, free_ports};
@@ -42,14 +42,14 @@ sasl.oauthbearer.expected.audience=other,kafka
 ";
 
 fn configure(file: &str, variables: &[(&str, &str)], flags: Flags) -> Result<Config, ConfigError> {
-    let mut sources = Sources::default();
+    let mut sources = ConfigInputs::default();
     sources.add_file("server.properties", file.as_bytes());
     sources.add_environment(variables.iter().map(|(name, value)| (name.into(), value.into())));
     let cpus = Some("none".into());
     let memory = Some("64M".into());
     sources.add_flags(Flags { cpus, memory, shards: Some(1), ..flags });
     let machine =
-        Machine { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
+        MachineResources { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
     Config::from_sources(sources, &machine)
 }
 
@@ -127,7 +127,7 @@ fn authenticate(client: &mut Client, bytes: &[u8]) -> SaslAuthenticateResponse {
 /// The second message of a SCRAM client that has sent `n,,BARE` and has got `challenge`. `nonce`
 /// can change the nonce that the client repeats.
 fn scram_proof(
-    hash: Hash,
+    hash: ScramHash,
     password: &str,
     bare: &str,
     challenge: &[u8],
@@ -146,12 +146,12 @@ fn scram_proof(
 /// Logs in with SCRAM, and returns the last response. `extension` may be `,tokenauth=true`.
 fn scram(
     client: &mut Client,
-    hash: Hash,
+    hash: ScramHash,
     name: &str,
     password: &str,
     extension: &str,
 ) -> SaslAuthenticateResponse {
-    assert_eq!(shake_hands(client, 1, Mechanism::Scram(hash).name()).error_code, ErrorCode::None);
+    assert_eq!(shake_hands(client, 1, SaslMechanism::Scram(hash).name()).error_code, ErrorCode::None);
     let bare = format!("n={name},r=client{extension}");
     let first = authenticate(client, format!("n,,{bare}").as_bytes());
     if first.error_code != ErrorCode::None {
@@ -161,7 +161,7 @@ fn scram(
     authenticate(client, proof.as_bytes())
 }
 
-fn can_log_in(mut client: Client, hash: Hash, name: &str, password: &str) -> bool {
+fn can_log_in(mut client: Client, hash: ScramHash, name: &str, password: &str) -> bool {
     scram(&mut client, hash, name, password, "").error_code == ErrorCode::None
 }
 

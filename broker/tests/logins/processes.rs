@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_user_scram_credentials::ScramCredentialUpsertion;
-use ringlog_wire::sasl::scram::Hash::Sha256;
+use ringlog_wire::sasl::scram::ScramHash::Sha256;
 
 use super::sockets::{CONTROLLER, is_served};
 use super::users::{alter, user};

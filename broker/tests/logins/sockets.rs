@@ -15,7 +15,7 @@ use ringlog_wire::api::sasl_authenticate::{
 use ringlog_wire::api::sasl_handshake::{self, SaslHandshakeRequest, SaslHandshakeResponse};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::scram::Hash;
+use ringlog_wire::sasl::scram::ScramHash;
 
 use super::{Node, OAUTH, Provider, authenticate, bearer, can_log_in, plain, shake_hands};
 use crate::common::client::produce_request;
@@ -47,7 +47,7 @@ fn rule_13_both_kinds_of_listener_demand_a_login() {
     let node = Node::start_in(&dir, CONTROLLER, true);
     for connect in [Node::client, Node::controller] {
         assert!(!is_served(&mut connect(&node)));
-        assert!(can_log_in(connect(&node), Hash::Sha512, "first", "first-secret"));
+        assert!(can_log_in(connect(&node), ScramHash::Sha512, "first", "first-secret"));
 
         let mut client = connect(&node);
         let versions: ApiVersionsResponse =
@@ -137,7 +137,7 @@ fn a_flood_of_failed_logins_leaves_few_log_lines_and_no_connections() {
     let process = Launch { flags, ..Launch::default() }.start();
     let begun = Instant::now();
     for _ in 0..1000 {
-        assert!(!can_log_in(process.client(), Hash::Sha256, "mistyped-secret", ""));
+        assert!(!can_log_in(process.client(), ScramHash::Sha256, "mistyped-secret", ""));
     }
     let lines = process.lines_with("login failed").len() as u64;
     assert!((1..=20 * (begun.elapsed().as_secs() + 2)).contains(&lines), "{lines}");

@@ -20,7 +20,7 @@ use ringlog_wire::api::renew_delegation_token::{
 };
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::scram::Hash::{Sha256, Sha512};
+use ringlog_wire::sasl::scram::ScramHash::{Sha256, Sha512};
 
 use super::sockets::CONTROLLER;
 use super::{Node, can_log_in, scram};

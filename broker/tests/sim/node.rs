@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringlog_broker::serve::Server;
-use ringlog_config::{DurabilityFlag, Flags, Io};
+use ringlog_config::{DurabilityFlag, Flags, IoMode};
 use ringlog_shard::sim::{self, Crash};
 use ringlog_storage::Durability;
 
@@ -68,7 +68,7 @@ impl Node {
         let mut flags = Flags {
             listen: Some(format!("{}:{PORT}", broker.machine.ip())),
             durability: Some(flag),
-            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Auto, Io::Buffered])),
+            io: Some(random.pick(&[IoMode::Auto, IoMode::Auto, IoMode::Auto, IoMode::Buffered])),
             journal_size: Some(random.pick(&["0", "64K", "64K", "256K", "8M"]).into()),
             http_listen: Some("none".into()),
             set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand, ValueEnum};
-use ringlog_client::{Client, Error};
+use ringlog_client::{BrokerClient, Error};
 use ringlog_metadata::access::acls::{ALLOW, ANY, DENY, LITERAL, MATCH, PREFIXED, WILDCARD};
-use ringlog_metadata::access::{Operation, Resource, ResourceKind};
+use ringlog_metadata::access::{AclOperation, Resource, ResourceKind};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_acls::{self, AclCreation, CreateAclsRequest, CreateAclsResponse};
 use ringlog_wire::api::delete_acls::{
@@ -35,7 +35,7 @@ pub struct AclArgs {
 #[derive(Subcommand, Clone, Debug)]
 pub enum AclCommand {
     /// Allow or deny operations to principals
-    Add(Selection),
+    Add(AclSelection),
     /// List all ACLs, or those that apply to the named resources
     List {
         /// List only the ACLs that name this principal, such as User:alice
@@ -43,16 +43,16 @@ pub enum AclCommand {
         principal: Option<String>,
         /// The resources whose ACLs are listed.
         #[command(flatten)]
-        resources: Resources,
+        resources: AclResources,
     },
     /// Delete the ACLs that `add` creates with the same flags. A flag that is left out matches
     /// everything
-    Delete(Selection),
+    Delete(AclSelection),
 }
 
 /// The resources of a command.
 #[derive(Args, Clone, Debug, Default)]
-pub struct Resources {
+pub struct AclResources {
     /// The name of a topic, or * for all. You can repeat this flag
     #[arg(long)]
     topic: Vec<String>,
@@ -84,7 +84,7 @@ pub enum PatternType {
 
 /// The ACLs that `add` creates or `delete` removes.
 #[derive(Args, Clone, Debug)]
-pub struct Selection {
+pub struct AclSelection {
     /// Allow the operations to this principal, such as User:alice, or User:* for everyone. You can
     /// repeat this flag
     #[arg(long, value_name = "PRINCIPAL", value_parser = principal)]
@@ -98,7 +98,7 @@ pub struct Selection {
     host: Vec<String>,
     /// An operation, such as Read, Write, Describe or All. You can repeat this flag
     #[arg(long, value_parser = operation)]
-    operation: Vec<Operation>,
+    operation: Vec<AclOperation>,
     /// What a producer needs: Write, Describe and Create on each --topic, and Write and Describe on
     /// each --transactional-id
     #[arg(long, requires = "topic", conflicts_with = "operation")]
@@ -107,7 +107,7 @@ pub struct Selection {
     #[arg(long, requires_all = ["topic", "group"], conflicts_with = "operation")]
     consumer: bool,
     #[command(flatten)]
-    resources: Resources,
+    resources: AclResources,
     /// How the names of the resources are meant
     #[arg(long, value_name = "TYPE", default_value = "literal")]
     resource_pattern_type: PatternType,
@@ -133,15 +133,15 @@ fn host(text: &str) -> Result<String, Error> {
     }
 }
 
-fn operation(text: &str) -> Result<Operation, Error> {
+fn operation(text: &str) -> Result<AclOperation, Error> {
     let wanted = text.replace(['-', '_'], "");
-    let names = Operation::EACH.map(|it| format!("{it:?}"));
+    let names = AclOperation::EACH.map(|it| format!("{it:?}"));
     let at = names.iter().position(|name| name.eq_ignore_ascii_case(&wanted));
-    at.map(|at| Operation::EACH[at])
+    at.map(|at| AclOperation::EACH[at])
         .ok_or_else(|| Error::invalid(format!("expected one of {}", names.join(", "))))
 }
 
-impl Resources {
+impl AclResources {
     fn each(&self) -> Vec<Resource<'_>> {
         let lists = [
             (ResourceKind::Topic, &self.topic),
@@ -162,10 +162,10 @@ fn or_any<T>(values: Vec<T>) -> Vec<Option<T>> {
     if values.is_empty() { vec![None] } else { values.into_iter().map(Some).collect() }
 }
 
-impl Selection {
+impl AclSelection {
     /// The numbers of the operations that the flags select on a resource.
     fn operations(&self, kind: Option<ResourceKind>) -> Result<Vec<i8>, Error> {
-        use Operation::{All, Create, Describe, Read, Write};
+        use AclOperation::{All, Create, Describe, Read, Write};
         let (of_producer, of_consumer): (&[_], &[_]) = match kind {
             Some(ResourceKind::Topic) => (&[Write, Describe, Create], &[Read, Describe]),
             Some(ResourceKind::Group) => (&[], &[Read]),
@@ -229,7 +229,7 @@ impl Selection {
 /// # Errors
 /// One sentence that says what is wrong, and what to do where that is known.
 pub fn run(args: &AclArgs, out: &mut String) -> Result<(), Error> {
-    let client = &mut Client::connect(&args.connect.bootstrap()?)?;
+    let client = &mut BrokerClient::connect(&args.connect.bootstrap()?)?;
     let mut rows = BTreeSet::new();
     let done = match &args.command {
         AclCommand::Add(selection) => add(client, selection.filters()?, &mut rows),
@@ -266,16 +266,16 @@ impl Acl {
     ///
     /// # Errors
     /// The cluster has no authorizer, or the caller lacks Describe on the cluster.
-    pub fn all(client: &mut Client) -> Result<Vec<Acl>, Error> {
+    pub fn all(client: &mut BrokerClient) -> Result<Vec<Acl>, Error> {
         let mut rows = Rows::new();
-        list(client, &None, &Resources::default(), &mut rows).map(|()| Vec::from_iter(rows))
+        list(client, &None, &AclResources::default(), &mut rows).map(|()| Vec::from_iter(rows))
     }
 
     /// Adds this ACL.
     ///
     /// # Errors
     /// A field is not valid, or the caller lacks Alter on the cluster.
-    pub fn add(&self, client: &mut Client) -> Result<(), Error> {
+    pub fn add(&self, client: &mut BrokerClient) -> Result<(), Error> {
         let host_filter = Some(host(&self.host)?);
         add(client, vec![DeleteAclsFilter { host_filter, ..self.filter()? }], &mut Rows::new())
     }
@@ -284,7 +284,7 @@ impl Acl {
     ///
     /// # Errors
     /// As for [`Acl::add`].
-    pub fn delete(&self, client: &mut Client) -> Result<(), Error> {
+    pub fn delete(&self, client: &mut BrokerClient) -> Result<(), Error> {
         delete(client, vec![self.filter()?], &mut Rows::new())
     }
 
@@ -328,7 +328,7 @@ fn row(numbers: [i8; 4], texts: [&str; 3]) -> Acl {
         pattern: if pattern_type == PREFIXED { "prefixed" } else { "literal" }.into(),
         principal,
         host,
-        operation: Operation::from_code(code).map_or(code.to_string(), |it| format!("{it:?}")),
+        operation: AclOperation::from_code(code).map_or(code.to_string(), |it| format!("{it:?}")),
         permission: if permission == ALLOW { "allow" } else { "deny" }.into(),
     }
 }
@@ -346,7 +346,7 @@ fn check(code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
     Err(error)
 }
 
-fn add(client: &mut Client, filters: Vec<DeleteAclsFilter>, rows: &mut Rows) -> Result<(), Error> {
+fn add(client: &mut BrokerClient, filters: Vec<DeleteAclsFilter>, rows: &mut Rows) -> Result<(), Error> {
     let creation = |it: DeleteAclsFilter| {
         Ok(AclCreation {
             resource_type: it.resource_type_filter,
@@ -373,9 +373,9 @@ fn add(client: &mut Client, filters: Vec<DeleteAclsFilter>, rows: &mut Rows) -> 
 }
 
 fn list(
-    client: &mut Client,
+    client: &mut BrokerClient,
     principal: &Option<String>,
-    resources: &Resources,
+    resources: &AclResources,
     rows: &mut Rows,
 ) -> Result<(), Error> {
     for resource in or_any(resources.each()) {
@@ -401,7 +401,7 @@ fn list(
 }
 
 fn delete(
-    client: &mut Client,
+    client: &mut BrokerClient,
     filters: Vec<DeleteAclsFilter>,
     rows: &mut Rows,
 ) -> Result<(), Error> {
@@ -429,8 +429,8 @@ mod tests {
     #[test]
     fn deleting_the_prefixed_acls_of_a_principal_spares_its_literal_ones() {
         let words = ["delete", "--deny-principal=User:eve", "--resource-pattern-type=prefixed"];
-        let matches = Selection::augment_args(Command::new("delete")).get_matches_from(words);
-        let filters = Selection::from_arg_matches(&matches).unwrap().filters().unwrap();
+        let matches = AclSelection::augment_args(Command::new("delete")).get_matches_from(words);
+        let filters = AclSelection::from_arg_matches(&matches).unwrap().filters().unwrap();
         assert!(filters.iter().map(|it| it.pattern_type_filter).eq([PREFIXED]));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use ringlog_client::{Admin, Bootstrap, Result, Security};
+use ringlog_client::{Admin, BootstrapServers, Result, SecurityConfig};
 
 use crate::time;
 
@@ -39,7 +39,7 @@ impl ConnectArgs {
     ///
     /// # Errors
     /// As for [`SecurityArgs::bootstrap`].
-    pub fn bootstrap(&self) -> Result<Bootstrap> {
+    pub fn bootstrap(&self) -> Result<BootstrapServers> {
         let timeout = Duration::from_secs(self.timeout.into());
         Ok(self.security.bootstrap(&self.bootstrap_server)?.with_timeout(timeout))
     }
@@ -66,19 +66,19 @@ impl SecurityArgs {
     ///
     /// # Errors
     /// The file or a store that it names cannot be used.
-    pub fn bootstrap(&self, addresses: &str) -> Result<Bootstrap> {
+    pub fn bootstrap(&self, addresses: &str) -> Result<BootstrapServers> {
         bootstrap(addresses, self.command_config.as_deref())
     }
 }
 
 /// The brokers at `addresses`, with the security that the file `command_config` describes.
-pub(crate) fn bootstrap(addresses: &str, command_config: Option<&str>) -> Result<Bootstrap> {
+pub(crate) fn bootstrap(addresses: &str, command_config: Option<&str>) -> Result<BootstrapServers> {
     let addresses: Vec<String> = addresses.split(',').map(host_and_port).collect();
-    let plain = Bootstrap::new(&addresses.join(","));
+    let plain = BootstrapServers::new(&addresses.join(","));
     let Some(path) = command_config else { return Ok(plain) };
     let warn = |warning| eprintln!("ringlog: {path}: {warning}");
-    let Security { tls, credentials } =
-        Security::read(path, warn).map_err(|error| error.about(path))?;
+    let SecurityConfig { tls, credentials } =
+        SecurityConfig::read(path, warn).map_err(|error| error.about(path))?;
     Ok(plain.with_tls(tls).with_credentials(credentials))
 }
 

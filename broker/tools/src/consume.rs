@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use ringlog_client::{
-    Admin, Bootstrap, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result, Start,
-    Uncommitted, Undecodable, counted,
+    Admin, BootstrapServers, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result, StartPosition,
+    UncommittedReason, UndecodablePayload, counted,
 };
 use ringlog_config::parse_bytes;
-use ringlog_schemas::{Decoder, Workers};
+use ringlog_schemas::{MessageDecoder, SchemaWorkers};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::connect::ConnectArgs;
-use crate::line::Line;
+use crate::line::MessageLine;
 use crate::names::TopicName;
 use crate::output::{json_line, printable, warn};
-use crate::registry::{DECODE_TIMEOUT, RegistryArgs, Schemas};
+use crate::registry::{DECODE_TIMEOUT, RegistryArgs, RegistrySchemas};
 use crate::time;
 
 /// How long the brokers may hold the fetches of one poll that finds nothing.
@@ -66,14 +66,14 @@ pub struct ConsumeArgs {
     raw: bool,
     /// What to print of each message, separated by tabs
     #[arg(long, value_name = "FIELDS", value_delimiter = ',', default_value = "value")]
-    print: Vec<Field>,
+    print: Vec<OutputField>,
     /// Print each message as one line of JSON
     #[arg(long, conflicts_with = "print")]
     json: bool,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug)]
-enum Field {
+enum OutputField {
     Partition,
     Offset,
     Time,
@@ -85,11 +85,11 @@ enum Field {
 }
 
 /// Writes messages to standard output, and knows when to stop.
-struct Printer<'a> {
+struct MessagePrinter<'a> {
     args: &'a ConsumeArgs,
     out: BufWriter<StdoutLock<'static>>,
     is_terminal: bool,
-    decoder: Option<Decoder<'static>>,
+    decoder: Option<MessageDecoder<'static>>,
     has_warned_of_schema: bool,
     /// How many messages of aborted transactions went into a pipe or a file without a mark.
     unmarked: u64,
@@ -100,7 +100,7 @@ struct Printer<'a> {
     failure: Option<io::Error>,
 }
 
-impl Printer<'_> {
+impl MessagePrinter<'_> {
     fn take(&mut self, mut message: Message) -> ControlFlow<()> {
         match &message.problem {
             Some(why) => {
@@ -124,26 +124,26 @@ impl Printer<'_> {
 
     fn write(&mut self, message: &Message) -> io::Result<()> {
         if self.args.json {
-            return self.out.write_all(json_line(&Line::of(message)).as_bytes());
+            return self.out.write_all(json_line(&MessageLine::of(message)).as_bytes());
         }
-        let has_field = self.args.print.iter().any(|field| matches!(field, Field::Transaction));
+        let has_field = self.args.print.iter().any(|field| matches!(field, OutputField::Transaction));
         match message.transaction.filter(|_| !has_field) {
             Some(outcome) if self.is_terminal => write!(self.out, "[{}] ", outcome.name())?,
-            outcome => self.unmarked += u64::from(outcome == Some(Uncommitted::Aborted)),
+            outcome => self.unmarked += u64::from(outcome == Some(UncommittedReason::Aborted)),
         }
         for (place, field) in self.args.print.iter().enumerate() {
             if place > 0 {
                 self.out.write_all(b"\t")?;
             }
             match field {
-                Field::Partition => write!(self.out, "{}", message.partition)?,
-                Field::Offset => write!(self.out, "{}", message.offset)?,
-                Field::Time => write!(self.out, "{}", time::format(message.timestamp))?,
-                Field::Key => self.write_payload(&message.key)?,
-                Field::Value => self.write_payload(&message.value)?,
-                Field::Headers => self.write_headers(message)?,
-                Field::Transaction => {
-                    write!(self.out, "{}", message.transaction.map_or("-", Uncommitted::name))?
+                OutputField::Partition => write!(self.out, "{}", message.partition)?,
+                OutputField::Offset => write!(self.out, "{}", message.offset)?,
+                OutputField::Time => write!(self.out, "{}", time::format(message.timestamp))?,
+                OutputField::Key => self.write_payload(&message.key)?,
+                OutputField::Value => self.write_payload(&message.value)?,
+                OutputField::Headers => self.write_headers(message)?,
+                OutputField::Transaction => {
+                    write!(self.out, "{}", message.transaction.map_or("-", UncommittedReason::name))?
                 }
             }
         }
@@ -188,7 +188,7 @@ impl Printer<'_> {
         }
     }
 
-    fn warn_of_schema(&mut self, why: &Undecodable) {
+    fn warn_of_schema(&mut self, why: &UndecodablePayload) {
         if !std::mem::replace(&mut self.has_warned_of_schema, true) {
             warn(&format!("some data is not decoded: {why}. With --raw, the command does not try"));
         }
@@ -213,9 +213,9 @@ impl Printer<'_> {
 pub fn run(args: &ConsumeArgs) -> Result<()> {
     let brokers = args.connect.bootstrap()?;
     let registry = args.registry.client(&brokers.clone().with_timeout(DECODE_TIMEOUT))?;
-    let mut printer = Printer {
+    let mut printer = MessagePrinter {
         args,
-        decoder: (!args.raw).then(|| Decoder::new(Workers::default(), Schemas(registry))),
+        decoder: (!args.raw).then(|| MessageDecoder::new(SchemaWorkers::default(), RegistrySchemas(registry))),
         has_warned_of_schema: false,
         unmarked: 0,
         out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
@@ -241,13 +241,13 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
     }
 }
 
-fn read(args: &ConsumeArgs, brokers: &Bootstrap, printer: &mut Printer<'_>) -> Result<()> {
+fn read(args: &ConsumeArgs, brokers: &BootstrapServers, printer: &mut MessagePrinter<'_>) -> Result<()> {
     let admin = &mut Admin::connect(brokers)?;
-    let start = args.offset.map(Start::Offset).or(args.since.map(Start::Time));
+    let start = args.offset.map(StartPosition::Offset).or(args.since.map(StartPosition::Time));
     let mut options = ReadOptions {
         topic: args.topic.get().into(),
         partitions: args.partition.clone(),
-        start: start.unwrap_or(Start::Beginning),
+        start: start.unwrap_or(StartPosition::Beginning),
         follow: args.follow,
         read_committed: args.read_committed,
         bytes_max: args.max_bytes.and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX),

@@ -1,10 +1,10 @@
 //! How `ringlog produce` turns JSON into keys and values with a schema.
 
 use clap::Args;
-use ringlog_client::{Bootstrap, Error, NewMessage, Result};
-use ringlog_schemas::{Encoder, Workers};
+use ringlog_client::{BootstrapServers, Error, NewMessage, Result};
+use ringlog_schemas::{MessageEncoder, SchemaWorkers};
 
-use crate::registry::{Registry, RegistryArgs, Schemas};
+use crate::registry::{RegistryReader, RegistryArgs, RegistrySchemas};
 
 /// The options that choose the schemas.
 #[derive(Args, Clone, Debug)]
@@ -32,23 +32,23 @@ pub struct EncodingArgs {
 }
 
 /// The encoders that the user has asked for.
-pub struct Encoders {
-    key: Option<Encoder>,
-    value: Option<Encoder>,
+pub struct MessageEncoders {
+    key: Option<MessageEncoder>,
+    value: Option<MessageEncoder>,
 }
 
-impl Encoders {
+impl MessageEncoders {
     /// Fetches the schemas. Without a subject, this makes no request.
-    pub fn new(args: &EncodingArgs, brokers: &Bootstrap) -> Result<Encoders> {
-        let schemas = Schemas(args.registry.client(brokers)?);
-        let workers = Workers::default();
+    pub fn new(args: &EncodingArgs, brokers: &BootstrapServers) -> Result<MessageEncoders> {
+        let schemas = RegistrySchemas(args.registry.client(brokers)?);
+        let workers = SchemaWorkers::default();
         let encoder = |subject: &Option<String>, version, message: &Option<String>| {
             let Some(subject) = subject else { return Ok(None) };
             let registered = schemas.0.version(subject, version)?;
-            let encoder = Encoder::new(workers.clone(), &schemas, &registered, message.as_deref());
+            let encoder = MessageEncoder::new(workers.clone(), &schemas, &registered, message.as_deref());
             encoder.map(Some).map_err(|why| failure(why).about(subject))
         };
-        Ok(Encoders {
+        Ok(MessageEncoders {
             key: encoder(&args.key_subject, args.key_version, &args.key_message)?,
             value: encoder(&args.value_subject, args.value_version, &args.value_message)?,
         })
@@ -62,7 +62,7 @@ impl Encoders {
     }
 }
 
-fn encode(encoder: Option<&Encoder>, payload: Option<Vec<u8>>) -> Result<Option<Vec<u8>>> {
+fn encode(encoder: Option<&MessageEncoder>, payload: Option<Vec<u8>>) -> Result<Option<Vec<u8>>> {
     let Some((encoder, bytes)) = encoder.zip(payload.as_ref()) else { return Ok(payload) };
     let json = str::from_utf8(bytes).map_err(|_| Error::invalid("expected JSON in UTF-8"))?;
     encoder.encode(json).map(Some).map_err(failure)

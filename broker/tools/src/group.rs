@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use ringlog_client::{
-    Admin, Error, Group, GroupPartition, Member, ResetPartition, ResetPlan, ResetTarget, Result,
-    Selection, counted,
+    Admin, Error, GroupDescription, GroupPartition, MemberDescription, ResetPartition, ResetPlan, ResetTarget, Result,
+    PartitionSelection, counted,
 };
 use serde_json::json;
 
@@ -51,7 +51,7 @@ pub struct ResetArgs {
     /// A topic, or some of its partitions as in orders:0,2. You can repeat this flag [default: all
     /// partitions for which the group has committed an offset]
     #[arg(long, value_name = "TOPIC", value_parser = selection)]
-    topic: Vec<Selection>,
+    topic: Vec<PartitionSelection>,
     #[command(flatten)]
     target: TargetArgs,
     /// If the group does not exist, create it as a share group
@@ -99,13 +99,13 @@ impl TargetArgs {
 }
 
 /// Reads `TOPIC` or `TOPIC:0,1`.
-fn selection(text: &str) -> anyhow::Result<Selection> {
+fn selection(text: &str) -> anyhow::Result<PartitionSelection> {
     let Some((topic, indexes)) = text.split_once(':') else {
-        return Ok(Selection { topic: text.into(), partitions: Vec::new() });
+        return Ok(PartitionSelection { topic: text.into(), partitions: Vec::new() });
     };
     let partitions: Option<_> = indexes.split(',').map(|index| index.parse().ok()).collect();
     let partitions = partitions.context("expected a topic, or partitions as in orders:0,2")?;
-    Ok(Selection { topic: topic.into(), partitions })
+    Ok(PartitionSelection { topic: topic.into(), partitions })
 }
 
 /// Runs a command; what it did and found goes to `out`, also when not all could be done.
@@ -142,8 +142,8 @@ pub fn run(args: &GroupArgs, out: &mut String) -> Result<()> {
 }
 
 /// Describes the named groups, or all, and warns of those whose description is incomplete.
-fn read(admin: &mut Admin, names: &[String]) -> Result<Vec<Group>> {
-    let groups: Vec<Group> = match names {
+fn read(admin: &mut Admin, names: &[String]) -> Result<Vec<GroupDescription>> {
+    let groups: Vec<GroupDescription> = match names {
         [] => admin.list_groups().and_then(|listed| admin.describe_listed(listed))?,
         _ => names.iter().map(|name| admin.describe_group(name)).collect::<Result<_>>()?,
     };
@@ -151,8 +151,8 @@ fn read(admin: &mut Admin, names: &[String]) -> Result<Vec<Group>> {
     Ok(groups)
 }
 
-fn list(groups: &[Group]) -> String {
-    let row = |it: &Group| {
+fn list(groups: &[GroupDescription]) -> String {
+    let row = |it: &GroupDescription| {
         let members = it.members.len().to_string();
         vec![it.name.clone(), it.state.clone(), it.kind.clone(), members, or_dash(it.lag)]
     };
@@ -171,7 +171,7 @@ fn offset_heading(is_share: bool) -> &'static str {
     if is_share { "START" } else { "COMMITTED" }
 }
 
-fn description(group: &Group) -> String {
+fn description(group: &GroupDescription) -> String {
     let is_share = group.is_share();
     let partition = |it: &GroupPartition| {
         let mut row = vec![it.topic.clone(), it.partition.to_string()];
@@ -179,7 +179,7 @@ fn description(group: &Group) -> String {
         row.extend((!is_share).then(|| or_dash(it.member.as_ref())));
         row
     };
-    let member = |it: &Member| {
+    let member = |it: &MemberDescription| {
         let instance = or_dash(it.instance_id.as_ref());
         let mut row = vec![it.id.clone(), it.client_id.clone(), instance, it.host.clone()];
         match &it.tasks {
@@ -188,7 +188,7 @@ fn description(group: &Group) -> String {
         }
         row
     };
-    let Group { name, state, kind, coordinator, .. } = group;
+    let GroupDescription { name, state, kind, coordinator, .. } = group;
     let members = group.members.len();
     let lag = or_dash(group.lag);
     let mut text = printable(&format!(

@@ -3,14 +3,14 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_client::{Error, Message, NewMessage, Payload, Result, Uncommitted, Undecodable};
+use ringlog_client::{Error, Message, NewMessage, Payload, Result, UncommittedReason, UndecodablePayload};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 /// A message. Bytes that are not UTF-8 are in the field whose name ends with `_base64`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Line {
+pub struct MessageLine {
     partition: Option<i32>,
     offset: Option<i64>,
     timestamp: Option<i64>,
@@ -28,9 +28,9 @@ pub struct Line {
     value_decoded: Option<Box<RawValue>>,
     /// Why the key or the value could not be decoded.
     #[serde(skip_serializing_if = "Option::is_none")]
-    problem: Option<Undecodable>,
+    problem: Option<UndecodablePayload>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    transaction: Option<Uncommitted>,
+    transaction: Option<UncommittedReason>,
     /// Whether a part of the message is missing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cut: bool,
@@ -63,9 +63,9 @@ fn decode(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>
     }
 }
 
-impl Line {
+impl MessageLine {
     /// The line of a message that was read.
-    pub fn of(message: &Message) -> Line {
+    pub fn of(message: &Message) -> MessageLine {
         let (key, key_base64) = encode(&message.key);
         let (value, value_base64) = encode(&message.value);
         let headers = message.headers.iter().map(|header| {
@@ -78,7 +78,7 @@ impl Line {
         let problem = [&of_value, &of_key].into_iter().find_map(|it| it.clone()?.err());
         let [key_decoded, value_decoded] =
             [of_key, of_value].map(|it| RawValue::from_string(it?.ok()?.json).ok());
-        Line {
+        MessageLine {
             key_decoded,
             value_decoded,
             problem,
@@ -104,7 +104,7 @@ impl Line {
         if text.trim_ascii_start().starts_with(b"[") {
             return Err(Error::invalid("expected a message as a JSON object, but found an array"));
         }
-        let line: Line = serde_json::from_slice(text)
+        let line: MessageLine = serde_json::from_slice(text)
             .map_err(|why| Error::invalid(format!("expected a message as a JSON object: {why}")))?;
         if line.is_cut {
             return Err(Error::invalid(

@@ -46,7 +46,7 @@ pub struct LocalArgs {
     pub flags: Vec<String>,
 }
 
-struct Node {
+struct NodeProcess {
     id: u16,
     process: Child,
     /// When the process is started again, if it has ended.
@@ -63,7 +63,7 @@ impl LocalArgs {
     }
 
     #[allow(clippy::disallowed_methods, reason = "this command runs no shard")]
-    fn start(&self, id: u16) -> std::io::Result<Node> {
+    fn start(&self, id: u16) -> std::io::Result<NodeProcess> {
         let voter = |id| format!("{id}@{}", self.address(id, CONTROLLER_PORTS_ABOVE));
         let voters = (1..=self.nodes).map(voter).collect::<Vec<_>>().join(",");
         std::fs::create_dir_all(&self.data_dir)?;
@@ -88,14 +88,14 @@ impl LocalArgs {
             process.id(),
             self.log_path(id).display()
         );
-        Ok(Node { id, process, restarts_at: None })
+        Ok(NodeProcess { id, process, restarts_at: None })
     }
 
     /// Restarts a node that was killed.
     ///
     /// # Errors
     /// The node has ended with an error of its own, which a restart would only repeat.
-    fn supervise(&self, node: &mut Node) -> anyhow::Result<()> {
+    fn supervise(&self, node: &mut NodeProcess) -> anyhow::Result<()> {
         let id = node.id;
         match (node.process.try_wait()?, node.restarts_at) {
             (Some(status), _) if status.code().is_some_and(|code| code != 0) => {
@@ -128,7 +128,7 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<()> {
     }
     let bootstrap = (1..=args.nodes).map(|id| args.address(id, 0)).collect::<Vec<_>>().join(",");
     let brokers = args.security.bootstrap(&bootstrap)?;
-    let nodes: Result<Vec<Node>, _> = (1..=args.nodes).map(|id| args.start(id)).collect();
+    let nodes: Result<Vec<NodeProcess>, _> = (1..=args.nodes).map(|id| args.start(id)).collect();
     let mut nodes = nodes.with_context(|| format!("--data-dir {}", args.data_dir.display()))?;
     let mut outcome = Ok(());
     let mut goes_on = || {
@@ -148,7 +148,7 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<()> {
         // This fails only if the process has just ended.
         let _ = kill_process(Pid::from_child(&node.process), Signal::TERM);
     }
-    let is_clean = |node: &mut Node| node.process.wait().is_ok_and(|status| status.success());
+    let is_clean = |node: &mut NodeProcess| node.process.wait().is_ok_and(|status| status.success());
     let failures = nodes.iter_mut().map(is_clean).filter(|is_clean| !is_clean).count();
     outcome?;
     println!("The cluster has stopped{}.", if failures == 0 { " cleanly" } else { "" });

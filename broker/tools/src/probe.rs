@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 pub struct ProbeArgs {
     /// What to ask
     #[arg(value_enum, default_value = "ready")]
-    question: Question,
+    question: ProbeKind,
     /// The broker's --http-listen. The probe does not read the broker's configuration file, and
     /// with `https://` it does not check the certificate
     #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT")]
@@ -27,7 +27,7 @@ pub struct ProbeArgs {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Question {
+enum ProbeKind {
     /// Does this process serve clients?
     Ready,
     /// Is it ready, and have its replicas been in sync since its start?
@@ -45,9 +45,9 @@ pub fn run(args: &ProbeArgs, out: &mut String) -> anyhow::Result<()> {
         bail!("the probe needs the broker's HTTP port, but --http-listen is none");
     }
     let (path, state) = match args.question {
-        Question::Ready => ("ready", "ready"),
-        Question::CaughtUp => ("caught-up", "caught up"),
-        Question::Health => ("health", "healthy"),
+        ProbeKind::Ready => ("ready", "ready"),
+        ProbeKind::CaughtUp => ("caught-up", "caught up"),
+        ProbeKind::Health => ("health", "healthy"),
     };
     let (scheme, listen) =
         args.http_listen.split_once("://").unwrap_or(("http", &args.http_listen));

@@ -10,8 +10,8 @@ use ringlog_wire::batch::Compression;
 use ringlog_wire::frame::FRAME_BYTES_MAX;
 
 use crate::connect::ConnectArgs;
-use crate::encoding::{Encoders, EncodingArgs};
-use crate::line::Line;
+use crate::encoding::{MessageEncoders, EncodingArgs};
+use crate::line::MessageLine;
 use crate::names::TopicName;
 use crate::output::{json_line, say, warn};
 
@@ -46,7 +46,7 @@ pub struct ProduceArgs {
     partition: Option<i32>,
     /// How standard input is divided into messages
     #[arg(long, value_name = "FORMAT", default_value = "lines")]
-    input: Input,
+    input: InputFormat,
     #[command(flatten)]
     encoding: EncodingArgs,
     /// How the batches are compressed
@@ -59,7 +59,7 @@ pub struct ProduceArgs {
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-enum Input {
+enum InputFormat {
     /// Each line is the value of a message
     Lines,
     /// All input is the value of one message
@@ -87,25 +87,25 @@ impl ProduceArgs {
     fn read(
         &self,
         input: &mut impl BufRead,
-        encoders: &Encoders,
+        encoders: &MessageEncoders,
         is_first: bool,
     ) -> Result<Option<NewMessage>> {
         let mut input = input.take(LINE_BYTES_MAX);
         let mut bytes = Vec::new();
         let count = match self.input {
-            Input::Whole => input.read_to_end(&mut bytes),
-            Input::Lines | Input::Json => input.read_until(b'\n', &mut bytes),
+            InputFormat::Whole => input.read_to_end(&mut bytes),
+            InputFormat::Lines | InputFormat::Json => input.read_until(b'\n', &mut bytes),
         };
         count.map_err(|error| format!("standard input: {error}"))?;
         if input.limit() == 0 {
             return Err(Error::invalid("a message must be smaller than 100 MiB"));
         }
-        if bytes.is_empty() && !(is_first && self.input == Input::Whole) {
+        if bytes.is_empty() && !(is_first && self.input == InputFormat::Whole) {
             return Ok(None);
         }
-        bytes.pop_if(|last| *last == b'\n' && self.input != Input::Whole);
+        bytes.pop_if(|last| *last == b'\n' && self.input != InputFormat::Whole);
         let mut message = match (self.input, &self.key_separator) {
-            (Input::Json, _) => Line::parse(&bytes)?,
+            (InputFormat::Json, _) => MessageLine::parse(&bytes)?,
             (_, None) => NewMessage { value: Some(bytes), ..NewMessage::default() },
             (_, Some(separator)) => {
                 let at = bytes.windows(separator.len()).position(|it| it == separator.as_bytes());
@@ -129,7 +129,7 @@ impl ProduceArgs {
 pub fn run(args: &ProduceArgs) -> Result<()> {
     let brokers = args.connect.bootstrap()?;
     let admin = &mut Admin::connect(&brokers)?;
-    let encoders = Encoders::new(&args.encoding, &brokers)?;
+    let encoders = MessageEncoders::new(&args.encoding, &brokers)?;
     let compression = match args.compression {
         Codec::None => Compression::None,
         Codec::Gzip => Compression::Gzip,
@@ -152,7 +152,7 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
 
 fn write(
     args: &ProduceArgs,
-    encoders: &Encoders,
+    encoders: &MessageEncoders,
     admin: &mut Admin,
     producer: &mut Producer,
     count: &mut usize,
@@ -166,7 +166,7 @@ fn write(
             chunk_bytes += message.as_ref().map_or(0, NewMessage::size);
             message.map(|message| chunk.push(message)).is_some()
         });
-        let goes_on = next == Ok(true) && args.input != Input::Whole;
+        let goes_on = next == Ok(true) && args.input != InputFormat::Whole;
         // Messages wait for each other only while the next line has arrived already.
         if goes_on && chunk_bytes < CHUNK_BYTES && input.buffer().contains(&b'\n') {
             continue;

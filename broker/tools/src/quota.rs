@@ -2,8 +2,8 @@
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use ringlog_client::{Client, Error, check};
-use ringlog_metadata::quota::{CLIENT_ID, Entity, IP, Quota, USER};
+use ringlog_client::{BrokerClient, Error, check};
+use ringlog_metadata::quota::{CLIENT_ID, QuotaEntity, IP, QuotaType, USER};
 use ringlog_wire::api::alter_client_quotas::{
     self, AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
 };
@@ -88,17 +88,17 @@ pub struct EntityArgs {
 }
 
 impl EntityArgs {
-    fn entity(&self) -> Entity {
+    fn entity(&self) -> QuotaEntity {
         let flags = [
             (USER, &self.user, self.user_defaults),
             (CLIENT_ID, &self.client, self.client_defaults),
             (IP, &self.ip, self.ip_defaults),
         ];
         let given = flags.into_iter().filter(|(_, name, is_default)| name.is_some() || *is_default);
-        Entity::new(given.map(|(kind, name, _)| (kind, name.as_deref())))
+        QuotaEntity::new(given.map(|(kind, name, _)| (kind, name.as_deref())))
     }
 
-    fn required(&self) -> Result<Entity, Error> {
+    fn required(&self) -> Result<QuotaEntity, Error> {
         Some(self.entity()).filter(|entity| entity.parts().len() > 0).ok_or_else(|| {
             Error::invalid(
                 "say whose quotas to change, with --user, --client, --ip, --user-defaults, \
@@ -111,7 +111,7 @@ impl EntityArgs {
 fn name_and_value(text: &str) -> anyhow::Result<(String, f64)> {
     let pair = text.split_once('=').and_then(|(name, value)| Some((name, value.parse().ok()?)));
     let example =
-        || format!("expected a quota and a number, such as {}=1000000", Quota::Produce.name());
+        || format!("expected a quota and a number, such as {}=1000000", QuotaType::Produce.name());
     pair.map(|(name, value)| (name.to_string(), value)).with_context(example)
 }
 
@@ -120,7 +120,7 @@ fn name_and_value(text: &str) -> anyhow::Result<(String, f64)> {
 /// # Errors
 /// One sentence that says what is wrong.
 pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), Error> {
-    let client = &mut Client::connect(&args.connect.bootstrap()?)?;
+    let client = &mut BrokerClient::connect(&args.connect.bootstrap()?)?;
     match &args.command {
         QuotaCommand::Set { entity, quotas } => {
             let set = |(key, value): &(String, f64)| OpData {
@@ -135,8 +135,8 @@ pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), Error> {
     }
 }
 
-fn list(client: &mut Client, filter: &Entity, out: &mut String) -> Result<(), Error> {
-    let row = |(entity, name, value): (Entity, String, f64)| {
+fn list(client: &mut BrokerClient, filter: &QuotaEntity, out: &mut String) -> Result<(), Error> {
+    let row = |(entity, name, value): (QuotaEntity, String, f64)| {
         let cell = |kind| entity.name_of(kind).map_or("-", |name| name.unwrap_or(DEFAULT)).into();
         vec![cell(USER), cell(CLIENT_ID), cell(IP), name, value.to_string()]
     };
@@ -147,8 +147,8 @@ fn list(client: &mut Client, filter: &Entity, out: &mut String) -> Result<(), Er
 }
 
 fn delete(
-    client: &mut Client,
-    entity: &Entity,
+    client: &mut BrokerClient,
+    entity: &QuotaEntity,
     names: &[String],
     out: &mut String,
 ) -> Result<(), Error> {
@@ -169,7 +169,7 @@ fn delete(
 ///
 /// # Errors
 /// The caller lacks DescribeConfigs on the cluster.
-pub fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, String, f64)>, Error> {
+pub fn describe(client: &mut BrokerClient, filter: &QuotaEntity) -> Result<Vec<(QuotaEntity, String, f64)>, Error> {
     let components = filter.parts().map(|(kind, name)| ComponentData {
         entity_type: kind.into(),
         match_type: if name.is_some() { MATCH_EXACT } else { MATCH_DEFAULT },
@@ -182,7 +182,7 @@ pub fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, Str
     let mut found = Vec::new();
     for entry in response.entries.unwrap_or_default() {
         let parts = entry.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref()));
-        let entity = Entity::new(parts);
+        let entity = QuotaEntity::new(parts);
         found.extend(entry.values.into_iter().map(|it| (entity.clone(), it.key, it.value)));
     }
     Ok(found)
@@ -193,8 +193,8 @@ pub fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, Str
 /// # Errors
 /// A quota does not suit the entity, or the caller lacks AlterConfigs on the cluster.
 pub fn alter(
-    client: &mut Client,
-    entity: &Entity,
+    client: &mut BrokerClient,
+    entity: &QuotaEntity,
     ops: Vec<OpData>,
     out: &mut String,
 ) -> Result<(), Error> {
@@ -221,7 +221,7 @@ pub fn alter(
 }
 
 /// Names an entity, for example as `user alice with client-id (default)`.
-fn in_words(entity: &Entity) -> String {
+fn in_words(entity: &QuotaEntity) -> String {
     let part = |kind| Some(format!("{kind} {}", entity.name_of(kind)?.unwrap_or(DEFAULT)));
     [USER, CLIENT_ID, IP].into_iter().filter_map(part).collect::<Vec<_>>().join(" with ")
 }

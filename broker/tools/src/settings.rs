@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use ringlog_client::{Admin, Error, Result, Scope, Setting, SettingSource};
+use ringlog_client::{Admin, Error, Result, ConfigScope, Setting, SettingSource};
 
 use crate::connect::ConnectArgs;
 use crate::output::{json_line, printable};
@@ -70,9 +70,9 @@ struct ScopeArgs {
 }
 
 impl ScopeArgs {
-    fn get(&self) -> Scope {
-        let named = self.topic.clone().map(Scope::Topic).or(self.group.clone().map(Scope::Group));
-        named.or(self.broker.map(Scope::Broker)).unwrap_or(Scope::Cluster)
+    fn get(&self) -> ConfigScope {
+        let named = self.topic.clone().map(ConfigScope::Topic).or(self.group.clone().map(ConfigScope::Group));
+        named.or(self.broker.map(ConfigScope::Broker)).unwrap_or(ConfigScope::Cluster)
     }
 }
 
@@ -164,7 +164,7 @@ pub fn run_log_level(args: &LogLevelArgs, out: &mut String) -> Result<()> {
         }
     }
     for id in brokers {
-        admin.change_settings(&Scope::Loggers(id), &set, &delete)?;
+        admin.change_settings(&ConfigScope::Loggers(id), &set, &delete)?;
         *out += &format!("changed the log levels of broker {id} until its next start\n");
     }
     Ok(())
@@ -173,7 +173,7 @@ pub fn run_log_level(args: &LogLevelArgs, out: &mut String) -> Result<()> {
 fn list_levels(admin: &mut Admin, brokers: &[i32], out: &mut String) -> Result<()> {
     let mut rows = Vec::new();
     for id in brokers {
-        let loggers = admin.settings(&Scope::Loggers(*id))?.into_iter();
+        let loggers = admin.settings(&ConfigScope::Loggers(*id))?.into_iter();
         rows.extend(loggers.map(|it| vec![id.to_string(), it.name, it.value.unwrap_or_default()]));
     }
     *out += &table::render(&["BROKER", "LOGGER", "LEVEL"], &rows);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args, Subcommand};
 use ringlog_client::{
-    Admin, Error, ErrorKind, Health, NewTopic, Partition, Reader, Result, Scope, Start, Topic,
-    TopicSummary, Trim, counted,
+    Admin, Error, ErrorKind, PartitionHealth, NewTopic, PartitionDescription, ConsumingGroup, Result, ConfigScope, StartPosition, TopicDescription,
+    TopicSummary, RecordsToDelete, counted,
 };
 use ringlog_wire::ErrorCode;
 use serde_json::{Value, json};
@@ -177,8 +177,8 @@ pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
 /// Takes a result as text and as JSON, and prints the form that the user has chosen.
 type Tell<'a> = &'a mut dyn FnMut(String, Value);
 
-fn consumers(readers: &[Reader]) -> String {
-    let row = |Reader { name, state, kind, members, lag }: &Reader| {
+fn consumers(readers: &[ConsumingGroup]) -> String {
+    let row = |ConsumingGroup { name, state, kind, members, lag }: &ConsumingGroup| {
         vec![name.clone(), kind.clone(), state.clone(), members.to_string(), or_dash(*lag)]
     };
     let head = ["GROUP", "TYPE", "STATE", "MEMBERS", "LAG"];
@@ -189,13 +189,13 @@ fn delete_records(admin: &mut Admin, args: &TrimArgs, is_json: bool, tell: Tell<
     if is_json && !args.yes {
         return Err(Error::invalid("with --json the command cannot ask, so it needs --yes"));
     }
-    let first_kept = args.before_offset.map(Start::Offset).or(args.before.map(Start::Time));
+    let first_kept = args.before_offset.map(StartPosition::Offset).or(args.before.map(StartPosition::Time));
     let name = args.topic.get();
-    let plan = admin.plan_trim(name, &args.partition, first_kept.unwrap_or(Start::End))?;
+    let plan = admin.plan_trim(name, &args.partition, first_kept.unwrap_or(StartPosition::End))?;
     let offsets = plan.iter().map(|it| it.before - it.start).sum::<i64>();
     let offsets = counted(offsets, "offset", "offsets");
     if !plan.is_empty() && !is_json {
-        let row = |it: &Trim| vec![it.partition.to_string(), span(Some(it.start), Some(it.before))];
+        let row = |it: &RecordsToDelete| vec![it.partition.to_string(), span(Some(it.start), Some(it.before))];
         let rows: Vec<_> = plan.iter().map(row).collect();
         say(table::render(&["PARTITION", "OFFSETS TO DELETE"], &rows).trim_end());
     }
@@ -233,13 +233,13 @@ fn create(admin: &mut Admin, args: &CreateArgs, tell: Tell<'_>) -> Result<()> {
     Ok(())
 }
 
-fn in_words(health: Health) -> &'static str {
+fn in_words(health: PartitionHealth) -> &'static str {
     match health {
-        Health::Healthy => "healthy",
-        Health::UnderReplicated => "under-replicated",
-        Health::PartlyUnreadable => "partly unreadable",
-        Health::BelowMinIsr => "below min.insync.replicas",
-        Health::Offline => "offline",
+        PartitionHealth::Healthy => "healthy",
+        PartitionHealth::UnderReplicated => "under-replicated",
+        PartitionHealth::PartlyUnreadable => "partly unreadable",
+        PartitionHealth::BelowMinIsr => "below min.insync.replicas",
+        PartitionHealth::Offline => "offline",
     }
 }
 
@@ -266,13 +266,13 @@ fn describe(
 ) -> Result<()> {
     let mut topics = admin.describe_topics(names)?;
     let mut text = String::new();
-    let mut unhealthy = BTreeMap::<Health, usize>::new();
+    let mut unhealthy = BTreeMap::<PartitionHealth, usize>::new();
     topics.retain_mut(|topic| {
         let whole = topic.summary();
-        for partition in topic.partitions.iter().filter(|it| it.health != Health::Healthy) {
+        for partition in topic.partitions.iter().filter(|it| it.health != PartitionHealth::Healthy) {
             *unhealthy.entry(partition.health).or_default() += 1;
         }
-        topic.partitions.retain(|it| !only_unhealthy || it.health != Health::Healthy);
+        topic.partitions.retain(|it| !only_unhealthy || it.health != PartitionHealth::Healthy);
         text.extend((!topic.partitions.is_empty()).then(|| description(topic, &whole)));
         !topic.partitions.is_empty()
     });
@@ -300,8 +300,8 @@ fn span(start: Option<i64>, end: Option<i64>) -> String {
 }
 
 /// The lines about one topic. `whole` also counts the partitions that are not shown.
-fn description(topic: &Topic, whole: &TopicSummary) -> String {
-    let row = |it: &Partition| {
+fn description(topic: &TopicDescription, whole: &TopicSummary) -> String {
+    let row = |it: &PartitionDescription| {
         let mut row = vec![
             it.partition.to_string(),
             or_dash(it.leader),
@@ -354,7 +354,7 @@ fn alter(admin: &mut Admin, args: &AlterArgs, tell: Tell<'_>) -> Result<()> {
         tell(format!("topic {name} has {}\n", counted(count, "partition", "partitions")), object);
     }
     if !set.is_empty() || !delete.is_empty() {
-        admin.change_settings(&Scope::Topic(name.into()), &set, delete)?;
+        admin.change_settings(&ConfigScope::Topic(name.into()), &set, delete)?;
         let object = json!({"name": name, "set": set, "deleted": delete});
         tell(format!("updated the settings of topic {name}\n"), object);
     }

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use ringlog_client::{Client, Error, check};
+use ringlog_client::{BrokerClient, Error, check};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_user_scram_credentials::{
     self, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -15,8 +15,8 @@ use ringlog_wire::api::describe_user_scram_credentials::{
     self, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult, UserName,
 };
-use ringlog_wire::sasl::scram::Hash;
-use ringlog_wire::sasl::{Mechanism, Secret};
+use ringlog_wire::sasl::scram::ScramHash;
+use ringlog_wire::sasl::{SaslMechanism, Secret};
 
 use crate::connect::ConnectArgs;
 use crate::table;
@@ -68,7 +68,7 @@ pub struct PasswordArgs {
 /// # Errors
 /// One sentence that says what is wrong, and what to do where that is known.
 pub fn run(args: &UserArgs, out: &mut String) -> Result<(), Error> {
-    let client = &mut Client::connect(&args.connect.bootstrap()?)?;
+    let client = &mut BrokerClient::connect(&args.connect.bootstrap()?)?;
     let text = match &args.command {
         UserCommand::Add(user @ PasswordArgs { name, .. }) => {
             add(client, name, || password(user)).map(|()| format!("Added the user {name}.\n"))
@@ -97,7 +97,7 @@ fn unknown(name: &str) -> Error {
 
 /// The users among `names` that exist, or all users if there are no names.
 fn describe(
-    client: &mut Client,
+    client: &mut BrokerClient,
     names: &[&str],
 ) -> Result<Vec<DescribeUserScramCredentialsResult>, Error> {
     let users = Some(names.iter().map(|name| UserName { name: name.to_string() }).collect());
@@ -111,14 +111,14 @@ fn describe(
 }
 
 fn existing(
-    client: &mut Client,
+    client: &mut BrokerClient,
     name: &str,
 ) -> Result<Option<DescribeUserScramCredentialsResult>, Error> {
     Ok(describe(client, &[name])?.pop())
 }
 
 /// A request may change each user only once, so each mechanism needs a request of its own.
-fn alter(client: &mut Client, request: AlterUserScramCredentialsRequest) -> Result<(), Error> {
+fn alter(client: &mut BrokerClient, request: AlterUserScramCredentialsRequest) -> Result<(), Error> {
     let response: AlterUserScramCredentialsResponse =
         client.call(&alter_user_scram_credentials::API, &request)?;
     response.results.iter().try_for_each(|it| check(it.error_code, &it.error_message))
@@ -129,7 +129,7 @@ fn alter(client: &mut Client, request: AlterUserScramCredentialsRequest) -> Resu
 /// # Errors
 /// The user exists, there is no password, or the caller lacks Alter on the cluster.
 pub fn add(
-    client: &mut Client,
+    client: &mut BrokerClient,
     name: &str,
     password: impl FnOnce() -> Result<Secret, Error>,
 ) -> Result<(), Error> {
@@ -143,8 +143,8 @@ pub fn add(
 ///
 /// # Errors
 /// The caller lacks Alter on the cluster.
-pub fn set_password(client: &mut Client, name: &str, password: &Secret) -> Result<(), Error> {
-    [Hash::Sha256, Hash::Sha512].into_iter().try_for_each(|hash| {
+pub fn set_password(client: &mut BrokerClient, name: &str, password: &Secret) -> Result<(), Error> {
+    [ScramHash::Sha256, ScramHash::Sha512].into_iter().try_for_each(|hash| {
         let mut salt = [0; SALT_BYTES];
         ringlog_shard::fs::random(&mut salt).map_err(|error| format!("no salt: {error}"))?;
         let upsertions = vec![ScramCredentialUpsertion::new(name, hash, password, &salt)];
@@ -176,11 +176,11 @@ fn password(user: &PasswordArgs) -> Result<Secret, Error> {
 ///
 /// # Errors
 /// The caller lacks Describe on the cluster.
-pub fn list(client: &mut Client) -> Result<Vec<(String, Vec<&'static str>)>, Error> {
+pub fn list(client: &mut BrokerClient) -> Result<Vec<(String, Vec<&'static str>)>, Error> {
     let mut users = Vec::new();
     for user in describe(client, &[])? {
-        let hashes = user.credential_infos.iter().filter_map(|it| Hash::with_id(it.mechanism));
-        users.push((user.user, hashes.map(|hash| Mechanism::Scram(hash).name()).collect()));
+        let hashes = user.credential_infos.iter().filter_map(|it| ScramHash::with_id(it.mechanism));
+        users.push((user.user, hashes.map(|hash| SaslMechanism::Scram(hash).name()).collect()));
     }
     users.sort();
     Ok(users)
@@ -190,7 +190,7 @@ pub fn list(client: &mut Client) -> Result<Vec<(String, Vec<&'static str>)>, Err
 ///
 /// # Errors
 /// There is no such user, or the caller lacks Alter on the cluster.
-pub fn delete(client: &mut Client, name: &str) -> Result<(), Error> {
+pub fn delete(client: &mut BrokerClient, name: &str) -> Result<(), Error> {
     let user = existing(client, name)?.ok_or_else(|| unknown(name))?;
     user.credential_infos.iter().try_for_each(|it| {
         let deletions =

@@ -16,7 +16,7 @@ use ringlog_wire::api::find_coordinator::KEY_GROUP;
 use super::Cluster;
 use crate::error::Error;
 use crate::net::control::{check, retry};
-use crate::options::{Options, TopicOptions};
+use crate::options::{RunOptions, TopicOptions};
 
 /// How long a run waits for a broker that is away at its start or at its end.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,7 +25,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a run has to delete at its end.
 #[derive(Debug, Default)]
-pub struct Temporary {
+pub struct TemporaryResources {
     pub topics: Vec<String>,
     pub groups: Vec<String>,
 }
@@ -35,9 +35,9 @@ impl Cluster {
     /// one. Temporary topics are noted in `made`, also if this fails later.
     pub fn open_topics(
         &mut self,
-        options: &Options,
+        options: &RunOptions,
         run_name: &str,
-        made: &mut Temporary,
+        made: &mut TemporaryResources,
     ) -> Result<(), Error> {
         let TopicOptions { topic, append, count, .. } = &options.topics;
         let base = topic.as_deref().unwrap_or(run_name);
@@ -113,7 +113,7 @@ impl Cluster {
     }
 
     /// Deletes temporary groups and topics. The topics are tried even if a group is refused.
-    pub fn clean_up(&self, run_name: &str, made: &Temporary) {
+    pub fn clean_up(&self, run_name: &str, made: &TemporaryResources) {
         let groups = made.groups.iter().try_for_each(|group| self.delete_group(group));
         let topics = made.topics.iter().try_for_each(|topic| self.delete_topic(topic));
         if let Err(error) = topics.and(groups) {

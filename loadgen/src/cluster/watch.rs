@@ -11,7 +11,7 @@ use ringlog_wire::api::describe_log_dirs::{API, DescribeLogDirsRequest, Describe
 
 use super::Cluster;
 use crate::error::Error;
-use crate::net::control::Control;
+use crate::net::control::ControlConnection;
 
 /// The shortest time between two requests of a watcher.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(20);
@@ -20,7 +20,7 @@ const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A log directory of a broker.
 #[derive(Clone, Debug)]
-pub struct Directory {
+pub struct LogDirectory {
     /// The broker's address.
     pub broker: String,
     /// The path on the broker's machine.
@@ -29,9 +29,9 @@ pub struct Directory {
     pub free: Option<u64>,
 }
 
-fn directories(control: &mut Control) -> Result<Vec<Directory>, Error> {
+fn directories(control: &mut ControlConnection) -> Result<Vec<LogDirectory>, Error> {
     let answer: DescribeLogDirsResponse = control.call(&API, &DescribeLogDirsRequest::default())?;
-    let directories = answer.results.into_iter().map(|result| Directory {
+    let directories = answer.results.into_iter().map(|result| LogDirectory {
         broker: control.peer().into(),
         path: result.log_dir,
         free: result.usable_bytes.try_into().ok(),
@@ -45,7 +45,7 @@ impl Cluster {
     }
 
     /// The log directories of those brokers that answer and that let this user see them.
-    pub fn directories(&self) -> Vec<Directory> {
+    pub fn directories(&self) -> Vec<LogDirectory> {
         let ask = |broker| directories(&mut self.connect(broker).ok()?).ok();
         self.brokers().into_iter().filter_map(ask).flatten().collect()
     }
@@ -54,7 +54,7 @@ impl Cluster {
     pub fn watch(self: &Arc<Cluster>, keep_free: u64) {
         for broker in self.brokers() {
             let cluster = Arc::clone(self);
-            let mut watcher = Watcher { cluster, broker, keep_free, refreshes_done: 0 };
+            let mut watcher = BrokerWatcher { cluster, broker, keep_free, refreshes_done: 0 };
             std::thread::spawn(move || {
                 // The workers report a broker that is away, so these errors need no message.
                 while watcher.run().is_err() && !watcher.cluster.view().is_over {
@@ -71,14 +71,14 @@ impl Cluster {
     }
 }
 
-struct Watcher {
+struct BrokerWatcher {
     cluster: Arc<Cluster>,
     broker: i32,
     keep_free: u64,
     refreshes_done: u64,
 }
 
-impl Watcher {
+impl BrokerWatcher {
     /// Watches over one connection, until that fails or the run is over.
     fn run(&mut self) -> Result<(), Error> {
         let cluster = &self.cluster;
@@ -112,8 +112,8 @@ impl Watcher {
     }
 
     /// Fails the run if two more intervals like the last would use up the allowed space.
-    fn check_space(&self, directories: Vec<Directory>, before: &mut BTreeMap<String, u64>) {
-        for Directory { broker, path, free } in directories {
+    fn check_space(&self, directories: Vec<LogDirectory>, before: &mut BTreeMap<String, u64>) {
+        for LogDirectory { broker, path, free } in directories {
             let Some(free) = free else { continue };
             let used = before.insert(path.clone(), free).map_or(0, |it| it.saturating_sub(free));
             if free.saturating_sub(used.saturating_mul(2)) < self.keep_free {

@@ -1,8 +1,8 @@
 //! The reasons for which a difference between two rows does not mean what it seems to.
 
-use self::Kind::{Consuming, Cpu, Disk, Median, Rate, Tail};
-use super::results::{Round, Row};
-use crate::report::Report;
+use self::MetricKind::{Consuming, Cpu, Disk, Median, Rate, Tail};
+use super::results::{BenchmarkRound, ResultRow};
+use crate::report::RunReport;
 
 /// Queues count as different if one is longer by this factor.
 const QUEUE_RATIO_MAX: f64 = 1.25;
@@ -13,7 +13,7 @@ const RECORD_BYTES_MIN: u64 = 100_000_000;
 
 /// The kinds of figures that get a verdict.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Kind {
+pub enum MetricKind {
     Rate,
     Median,
     /// The high percentiles of the main latency.
@@ -30,12 +30,12 @@ pub enum Kind {
 pub struct Caveats {
     pub sentences: Vec<String>,
     /// The figures that get no verdict.
-    pub withheld: Vec<Kind>,
+    pub withheld: Vec<MetricKind>,
 }
 
 impl Caveats {
     /// The caveats for two rows of a case with this `rate`.
-    pub fn of(rate: u64, rows: [&Row; 2]) -> Caveats {
+    pub fn of(rate: u64, rows: [&ResultRow; 2]) -> Caveats {
         let mut caveats = Caveats::default();
         caveats.check_runs(rate, rows);
         caveats.check_settings(rate, rows);
@@ -46,7 +46,7 @@ impl Caveats {
     }
 
     /// The caveats for the highest rates of two configurations, which had these rows at full load.
-    pub fn of_search(rows: [&Row; 2]) -> Caveats {
+    pub fn of_search(rows: [&ResultRow; 2]) -> Caveats {
         let mut caveats = Caveats::default();
         // Each run of a search has some rate.
         caveats.check_settings(1, rows);
@@ -54,20 +54,20 @@ impl Caveats {
         caveats
     }
 
-    fn check_disks_seen(&mut self, rows: [&Row; 2]) {
-        let is_unseen = |it: &Report| it.has_producers && it.usage.disk_bytes.is_none();
+    fn check_disks_seen(&mut self, rows: [&ResultRow; 2]) {
+        let is_unseen = |it: &RunReport| it.has_producers && it.usage.disk_bytes.is_none();
         if (share(rows[0], is_unseen) > 0.0) != (share(rows[1], is_unseen) > 0.0) {
             self.add(&[Rate], "Only one side's disks were seen, so a cache may flatter the other.");
         }
     }
 
-    fn add(&mut self, withheld: &[Kind], sentence: impl Into<String>) {
+    fn add(&mut self, withheld: &[MetricKind], sentence: impl Into<String>) {
         self.withheld.extend(withheld);
         self.sentences.push(sentence.into());
     }
 
-    fn check_runs(&mut self, rate: u64, mut rows: [&Row; 2]) {
-        for row @ Row { label, .. } in rows {
+    fn check_runs(&mut self, rate: u64, mut rows: [&ResultRow; 2]) {
+        for row @ ResultRow { label, .. } in rows {
             if share(row, |it| it.is_rate_missed) > 0.0 {
                 self.add(
                     &[Median, Tail, Consuming, Cpu],
@@ -91,16 +91,16 @@ impl Caveats {
             }
         }
         // A generator that holds back the winner makes a difference smaller, but not wrong.
-        rows.sort_by(|one, other| median(one, Round::rate).total_cmp(&median(other, Round::rate)));
+        rows.sort_by(|one, other| median(one, BenchmarkRound::rate).total_cmp(&median(other, BenchmarkRound::rate)));
         let [slower, _] = rows;
         if share(slower, |it| it.is_generator_saturated) > 0.5 {
             let why = format!("The generator may have been the limit of {}.", slower.label);
             self.add(&[Rate, Median, Tail, Consuming], why);
         }
-        let p99 = |round: &Round| round.percentile(round.tag(), 0.99).unwrap_or(0.0);
+        let p99 = |round: &BenchmarkRound| round.percentile(round.tag(), 0.99).unwrap_or(0.0);
         rows.sort_by(|one, other| median(one, p99).total_cmp(&median(other, p99)));
         let [_, later] = rows;
-        if share(later, Report::is_generator_late) > 0.5 {
+        if share(later, RunReport::is_generator_late) > 0.5 {
             let why = format!("The generator caused much of the p99 of {}.", later.label);
             self.add(&[Tail, Consuming], why);
         }
@@ -110,18 +110,18 @@ impl Caveats {
             self.add(&[Median, Tail, Consuming], why);
         }
         let is_short =
-            |it: &Report| it.write_amplification.is_some() && it.work.bytes < RECORD_BYTES_MIN;
+            |it: &RunReport| it.write_amplification.is_some() && it.work.bytes < RECORD_BYTES_MIN;
         if rows.iter().any(|row| share(row, is_short) > 0.0) {
             self.add(&[Disk], "The runs wrote too little to judge the disks' bytes.");
         }
         let is_idle =
-            |it: &Report| it.usage.broker_cpu_seconds.is_some_and(|it| it < CPU_SECONDS_MIN);
+            |it: &RunReport| it.usage.broker_cpu_seconds.is_some_and(|it| it < CPU_SECONDS_MIN);
         if rows.iter().all(|row| share(row, is_idle) > 0.5) {
             self.add(&[Cpu], "The brokers used too little CPU time to measure.");
         }
     }
 
-    fn check_settings(&mut self, rate: u64, rows: [&Row; 2]) {
+    fn check_settings(&mut self, rate: u64, rows: [&ResultRow; 2]) {
         if rows.iter().any(|row| row.setting("producers").is_none()) {
             return self.add(&[], "The settings of one side are unknown, so they may differ.");
         }
@@ -169,11 +169,11 @@ impl Caveats {
 }
 
 /// The share of a row's rounds in which any load machine has reported something.
-pub fn share(row: &Row, has_it: fn(&Report) -> bool) -> f64 {
+pub fn share(row: &ResultRow, has_it: fn(&RunReport) -> bool) -> f64 {
     let rounds = row.rounds.iter().filter(|round| round.reports.iter().any(has_it));
     rounds.count() as f64 / row.rounds.len().max(1) as f64
 }
 
-fn median(row: &Row, figure: fn(&Round) -> f64) -> f64 {
+fn median(row: &ResultRow, figure: fn(&BenchmarkRound) -> f64) -> f64 {
     row.spread(|round| Some(figure(round))).map_or(0.0, |spread| spread.median())
 }

@@ -1,18 +1,18 @@
 //! Presents the searches of a comparison: each configuration's highest rate with and without the
 //! latency goal.
 
-use super::caveats::{Caveats, Kind};
-use super::figures::{Verdict, number};
-use super::results::{Results, SearchRow};
+use super::caveats::{Caveats, MetricKind};
+use super::figures::{ComparisonVerdict, number};
+use super::results::{ComparisonResults, SearchRow};
 use crate::report::{grouped, table};
-use crate::search::{Miss, Search, SearchState};
+use crate::search::{MissReason, RateSearch, SearchState};
 
 /// One highest rate is better than another if it is this many times as high, which takes four
 /// levels of the search. A search is not repeated, so its spread is unknown.
 const LEAD_MIN: f64 = 1.2;
 
 /// The search of the first configuration in the same workload, unless that is `row` itself.
-fn baseline<'a>(results: &'a Results, row: &SearchRow) -> Option<&'a SearchRow> {
+fn baseline<'a>(results: &'a ComparisonResults, row: &SearchRow) -> Option<&'a SearchRow> {
     results
         .searches
         .iter()
@@ -20,41 +20,41 @@ fn baseline<'a>(results: &'a Results, row: &SearchRow) -> Option<&'a SearchRow> 
         .filter(|it| it.label != row.label)
 }
 
-fn caveats(results: &Results, row: &SearchRow) -> Caveats {
+fn caveats(results: &ComparisonResults, row: &SearchRow) -> Caveats {
     let first = baseline(results, row).and_then(|first| results.full_load_of(first));
     let rows = first.zip(results.full_load_of(row));
     rows.map(|rows| Caveats::of_search(rows.into())).unwrap_or_default()
 }
 
 /// How a configuration's highest rate compares with the first one's.
-pub fn verdict(results: &Results, row: &SearchRow) -> Verdict {
-    let Some(first) = baseline(results, row) else { return Verdict::Unjudged };
+pub fn verdict(results: &ComparisonResults, row: &SearchRow) -> ComparisonVerdict {
+    let Some(first) = baseline(results, row) else { return ComparisonVerdict::Unjudged };
     let has_result =
-        |it: &Search| matches!(it.state(), SearchState::Found(_) | SearchState::NoRate(_));
-    let leads = |one: &Search, other: &Search| {
+        |it: &RateSearch| matches!(it.state(), SearchState::Found(_) | SearchState::NoRate(_));
+    let leads = |one: &RateSearch, other: &RateSearch| {
         one.rate().unwrap_or(0) as f64 > LEAD_MIN * other.rate().unwrap_or(0) as f64
     };
-    let is_fair = !caveats(results, row).withheld.contains(&Kind::Rate);
+    let is_fair = !caveats(results, row).withheld.contains(&MetricKind::Rate);
     if !is_fair || !has_result(&first.search) || !has_result(&row.search) {
-        Verdict::Withheld
+        ComparisonVerdict::Withheld
     } else if leads(&row.search, &first.search) {
-        Verdict::Better
+        ComparisonVerdict::Better
     } else if leads(&first.search, &row.search) {
-        Verdict::Worse
+        ComparisonVerdict::Worse
     } else {
-        Verdict::Noise
+        ComparisonVerdict::Noise
     }
 }
 
 /// The result of one search, and how it compares, in whole sentences.
-pub fn conclusion(results: &Results, row: &SearchRow) -> String {
+pub fn conclusion(results: &ComparisonResults, row: &SearchRow) -> String {
     let comparison = || {
         let first = baseline(results, row)?;
         let ratio = number(row.search.rate()? as f64 / first.search.rate()? as f64);
         let doubt = match verdict(results, row) {
-            Verdict::Better | Verdict::Worse => "",
-            Verdict::Noise | Verdict::Uncertain => ", which may be noise",
-            Verdict::Unjudged | Verdict::Withheld => ", but that is no verdict",
+            ComparisonVerdict::Better | ComparisonVerdict::Worse => "",
+            ComparisonVerdict::Noise | ComparisonVerdict::Uncertain => ", which may be noise",
+            ComparisonVerdict::Unjudged | ComparisonVerdict::Withheld => ", but that is no verdict",
         };
         Some(format!("So {} has {ratio} times the rate of {}{doubt}.", row.label, first.label))
     };
@@ -65,10 +65,10 @@ pub fn conclusion(results: &Results, row: &SearchRow) -> String {
 }
 
 /// The sustained rate at full load, or what has limited most of its rounds.
-pub fn without_goal(results: &Results, row: &SearchRow) -> String {
+pub fn without_goal(results: &ComparisonResults, row: &SearchRow) -> String {
     let rounds = results.full_load_of(row).map_or(&[][..], |it| &it.rounds);
-    let limits: Vec<Miss> =
-        rounds.iter().filter_map(|round| Miss::outside_broker(&round.reports[0])).collect();
+    let limits: Vec<MissReason> =
+        rounds.iter().filter_map(|round| MissReason::outside_broker(&round.reports[0])).collect();
     if 2 * limits.len() > rounds.len() {
         return limits[0].to_string();
     }
@@ -77,7 +77,7 @@ pub fn without_goal(results: &Results, row: &SearchRow) -> String {
 }
 
 /// The highest rate under the goal, or why there is none.
-pub fn with_goal(search: &Search) -> String {
+pub fn with_goal(search: &RateSearch) -> String {
     match search.state() {
         SearchState::Found(rate) => grouped(rate),
         SearchState::NoRate(_) => "no rate meets it".into(),
@@ -88,7 +88,7 @@ pub fn with_goal(search: &Search) -> String {
 }
 
 /// One table of all searches and their conclusions, as Markdown. It is empty without searches.
-pub fn overview(results: &Results) -> String {
+pub fn overview(results: &ComparisonResults) -> String {
     if results.searches.is_empty() {
         return String::new();
     }
@@ -104,7 +104,7 @@ pub fn overview(results: &Results) -> String {
 }
 
 /// The runs of each search, as Markdown.
-pub fn details(results: &Results) -> String {
+pub fn details(results: &ComparisonResults) -> String {
     let table = |SearchRow { workload, label, search }: &SearchRow| {
         format!("\n{}\n", search.table(&format!("{workload}, {label}: msg/s")))
     };

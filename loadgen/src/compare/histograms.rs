@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use hdrhistogram::Histogram;
 
 use super::plan::CONFIGURATIONS_MAX;
-use super::results::{Case, Results, Row, title};
+use super::results::{BenchmarkCase, ComparisonResults, ResultRow, title};
 
 /// The bars of a histogram, and the points of a percentile curve, for each factor of 10.
 pub const STEPS_PER_DECADE: i32 = 12;
@@ -43,26 +43,26 @@ pub fn bars(latencies: &Histogram<u64>) -> Bars {
 }
 
 /// The histograms of one case.
-struct Chart {
+struct HistogramChart {
     title: String,
-    series: Vec<Series>,
+    series: Vec<HistogramSeries>,
 }
 
 /// The histogram of one configuration.
-struct Series {
+struct HistogramSeries {
     colour: &'static str,
     bars: Bars,
 }
 
-impl Chart {
+impl HistogramChart {
     /// Takes the case's main latency, or returns `None` if no round has ended.
-    fn of(case: &Case, labels: &[&str]) -> Option<Chart> {
+    fn of(case: &BenchmarkCase, labels: &[&str]) -> Option<HistogramChart> {
         let tag = case.rows.iter().find_map(|row| row.rounds.first())?.tag();
-        let series_of = |row: &Row| {
+        let series_of = |row: &ResultRow| {
             let index = labels.iter().position(|label| *label == row.label)?;
-            Some(Series { colour: colour(index), bars: bars(row.latencies().get(tag)?) })
+            Some(HistogramSeries { colour: colour(index), bars: bars(row.latencies().get(tag)?) })
         };
-        Some(Chart {
+        Some(HistogramChart {
             title: format!("{}: {tag} latency", title(&case.workload, case.rate)),
             series: case.rows.iter().filter_map(series_of).collect(),
         })
@@ -91,7 +91,7 @@ impl Chart {
             svg += &format!("<text x='{x:.1}' y='{y}' text-anchor='middle'>{time}</text>\n");
         }
         svg += &format!("<path d='{grid}' stroke='{GREY}' stroke-opacity='0.25'/>\n");
-        for Series { colour, bars } in &self.series {
+        for HistogramSeries { colour, bars } in &self.series {
             svg += &format!("<g fill='{colour}' fill-opacity='0.65'>\n");
             for (step, share) in bars {
                 let x = left_of(*step);
@@ -109,10 +109,10 @@ impl Chart {
 }
 
 /// An image with a legend, and a chart for each case. All charts have the same latency axis.
-pub fn svg(results: &Results) -> String {
+pub fn svg(results: &ComparisonResults) -> String {
     let labels = results.labels();
     let charts: Vec<_> =
-        results.pictured_cases().filter_map(|case| Chart::of(case, &labels)).collect();
+        results.pictured_cases().filter_map(|case| HistogramChart::of(case, &labels)).collect();
     let steps = whole_decades(&charts);
     let charts_top = (labels.len() + 2) * LINE_HEIGHT;
     let width = charts.len().clamp(1, COLUMNS) * CHART_WIDTH;
@@ -137,7 +137,7 @@ pub fn svg(results: &Results) -> String {
 }
 
 /// The steps of all bars, extended to a power of 10 on each side.
-fn whole_decades(charts: &[Chart]) -> RangeInclusive<i32> {
+fn whole_decades(charts: &[HistogramChart]) -> RangeInclusive<i32> {
     let steps = charts.iter().flat_map(|chart| &chart.series).flat_map(|series| series.bars.keys());
     let decades = steps.map(|step| step.div_euclid(STEPS_PER_DECADE));
     let first = decades.clone().min().unwrap_or(0);
@@ -176,7 +176,7 @@ mod tests {
         let bars = bars(&latencies);
         assert_eq!(bars, Bars::from([(-12, 0.75), (12, 0.25)]));
 
-        let chart = Chart { title: String::new(), series: vec![Series { colour: GREY, bars }] };
+        let chart = HistogramChart { title: String::new(), series: vec![HistogramSeries { colour: GREY, bars }] };
         let svg = chart.draw(-36..=36);
         for expected in [
             ">80 %<",

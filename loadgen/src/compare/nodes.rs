@@ -8,18 +8,18 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use ringlog_client::Security;
+use ringlog_client::SecurityConfig;
 use ringlog_wire::ErrorCode;
 use serde_json::Value;
 
-use super::tls::Tls;
+use super::tls::TlsSetup;
 use crate::cluster::{Cluster, RESOURCE_BROKER};
 use crate::error::Error;
 use crate::machine::on_cpus;
-use crate::measure::disk::Disk;
-use crate::measure::settings::Settings;
-use crate::net::control::{Control, retry};
-use crate::options::Options;
+use crate::measure::disk::BlockDevice;
+use crate::measure::settings::ReportedSettings;
+use crate::net::control::{ControlConnection, retry};
+use crate::options::RunOptions;
 
 /// The fields of a node's log line "serving" that say how it runs. Older builds lack some.
 const SERVING_FIELDS: [&str; 4] = ["shards", "io_backend", "memory", "journal_size"];
@@ -46,26 +46,26 @@ pub fn flag(key: &str, value: &str) -> String {
 
 /// Running nodes. Dropping them kills them, and deletes the folders that were created for them.
 #[derive(Default)]
-pub struct Nodes {
+pub struct RunningNodes {
     /// The addresses of all nodes.
     bootstrap: String,
     /// How clients connect, if `--tls` decides that.
-    security: Option<Security>,
+    security: Option<SecurityConfig>,
     /// The broker settings that turn TLS on.
     tls_settings: Vec<String>,
     /// One on each disk. The first also has the logs of the nodes.
     folders: Vec<PathBuf>,
     processes: Vec<Child>,
-    settings: Settings,
+    settings: ReportedSettings,
 }
 
-impl Nodes {
+impl RunningNodes {
     /// Starts the nodes, and waits until each knows all others.
-    pub fn start(plan: &NodesPlan, options: &Options) -> Result<Nodes, Error> {
+    pub fn start(plan: &NodesPlan, options: &RunOptions) -> Result<RunningNodes, Error> {
         let count = plan.cpus.len();
         let addresses = free_addresses(2 * count)?;
         let (clients, controllers) = addresses.split_at(count);
-        let mut nodes = Nodes::default();
+        let mut nodes = RunningNodes::default();
         nodes.bootstrap = clients.join(",");
         for parent in &plan.dirs {
             let folder = parent.join(format!("ringlog-compare-data-{}", std::process::id()));
@@ -75,7 +75,7 @@ impl Nodes {
         }
         nodes.security = match options.tls {
             Some(true) => Some(nodes.prepare_tls()?),
-            Some(false) => Some(Security::default()),
+            Some(false) => Some(SecurityConfig::default()),
             None => None,
         };
         for (cpus, address) in plan.cpus.iter().zip(clients) {
@@ -97,17 +97,17 @@ impl Nodes {
     }
 
     /// Makes the certificates, and returns what a client needs to trust them.
-    fn prepare_tls(&mut self) -> Result<Security, Error> {
-        let tls = Tls::create(&self.folders[0])?;
+    fn prepare_tls(&mut self) -> Result<SecurityConfig, Error> {
+        let tls = TlsSetup::create(&self.folders[0])?;
         self.tls_settings = tls.node_settings;
         let path = tls.client_file.to_string_lossy();
-        Security::read(&path, |warning| say!("{warning}"))
+        SecurityConfig::read(&path, |warning| say!("{warning}"))
             .map_err(|error| Error::Usage(format!("{path}: {error}")))
     }
 
     /// The `options` with the address and the certificate of these nodes.
-    pub fn aim(&self, options: &Options) -> Options {
-        Options {
+    pub fn aim(&self, options: &RunOptions) -> RunOptions {
+        RunOptions {
             bootstrap_server: self.bootstrap.clone(),
             command_config: self.security.clone().or_else(|| options.command_config.clone()),
             ..options.clone()
@@ -115,13 +115,13 @@ impl Nodes {
     }
 
     /// What the first node runs with. An option that it does not report counts as it was given.
-    fn read_settings(&self, plan: &NodesPlan, first: &mut Control) -> Result<Settings, Error> {
+    fn read_settings(&self, plan: &NodesPlan, first: &mut ControlConnection) -> Result<ReportedSettings, Error> {
         // The topic's `ringlog.durability` tells what has become of --durability.
         let options =
             plan.given.iter().filter(|(key, _)| !key.contains('.') && key != "durability");
-        let mut settings = Settings(options.cloned().collect());
+        let mut settings = ReportedSettings(options.cloned().collect());
         settings.set("version", &plan.version);
-        let disks = plan.dirs.iter().filter_map(|dir| Disk::of(dir)).map(|disk| disk.name());
+        let disks = plan.dirs.iter().filter_map(|dir| BlockDevice::of(dir)).map(|disk| disk.name());
         settings.set("disks", disks.collect::<Vec<_>>().join(" + "));
         let serving = self.log_lines(1).into_iter().find(|line| line["message"] == "serving");
         let serving = serving.ok_or_else(incomplete)?;
@@ -141,7 +141,7 @@ impl Nodes {
     }
 
     /// Adds the nodes' settings to those of a `run`, except those for which the run has no use.
-    pub fn complete(&self, run: &mut Settings) {
+    pub fn complete(&self, run: &mut ReportedSettings) {
         let has_followers = run.get("replication-factor") != Some("1");
         let has_groups = run.get("groups") != Some("0");
         let has_transactions = run.get("transactional").is_some_and(|it| it != "none");
@@ -226,7 +226,7 @@ impl Nodes {
     }
 }
 
-impl Drop for Nodes {
+impl Drop for RunningNodes {
     fn drop(&mut self) {
         for process in &mut self.processes {
             let _ = process.kill().and_then(|()| process.wait());

@@ -10,18 +10,18 @@ use serde_json::{Value, json};
 
 use super::caveats::{Caveats, share};
 use super::figures::{
-    BROKER_CPU, Cell, FIGURES, Figure, P99, P999, RATE, VOLUME, Verdict, WRITE_AMPLIFICATION, cell,
+    BROKER_CPU, TableCell, FIGURES, MetricColumn, P99, P999, RATE, VOLUME, ComparisonVerdict, WRITE_AMPLIFICATION, cell,
     figures,
 };
 use super::highest_rates;
 use super::histograms::{self, COLOURS, STEPS_PER_DECADE, escape};
 use super::plan::broker_name;
-use super::results::{self, Case, Results, Round, Row, SearchRow, milliseconds, title};
+use super::results::{self, BenchmarkCase, ComparisonResults, BenchmarkRound, ResultRow, SearchRow, milliseconds, title};
 use super::spread::ROUNDS_MIN;
 use crate::error::Error;
 use crate::measure::settings::OR;
 use crate::report::table;
-use crate::search::Miss;
+use crate::search::MissReason;
 
 /// The percentile curve ends at 99.999 %.
 const PERCENTILE_STEPS: u32 = 60;
@@ -40,7 +40,7 @@ const MAIN_SETTINGS: [&str; 9] = [
 
 /// A setting with its value in each row of a case.
 #[derive(Serialize)]
-struct Setting<'a> {
+struct ComparedSetting<'a> {
     name: &'a str,
     values: Vec<&'a str>,
     differs: bool,
@@ -49,7 +49,7 @@ struct Setting<'a> {
 }
 
 /// What the runs of a case really had. The settings that differ come first.
-fn settings(case: &Case) -> Vec<Setting<'_>> {
+fn settings(case: &BenchmarkCase) -> Vec<ComparedSetting<'_>> {
     let known = case.rows.iter().map(|row| &row.settings).filter(|it| !it.0.is_empty());
     let names: BTreeSet<&String> = known.clone().flat_map(|it| it.0.keys()).collect();
     let mut settings = Vec::new();
@@ -58,14 +58,14 @@ fn settings(case: &Case) -> Vec<Setting<'_>> {
         let differs = BTreeSet::from_iter(known.clone().filter_map(|it| it.get(name))).len() > 1;
         let is_partial = known.clone().any(|it| it.get(name).is_none_or(|it| it.contains(OR)));
         let prominent = differs || is_partial || MAIN_SETTINGS.contains(&name.as_str());
-        settings.push(Setting { name, values, differs, prominent });
+        settings.push(ComparedSetting { name, values, differs, prominent });
     }
     settings.sort_by_key(|setting| !setting.differs);
     settings
 }
 
 /// The title of the page, which says what was compared.
-pub fn heading(varied: &[(String, String)], results: &Results) -> String {
+pub fn heading(varied: &[(String, String)], results: &ComparisonResults) -> String {
     let part = |(key, values): &(String, String)| match key.as_str() {
         "broker" => values.split(',').map(broker_name).collect::<Vec<_>>().join(" vs "),
         _ => format!("{key} {}", values.replace(',', " vs ")),
@@ -87,7 +87,7 @@ pub fn heading(varied: &[(String, String)], results: &Results) -> String {
 }
 
 /// The sentences that compare a row with its case's first. The first of them is the verdict.
-fn conclusion(case: &Case, row: &Row) -> Option<Vec<String>> {
+fn conclusion(case: &BenchmarkCase, row: &ResultRow) -> Option<Vec<String>> {
     let title = title(&case.workload, case.rate);
     let label = &row.label;
     let first = &case.rows[0];
@@ -102,8 +102,8 @@ fn conclusion(case: &Case, row: &Row) -> Option<Vec<String>> {
         let names: Vec<_> = cells.map(|(name, cell)| format!("{name} ({})", cell.ratio)).collect();
         (!names.is_empty()).then(|| format!("{word} in {}", names.join(", ")))
     };
-    let lists = [(Verdict::Better, "better"), (Verdict::Worse, "worse")].map(list);
-    let withheld = list((Verdict::Withheld, "There is no verdict on the difference"));
+    let lists = [(ComparisonVerdict::Better, "better"), (ComparisonVerdict::Worse, "worse")].map(list);
+    let withheld = list((ComparisonVerdict::Withheld, "There is no verdict on the difference"));
     let found = match lists.into_iter().flatten().collect::<Vec<_>>().join(", and ") {
         _ if row.rounds.len().min(first.rounds.len()) < ROUNDS_MIN => {
             format!("cannot be judged with fewer than {ROUNDS_MIN} rounds")
@@ -118,10 +118,10 @@ fn conclusion(case: &Case, row: &Row) -> Option<Vec<String>> {
     };
     let mut sentences =
         vec![format!("In {title}, compared with {}, {label} {found}.", first.label)];
-    let doubts = list((Verdict::Uncertain, "More rounds may confirm a difference"));
+    let doubts = list((ComparisonVerdict::Uncertain, "More rounds may confirm a difference"));
     sentences.extend(doubts.into_iter().chain(withheld).map(|it| it + "."));
     sentences.extend(Caveats::of(case.rate, [first, row]).sentences);
-    let change = |Setting { name, .. }| {
+    let change = |ComparedSetting { name, .. }| {
         let from = first.setting(name)?;
         row.setting(name).filter(|to| *to != from).map(|to| format!("{name} ({from} → {to})"))
     };
@@ -132,12 +132,12 @@ fn conclusion(case: &Case, row: &Row) -> Option<Vec<String>> {
     Some(sentences)
 }
 
-fn conclusions(results: &Results) -> Vec<String> {
+fn conclusions(results: &ComparisonResults) -> Vec<String> {
     results.rows().filter_map(|(case, row)| Some(conclusion(case, row)?.join(" "))).collect()
 }
 
 /// Each warning once, with the rows and searches that it is about.
-fn warnings(results: &Results) -> Vec<String> {
+fn warnings(results: &ComparisonResults) -> Vec<String> {
     let mut sources = Vec::new();
     for (case, row) in results.rows() {
         let name = match results.cases.len() + results.searches.len() {
@@ -161,10 +161,10 @@ fn warnings(results: &Results) -> Vec<String> {
 }
 
 /// Where and with what the figures were measured.
-fn origin(results: &Results) -> String {
+fn origin(results: &ComparisonResults) -> String {
     let reports = results.rows().flat_map(|(_, row)| &row.rounds).flat_map(|round| &round.reports);
     let machines = reports.map(|report| {
-        let crate::machine::Host { kernel, cpu, cpus } = &report.host;
+        let crate::machine::HostInfo { kernel, cpu, cpus } = &report.host;
         let version = &report.version;
         format!("ringlog-loadgen {version} ran on {cpus} CPUs ({cpu}) with Linux {kernel}. ")
     });
@@ -193,8 +193,8 @@ fn without_folders(mut words: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 /// The names of a row's figures that have one of these verdicts.
-fn figures_with(case: &Case, row: &Row, verdicts: &[Verdict]) -> String {
-    let has_it = |figure: &&Figure| {
+fn figures_with(case: &BenchmarkCase, row: &ResultRow, verdicts: &[ComparisonVerdict]) -> String {
+    let has_it = |figure: &&MetricColumn| {
         let cell = cell(case, row, figure);
         !cell.ratio.is_empty() && verdicts.contains(&cell.verdict)
     };
@@ -202,7 +202,7 @@ fn figures_with(case: &Case, row: &Row, verdicts: &[Verdict]) -> String {
 }
 
 /// The ratio of a row's rate to the first row's, with the reasons not to take it at face value.
-fn qualified_ratio(case: &Case, row: &Row) -> String {
+fn qualified_ratio(case: &BenchmarkCase, row: &ResultRow) -> String {
     let mut parts = vec![cell(case, row, &RATE).ratio];
     for side in [&case.rows[0], row] {
         if share(side, |it| it.are_consumers_behind) > 0.0 {
@@ -219,14 +219,14 @@ fn qualified_ratio(case: &Case, row: &Row) -> String {
 }
 
 /// One table with a line for each case, if there are exactly two configurations and none failed.
-pub fn overview(results: &Results) -> Option<String> {
+pub fn overview(results: &ComparisonResults) -> Option<String> {
     let [first_label, second_label] = results.labels()[..] else { return None };
     if results.has_failures() {
         return None;
     }
     let figures = [VOLUME, P99, P999, BROKER_CPU, WRITE_AMPLIFICATION];
     let mut header = vec!["workload".to_owned(), "rate".to_owned()];
-    header.extend(figures.iter().map(Figure::heading));
+    header.extend(figures.iter().map(MetricColumn::heading));
     header.extend([format!("{first_label} is level or better in"), "no verdict on".into()]);
     let mut table = table(header);
     for case in &results.cases {
@@ -238,8 +238,8 @@ pub fn overview(results: &Results) -> Option<String> {
         for figure in &figures {
             line.push([first, second].map(|row| cell(case, row, figure).median).join(" → "));
         }
-        line.push(figures_with(case, second, &[Verdict::Noise, Verdict::Worse]));
-        let open = [Verdict::Withheld, Verdict::Uncertain, Verdict::Unjudged];
+        line.push(figures_with(case, second, &[ComparisonVerdict::Noise, ComparisonVerdict::Worse]));
+        let open = [ComparisonVerdict::Withheld, ComparisonVerdict::Uncertain, ComparisonVerdict::Unjudged];
         line.push(figures_with(case, second, &open));
         table.add_row(line);
     }
@@ -248,7 +248,7 @@ pub fn overview(results: &Results) -> Option<String> {
 
 /// The tables, the conclusions and the warnings, as Markdown. Each case has its own table, with a
 /// column for each configuration, because that fits into a terminal.
-pub fn text(results: &Results) -> String {
+pub fn text(results: &ComparisonResults) -> String {
     let mut text = highest_rates::details(results);
     for case in &results.cases {
         let labels = case.rows.iter().map(|row| row.label.clone());
@@ -257,12 +257,12 @@ pub fn text(results: &Results) -> String {
             FIGURES.iter().filter(|it| case.rows.iter().any(|row| row.spread(it.of).is_some()))
         {
             let cells = case.rows.iter().map(|row| match cell(case, row, figure) {
-                Cell { median, range, .. } if range.is_empty() => median,
-                Cell { median, range, .. } => format!("{median} ({range})"),
+                TableCell { median, range, .. } if range.is_empty() => median,
+                TableCell { median, range, .. } => format!("{median} ({range})"),
             });
             table.add_row([figure.heading()].into_iter().chain(cells));
         }
-        for Setting { name, values, .. } in settings(case).into_iter().filter(|it| it.prominent) {
+        for ComparedSetting { name, values, .. } in settings(case).into_iter().filter(|it| it.prominent) {
             table.add_row([name].into_iter().chain(values));
         }
         text += &format!("\n{table}\n");
@@ -288,7 +288,7 @@ fn distribution(latencies: &Histogram<u64>) -> Value {
     json!({ "bars": histograms::bars(latencies), "curve": curve.collect::<Vec<_>>() })
 }
 
-fn row_data(case: &Case, row: &Row, figures: &[&Figure]) -> Value {
+fn row_data(case: &BenchmarkCase, row: &ResultRow, figures: &[&MetricColumn]) -> Value {
     let merged = row.latencies();
     json!({
         "label": row.label,
@@ -302,7 +302,7 @@ fn row_data(case: &Case, row: &Row, figures: &[&Figure]) -> Value {
 
 /// What the top of the page shows of a workload: its verdicts, and the p99 of each run at a rate.
 /// A low p99 at a rate that cannot last would flatter, so it is left out.
-fn workload_data(results: &Results, workload: &str) -> Value {
+fn workload_data(results: &ComparisonResults, workload: &str) -> Value {
     let mut verdicts = Vec::new();
     let mut highest = Vec::new();
     let mut points = Vec::new();
@@ -315,7 +315,7 @@ fn workload_data(results: &Results, workload: &str) -> Value {
             "withoutGoal": highest_rates::without_goal(results, row),
         }));
         let attempts = row.search.attempts.iter();
-        let shown = attempts.filter(|it| matches!(it.miss, None | Some(Miss::Latency)));
+        let shown = attempts.filter(|it| matches!(it.miss, None | Some(MissReason::Latency)));
         points.extend(shown.map(|it| (&row.label, it.rate, it.p99_ms)));
     }
     for (case, row) in results.rows().filter(|(case, _)| case.workload == workload) {
@@ -328,7 +328,7 @@ fn workload_data(results: &Results, workload: &str) -> Value {
             }
             verdicts.push(sentences.join(" "));
         }
-        let p99 = |round: &Round| {
+        let p99 = |round: &BenchmarkRound| {
             round.latencies.keys().filter_map(|tag| round.percentile(tag, 0.99)).reduce(f64::max)
         };
         if case.rate > 0 && share(row, |it| it.are_disks_behind) == 0.0 {
@@ -346,9 +346,9 @@ fn workload_data(results: &Results, workload: &str) -> Value {
 }
 
 /// Writes the page and the files beside it into `folder`, and returns the path of the page.
-pub fn write(heading: &str, results: &Results, folder: &Path) -> Result<PathBuf, Error> {
+pub fn write(heading: &str, results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Error> {
     let figures = figures(results);
-    let case_data = |case: &Case| {
+    let case_data = |case: &BenchmarkCase| {
         let rows: Vec<_> = case.rows.iter().map(|row| row_data(case, row, &figures)).collect();
         json!({
             "title": title(&case.workload, case.rate),
@@ -407,15 +407,15 @@ pub fn write(heading: &str, results: &Results, folder: &Path) -> Result<PathBuf,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::measure::hdr_log::{Interval, Logged};
+    use crate::measure::hdr_log::{HistogramInterval, LoggedHistograms};
     use crate::measure::meter::{MILLISECOND, histogram};
-    use crate::report::Report;
+    use crate::report::RunReport;
 
     /// Compares `b` with `a`. Before the `change`, it is `speed` times as good in every figure.
     #[track_caller]
-    fn check(speed: f64, change: fn(&mut Report), expected: &str) {
+    fn check(speed: f64, change: fn(&mut RunReport), expected: &str) {
         let log = |speed: f64| {
-            let mut report = Report { has_producers: true, ..Report::default() };
+            let mut report = RunReport { has_producers: true, ..RunReport::default() };
             report.settings.set("producers", 1);
             report.settings.set("replication-factor", 1);
             report.counts.seconds = 1.0;
@@ -425,18 +425,18 @@ mod tests {
             report.work.bytes = 100 * report.work.messages;
             let mut latencies = histogram();
             latencies.record((100.0 / speed) as u64 * MILLISECOND).unwrap();
-            Logged {
+            LoggedHistograms {
                 report,
-                intervals: vec![Interval { tag: "produce".into(), second: 0, latencies }],
+                intervals: vec![HistogramInterval { tag: "produce".into(), second: 0, latencies }],
             }
         };
-        let mut results = Results::default();
+        let mut results = ComparisonResults::default();
         for _ in 0..ROUNDS_MIN {
             let mut changed = log(speed);
             change(&mut changed.report);
             let rate = changed.report.rate;
-            results.row("w", rate, "a").add(Round::merge(&[log(1.0)]));
-            results.row("w", rate, "b").add(Round::merge(&[changed]));
+            results.row("w", rate, "a").add(BenchmarkRound::merge(&[log(1.0)]));
+            results.row("w", rate, "b").add(BenchmarkRound::merge(&[changed]));
         }
         let text = conclusions(&results).concat() + &overview(&results).unwrap();
         assert!(text.contains(expected), "{expected:?} is missing in: {text}");

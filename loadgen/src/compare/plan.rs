@@ -7,11 +7,11 @@ use std::process::Command;
 
 use ringlog_shard::placement::Cpus;
 
-use super::nodes::{Nodes, NodesPlan, flag};
-use super::{Arguments, trial};
+use super::nodes::{RunningNodes, NodesPlan, flag};
+use super::{CompareArguments, trial};
 use crate::error::Error;
 use crate::machine::{is_local, load_cores};
-use crate::options::{CpuList, Options};
+use crate::options::{CpuList, RunOptions};
 use crate::{search, workload};
 
 /// The page has this many colours.
@@ -34,7 +34,7 @@ const RESERVED: [(&[&str], &str); 8] = [
 ];
 
 /// Where a configuration's load goes.
-pub enum Broker {
+pub enum TargetBroker {
     /// To the running cluster with this bootstrap address.
     Running(String),
     /// To Ringlog nodes that are started for each run.
@@ -45,7 +45,7 @@ pub enum Broker {
 pub struct Configuration {
     pub workload: String,
     pub label: String,
-    pub broker: Broker,
+    pub broker: TargetBroker,
     /// The varied keys other than `broker`, with their values.
     pub varied: Vec<(String, String)>,
     /// Why the configuration cannot be measured well.
@@ -61,21 +61,21 @@ pub struct Configuration {
 
 impl Configuration {
     /// The options of a run. Without a `rate`, the workload decides.
-    pub fn options(&self, rate: Option<&str>) -> Result<Options, Error> {
+    pub fn options(&self, rate: Option<&str>) -> Result<RunOptions, Error> {
         let options = resolve(self.shards, &self.defaults, &self.load, rate)?;
-        Ok(Options { cpus: Some(CpuList(self.load_cpus.clone())), ..options })
+        Ok(RunOptions { cpus: Some(CpuList(self.load_cpus.clone())), ..options })
     }
 
     /// Starts the nodes unless the broker runs already, and aims `options` at the broker.
-    pub fn start(&self, options: &mut Options) -> Result<Option<Nodes>, Error> {
+    pub fn start(&self, options: &mut RunOptions) -> Result<Option<RunningNodes>, Error> {
         match &self.broker {
-            Broker::Running(address) => {
+            TargetBroker::Running(address) => {
                 options.bootstrap_server.clone_from(address);
                 options.check_tls()?;
                 Ok(None)
             }
-            Broker::Started(plan) => {
-                let nodes = Nodes::start(plan, options)?;
+            TargetBroker::Started(plan) => {
+                let nodes = RunningNodes::start(plan, options)?;
                 *options = nodes.aim(options);
                 Ok(Some(nodes))
             }
@@ -85,16 +85,16 @@ impl Configuration {
     /// The address of the broker, or its program.
     pub fn target(&self) -> &OsStr {
         match &self.broker {
-            Broker::Running(address) => address.as_ref(),
-            Broker::Started(plan) => plan.program.as_ref(),
+            TargetBroker::Running(address) => address.as_ref(),
+            TargetBroker::Started(plan) => plan.program.as_ref(),
         }
     }
 
     /// The CPUs of each node that is started.
     fn node_cpus(&self) -> &[Vec<usize>] {
         match &self.broker {
-            Broker::Running(_) => &[],
-            Broker::Started(plan) => &plan.cpus,
+            TargetBroker::Running(_) => &[],
+            TargetBroker::Started(plan) => &plan.cpus,
         }
     }
 }
@@ -104,14 +104,14 @@ fn resolve(
     defaults: &[&str],
     load: &[String],
     rate: Option<&str>,
-) -> Result<Options, Error> {
+) -> Result<RunOptions, Error> {
     let mut words = load.to_vec();
     words.extend(rate.map(|rate| format!("--rate={rate}")));
     workload::resolve_for(shards, defaults, &words)
 }
 
 /// The rates that are known in advance. Each gets its own part of the table.
-pub fn rates(arguments: &Arguments) -> Vec<Option<&str>> {
+pub fn rates(arguments: &CompareArguments) -> Vec<Option<&str>> {
     let keyed = arguments.vary.iter().chain(&arguments.with).filter(|(key, _)| key == "rate");
     let listed = arguments.rate.iter().chain(keyed.map(|(_, values)| values));
     let mut rates: Vec<_> = listed.flat_map(|values| values.split(',')).map(Some).collect();
@@ -127,7 +127,7 @@ pub fn canonical(key: &str) -> &str {
 }
 
 /// Makes and checks the configurations of all workloads.
-pub fn configurations(arguments: &Arguments) -> Result<Vec<Configuration>, Error> {
+pub fn configurations(arguments: &CompareArguments) -> Result<Vec<Configuration>, Error> {
     let shortcuts = [("nodes", &arguments.nodes), ("duration", &arguments.duration)];
     let mut fixed: Vec<(&str, &str)> = arguments.with.iter().map(|it| (&*it.0, &*it.1)).collect();
     fixed.extend(shortcuts.iter().filter_map(|(key, value)| Some((*key, value.as_deref()?))));
@@ -163,7 +163,7 @@ pub fn configurations(arguments: &Arguments) -> Result<Vec<Configuration>, Error
 
 /// The configurations of one workload, which decides how many nodes they need.
 fn configurations_of(
-    arguments: &Arguments,
+    arguments: &CompareArguments,
     workload: &str,
     fixed: &[(&str, &str)],
     combinations: &[Vec<(&str, &str)>],
@@ -198,7 +198,7 @@ fn equalize(all: &mut [Configuration]) {
         configuration.shards = shards;
         configuration.defaults.extend(varies_compression.then_some("--payload=json"));
         configuration.load.extend(is_load_cpu_shared.then(|| "--spin-micros=0".into()));
-        if let Broker::Started(plan) = &mut configuration.broker {
+        if let TargetBroker::Started(plan) = &mut configuration.broker {
             plan.is_memory_limited = has_cluster;
         }
     }
@@ -217,7 +217,7 @@ fn label(fixed: &[(&str, &str)], varied: &[(&str, &str)]) -> String {
 }
 
 fn configuration(
-    arguments: &Arguments,
+    arguments: &CompareArguments,
     workload: &str,
     label: String,
     fixed: &[(&str, &str)],
@@ -252,7 +252,7 @@ fn configuration(
             flags.extend(value_of(&pairs, key).map(|value| flag(key, value)));
         }
         warnings = check_running(arguments, &flags)?;
-        Broker::Running(target.into())
+        TargetBroker::Running(target.into())
     } else {
         let has_file = value_of(&pairs, "command-config").is_some();
         if has_file && options.tls.is_some() && !varied_brokers(arguments).any(is_address) {
@@ -268,13 +268,13 @@ fn configuration(
         if dirs.iter().any(is_tmpfs) {
             warnings.push("--data-dir is in memory, where a flush costs nothing.".into());
         }
-        Broker::Started(NodesPlan { program, version, given, cpus, dirs, is_memory_limited: false })
+        TargetBroker::Started(NodesPlan { program, version, given, cpus, dirs, is_memory_limited: false })
     };
     let shards = match &broker {
-        Broker::Running(address) => {
-            crate::run::count_shards(&Options { bootstrap_server: address.clone(), ..options })
+        TargetBroker::Running(address) => {
+            crate::run::count_shards(&RunOptions { bootstrap_server: address.clone(), ..options })
         }
-        Broker::Started(plan) => plan.cpus.iter().map(Vec::len).sum(),
+        TargetBroker::Started(plan) => plan.cpus.iter().map(Vec::len).sum(),
     };
     let varied = varied.iter().filter(|(key, _)| *key != "broker");
     Ok(Configuration {
@@ -292,7 +292,7 @@ fn configuration(
 
 /// The directories below which a configuration's nodes keep their data. In a varied value, `+`
 /// joins several.
-fn data_dirs(arguments: &Arguments, pairs: &[(&str, &str)]) -> Result<Vec<PathBuf>, Error> {
+fn data_dirs(arguments: &CompareArguments, pairs: &[(&str, &str)]) -> Result<Vec<PathBuf>, Error> {
     match value_of(pairs, "data-dir") {
         Some(_) if arguments.data_dir != [Path::new(".")] => {
             Err(Error::Usage("data-dir is given twice".into()))
@@ -312,7 +312,7 @@ fn without_name(broker: &str) -> &str {
 }
 
 /// The programs and addresses of `--vary broker`.
-fn varied_brokers(arguments: &Arguments) -> impl Iterator<Item = &str> {
+fn varied_brokers(arguments: &CompareArguments) -> impl Iterator<Item = &str> {
     let brokers = arguments.vary.iter().filter(|(key, _)| key == "broker");
     brokers.flat_map(|(_, values)| values.split(',')).map(without_name)
 }
@@ -323,7 +323,7 @@ fn is_address(target: &str) -> bool {
 
 /// Returns the warnings about a running broker. It cannot get `flags`, so they are an error unless
 /// the comparison starts another broker.
-fn check_running(arguments: &Arguments, flags: &[String]) -> Result<Vec<String>, Error> {
+fn check_running(arguments: &CompareArguments, flags: &[String]) -> Result<Vec<String>, Error> {
     let mut warnings = Vec::new();
     if !flags.is_empty() {
         let unused = format!("A running broker does not get {}.", flags.join(" "));
@@ -340,7 +340,7 @@ fn check_running(arguments: &Arguments, flags: &[String]) -> Result<Vec<String>,
 
 /// The CPUs of each node.
 fn place_nodes(
-    arguments: &Arguments,
+    arguments: &CompareArguments,
     pairs: &[(&str, &str)],
     nodes: usize,
 ) -> Result<Vec<Vec<usize>>, Error> {
@@ -364,9 +364,9 @@ fn value_of<'a>(pairs: &[(&str, &'a str)], key: &str) -> Option<&'a str> {
 }
 
 fn count_nodes(
-    arguments: &Arguments,
+    arguments: &CompareArguments,
     pairs: &[(&str, &str)],
-    options: &Options,
+    options: &RunOptions,
 ) -> Result<usize, Error> {
     let replicas = options.topics.replication_factor.unwrap_or(1) as usize;
     let of_replication = pairs.iter().find(|pair| pair.0.contains("replica"));
@@ -385,14 +385,14 @@ fn count_nodes(
 }
 
 /// Whether any broker of the comparison runs on this machine.
-fn has_local_brokers(arguments: &Arguments) -> bool {
+fn has_local_brokers(arguments: &CompareArguments) -> bool {
     let mut keys = arguments.vary.iter().chain(&arguments.with);
     let brokers = keys.find(|(key, _)| key == "broker").map_or("ringlog", |(_, values)| values);
     brokers.split(',').map(without_name).any(|target| !is_address(target) || is_local(target))
 }
 
 /// The CPUs of the load and those of the brokers. By default, each is a physical core.
-pub fn divide_cpus(arguments: &Arguments) -> (Vec<usize>, Vec<usize>) {
+pub fn divide_cpus(arguments: &CompareArguments) -> (Vec<usize>, Vec<usize>) {
     let all = Cpus::allowed().cores;
     let except = |taken: &[usize]| {
         let rest: Vec<usize> = all.iter().copied().filter(|cpu| !taken.contains(cpu)).collect();

@@ -4,7 +4,7 @@
 use super::spread::DIFFERENCE_MIN;
 use crate::error::Error;
 use crate::interrupt;
-use crate::options::{DURATION_DEFAULT, Options};
+use crate::options::{DURATION_DEFAULT, RunOptions};
 use crate::report::{grouped, time};
 
 /// The shortest warm-up has this many runs, so that no single run decides.
@@ -16,7 +16,7 @@ const EXTENSION_MAX: usize = 5;
 ///
 /// Full load makes few and large requests, which leave cold the code that lower rates need most. So
 /// half of its time goes to small requests.
-pub fn warm_up(options: &Options, seconds: f64) -> Result<bool, Error> {
+pub fn warm_up(options: &RunOptions, seconds: f64) -> Result<bool, Error> {
     let producing = &options.producing;
     if producing.rate > 0 || producing.batch_messages.is_some() || !options.has_producers() {
         return until_level(options, seconds);
@@ -30,10 +30,10 @@ pub fn warm_up(options: &Options, seconds: f64) -> Result<bool, Error> {
 }
 
 /// Repeats a run for at least `seconds`. Returns whether the broker's speed has become level.
-fn until_level(options: &Options, seconds: f64) -> Result<bool, Error> {
+fn until_level(options: &RunOptions, seconds: f64) -> Result<bool, Error> {
     // Each run deletes its topics, so a long warm-up needs no more disk space than a short one.
     let runs = RUNS_MIN.max((seconds / DURATION_DEFAULT).ceil() as usize);
-    let options = Options {
+    let options = RunOptions {
         duration: Some(seconds / runs as f64),
         warmup: 0.0,
         sync_disks: false,

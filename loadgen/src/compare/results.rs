@@ -7,32 +7,32 @@ use std::path::Path;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use super::spread::Spread;
+use super::spread::MetricSamples;
 use crate::error::Error;
-use crate::measure::hdr_log::{self, Logged};
+use crate::measure::hdr_log::{self, LoggedHistograms};
 use crate::measure::meter::histogram;
-use crate::measure::settings::{OR, Settings, any_of};
-use crate::report::{Report, grouped};
-use crate::search::{Search, SearchState};
+use crate::measure::settings::{OR, ReportedSettings, any_of};
+use crate::report::{RunReport, grouped};
+use crate::search::{RateSearch, SearchState};
 
 /// The file beside the page from which `--extend` reads the results.
 pub const FILE: &str = "results.json";
 
 /// One second of a round.
 #[derive(Clone, Copy, Deserialize, Serialize)]
-pub struct Point {
+pub struct TimelinePoint {
     pub messages: u64,
     pub p99_ms: f64,
 }
 
 /// One run of one configuration, on all load machines together.
 #[derive(Default, Deserialize, Serialize)]
-pub struct Round {
+pub struct BenchmarkRound {
     /// The report of each load machine. There is at least one.
     #[serde(skip)]
-    pub reports: Vec<Report>,
+    pub reports: Vec<RunReport>,
     /// What the run really had.
-    pub settings: Settings,
+    pub settings: ReportedSettings,
     /// The mean number of messages that waited for an answer.
     pub in_flight: f64,
     /// All samples of each kind of latency, by its tag.
@@ -41,21 +41,21 @@ pub struct Round {
     /// The file beside the page that has the report and the samples, unless they came from `--log`.
     pub log: Option<String>,
     /// The complete seconds of the producers, or of the consumers if there are no producers.
-    pub timeline: Vec<Point>,
+    pub timeline: Vec<TimelinePoint>,
     pub failure: Option<String>,
 }
 
-impl Round {
+impl BenchmarkRound {
     /// Adds up the logs of machines that ran at the same time.
-    pub fn merge(logs: &[Logged]) -> Round {
-        let reports: Vec<Report> = logs.iter().map(|log| log.report.clone()).collect();
-        let failure = reports.iter().find_map(Report::failure);
+    pub fn merge(logs: &[LoggedHistograms]) -> BenchmarkRound {
+        let reports: Vec<RunReport> = logs.iter().map(|log| log.report.clone()).collect();
+        let failure = reports.iter().find_map(RunReport::failure);
         let began = reports.iter().map(|report| report.began).fold(f64::MAX, f64::min);
-        let mut settings = Settings::merge(reports.iter().map(|report| &report.settings));
+        let mut settings = ReportedSettings::merge(reports.iter().map(|report| &report.settings));
         settings.set("load machines", reports.len());
-        let mut round = Round { reports, settings, failure, ..Round::default() };
+        let mut round = BenchmarkRound { reports, settings, failure, ..BenchmarkRound::default() };
         let mut seconds = BTreeMap::new();
-        for Logged { report, intervals } in logs {
+        for LoggedHistograms { report, intervals } in logs {
             for interval in intervals {
                 let add = |to: &mut Histogram<u64>| to.add(&interval.latencies).expect("it grows");
                 add(round.latencies.entry(interval.tag.clone()).or_insert_with(histogram));
@@ -71,8 +71,8 @@ impl Round {
         let mean_seconds = round.latencies.get(round.tag()).map_or(0.0, Histogram::mean) / 1e9;
         round.in_flight = round.rate() * mean_seconds;
         let point =
-            |it: &Histogram<u64>| Point { messages: it.len(), p99_ms: milliseconds(it, 0.99) };
-        Round { timeline: seconds.values().map(point).collect(), ..round }
+            |it: &Histogram<u64>| TimelinePoint { messages: it.len(), p99_ms: milliseconds(it, 0.99) };
+        BenchmarkRound { timeline: seconds.values().map(point).collect(), ..round }
     }
 
     /// The tag of the round's main latency.
@@ -81,8 +81,8 @@ impl Round {
     }
 
     /// Adds up a figure of the machines that produce, or of all if none does.
-    pub fn sum(&self, figure: fn(&Report) -> f64) -> f64 {
-        let counts = |report: &&Report| report.has_producers || self.tag() == "fetch";
+    pub fn sum(&self, figure: fn(&RunReport) -> f64) -> f64 {
+        let counts = |report: &&RunReport| report.has_producers || self.tag() == "fetch";
         self.reports.iter().filter(counts).map(figure).sum()
     }
 
@@ -93,7 +93,7 @@ impl Round {
 
     /// The messages per second that the consumers and the disks could have followed.
     pub fn sustained_rate(&self) -> f64 {
-        self.sum(Report::sustained_rate)
+        self.sum(RunReport::sustained_rate)
     }
 
     /// The topics and clients of each load machine, in words.
@@ -104,7 +104,7 @@ impl Round {
     }
 
     /// A count of the brokers divided by its seconds. All generators that can see it see the same.
-    pub fn per_second(&self, count: fn(&Report) -> Option<f64>) -> Option<f64> {
+    pub fn per_second(&self, count: fn(&RunReport) -> Option<f64>) -> Option<f64> {
         self.reports.iter().find_map(|report| Some(count(report)? / report.counts.seconds))
     }
 
@@ -121,19 +121,19 @@ pub fn milliseconds(latencies: &Histogram<u64>, quantile: f64) -> f64 {
 
 /// The rounds of one configuration in one case.
 #[derive(Default, Deserialize, Serialize)]
-pub struct Row {
+pub struct ResultRow {
     pub label: String,
-    pub rounds: Vec<Round>,
+    pub rounds: Vec<BenchmarkRound>,
     /// The settings of all successful rounds.
     #[serde(skip)]
-    pub settings: Settings,
+    pub settings: ReportedSettings,
     pub warnings: BTreeSet<String>,
     pub failure: Option<String>,
 }
 
-impl Row {
+impl ResultRow {
     /// Adds a round. One that Ctrl-C has cut short counts only if there is no other.
-    pub fn add(&mut self, round: Round) {
+    pub fn add(&mut self, round: BenchmarkRound) {
         if !self.rounds.is_empty() && round.reports.iter().any(|report| report.stopped) {
             return;
         }
@@ -146,7 +146,7 @@ impl Row {
         {
             self.warnings.insert("The load machines did not start together.".into());
         }
-        let differs = |it: &Round| it.setup() != round.setup() || it.settings != round.settings;
+        let differs = |it: &BenchmarkRound| it.setup() != round.setup() || it.settings != round.settings;
         if round.failure.is_none() && self.rounds.iter().any(differs) {
             self.warnings
                 .insert("The rounds of one configuration differ in their settings.".into());
@@ -158,7 +158,7 @@ impl Row {
 
     fn merge_settings(&mut self) {
         let successful = self.rounds.iter().filter(|round| round.failure.is_none());
-        self.settings = Settings::merge(successful.map(|round| &round.settings));
+        self.settings = ReportedSettings::merge(successful.map(|round| &round.settings));
     }
 
     /// All values that a setting had.
@@ -173,7 +173,7 @@ impl Row {
 
     /// The topics and clients of all rounds, in words.
     pub fn setup(&self) -> String {
-        any_of(self.rounds.iter().map(Round::setup))
+        any_of(self.rounds.iter().map(BenchmarkRound::setup))
     }
 
     /// The median of the rounds' sustained rates, unless one has failed.
@@ -193,18 +193,18 @@ impl Row {
     }
 
     /// The values of a figure in the rounds that have it.
-    pub fn spread(&self, figure: impl Fn(&Round) -> Option<f64>) -> Option<Spread> {
-        Spread::of(self.rounds.iter().filter_map(figure))
+    pub fn spread(&self, figure: impl Fn(&BenchmarkRound) -> Option<f64>) -> Option<MetricSamples> {
+        MetricSamples::of(self.rounds.iter().filter_map(figure))
     }
 }
 
 /// One workload at one rate. The other rows are compared with the first.
 #[derive(Deserialize, Serialize)]
-pub struct Case {
+pub struct BenchmarkCase {
     pub workload: String,
     /// The messages per second, or 0 for full load.
     pub rate: u64,
-    pub rows: Vec<Row>,
+    pub rows: Vec<ResultRow>,
 }
 
 /// The name of a case.
@@ -220,13 +220,13 @@ pub fn title(workload: &str, rate: u64) -> String {
 pub struct SearchRow {
     pub workload: String,
     pub label: String,
-    pub search: Search,
+    pub search: RateSearch,
 }
 
 /// All cases, in the order in which they were measured.
 #[derive(Default, Deserialize, Serialize)]
-pub struct Results {
-    pub cases: Vec<Case>,
+pub struct ComparisonResults {
+    pub cases: Vec<BenchmarkCase>,
     #[serde(default)]
     pub searches: Vec<SearchRow>,
     /// The commands that have added results.
@@ -235,23 +235,23 @@ pub struct Results {
     pub runs: usize,
 }
 
-impl Results {
+impl ComparisonResults {
     /// Reads what an earlier comparison has left in `folder`.
-    pub fn read(folder: &Path) -> Result<Results, Error> {
+    pub fn read(folder: &Path) -> Result<ComparisonResults, Error> {
         let path = folder.join(FILE);
         let parsed = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        let mut results: Results =
+        let mut results: ComparisonResults =
             parsed.map_err(|error| Error::io(format!("read {}", path.display()), error))?;
         let rows = results.cases.iter_mut().flat_map(|case| &mut case.rows);
         for round in rows.flat_map(|row| &mut row.rounds) {
             let Some(log) = &round.log else {
                 return Err(Error::Usage("--extend cannot add to a page of --log".into()));
             };
-            let logged = Round::merge(&[hdr_log::read(&folder.join(log))?]);
+            let logged = BenchmarkRound::merge(&[hdr_log::read(&folder.join(log))?]);
             round.reports = logged.reports;
             round.latencies = logged.latencies;
         }
-        results.cases.iter_mut().flat_map(|case| &mut case.rows).for_each(Row::merge_settings);
+        results.cases.iter_mut().flat_map(|case| &mut case.rows).for_each(ResultRow::merge_settings);
         Ok(results)
     }
 
@@ -265,7 +265,7 @@ impl Results {
     }
 
     /// The runs at full load that came before a search.
-    pub fn full_load_of(&self, search: &SearchRow) -> Option<&Row> {
+    pub fn full_load_of(&self, search: &SearchRow) -> Option<&ResultRow> {
         let case = self.cases.iter().find(|it| it.workload == search.workload && it.rate == 0)?;
         case.rows.iter().find(|row| row.label == search.label)
     }
@@ -277,22 +277,22 @@ impl Results {
     }
 
     /// The cases that a picture of a workload shows: those at equal rates, if it has any.
-    pub fn pictured_cases(&self) -> impl Iterator<Item = &Case> {
+    pub fn pictured_cases(&self) -> impl Iterator<Item = &BenchmarkCase> {
         let has_rate = |name: &str| self.cases.iter().any(|it| it.workload == name && it.rate > 0);
         self.cases.iter().filter(move |case| case.rate > 0 || !has_rate(&case.workload))
     }
 
     /// Finds or adds a row.
-    pub fn row(&mut self, workload: &str, rate: u64, label: &str) -> &mut Row {
-        let new = Case { workload: workload.into(), rate, rows: Vec::new() };
+    pub fn row(&mut self, workload: &str, rate: u64, label: &str) -> &mut ResultRow {
+        let new = BenchmarkCase { workload: workload.into(), rate, rows: Vec::new() };
         let case =
             find_or_push(&mut self.cases, |it| it.workload == workload && it.rate == rate, new);
-        let new = Row { label: label.into(), ..Row::default() };
+        let new = ResultRow { label: label.into(), ..ResultRow::default() };
         find_or_push(&mut case.rows, |row| row.label == label, new)
     }
 
     /// All rows with their cases.
-    pub fn rows(&self) -> impl Iterator<Item = (&Case, &Row)> {
+    pub fn rows(&self) -> impl Iterator<Item = (&BenchmarkCase, &ResultRow)> {
         self.cases.iter().flat_map(|case| case.rows.iter().map(move |row| (case, row)))
     }
 

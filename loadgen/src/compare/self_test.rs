@@ -6,12 +6,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::results::{Case, Results, Round, Row};
-use super::{Session, create_folder, hardware, plan};
+use super::results::{BenchmarkCase, ComparisonResults, BenchmarkRound, ResultRow};
+use super::{Comparison, create_folder, hardware, plan};
 use crate::error::Error;
 use crate::interrupt;
 use crate::options::{CpuList, parse_cpus, parse_pair, parse_seconds};
-use crate::report::{Summary, grouped, table};
+use crate::report::{RunSummary, grouped, table};
 
 /// A resource counts as the limit from this share of its capacity on.
 const LIMIT_SHARE: f64 = 0.8;
@@ -20,7 +20,7 @@ const BAR_WIDTH: f64 = 30.0;
 
 /// The options of a self-test.
 #[derive(Debug, clap::Args)]
-pub struct Arguments {
+pub struct SelfTestArguments {
     /// The workloads, as for `run`
     #[arg(default_values = ["sticky", "keyed", "single"])]
     workloads: Vec<String>,
@@ -51,12 +51,12 @@ fn doublings(max: usize) -> Vec<usize> {
 ///
 /// # Errors
 /// The options are wrong, or a disk cannot be written. Failed runs are in the summary.
-pub fn run(own: Arguments) -> Result<Summary, Error> {
+pub fn run(own: SelfTestArguments) -> Result<RunSummary, Error> {
     interrupt::watch()?;
-    let Arguments { workloads, data_dir, duration, with, load_cpus, output } = own;
+    let SelfTestArguments { workloads, data_dir, duration, with, load_cpus, output } = own;
     let span = Duration::from_secs_f64(duration) / 4;
     let duration = Some(duration.to_string());
-    let mut arguments = super::Arguments {
+    let mut arguments = super::CompareArguments {
         workloads,
         with,
         duration,
@@ -74,15 +74,15 @@ pub fn run(own: Arguments) -> Result<Summary, Error> {
 
     say!("measuring the disks and the cores without a broker");
     let (mut text, disks) = measure_hardware(&arguments.data_dir, &broker_cpus, span)?;
-    let results = Results::default();
-    let mut session = Session { arguments: &arguments, configurations, folder, results };
+    let results = ComparisonResults::default();
+    let mut session = Comparison { arguments: &arguments, configurations, folder, results };
     let summary = session.finish()?;
     text.extend(session.results.cases.iter().map(|case| curve(case, &shards, disks)));
     let path = session.folder.join("scaling.md");
     let written = std::fs::write(&path, format!("# Self-test\n\n{text}"));
     written.map_err(|error| Error::io(format!("write {}", path.display()), error))?;
     let text = format!("{}\n\n{text}\nThis is also in {}", summary.text, path.display());
-    Ok(Summary { text, ..summary })
+    Ok(RunSummary { text, ..summary })
 }
 
 fn megabytes(bytes: f64) -> String {
@@ -111,7 +111,7 @@ fn measure_hardware(
 
 /// Which shares of the shards' cores, of the disks and of its busiest worker a run has used. The
 /// `disks` can write so many bytes per second.
-fn shares(round: &Round, shards: usize, disks: f64) -> [Option<f64>; 3] {
+fn shares(round: &BenchmarkRound, shards: usize, disks: f64) -> [Option<f64>; 3] {
     let written = round.per_second(|report| report.usage.disk_bytes);
     // Some file systems have no device whose writes could be counted.
     let written = written.unwrap_or_else(|| 1e6 * round.sum(|it| it.work.megabytes_per_second));
@@ -133,11 +133,11 @@ fn limit(shares: [Option<f64>; 3]) -> String {
 }
 
 /// One workload's rate for each number of shards, as a table with bars.
-fn curve(case: &Case, shards: &[usize], disks: f64) -> String {
+fn curve(case: &BenchmarkCase, shards: &[usize], disks: f64) -> String {
     let title = format!("{}: shards", case.workload);
     let mut table = table([&title, "msg/s", "", "cores", "disks", "load", "limited by"]);
-    let best = case.rows.iter().flat_map(|row| &row.rounds).map(Round::rate).fold(1.0, f64::max);
-    for (Row { rounds, failure, .. }, count) in case.rows.iter().zip(shards) {
+    let best = case.rows.iter().flat_map(|row| &row.rounds).map(BenchmarkRound::rate).fold(1.0, f64::max);
+    for (ResultRow { rounds, failure, .. }, count) in case.rows.iter().zip(shards) {
         let Some(round) = rounds.first().filter(|_| failure.is_none()) else {
             table.add_row([count.to_string(), "failed".into()]);
             continue;

@@ -10,13 +10,13 @@ const GAP_MIN: f64 = 1.25;
 pub const ROUNDS_MIN: usize = 3;
 
 /// The values of one figure in all rounds, in ascending order. There is at least one.
-pub struct Spread(Vec<f64>);
+pub struct MetricSamples(Vec<f64>);
 
-impl Spread {
-    pub fn of(values: impl Iterator<Item = f64>) -> Option<Spread> {
+impl MetricSamples {
+    pub fn of(values: impl Iterator<Item = f64>) -> Option<MetricSamples> {
         let mut values: Vec<f64> = values.filter(|value| value.is_finite()).collect();
         values.sort_by(f64::total_cmp);
-        (!values.is_empty()).then_some(Spread(values))
+        (!values.is_empty()).then_some(MetricSamples(values))
     }
 
     pub fn rounds(&self) -> usize {
@@ -44,13 +44,13 @@ impl Spread {
     }
 
     /// Whether a clear gap lies between the two ranges.
-    pub fn is_apart_from(&self, other: &Spread) -> bool {
+    pub fn is_apart_from(&self, other: &MetricSamples) -> bool {
         self.low().max(other.low()) > GAP_MIN * self.high().min(other.high())
     }
 
     /// Whether the two differ by more than their spread, or `None` with too few rounds. Separate
     /// ranges are not enough: with 3 rounds, chance gives those in one of ten cases.
-    pub fn differs_from(&self, other: &Spread) -> Option<bool> {
+    pub fn differs_from(&self, other: &MetricSamples) -> Option<bool> {
         let extra_rounds = self.rounds().min(other.rounds()).checked_sub(ROUNDS_MIN)?;
         let limit = T_LIMITS[extra_rounds.min(T_LIMITS.len() - 1)];
         let (mean, variance) = self.logarithms();
@@ -69,7 +69,7 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         let mut draw = |rounds, factor: f64| {
             let value = |_| factor * (0.7 + 0.2 * (random.f64() + random.f64() + random.f64()));
-            Spread::of((0..rounds).map(value)).unwrap()
+            MetricSamples::of((0..rounds).map(value)).unwrap()
         };
         assert_eq!(draw(2, 1.0).differs_from(&draw(5, 9.0)), None);
         for rounds in [3, 5, 20] {

@@ -11,33 +11,33 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use crate::error::Error;
 
 /// What the nodes and the clients of one cluster need.
-pub struct Tls {
+pub struct TlsSetup {
     /// The broker settings of each node, as `KEY=VALUE`.
     pub node_settings: Vec<String>,
     /// The file for `--command-config`.
     pub client_file: PathBuf,
 }
 
-impl Tls {
+impl TlsSetup {
     /// Makes a new authority and a certificate for 127.0.0.1, and writes their files to `folder`.
     ///
     /// # Errors
     /// A file exists already, or cannot be written.
-    pub fn create(folder: &Path) -> Result<Tls, Error> {
-        let stores = Stores::generate().map_err(io::Error::other);
+    pub fn create(folder: &Path) -> Result<TlsSetup, Error> {
+        let stores = PemStores::generate().map_err(io::Error::other);
         let written = stores.and_then(|stores| stores.write(&std::path::absolute(folder)?));
         written.map_err(|it| Error::io(format!("make certificates in {}", folder.display()), it))
     }
 }
 
 /// A trust store and a key store, in PEM.
-struct Stores {
+struct PemStores {
     trust: String,
     key: String,
 }
 
-impl Stores {
-    fn generate() -> Result<Stores, rcgen::Error> {
+impl PemStores {
+    fn generate() -> Result<PemStores, rcgen::Error> {
         let mut authority = CertificateParams::default();
         authority.distinguished_name.push(DnType::CommonName, "ringlog-loadgen");
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -47,10 +47,10 @@ impl Stores {
         node.distinguished_name.push(DnType::CommonName, "node");
         let key = KeyPair::generate()?;
         let certificate = node.signed_by(&key, &authority)?;
-        Ok(Stores { trust: authority.pem(), key: key.serialize_pem() + &certificate.pem() })
+        Ok(PemStores { trust: authority.pem(), key: key.serialize_pem() + &certificate.pem() })
     }
 
-    fn write(&self, folder: &Path) -> io::Result<Tls> {
+    fn write(&self, folder: &Path) -> io::Result<TlsSetup> {
         let write = |name: &str, text: &str| {
             let path = folder.join(name);
             let mut file =
@@ -71,6 +71,6 @@ impl Stores {
             "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.certificates={}\n",
             self.trust.replace('\n', "\\n")
         );
-        Ok(Tls { node_settings, client_file: write("client.properties", &client)? })
+        Ok(TlsSetup { node_settings, client_file: write("client.properties", &client)? })
     }
 }

@@ -1,20 +1,20 @@
 //! Tries each configuration without load before the first run, and refuses a variation that has no
 //! effect. A comparison of a thing with itself would say that the varied setting does not matter.
 
-use super::Arguments;
-use super::nodes::Nodes;
+use super::CompareArguments;
+use super::nodes::RunningNodes;
 use super::plan::{self, Configuration};
 use crate::cluster::Cluster;
-use crate::cluster::topics::Temporary;
+use crate::cluster::topics::TemporaryResources;
 use crate::error::Error;
-use crate::measure::settings::Settings;
-use crate::options::Options;
-use crate::produce::batches::Batches;
+use crate::measure::settings::ReportedSettings;
+use crate::options::RunOptions;
+use crate::produce::batches::BatchGenerator;
 
 /// Checks that all configurations can start, and that they differ in each workload at each rate.
-pub fn check(arguments: &Arguments, all: &[Configuration]) -> Result<(), Error> {
+pub fn check(arguments: &CompareArguments, all: &[Configuration]) -> Result<(), Error> {
     let runs = all.iter().map(|it| runs_of(arguments, it)).collect::<Result<Vec<_>, _>>()?;
-    let mut tried: Vec<Vec<Settings>> = Vec::new();
+    let mut tried: Vec<Vec<ReportedSettings>> = Vec::new();
     for (own, runs) in all.iter().zip(runs) {
         crate::interrupt::check()?;
         let settings = try_out(arguments, own, &runs)?;
@@ -36,7 +36,7 @@ pub fn check(arguments: &Arguments, all: &[Configuration]) -> Result<(), Error> 
 }
 
 /// The options for each rate. One rate stands for all those of `--percent`.
-fn runs_of(arguments: &Arguments, configuration: &Configuration) -> Result<Vec<Options>, Error> {
+fn runs_of(arguments: &CompareArguments, configuration: &Configuration) -> Result<Vec<RunOptions>, Error> {
     let mut rates = plan::rates(arguments);
     rates.extend(arguments.percentages().first().map(|_| Some("1")));
     rates.into_iter().map(|rate| configuration.options(rate)).collect()
@@ -44,17 +44,17 @@ fn runs_of(arguments: &Arguments, configuration: &Configuration) -> Result<Vec<O
 
 /// The settings that each of the `runs` would have. There is at least one run.
 fn try_out(
-    arguments: &Arguments,
+    arguments: &CompareArguments,
     configuration: &Configuration,
-    runs: &[Options],
-) -> Result<Vec<Settings>, Error> {
+    runs: &[RunOptions],
+) -> Result<Vec<ReportedSettings>, Error> {
     let mut first = runs[0].clone();
     // This checks the payload.
-    Batches::new(&first, 1)?;
+    BatchGenerator::new(&first, 1)?;
     let nodes = configuration.start(&mut first)?;
     let mut all = Vec::new();
     for run in runs {
-        let run = Options {
+        let run = RunOptions {
             bootstrap_server: first.bootstrap_server.clone(),
             command_config: first.command_config.clone(),
             ..run.clone()
@@ -75,19 +75,19 @@ fn try_out(
 }
 
 /// Creates a topic like those of the `run`, but with one partition, and asks for its settings.
-fn read_back(run: &Options, nodes: Option<&Nodes>) -> Result<Settings, Error> {
+fn read_back(run: &RunOptions, nodes: Option<&RunningNodes>) -> Result<ReportedSettings, Error> {
     let mut small = run.clone();
     small.topics.count = 1;
     small.topics.partitions = 1;
     let mut cluster = Cluster::new(run);
-    let mut made = Temporary::default();
+    let mut made = TemporaryResources::default();
     let name = crate::run::new_name();
     let described =
         cluster.open_topics(&small, &name, &mut made).map(|()| cluster.describe_topic());
     cluster.clean_up(&name, &made);
     let described = described?;
 
-    let mut settings = Settings::of(run, &cluster, &described);
+    let mut settings = ReportedSettings::of(run, &cluster, &described);
     settings.set("topics", run.topics.count);
     settings.set("partitions", run.topics.partitions);
     if let Some(nodes) = nodes {

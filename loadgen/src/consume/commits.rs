@@ -8,37 +8,37 @@ use ringlog_wire::api::offset_commit::{
 };
 use ringlog_wire::message::Message;
 
-use super::reader::Reader;
+use super::reader::PartitionReader;
 use crate::error::Error;
 use crate::measure::meter::{MILLISECOND, Nanos};
-use crate::net::Readiness;
-use crate::net::dialer::Target;
-use crate::net::link::Link;
-use crate::worker::Context;
+use crate::net::SocketReadiness;
+use crate::net::dialer::DialTarget;
+use crate::net::link::BrokerLink;
+use crate::worker::WorkerContext;
 
 /// A consumer's connection to its group's coordinator.
-pub struct Commits {
-    pub link: Link,
+pub struct OffsetCommitter {
+    pub link: BrokerLink,
     group: String,
     interval: Nanos,
     due_at: Nanos,
 }
 
-impl Commits {
+impl OffsetCommitter {
     /// Connects to the coordinator of `group`, unless the run makes no commits.
-    pub fn open(cx: &Context<'_>, token: Token, group: &str) -> Result<Option<Commits>, Error> {
+    pub fn open(cx: &WorkerContext<'_>, token: Token, group: &str) -> Result<Option<OffsetCommitter>, Error> {
         let interval = Nanos::from(cx.options.consuming.commit_ms) * MILLISECOND;
         if interval == 0 {
             return Ok(None);
         }
-        let target = Target::Coordinator { key_type: KEY_GROUP, key: group.into() };
-        let mut link = Link::new(token, target, &[API]);
+        let target = DialTarget::Coordinator { key_type: KEY_GROUP, key: group.into() };
+        let mut link = BrokerLink::new(token, target, &[API]);
         link.connect_now(cx)?;
-        Ok(Some(Commits { link, group: group.into(), interval, due_at: fastrand::u64(..interval) }))
+        Ok(Some(OffsetCommitter { link, group: group.into(), interval, due_at: fastrand::u64(..interval) }))
     }
 
     /// Commits the positions of `readers` if it is time. The next commit replaces a failed one.
-    pub fn step(&mut self, cx: &mut Context<'_>, readers: &[Reader]) {
+    pub fn step(&mut self, cx: &mut WorkerContext<'_>, readers: &[PartitionReader]) {
         self.link.take_loss();
         if cx.now < self.due_at {
             cx.wake_at(self.due_at);
@@ -63,7 +63,7 @@ impl Commits {
     }
 
     /// Handles an event of the link.
-    pub fn receive(&mut self, cx: &mut Context<'_>, ready: Readiness) -> Result<(), Error> {
+    pub fn receive(&mut self, cx: &mut WorkerContext<'_>, ready: SocketReadiness) -> Result<(), Error> {
         let mut error = None;
         self.link.receive(cx, ready, |cx, sent, body| {
             error = OffsetCommitResponse::read(sent.version, body)?.errors().pop();

@@ -6,28 +6,28 @@
 use ringlog_wire::api::fetch::AbortedTransaction;
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Compression};
 
-use crate::measure::meter::{Meter, NEVER, Nanos};
+use crate::measure::meter::{TrafficMeter, NEVER, Nanos};
 use crate::verify::ack_log::AckCheck;
-use crate::verify::checker::{Checker, Verdict};
+use crate::verify::checker::{SequenceChecker, VerificationResult};
 use crate::verify::stamp;
 
 /// What one group's messages are checked with.
-pub struct Checks {
-    checker: Checker,
+pub struct MessageChecks {
+    checker: SequenceChecker,
     /// The acknowledgement log to compare the messages with.
     acks: Option<AckCheck>,
     codecs: Codecs,
 }
 
-impl Checks {
+impl MessageChecks {
     /// `from_the_start` says that the group sees the first message of every producer.
-    pub fn new(from_the_start: bool, acks: Option<AckCheck>) -> Checks {
-        Checks { checker: Checker::new(from_the_start), acks, codecs: Codecs::new() }
+    pub fn new(from_the_start: bool, acks: Option<AckCheck>) -> MessageChecks {
+        MessageChecks { checker: SequenceChecker::new(from_the_start), acks, codecs: Codecs::new() }
     }
 
     /// What the checks have found.
-    pub fn finish(self) -> Verdict {
-        let mut verdict = Verdict::default();
+    pub fn finish(self) -> VerificationResult {
+        let mut verdict = VerificationResult::default();
         // An interrupted run has not read everything, so it cannot report messages as missing.
         if let Some(acks) = self.acks
             && !crate::interrupt::was_asked()
@@ -41,7 +41,7 @@ impl Checks {
 
 /// One partition's position.
 #[derive(Clone, Debug)]
-pub struct Reader {
+pub struct PartitionReader {
     /// The partition's number.
     pub partition: usize,
     /// Where reading began.
@@ -54,9 +54,9 @@ pub struct Reader {
     pub caught_up_at: Nanos,
 }
 
-impl Reader {
-    pub fn new(partition: usize, start: i64, end: Option<i64>) -> Reader {
-        Reader { partition, start, position: start, end, caught_up_at: NEVER }
+impl PartitionReader {
+    pub fn new(partition: usize, start: i64, end: Option<i64>) -> PartitionReader {
+        PartitionReader { partition, start, position: start, end, caught_up_at: NEVER }
     }
 
     /// Whether the reader has reached its end offset.
@@ -70,8 +70,8 @@ impl Reader {
         &mut self,
         mut records: &[u8],
         mut aborted: Vec<AbortedTransaction>,
-        mut checks: Option<&mut Checks>,
-        meter: &mut Meter,
+        mut checks: Option<&mut MessageChecks>,
+        meter: &mut TrafficMeter,
     ) -> Result<(), BatchError> {
         while !records.is_empty() {
             let (batch, rest) = match Batch::parse(records) {
@@ -107,13 +107,13 @@ impl Reader {
         Ok(())
     }
 
-    fn corrupt(&self, checks: &mut Checks, error: &BatchError) {
+    fn corrupt(&self, checks: &mut MessageChecks, error: &BatchError) {
         let partition = self.partition;
         let position = self.position;
         checks.checker.corrupt(|| format!("partition {partition} offset {position}: {error}"));
     }
 
-    fn check(&self, batch: Batch<'_>, checks: &mut Checks) -> Result<(), BatchError> {
+    fn check(&self, batch: Batch<'_>, checks: &mut MessageChecks) -> Result<(), BatchError> {
         let header = batch.header();
         let partition = self.partition as i32;
         // Only the first batch may begin before the position.
@@ -167,8 +167,8 @@ mod tests {
     use ringlog_wire::batch::{self, BatchBuilder, BatchOptions};
 
     use super::*;
-    use crate::produce::batches::{Batches, Order};
-    use crate::verify::stamp::Stamp;
+    use crate::produce::batches::{BatchGenerator, BatchSpec};
+    use crate::verify::stamp::MessageStamp;
 
     fn stamped(base_offset: i64, first: u64) -> Vec<u8> {
         made(Compression::None, base_offset, first)
@@ -177,19 +177,19 @@ mod tests {
     fn made(compression: Compression, base_offset: i64, first: u64) -> Vec<u8> {
         let mut options = crate::workload::resolve(&["--verify"], &[]).unwrap();
         options.producing.compression = compression;
-        let stamp = Stamp { producer: 5, sequence: first, timestamp_ns: 1, partition: 0 };
-        let mut batches = Batches::new(&options, 1).unwrap();
-        let batch = batches.make(&Order { messages: 4, sequence: None, stamp, partitions: 0..1 });
+        let stamp = MessageStamp { producer: 5, sequence: first, timestamp_ns: 1, partition: 0 };
+        let mut batches = BatchGenerator::new(&options, 1).unwrap();
+        let batch = batches.make(&BatchSpec { messages: 4, sequence: None, stamp, partitions: 0..1 });
         let mut bytes = [&batch.header().encode(), batch.body()].concat();
         let head: &mut [u8; 16] = bytes.first_chunk_mut().unwrap();
         batch::encode_offset_and_epoch(head, base_offset, 0);
         bytes
     }
 
-    fn read(start: i64, answers: &[&[u8]]) -> (Reader, Meter, Verdict) {
-        let mut reader = Reader::new(0, start, None);
-        let mut meter = Meter::default();
-        let mut checks = Checks::new(start == 0, None);
+    fn read(start: i64, answers: &[&[u8]]) -> (PartitionReader, TrafficMeter, VerificationResult) {
+        let mut reader = PartitionReader::new(0, start, None);
+        let mut meter = TrafficMeter::default();
+        let mut checks = MessageChecks::new(start == 0, None);
         for answer in answers {
             let _ = reader.take(answer, Vec::new(), Some(&mut checks), &mut meter);
         }
@@ -230,8 +230,8 @@ mod tests {
         ]
         .concat();
         let aborted = [AbortedTransaction { producer_id: 7, first_offset: 0 }];
-        let mut reader = Reader::new(0, 0, None);
-        let mut taken = Meter::default();
+        let mut reader = PartitionReader::new(0, 0, None);
+        let mut taken = TrafficMeter::default();
         reader.take(&records, aborted.into(), None, &mut taken).unwrap();
         assert_eq!((reader.position, taken.messages), (6, 2));
     }

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
-use super::meter::{DueTimes, Meter, Nanos};
+use super::meter::{DueTimes, TrafficMeter, Nanos};
 
 /// The most batches of all partitions that wait for a group. They take less than 400 MB.
 const BATCHES_MAX: usize = 1 << 21;
@@ -21,10 +21,10 @@ const READS_MAX: usize = 1 << 16;
 const KEPT_MIN: usize = 64;
 
 /// The batches that are on their way from the producers to the groups.
-pub struct Arrivals(Vec<Mutex<Partition>>);
+pub struct EndToEndTracker(Vec<Mutex<TrackedPartition>>);
 
 /// An acknowledged batch.
-struct Batch {
+struct ProducedBatch {
     /// The offset that follows the batch.
     end: i64,
     due: DueTimes,
@@ -34,17 +34,17 @@ struct Batch {
 
 /// A group had read everything before the offset `end` at the time `at`.
 #[derive(Clone, Copy)]
-struct Read {
+struct ReadPosition {
     end: i64,
     at: Nanos,
 }
 
 /// The state of one partition.
-pub struct Partition {
+pub struct TrackedPartition {
     /// The batches that some group has not read, in the order of their offsets.
-    unread: VecDeque<Batch>,
+    unread: VecDeque<ProducedBatch>,
     /// The latest reads of each group.
-    reads: Vec<VecDeque<Read>>,
+    reads: Vec<VecDeque<ReadPosition>>,
     /// The offset that follows the last acknowledged message.
     pub end: i64,
     given_up: u64,
@@ -52,10 +52,10 @@ pub struct Partition {
     reads_max: usize,
 }
 
-impl Arrivals {
+impl EndToEndTracker {
     /// Creates the state for partitions that are each read by `groups` groups.
-    pub fn new(partitions: usize, groups: usize) -> Arrivals {
-        let partition = |_| Partition {
+    pub fn new(partitions: usize, groups: usize) -> EndToEndTracker {
+        let partition = |_| TrackedPartition {
             unread: VecDeque::new(),
             reads: vec![VecDeque::new(); groups],
             end: 0,
@@ -63,16 +63,16 @@ impl Arrivals {
             batches_max: KEPT_MIN.max(BATCHES_MAX / partitions),
             reads_max: KEPT_MIN.max(READS_MAX / partitions),
         };
-        Arrivals((0..partitions).map(partition).map(Mutex::new).collect())
+        EndToEndTracker((0..partitions).map(partition).map(Mutex::new).collect())
     }
 
     /// Locks the partition with this number.
-    pub fn of(&self, partition: usize) -> MutexGuard<'_, Partition> {
+    pub fn of(&self, partition: usize) -> MutexGuard<'_, TrackedPartition> {
         self.0[partition].lock().expect("a panic ends the process")
     }
 
     /// Gives up what is still unread. Returns how many samples of the whole run were given up.
-    pub fn finish(&self, now: Nanos, meter: &mut Meter) -> u64 {
+    pub fn finish(&self, now: Nanos, meter: &mut TrafficMeter) -> u64 {
         let finish = |number| {
             let mut partition = self.of(number);
             partition.keep_at_most(0, now, meter);
@@ -82,7 +82,7 @@ impl Arrivals {
     }
 }
 
-impl Partition {
+impl TrackedPartition {
     /// The broker has acknowledged a batch of `bytes` at `base_offset`.
     pub fn acknowledged(
         &mut self,
@@ -90,7 +90,7 @@ impl Partition {
         base_offset: i64,
         due: DueTimes,
         bytes: u64,
-        meter: &mut Meter,
+        meter: &mut TrafficMeter,
     ) {
         let end = base_offset.saturating_add_unsigned(due.count());
         self.end = self.end.max(end);
@@ -106,13 +106,13 @@ impl Partition {
             // Only batches that were in flight together can be out of order.
             let earlier = self.unread.iter().rposition(|batch| batch.end <= end);
             let position = earlier.map_or(0, |earlier| earlier + 1);
-            self.unread.insert(position, Batch { end, due, bytes, groups_missing });
+            self.unread.insert(position, ProducedBatch { end, due, bytes, groups_missing });
             self.keep_at_most(self.batches_max, now, meter);
         }
     }
 
     /// `group` has now read everything before `end`, which is more than it had read before.
-    pub fn read(&mut self, now: Nanos, group: usize, end: i64, meter: &mut Meter) {
+    pub fn read(&mut self, now: Nanos, group: usize, end: i64, meter: &mut TrafficMeter) {
         let reads = &mut self.reads[group];
         let before = reads.back().map_or(0, |last| last.end);
         let first = self.unread.partition_point(|batch| batch.end <= before);
@@ -126,10 +126,10 @@ impl Partition {
         if reads.len() == self.reads_max {
             reads.pop_front();
         }
-        reads.push_back(Read { end, at: now });
+        reads.push_back(ReadPosition { end, at: now });
     }
 
-    fn keep_at_most(&mut self, batches: usize, now: Nanos, meter: &mut Meter) {
+    fn keep_at_most(&mut self, batches: usize, now: Nanos, meter: &mut TrafficMeter) {
         while self.unread.len() > batches
             && let Some(batch) = self.unread.pop_front()
         {
@@ -148,8 +148,8 @@ mod tests {
 
     #[test]
     fn each_group_counts_from_the_due_time_whatever_comes_first() {
-        let arrivals = Arrivals::new(2, 3);
-        let meter = &mut Meter::default();
+        let arrivals = EndToEndTracker::new(2, 3);
+        let meter = &mut TrafficMeter::default();
         for (millis, end) in [(3, 70), (5, 80), (6, 90)] {
             arrivals.of(1).read(millis * MS, 0, end, meter);
         }
@@ -165,8 +165,8 @@ mod tests {
 
     #[test]
     fn acknowledgements_may_come_in_any_order() {
-        let arrivals = Arrivals::new(1, 2);
-        let meter = &mut Meter::default();
+        let arrivals = EndToEndTracker::new(1, 2);
+        let meter = &mut TrafficMeter::default();
         for offset in [2, 0, 3, 1] {
             arrivals.of(0).acknowledged(MS, offset, DueTimes::at(0, 1), 1, meter);
         }
@@ -179,8 +179,8 @@ mod tests {
 
     #[test]
     fn what_is_never_matched_takes_bounded_memory_and_is_still_counted() {
-        let arrivals = Arrivals::new(BATCHES_MAX / KEPT_MIN, 1);
-        let meter = &mut Meter::default();
+        let arrivals = EndToEndTracker::new(BATCHES_MAX / KEPT_MIN, 1);
+        let meter = &mut TrafficMeter::default();
         for offset in 1..=1000 {
             arrivals.of(0).acknowledged(MS, offset, DueTimes::at(0, 1), 1, meter);
             arrivals.of(1).read(MS, 0, offset, meter);

@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use super::hdr_log::HdrLog;
-use super::live::Live;
-use super::meter::{Meter, Second, nanos};
-use crate::options::Options;
+use super::live::LiveDisplay;
+use super::meter::{TrafficMeter, IntervalStats, nanos};
+use crate::options::RunOptions;
 
 /// A run of a search has this many windows of `--duration`. One window of 40 s would end just after
 /// Linux has begun to write its page cache back, and before most of a broker's periodic work.
@@ -20,44 +20,44 @@ pub const WINDOWS_PER_RUN: f64 = 3.0;
 const SHORTEST_RUN: f64 = 0.1;
 
 /// A second that a worker has closed.
-pub struct Closed {
+pub struct ClosedInterval {
     pub worker: usize,
     /// The measurement begins with second 0. The seconds of the warm-up are negative.
     pub number: i64,
-    pub second: Second,
+    pub second: IntervalStats,
     /// Whether the worker has ended during this second.
     pub is_last: bool,
 }
 
 /// The receiver of all workers' seconds.
-pub struct Collector<'a> {
-    options: &'a Options,
+pub struct IntervalCollector<'a> {
+    options: &'a RunOptions,
     /// The last second that each worker has closed.
     reached: Vec<i64>,
-    pending: BTreeMap<i64, Second>,
-    live: Option<Live>,
+    pending: BTreeMap<i64, IntervalStats>,
+    live: Option<LiveDisplay>,
     pub log: Option<HdrLog>,
     /// The sum of the warm-up.
-    pub warm_up: Second,
+    pub warm_up: IntervalStats,
     /// The sum of all later seconds.
-    pub measured: Second,
+    pub measured: IntervalStats,
     /// In a search, the sum of the current window, or of the one that has missed the goal.
-    window: Second,
+    window: IntervalStats,
 }
 
-impl<'a> Collector<'a> {
-    pub fn new(options: &'a Options, log: Option<HdrLog>) -> Collector<'a> {
+impl<'a> IntervalCollector<'a> {
+    pub fn new(options: &'a RunOptions, log: Option<HdrLog>) -> IntervalCollector<'a> {
         let reached = vec![i64::MIN; options.workers()];
-        let live = (!options.json).then(Live::new);
-        Collector {
+        let live = (!options.json).then(LiveDisplay::new);
+        IntervalCollector {
             options,
             reached,
             pending: BTreeMap::new(),
             live,
             log,
-            warm_up: Second::default(),
-            measured: Second::default(),
-            window: Second::default(),
+            warm_up: IntervalStats::default(),
+            measured: IntervalStats::default(),
+            window: IntervalStats::default(),
         }
     }
 
@@ -68,11 +68,11 @@ impl<'a> Collector<'a> {
     }
 
     /// The window in which so many messages were late that the rest cannot save its p99.
-    pub fn missed_window(&self) -> Option<&Second> {
-        let Options { search, producing, consuming, .. } = self.options;
+    pub fn missed_window(&self) -> Option<&IntervalStats> {
+        let RunOptions { search, producing, consuming, .. } = self.options;
         let goal = nanos(search.p99_goal? / 1e3);
         let messages = (self.window_seconds()? * producing.rate as f64) as u64;
-        let has_missed = |Meter { latencies, .. }: &Meter, expected: u64| {
+        let has_missed = |TrafficMeter { latencies, .. }: &TrafficMeter, expected: u64| {
             let late = latencies.len() - latencies.count_between(0, goal);
             100 * late > expected.max(latencies.len())
         };
@@ -87,20 +87,20 @@ impl<'a> Collector<'a> {
         self.missed_window().is_some() && self.reached.iter().all(|it| *it as f64 + 1.0 >= shortest)
     }
 
-    fn add_to_window(&mut self, number: i64, second: &Second) {
+    fn add_to_window(&mut self, number: i64, second: &IntervalStats) {
         let Some(length) = self.window_seconds().filter(|_| number >= 0) else { return };
         let is_early = (number as f64) < SHORTEST_RUN * WINDOWS_PER_RUN * length;
         if self.missed_window().is_some() && !is_early {
             return;
         }
         if number % length as i64 == 0 {
-            self.window = Second::default();
+            self.window = IntervalStats::default();
         }
         self.window.add(second);
     }
 
     /// Takes a second of one worker.
-    pub fn take(&mut self, Closed { worker, number, second, is_last }: Closed) {
+    pub fn take(&mut self, ClosedInterval { worker, number, second, is_last }: ClosedInterval) {
         self.reached[worker] = if is_last { i64::MAX } else { number };
         self.pending.entry(number).or_default().add(&second);
         let slowest = self.reached.iter().copied().min().unwrap_or(i64::MAX);
@@ -135,13 +135,13 @@ mod tests {
         let mut options = crate::workload::resolve(&["--json", "--p99-goal=100"], &[]).unwrap();
         (options.producing.rate, options.duration) = (100, Some(30.0));
         let has_missed = |stalls: [i64; 2]| {
-            let mut collector = Collector { reached: vec![-9], ..Collector::new(&options, None) };
+            let mut collector = IntervalCollector { reached: vec![-9], ..IntervalCollector::new(&options, None) };
             for number in 0..30 {
-                let mut second = Second::default();
+                let mut second = IntervalStats::default();
                 second.produce.arrived(MILLISECOND, &DueTimes::at(0, 94), 9);
                 let millis = if stalls.contains(&number) { 500 } else { 1 };
                 second.produce.arrived(millis * MILLISECOND, &DueTimes::at(0, 6), 9);
-                collector.take(Closed { worker: 0, number, second, is_last: false });
+                collector.take(ClosedInterval { worker: 0, number, second, is_last: false });
             }
             collector.has_missed_goal()
         };
@@ -151,13 +151,13 @@ mod tests {
     #[test]
     fn a_second_has_the_samples_of_all_workers_and_waits_only_for_those_that_run() {
         let options = crate::workload::resolve(&["--json"], &[]).unwrap();
-        let mut collector = Collector { reached: vec![-9; 2], ..Collector::new(&options, None) };
+        let mut collector = IntervalCollector { reached: vec![-9; 2], ..IntervalCollector::new(&options, None) };
         // Worker 0 has 99 fast answers in each second, and worker 1 has a single slow one.
         let passed_on = [(0, -1), (0, 0), (0, 1), (1, -1), (1, 0)].map(|(worker, number)| {
-            let mut second = Second::default();
+            let mut second = IntervalStats::default();
             let (millis, count) = [(1, 99), (500, 1)][worker];
             second.produce.arrived(millis * MILLISECOND, &DueTimes::at(0, count), 9);
-            collector.take(Closed { worker, number, second, is_last: (worker, number) == (1, 0) });
+            collector.take(ClosedInterval { worker, number, second, is_last: (worker, number) == (1, 0) });
             (collector.warm_up.produce.messages, collector.measured.produce.messages)
         });
         assert_eq!(passed_on, [(0, 0), (0, 0), (0, 0), (100, 0), (100, 199)]);

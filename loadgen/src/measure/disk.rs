@@ -22,7 +22,7 @@ const DISCARD_TIME: Duration = Duration::from_secs(2);
 
 /// The device of a file system.
 #[derive(Clone)]
-pub struct Disk {
+pub struct BlockDevice {
     /// The device's number.
     pub device: u64,
     /// A directory in the file system.
@@ -49,10 +49,10 @@ pub struct DiskCost {
     pub seconds: f64,
 }
 
-impl Disk {
+impl BlockDevice {
     /// The disk that holds `directory`, if that exists.
-    pub fn of(directory: &Path) -> Option<Disk> {
-        Some(Disk { device: fs::metadata(directory).ok()?.dev(), directory: directory.into() })
+    pub fn of(directory: &Path) -> Option<BlockDevice> {
+        Some(BlockDevice { device: fs::metadata(directory).ok()?.dev(), directory: directory.into() })
     }
 
     fn in_sysfs(&self) -> PathBuf {

@@ -9,8 +9,8 @@
 
 use std::path::Path;
 
-use super::usage::Probe;
-use crate::report::Report;
+use super::usage::UsageProbe;
+use crate::report::RunReport;
 
 /// The environment variable with the path of the log.
 pub const LOG_VARIABLE: &str = "RINGLOG_EMULATION_LOG";
@@ -20,7 +20,7 @@ const DELAY_MAX: f64 = 0.25;
 const DELAYS_MAX: f64 = 0.05;
 
 /// Adds to the report of a run what the emulation says about it, if there is an emulation.
-pub(crate) fn complete(report: &mut Report, probe: &Probe) {
+pub(crate) fn complete(report: &mut RunReport, probe: &UsageProbe) {
     let log = std::env::var_os(LOG_VARIABLE).and_then(|path| std::fs::read_to_string(path).ok());
     let Some(log) = log else { return };
     let uses_volume = entries(&log, "mount ").any(|path| probe.uses_disk_of(Path::new(path)));
@@ -41,7 +41,7 @@ fn entries<'a>(log: &'a str, kind: &'a str) -> impl Iterator<Item = &'a str> {
 }
 
 /// The seconds of each delay that lie within the run.
-fn delays(log: &str, report: &Report) -> Vec<f64> {
+fn delays(log: &str, report: &RunReport) -> Vec<f64> {
     let seconds_within_run = |entry: &str| {
         let (end, milliseconds) = entry.split_once(' ')?;
         let end = end.parse::<f64>().ok()? - report.began;
@@ -51,7 +51,7 @@ fn delays(log: &str, report: &Report) -> Vec<f64> {
     entries(log, "late ").filter_map(seconds_within_run).collect()
 }
 
-fn was_late(log: &str, report: &Report) -> bool {
+fn was_late(log: &str, report: &RunReport) -> bool {
     let delays = delays(log, report);
     let p99 = report.longest_latency().map_or(0.0, |latency| latency.p99_us / 1e6);
     delays.iter().any(|delay| *delay > DELAY_MAX * p99)
@@ -62,15 +62,15 @@ fn was_late(log: &str, report: &Report) -> bool {
 mod tests {
     use super::*;
     use crate::measure::meter::{SECOND, histogram};
-    use crate::report::Latency;
+    use crate::report::LatencyPercentiles;
 
     #[test]
     fn only_delays_that_can_explain_a_result_count() {
         let mut latencies = histogram();
         latencies.record(2 * SECOND).unwrap();
-        let mut report = Report { began: 100.0, ..Report::default() };
+        let mut report = RunReport { began: 100.0, ..RunReport::default() };
         report.counts.seconds = 20.0;
-        report.work.latency = Latency::of(&latencies);
+        report.work.latency = LatencyPercentiles::of(&latencies);
         assert!(!was_late("late 99 9000\nlate 110 400\nlate 130 9000\nlate 11", &report));
         assert!(was_late("late 110 600", &report));
         assert!(was_late("late 110 400\nlate 111 400\nlate 112 400", &report));

@@ -19,7 +19,7 @@ use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use hdrhistogram::serialization::{Deserializer, Serializer, V2DeflateSerializer};
 
 use crate::error::Error;
-use crate::report::Report;
+use crate::report::RunReport;
 
 const HEAD: &str = "#[Histogram log format version 1.3]\n\
     \"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n";
@@ -53,7 +53,7 @@ impl HdrLog {
     }
 
     /// Ends the log with the report, and returns the first failure.
-    pub fn finish(mut self, report: &Report) -> Result<(), Error> {
+    pub fn finish(mut self, report: &RunReport) -> Result<(), Error> {
         self.append(&format!("{REPORT_PREFIX}{}\n", report.json()));
         self.file
             .map(drop)
@@ -69,7 +69,7 @@ impl HdrLog {
 
 /// One line of a log.
 #[derive(Debug)]
-pub struct Interval {
+pub struct HistogramInterval {
     /// The kind of latency: `produce`, `end-to-end` or `fetch`.
     pub tag: String,
     /// The second of the measurement, from 0.
@@ -80,29 +80,29 @@ pub struct Interval {
 
 /// The content of a log.
 #[derive(Debug)]
-pub struct Logged {
+pub struct LoggedHistograms {
     /// The run's report.
-    pub report: Report,
+    pub report: RunReport,
     /// The seconds, in order.
-    pub intervals: Vec<Interval>,
+    pub intervals: Vec<HistogramInterval>,
 }
 
 /// Reads the log at `path`.
 ///
 /// # Errors
 /// The file cannot be read, or it is not a complete log of this program.
-pub fn read(path: &Path) -> Result<Logged, Error> {
+pub fn read(path: &Path) -> Result<LoggedHistograms, Error> {
     let failed = |error| Error::io(format!("read {}", path.display()), error);
     let text = std::fs::read_to_string(path).map_err(failed)?;
     let report = text.lines().last().and_then(|line| line.strip_prefix(REPORT_PREFIX));
     let report = report.and_then(|json| serde_json::from_str(json).ok());
     let incomplete = || failed(io::Error::other("it is not a complete log of --hdr-log"));
-    let mut logged = Logged { report: report.ok_or_else(incomplete)?, intervals: Vec::new() };
+    let mut logged = LoggedHistograms { report: report.ok_or_else(incomplete)?, intervals: Vec::new() };
     for (entry, number) in IntervalLogIterator::new(text.as_bytes()).zip(1..) {
         let damaged = || failed(io::Error::other(format!("entry {number} is damaged")));
         let LogEntry::Interval(line) = entry.map_err(|_| damaged())? else { continue };
         let raw = BASE64_STANDARD.decode(line.encoded_histogram()).map_err(|_| damaged())?;
-        logged.intervals.push(Interval {
+        logged.intervals.push(HistogramInterval {
             tag: line.tag().ok_or_else(damaged)?.as_str().into(),
             second: line.start_timestamp().as_secs(),
             latencies: Deserializer::new().deserialize(&mut &raw[..]).map_err(|_| damaged())?,

@@ -1,30 +1,30 @@
 //! Shows the progress of a run on standard error, with a line for each second and kind of work.
 
-use super::meter::Meter;
-use crate::report::{Latency, grouped, time};
+use super::meter::TrafficMeter;
+use crate::report::{LatencyPercentiles, grouped, time};
 
 /// The headings are repeated after this many lines.
 const LINES_PER_PAGE: usize = 20;
 
 /// The table of seconds.
-pub struct Live {
+pub struct LiveDisplay {
     lines: usize,
 }
 
-impl Live {
-    pub fn new() -> Live {
-        Live { lines: 0 }
+impl LiveDisplay {
+    pub fn new() -> LiveDisplay {
+        LiveDisplay { lines: 0 }
     }
 
     /// Shows the second with this `number`.
-    pub fn show(&mut self, number: i64, meters: &[(&str, &Meter)], errors: u64) {
+    pub fn show(&mut self, number: i64, meters: &[(&str, &TrafficMeter)], errors: u64) {
         let when = if number < 0 { "warm-up".into() } else { format!("{} s", number + 1) };
         for (name, meter) in meters {
             if self.lines.is_multiple_of(LINES_PER_PAGE) {
                 print(["", "", "msg/s", "MB/s", "p50", "p99", "max", "errors"]);
             }
             self.lines += 1;
-            let latency = Latency::of(&meter.latencies);
+            let latency = LatencyPercentiles::of(&meter.latencies);
             let times = latency.map(|it| [it.p50_us, it.p99_us, it.max_us].map(time));
             let [p50, p99, max] = &times.unwrap_or_default();
             let rates = [grouped(meter.messages), format!("{:.1}", meter.bytes as f64 / 1e6)];

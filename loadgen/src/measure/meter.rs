@@ -56,7 +56,7 @@ impl DueTimes {
 
 /// The counts and latencies of one kind of work.
 #[derive(Clone, Debug)]
-pub struct Meter {
+pub struct TrafficMeter {
     /// The messages that were acknowledged or read.
     pub messages: u64,
     /// The bytes of their batches, after compression.
@@ -69,13 +69,13 @@ pub struct Meter {
     pub latencies: Histogram<u64>,
 }
 
-impl Default for Meter {
-    fn default() -> Meter {
-        Meter { messages: 0, bytes: 0, batches: 0, requests: 0, latencies: histogram() }
+impl Default for TrafficMeter {
+    fn default() -> TrafficMeter {
+        TrafficMeter { messages: 0, bytes: 0, batches: 0, requests: 0, latencies: histogram() }
     }
 }
 
-impl Meter {
+impl TrafficMeter {
     /// Counts a batch of `bytes` that has arrived at the time `now`.
     pub fn arrived(&mut self, now: Nanos, due: &DueTimes, bytes: u64) {
         self.messages += due.count();
@@ -95,7 +95,7 @@ impl Meter {
         }
     }
 
-    fn add(&mut self, other: &Meter) {
+    fn add(&mut self, other: &TrafficMeter) {
         self.messages += other.messages;
         self.bytes += other.bytes;
         self.batches += other.batches;
@@ -106,24 +106,24 @@ impl Meter {
 
 /// Everything that was measured in one second, or the sum of several seconds.
 #[derive(Clone, Debug, Default)]
-pub struct Second {
+pub struct IntervalStats {
     /// From the time at which a message was due until its acknowledgement.
-    pub produce: Meter,
+    pub produce: TrafficMeter,
     /// From the time at which a message was due until a group has read it, once for each group.
-    pub end_to_end: Meter,
+    pub end_to_end: TrafficMeter,
     /// From sending a fetch until its response, once for each message in it.
-    pub fetch: Meter,
+    pub fetch: TrafficMeter,
     /// From sending EndTxn until the transaction is committed.
-    pub commit: Meter,
+    pub commit: TrafficMeter,
     /// From the time at which a message was due until the generator itself got round to it.
-    pub own_delay: Meter,
+    pub own_delay: TrafficMeter,
     /// The number of errors of any kind.
     pub errors: u64,
 }
 
-impl Second {
+impl IntervalStats {
     /// Adds another worker's second, or a later one.
-    pub fn add(&mut self, other: &Second) {
+    pub fn add(&mut self, other: &IntervalStats) {
         self.produce.add(&other.produce);
         self.end_to_end.add(&other.end_to_end);
         self.fetch.add(&other.fetch);

@@ -10,24 +10,24 @@ use std::net::ToSocketAddrs;
 use ringlog_wire::api::describe_configs::DescribeConfigsResourceResult;
 
 use crate::cluster::Cluster;
-use crate::options::{Acks, Consuming, Options, Producing};
-use crate::produce::payload::Payload;
+use crate::options::{Acks, ConsumerOptions, RunOptions, ProducerOptions};
+use crate::produce::payload::PayloadKind;
 
 /// What separates the values of a setting that was not the same everywhere.
 pub const OR: &str = " or ";
 
 /// Values by their names. Most names are those of options or of Kafka's settings.
 #[derive(Clone, Debug, Default, PartialEq, serde::Deserialize, serde::Serialize)]
-pub struct Settings(pub BTreeMap<String, String>);
+pub struct ReportedSettings(pub BTreeMap<String, String>);
 
-impl Settings {
+impl ReportedSettings {
     /// The settings of a run whose topics are open. The broker has `described` the first of them.
     pub(crate) fn of(
-        options: &Options,
+        options: &RunOptions,
         cluster: &Cluster,
         described: &[DescribeConfigsResourceResult],
-    ) -> Settings {
-        let mut settings = Settings(options.topics.topic_config.iter().cloned().collect());
+    ) -> ReportedSettings {
+        let mut settings = ReportedSettings(options.topics.topic_config.iter().cloned().collect());
         settings.add_described(described);
         settings.add_cluster(cluster);
         settings.set("per-topic", options.topics.per_topic && options.topics.count > 1);
@@ -49,13 +49,13 @@ impl Settings {
     }
 
     /// The settings of several runs. Each has all values that any of the runs had.
-    pub(crate) fn merge<'a>(runs: impl Iterator<Item = &'a Settings> + Clone) -> Settings {
+    pub(crate) fn merge<'a>(runs: impl Iterator<Item = &'a ReportedSettings> + Clone) -> ReportedSettings {
         let names = runs.clone().flat_map(|run| run.0.keys());
         let merged = BTreeSet::from_iter(names).into_iter().map(|name| {
             let values = runs.clone().flat_map(|run| run.get(name).unwrap_or("–").split(OR));
             (name.clone(), any_of(values))
         });
-        Settings(merged.collect())
+        ReportedSettings(merged.collect())
     }
 
     /// The value with this name.
@@ -84,10 +84,10 @@ impl Settings {
         self.set("replication-factor", any_of(cluster.topics.iter().map(|it| it.replicas)));
     }
 
-    fn add_producing(&mut self, producing: &Producing) {
+    fn add_producing(&mut self, producing: &ProducerOptions) {
         match producing.payload() {
-            Payload::Sample(path) => self.set("message-bytes", format!("as in {}", path.display())),
-            generated @ (Payload::Json | Payload::Random(_)) => {
+            PayloadKind::Sample(path) => self.set("message-bytes", format!("as in {}", path.display())),
+            generated @ (PayloadKind::Json | PayloadKind::Random(_)) => {
                 self.set("message-bytes", producing.message_bytes);
                 self.set("payload", lowercase(generated));
             }
@@ -110,7 +110,7 @@ impl Settings {
         }
     }
 
-    fn add_consuming(&mut self, consuming: &Consuming) {
+    fn add_consuming(&mut self, consuming: &ConsumerOptions) {
         self.set("consumers", consuming.consumers);
         self.set("backlog", consuming.backlog);
         self.set("repeat", consuming.repeat);

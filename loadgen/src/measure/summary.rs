@@ -1,13 +1,13 @@
 //! Sums up a run in its report, with the reasons to doubt its figures.
 
-use super::collector::Collector;
+use super::collector::IntervalCollector;
 use super::disk::DiskCost;
-use super::settings::Settings;
-use super::usage::Usage;
-use crate::machine::{self, Host};
-use crate::options::{Acks, Options};
-use crate::report::{Counts, Latency, Report, Work};
-use crate::worker::Shared;
+use super::settings::ReportedSettings;
+use super::usage::ResourceUsage;
+use crate::machine::{self, HostInfo};
+use crate::options::{Acks, RunOptions};
+use crate::report::{RunCounts, LatencyPercentiles, RunReport, TrafficSummary};
+use crate::worker::SharedRunState;
 
 /// A rate counts as missed if more than this fraction of the messages was overdue at the end.
 const OVERDUE_MAX: f64 = 0.05;
@@ -28,16 +28,16 @@ const WRITE_BACK_SECONDS: f64 = 35.0;
 pub const BUSY_MACHINE: &str =
     "The machine was busy: other programs or its host took over 10 % of the CPU time.";
 
-impl Report {
+impl RunReport {
     pub(crate) fn new(
-        shared: &Shared<'_>,
-        seen: &Collector<'_>,
-        counts: Counts,
-        usage: Usage,
+        shared: &SharedRunState<'_>,
+        seen: &IntervalCollector<'_>,
+        counts: RunCounts,
+        usage: ResourceUsage,
         disk_cost: Option<DiskCost>,
-    ) -> Report {
+    ) -> RunReport {
         let options = shared.options;
-        let Collector { measured, warm_up, .. } = seen;
+        let IntervalCollector { measured, warm_up, .. } = seen;
         let (meter, before, seconds) = if options.has_producers() {
             (&measured.produce, &warm_up.produce, counts.produced_after - options.warmup)
         } else {
@@ -59,23 +59,23 @@ impl Report {
         let record_bytes = (measured.produce.bytes + warm_up.produce.bytes) as f64;
         let amplification = disk_cost.map(|cost| cost.written_bytes / record_bytes);
         let disk_seconds = disk_cost.map_or(0.0, |cost| cost.seconds);
-        let mut report = Report {
+        let mut report = RunReport {
             workload: workload_name(options),
             setup: setup(shared),
-            settings: Settings::default(),
+            settings: ReportedSettings::default(),
             rate,
             began: shared.start().1.as_secs_f64() + options.warmup,
-            work: Work::of(meter, seconds.max(0.0)),
+            work: TrafficSummary::of(meter, seconds.max(0.0)),
             messages_total,
             has_producers: options.has_producers(),
-            fetch: shared.arrivals.as_ref().map(|_| Work::of(&measured.fetch, counts.seconds)),
-            end_to_end_latency: Latency::of(&measured.end_to_end.latencies),
+            fetch: shared.arrivals.as_ref().map(|_| TrafficSummary::of(&measured.fetch, counts.seconds)),
+            end_to_end_latency: LatencyPercentiles::of(&measured.end_to_end.latencies),
             consumer_lag: shared
                 .arrivals
                 .as_ref()
                 .map(|_| counts.lag / options.consuming.groups as u64),
-            commit_latency: Latency::of(&measured.commit.latencies),
-            own_delay: Latency::of(&measured.own_delay.latencies),
+            commit_latency: LatencyPercentiles::of(&measured.commit.latencies),
+            own_delay: LatencyPercentiles::of(&measured.own_delay.latencies),
             caught_up_seconds: has_caught_up.then_some(counts.caught_up_after),
             is_rate_missed,
             is_generator_saturated: is_busy && (rate == 0 || is_rate_missed),
@@ -89,13 +89,13 @@ impl Report {
             usage,
             stopped: crate::interrupt::was_asked(),
             warnings: Vec::new(),
-            host: Host::here(),
+            host: HostInfo::here(),
             version: machine::VERSION.into(),
         };
         if let Some(window) = seen.missed_window() {
-            report.work.latency = Latency::of(&window.produce.latencies);
-            report.end_to_end_latency = Latency::of(&window.end_to_end.latencies);
-            report.own_delay = Latency::of(&window.own_delay.latencies);
+            report.work.latency = LatencyPercentiles::of(&window.produce.latencies);
+            report.end_to_end_latency = LatencyPercentiles::of(&window.end_to_end.latencies);
+            report.own_delay = LatencyPercentiles::of(&window.own_delay.latencies);
         }
         report.are_consumers_behind =
             report.has_slow_consumers(f64::from(options.consuming.max_wait_ms) / 1e3);
@@ -132,7 +132,7 @@ impl Report {
     /// Whether the consumers were slower than the producers. A broker may hold each fetch back for
     /// `wait_seconds`.
     fn has_slow_consumers(&self, wait_seconds: f64) -> bool {
-        let Report { work, counts, .. } = self;
+        let RunReport { work, counts, .. } = self;
         let Some(lag) = self.consumer_lag else { return false };
         // Without producers, even a large lag is gone quickly, so the time alone would hide it.
         let lag_max = work.messages_per_second * wait_seconds.max(LAG_MAX * work.duration);
@@ -147,8 +147,8 @@ impl Report {
         delays.is_some_and(|(own, all)| own.p99_us > OWN_DELAY_MAX * all.p99_us)
     }
 
-    fn doubts(&self, options: &Options) -> Vec<String> {
-        let Report { counts, usage, .. } = self;
+    fn doubts(&self, options: &RunOptions) -> Vec<String> {
+        let RunReport { counts, usage, .. } = self;
         let other_cpu = usage.other_cpu_seconds / counts.seconds / self.host.cpus as f64;
         let doubts = [
             (self.is_rate_missed, "The rate was missed, so latency grows with the run's length."),
@@ -194,12 +194,12 @@ impl Report {
     }
 }
 
-fn workload_name(options: &Options) -> String {
+fn workload_name(options: &RunOptions) -> String {
     let stem = options.workload.as_ref().and_then(|it| std::path::Path::new(it).file_stem());
     stem.map_or("custom".into(), |stem| stem.to_string_lossy().into())
 }
 
-fn setup(Shared { options, cluster, .. }: &Shared<'_>) -> String {
+fn setup(SharedRunState { options, cluster, .. }: &SharedRunState<'_>) -> String {
     let sets = if options.topics.per_topic { cluster.topics.len() } else { 1 };
     let counts = [
         (cluster.view().addresses.len(), "broker"),
@@ -225,9 +225,9 @@ mod tests {
     #[test]
     fn consumers_that_catch_up_only_after_the_producers_have_ended_were_behind() {
         let is_behind = |lag, seconds| {
-            let work = Work { duration: 40.0, messages_per_second: 1000.0, ..Work::default() };
-            let counts = Counts { seconds, ..Counts::default() };
-            Report { work, counts, consumer_lag: Some(lag), ..Report::default() }
+            let work = TrafficSummary { duration: 40.0, messages_per_second: 1000.0, ..TrafficSummary::default() };
+            let counts = RunCounts { seconds, ..RunCounts::default() };
+            RunReport { work, counts, consumer_lag: Some(lag), ..RunReport::default() }
                 .has_slow_consumers(0.5)
         };
         assert!(!is_behind(400, 40.5));

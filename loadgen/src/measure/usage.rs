@@ -12,15 +12,15 @@ use rustix::process::Pid;
 use rustix::thread::{CpuSet, sched_getaffinity};
 use serde::{Deserialize, Serialize};
 
-use super::disk::{Disk, DiskCost, DiskCounters};
+use super::disk::{BlockDevice, DiskCost, DiskCounters};
 use super::metrics::MetricsEndpoints;
 use crate::cluster::Cluster;
-use crate::cluster::watch::Directory;
+use crate::cluster::watch::LogDirectory;
 use crate::machine::is_local;
 
 /// Counters of the kernel, or their growth during the measurement.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
-pub struct Usage {
+pub struct ResourceUsage {
     /// The generator's CPU time.
     pub own_cpu_seconds: f64,
     /// The CPU time of all brokers, if they run on this machine or tell it. It lacks what the
@@ -34,14 +34,14 @@ pub struct Usage {
     pub disk_bytes: Option<f64>,
 }
 
-impl Usage {
+impl ResourceUsage {
     /// The growth since an earlier reading.
-    pub(crate) fn since(self, before: Usage) -> Usage {
+    pub(crate) fn since(self, before: ResourceUsage) -> ResourceUsage {
         // A counter that has fallen belongs to a broker that was restarted.
         let minus = |after: Option<f64>, before: Option<f64>| {
             Some(after? - before?).filter(|it| *it >= 0.0)
         };
-        Usage {
+        ResourceUsage {
             own_cpu_seconds: self.own_cpu_seconds - before.own_cpu_seconds,
             broker_cpu_seconds: minus(self.broker_cpu_seconds, before.broker_cpu_seconds),
             other_cpu_seconds: (self.other_cpu_seconds - before.other_cpu_seconds).max(0.0),
@@ -54,29 +54,29 @@ impl Usage {
 /// The brokers' folders in `/proc`, and their disks by device number. Both are empty unless all
 /// brokers were found on this machine.
 #[derive(Default)]
-pub(crate) struct Probe {
+pub(crate) struct UsageProbe {
     processes: BTreeSet<PathBuf>,
-    devices: BTreeMap<u64, Disk>,
+    devices: BTreeMap<u64, BlockDevice>,
     /// Whether the brokers are Ringlog nodes whose processes were not found.
     pub needs_metrics: bool,
     metrics: Option<MetricsEndpoints>,
 }
 
-impl Probe {
+impl UsageProbe {
     /// Looks for the owners of the cluster's `directories`, and otherwise for their metrics.
-    pub fn find(cluster: &Cluster, directories: &[Directory], metrics_port: u16) -> Probe {
-        if let Some(probe) = Probe::local(directories).filter(|it| !it.processes.is_empty()) {
+    pub fn find(cluster: &Cluster, directories: &[LogDirectory], metrics_port: u16) -> UsageProbe {
+        if let Some(probe) = UsageProbe::local(directories).filter(|it| !it.processes.is_empty()) {
             return probe;
         } else if !cluster.is_ringlog() {
-            return Probe::default();
+            return UsageProbe::default();
         }
         let addresses = cluster.view().addresses.clone();
         let metrics = MetricsEndpoints::find(&addresses, metrics_port);
-        Probe { needs_metrics: true, metrics, ..Probe::default() }
+        UsageProbe { needs_metrics: true, metrics, ..UsageProbe::default() }
     }
 
-    fn local(directories: &[Directory]) -> Option<Probe> {
-        let locate = |directory: &Directory| {
+    fn local(directories: &[LogDirectory]) -> Option<UsageProbe> {
+        let locate = |directory: &LogDirectory| {
             if !is_local(&directory.broker) {
                 return None;
             }
@@ -84,11 +84,11 @@ impl Probe {
             let holds_lock = |process: &PathBuf| {
                 entries(&process.join("fd")).any(|fd| fs::read_link(fd).is_ok_and(|it| it == lock))
             };
-            let disk = Disk::of(lock.parent()?)?;
+            let disk = BlockDevice::of(lock.parent()?)?;
             Some((entries(Path::new("/proc")).find(holds_lock)?, (disk.device, disk)))
         };
         let found: Option<(_, _)> = directories.iter().map(locate).collect();
-        found.map(|(processes, devices)| Probe { processes, devices, ..Probe::default() })
+        found.map(|(processes, devices)| UsageProbe { processes, devices, ..UsageProbe::default() })
     }
 
     /// The shards of all brokers together. It is 0 if they are unknown, and for Apache Kafka.
@@ -117,12 +117,12 @@ impl Probe {
 
     /// Whether a broker is known to keep data in the file system of `path`.
     pub fn uses_disk_of(&self, path: &Path) -> bool {
-        Disk::of(path).is_some_and(|disk| self.devices.contains_key(&disk.device))
+        BlockDevice::of(path).is_some_and(|disk| self.devices.contains_key(&disk.device))
     }
 
-    /// Flushes the brokers' file systems, and returns the counters for [`Probe::disk_cost`].
+    /// Flushes the brokers' file systems, and returns the counters for [`UsageProbe::disk_cost`].
     pub fn flush(&self) -> Option<Vec<DiskCounters>> {
-        self.devices.values().map(Disk::flush).collect()
+        self.devices.values().map(BlockDevice::flush).collect()
     }
 
     /// Flushes the file systems again, and returns what the disks have done since the `start`.
@@ -152,16 +152,16 @@ impl Probe {
     }
 
     /// Reads the counters. The positions of the fields are in proc(5).
-    pub fn read(&self) -> Usage {
+    pub fn read(&self) -> ResourceUsage {
         let tick = 1.0 / rustix::param::clock_ticks_per_second() as f64;
         let brokers = |fields| total(self.processes.iter().map(|it| sum(&it.join("stat"), fields)));
-        let disks: Vec<_> = self.devices.values().map(Disk::counters).collect();
+        let disks: Vec<_> = self.devices.values().map(BlockDevice::counters).collect();
         let own = |fields| sum(Path::new("/proc/self/stat"), fields).unwrap_or(0.0);
         let user = &[11][..];
         let user_and_system = &[11, 12][..];
         let user_nice_and_stolen = sum(Path::new("/proc/stat"), &[1, 2, 8]).unwrap_or(0.0);
         let other = user_nice_and_stolen - own(user) - brokers(user).unwrap_or(0.0);
-        Usage {
+        ResourceUsage {
             own_cpu_seconds: own(user_and_system) * tick,
             broker_cpu_seconds: match &self.metrics {
                 Some(metrics) => metrics.cpu_seconds(),
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_cpu_is_shared_only_if_two_processes_may_use_it() {
-        let mut probe = Probe::default();
+        let mut probe = UsageProbe::default();
         probe.processes.insert(format!("/proc/{}", std::process::id()).into());
         assert!(!probe.cpus().is_empty() && !probe.has_shared_cpu());
 

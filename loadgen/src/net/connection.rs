@@ -13,7 +13,7 @@ use std::net::TcpStream as BlockingStream;
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
-use ringlog_shard::Stream;
+use ringlog_shard::MaybeTlsStream;
 use ringlog_wire::frame;
 
 use crate::error::Error;
@@ -25,7 +25,7 @@ const RECEIVE_BYTES_MIN: usize = 64 * 1024;
 
 /// The events that the poll reported for a connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Readiness {
+pub struct SocketReadiness {
     /// Data, the end of the stream or an error can be read.
     pub readable: bool,
     /// Writing may make progress again.
@@ -34,18 +34,18 @@ pub struct Readiness {
     pub ended: bool,
 }
 
-impl From<&Event> for Readiness {
-    fn from(event: &Event) -> Readiness {
+impl From<&Event> for SocketReadiness {
+    fn from(event: &Event) -> SocketReadiness {
         let ended = event.is_read_closed() || event.is_error();
         let readable = event.is_readable() || ended;
-        Readiness { readable, writable: event.is_writable(), ended }
+        SocketReadiness { readable, writable: event.is_writable(), ended }
     }
 }
 
 /// One connection to a broker.
 #[derive(Debug)]
 pub struct Connection {
-    stream: Stream<TcpStream>,
+    stream: MaybeTlsStream<TcpStream>,
     peer: String,
     incoming: Vec<u8>,
     start: usize,
@@ -57,7 +57,7 @@ pub struct Connection {
 impl Connection {
     /// Takes over a connected stream and registers it with the poll.
     pub fn new(
-        stream: Stream<BlockingStream>,
+        stream: MaybeTlsStream<BlockingStream>,
         peer: &str,
         registry: &Registry,
         token: Token,
@@ -85,7 +85,7 @@ impl Connection {
     }
 
     /// Records the events that the poll reported.
-    pub fn note(&mut self, ready: Readiness) {
+    pub fn note(&mut self, ready: SocketReadiness) {
         self.is_writable |= ready.writable;
         self.has_ended |= ready.ended;
         if ready.writable {
@@ -187,7 +187,7 @@ mod tests {
     fn an_end_that_comes_with_the_last_frame_is_seen() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stream =
-            Stream::plain(BlockingStream::connect(listener.local_addr().unwrap()).unwrap());
+            MaybeTlsStream::plain(BlockingStream::connect(listener.local_addr().unwrap()).unwrap());
         let (mut peer, _) = listener.accept().unwrap();
         let mut poll = Poll::new().unwrap();
         let mut connection = Connection::new(stream, "it", poll.registry(), Token(0)).unwrap();
@@ -200,7 +200,7 @@ mod tests {
             assert!(Instant::now() < until, "the end goes unseen");
             poll.poll(&mut events, Some(Duration::from_millis(100))).unwrap();
             let Some(event) = events.iter().next() else { continue };
-            connection.note(Readiness::from(event));
+            connection.note(SocketReadiness::from(event));
             let received = connection.receive(|content| {
                 frames.push(content.to_vec());
                 Ok(())

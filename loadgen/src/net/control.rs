@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mio::{Registry, Token};
-use ringlog_client::{CallError, Cause, Identity, Security, open_stream, requests};
+use ringlog_client::{CallError, FailureCause, ProducerIdentity, SecurityConfig, open_stream, requests};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResponse};
 use ringlog_wire::api::init_producer_id::InitProducerIdResponse;
@@ -17,7 +17,7 @@ use ringlog_wire::message::Message;
 
 use super::connection::Connection;
 use crate::error::Error;
-use crate::options::Isolation;
+use crate::options::IsolationLevel;
 
 /// The client id in this program's requests.
 pub const CLIENT_ID: &str = "ringlog-loadgen";
@@ -32,14 +32,14 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A blocking connection to one broker.
 #[derive(Debug)]
-pub struct Control {
+pub struct ControlConnection {
     connection: ringlog_client::Connection,
     peer: String,
 }
 
-impl Control {
+impl ControlConnection {
     /// Connects, asks for the versions, and logs in if `security` has credentials.
-    pub fn connect(address: &str, security: &Security) -> Result<Control, Error> {
+    pub fn connect(address: &str, security: &SecurityConfig) -> Result<ControlConnection, Error> {
         let failed = |error| explain(error, address);
         let stream = open_stream(address, address, security.tls.as_ref(), CONTROL_TIMEOUT)
             .map_err(|error| Error::io(format!("connect to {address}"), error))?;
@@ -49,7 +49,7 @@ impl Control {
         if let Some(credentials) = &security.credentials {
             connection.log_in(credentials).map_err(failed)?;
         }
-        Ok(Control { connection, peer: address.to_owned() })
+        Ok(ControlConnection { connection, peer: address.to_owned() })
     }
 
     /// The level of a feature that is in force in the cluster; 0 when it is not known.
@@ -58,7 +58,7 @@ impl Control {
     }
 
     /// Waits up to `timeout` for each response from now on.
-    pub fn with_timeout(self, timeout: Duration) -> Result<Control, Error> {
+    pub fn with_timeout(self, timeout: Duration) -> Result<ControlConnection, Error> {
         let set = self.connection.stream.socket.set_read_timeout(Some(timeout));
         set.map(|()| self).map_err(|error| Error::io("set a timeout", error))
     }
@@ -83,11 +83,11 @@ impl Control {
 
     /// Requests a producer id and epoch. An idempotent producer gets a new id. A transactional
     /// producer keeps its id, and its open transaction is aborted.
-    pub fn init_producer_id(&mut self, id: Option<&str>) -> Result<Identity, Error> {
+    pub fn init_producer_id(&mut self, id: Option<&str>) -> Result<ProducerIdentity, Error> {
         let request = requests::init_producer_id(id, TRANSACTION_TIMEOUT.as_millis() as i32);
         let answer: InitProducerIdResponse = self.call(&api::init_producer_id::API, &request)?;
         check(answer.error_code, || format!("InitProducerId at {}", self.peer))?;
-        Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch })
+        Ok(ProducerIdentity { id: answer.producer_id, epoch: answer.producer_epoch })
     }
 
     /// The address of the broker that coordinates a group or a transactional id.
@@ -109,7 +109,7 @@ impl Control {
         topic: &str,
         partitions: &[i32],
         timestamp: i64,
-        isolation: Isolation,
+        isolation: IsolationLevel,
     ) -> Result<BTreeMap<i32, i64>, Error> {
         let request = ListOffsetsRequest {
             isolation_level: isolation.code(),
@@ -157,19 +157,19 @@ impl Control {
 fn explain(CallError { api, version, cause }: CallError, peer: &str) -> Error {
     let what = format!("{api} v{version} at {peer}");
     Error::Protocol(match cause {
-        Cause::Io(error) => return Error::io(what, error),
-        Cause::Login(why) => return Error::Broker(format!("{peer}: {why}")),
-        Cause::Size(error) => format!("{what}: {error}"),
-        Cause::OutOfOrder { sent, received } => {
+        FailureCause::Io(error) => return Error::io(what, error),
+        FailureCause::Login(why) => return Error::Broker(format!("{peer}: {why}")),
+        FailureCause::Size(error) => format!("{what}: {error}"),
+        FailureCause::OutOfOrder { sent, received } => {
             format!("{what}: expected the answer to request {sent}, found {received}")
         }
-        Cause::Decode(error) => format!("answer to {api} v{version} from {peer}: {error}"),
+        FailureCause::Decode(error) => format!("answer to {api} v{version} from {peer}: {error}"),
     })
 }
 
 /// Reads the file of `--command-config`, and warns of the settings that have no effect.
-pub fn read_security(path: &str) -> ringlog_client::Result<Security> {
-    Security::read(path, |warning| say!("ringlog-loadgen: {path}: {warning}"))
+pub fn read_security(path: &str) -> ringlog_client::Result<SecurityConfig> {
+    SecurityConfig::read(path, |warning| say!("ringlog-loadgen: {path}: {warning}"))
 }
 
 /// Turns every error code except NONE into an `Error`.

@@ -8,25 +8,25 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use mio::{Token, Waker};
 use ringlog_wire::ErrorCode;
 
-use super::control::Control;
+use super::control::ControlConnection;
 use crate::cluster::Cluster;
 use crate::error::Error;
 
 /// The other end of a link.
 #[derive(Clone, Debug)]
-pub enum Target {
+pub enum DialTarget {
     /// The broker with this id.
     Broker(i32),
     /// The broker that FindCoordinator names for this key.
     Coordinator { key_type: i8, key: String },
 }
 
-impl Target {
+impl DialTarget {
     /// Connects, and blocks meanwhile.
-    pub fn connect(&self, cluster: &Cluster) -> Result<Control, Error> {
+    pub fn connect(&self, cluster: &Cluster) -> Result<ControlConnection, Error> {
         match self {
-            Target::Broker(id) => cluster.connect(*id),
-            Target::Coordinator { key_type, key } => {
+            DialTarget::Broker(id) => cluster.connect(*id),
+            DialTarget::Coordinator { key_type, key } => {
                 cluster.connect_to(&cluster.connect_to_any()?.find_coordinator(*key_type, key)?)
             }
         }
@@ -34,13 +34,13 @@ impl Target {
 }
 
 /// The end of an attempt to connect the link with this token.
-pub type Dialed = (Token, Result<Control, Error>);
+pub type Dialed = (Token, Result<ControlConnection, Error>);
 
 /// A thread for each broker, and one for coordinators. Each starts when it is first needed.
 pub struct Dialer {
     cluster: Arc<Cluster>,
     waker: Arc<Waker>,
-    queues: BTreeMap<Option<i32>, Sender<(Token, Target)>>,
+    queues: BTreeMap<Option<i32>, Sender<(Token, DialTarget)>>,
     sender: Sender<Dialed>,
     /// The attempts that have ended.
     pub results: Receiver<Dialed>,
@@ -54,8 +54,8 @@ impl Dialer {
     }
 
     /// Begins an attempt. Exactly one result will follow.
-    pub fn dial(&mut self, token: Token, target: &Target) {
-        let broker = if let Target::Broker(id) = target { Some(*id) } else { None };
+    pub fn dial(&mut self, token: Token, target: &DialTarget) {
+        let broker = if let DialTarget::Broker(id) = target { Some(*id) } else { None };
         let queue = self.queues.entry(broker).or_insert_with(|| {
             let (queue, orders) = channel();
             let cluster = Arc::clone(&self.cluster);
@@ -70,13 +70,13 @@ impl Dialer {
 
 fn serve(
     cluster: &Cluster,
-    orders: &Receiver<(Token, Target)>,
+    orders: &Receiver<(Token, DialTarget)>,
     results: &Sender<Dialed>,
     waker: &Waker,
 ) {
     for (token, target) in orders {
         let result = target.connect(cluster);
-        if let (Target::Broker(id), Err(_)) = (target, &result) {
+        if let (DialTarget::Broker(id), Err(_)) = (target, &result) {
             // Each of the waiting attempts would take another timeout.
             for (token, _) in orders.try_iter() {
                 let error = Error::Refused(format!("broker {id}"), ErrorCode::BrokerNotAvailable);

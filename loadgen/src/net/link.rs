@@ -1,7 +1,7 @@
 //! A client's connection to one broker, which is opened again after it was lost.
 //!
-//! Invariant: each request either gets its response, in order, or [`Link::take_loss`] reports that
-//! all open requests are gone. The link sends nothing between a loss and that call.
+//! Invariant: each request either gets its response, in order, or [`BrokerLink::take_loss`] reports
+//! that all open requests are gone. The link sends nothing between a loss and that call.
 
 use std::collections::VecDeque;
 
@@ -9,12 +9,12 @@ use mio::Token;
 use ringlog_wire::api::Api;
 use ringlog_wire::{ErrorCode, client, header};
 
-use super::connection::{Connection, Readiness};
-use super::control::{CLIENT_ID, Control, retry};
-use super::dialer::Target;
+use super::connection::{Connection, SocketReadiness};
+use super::control::{CLIENT_ID, ControlConnection, retry};
+use super::dialer::DialTarget;
 use crate::error::Error;
 use crate::measure::meter::{MILLISECOND, Nanos};
-use crate::worker::Context;
+use crate::worker::WorkerContext;
 
 /// The pause before a failed request or connection is tried again.
 pub const RETRY_PAUSE: Nanos = 20 * MILLISECOND;
@@ -23,7 +23,7 @@ const CONNECT_PAUSE_MAX: Nanos = 100 * MILLISECOND;
 /// No further request is encoded while this many bytes wait for the socket.
 const UNSENT_BYTES_MAX: usize = 128 << 10;
 
-enum State {
+enum LinkState {
     Closed { retry_at: Nanos },
     Dialing,
     Open(Box<Connection>),
@@ -31,7 +31,7 @@ enum State {
 
 /// A request that waits for its response.
 #[derive(Clone, Copy)]
-pub struct Sent {
+pub struct SentRequest {
     pub api: &'static Api,
     pub version: i16,
     pub at: Nanos,
@@ -39,30 +39,30 @@ pub struct Sent {
 }
 
 /// A connection with its open requests.
-pub struct Link {
+pub struct BrokerLink {
     token: Token,
-    target: Target,
+    target: DialTarget,
     /// The APIs that the client uses here, and the version of each on this connection.
     apis: &'static [Api],
     versions: Vec<i16>,
-    state: State,
+    state: LinkState,
     connect_pause: Nanos,
     was_lost: bool,
     output: Vec<u8>,
     written: usize,
-    sent: VecDeque<Sent>,
+    sent: VecDeque<SentRequest>,
     correlation_id: i32,
 }
 
-impl Link {
+impl BrokerLink {
     /// Creates a link that is not connected yet.
-    pub fn new(token: Token, target: Target, apis: &'static [Api]) -> Link {
-        Link {
+    pub fn new(token: Token, target: DialTarget, apis: &'static [Api]) -> BrokerLink {
+        BrokerLink {
             token,
             target,
             apis,
             versions: Vec::new(),
-            state: State::Closed { retry_at: 0 },
+            state: LinkState::Closed { retry_at: 0 },
             connect_pause: RETRY_PAUSE,
             was_lost: false,
             output: Vec::new(),
@@ -73,30 +73,30 @@ impl Link {
     }
 
     /// Connects before the run, and blocks meanwhile.
-    pub fn connect_now(&mut self, cx: &Context<'_>) -> Result<(), Error> {
+    pub fn connect_now(&mut self, cx: &WorkerContext<'_>) -> Result<(), Error> {
         self.attach(cx, retry(cx.options.timeout(), || self.target.connect(cx.cluster))?)
     }
 
     /// Takes over an open connection to the target.
-    pub fn attach(&mut self, cx: &Context<'_>, control: Control) -> Result<(), Error> {
+    pub fn attach(&mut self, cx: &WorkerContext<'_>, control: ControlConnection) -> Result<(), Error> {
         let versions = self.apis.iter().map(|api| control.negotiate(api));
         self.versions = versions.collect::<Result<_, _>>()?;
-        self.state = State::Open(Box::new(control.attach(&cx.registry, self.token)?));
+        self.state = LinkState::Open(Box::new(control.attach(&cx.registry, self.token)?));
         self.connect_pause = RETRY_PAUSE;
         Ok(())
     }
 
-    /// Takes the result of the attempt that [`Link::can_send`] has begun.
+    /// Takes the result of the attempt that [`BrokerLink::can_send`] has begun.
     pub fn dialed(
         &mut self,
-        cx: &mut Context<'_>,
-        result: Result<Control, Error>,
+        cx: &mut WorkerContext<'_>,
+        result: Result<ControlConnection, Error>,
     ) -> Result<(), Error> {
         match result.and_then(|control| self.attach(cx, control)) {
             Ok(()) => cx.counts.reconnections += 1,
             Err(error) if error.is_temporary() => {
                 cx.note_error("connection failed", &error);
-                self.state = State::Closed { retry_at: cx.now + self.connect_pause };
+                self.state = LinkState::Closed { retry_at: cx.now + self.connect_pause };
                 self.connect_pause = (2 * self.connect_pause).min(CONNECT_PAUSE_MAX);
             }
             Err(error) => return Err(error),
@@ -106,20 +106,21 @@ impl Link {
 
     /// Whether the link takes a request now. If not, it begins to connect where that is necessary,
     /// and the client is stepped again when it should ask again.
-    pub fn can_send(&mut self, cx: &mut Context<'_>) -> bool {
+    pub fn can_send(&mut self, cx: &mut WorkerContext<'_>) -> bool {
         match self.state {
-            State::Open(_) => return !self.was_lost && self.output.len() < UNSENT_BYTES_MAX,
-            State::Closed { retry_at } if cx.now < retry_at => cx.wake_at(retry_at),
-            State::Closed { .. } => {
+            LinkState::Open(_) => return !self.was_lost && self.output.len() < UNSENT_BYTES_MAX,
+            LinkState::Closed { retry_at } if cx.now < retry_at => cx.wake_at(retry_at),
+            LinkState::Closed { .. } => {
                 cx.dialer.dial(self.token, &self.target);
-                self.state = State::Dialing;
+                self.state = LinkState::Dialing;
             }
-            State::Dialing => {}
+            LinkState::Dialing => {}
         }
         false
     }
 
-    /// Queues a request, whose `body` gets the version. [`Link::can_send`] must have allowed it.
+    /// Queues a request, whose `body` gets the version. [`BrokerLink::can_send`] must have allowed
+    /// it.
     pub fn send(&mut self, now: Nanos, api: &'static Api, body: impl FnOnce(i16, &mut Vec<u8>)) {
         let listed = self.apis.iter().position(|it| it.key == api.key);
         let version = self.versions[listed.expect("the link was created with this API")];
@@ -129,12 +130,12 @@ impl Link {
         client::encode_request_into(api, version, correlation_id, Some(CLIENT_ID), out, |out| {
             body(version, out);
         });
-        self.sent.push_back(Sent { api, version, at: now, correlation_id });
+        self.sent.push_back(SentRequest { api, version, at: now, correlation_id });
     }
 
     /// Writes what the socket accepts. Returns whether that has completed the queued requests.
-    pub fn flush(&mut self, cx: &mut Context<'_>) -> bool {
-        while let State::Open(connection) = &mut self.state
+    pub fn flush(&mut self, cx: &mut WorkerContext<'_>) -> bool {
+        while let LinkState::Open(connection) = &mut self.state
             && self.written < self.output.len()
             && connection.is_writable()
         {
@@ -164,11 +165,11 @@ impl Link {
     /// Handles an event of the socket, and calls `each` with the body of each response.
     pub fn receive<'a>(
         &mut self,
-        cx: &mut Context<'a>,
-        ready: Readiness,
-        mut each: impl FnMut(&mut Context<'a>, Sent, &[u8]) -> Result<(), Error>,
+        cx: &mut WorkerContext<'a>,
+        ready: SocketReadiness,
+        mut each: impl FnMut(&mut WorkerContext<'a>, SentRequest, &[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let State::Open(connection) = &mut self.state else { return Ok(()) };
+        let LinkState::Open(connection) = &mut self.state else { return Ok(()) };
         connection.note(ready);
         if !ready.readable {
             return Ok(());
@@ -190,7 +191,7 @@ impl Link {
     /// Handles the error `code` in a response about `what`. It fails unless a retry can help.
     pub fn refused(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &mut WorkerContext<'_>,
         what: &str,
         code: ErrorCode,
     ) -> Result<(), Error> {
@@ -205,15 +206,15 @@ impl Link {
         Ok(())
     }
 
-    fn lose(&mut self, cx: &mut Context<'_>, error: &Error) {
+    fn lose(&mut self, cx: &mut WorkerContext<'_>, error: &Error) {
         cx.note_error("connection lost", error);
         self.close(cx);
     }
 
     /// Closes the connection if it is open. Its open requests are lost.
-    pub fn close(&mut self, cx: &mut Context<'_>) {
-        if let State::Open(_) = self.state {
-            self.state = State::Closed { retry_at: cx.now + RETRY_PAUSE };
+    pub fn close(&mut self, cx: &mut WorkerContext<'_>) {
+        if let LinkState::Open(_) = self.state {
+            self.state = LinkState::Closed { retry_at: cx.now + RETRY_PAUSE };
             self.was_lost = true;
             self.written = 0;
             self.output.clear();

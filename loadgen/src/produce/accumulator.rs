@@ -17,7 +17,7 @@ use crate::net::link::RETRY_PAUSE;
 
 /// The description of a batch. Its bytes are made each time that it is sent.
 #[derive(Debug)]
-pub struct Batch {
+pub struct ProducerBatch {
     pub partition: usize,
     /// How many messages the producer had made for this partition before.
     pub first: u64,
@@ -33,8 +33,8 @@ pub struct Batch {
 }
 
 #[derive(Default)]
-struct Partition {
-    waiting: VecDeque<Batch>,
+struct PartitionQueue {
+    waiting: VecDeque<ProducerBatch>,
     messages: u64,
     next_sequence: i32,
     leader: i32,
@@ -48,7 +48,7 @@ struct Partition {
 }
 
 /// A broker, and the partitions that have a batch for it.
-pub struct Destination {
+pub struct DestinationBroker {
     pub broker: i32,
     partitions: VecDeque<usize>,
     /// When the next request is due.
@@ -57,7 +57,7 @@ pub struct Destination {
 
 /// The sizes and times that decide how messages are batched.
 #[derive(Clone, Copy)]
-pub struct Limits {
+pub struct BatchingLimits {
     pub batch_messages: u64,
     /// Whether one message alone exceeds `batch.size`. Otherwise Kafka's producer only notices that
     /// a batch is full when the next message does not fit.
@@ -68,24 +68,24 @@ pub struct Limits {
 }
 
 /// The waiting batches of one producer.
-pub struct Accumulator {
-    limits: Limits,
-    partitions: Vec<Partition>,
+pub struct RecordAccumulator {
+    limits: BatchingLimits,
+    partitions: Vec<PartitionQueue>,
     /// The brokers that lead a partition or have done so. The list only grows.
-    pub destinations: Vec<Destination>,
+    pub destinations: Vec<DestinationBroker>,
     /// The messages that wait or are in flight.
     pub unacknowledged: u64,
     /// The batches that were sent at least once, and are not acknowledged.
     pub unsettled: usize,
-    /// When [`Accumulator::route`] has to be called, because a partition could not be listed.
+    /// When [`RecordAccumulator::route`] has to be called, because a partition could not be listed.
     pub route_at: Nanos,
 }
 
-impl Accumulator {
+impl RecordAccumulator {
     /// Creates an empty accumulator for partitions with these leaders.
-    pub fn new(limits: Limits, leaders: &[i32]) -> Accumulator {
-        let partitions = leaders.iter().map(|_| Partition::default()).collect();
-        let mut new = Accumulator {
+    pub fn new(limits: BatchingLimits, leaders: &[i32]) -> RecordAccumulator {
+        let partitions = leaders.iter().map(|_| PartitionQueue::default()).collect();
+        let mut new = RecordAccumulator {
             limits,
             partitions,
             destinations: Vec::new(),
@@ -114,7 +114,7 @@ impl Accumulator {
         for partition in (start..leaders.len()).chain(0..start) {
             let broker = leaders[partition];
             if broker != NO_LEADER && self.destinations.iter().all(|it| it.broker != broker) {
-                self.destinations.push(Destination {
+                self.destinations.push(DestinationBroker {
                     broker,
                     partitions: VecDeque::new(),
                     due_at: NEVER,
@@ -179,7 +179,7 @@ impl Accumulator {
         let first = own.messages;
         own.messages += due.count();
         self.unacknowledged += due.count();
-        let batch = Batch { partition, first, due, begun_at, sequence: None, bytes: 0, is_closed };
+        let batch = ProducerBatch { partition, first, due, begun_at, sequence: None, bytes: 0, is_closed };
         own.waiting.push_back(batch);
         self.list(begun_at, partition);
     }
@@ -191,8 +191,8 @@ impl Accumulator {
         now: Nanos,
         destination: usize,
         mut allows: impl FnMut(usize) -> bool,
-    ) -> Vec<Batch> {
-        let Destination { broker, partitions, due_at } = &mut self.destinations[destination];
+    ) -> Vec<ProducerBatch> {
+        let DestinationBroker { broker, partitions, due_at } = &mut self.destinations[destination];
         let broker = *broker;
         let listed = partitions.len();
         let was_due_at = *due_at;
@@ -200,7 +200,7 @@ impl Accumulator {
         let mut request = Vec::with_capacity(listed.min(self.limits.request_batches));
         let mut messages = 0;
         for _ in 0..listed {
-            let Destination { partitions, due_at, .. } = &mut self.destinations[destination];
+            let DestinationBroker { partitions, due_at, .. } = &mut self.destinations[destination];
             let next =
                 self.partitions[partitions[0]].waiting.front().map_or(0, |it| it.due.count());
             if request.len() == self.limits.request_batches
@@ -212,7 +212,7 @@ impl Accumulator {
             let partition = partitions.pop_front().expect("so many were listed");
             let own = &mut self.partitions[partition];
             own.listed_in = None;
-            let may_go = |batch: &Batch| batch.sequence.is_some() || allows(partition);
+            let may_go = |batch: &ProducerBatch| batch.sequence.is_some() || allows(partition);
             if own.retry_at.is_none() && own.waiting.front().is_some_and(may_go) {
                 let mut batch = own.waiting.pop_front().expect("it was just seen");
                 if batch.sequence.is_none() {
@@ -235,14 +235,14 @@ impl Accumulator {
     }
 
     /// The broker has accepted a batch.
-    pub fn acknowledged(&mut self, batch: &Batch) {
+    pub fn acknowledged(&mut self, batch: &ProducerBatch) {
         self.partitions[batch.partition].in_flight -= 1;
         self.unacknowledged -= batch.due.count();
         self.unsettled -= 1;
     }
 
     /// Takes back a batch that has to be sent again.
-    pub fn failed(&mut self, now: Nanos, batch: Batch) {
+    pub fn failed(&mut self, now: Nanos, batch: ProducerBatch) {
         let own = &mut self.partitions[batch.partition];
         own.in_flight -= 1;
         own.retry_at = Some(now + RETRY_PAUSE);
@@ -268,8 +268,8 @@ impl Accumulator {
     }
 
     /// Removes the waiting batches that were never sent, or `all` waiting batches.
-    pub fn give_up(&mut self, all: bool, mut each: impl FnMut(Batch)) {
-        for Partition { waiting, .. } in &mut self.partitions {
+    pub fn give_up(&mut self, all: bool, mut each: impl FnMut(ProducerBatch)) {
+        for PartitionQueue { waiting, .. } in &mut self.partitions {
             let kept = waiting.partition_point(|batch| !all && batch.sequence.is_some());
             for batch in waiting.drain(kept..) {
                 self.unacknowledged -= batch.due.count();
@@ -283,7 +283,7 @@ impl Accumulator {
 mod tests {
     use super::*;
 
-    const LIMITS: Limits = Limits {
+    const LIMITS: BatchingLimits = BatchingLimits {
         batch_messages: 2,
         is_oversized: false,
         linger: 50,
@@ -291,14 +291,14 @@ mod tests {
         request_messages: 99,
     };
 
-    fn drain(waiting: &mut Accumulator, now: Nanos, broker: i32) -> Vec<Batch> {
+    fn drain(waiting: &mut RecordAccumulator, now: Nanos, broker: i32) -> Vec<ProducerBatch> {
         let at = waiting.destinations.iter().position(|it| it.broker == broker).unwrap();
         waiting.drain(now, at, |_| true)
     }
 
     #[test]
     fn a_full_batch_takes_the_lingering_batches_of_its_broker_along() {
-        let mut waiting = Accumulator::new(LIMITS, &[7, 7]);
+        let mut waiting = RecordAccumulator::new(LIMITS, &[7, 7]);
         let due = [(10, 1), (20, 0), (30, 0), (40, 0)].map(|(now, partition)| {
             waiting.append(now, partition, now);
             waiting.destinations[0].due_at
@@ -312,7 +312,7 @@ mod tests {
     #[test]
     fn only_its_first_batch_may_make_a_request_too_large() {
         for (request_messages, batches) in [(1, 1), (3, 1), (4, 2)] {
-            let mut waiting = Accumulator::new(Limits { request_messages, ..LIMITS }, &[7; 3]);
+            let mut waiting = RecordAccumulator::new(BatchingLimits { request_messages, ..LIMITS }, &[7; 3]);
             for partition in [0, 0, 1, 1, 2, 2] {
                 waiting.append(0, partition, 0);
             }
@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_new_leader_gets_the_failed_batches_first_and_only_when_none_is_in_flight() {
-        let mut waiting = Accumulator::new(LIMITS, &[7]);
+        let mut waiting = RecordAccumulator::new(LIMITS, &[7]);
         waiting.partitions[0].next_sequence = i32::MAX - 2;
         for _ in 0..3 {
             waiting.append_full(0, 0, 0);

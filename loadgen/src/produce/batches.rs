@@ -9,15 +9,15 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use fastrand::Rng;
-use ringlog_client::Identity;
+use ringlog_client::ProducerIdentity;
 use ringlog_wire::batch::{
     Batch, BatchBuilder, BatchHeader, BatchOptions, Codecs, Compression, HEADER_BYTES,
 };
 
-use super::keys::Sampler;
+use super::keys::KeySampler;
 use crate::error::Error;
-use crate::options::Options;
-use crate::verify::stamp::{self, STAMP_BYTES, Stamp};
+use crate::options::RunOptions;
+use crate::verify::stamp::{self, STAMP_BYTES, MessageStamp};
 
 /// The templates of a set have about this many bytes, so that they stay in the CPU's cache.
 const TEMPLATE_BYTES: usize = 256 << 10;
@@ -31,29 +31,29 @@ const UNCOUNTED_BYTES: usize = 12;
 const COMPRESSION_MARGIN: f64 = 1.05;
 
 /// The description of one batch.
-pub struct Order {
+pub struct BatchSpec {
     pub messages: usize,
     /// The idempotent producer, and its sequence number of the first message.
-    pub sequence: Option<(Identity, i32)>,
+    pub sequence: Option<(ProducerIdentity, i32)>,
     /// The stamp of the first message. Its time is also the timestamp of the records.
-    pub stamp: Stamp,
+    pub stamp: MessageStamp,
     /// The partitions that share the keys. They include the stamp's.
     pub partitions: Range<usize>,
 }
 
-struct Template {
+struct BatchTemplate {
     header: BatchHeader,
     records: Vec<u8>,
     /// Where the parts of each record lie in `records`.
-    places: Vec<Places>,
+    places: Vec<FieldRanges>,
 }
 
-struct Places {
+struct FieldRanges {
     key: Range<usize>,
     value: Range<usize>,
 }
 
-impl Template {
+impl BatchTemplate {
     fn new(
         options: BatchOptions,
         key: Option<&[u8]>,
@@ -70,8 +70,8 @@ impl Template {
             start..start + part.map_or(0, <[u8]>::len)
         };
         let records = batch.records().map(|record| record.expect("the batch was just built"));
-        let places = records.map(|it| Places { key: place(it.key), value: place(it.value) });
-        Template { header: *batch.header(), places: places.collect(), records: batch.body().into() }
+        let places = records.map(|it| FieldRanges { key: place(it.key), value: place(it.value) });
+        BatchTemplate { header: *batch.header(), places: places.collect(), records: batch.body().into() }
     }
 
     /// A batch of the first `count` records, without a valid checksum.
@@ -104,14 +104,14 @@ fn set_for(messages: usize) -> usize {
 }
 
 /// Makes the batches of one worker.
-pub struct Batches {
+pub struct BatchGenerator {
     /// The most messages in a batch.
     pub capacity: usize,
     /// The mean size of a record in a full batch, after compression.
     pub record_bytes: f64,
     /// The sets of templates. Set N serves batches of up to 2^N messages.
-    sets: Vec<Vec<Template>>,
-    keys: Option<Sampler>,
+    sets: Vec<Vec<BatchTemplate>>,
+    keys: Option<KeySampler>,
     random: Rng,
     has_stamps: bool,
     compression: Compression,
@@ -122,9 +122,9 @@ pub struct Batches {
     room: usize,
 }
 
-impl Batches {
+impl BatchGenerator {
     /// Builds the templates for a run with this many `partitions`.
-    pub fn new(options: &Options, partitions: usize) -> Result<Batches, Error> {
+    pub fn new(options: &RunOptions, partitions: usize) -> Result<BatchGenerator, Error> {
         let producing = &options.producing;
         let compression = options.producing.compression;
         let is_compressed = compression != Compression::None;
@@ -133,7 +133,7 @@ impl Batches {
             value.resize(value.len().max(if options.verify { STAMP_BYTES } else { 0 }), b' ');
             value
         });
-        let keys = Sampler::new(producing.keys);
+        let keys = KeySampler::new(producing.keys);
         let key = keys.as_ref().map(|keys| (keys.count.max(partitions as u64) - 1).to_string());
         let transactional = producing.transactional.is_some();
         let mut set = |count: usize| {
@@ -142,7 +142,7 @@ impl Batches {
             let mut set = Vec::new();
             let mut bytes = 0;
             while bytes < TEMPLATE_BYTES {
-                let template = Template::new(options, key, values.by_ref().take(count));
+                let template = BatchTemplate::new(options, key, values.by_ref().take(count));
                 bytes += template.header.size();
                 set.push(template);
             }
@@ -150,7 +150,7 @@ impl Batches {
         };
         let mut codecs = Codecs::new();
         let mut capacity = producing.batch_messages.unwrap_or(1);
-        let mut mean_bytes = |set: &[Template], to| {
+        let mut mean_bytes = |set: &[BatchTemplate], to| {
             let count = set[0].places.len();
             let sample = set.iter().step_by(set.len().div_ceil(64));
             let sizes = sample.map(|it| compress(it.first(count), to, &mut codecs).body().len());
@@ -178,7 +178,7 @@ impl Batches {
         let smaller =
             (0..set_for(capacity)).map(|it| if is_fixed { Vec::new() } else { set(1 << it) });
         let is_reused = is_compressed && keys.is_none() && !options.verify;
-        Ok(Batches {
+        Ok(BatchGenerator {
             capacity,
             record_bytes,
             sets: smaller.chain([full]).collect(),
@@ -198,7 +198,7 @@ impl Batches {
     }
 
     /// Makes a batch of 1 to `capacity` messages.
-    pub fn make(&mut self, order: &Order) -> Batch<'_> {
+    pub fn make(&mut self, order: &BatchSpec) -> Batch<'_> {
         let set = set_for(order.messages);
         let template = self.random.usize(..self.sets[set].len());
         let key = (template, order.messages);
@@ -218,7 +218,7 @@ impl Batches {
         let mut header = *batch.header();
         header.base_timestamp = (order.stamp.timestamp_ns / 1_000_000) as i64;
         header.max_timestamp = header.base_timestamp;
-        if let Some((Identity { id, epoch }, sequence)) = order.sequence {
+        if let Some((ProducerIdentity { id, epoch }, sequence)) = order.sequence {
             header.producer_id = id;
             header.producer_epoch = epoch;
             header.base_sequence = sequence;
@@ -227,11 +227,11 @@ impl Batches {
     }
 
     /// Writes new keys and stamps into the template at this position of the order's set.
-    fn overwrite(&mut self, template: usize, Order { messages, stamp, partitions, .. }: &Order) {
-        let Template { records, places, .. } = &mut self.sets[set_for(*messages)][template];
+    fn overwrite(&mut self, template: usize, BatchSpec { messages, stamp, partitions, .. }: &BatchSpec) {
+        let BatchTemplate { records, places, .. } = &mut self.sets[set_for(*messages)][template];
         if let Some(keys) = &mut self.keys {
             let position = u64::from(stamp.partition) - partitions.start as u64;
-            for Places { key, .. } in &places[..*messages] {
+            for FieldRanges { key, .. } in &places[..*messages] {
                 let mut number = keys.draw_for(&mut self.random, position, partitions.len() as u64);
                 for digit in records[key.clone()].iter_mut().rev() {
                     *digit = b'0' + (number % 10) as u8;
@@ -240,9 +240,9 @@ impl Batches {
             }
         }
         if self.has_stamps {
-            for (Places { value, .. }, sequence) in places[..*messages].iter().zip(stamp.sequence..)
+            for (FieldRanges { value, .. }, sequence) in places[..*messages].iter().zip(stamp.sequence..)
             {
-                stamp::write(&mut records[value.clone()], &Stamp { sequence, ..*stamp });
+                stamp::write(&mut records[value.clone()], &MessageStamp { sequence, ..*stamp });
             }
         }
     }
@@ -255,9 +255,9 @@ mod tests {
     #[test]
     fn small_batches_have_many_different_values() {
         let options = crate::workload::resolve(&["--batch-bytes=1000000"], &[]).unwrap();
-        let stamp = Stamp { producer: 0, sequence: 0, timestamp_ns: 0, partition: 0 };
-        let order = Order { messages: 1, sequence: None, stamp, partitions: 0..1 };
-        let mut batches = Batches::new(&options, 1).unwrap();
+        let stamp = MessageStamp { producer: 0, sequence: 0, timestamp_ns: 0, partition: 0 };
+        let order = BatchSpec { messages: 1, sequence: None, stamp, partitions: 0..1 };
+        let mut batches = BatchGenerator::new(&options, 1).unwrap();
         let bodies = (0..200).map(|_| batches.make(&order).body().to_vec());
         assert!(bodies.collect::<std::collections::BTreeSet<_>>().len() > 150);
     }

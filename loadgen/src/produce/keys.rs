@@ -15,7 +15,7 @@ pub const EXPONENT_DEFAULT: f64 = 0.99;
 
 /// `--keys`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub enum Keys {
+pub enum KeyDistribution {
     /// Messages have no key.
     #[default]
     None,
@@ -27,10 +27,10 @@ pub enum Keys {
     Zipf(u64, f64),
 }
 
-impl FromStr for Keys {
+impl FromStr for KeyDistribution {
     type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> anyhow::Result<Keys> {
+    fn from_str(text: &str) -> anyhow::Result<KeyDistribution> {
         let wrong =
             || anyhow!("expected none, uniform:COUNT, cycle:COUNT or zipf:COUNT[:EXPONENT]");
         let count = |digits: &str| match digits.parse() {
@@ -38,9 +38,9 @@ impl FromStr for Keys {
             _ => Err(wrong()),
         };
         match text.split_once(':') {
-            None if text == "none" => Ok(Keys::None),
-            Some(("uniform", digits)) => Ok(Keys::Uniform(count(digits)?)),
-            Some(("cycle", digits)) => Ok(Keys::Cycle(count(digits)?)),
+            None if text == "none" => Ok(KeyDistribution::None),
+            Some(("uniform", digits)) => Ok(KeyDistribution::Uniform(count(digits)?)),
+            Some(("cycle", digits)) => Ok(KeyDistribution::Cycle(count(digits)?)),
             Some(("zipf", rest)) => {
                 let (digits, exponent) = match rest.split_once(':') {
                     Some((digits, exponent)) => (digits, exponent.parse().map_err(|_| wrong())?),
@@ -49,7 +49,7 @@ impl FromStr for Keys {
                 if !(exponent > 0.0 && exponent <= 10.0) {
                     bail!("zipf: expected an exponent above 0, at most 10: {text:?}");
                 }
-                Ok(Keys::Zipf(count(digits)?, exponent))
+                Ok(KeyDistribution::Zipf(count(digits)?, exponent))
             }
             _ => Err(wrong()),
         }
@@ -58,31 +58,31 @@ impl FromStr for Keys {
 
 /// Draws keys.
 #[derive(Clone, Debug)]
-pub struct Sampler {
-    keys: Keys,
+pub struct KeySampler {
+    keys: KeyDistribution,
     /// How many different keys there are.
     pub count: u64,
     zipf: Zipf,
     last: u64,
 }
 
-impl Sampler {
+impl KeySampler {
     /// Creates a sampler for the distribution `keys`, unless messages have no keys.
-    pub fn new(keys: Keys) -> Option<Sampler> {
+    pub fn new(keys: KeyDistribution) -> Option<KeySampler> {
         let (count, exponent) = match keys {
-            Keys::None => return None,
-            Keys::Uniform(count) | Keys::Cycle(count) => (count, 1.0),
-            Keys::Zipf(count, exponent) => (count, exponent),
+            KeyDistribution::None => return None,
+            KeyDistribution::Uniform(count) | KeyDistribution::Cycle(count) => (count, 1.0),
+            KeyDistribution::Zipf(count, exponent) => (count, exponent),
         };
-        Some(Sampler { keys, count, zipf: Zipf::new(count, exponent), last: 0 })
+        Some(KeySampler { keys, count, zipf: Zipf::new(count, exponent), last: 0 })
     }
 
     /// The next key, from 0 to below the count.
     pub fn draw(&mut self, random: &mut Rng) -> u64 {
         self.last = match self.keys {
-            Keys::Zipf(..) => self.zipf.draw(random) - 1,
-            Keys::Cycle(_) => (self.last + 1) % self.count,
-            Keys::Uniform(_) | Keys::None => random.u64(..self.count),
+            KeyDistribution::Zipf(..) => self.zipf.draw(random) - 1,
+            KeyDistribution::Cycle(_) => (self.last + 1) % self.count,
+            KeyDistribution::Uniform(_) | KeyDistribution::None => random.u64(..self.count),
         };
         self.last
     }
@@ -155,22 +155,22 @@ mod tests {
     #[test]
     fn options_are_read() {
         for (text, keys) in [
-            ("none", Keys::None),
-            ("uniform:1000", Keys::Uniform(1000)),
-            ("zipf:50:1.2", Keys::Zipf(50, 1.2)),
+            ("none", KeyDistribution::None),
+            ("uniform:1000", KeyDistribution::Uniform(1000)),
+            ("zipf:50:1.2", KeyDistribution::Zipf(50, 1.2)),
         ] {
-            assert_eq!(text.parse::<Keys>().unwrap(), keys);
+            assert_eq!(text.parse::<KeyDistribution>().unwrap(), keys);
         }
-        assert_eq!("zipf:50".parse::<Keys>().unwrap(), Keys::Zipf(50, EXPONENT_DEFAULT));
+        assert_eq!("zipf:50".parse::<KeyDistribution>().unwrap(), KeyDistribution::Zipf(50, EXPONENT_DEFAULT));
         for text in ["", "uniform", "uniform:0", "zipf:5:0", "zipf:5:x", "zipf:5:NaN", "even:4"] {
-            assert!(text.parse::<Keys>().is_err(), "{text}");
+            assert!(text.parse::<KeyDistribution>().is_err(), "{text}");
         }
     }
 
     #[test]
     fn all_keys_are_drawn_and_each_has_one_partition() {
         let mut seen = std::collections::BTreeMap::new();
-        let mut sampler = Sampler::new(Keys::Uniform(101)).unwrap();
+        let mut sampler = KeySampler::new(KeyDistribution::Uniform(101)).unwrap();
         let mut random = Rng::with_seed(1);
         for _ in 0..101_000 {
             *seen.entry(sampler.draw(&mut random)).or_insert(0) += 1;

@@ -20,7 +20,7 @@ const WORDS: [&str; 16] = [
 
 /// `--payload`.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Payload {
+pub enum PayloadKind {
     /// Events of a click stream.
     Json,
     /// This fraction of each value is random, and the rest is zeros.
@@ -29,32 +29,32 @@ pub enum Payload {
     Sample(PathBuf),
 }
 
-impl std::str::FromStr for Payload {
+impl std::str::FromStr for PayloadKind {
     type Err = &'static str;
 
-    fn from_str(text: &str) -> Result<Payload, Self::Err> {
+    fn from_str(text: &str) -> Result<PayloadKind, Self::Err> {
         match (text, text.strip_prefix("random:").map(str::parse)) {
-            ("json", _) => Ok(Payload::Json),
-            ("random", _) => Ok(Payload::Random(1.0)),
-            (_, Some(Ok(fraction @ 0.0..=1.0))) => Ok(Payload::Random(fraction)),
+            ("json", _) => Ok(PayloadKind::Json),
+            ("random", _) => Ok(PayloadKind::Random(1.0)),
+            (_, Some(Ok(fraction @ 0.0..=1.0))) => Ok(PayloadKind::Random(fraction)),
             (_, Some(_)) => Err("expected a fraction from 0 to 1"),
-            (path, None) => Ok(Payload::Sample(path.into())),
+            (path, None) => Ok(PayloadKind::Sample(path.into())),
         }
     }
 }
 
-impl Payload {
+impl PayloadKind {
     /// An endless series of values. Generated values have `bytes` bytes.
     pub fn values(&self, bytes: usize) -> Result<Box<dyn Iterator<Item = Vec<u8>>>, Error> {
         let mut random = Rng::with_seed(1);
         Ok(match *self {
-            Payload::Json => Box::new((0..).map(move |number| event(&mut random, number, bytes))),
-            Payload::Random(fraction) => Box::new(std::iter::repeat_with(move || {
+            PayloadKind::Json => Box::new((0..).map(move |number| event(&mut random, number, bytes))),
+            PayloadKind::Random(fraction) => Box::new(std::iter::repeat_with(move || {
                 let mut value = vec![0; bytes];
                 random.fill(&mut value[..(bytes as f64 * fraction) as usize]);
                 value
             })),
-            Payload::Sample(ref path) => Box::new(read_lines(path)?.into_iter().cycle()),
+            PayloadKind::Sample(ref path) => Box::new(read_lines(path)?.into_iter().cycle()),
         })
     }
 
@@ -63,7 +63,7 @@ impl Payload {
     /// # Errors
     /// [`Error::Usage`], because such a batch would compress far better than real traffic.
     pub fn check_variety(&self, messages: usize) -> Result<(), Error> {
-        let Payload::Sample(path) = self else { return Ok(()) };
+        let PayloadKind::Sample(path) = self else { return Ok(()) };
         match HashSet::<Vec<u8>>::from_iter(read_lines(path)?).len() {
             lines if lines >= messages => Ok(()),
             lines => Err(Error::Usage(format!(

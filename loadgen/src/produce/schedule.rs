@@ -8,13 +8,13 @@ use fastrand::Rng;
 use crate::measure::meter::Nanos;
 
 /// A series of times, in nanoseconds since the start of the run.
-pub struct Schedule {
+pub struct ArrivalSchedule {
     /// The time of the next event.
     next: f64,
-    spacing: Spacing,
+    spacing: ArrivalSpacing,
 }
 
-enum Spacing {
+enum ArrivalSpacing {
     Even {
         interval: f64,
     },
@@ -26,17 +26,17 @@ enum Spacing {
     },
 }
 
-impl Schedule {
+impl ArrivalSchedule {
     /// An event at the time `first`, and then one in each `interval`.
-    pub fn even(first: f64, interval: f64) -> Schedule {
-        Schedule { next: first, spacing: Spacing::Even { interval } }
+    pub fn even(first: f64, interval: f64) -> ArrivalSchedule {
+        ArrivalSchedule { next: first, spacing: ArrivalSpacing::Even { interval } }
     }
 
     /// So many `events` at independent random times before `end`. This is a Poisson process whose
     /// total is known.
-    pub fn random(events: u64, end: f64, random: Rng) -> Schedule {
-        let spacing = Spacing::Random { left: events, end, random };
-        let mut schedule = Schedule { next: 0.0, spacing };
+    pub fn random(events: u64, end: f64, random: Rng) -> ArrivalSchedule {
+        let spacing = ArrivalSpacing::Random { left: events, end, random };
+        let mut schedule = ArrivalSchedule { next: 0.0, spacing };
         schedule.advance();
         schedule
     }
@@ -49,9 +49,9 @@ impl Schedule {
     /// Moves on to the following event.
     pub fn advance(&mut self) {
         match &mut self.spacing {
-            Spacing::Even { interval } => self.next += *interval,
-            Spacing::Random { left: 0, .. } => {}
-            Spacing::Random { left, end, random } => {
+            ArrivalSpacing::Even { interval } => self.next += *interval,
+            ArrivalSpacing::Random { left: 0, .. } => {}
+            ArrivalSpacing::Random { left, end, random } => {
                 // This is the distribution of the least of `left` uniform numbers.
                 let earliest = -((1.0 - random.f64()).ln() / *left as f64).exp_m1();
                 self.next += (*end - self.next) * earliest;
@@ -63,8 +63,8 @@ impl Schedule {
     /// The mean time between the coming events.
     fn interval(&self) -> f64 {
         match self.spacing {
-            Spacing::Even { interval } => interval,
-            Spacing::Random { left, end, .. } => (end - self.next) / (left + 1) as f64,
+            ArrivalSpacing::Even { interval } => interval,
+            ArrivalSpacing::Random { left, end, .. } => (end - self.next) / (left + 1) as f64,
         }
     }
 
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn random_events_have_exponential_gaps_and_fill_their_time() {
-        let mut schedule = Schedule::random(100_000, 1e9, Rng::with_seed(1));
+        let mut schedule = ArrivalSchedule::random(100_000, 1e9, Rng::with_seed(1));
         let mut times = Vec::new();
         for _ in 0..100_000 {
             times.push(schedule.due());

@@ -8,12 +8,12 @@
 use fastrand::Rng;
 use ringlog_wire::batch::HEADER_BYTES;
 
-use super::accumulator::Accumulator;
-use super::batches::Batches;
-use super::keys::Sampler;
-use super::schedule::Schedule;
-use crate::measure::meter::{DueTimes, Meter, NEVER, Nanos, SECOND};
-use crate::options::Options;
+use super::accumulator::RecordAccumulator;
+use super::batches::BatchGenerator;
+use super::keys::KeySampler;
+use super::schedule::ArrivalSchedule;
+use crate::measure::meter::{DueTimes, TrafficMeter, NEVER, Nanos, SECOND};
+use crate::options::RunOptions;
 
 /// Kafka's default `buffer.memory`. Later messages stay due, as if `send()` were blocked.
 const BUFFER_BYTES: f64 = (32 << 20) as f64;
@@ -31,7 +31,7 @@ enum Partitioner {
         next: usize,
         width: usize,
     },
-    Keyed(Sampler),
+    Keyed(KeySampler),
     /// Kafka's choice for messages without keys (KIP-794). It moves on after `batch.size` bytes if
     /// that leaves no open batch behind, and at the latest after twice as many.
     Sticky {
@@ -43,11 +43,11 @@ enum Partitioner {
 }
 
 /// The source of one producer's messages.
-pub struct Source {
+pub struct MessageSource {
     partitioner: Partitioner,
     random: Rng,
     /// It is `None` at full load.
-    schedule: Option<Schedule>,
+    schedule: Option<ArrivalSchedule>,
     /// How many events are still to happen.
     remaining: u64,
     event_messages: u64,
@@ -58,22 +58,22 @@ pub struct Source {
     is_blocked: bool,
 }
 
-impl Source {
+impl MessageSource {
     /// The source of producer `number` of `producers`, whose `partitions` have so many `leaders`.
     pub fn new(
-        options: &Options,
-        batches: &Batches,
+        options: &RunOptions,
+        batches: &BatchGenerator,
         number: u64,
         producers: u64,
         partitions: usize,
         leaders: usize,
-    ) -> Source {
+    ) -> MessageSource {
         let producing = &options.producing;
         let mut random = Rng::new();
         let width = producing.partitions_per_request.min(partitions);
         let event_messages =
             producing.batch_messages.map_or(1, |_| batches.capacity * width) as u64;
-        let partitioner = match (producing.batch_messages, Sampler::new(producing.keys)) {
+        let partitioner = match (producing.batch_messages, KeySampler::new(producing.keys)) {
             (Some(_), _) => {
                 let mut order: Vec<usize> = (0..partitions).collect();
                 random.shuffle(&mut order);
@@ -96,14 +96,14 @@ impl Source {
         let gap = event_messages as f64 * SECOND as f64 / producing.rate as f64;
         let schedule = match (producing.rate, producing.batch_messages) {
             (0, _) => None,
-            (_, Some(_)) => Some(Schedule::even(gap * number as f64, gap * producers as f64)),
-            (_, None) => Some(Schedule::random(remaining, gap * events as f64, random.fork())),
+            (_, Some(_)) => Some(ArrivalSchedule::even(gap * number as f64, gap * producers as f64)),
+            (_, None) => Some(ArrivalSchedule::random(remaining, gap * events as f64, random.fork())),
         };
         let window = match (producing.rate, producing.batch_messages) {
             (0, Some(_)) => in_flight,
             _ => buffered.max(in_flight),
         };
-        Source {
+        MessageSource {
             partitioner,
             random,
             schedule,
@@ -143,12 +143,12 @@ impl Source {
 
     /// Hands the messages that are due to the accumulator, and returns when to call again. `delay`
     /// gets the time by which this call was late.
-    pub fn admit(&mut self, now: Nanos, to: &mut Accumulator, delay: &mut Meter) -> Nanos {
+    pub fn admit(&mut self, now: Nanos, to: &mut RecordAccumulator, delay: &mut TrafficMeter) -> Nanos {
         if std::mem::take(&mut self.is_blocked) {
             self.blocked_at = now;
         }
         for _ in 0..EVENTS_PER_STEP {
-            let due = self.schedule.as_ref().map_or(now, Schedule::due);
+            let due = self.schedule.as_ref().map_or(now, ArrivalSchedule::due);
             self.is_blocked = to.unacknowledged >= self.window;
             if self.is_exhausted() || self.is_blocked {
                 return NEVER;
@@ -164,7 +164,7 @@ impl Source {
         now
     }
 
-    fn place(&mut self, now: Nanos, due: Nanos, to: &mut Accumulator) {
+    fn place(&mut self, now: Nanos, due: Nanos, to: &mut RecordAccumulator) {
         let partitions = to.partitions();
         match &mut self.partitioner {
             Partitioner::Fixed { order, next, width } => {
@@ -193,16 +193,16 @@ impl Source {
 mod tests {
     use super::*;
     use crate::measure::meter::MILLISECOND;
-    use crate::produce::accumulator::Limits;
+    use crate::produce::accumulator::BatchingLimits;
 
     const PARTITIONS: usize = 100;
 
     /// The producers of a run with this command line, which has one broker.
-    fn producers(line: &str) -> Vec<(Source, Accumulator)> {
+    fn producers(line: &str) -> Vec<(MessageSource, RecordAccumulator)> {
         let words: Vec<String> = line.split(' ').map(String::from).collect();
         let options = crate::workload::resolve(&[], &words).unwrap();
-        let batches = Batches::new(&options, PARTITIONS).unwrap();
-        let limits = Limits {
+        let batches = BatchGenerator::new(&options, PARTITIONS).unwrap();
+        let limits = BatchingLimits {
             batch_messages: batches.capacity as u64,
             is_oversized: false,
             linger: 5 * MILLISECOND,
@@ -210,8 +210,8 @@ mod tests {
             request_messages: u64::MAX,
         };
         let count = options.producing.producers as u64;
-        let source = |number| Source::new(&options, &batches, number, count, PARTITIONS, 1);
-        (0..count).map(|it| (source(it), Accumulator::new(limits, &[1; PARTITIONS]))).collect()
+        let source = |number| MessageSource::new(&options, &batches, number, count, PARTITIONS, 1);
+        (0..count).map(|it| (source(it), RecordAccumulator::new(limits, &[1; PARTITIONS]))).collect()
     }
 
     #[test]
@@ -219,7 +219,7 @@ mod tests {
         fastrand::seed(1);
         for line in ["sticky --rate 100k", "keyed --rate 50k"] {
             let mut producers = producers(line);
-            let mut meter = Meter::default();
+            let mut meter = TrafficMeter::default();
             let mut requests = [0; 500];
             // The producers begin with a backlog, as they do after any pause of the generator.
             for now in (20 * MILLISECOND..500 * MILLISECOND).step_by(50_000) {

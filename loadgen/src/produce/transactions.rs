@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use mio::Token;
-use ringlog_client::Identity;
+use ringlog_client::ProducerIdentity;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::find_coordinator::KEY_TRANSACTION;
 use ringlog_wire::api::{Api, add_partitions_to_txn as add, end_txn as end, produce};
@@ -18,11 +18,11 @@ use ringlog_wire::message::Message;
 
 use crate::error::Error;
 use crate::measure::meter::{DueTimes, Nanos};
-use crate::net::Readiness;
+use crate::net::SocketReadiness;
 use crate::net::control::retry;
-use crate::net::dialer::Target;
-use crate::net::link::{Link, RETRY_PAUSE};
-use crate::worker::Context;
+use crate::net::dialer::DialTarget;
+use crate::net::link::{BrokerLink, RETRY_PAUSE};
+use crate::worker::WorkerContext;
 
 /// The APIs in the versions for transactions before version 2.
 const OLDER_APIS: &[Api] = &[
@@ -32,15 +32,15 @@ const OLDER_APIS: &[Api] = &[
 ];
 
 /// A request to the coordinator. It is repeated until it succeeds.
-enum Request {
+enum TxnRequest {
     Add(Vec<usize>),
     End,
 }
 
 /// The transactions of one producer.
-pub struct Transactions {
+pub struct TransactionManager {
     pub id: String,
-    pub link: Link,
+    pub link: BrokerLink,
     /// The APIs, with the versions that suit the cluster's transaction version.
     pub apis: &'static [Api],
     adds_partitions: bool,
@@ -50,28 +50,28 @@ pub struct Transactions {
     added: BTreeSet<usize>,
     wanted: BTreeSet<usize>,
     /// The request that is not settled, and when it was first made.
-    pending: Option<(Request, Nanos)>,
+    pending: Option<(TxnRequest, Nanos)>,
     retry_at: Nanos,
 }
 
-impl Transactions {
+impl TransactionManager {
     /// Connects to the coordinator of `id`, and gets the producer's identity from it.
     pub fn open(
-        cx: &Context<'_>,
+        cx: &WorkerContext<'_>,
         token: Token,
         id: String,
         requests_max: u32,
-    ) -> Result<(Transactions, Identity), Error> {
-        let target = Target::Coordinator { key_type: KEY_TRANSACTION, key: id.clone() };
+    ) -> Result<(TransactionManager, ProducerIdentity), Error> {
+        let target = DialTarget::Coordinator { key_type: KEY_TRANSACTION, key: id.clone() };
         let (identity, control) = retry(cx.options.timeout(), || {
             let mut control = target.connect(cx.cluster)?;
             Ok((control.init_producer_id(Some(&id))?, control))
         })?;
         let adds_partitions = control.feature("transaction.version") < 2;
         let apis = if adds_partitions { OLDER_APIS } else { &[produce::API, end::API] };
-        let mut link = Link::new(token, target, apis);
+        let mut link = BrokerLink::new(token, target, apis);
         link.attach(cx, control)?;
-        let transactions = Transactions {
+        let transactions = TransactionManager {
             id,
             link,
             apis,
@@ -105,8 +105,8 @@ impl Transactions {
     /// `is_last` that no further batch will follow.
     pub fn step(
         &mut self,
-        cx: &mut Context<'_>,
-        identity: Identity,
+        cx: &mut WorkerContext<'_>,
+        identity: ProducerIdentity,
         is_settled: bool,
         is_last: bool,
     ) -> Result<(), Error> {
@@ -114,9 +114,9 @@ impl Transactions {
         let wanted = std::mem::take(&mut self.wanted);
         let is_complete = self.requests >= self.requests_max || is_last;
         if is_complete && is_settled && self.is_open() {
-            self.pending.get_or_insert((Request::End, cx.now));
+            self.pending.get_or_insert((TxnRequest::End, cx.now));
         } else if !is_complete && !wanted.is_empty() {
-            self.pending = Some((Request::Add(wanted.into_iter().collect()), cx.now));
+            self.pending = Some((TxnRequest::Add(wanted.into_iter().collect()), cx.now));
         }
         let Some((request, since)) = &self.pending else { return Ok(()) };
         cx.check_timeout(*since, "the transaction coordinator did not answer")?;
@@ -133,15 +133,15 @@ impl Transactions {
     /// named one.
     pub fn receive(
         &mut self,
-        cx: &mut Context<'_>,
-        ready: Readiness,
-    ) -> Result<Option<Identity>, Error> {
+        cx: &mut WorkerContext<'_>,
+        ready: SocketReadiness,
+    ) -> Result<Option<ProducerIdentity>, Error> {
         let mut code = None;
         let mut next = None;
         self.link.receive(cx, ready, |_, sent, body| {
             if sent.api.key == end::API.key {
                 let answer = end::EndTxnResponse::read(sent.version, body)?;
-                let identity = Identity { id: answer.producer_id, epoch: answer.producer_epoch };
+                let identity = ProducerIdentity { id: answer.producer_id, epoch: answer.producer_epoch };
                 code = Some(answer.error_code);
                 next = (identity.id >= 0).then_some(identity);
             } else {
@@ -154,8 +154,8 @@ impl Transactions {
             Ok(())
         })?;
         match (code, self.pending.take_if(|_| code == Some(ErrorCode::None))) {
-            (_, Some((Request::Add(partitions), _))) => self.added.extend(partitions),
-            (_, Some((Request::End, since))) => {
+            (_, Some((TxnRequest::Add(partitions), _))) => self.added.extend(partitions),
+            (_, Some((TxnRequest::End, since))) => {
                 cx.second.commit.arrived(cx.now, &DueTimes::at(since, 1), 0);
                 self.requests = 0;
                 self.added.clear();
@@ -171,9 +171,9 @@ impl Transactions {
     }
 }
 
-fn send(cx: &Context<'_>, link: &mut Link, id: String, identity: Identity, request: &Request) {
-    let Identity { id: producer_id, epoch: producer_epoch } = identity;
-    let Request::Add(partitions) = request else {
+fn send(cx: &WorkerContext<'_>, link: &mut BrokerLink, id: String, identity: ProducerIdentity, request: &TxnRequest) {
+    let ProducerIdentity { id: producer_id, epoch: producer_epoch } = identity;
+    let TxnRequest::Add(partitions) = request else {
         let request = end::EndTxnRequest {
             transactional_id: id,
             producer_id,

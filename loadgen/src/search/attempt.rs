@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::measure::summary::DISK_LAG_SECONDS_MAX;
-use crate::report::{Report, grouped, time};
+use crate::report::{RunReport, grouped, time};
 
 /// The producers' queues count as growing if they end this many seconds above the median latency.
 /// In a run of 120 s, that reveals an overload of about 0.5 %, however generous the goal is.
@@ -14,7 +14,7 @@ const QUEUE_GROWTH_SECONDS_MAX: f64 = 0.25;
 /// Why a rate does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Miss {
+pub enum MissReason {
     /// The p99 was above the goal.
     Latency,
     /// Messages piled up in the producers.
@@ -29,79 +29,79 @@ pub enum Miss {
     Emulation,
 }
 
-impl Miss {
+impl MissReason {
     /// Whether the miss says something about the broker.
     pub fn is_of_broker(self) -> bool {
-        !matches!(self, Miss::Generator | Miss::Emulation)
+        !matches!(self, MissReason::Generator | MissReason::Emulation)
     }
 
     /// What may have limited a run, other than the broker.
-    pub fn outside_broker(report: &Report) -> Option<Miss> {
+    pub fn outside_broker(report: &RunReport) -> Option<MissReason> {
         if report.is_generator_saturated || report.is_generator_late() {
-            Some(Miss::Generator)
+            Some(MissReason::Generator)
         } else {
-            report.is_emulation_late.then_some(Miss::Emulation)
+            report.is_emulation_late.then_some(MissReason::Emulation)
         }
     }
 }
 
-impl fmt::Display for Miss {
+impl fmt::Display for MissReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Miss::Latency => "the p99 was too high",
-            Miss::Producers => "messages piled up in the producers",
-            Miss::Consumers => "the consumers fell behind",
-            Miss::Disks => "unwritten data piled up",
-            Miss::Generator => "the generator was the limit",
-            Miss::Emulation => "the emulation was the limit",
+            MissReason::Latency => "the p99 was too high",
+            MissReason::Producers => "messages piled up in the producers",
+            MissReason::Consumers => "the consumers fell behind",
+            MissReason::Disks => "unwritten data piled up",
+            MissReason::Generator => "the generator was the limit",
+            MissReason::Emulation => "the emulation was the limit",
         })
     }
 }
 
 /// One run of a search.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct Attempt {
+pub struct RateAttempt {
     /// The messages per second that were asked for.
     pub rate: u64,
     /// How long the run has measured. One that could no longer meet the goal was cut short.
     pub seconds: f64,
-    /// The median of [`Report::longest_latency`], in the whole run or in the window that missed.
+    /// The median of [`RunReport::longest_latency`], in the whole run or in the window that missed.
     pub p50_ms: f64,
     /// Its p99.
     pub p99_ms: f64,
     /// The mean size of a batch.
     pub messages_per_batch: f64,
     /// It is `None` if the rate has met the goal and can last.
-    pub miss: Option<Miss>,
+    pub miss: Option<MissReason>,
 }
 
-impl Attempt {
-    /// The headings of the [cells](Attempt::cells) after the rate.
+impl RateAttempt {
+    /// The headings of the [cells](RateAttempt::cells) after the rate.
     pub(super) const COLUMNS: [&str; 5] =
         ["seconds", "messages in a batch", "p50", "p99", "result"];
 
     /// Judges a successful run against a p99 of `goal_ms`.
-    pub fn of(report: &Report, goal_ms: f64) -> Attempt {
+    pub fn of(report: &RunReport, goal_ms: f64) -> RateAttempt {
         let latency = report.longest_latency();
         let p50_ms = latency.map_or(0.0, |it| it.p50_us / 1e3);
         let p99_ms = latency.map_or(0.0, |it| it.p99_us / 1e3);
         let usual_seconds = report.work.latency.map_or(0.0, |it| it.p50_us / 1e6);
         let queue_seconds = report.counts.overdue as f64 / report.rate as f64;
-        let blame = |miss| Some(Miss::outside_broker(report).unwrap_or(miss));
+        let blame = |miss| Some(MissReason::outside_broker(report).unwrap_or(miss));
         let miss = if report.are_disks_behind {
             // Neither a late generator nor one short delay can overload a disk.
             let was_delayed = report.emulation_delay_seconds > DISK_LAG_SECONDS_MAX;
-            Some(if was_delayed { Miss::Emulation } else { Miss::Disks })
+            Some(if was_delayed { MissReason::Emulation } else { MissReason::Disks })
         } else if p99_ms > goal_ms || latency.is_none() {
-            blame(Miss::Latency)
+            blame(MissReason::Latency)
         } else if queue_seconds - usual_seconds > QUEUE_GROWTH_SECONDS_MAX {
-            blame(Miss::Producers)
+            blame(MissReason::Producers)
         } else if report.are_consumers_behind {
-            blame(Miss::Consumers)
+            blame(MissReason::Consumers)
         } else {
             None
         };
-        Attempt {
+        RateAttempt {
             rate: report.rate,
             seconds: report.work.duration,
             p50_ms,
@@ -127,7 +127,7 @@ impl Attempt {
     }
 }
 
-impl fmt::Display for Attempt {
+impl fmt::Display for RateAttempt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [_, seconds, _, p50, p99, result] = self.cells();
         write!(f, "p50 {p50}, p99 {p99} after {seconds} s: {result}")
@@ -138,30 +138,30 @@ impl fmt::Display for Attempt {
 mod tests {
     use super::*;
     use crate::measure::meter::{MILLISECOND, histogram};
-    use crate::report::Latency;
+    use crate::report::LatencyPercentiles;
 
-    fn latency(milliseconds: u64) -> Option<Latency> {
+    fn latency(milliseconds: u64) -> Option<LatencyPercentiles> {
         let mut latencies = histogram();
         latencies.record(milliseconds * MILLISECOND).unwrap();
-        Latency::of(&latencies)
+        LatencyPercentiles::of(&latencies)
     }
 
     #[test]
     fn a_rate_counts_only_if_it_is_quick_and_can_last() {
-        let miss = |milliseconds, change: fn(&mut Report)| {
-            let mut report = Report { rate: 1000, ..Report::default() };
+        let miss = |milliseconds, change: fn(&mut RunReport)| {
+            let mut report = RunReport { rate: 1000, ..RunReport::default() };
             report.work.latency = latency(milliseconds);
             change(&mut report);
-            Attempt::of(&report, 1000.0).miss
+            RateAttempt::of(&report, 1000.0).miss
         };
         assert_eq!(miss(900, |it| it.counts.overdue = 900), None);
-        assert_eq!(miss(400, |it| it.counts.overdue = 800), Some(Miss::Producers));
-        assert_eq!(miss(1100, |it| it.own_delay = latency(50)), Some(Miss::Latency));
-        assert_eq!(miss(9, |it| it.end_to_end_latency = latency(1100)), Some(Miss::Latency));
-        assert_eq!(miss(9, |it| it.are_consumers_behind = true), Some(Miss::Consumers));
-        assert_eq!(miss(9, |it| it.are_disks_behind = true), Some(Miss::Disks));
+        assert_eq!(miss(400, |it| it.counts.overdue = 800), Some(MissReason::Producers));
+        assert_eq!(miss(1100, |it| it.own_delay = latency(50)), Some(MissReason::Latency));
+        assert_eq!(miss(9, |it| it.end_to_end_latency = latency(1100)), Some(MissReason::Latency));
+        assert_eq!(miss(9, |it| it.are_consumers_behind = true), Some(MissReason::Consumers));
+        assert_eq!(miss(9, |it| it.are_disks_behind = true), Some(MissReason::Disks));
         assert_eq!(miss(900, |it| it.own_delay = latency(800)), None);
-        assert_eq!(miss(1100, |it| it.own_delay = latency(800)), Some(Miss::Generator));
-        assert_eq!(miss(1100, |it| it.is_emulation_late = true), Some(Miss::Emulation));
+        assert_eq!(miss(1100, |it| it.own_delay = latency(800)), Some(MissReason::Generator));
+        assert_eq!(miss(1100, |it| it.is_emulation_late = true), Some(MissReason::Emulation));
     }
 }

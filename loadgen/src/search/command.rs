@@ -2,34 +2,34 @@
 
 use serde_json::json;
 
-use super::{Miss, Search, SearchState};
+use super::{MissReason, RateSearch, SearchState};
 use crate::error::Error;
-use crate::options::Options;
-use crate::report::{Status, Summary, grouped};
+use crate::options::RunOptions;
+use crate::report::{RunStatus, RunSummary, grouped};
 
 /// Makes a run at full load, and then the search.
 ///
 /// # Errors
 /// The options do not suit a search, or the first run has failed.
-pub fn run(options: &Options) -> Result<Summary, Error> {
+pub fn run(options: &RunOptions) -> Result<RunSummary, Error> {
     super::check(options)?;
-    let mut full_load = Options { json: true, ..options.clone() };
+    let mut full_load = RunOptions { json: true, ..options.clone() };
     full_load.producing.rate = 0;
     let name = (!options.json).then_some("search");
     if name.is_some() {
         say!("search: full load for {} s", options.warmup + options.seconds().unwrap_or_default());
     }
     let report = crate::run::run(&full_load)?.into_result()?;
-    let mut search = Search::new(options, report.sustained_rate());
+    let mut search = RateSearch::new(options, report.sustained_rate());
     while search.advance(name, options, |options| crate::run::run(&options)) {}
 
     let status = match search.state() {
-        SearchState::Found(_) => Status::Success,
-        SearchState::Failed(_) => Status::Failed,
+        SearchState::Found(_) => RunStatus::Success,
+        SearchState::Failed(_) => RunStatus::Failed,
         SearchState::Trying(_)
         | SearchState::NoRate(_)
         | SearchState::Limited(_)
-        | SearchState::OutOfTime => Status::Missed,
+        | SearchState::OutOfTime => RunStatus::Missed,
     };
     let statement = search.statement("the broker");
     if options.json {
@@ -40,9 +40,9 @@ pub fn run(options: &Options) -> Result<Summary, Error> {
             "warnings": search.warnings,
             "full_load": report,
         });
-        return Ok(Summary { text: result.to_string(), status });
+        return Ok(RunSummary { text: result.to_string(), status });
     }
-    let without_goal = match Miss::outside_broker(&report) {
+    let without_goal = match MissReason::outside_broker(&report) {
         _ if report.stopped => "the run was stopped early".into(),
         Some(miss) => miss.to_string(),
         None => format!("the broker sustains {} msg/s", grouped(search.full_load_rate)),
@@ -50,5 +50,5 @@ pub fn run(options: &Options) -> Result<Summary, Error> {
     let mut text = format!("{}\n\n{}\n\n", report.setup, search.table("msg/s"));
     text.extend(search.warnings.iter().map(|warning| format!("warning: {warning}\n")));
     text += &format!("At full load, {without_goal}.\n{statement}");
-    Ok(Summary { text, status })
+    Ok(RunSummary { text, status })
 }

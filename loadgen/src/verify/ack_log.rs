@@ -11,11 +11,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use crate::error::Error;
-use crate::verify::checker::{Checker, Verdict};
+use crate::verify::checker::{SequenceChecker, VerificationResult};
 
 /// One acknowledged batch, as a range of sequences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Acknowledged {
+pub struct AcknowledgedBatch {
     /// The producer that sent the batch, whose id is unique among runs.
     pub producer: u64,
     /// Its partition.
@@ -48,8 +48,8 @@ impl AckLog {
     }
 
     /// Buffers one acknowledgement until the next `flush`.
-    pub fn push(&mut self, acknowledged: &Acknowledged) {
-        let Acknowledged { producer, partition, first, last, base_offset } = acknowledged;
+    pub fn push(&mut self, acknowledged: &AcknowledgedBatch) {
+        let AcknowledgedBatch { producer, partition, first, last, base_offset } = acknowledged;
         self.pending += &format!("{producer:x} {partition} {first} {last} {base_offset}\n");
     }
 
@@ -68,20 +68,20 @@ impl AckLog {
 #[derive(Debug)]
 pub struct AckCheck {
     /// Per partition: the acknowledged ranges in offset order, and the progress of reading them.
-    partitions: Vec<Expected>,
-    unplaced: Vec<Acknowledged>,
+    partitions: Vec<ExpectedSequences>,
+    unplaced: Vec<AcknowledgedBatch>,
 }
 
 #[derive(Debug, Default)]
-struct Expected {
-    ranges: Vec<Progress>,
+struct ExpectedSequences {
+    ranges: Vec<RangeProgress>,
     cursor: usize,
 }
 
 /// An acknowledged range, and how many of its messages were read.
 #[derive(Debug, PartialEq)]
-struct Progress {
-    range: Acknowledged,
+struct RangeProgress {
+    range: AcknowledgedBatch,
     seen: u64,
 }
 
@@ -106,7 +106,7 @@ impl AckCheck {
         Ok(AckCheck::new(lines))
     }
 
-    fn new(lines: Vec<Acknowledged>) -> AckCheck {
+    fn new(lines: Vec<AcknowledgedBatch>) -> AckCheck {
         let mut check = AckCheck { partitions: Vec::new(), unplaced: Vec::new() };
         for line in lines {
             if line.base_offset < 0 {
@@ -115,9 +115,9 @@ impl AckCheck {
             }
             let partition = line.partition as usize;
             if check.partitions.len() <= partition {
-                check.partitions.resize_with(partition + 1, Expected::default);
+                check.partitions.resize_with(partition + 1, ExpectedSequences::default);
             }
-            check.partitions[partition].ranges.push(Progress { range: line, seen: 0 });
+            check.partitions[partition].ranges.push(RangeProgress { range: line, seen: 0 });
         }
         for expected in &mut check.partitions {
             expected.ranges.sort_by_key(|it| (it.range.base_offset, it.range.first));
@@ -128,7 +128,7 @@ impl AckCheck {
     /// Records a message that was read. Each partition's messages must be passed in offset order.
     pub fn message(&mut self, partition: i32, offset: i64, producer: u64, sequence: u64) {
         let Some(expected) = self.partitions.get_mut(partition as usize) else { return };
-        while let Some(Progress { range, seen }) = expected.ranges.get_mut(expected.cursor) {
+        while let Some(RangeProgress { range, seen }) = expected.ranges.get_mut(expected.cursor) {
             let end = range.base_offset + (range.last - range.first) as i64 + 1;
             if offset >= end {
                 expected.cursor += 1;
@@ -143,8 +143,8 @@ impl AckCheck {
     }
 
     /// Adds the counts of acknowledged messages that were found and missing to `verdict`.
-    pub fn finish(self, checker: &Checker, verdict: &mut Verdict) {
-        for Progress { range, seen } in self.partitions.iter().flat_map(|expected| &expected.ranges)
+    pub fn finish(self, checker: &SequenceChecker, verdict: &mut VerificationResult) {
+        for RangeProgress { range, seen } in self.partitions.iter().flat_map(|expected| &expected.ranges)
         {
             let missing = range.last - range.first + 1 - seen;
             add(verdict, range, *seen, missing, "not read at that offset");
@@ -160,11 +160,11 @@ impl AckCheck {
     }
 }
 
-fn add(verdict: &mut Verdict, range: &Acknowledged, seen: u64, missing: u64, what: &str) {
+fn add(verdict: &mut VerificationResult, range: &AcknowledgedBatch, seen: u64, missing: u64, what: &str) {
     verdict.acknowledged += seen;
     verdict.acknowledged_missing += missing;
     if missing > 0 {
-        let Acknowledged { producer, partition, first, last, base_offset } = range;
+        let AcknowledgedBatch { producer, partition, first, last, base_offset } = range;
         verdict.offender(|| {
             format!(
                 "partition {partition} offset {base_offset} producer {producer:x}: acknowledged \
@@ -174,7 +174,7 @@ fn add(verdict: &mut Verdict, range: &Acknowledged, seen: u64, missing: u64, wha
     }
 }
 
-fn parse_line(line: &str) -> Option<Acknowledged> {
+fn parse_line(line: &str) -> Option<AcknowledgedBatch> {
     let mut words = line.split(' ');
     let producer = u64::from_str_radix(words.next()?, 16).ok()?;
     let partition: i32 = words.next()?.parse().ok().filter(|partition| *partition >= 0)?;
@@ -182,28 +182,28 @@ fn parse_line(line: &str) -> Option<Acknowledged> {
     let last: u64 = words.next()?.parse().ok().filter(|last| *last >= first)?;
     let base_offset = words.next()?.parse().ok()?;
     let whole = words.next().is_none();
-    whole.then_some(Acknowledged { producer, partition, first, last, base_offset })
+    whole.then_some(AcknowledgedBatch { producer, partition, first, last, base_offset })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::stamp::Stamp;
+    use crate::verify::stamp::MessageStamp;
 
-    fn line(partition: i32, first: u64, last: u64, base_offset: i64) -> Acknowledged {
-        Acknowledged { producer: 0xa1, partition, first, last, base_offset }
+    fn line(partition: i32, first: u64, last: u64, base_offset: i64) -> AcknowledgedBatch {
+        AcknowledgedBatch { producer: 0xa1, partition, first, last, base_offset }
     }
 
     /// Reads `sequences` of partition 0 at offsets from 0 and returns found and missing.
-    fn check(lines: Vec<Acknowledged>, sequences: &[u64]) -> (u64, u64) {
+    fn check(lines: Vec<AcknowledgedBatch>, sequences: &[u64]) -> (u64, u64) {
         let mut check = AckCheck::new(lines);
-        let mut checker = Checker::new(true);
+        let mut checker = SequenceChecker::new(true);
         for (offset, &sequence) in sequences.iter().enumerate() {
-            let stamp = Stamp { producer: 0xa1, sequence, timestamp_ns: 0, partition: 0 };
+            let stamp = MessageStamp { producer: 0xa1, sequence, timestamp_ns: 0, partition: 0 };
             checker.message(0, offset as i64, Ok(stamp));
             check.message(0, offset as i64, 0xa1, sequence);
         }
-        let mut verdict = Verdict::default();
+        let mut verdict = VerificationResult::default();
         check.finish(&checker, &mut verdict);
         assert_eq!(verdict.offenders.is_empty(), verdict.acknowledged_missing == 0);
         (verdict.acknowledged, verdict.acknowledged_missing)
@@ -237,7 +237,7 @@ mod tests {
         text += "a1 0 10 1";
         std::fs::write(&path, &text).unwrap();
         let check = AckCheck::read(&path).unwrap();
-        assert_eq!(check.partitions[0].ranges, [Progress { range: line(0, 0, 9, 0), seen: 0 }]);
+        assert_eq!(check.partitions[0].ranges, [RangeProgress { range: line(0, 0, 9, 0), seen: 0 }]);
         assert_eq!(check.unplaced, [line(2, 0, 9, -1)]);
         text += "\n";
         std::fs::write(&path, &text).unwrap();

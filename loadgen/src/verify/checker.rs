@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use crate::verify::stamp::{PayloadError, Stamp};
+use crate::verify::stamp::{PayloadError, MessageStamp};
 
 /// The maximum number of problems that a verdict describes individually.
 pub const OFFENDERS_MAX: usize = 20;
@@ -19,7 +19,7 @@ pub const HOLES_MAX: usize = 65_536;
 
 /// What checking found, over all producers and partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-pub struct Verdict {
+pub struct VerificationResult {
     /// Intact messages that were read from the right partition, not counting duplicates.
     pub verified: u64,
     /// Sequences that were never read although later ones of their producer were.
@@ -42,7 +42,7 @@ pub struct Verdict {
     pub offenders: Vec<String>,
 }
 
-impl Verdict {
+impl VerificationResult {
     /// Whether nothing at all was wrong.
     pub fn is_clean(&self) -> bool {
         self.lost
@@ -55,7 +55,7 @@ impl Verdict {
     }
 
     /// Merges another verdict into this one.
-    pub fn add(&mut self, other: Verdict) {
+    pub fn add(&mut self, other: VerificationResult) {
         self.verified += other.verified;
         self.lost += other.lost;
         self.duplicated += other.duplicated;
@@ -103,7 +103,7 @@ impl Verdict {
 
 /// What was seen of one producer in one partition.
 #[derive(Debug)]
-struct Track {
+struct SeenSequences {
     producer: u64,
     partition: u32,
     next: u64,
@@ -112,23 +112,23 @@ struct Track {
 
 /// Checks stamps in the order in which they are read.
 #[derive(Debug, Default)]
-pub struct Checker {
-    verdict: Verdict,
-    tracks: Vec<Track>,
+pub struct SequenceChecker {
+    verdict: VerificationResult,
+    tracks: Vec<SeenSequences>,
     by_stream: HashMap<(u64, u32), usize>,
     last: usize,
     baseline: bool,
 }
 
-impl Checker {
+impl SequenceChecker {
     /// Set `from_the_start` if reading begins at the start of the topic. Each producer's first
     /// message must then have sequence 0. Otherwise its first sequence seen is accepted.
-    pub fn new(from_the_start: bool) -> Checker {
-        Checker { baseline: !from_the_start, ..Checker::default() }
+    pub fn new(from_the_start: bool) -> SequenceChecker {
+        SequenceChecker { baseline: !from_the_start, ..SequenceChecker::default() }
     }
 
     /// One message, read from `partition` at `offset`.
-    pub fn message(&mut self, partition: i32, offset: i64, read: Result<Stamp, PayloadError>) {
+    pub fn message(&mut self, partition: i32, offset: i64, read: Result<MessageStamp, PayloadError>) {
         let stamp = match read {
             Ok(stamp) => stamp,
             Err(error) => {
@@ -179,12 +179,12 @@ impl Checker {
     }
 
     /// The verdict so far. Holes do not count as lost yet.
-    pub fn verdict(&self) -> &Verdict {
+    pub fn verdict(&self) -> &VerificationResult {
         &self.verdict
     }
 
     /// The final verdict, in which the remaining holes count as lost.
-    pub fn finish(self) -> Verdict {
+    pub fn finish(self) -> VerificationResult {
         let mut verdict = self.verdict;
         verdict.streams = self.tracks.len() as u64;
         for track in &self.tracks {
@@ -203,7 +203,7 @@ impl Checker {
         verdict
     }
 
-    fn track(&mut self, stamp: &Stamp) -> usize {
+    fn track(&mut self, stamp: &MessageStamp) -> usize {
         if let Some(track) = self.tracks.get(self.last)
             && track.producer == stamp.producer
             && track.partition == stamp.partition
@@ -216,13 +216,13 @@ impl Checker {
             let next = if baseline { stamp.sequence } else { 0 };
             let producer = stamp.producer;
             let partition = stamp.partition;
-            tracks.push(Track { producer, partition, next, holes: BTreeMap::new() });
+            tracks.push(SeenSequences { producer, partition, next, holes: BTreeMap::new() });
             tracks.len() - 1
         });
         self.last
     }
 
-    fn hole(&mut self, at: usize, stamp: &Stamp, offset: i64) {
+    fn hole(&mut self, at: usize, stamp: &MessageStamp, offset: i64) {
         let track = &mut self.tracks[at];
         let start = track.next;
         let end = stamp.sequence;
@@ -243,7 +243,7 @@ impl Checker {
         });
     }
 
-    fn late(&mut self, at: usize, stamp: &Stamp, offset: i64) {
+    fn late(&mut self, at: usize, stamp: &MessageStamp, offset: i64) {
         let track = &mut self.tracks[at];
         let expected = track.next;
         let sequence = stamp.sequence;
@@ -272,7 +272,7 @@ impl Checker {
     }
 }
 
-fn hole_of(track: &Track, sequence: u64) -> Option<(u64, u64)> {
+fn hole_of(track: &SeenSequences, sequence: u64) -> Option<(u64, u64)> {
     let (&start, &end) = track.holes.range(..=sequence).next_back()?;
     (sequence < end).then_some((start, end))
 }
@@ -282,17 +282,17 @@ mod tests {
     use super::*;
     use crate::verify::stamp;
 
-    fn check(from_the_start: bool, sequences: &[u64]) -> Verdict {
-        let mut checker = Checker::new(from_the_start);
+    fn check(from_the_start: bool, sequences: &[u64]) -> VerificationResult {
+        let mut checker = SequenceChecker::new(from_the_start);
         for (offset, &sequence) in sequences.iter().enumerate() {
-            let stamp = Stamp { producer: 9, sequence, timestamp_ns: 0, partition: 1 };
+            let stamp = MessageStamp { producer: 9, sequence, timestamp_ns: 0, partition: 1 };
             checker.message(1, offset as i64, Ok(stamp));
         }
         checker.finish()
     }
 
-    fn counts(verdict: &Verdict) -> [u64; 5] {
-        let Verdict { verified, lost, duplicated, reordered, corrupt, .. } = *verdict;
+    fn counts(verdict: &VerificationResult) -> [u64; 5] {
+        let VerificationResult { verified, lost, duplicated, reordered, corrupt, .. } = *verdict;
         [verified, lost, duplicated, reordered, corrupt]
     }
 
@@ -331,10 +331,10 @@ mod tests {
 
     #[test]
     fn damaged_and_misplaced_messages_are_corrupt() {
-        let stamp = Stamp { producer: 9, sequence: 0, timestamp_ns: 0, partition: 1 };
+        let stamp = MessageStamp { producer: 9, sequence: 0, timestamp_ns: 0, partition: 1 };
         let mut value = [7; 50];
         stamp::write(&mut value, &stamp);
-        let mut checker = Checker::new(true);
+        let mut checker = SequenceChecker::new(true);
         checker.message(2, 7, stamp::read(&value));
         value[49] ^= 1;
         checker.message(1, 8, stamp::read(&value));
@@ -346,9 +346,9 @@ mod tests {
 
     #[test]
     fn what_was_read_is_known() {
-        let mut checker = Checker::new(true);
+        let mut checker = SequenceChecker::new(true);
         for sequence in [0, 1, 4] {
-            let stamp = Stamp { producer: 9, sequence, timestamp_ns: 0, partition: 1 };
+            let stamp = MessageStamp { producer: 9, sequence, timestamp_ns: 0, partition: 1 };
             checker.message(1, sequence as i64, Ok(stamp));
         }
         let read: Vec<bool> = (0..6).map(|sequence| checker.was_read(9, 1, sequence)).collect();
@@ -358,7 +358,7 @@ mod tests {
 
     #[test]
     fn offenders_are_bounded() {
-        let mut checker = Checker::new(true);
+        let mut checker = SequenceChecker::new(true);
         for gap in 0..100 {
             checker.offset_gap(0, gap, gap + 1);
         }

@@ -25,7 +25,7 @@ const _: () = assert!(STAMP_BYTES == 36);
 
 /// The fields of a message's stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct MessageStamp {
     /// The producer that made the message, whose id is unique among runs.
     pub producer: u64,
     /// Its place among that producer's messages for this partition, from 0.
@@ -75,7 +75,7 @@ impl fmt::Display for PayloadError {
 }
 
 /// Writes the stamp over the first bytes of `value`, with the checksum of the whole.
-pub fn write(value: &mut [u8], stamp: &Stamp) {
+pub fn write(value: &mut [u8], stamp: &MessageStamp) {
     assert!(value.len() >= STAMP_BYTES, "the options bound the message size from below");
     value[PRODUCER_AT..SEQUENCE_AT].copy_from_slice(&stamp.producer.to_le_bytes());
     value[SEQUENCE_AT..TIMESTAMP_AT].copy_from_slice(&stamp.sequence.to_le_bytes());
@@ -87,7 +87,7 @@ pub fn write(value: &mut [u8], stamp: &Stamp) {
 }
 
 /// Reads the stamp of a message and checks its checksum.
-pub fn read(value: &[u8]) -> Result<Stamp, PayloadError> {
+pub fn read(value: &[u8]) -> Result<MessageStamp, PayloadError> {
     if value.len() < STAMP_BYTES {
         return Err(PayloadError::TooShort { bytes: value.len() });
     }
@@ -100,7 +100,7 @@ pub fn read(value: &[u8]) -> Result<Stamp, PayloadError> {
     if expected != found {
         return Err(PayloadError::Corrupt { expected, found });
     }
-    Ok(Stamp {
+    Ok(MessageStamp {
         producer: u64_at(value, PRODUCER_AT),
         sequence: u64_at(value, SEQUENCE_AT),
         timestamp_ns: u64_at(value, TIMESTAMP_AT),
@@ -124,8 +124,8 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 mod tests {
     use super::*;
 
-    const STAMP: Stamp =
-        Stamp { producer: 0xfeed_0001, sequence: 77, timestamp_ns: 1 << 60, partition: 3 };
+    const STAMP: MessageStamp =
+        MessageStamp { producer: 0xfeed_0001, sequence: 77, timestamp_ns: 1 << 60, partition: 3 };
 
     #[test]
     fn round_trip() {

@@ -11,23 +11,23 @@ use std::os::fd::AsRawFd;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use super::pool::Shared;
+use super::pool::SharedPoolState;
 use super::{BLOCK_BYTES, CHUNK_BYTES_MIN, WriteRange};
 use crate::fs::File;
 
 /// A piece of a pool's region; it returns to the pool when dropped.
 #[derive(Debug)]
-pub(super) struct Piece {
-    shared: Arc<Shared>,
+pub(super) struct PoolAllocation {
+    shared: Arc<SharedPoolState>,
     offset: usize,
     bytes: usize,
     serial: u64,
 }
 
-impl Piece {
-    pub(super) fn new(shared: Arc<Shared>, offset: usize, bytes: usize, serial: u64) -> Piece {
+impl PoolAllocation {
+    pub(super) fn new(shared: Arc<SharedPoolState>, offset: usize, bytes: usize, serial: u64) -> PoolAllocation {
         assert!(offset.is_multiple_of(bytes) && offset + bytes <= shared.region.bytes());
-        Piece { shared, offset, bytes, serial }
+        PoolAllocation { shared, offset, bytes, serial }
     }
 
     #[inline]
@@ -37,7 +37,7 @@ impl Piece {
     }
 }
 
-impl Drop for Piece {
+impl Drop for PoolAllocation {
     fn drop(&mut self) {
         self.shared.returns.push((self.offset / CHUNK_BYTES_MIN) as u32);
     }
@@ -45,17 +45,17 @@ impl Drop for Piece {
 
 /// An append-only, block-aligned piece of memory.
 pub struct AppendChunk {
-    piece: Arc<Piece>,
+    piece: Arc<PoolAllocation>,
     len: usize,
 }
 
 impl AppendChunk {
-    pub(super) fn new(piece: Piece) -> AppendChunk {
+    pub(super) fn new(piece: PoolAllocation) -> AppendChunk {
         AppendChunk::filled(piece, 0)
     }
 
     /// Wraps a piece whose first `len` bytes are already written.
-    pub(super) fn filled(piece: Piece, len: usize) -> AppendChunk {
+    pub(super) fn filled(piece: PoolAllocation, len: usize) -> AppendChunk {
         assert!(len <= piece.bytes, "what is there is within the piece");
         AppendChunk { piece: Arc::new(piece), len }
     }
@@ -142,7 +142,7 @@ impl fmt::Debug for AppendChunk {
 /// Frozen bytes, reference counted; they outlive the chunk and the pool they came from.
 #[derive(Clone)]
 pub struct Slice {
-    piece: Arc<Piece>,
+    piece: Arc<PoolAllocation>,
     start: u32,
     end: u32,
 }
@@ -187,12 +187,12 @@ impl fmt::Debug for Slice {
 
 /// A buffer for a file read. The ring owns it while the kernel fills it.
 pub struct ReadBuf {
-    piece: Piece,
+    piece: PoolAllocation,
     len: usize,
 }
 
 impl ReadBuf {
-    pub(super) fn new(piece: Piece) -> ReadBuf {
+    pub(super) fn new(piece: PoolAllocation) -> ReadBuf {
         ReadBuf { piece, len: 0 }
     }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 use std::time::{Duration, Instant};
 
-use super::pool::Shared;
+use super::pool::SharedPoolState;
 use super::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use crate::stats::thread_cpu;
 
@@ -30,7 +30,7 @@ pub(super) struct Prefaulter {
 
 impl Prefaulter {
     /// Starts the thread on the caller's core, so that the memory is local to that core.
-    pub(super) fn start(shared: Arc<Shared>, lower_priority: fn()) -> io::Result<Prefaulter> {
+    pub(super) fn start(shared: Arc<SharedPoolState>, lower_priority: fn()) -> io::Result<Prefaulter> {
         let (wake, queue) = sync_channel(1);
         let target = Arc::new(AtomicUsize::new(0));
         let wanted = Arc::clone(&target);
@@ -38,9 +38,9 @@ impl Prefaulter {
         let thread = std::thread::Builder::new().name("ringlog-memory".into());
         thread.stack_size(STACK_BYTES).spawn(move || {
             lower_priority();
-            let mut pace = Pace::start();
+            let mut pace = CpuShareMeter::start();
             // The time without work does not count as time without a core.
-            let wait = |pace: &mut Pace| queue.recv().inspect(|_| *pace = Pace::start());
+            let wait = |pace: &mut CpuShareMeter| queue.recv().inspect(|_| *pace = CpuShareMeter::start());
             while let Ok(()) = queue.try_recv().or_else(|_| wait(&mut pace)) {
                 while let Some(at) = touch_next(&shared, wanted.load(Relaxed)) {
                     if done.send(at).is_err() {
@@ -63,7 +63,7 @@ impl Prefaulter {
     }
 }
 
-fn touch_next(shared: &Shared, target: usize) -> Option<u32> {
+fn touch_next(shared: &SharedPoolState, target: usize) -> Option<u32> {
     let at = shared.claim_below(target)?;
     let from = at as usize * CHUNK_BYTES_MAX;
     for offset in (from..from + CHUNK_BYTES_MAX).step_by(BLOCK_BYTES) {
@@ -74,28 +74,28 @@ fn touch_next(shared: &Shared, target: usize) -> Option<u32> {
 }
 
 /// Measures which share of its core the thread gets.
-struct Pace {
+struct CpuShareMeter {
     since: Instant,
     cpu: Duration,
 }
 
-impl Pace {
+impl CpuShareMeter {
     /// The CPU time of one measurement. It covers several of the scheduler's time slices.
     const SAMPLE: Duration = Duration::from_millis(10);
 
-    fn start() -> Pace {
-        Pace { since: Instant::now(), cpu: thread_cpu() }
+    fn start() -> CpuShareMeter {
+        CpuShareMeter { since: Instant::now(), cpu: thread_cpu() }
     }
 
     /// Pauses if the core has no idle time. Despite its low priority, the thread would take a tenth
     /// of the core from a shard that can reuse its memory instead.
     fn yield_to_busy_shard(&mut self) {
         let used = thread_cpu() - self.cpu;
-        if used >= Pace::SAMPLE {
+        if used >= CpuShareMeter::SAMPLE {
             if self.since.elapsed() > used * 6 {
-                std::thread::sleep(Pace::SAMPLE * 100);
+                std::thread::sleep(CpuShareMeter::SAMPLE * 100);
             }
-            *self = Pace::start();
+            *self = CpuShareMeter::start();
         }
     }
 }

@@ -10,19 +10,19 @@ use std::ops::{Deref, Range};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 use super::AppendChunk;
-use super::chunk::Piece;
+use super::chunk::PoolAllocation;
 
 /// A receive buffer of known length that can become a chunk in place.
-pub struct Landing {
-    piece: Piece,
+pub struct ReceiveChunk {
+    piece: PoolAllocation,
     start: usize,
     len: usize,
     end: usize,
 }
 
-impl Landing {
-    pub(super) fn new(piece: Piece, range: Range<usize>) -> Landing {
-        Landing { piece, start: range.start, len: 0, end: range.end }
+impl ReceiveChunk {
+    pub(super) fn new(piece: PoolAllocation, range: Range<usize>) -> ReceiveChunk {
+        ReceiveChunk { piece, start: range.start, len: 0, end: range.end }
     }
 
     /// How far into the future chunk the first byte lies.
@@ -92,7 +92,7 @@ impl Landing {
     }
 }
 
-impl Deref for Landing {
+impl Deref for ReceiveChunk {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -101,7 +101,7 @@ impl Deref for Landing {
     }
 }
 
-impl fmt::Debug for Landing {
+impl fmt::Debug for ReceiveChunk {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "Landing({} bytes, {} missing)", self.len, self.missing())
     }

@@ -24,10 +24,10 @@ mod returns;
 mod write_range;
 
 pub use chunk::{AppendChunk, ReadBuf, Slice};
-pub use landing::Landing;
-pub use pool::Pool;
+pub use landing::ReceiveChunk;
+pub use pool::BufferPool;
 pub(crate) use pool::PoolMemory;
-pub use region::{Region, trim_heap};
+pub use region::{MemoryRegion, trim_heap};
 pub use write_range::WriteRange;
 
 /// The unit of direct I/O: addresses, lengths and file offsets are multiples of it.

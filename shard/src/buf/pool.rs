@@ -1,7 +1,7 @@
 //! The pool: one region cut into megabytes, each megabyte cut into pieces of one size.
 //!
 //! The region's size is the pool's *capacity*, at which allocations fail. The *budget* is lower and
-//! can change. The pool does not enforce it: whoever can wait asks [`Pool::has_room`] first.
+//! can change. The pool does not enforce it: whoever can wait asks [`BufferPool::has_room`] first.
 //!
 //! Invariant: a megabyte holds pieces of only one size. When its last piece returns, it can serve
 //! any size again, so fragmentation does not permanently reduce the budget.
@@ -11,11 +11,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::chunk::Piece;
+use super::chunk::PoolAllocation;
 use super::first_touch::Prefaulter;
-use super::region::{LARGE_PAGE_BYTES, Region};
-use super::returns::Returns;
-use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, Landing, ReadBuf};
+use super::region::{LARGE_PAGE_BYTES, MemoryRegion};
+use super::returns::FreeList;
+use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, ReceiveChunk, ReadBuf};
 
 /// How many megabytes a pool keeps pre-faulted beyond those in use, at least.
 const READY: usize = 16;
@@ -24,15 +24,15 @@ const READY_SHARE: usize = 4;
 
 /// State that the pieces share with their pool. It lives until the pool and all pieces are dropped.
 #[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) region: Region,
-    pub(super) returns: Returns,
+pub(super) struct SharedPoolState {
+    pub(super) region: MemoryRegion,
+    pub(super) returns: FreeList,
     /// The megabytes that have no pages, and that neither the pool nor its pre-faulting thread has
     /// claimed. The next one is last.
     unclaimed: Mutex<Vec<u32>>,
 }
 
-impl Shared {
+impl SharedPoolState {
     /// Claims a megabyte that has no pages, unless `limit` megabytes are claimed already.
     pub(super) fn claim_below(&self, limit: usize) -> Option<u32> {
         let mut unclaimed = self.unclaimed();
@@ -47,7 +47,7 @@ impl Shared {
 
 /// One megabyte of the region.
 #[derive(Clone, Copy, Debug, Default)]
-struct Super {
+struct Superblock {
     /// A bit for each free piece; meaningless while `class` is `None`.
     free: u64,
     /// A bit for each piece that was taken for reading.
@@ -61,9 +61,9 @@ struct Super {
 
 /// A pool of chunk memory with a single owner.
 #[derive(Debug)]
-pub struct Pool {
-    shared: Arc<Shared>,
-    supers: Vec<Super>,
+pub struct BufferPool {
+    shared: Arc<SharedPoolState>,
+    supers: Vec<Superblock>,
     /// How many megabytes should be in use at most.
     budget: usize,
     /// Whether the whole budget is pre-faulted, and not only what will be needed soon.
@@ -102,22 +102,22 @@ fn all_free(class: usize) -> u64 {
     u64::MAX >> (64 - pieces(class))
 }
 
-impl Pool {
+impl BufferPool {
     /// A pool of `capacity` bytes, rounded up to a megabyte, which is also its first budget. The
     /// system gives the memory when it is first used.
-    pub fn new(name: &'static str, capacity: usize) -> io::Result<Pool> {
+    pub fn new(name: &'static str, capacity: usize) -> io::Result<BufferPool> {
         let count = capacity.div_ceil(CHUNK_BYTES_MAX).max(1);
         let units = count * (CHUNK_BYTES_MAX / CHUNK_BYTES_MIN);
         let units =
             u32::try_from(units).ok().filter(|units| *units < u32::MAX).ok_or_else(|| {
                 io::Error::other(format!("pool {name}: {capacity} bytes is too much"))
             })?;
-        let region = Region::of_large_pages(count * CHUNK_BYTES_MAX)?;
+        let region = MemoryRegion::of_large_pages(count * CHUNK_BYTES_MAX)?;
         let unclaimed = Mutex::new((0..count as u32).rev().collect());
-        let shared = Shared { region, returns: Returns::new(units), unclaimed };
-        Ok(Pool {
+        let shared = SharedPoolState { region, returns: FreeList::new(units), unclaimed };
+        Ok(BufferPool {
             shared: Arc::new(shared),
-            supers: vec![Super::default(); count],
+            supers: vec![Superblock::default(); count],
             budget: count,
             touches_all: false,
             empty: VecDeque::new(),
@@ -229,15 +229,15 @@ impl Pool {
         self.take_piece(class_of(bytes), false).map(AppendChunk::new)
     }
 
-    /// Allocates a chunk and counts it in [`Pool::reading_bytes`].
+    /// Allocates a chunk and counts it in [`BufferPool::reading_bytes`].
     pub fn take_for_reading(&mut self, bytes: usize) -> Option<AppendChunk> {
         self.take_piece(class_of(bytes), true).map(AppendChunk::new)
     }
 
     /// Allocates a landing that receives into `range` of a future chunk. Returns `None` if the
     /// capacity is exhausted.
-    pub fn landing(&mut self, range: Range<usize>) -> Option<Landing> {
-        self.take_piece(class_for(range.end), false).map(|piece| Landing::new(piece, range))
+    pub fn landing(&mut self, range: Range<usize>) -> Option<ReceiveChunk> {
+        self.take_piece(class_for(range.end), false).map(|piece| ReceiveChunk::new(piece, range))
     }
 
     /// Takes a buffer for reading at least `bytes` (at most [`CHUNK_BYTES_MAX`]).
@@ -252,7 +252,7 @@ impl Pool {
         (region.at(0).as_ptr(), region.bytes(), PoolMemory(self.shared.clone()))
     }
 
-    fn take_piece(&mut self, class: usize, reading: bool) -> Option<Piece> {
+    fn take_piece(&mut self, class: usize, reading: bool) -> Option<PoolAllocation> {
         self.reclaim();
         let at = self.find_super(class)?;
         let slot = self.supers[at as usize].free.trailing_zeros();
@@ -265,7 +265,7 @@ impl Pool {
         }
         let offset = at as usize * CHUNK_BYTES_MAX + slot as usize * CHUNK_SIZES[class];
         self.taken += 1;
-        Some(Piece::new(self.shared.clone(), offset, CHUNK_SIZES[class], self.taken))
+        Some(PoolAllocation::new(self.shared.clone(), offset, CHUNK_SIZES[class], self.taken))
     }
 
     /// A megabyte that serves `class` and has a piece free.
@@ -361,4 +361,4 @@ impl Pool {
 
 /// Keeps the memory of a pool mapped.
 #[derive(Clone, Debug)]
-pub(crate) struct PoolMemory(#[allow(dead_code)] Arc<Shared>);
+pub(crate) struct PoolMemory(#[allow(dead_code)] Arc<SharedPoolState>);

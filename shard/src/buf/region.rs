@@ -1,7 +1,7 @@
 //! A block-aligned memory mapping that never moves. The kernel allocates its pages on first use.
 //!
-//! Invariant: a [`Region`] hands out raw pointers only; who may touch which bytes is decided by
-//! the types built on it.
+//! Invariant: a [`MemoryRegion`] hands out raw pointers only; who may touch which bytes is decided
+//! by the types built on it.
 
 use std::io;
 use std::ptr::NonNull;
@@ -23,21 +23,21 @@ pub fn trim_heap() {
 
 /// A span of zeroed memory.
 #[derive(Debug)]
-pub struct Region {
+pub struct MemoryRegion {
     base: NonNull<u8>,
     bytes: usize,
 }
 
 // SAFETY: a Region is an address and a length; it reads and writes nothing itself until it is
 // dropped, when by the contract of its users nothing points into it any more.
-unsafe impl Send for Region {}
+unsafe impl Send for MemoryRegion {}
 // SAFETY: as above: `&Region` gives out addresses only.
-unsafe impl Sync for Region {}
+unsafe impl Sync for MemoryRegion {}
 
-impl Region {
+impl MemoryRegion {
     /// Takes `bytes` (a multiple of the block size) of address space.
     #[cfg(not(miri))]
-    pub fn new(bytes: usize) -> io::Result<Region> {
+    pub fn new(bytes: usize) -> io::Result<MemoryRegion> {
         assert!(bytes > 0 && bytes.is_multiple_of(BLOCK_BYTES), "a region is whole blocks");
         // SAFETY: an anonymous private mapping at an address of the kernel's choice touches no
         // memory of ours; the result is checked.
@@ -57,16 +57,16 @@ impl Region {
         let base = NonNull::new(base.cast::<u8>()).ok_or(io::ErrorKind::OutOfMemory)?;
         // SAFETY: the range is the mapping made above. Advice may fail: it only costs speed.
         unsafe { libc::madvise(base.as_ptr().cast(), bytes, libc::MADV_DONTFORK) };
-        Ok(Region { base, bytes })
+        Ok(MemoryRegion { base, bytes })
     }
 
-    /// Like [`Region::new`], but aligned to huge pages and made of them. A direct write from a huge
-    /// page reaches the device as one contiguous segment, instead of one segment per 4 KiB.
+    /// Like [`MemoryRegion::new`], but aligned to huge pages and made of them. A direct write from
+    /// a huge page reaches the device as one contiguous segment, instead of one segment per 4 KiB.
     #[cfg(not(miri))]
-    pub(super) fn of_large_pages(bytes: usize) -> io::Result<Region> {
+    pub(super) fn of_large_pages(bytes: usize) -> io::Result<MemoryRegion> {
         // Simulated processes are many and use little: zeroing large pages would dominate.
-        crate::seam::simulated!(Region::new(bytes));
-        let padded = std::mem::ManuallyDrop::new(Region::new(bytes + LARGE_PAGE_BYTES)?);
+        crate::seam::simulated!(MemoryRegion::new(bytes));
+        let padded = std::mem::ManuallyDrop::new(MemoryRegion::new(bytes + LARGE_PAGE_BYTES)?);
         let address = padded.base.addr().get();
         let before = address.next_multiple_of(LARGE_PAGE_BYTES) - address;
         let base = padded.at(before);
@@ -77,13 +77,13 @@ impl Region {
             libc::munmap(padded.base.as_ptr().cast(), before);
             libc::madvise(base.as_ptr().cast(), bytes, libc::MADV_HUGEPAGE);
         }
-        Ok(Region { base, bytes })
+        Ok(MemoryRegion { base, bytes })
     }
 
     /// Miri has no pages.
     #[cfg(miri)]
-    pub(super) fn of_large_pages(bytes: usize) -> io::Result<Region> {
-        Region::new(bytes)
+    pub(super) fn of_large_pages(bytes: usize) -> io::Result<MemoryRegion> {
+        MemoryRegion::new(bytes)
     }
 
     /// Returns the huge page at `offset` to the system. Its next use finds other contents.
@@ -101,12 +101,12 @@ impl Region {
 
     /// Takes `bytes` of memory from the allocator: miri knows nothing of mappings.
     #[cfg(miri)]
-    pub fn new(bytes: usize) -> io::Result<Region> {
+    pub fn new(bytes: usize) -> io::Result<MemoryRegion> {
         assert!(bytes > 0 && bytes.is_multiple_of(BLOCK_BYTES), "a region is whole blocks");
         let layout = std::alloc::Layout::from_size_align(bytes, BLOCK_BYTES).expect("a layout");
         // SAFETY: the layout has a size above zero.
         let base = NonNull::new(unsafe { std::alloc::alloc_zeroed(layout) });
-        Ok(Region { base: base.ok_or(io::ErrorKind::OutOfMemory)?, bytes })
+        Ok(MemoryRegion { base: base.ok_or(io::ErrorKind::OutOfMemory)?, bytes })
     }
 
     /// The address of a byte of the region.
@@ -123,7 +123,7 @@ impl Region {
     }
 }
 
-impl Drop for Region {
+impl Drop for MemoryRegion {
     #[cfg(not(miri))]
     fn drop(&mut self) {
         // SAFETY: exactly the mapping made in `new`, and nothing points into it any more.

@@ -17,17 +17,17 @@ const NONE: u32 = u32::MAX;
 
 /// Units on their way back to the pool.
 #[derive(Debug)]
-pub struct Returns {
+pub struct FreeList {
     head: AtomicU32,
     links: Box<[AtomicU32]>,
 }
 
-impl Returns {
+impl FreeList {
     /// An empty list for units `0..units`.
-    pub fn new(units: u32) -> Returns {
+    pub fn new(units: u32) -> FreeList {
         assert!(units < NONE, "a unit has a number");
         let links = (0..units).map(|_| AtomicU32::new(NONE)).collect();
-        Returns { head: AtomicU32::new(NONE), links }
+        FreeList { head: AtomicU32::new(NONE), links }
     }
 
     /// Gives a unit back.
@@ -60,13 +60,13 @@ impl Returns {
 
 #[cfg(all(test, ringlog_loom))]
 mod loom_tests {
-    use super::Returns;
+    use super::FreeList;
     use std::collections::BTreeSet;
 
     #[test]
     fn nothing_is_lost_or_doubled() {
         loom::model(|| {
-            let list = loom::sync::Arc::new(Returns::new(3));
+            let list = loom::sync::Arc::new(FreeList::new(3));
             let other = list.clone();
             let thread = loom::thread::spawn(move || {
                 other.push(0);

@@ -5,7 +5,7 @@ use crate::fs::{File, OpenMode};
 
 #[test]
 fn appended_bytes_are_frozen_and_outlive_chunk_and_pool() {
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let mut chunk = pool.take(16 << 10).unwrap();
     chunk.append(b"hello ");
     let early = chunk.slice(0..6);
@@ -22,7 +22,7 @@ fn appended_bytes_are_frozen_and_outlive_chunk_and_pool() {
 
 #[test]
 fn appending_beside_a_reader_is_sound() {
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let mut chunk = pool.take(16 << 10).unwrap();
     chunk.append(&[1; 100]);
     let slice = chunk.slice(0..100);
@@ -35,7 +35,7 @@ fn appending_beside_a_reader_is_sound() {
 #[test]
 #[cfg_attr(miri, ignore = "it writes files")]
 fn a_range_is_written_whole_or_the_error_is_told() {
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let mut chunk = pool.take(16 << 10).unwrap();
     chunk.append(&[7; 5000]);
     let range = chunk.write(0..8192);
@@ -54,7 +54,7 @@ fn a_range_is_written_whole_or_the_error_is_told() {
 
 #[test]
 fn the_budget_is_a_limit_and_comes_back() {
-    let mut pool = Pool::new("test", 2 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 2 << 20).unwrap();
     let all: Vec<_> = std::iter::from_fn(|| pool.take(1 << 20)).collect();
     assert_eq!(all.len(), 2);
     assert!(pool.take(16 << 10).is_none());
@@ -68,7 +68,7 @@ fn the_budget_is_a_limit_and_comes_back() {
 
 #[test]
 fn memory_counts_as_touched_room_only_after_its_first_use() {
-    let mut pool = Pool::new("test", 64 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 64 << 20).unwrap();
     pool.touch_ahead(|| ()).unwrap();
     assert!(pool.has_room(1 << 20) && !pool.has_touched_room(1));
     drop(pool.take(1 << 20));
@@ -77,7 +77,7 @@ fn memory_counts_as_touched_room_only_after_its_first_use() {
 
 #[test]
 fn the_thread_touches_memory_that_nobody_has_taken() {
-    let mut pool = Pool::new("test", 2 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 2 << 20).unwrap();
     pool.touch_ahead(|| ()).unwrap();
     pool.touch_all();
     let deadline = Instant::now() + Duration::from_secs(120);
@@ -91,7 +91,7 @@ fn the_thread_touches_memory_that_nobody_has_taken() {
 #[test]
 fn memory_that_is_touched_ahead_is_all_there() {
     let megabytes = 40;
-    let mut pool = Pool::new("test", megabytes << 20).unwrap();
+    let mut pool = BufferPool::new("test", megabytes << 20).unwrap();
     pool.touch_ahead(|| ()).unwrap();
     pool.touch_all();
     let mut held: Vec<_> = std::iter::from_fn(|| pool.take(1 << 20)).collect();
@@ -108,7 +108,7 @@ fn memory_that_is_touched_ahead_is_all_there() {
 
 #[test]
 fn memory_of_every_size_comes_back_together() {
-    let mut pool = Pool::new("test", 4 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 4 << 20).unwrap();
     let rounds = if cfg!(miri) { 3 } else { 200 };
     let mut seed = 7_u64;
     for _ in 0..rounds {
@@ -133,7 +133,7 @@ fn memory_of_every_size_comes_back_together() {
 
 #[test]
 fn pieces_dropped_elsewhere_return() {
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     for _ in 0..if cfg!(miri) { 3 } else { 100 } {
         let held: Vec<_> = std::iter::from_fn(|| pool.take(64 << 10)).collect();
         assert_eq!(held.len(), 16);
@@ -153,7 +153,7 @@ fn pieces_dropped_elsewhere_return() {
 
 #[test]
 fn a_write_is_padded_and_later_appends_do_not_change_it() {
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let mut stale = pool.take(16 << 10).unwrap();
     stale.append(&[9; 16 << 10]);
     drop(stale);
@@ -173,14 +173,14 @@ fn a_write_is_padded_and_later_appends_do_not_change_it() {
 #[test]
 #[should_panic(expected = "an append fits the chunk")]
 fn an_append_past_the_capacity_is_a_bug() {
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let mut chunk = pool.take(16 << 10).unwrap();
     chunk.append(&vec![0; (16 << 10) + 1]);
 }
 
 #[test]
 fn a_read_buffer_freezes_without_a_copy() {
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let mut read = pool.read_buf(10_000).unwrap();
     assert_eq!(read.capacity(), 16 << 10);
     let to = read.address_at(0);
@@ -203,7 +203,7 @@ fn a_read_buffer_freezes_without_a_copy() {
 
 #[test]
 fn scattered_free_pieces_are_no_room() {
-    let mut pool = Pool::new("test", 2 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 2 << 20).unwrap();
     let mut held: Vec<_> = std::iter::from_fn(|| pool.take(256 << 10)).collect();
     held.retain(|chunk| chunk.serial() % 4 == 0);
     assert!(pool.free_bytes() > 1 << 20 && !pool.has_room(1));
@@ -213,7 +213,7 @@ fn scattered_free_pieces_are_no_room() {
 
 #[test]
 fn only_whole_unused_pages_are_released_and_they_can_be_used_again() {
-    let mut pool = Pool::new("test", 4 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 4 << 20).unwrap();
     let mut held: Vec<_> = std::iter::from_fn(|| pool.take(1 << 20)).collect();
     held[0].append(b"kept");
     held.truncate(1);

@@ -12,14 +12,14 @@ use crate::seam::simulated;
 
 /// A block that is aligned for direct I/O.
 #[repr(align(4096))]
-struct Block([u8; BLOCK_BYTES]);
+struct AlignedBlock([u8; BLOCK_BYTES]);
 
-const _: () = assert!(align_of::<Block>() == BLOCK_BYTES);
+const _: () = assert!(align_of::<AlignedBlock>() == BLOCK_BYTES);
 
 /// Frozen bytes of a chunk, and after them a copy of the block in which appends go on.
 pub struct WriteRange {
     frozen: Slice,
-    last: Option<Box<Block>>,
+    last: Option<Box<AlignedBlock>>,
 }
 
 impl WriteRange {
@@ -28,7 +28,7 @@ impl WriteRange {
         let whole = bytes.len() - bytes.len() % BLOCK_BYTES;
         let rest = &bytes[whole..];
         let last = (!rest.is_empty()).then(|| {
-            let mut block = Box::new(Block([0; BLOCK_BYTES]));
+            let mut block = Box::new(AlignedBlock([0; BLOCK_BYTES]));
             block.0[..rest.len()].copy_from_slice(rest);
             block
         });

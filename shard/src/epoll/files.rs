@@ -12,7 +12,7 @@ use super::sockets::Completion;
 use crate::buf::{ReadBuf, WriteRange};
 use crate::config::ShardConfig;
 use crate::fs::File;
-use crate::helper::Threads;
+use crate::helper::ThreadPool;
 use crate::mailbox::Mailbox;
 use crate::uring::EventFd;
 
@@ -27,9 +27,9 @@ const THREADS_MAX: usize = 256;
 #[derive(Clone)]
 pub(crate) struct FileThreads {
     /// For reads and writes.
-    transfers: Arc<Threads>,
+    transfers: Arc<ThreadPool>,
     /// For flushes, write-back and allocations, which wait for the file system's journal.
-    flushes: Arc<Threads>,
+    flushes: Arc<ThreadPool>,
 }
 
 impl FileThreads {
@@ -37,7 +37,7 @@ impl FileThreads {
     pub(crate) fn start(config: &ShardConfig) -> io::Result<FileThreads> {
         let usual = THREADS_MAX.min(THREADS_PER_SHARD * config.shards);
         let threads_max = config.file_threads_max().map_or(usual, |count| count * config.shards);
-        let pool = |name| Threads::start(name, threads_max, || {});
+        let pool = |name| ThreadPool::start(name, threads_max, || {});
         Ok(FileThreads { transfers: pool("ringlog-disk")?, flushes: pool("ringlog-flush")? })
     }
 }
@@ -46,15 +46,15 @@ impl FileThreads {
 type Outcome = (io::Result<usize>, Option<ReadBuf>);
 
 /// The file operations of one shard.
-pub(super) struct Files {
+pub(super) struct FileOps {
     threads: FileThreads,
     /// The operations that have ended, with their tokens.
     ended: Arc<Mailbox<(u64, Outcome)>>,
 }
 
-impl Files {
-    pub(super) fn new(threads: FileThreads) -> io::Result<Files> {
-        Ok(Files { threads, ended: Arc::new(Mailbox::new()?) })
+impl FileOps {
+    pub(super) fn new(threads: FileThreads) -> io::Result<FileOps> {
+        Ok(FileOps { threads, ended: Arc::new(Mailbox::new()?) })
     }
 
     /// Is signalled when an operation has ended.
@@ -90,7 +90,7 @@ impl Files {
         self.start(&self.threads.flushes, token, move || (job().map(|()| 0), None));
     }
 
-    fn start(&self, pool: &Threads, token: u64, job: impl FnOnce() -> Outcome + Send + 'static) {
+    fn start(&self, pool: &ThreadPool, token: u64, job: impl FnOnce() -> Outcome + Send + 'static) {
         let ended = Arc::clone(&self.ended);
         pool.push(Box::new(move || ended.post((token, job()))));
     }

@@ -24,14 +24,14 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
 use rustix::time::{timerfd_create, timerfd_settime};
 
-use crate::buf::{Landing, ReadBuf, WriteRange};
+use crate::buf::{ReceiveChunk, ReadBuf, WriteRange};
 use crate::fs::File;
-use crate::uring::{self, EventFd, Group, RingConfig, SendBatch, Wait, with_descriptor};
+use crate::uring::{self, EventFd, BufferGroupId, RingConfig, SendBatch, SubmitWait, with_descriptor};
 
 pub(crate) use files::FileThreads;
-use files::Files;
-pub(crate) use sockets::Received;
-use sockets::{Completion, Input, Output, Sockets};
+use files::FileOps;
+pub(crate) use sockets::ReceivedBuffer;
+use sockets::{Completion, SocketRead, SocketWrite, Sockets};
 
 /// The most events that one wait returns. The next wait returns the rest.
 const EVENTS_MAX: usize = 1024;
@@ -49,7 +49,7 @@ pub(crate) struct Ring {
     timer: OwnedFd,
     events: Vec<Event>,
     sockets: Sockets,
-    files: Files,
+    files: FileOps,
     /// Calls of `epoll_wait`.
     submissions: u64,
 }
@@ -62,7 +62,7 @@ impl Ring {
         mailbox: &EventFd,
     ) -> io::Result<Ring> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-        let files = Files::new(threads)?;
+        let files = FileOps::new(threads)?;
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
         for bell in [mailbox.as_fd(), files.bell().as_fd(), timer.as_fd()] {
             let data = EventData::new_u64(bell.as_raw_fd() as u64);
@@ -75,12 +75,12 @@ impl Ring {
 
     /// Waits as `wait` specifies, and then runs the operations of all sockets that are ready. An
     /// interruption is not an error.
-    pub(crate) fn submit(&mut self, wait: Wait) -> io::Result<()> {
+    pub(crate) fn submit(&mut self, wait: SubmitWait) -> io::Result<()> {
         let time = match wait {
             _ if self.has_completions() => Duration::ZERO,
-            Wait::No => Duration::ZERO,
-            Wait::Forever => SLEEP_MAX,
-            Wait::AtMost(time) => time.min(SLEEP_MAX),
+            SubmitWait::No => Duration::ZERO,
+            SubmitWait::Forever => SLEEP_MAX,
+            SubmitWait::AtMost(time) => time.min(SLEEP_MAX),
         };
         let timeout = Timespec::try_from(time).expect("an hour fits");
         if !time.is_zero() && time < SHORT_SLEEP {
@@ -129,29 +129,29 @@ impl Ring {
     }
 
     pub(crate) fn connect(&mut self, conn: u64, fd: RawFd, to: SocketAddr) {
-        self.sockets.start_output(conn, fd, Output::Connect(to));
+        self.sockets.start_output(conn, fd, SocketWrite::Connect(to));
     }
 
-    pub(crate) fn receive(&mut self, conn: u64, fd: RawFd, group: Group) {
-        let receive = Input::Receive { group, bytes_max: usize::MAX, is_multishot: true };
+    pub(crate) fn receive(&mut self, conn: u64, fd: RawFd, group: BufferGroupId) {
+        let receive = SocketRead::Receive { group, bytes_max: usize::MAX, is_multishot: true };
         self.sockets.start_input(conn, fd, receive);
     }
 
-    pub(crate) fn receive_once(&mut self, conn: u64, fd: RawFd, group: Group, bytes: usize) {
-        let receive = Input::Receive { group, bytes_max: bytes, is_multishot: false };
+    pub(crate) fn receive_once(&mut self, conn: u64, fd: RawFd, group: BufferGroupId, bytes: usize) {
+        let receive = SocketRead::Receive { group, bytes_max: bytes, is_multishot: false };
         self.sockets.start_input(conn, fd, receive);
     }
 
-    pub(crate) fn land(&mut self, conn: u64, fd: RawFd, landing: Landing) {
-        self.sockets.start_input(conn, fd, Input::Land(landing));
+    pub(crate) fn land(&mut self, conn: u64, fd: RawFd, landing: ReceiveChunk) {
+        self.sockets.start_input(conn, fd, SocketRead::Land(landing));
     }
 
     pub(crate) fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool) {
         assert!(!zero_copy, "only io_uring sends without a copy");
-        self.sockets.start_output(conn, fd, Output::Send(batch));
+        self.sockets.start_output(conn, fd, SocketWrite::Send(batch));
     }
 
-    pub(crate) fn recycle(&mut self, buffer: Received) {
+    pub(crate) fn recycle(&mut self, buffer: ReceivedBuffer) {
         self.sockets.recycle(buffer);
     }
 

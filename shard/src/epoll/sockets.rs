@@ -17,10 +17,10 @@ use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SocketFlags};
 
-use crate::buf::Landing;
-use crate::uring::{self, BufferConfig, Group, RingConfig, SendBatch, with_descriptor};
+use crate::buf::ReceiveChunk;
+use crate::uring::{self, BufferConfig, BufferGroupId, RingConfig, SendBatch, with_descriptor};
 
-pub(super) type Completion = uring::Completion<OwnedFd, Received>;
+pub(super) type Completion = uring::RingCompletion<OwnedFd, ReceivedBuffer>;
 
 /// The events after which a short receive no longer proves that nothing is left to read: the end of
 /// the stream, an error, or the mark of urgent data may have stopped it.
@@ -29,19 +29,19 @@ const INTERRUPTIONS: EventFlags =
 
 /// A receive buffer with received bytes.
 #[derive(Debug)]
-pub(crate) struct Received {
+pub(crate) struct ReceivedBuffer {
     memory: Box<[u8]>,
     len: usize,
-    group: Group,
+    group: BufferGroupId,
 }
 
-impl Received {
-    pub(crate) fn group(&self) -> Group {
+impl ReceivedBuffer {
+    pub(crate) fn group(&self) -> BufferGroupId {
         self.group
     }
 }
 
-impl Deref for Received {
+impl Deref for ReceivedBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -50,15 +50,15 @@ impl Deref for Received {
 }
 
 /// The receive buffers of one group that are not in use. Each is allocated when first needed.
-struct Buffers {
+struct FreeBuffers {
     free: Vec<Box<[u8]>>,
     unallocated: u16,
     bytes: usize,
 }
 
-impl Buffers {
-    fn new(BufferConfig { count, bytes }: BufferConfig) -> Buffers {
-        Buffers { free: Vec::new(), unallocated: count, bytes }
+impl FreeBuffers {
+    fn new(BufferConfig { count, bytes }: BufferConfig) -> FreeBuffers {
+        FreeBuffers { free: Vec::new(), unallocated: count, bytes }
     }
 
     fn take(&mut self) -> Option<Box<[u8]>> {
@@ -70,24 +70,24 @@ impl Buffers {
 }
 
 /// An operation that needs a readable socket.
-pub(super) enum Input {
+pub(super) enum SocketRead {
     Accept { count: usize },
-    Receive { group: Group, bytes_max: usize, is_multishot: bool },
-    Land(Landing),
+    Receive { group: BufferGroupId, bytes_max: usize, is_multishot: bool },
+    Land(ReceiveChunk),
 }
 
 /// An operation that needs a writable socket.
-pub(super) enum Output {
+pub(super) enum SocketWrite {
     Connect(SocketAddr),
     Send(Box<SendBatch>),
 }
 
 /// One socket and its operations in flight.
-struct Watched {
+struct WatchedSocket {
     /// The key of the connection or of the listener.
     key: u64,
-    input: Option<Input>,
-    output: Option<Output>,
+    input: Option<SocketRead>,
+    output: Option<SocketWrite>,
     is_readable: bool,
     is_writable: bool,
     /// Whether one of the [`INTERRUPTIONS`] has happened.
@@ -98,17 +98,17 @@ struct Watched {
 
 /// The sockets of one shard.
 pub(super) struct Sockets {
-    watched: HashMap<RawFd, Watched>,
+    watched: HashMap<RawFd, WatchedSocket>,
     /// The sockets that the next pass serves, in this order.
     due: Vec<RawFd>,
-    /// By [`Group`].
-    buffers: [Buffers; 2],
+    /// By [`BufferGroupId`].
+    buffers: [FreeBuffers; 2],
     done: Vec<Completion>,
 }
 
 impl Sockets {
     pub(super) fn new(config: RingConfig) -> Sockets {
-        let buffers = [config.small, config.large].map(Buffers::new);
+        let buffers = [config.small, config.large].map(FreeBuffers::new);
         Sockets { watched: HashMap::new(), due: Vec::new(), buffers, done: Vec::new() }
     }
 
@@ -120,31 +120,31 @@ impl Sockets {
         std::mem::take(&mut self.done)
     }
 
-    pub(super) fn recycle(&mut self, buffer: Received) {
+    pub(super) fn recycle(&mut self, buffer: ReceivedBuffer) {
         self.buffers[buffer.group as usize].free.push(buffer.memory);
     }
 
     pub(super) fn accept(&mut self, listener: usize, fd: RawFd) {
         self.start(listener as u64, fd, |socket| match &mut socket.input {
-            Some(Input::Accept { count }) => *count += 1,
-            input => *input = Some(Input::Accept { count: 1 }),
+            Some(SocketRead::Accept { count }) => *count += 1,
+            input => *input = Some(SocketRead::Accept { count: 1 }),
         });
     }
 
-    pub(super) fn start_input(&mut self, conn: u64, fd: RawFd, input: Input) {
+    pub(super) fn start_input(&mut self, conn: u64, fd: RawFd, input: SocketRead) {
         self.start(conn, fd, |socket| {
             assert!(socket.input.replace(input).is_none(), "one receive is in flight");
         });
     }
 
-    pub(super) fn start_output(&mut self, conn: u64, fd: RawFd, output: Output) {
+    pub(super) fn start_output(&mut self, conn: u64, fd: RawFd, output: SocketWrite) {
         self.start(conn, fd, |socket| {
             assert!(socket.output.replace(output).is_none(), "one send is in flight");
         });
     }
 
-    fn start(&mut self, key: u64, fd: RawFd, add: impl FnOnce(&mut Watched)) {
-        let socket = self.watched.entry(fd).or_insert_with(|| Watched::new(key));
+    fn start(&mut self, key: u64, fd: RawFd, add: impl FnOnce(&mut WatchedSocket)) {
+        let socket = self.watched.entry(fd).or_insert_with(|| WatchedSocket::new(key));
         assert!(socket.key == key, "a socket is forgotten before its number is used again");
         add(socket);
         socket.enqueue(fd, &mut self.due);
@@ -153,7 +153,7 @@ impl Sockets {
     /// Cancels a receive. Like io_uring's, it does not cancel a receive into a `Landing`.
     pub(super) fn cancel_receive(&mut self, fd: RawFd) {
         if let Some(socket) = self.watched.get_mut(&fd)
-            && matches!(socket.input, Some(Input::Receive { .. }))
+            && matches!(socket.input, Some(SocketRead::Receive { .. }))
         {
             socket.fail_input(Errno::CANCELED, &mut self.done);
         }
@@ -198,9 +198,9 @@ impl Sockets {
     }
 }
 
-impl Watched {
-    fn new(key: u64) -> Watched {
-        Watched {
+impl WatchedSocket {
+    fn new(key: u64) -> WatchedSocket {
+        WatchedSocket {
             key,
             input: None,
             output: None,
@@ -227,7 +227,7 @@ impl Watched {
         &mut self,
         fd: BorrowedFd<'_>,
         epoll: BorrowedFd<'_>,
-        buffers: &mut [Buffers; 2],
+        buffers: &mut [FreeBuffers; 2],
         done: &mut Vec<Completion>,
     ) -> bool {
         if !self.is_registered && register(fd, epoll).is_err() {
@@ -237,19 +237,19 @@ impl Watched {
         }
         self.is_registered = true;
         match self.output.take_if(|_| self.is_writable) {
-            Some(Output::Connect(to)) => done.extend(self.connect(fd, to)),
-            Some(Output::Send(batch)) => done.extend(self.send(fd, batch)),
+            Some(SocketWrite::Connect(to)) => done.extend(self.connect(fd, to)),
+            Some(SocketWrite::Send(batch)) => done.extend(self.send(fd, batch)),
             None => {}
         }
         match self.input.take_if(|_| self.is_readable) {
-            Some(Input::Accept { count }) => self.accept(fd, count, done),
-            Some(Input::Land(landing)) => done.extend(self.land(fd, landing)),
-            Some(input @ Input::Receive { group, bytes_max, is_multishot }) => {
+            Some(SocketRead::Accept { count }) => self.accept(fd, count, done),
+            Some(SocketRead::Land(landing)) => done.extend(self.land(fd, landing)),
+            Some(input @ SocketRead::Receive { group, bytes_max, is_multishot }) => {
                 self.input = Some(input);
                 let buffers = &mut buffers[group as usize];
                 let Some(mut memory) = buffers.take() else { return true };
                 let result = match self.receive(fd, &mut memory[..bytes_max.min(buffers.bytes)]) {
-                    Some(Ok(len @ 1..)) => Some(Ok(Some(Received { memory, len, group }))),
+                    Some(Ok(len @ 1..)) => Some(Ok(Some(ReceivedBuffer { memory, len, group }))),
                     without_bytes => {
                         buffers.free.push(memory);
                         without_bytes.map(|result| result.map(|_| None))
@@ -271,7 +271,7 @@ impl Watched {
         let result = match rustix::net::connect(fd, &to) {
             Err(Errno::INPROGRESS | Errno::ALREADY | Errno::INTR) => {
                 self.is_writable = false;
-                self.output = Some(Output::Connect(to));
+                self.output = Some(SocketWrite::Connect(to));
                 return None;
             }
             Ok(()) | Err(Errno::ISCONN) => Ok(()),
@@ -283,7 +283,7 @@ impl Watched {
     /// A partial send completes too. The shard then sends the rest.
     fn send(&mut self, fd: BorrowedFd<'_>, batch: Box<SendBatch>) -> Option<Completion> {
         let Some(result) = attempt(&mut self.is_writable, batch.send_to(fd)) else {
-            self.output = Some(Output::Send(batch));
+            self.output = Some(SocketWrite::Send(batch));
             return None;
         };
         Some(Completion::Sent { conn: self.key, result, batch: Some(batch) })
@@ -297,7 +297,7 @@ impl Watched {
             count -= 1;
             done.push(Completion::Accepted { listener: self.key as usize, result });
         }
-        self.input = (count > 0).then_some(Input::Accept { count });
+        self.input = (count > 0).then_some(SocketRead::Accept { count });
     }
 
     fn receive(&mut self, fd: BorrowedFd<'_>, into: &mut [u8]) -> Option<io::Result<usize>> {
@@ -306,9 +306,9 @@ impl Watched {
         self.received(wanted, result.map(|(bytes, _)| bytes).map_err(Into::into))
     }
 
-    fn land(&mut self, fd: BorrowedFd<'_>, mut landing: Landing) -> Option<Completion> {
+    fn land(&mut self, fd: BorrowedFd<'_>, mut landing: ReceiveChunk) -> Option<Completion> {
         let Some(result) = self.received(landing.missing(), landing.receive_from(fd)) else {
-            self.input = Some(Input::Land(landing));
+            self.input = Some(SocketRead::Land(landing));
             return None;
         };
         Some(Completion::Landed { conn: self.key, result, landing })
@@ -327,8 +327,8 @@ impl Watched {
         self.fail_input(error, done);
         let conn = self.key;
         done.extend(self.output.take().map(|output| match output {
-            Output::Connect(_) => Completion::Connected { conn, result: Err(error.into()) },
-            Output::Send(batch) => {
+            SocketWrite::Connect(_) => Completion::Connected { conn, result: Err(error.into()) },
+            SocketWrite::Send(batch) => {
                 Completion::Sent { conn, result: Err(error.into()), batch: Some(batch) }
             }
         }));
@@ -338,14 +338,14 @@ impl Watched {
         let conn = self.key;
         let listener = self.key as usize;
         match self.input.take() {
-            Some(Input::Accept { count }) => {
+            Some(SocketRead::Accept { count }) => {
                 let failure = |_| Completion::Accepted { listener, result: Err(error.into()) };
                 done.extend((0..count).map(failure));
             }
-            Some(Input::Receive { .. }) => {
+            Some(SocketRead::Receive { .. }) => {
                 done.push(Completion::Received { conn, result: Err(error.into()), more: false });
             }
-            Some(Input::Land(landing)) => {
+            Some(SocketRead::Land(landing)) => {
                 done.push(Completion::Landed { conn, result: Err(error.into()), landing });
             }
             None => {}

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, RwLock};
 
 use super::*;
-use crate::buf::{BLOCK_BYTES, CHUNK_BYTES_MIN, Pool};
+use crate::buf::{BLOCK_BYTES, CHUNK_BYTES_MIN, BufferPool};
 use crate::fs::OpenMode;
 use crate::uring::BufferConfig;
 use crate::uring::OutPiece;
@@ -24,7 +24,7 @@ fn ring() -> Ring {
 fn next(ring: &mut Ring) -> Vec<Completion> {
     let until = std::time::Instant::now() + Duration::from_secs(60);
     loop {
-        ring.submit(Wait::AtMost(Duration::from_secs(60))).unwrap();
+        ring.submit(SubmitWait::AtMost(Duration::from_secs(60))).unwrap();
         assert!(std::time::Instant::now() < until, "nothing has completed");
         let completions = ring.reap();
         if !completions.is_empty() {
@@ -62,8 +62,8 @@ fn file(name: &str) -> File {
 fn an_end_that_arrives_with_the_last_bytes_is_noticed() {
     let mut ring = ring();
     let (ours, mut peer) = connection();
-    ring.receive(1, ours.as_raw_fd(), Group::Small);
-    ring.submit(Wait::No).unwrap();
+    ring.receive(1, ours.as_raw_fd(), BufferGroupId::Small);
+    ring.submit(SubmitWait::No).unwrap();
     peer.write_all(b"last").unwrap();
     peer.shutdown(std::net::Shutdown::Write).unwrap();
     assert_eq!(next_bytes(&mut ring).1, b"last");
@@ -74,8 +74,8 @@ fn an_end_that_arrives_with_the_last_bytes_is_noticed() {
 fn the_bytes_behind_urgent_data_arrive() {
     let mut ring = ring();
     let (ours, mut peer) = connection();
-    ring.receive(1, ours.as_raw_fd(), Group::Small);
-    ring.submit(Wait::No).unwrap();
+    ring.receive(1, ours.as_raw_fd(), BufferGroupId::Small);
+    ring.submit(SubmitWait::No).unwrap();
     socket2::SockRef::from(&peer).send_out_of_band(b"before!").unwrap();
     peer.write_all(b"after").unwrap();
     assert_eq!(next_bytes(&mut ring).1, b"before");
@@ -89,7 +89,7 @@ fn connections_take_turns_with_the_only_buffer() {
     for (conn, (ours, peer)) in (0..).zip(&mut pairs) {
         peer.write_all(&[7; 2 * BUFFER_BYTES]).unwrap();
         ours.peek(&mut [0]).unwrap();
-        ring.receive(conn, ours.as_raw_fd(), Group::Large);
+        ring.receive(conn, ours.as_raw_fd(), BufferGroupId::Large);
     }
     assert_eq!([(); 6].map(|()| next_bytes(&mut ring).0), [0, 1, 2, 0, 1, 2]);
 }
@@ -98,10 +98,10 @@ fn connections_take_turns_with_the_only_buffer() {
 fn cancelling_completes_each_operation_once_and_returns_its_memory() {
     let mut ring = ring();
     let (ours, _peer) = connection();
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let fd = ours.as_raw_fd();
     ring.land(1, fd, pool.landing(0..100).unwrap());
-    ring.submit(Wait::No).unwrap();
+    ring.submit(SubmitWait::No).unwrap();
     ring.cancel_receive(fd);
     assert!(!ring.has_completions(), "a landing goes on");
     let mut batch = Box::<SendBatch>::default();
@@ -141,7 +141,7 @@ fn a_connection_attempt_reports_success_and_refusal() {
 #[test]
 fn stuck_flushes_hold_up_no_read_and_a_read_ends_with_the_file() {
     let mut ring = ring();
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let file = file("read");
     file.set_size(BLOCK_BYTES as u64 + 10).unwrap();
     let gate = Arc::new(RwLock::new(()));
@@ -165,7 +165,7 @@ fn stuck_flushes_hold_up_no_read_and_a_read_ends_with_the_file() {
 #[test]
 fn a_dropped_ring_finishes_its_writes() {
     let mut ring = ring();
-    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let file = file("drop");
     let mut chunk = pool.take(CHUNK_BYTES_MIN).unwrap();
     chunk.append(&[7; BLOCK_BYTES]);

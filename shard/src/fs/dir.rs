@@ -25,7 +25,7 @@ const SYNCFS_KERNEL_MIN: [u32; 2] = [5, 17];
 
 /// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Entry {
+pub struct DirEntry {
     /// Its name, without the directory.
     pub name: String,
     /// Whether it is a directory.
@@ -38,7 +38,7 @@ pub struct Entry {
 
 /// How large a volume is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
+pub struct VolumeSpace {
     /// The volume's total size in bytes.
     pub total: u64,
     /// The free bytes that this process may use.
@@ -115,7 +115,7 @@ impl Volume {
 
 /// An exclusive lock on a whole file, held until dropped. Other processes cannot take it meanwhile.
 #[derive(Debug)]
-pub struct Lock {
+pub struct FileLock {
     _file: File,
 }
 
@@ -157,11 +157,11 @@ impl DataDir {
     ///
     /// # Errors
     /// The OS error.
-    pub fn space(&self) -> io::Result<Space> {
+    pub fn space(&self) -> io::Result<VolumeSpace> {
         simulated!(sim::disk::at(&self.0, |disk| Ok(disk.space())));
         let volume = rustix::fs::statvfs(&self.0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
-        Ok(Space { total: bytes(volume.f_blocks), usable: bytes(volume.f_bavail) })
+        Ok(VolumeSpace { total: bytes(volume.f_blocks), usable: bytes(volume.f_bavail) })
     }
 
     /// The volume that holds the directory.
@@ -195,7 +195,7 @@ impl DataDir {
     }
 
     /// Lists a directory, sorted by name. Names that are not UTF-8 are skipped.
-    pub fn list(&self, dir: impl AsRef<Path>) -> io::Result<Vec<Entry>> {
+    pub fn list(&self, dir: impl AsRef<Path>) -> io::Result<Vec<DirEntry>> {
         simulated!(sim::disk::at(&self.0, |disk| disk.list(&self.path(dir))));
         let mut entries = Vec::new();
         for entry in fs::read_dir(self.path(dir))? {
@@ -209,7 +209,7 @@ impl DataDir {
             };
             let since_1970 = found.modified()?.duration_since(std::time::UNIX_EPOCH);
             let modified_ms = since_1970.map_or(0, |span| span.as_millis() as i64);
-            entries.push(Entry { name, is_dir: found.is_dir(), bytes: found.len(), modified_ms });
+            entries.push(DirEntry { name, is_dir: found.is_dir(), bytes: found.len(), modified_ms });
         }
         entries.sort();
         Ok(entries)
@@ -399,12 +399,12 @@ impl DataDir {
     /// Locks a file against other processes, creating it if it is missing. Returns `None` if
     /// another process holds the lock. This is the kind of lock that Java's `FileChannel.lock`
     /// takes. It belongs to the process, so closing the file anywhere in this process releases it.
-    pub fn lock(&self, path: impl AsRef<Path>) -> io::Result<Option<Lock>> {
+    pub fn lock(&self, path: impl AsRef<Path>) -> io::Result<Option<FileLock>> {
         let file = self.open_buffered(path, OpenMode::Create)?;
         // A simulated machine has one process.
-        simulated!(Ok(Some(Lock { _file: file })));
+        simulated!(Ok(Some(FileLock { _file: file })));
         match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Some(Lock { _file: file })),
+            Ok(()) => Ok(Some(FileLock { _file: file })),
             Err(rustix::io::Errno::ACCESS | rustix::io::Errno::AGAIN) => Ok(None),
             Err(error) => Err(error.into()),
         }

@@ -40,12 +40,12 @@ pub struct DirectAlignment {
 /// ring holds a clone for each operation in flight.
 #[derive(Clone, Debug)]
 pub struct File {
-    inner: Handle,
+    inner: FileHandle,
     direct: bool,
 }
 
 #[derive(Clone, Debug)]
-enum Handle {
+enum FileHandle {
     Kernel(Arc<std::fs::File>),
     #[cfg(feature = "sim")]
     Simulated(OpenFile),
@@ -55,13 +55,13 @@ enum Handle {
 impl File {
     fn open_simulated(path: &Path, mode: OpenMode, direct: bool) -> io::Result<File> {
         let file = crate::sim::disk::at(path, |disk| disk.open(path, mode, direct))?;
-        Ok(File { inner: Handle::Simulated(file), direct })
+        Ok(File { inner: FileHandle::Simulated(file), direct })
     }
 
     pub(crate) fn simulated(&self) -> OpenFile {
         match self.inner {
-            Handle::Simulated(file) => file,
-            Handle::Kernel(_) => unreachable!("a simulated process has only simulated files"),
+            FileHandle::Simulated(file) => file,
+            FileHandle::Kernel(_) => unreachable!("a simulated process has only simulated files"),
         }
     }
 }
@@ -69,9 +69,9 @@ impl File {
 impl File {
     fn kernel(&self) -> &std::fs::File {
         match &self.inner {
-            Handle::Kernel(file) => file,
+            FileHandle::Kernel(file) => file,
             #[cfg(feature = "sim")]
-            Handle::Simulated(_) => unreachable!("a simulated file has no descriptor"),
+            FileHandle::Simulated(_) => unreachable!("a simulated file has no descriptor"),
         }
     }
 
@@ -87,7 +87,7 @@ impl File {
                     // Neither a file system without such locks nor a foreign lock may stop a log.
                     let _ = rustix::fs::flock(&inner, FlockOperation::NonBlockingLockShared);
                 }
-                let file = File { inner: Handle::Kernel(Arc::new(inner)), direct: true };
+                let file = File { inner: FileHandle::Kernel(Arc::new(inner)), direct: true };
                 let suits = file.alignment()?.is_none_or(|found| {
                     let block = BLOCK_BYTES as u32;
                     found.memory <= block && found.offset <= block
@@ -104,7 +104,7 @@ impl File {
     /// Opens for I/O through the page cache.
     pub fn open_buffered(path: &Path, mode: OpenMode) -> io::Result<File> {
         simulated!(File::open_simulated(path, mode, false));
-        Ok(File { inner: Handle::Kernel(Arc::new(open(path, mode, 0)?)), direct: false })
+        Ok(File { inner: FileHandle::Kernel(Arc::new(open(path, mode, 0)?)), direct: false })
     }
 
     /// Whether I/O bypasses the page cache.

@@ -1,6 +1,6 @@
 //! Files and directories, blocking. The data path gives a [`File`] to its ring
-//! ([`crate::Core::write`]); everything else (opening, listing, small files, locks) happens here,
-//! at start and stop or on a shard's helper thread.
+//! ([`crate::Reactor::write`]); everything else (opening, listing, small files, locks) happens
+//! here, at start and stop or on a shard's helper thread.
 //!
 //! Invariant: after a crash, a file written by [`DataDir::replace`] has either all of its old
 //! content or all of its new content.
@@ -8,7 +8,7 @@
 mod dir;
 mod file;
 
-pub use dir::{DataDir, Entry, Lock, REPLACEMENT_SUFFIX, Space, Volume};
+pub use dir::{DataDir, DirEntry, FileLock, REPLACEMENT_SUFFIX, VolumeSpace, Volume};
 pub use file::{DirectAlignment, File, OpenMode};
 
 use std::io::{self, Read};

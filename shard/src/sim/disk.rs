@@ -13,7 +13,7 @@ use ringlog_simulation::{DirNode, FileNode, Inode, NameOrder, SECTOR_BYTES, Volu
 
 use super::{Crash, Micros, NOW, Random, Trace, current, error};
 use crate::buf::BLOCK_BYTES;
-use crate::fs::{Entry, OpenMode, Space};
+use crate::fs::{DirEntry, OpenMode, VolumeSpace};
 
 /// The size in bytes that the simulated volume reports.
 const VOLUME_BYTES: u64 = 1 << 40;
@@ -198,9 +198,9 @@ impl Disk {
         }
     }
 
-    pub(crate) fn space(&self) -> Space {
+    pub(crate) fn space(&self) -> VolumeSpace {
         let is_full = matches!(self.fault, Some((DiskFault::NoSpace, _, end)) if NOW.get() < end);
-        Space { total: VOLUME_BYTES, usable: if is_full { 0 } else { self.free_bytes() } }
+        VolumeSpace { total: VOLUME_BYTES, usable: if is_full { 0 } else { self.free_bytes() } }
     }
 
     /// Limits the free space to `free` bytes until the time `until`. Holes count as used space.
@@ -237,9 +237,9 @@ impl Disk {
         self.volume.find(path).map(|inode| self.bytes_of(inode))
     }
 
-    pub(crate) fn list(&mut self, path: &Path) -> io::Result<Vec<Entry>> {
+    pub(crate) fn list(&mut self, path: &Path) -> io::Result<Vec<DirEntry>> {
         self.inject(&[DiskFault::NoDescriptors, DiskFault::Read])?;
-        let entry = |(name, inode): (&String, &Inode)| Entry {
+        let entry = |(name, inode): (&String, &Inode)| DirEntry {
             name: name.clone(),
             is_dir: matches!(inode, Inode::Dir(_)),
             bytes: self.bytes_of(*inode),

@@ -65,7 +65,7 @@ impl Machine {
     }
 
     /// Adds an empty disk, which has all paths below `mount_point`. A process has to give its
-    /// disks [the same numbers](crate::Core::blocking_on_disk) as the order of these calls.
+    /// disks [the same numbers](crate::Reactor::blocking_on_disk) as the order of these calls.
     pub fn add_disk(self, mount_point: &Path) {
         let random = random();
         self.change(|State { disks, .. }| {
@@ -124,7 +124,7 @@ impl Machine {
         result
     }
 
-    /// Whether a shard or a helper job is running. [`crate::Handle::join`] cannot wait in a
+    /// Whether a shard or a helper job is running. [`crate::ShardsHandle::join`] cannot wait in a
     /// simulation: call it when this is false.
     pub fn is_running(self) -> bool {
         self.change(|state| !state.shards.is_empty() || state.jobs > 0)

@@ -1,8 +1,8 @@
 //! Machines, their disks and the network between them, simulated in one thread from one seed.
 //!
 //! Code inside [`Machine::execute`] runs as a process of that machine. Its calls into this crate
-//! ([`crate::run`], [`crate::fs`], [`crate::threads`], and everything a [`crate::Core`] does) go to
-//! the simulation instead of the kernel. A shard's loop, connections, buffers and bus are the
+//! ([`crate::run`], [`crate::fs`], [`crate::threads`], and everything a [`crate::Reactor`] does) go
+//! to the simulation instead of the kernel. A shard's loop, connections, buffers and bus are the
 //! production code. Clients and fault injectors are `async` tasks ([`spawn`], [`sleep`],
 //! [`Stream`]).
 //!

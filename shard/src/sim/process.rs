@@ -14,25 +14,25 @@ use std::time::Duration;
 
 use super::ring::{Completion, FileOp};
 use super::{Machine, Micros, NOW, Ring, Socket, World, after, current, with};
-use crate::buf::Pool;
+use crate::buf::BufferPool;
 use crate::bus;
-use crate::core::{Core, CoreComponents, Limits, Listening};
+use crate::core::{Reactor, CoreComponents, ShardLimits, ListeningSocket};
 use crate::mailbox::Mailbox;
-use crate::turn::{Shard, Turn};
-use crate::{Backend, Handle, Service, ShardConfig, ShardId, helper, seam};
+use crate::turn::{Shard, TurnOutcome};
+use crate::{ReactorBackend, ShardsHandle, Service, ShardConfig, ShardId, helper, seam};
 
 /// The typical interval, in microseconds, between runs of a background thread.
 const BACKGROUND_INTERVAL: Micros = 1_000_000;
 
 /// A shard of any service.
 pub(super) trait AnyShard {
-    fn turn(&mut self) -> Turn;
+    fn turn(&mut self) -> TurnOutcome;
     fn has_work(&mut self) -> bool;
     fn timeout(&self) -> Option<Duration>;
 }
 
 impl<S: Service> AnyShard for Shard<S> {
-    fn turn(&mut self) -> Turn {
+    fn turn(&mut self) -> TurnOutcome {
         Shard::turn(self).expect("a simulated ring does not fail")
     }
 
@@ -63,11 +63,11 @@ pub(super) struct ShardState {
 pub(crate) fn start_shards<S: Service>(
     config: &ShardConfig,
     make: impl Fn(ShardId) -> S,
-) -> io::Result<Handle<S::Message>> {
+) -> io::Result<ShardsHandle<S::Message>> {
     let mut addresses: Vec<SocketAddr> = config.listeners.clone();
     let mut mailboxes = Vec::new();
     let helper = |disk, is_ordered| {
-        helper::Helper::Simulated(Helper { disk, is_ordered, busy_until: AtomicU64::new(0) })
+        helper::JobRunner::Simulated(Helper { disk, is_ordered, busy_until: AtomicU64::new(0) })
     };
     // Some processes get short queues between shards, so that even a light load fills them.
     let lane_messages = super::random().pick(&[2, 16, config.lane_messages]);
@@ -77,21 +77,21 @@ pub(crate) fn start_shards<S: Service>(
         for (index, address) in addresses.iter_mut().enumerate() {
             let (socket, bound) = Socket::listen(address.port());
             *address = bound;
-            listening.push(Listening { index, socket: seam::Socket::Simulated(socket) });
+            listening.push(ListeningSocket { index, socket: seam::Socket::Simulated(socket) });
         }
         let mailbox = Arc::new(Mailbox::new()?);
-        let pool = Pool::new("chunks", config.memory)?;
+        let pool = BufferPool::new("chunks", config.memory)?;
         mailboxes.push(mailbox.clone());
         let index = with(|world| world.add_shard(current()));
         let buffer_bytes = [config.receive_small_buffer_bytes, config.receive_buffer_bytes];
         let ring = seam::Ring::Simulated(Ring::new(index, buffer_bytes));
         let group =
             |group: usize| [true, false, true, false].map(|it| helper(group.saturating_sub(1), it));
-        let groups = (0..helper::Helpers::group_count(config.disks)).map(group).collect();
-        let helpers = helper::Helpers { groups, handshakes: helper(0, true) };
-        let limits = Limits::of(config);
+        let groups = (0..helper::JobRunners::group_count(config.disks)).map(group).collect();
+        let helpers = helper::JobRunners { groups, handshakes: helper(0, true) };
+        let limits = ShardLimits::of(config);
         let parts = CoreComponents { ring, bus, mailbox, helpers, pool, listening, limits };
-        let mut shard = Shard::new(make(id), Core::new(parts));
+        let mut shard = Shard::new(make(id), Reactor::new(parts));
         shard.start();
         with(|world| {
             world.shard(index).shard = Some(Rc::new(RefCell::new(shard)));
@@ -99,7 +99,7 @@ pub(crate) fn start_shards<S: Service>(
         });
     }
     // The simulated ring behaves like io_uring.
-    Ok(Handle::new(mailboxes.into(), Vec::new(), addresses, Backend::IoUring))
+    Ok(ShardsHandle::new(mailboxes.into(), Vec::new(), addresses, ReactorBackend::IoUring))
 }
 
 impl World {
@@ -183,9 +183,9 @@ fn take_turn(index: usize) {
         let turn = shard.borrow_mut().turn();
         with(|world| world.turning = None);
         match turn {
-            Turn::Busy => with(|world| world.wake_shard(index)),
-            Turn::Stop => drop(with(|world| world.remove_shard(index))),
-            Turn::Idle => {
+            TurnOutcome::Busy => with(|world| world.wake_shard(index)),
+            TurnOutcome::Stop => drop(with(|world| world.remove_shard(index))),
+            TurnOutcome::Idle => {
                 let time = shard.borrow().timeout().map(after);
                 with(|world| world.set_timer(index, time));
             }

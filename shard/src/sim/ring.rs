@@ -11,15 +11,15 @@ use std::os::fd::RawFd;
 use super::disk::{Disk, DiskFault};
 use super::net::{Reader, Socket, SocketId};
 use super::{Micros, NOW, World, current, error, with};
-use crate::buf::{Landing, ReadBuf, WriteRange};
+use crate::buf::{ReceiveChunk, ReadBuf, WriteRange};
 use crate::fs::File;
 use crate::seam;
-use crate::uring::{self, Group, Released, SendBatch};
+use crate::uring::{self, BufferGroupId, ZeroCopyNotification, SendBatch};
 
 /// How long the network keeps the memory of a zero-copy send.
 const RELEASE_DELAY: Micros = 200;
 
-pub(super) type Completion = uring::Completion<Accepted, Buffer>;
+pub(super) type Completion = uring::RingCompletion<Accepted, Buffer>;
 
 /// An accepted connection that its shard has not taken yet.
 pub(crate) struct Accepted(SocketId);
@@ -31,7 +31,7 @@ impl From<Accepted> for seam::Socket {
 }
 
 /// Received bytes.
-pub(crate) struct Buffer(Vec<u8>, Group);
+pub(crate) struct Buffer(Vec<u8>, BufferGroupId);
 
 impl Deref for Buffer {
     type Target = [u8];
@@ -41,8 +41,8 @@ impl Deref for Buffer {
     }
 }
 
-impl seam::Buffer for Buffer {
-    fn group(&self) -> Group {
+impl seam::RingBuffer for Buffer {
+    fn group(&self) -> BufferGroupId {
         self.1
     }
 
@@ -58,8 +58,8 @@ pub(super) struct Owner {
 
 /// A receive in flight.
 pub(super) enum Receive {
-    Buffers { group: Group, bytes_max: usize, multishot: bool },
-    Landing(Landing),
+    Buffers { group: BufferGroupId, bytes_max: usize, multishot: bool },
+    Landing(ReceiveChunk),
 }
 
 /// A file operation that has not taken effect yet.
@@ -124,7 +124,7 @@ impl FileOp {
 /// The ring of one simulated shard.
 pub(crate) struct Ring {
     shard: usize,
-    /// The size of a receive buffer, by [`Group`].
+    /// The size of a receive buffer, by [`BufferGroupId`].
     buffer_bytes: [usize; 2],
     /// The socket of each connection that has received into buffers.
     sockets: BTreeMap<u64, SocketId>,
@@ -162,17 +162,17 @@ impl Ring {
         });
     }
 
-    pub(crate) fn receive(&mut self, conn: u64, fd: RawFd, group: Group) {
+    pub(crate) fn receive(&mut self, conn: u64, fd: RawFd, group: BufferGroupId) {
         let bytes_max = self.buffer_bytes[group as usize];
         self.start_receive(conn, fd, Receive::Buffers { group, bytes_max, multishot: true });
     }
 
-    pub(crate) fn receive_once(&mut self, conn: u64, fd: RawFd, group: Group, bytes: usize) {
+    pub(crate) fn receive_once(&mut self, conn: u64, fd: RawFd, group: BufferGroupId, bytes: usize) {
         let bytes_max = self.buffer_bytes[group as usize].min(bytes);
         self.start_receive(conn, fd, Receive::Buffers { group, bytes_max, multishot: false });
     }
 
-    pub(crate) fn land(&mut self, conn: u64, fd: RawFd, landing: Landing) {
+    pub(crate) fn land(&mut self, conn: u64, fd: RawFd, landing: ReceiveChunk) {
         self.start_receive(conn, fd, Receive::Landing(landing));
     }
 
@@ -328,7 +328,7 @@ impl World {
         if is_reported {
             self.complete(shard, Completion::Sent { conn, result: Ok(batch.bytes()), batch: None });
         }
-        let released = Released { batch, result, was_copied: false, is_reported };
+        let released = ZeroCopyNotification { batch, result, was_copied: false, is_reported };
         self.at(NOW.get() + RELEASE_DELAY, move || {
             with(|world| world.complete(shard, Completion::Released { conn, released }));
         });

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::*;
 use crate::buf::ReadBuf;
 use crate::fs::DataDir;
-use crate::{CloseReason, ConnId, Core, Service, ShardConfig, ShardId};
+use crate::{CloseReason, ConnId, Reactor, Service, ShardConfig, ShardId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -76,27 +76,27 @@ struct Relay {
 impl Service for Relay {
     type Message = ();
 
-    fn accepted(&mut self, core: &mut Core<()>, conn: ConnId, _: usize, _: SocketAddr) -> bool {
+    fn accepted(&mut self, core: &mut Reactor<()>, conn: ConnId, _: usize, _: SocketAddr) -> bool {
         self.ends = vec![conn, self.next.map_or(conn, |next| core.connect(next).unwrap())];
         true
     }
 
-    fn received(&mut self, core: &mut Core<()>, conn: ConnId, bytes: &[u8]) {
+    fn received(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
         core.send(self.ends[usize::from(conn == self.ends[0])], bytes);
     }
 
-    fn closed(&mut self, core: &mut Core<()>, _: ConnId, _: CloseReason) {
+    fn closed(&mut self, core: &mut Reactor<()>, _: ConnId, _: CloseReason) {
         for conn in self.ends.iter() {
             core.close(*conn);
         }
     }
 
-    fn start(&mut self, _: &mut Core<()>) {}
-    fn drained(&mut self, _: &mut Core<()>, _: ConnId) {}
-    fn disk_done(&mut self, _: &mut Core<()>, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
-    fn message(&mut self, _: &mut Core<()>, _: ShardId, (): ()) {}
-    fn timer(&mut self, _: &mut Core<()>) {}
-    fn turn_end(&mut self, _: &mut Core<()>) {}
+    fn start(&mut self, _: &mut Reactor<()>) {}
+    fn drained(&mut self, _: &mut Reactor<()>, _: ConnId) {}
+    fn disk_done(&mut self, _: &mut Reactor<()>, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
+    fn message(&mut self, _: &mut Reactor<()>, _: ShardId, (): ()) {}
+    fn timer(&mut self, _: &mut Reactor<()>) {}
+    fn turn_end(&mut self, _: &mut Reactor<()>) {}
 }
 
 fn start_relay(next: Option<SocketAddr>) -> (Machine, SocketAddr) {

@@ -9,7 +9,7 @@ use rustls::Connection;
 
 use super::failure::explain;
 use super::server::ServerTls;
-use crate::output::{Output, Spares};
+use crate::output::{OutputQueue, SpareBuffers};
 use crate::uring::SendBatch;
 
 /// The least and the most plaintext, in bytes, that one send may take. The least takes about 50 µs
@@ -34,7 +34,7 @@ pub(crate) fn batch_bytes(received: usize, queued: impl Iterator<Item = usize>) 
 
 /// How far a connection is with TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum TlsStage {
     /// The handshake waits for bytes from the peer.
     Handshaking,
     /// A helper thread has the session. Nothing is received until it is back.
@@ -50,8 +50,8 @@ pub(crate) enum Stage {
 }
 
 /// The TLS state of one connection.
-pub(crate) struct Channel {
-    pub(crate) stage: Stage,
+pub(crate) struct TlsChannel {
+    pub(crate) stage: TlsStage,
     /// `None` while a helper has it, or while the service reads its plaintext.
     pub(crate) session: Option<Box<Connection>>,
     /// All bytes that the handshake has received. It is 0 after the handshake.
@@ -62,32 +62,32 @@ pub(crate) struct Channel {
     header: [u8; HEADER_BYTES],
     record_bytes: usize,
     /// The batch that is being encrypted. It is empty between calls.
-    sealed: Output,
+    sealed: OutputQueue,
 }
 
-impl Channel {
-    pub(crate) fn new(mut session: Connection, server: Option<ServerTls>) -> Box<Channel> {
+impl TlsChannel {
+    pub(crate) fn new(mut session: Connection, server: Option<ServerTls>) -> Box<TlsChannel> {
         session.set_buffer_limit(None);
-        Box::new(Channel {
-            stage: Stage::Handshaking,
+        Box::new(TlsChannel {
+            stage: TlsStage::Handshaking,
             session: Some(Box::new(session)),
             handshake_bytes: 0,
             server,
             header: [0; HEADER_BYTES],
             record_bytes: 0,
-            sealed: Output::default(),
+            sealed: OutputQueue::default(),
         })
     }
 
     pub(crate) fn is_handshaking(&self) -> bool {
-        matches!(self.stage, Stage::Handshaking | Stage::Computing)
+        matches!(self.stage, TlsStage::Handshaking | TlsStage::Computing)
     }
 
     /// Ends the handshake with `stage`, and counts it.
-    pub(crate) fn end_handshake(&mut self, stage: Stage) {
+    pub(crate) fn end_handshake(&mut self, stage: TlsStage) {
         self.stage = stage;
         if let Some(server) = self.server.take() {
-            server.count_handshake(stage == Stage::Established);
+            server.count_handshake(stage == TlsStage::Established);
         }
     }
 
@@ -118,7 +118,7 @@ impl Channel {
 
     /// Whether TLS itself has something to send.
     pub(crate) fn wants_send(&self) -> bool {
-        self.stage == Stage::Closing || self.session.as_ref().is_some_and(|it| it.wants_write())
+        self.stage == TlsStage::Closing || self.session.as_ref().is_some_and(|it| it.wants_write())
     }
 
     /// Encrypts up to about `bytes_max` of `output`, and returns that with the records of TLS
@@ -128,36 +128,36 @@ impl Channel {
     /// The session can encrypt no more.
     pub(crate) fn seal(
         &mut self,
-        output: &mut Output,
-        spares: &mut Spares,
+        output: &mut OutputQueue,
+        spares: &mut SpareBuffers,
         bytes_max: usize,
     ) -> Result<Option<Box<SendBatch>>, &'static str> {
         const EXHAUSTED: &str = "the connection's keys are used up";
         let Some(session) = &mut self.session else { return Ok(None) };
-        let is_open = matches!(self.stage, Stage::Established | Stage::Closing);
+        let is_open = matches!(self.stage, TlsStage::Established | TlsStage::Closing);
         while is_open && output.bytes() > 0 && self.sealed.bytes() < bytes_max {
             let written = session.writer().write_vectored(&output.front(STEP_BYTES));
             output.advance(written.ok().filter(|bytes| *bytes > 0).ok_or(EXHAUSTED)?, spares);
-            Sink(&mut self.sealed, spares).drain(session);
+            CiphertextSink(&mut self.sealed, spares).drain(session);
         }
-        if self.stage == Stage::Closing && output.bytes() == 0 {
+        if self.stage == TlsStage::Closing && output.bytes() == 0 {
             session.send_close_notify();
-            self.stage = Stage::Closed;
+            self.stage = TlsStage::Closed;
         }
-        Sink(&mut self.sealed, spares).drain(session);
+        CiphertextSink(&mut self.sealed, spares).drain(session);
         Ok(self.sealed.take(spares))
     }
 }
 
-impl std::fmt::Debug for Channel {
+impl std::fmt::Debug for TlsChannel {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "Channel({:?})", self.stage)
     }
 }
 
-struct Sink<'a>(&'a mut Output, &'a mut Spares);
+struct CiphertextSink<'a>(&'a mut OutputQueue, &'a mut SpareBuffers);
 
-impl Sink<'_> {
+impl CiphertextSink<'_> {
     /// Takes the records that `session` has ready.
     fn drain(&mut self, session: &mut Connection) {
         while session.wants_write() {
@@ -166,7 +166,7 @@ impl Sink<'_> {
     }
 }
 
-impl Write for Sink<'_> {
+impl Write for CiphertextSink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.push(bytes, self.1);
         Ok(bytes.len())

@@ -13,8 +13,8 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::certificate::Certificate;
-use super::material::{Material, SettingError, WallClock, about, system_certificates};
-use super::trust::Trust;
+use super::material::{TlsMaterial, SettingError, WallClock, about, system_certificates};
+use super::trust::TrustedCertificates;
 use super::version_1::with_version;
 
 /// How to open TLS connections. All clones follow [`ClientTls::replace`].
@@ -27,20 +27,20 @@ impl ClientTls {
     /// `ssl.endpoint.identification.algorithm` turns the check of the host name off.
     ///
     /// # Errors
-    /// As [`Material::load`].
+    /// As [`TlsMaterial::load`].
     pub fn from_settings(
         setting: &dyn Fn(&str) -> Option<String>,
     ) -> Result<ClientTls, SettingError> {
-        ClientTls::new(&Material::load(setting)?)
+        ClientTls::new(&TlsMaterial::load(setting)?)
     }
 
     /// A client that trusts the trust store of `material`, or else the system's authorities.
     ///
     /// # Errors
     /// There is neither a trust store nor a bundle of the system.
-    pub fn new(material: &Material) -> Result<ClientTls, SettingError> {
+    pub fn new(material: &TlsMaterial) -> Result<ClientTls, SettingError> {
         let of_system = || {
-            Trust::new(&system_certificates()?)
+            TrustedCertificates::new(&system_certificates()?)
                 .map(Arc::new)
                 .map_err(about("ssl.truststore.location"))
         };
@@ -53,22 +53,22 @@ impl ClientTls {
     ///
     /// # Errors
     /// None of these certificates is usable.
-    pub fn without_certificate(material: &Material) -> Result<ClientTls, SettingError> {
+    pub fn without_certificate(material: &TlsMaterial) -> Result<ClientTls, SettingError> {
         let others = match material.trust {
             Some(_) => material.trusted.clone(),
             None => system_certificates().unwrap_or_default(),
         };
-        let trust = Trust::new(&[&material.chain[..], &others].concat())
+        let trust = TrustedCertificates::new(&[&material.chain[..], &others].concat())
             .map_err(about("ssl.truststore.location"))?;
         ClientTls::build(material, Arc::new(trust), None)
     }
 
     fn build(
-        material: &Material,
-        trust: Arc<Trust>,
+        material: &TlsMaterial,
+        trust: Arc<TrustedCertificates>,
         key: Option<Arc<SingleCertAndKey>>,
     ) -> Result<ClientTls, SettingError> {
-        let verifier = Verifier {
+        let verifier = CertificateVerifier {
             trust,
             algorithms: material.provider.signature_verification_algorithms,
             checks_host: material.checks_host,
@@ -117,13 +117,13 @@ impl fmt::Debug for ClientTls {
 
 /// Verifies a server as rustls does, except that it treats host names as Java does.
 #[derive(Debug)]
-struct Verifier {
-    trust: Arc<Trust>,
+struct CertificateVerifier {
+    trust: Arc<TrustedCertificates>,
     algorithms: WebPkiSupportedAlgorithms,
     checks_host: bool,
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for CertificateVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,

@@ -33,7 +33,7 @@ pub(crate) struct HandshakeJob<C> {
 }
 
 /// The end of a handshake.
-pub(crate) struct Completed {
+pub(crate) struct CompletedHandshake {
     /// The subject of the peer's certificate, if it has shown one.
     pub(crate) subject: Option<String>,
     /// What the peer has sent right behind the handshake.
@@ -42,18 +42,18 @@ pub(crate) struct Completed {
 }
 
 /// A step that has run.
-pub(crate) struct Done<C> {
+pub(crate) struct HandshakeStepResult<C> {
     pub(crate) conn: C,
     pub(crate) session: Box<Connection>,
     /// `Ok(None)` means that the handshake needs more bytes.
-    pub(crate) outcome: Result<Option<Completed>, &'static str>,
+    pub(crate) outcome: Result<Option<CompletedHandshake>, &'static str>,
 }
 
 pub(crate) const CLOSED_EARLY: &str = "the peer has closed the connection during the handshake. \
                                        Check that it uses TLS, and look at its log";
 
 impl<C> HandshakeJob<C> {
-    fn run(self) -> Done<C> {
+    fn run(self) -> HandshakeStepResult<C> {
         let HandshakeJob { conn, mut session, bytes } = self;
         let mut plaintext = Vec::new();
         let opened = open(&mut session, &bytes, |more| plaintext.extend_from_slice(more));
@@ -64,9 +64,9 @@ impl<C> HandshakeJob<C> {
             let own = session.peer_certificates().and_then(<[_]>::first);
             let own = own.map(|der| Certificate::parse(der)).transpose();
             let own = own.map_err(|_| "the peer's certificate is malformed")?;
-            Ok(Some(Completed { subject: own.map(|it| it.subject), plaintext, has_peer_closed }))
+            Ok(Some(CompletedHandshake { subject: own.map(|it| it.subject), plaintext, has_peer_closed }))
         });
-        Done { conn, session, outcome }
+        HandshakeStepResult { conn, session, outcome }
     }
 }
 
@@ -76,7 +76,7 @@ pub(crate) struct Handshakes<C> {
     pub(crate) held_bytes: usize,
     waiting: VecDeque<HandshakeJob<C>>,
     running: usize,
-    results: (Sender<Done<C>>, Receiver<Done<C>>),
+    results: (Sender<HandshakeStepResult<C>>, Receiver<HandshakeStepResult<C>>),
     /// Ascending. An entry stays until its time, even if its handshake has ended.
     deadlines: VecDeque<(Instant, C)>,
 }
@@ -138,7 +138,7 @@ impl<C: Copy + Send + 'static> Handshakes<C> {
     }
 
     /// The next step that the helper has finished.
-    pub(crate) fn take_done(&mut self) -> Option<Done<C>> {
+    pub(crate) fn take_done(&mut self) -> Option<HandshakeStepResult<C>> {
         if self.running == 0 {
             return None;
         }

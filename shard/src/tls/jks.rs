@@ -21,7 +21,7 @@ const TRUSTED: u32 = 2;
 
 /// The entries of a file. Keys and certificates are in DER.
 #[derive(Default)]
-pub(super) struct Entries<'a> {
+pub(super) struct JksEntries<'a> {
     /// The encrypted keys, each with its chain.
     pub keys: Vec<(&'a [u8], Vec<&'a [u8]>)>,
     pub trusted: Vec<&'a [u8]>,
@@ -36,10 +36,10 @@ fn utf16(password: &str) -> Vec<u8> {
 }
 
 /// Reads a file. As in Java, its checksum is verified only if there is a password.
-pub(super) fn read<'a>(file: &'a [u8], password: &str) -> Result<Entries<'a>, StoreError> {
+pub(super) fn read<'a>(file: &'a [u8], password: &str) -> Result<JksEntries<'a>, StoreError> {
     let (content, checksum) =
         file.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(StoreError::JksMalformed)?;
-    let entries = Reader(content).entries().ok_or(StoreError::JksMalformed)?;
+    let entries = JksReader(content).entries().ok_or(StoreError::JksMalformed)?;
     if password.is_empty() || sha1(&[&utf16(password), PHRASE, content]) == checksum {
         Ok(entries)
     } else {
@@ -62,13 +62,13 @@ pub(super) fn decrypt(key: &[u8], password: &str) -> Option<Vec<u8>> {
     (sha1(&[&password, &plain]) == checksum).then_some(plain)
 }
 
-struct Reader<'a>(&'a [u8]);
+struct JksReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
-    fn entries(mut self) -> Option<Entries<'a>> {
+impl<'a> JksReader<'a> {
+    fn entries(mut self) -> Option<JksEntries<'a>> {
         self.bytes(MAGIC.len())?;
         let version = self.number(4).filter(|it| (1..=2).contains(it))?;
-        let mut entries = Entries::default();
+        let mut entries = JksEntries::default();
         for _ in 0..self.number(4)? {
             let kind = self.number(4)?;
             let _alias = self.counted(2)?;

@@ -11,8 +11,8 @@ use rustls::time_provider::TimeProvider;
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
 use super::certificate::Certificate;
-use super::stores::{self, Passwords, Store, StoreError};
-use super::trust::Trust;
+use super::stores::{self, StorePasswords, StoreContents, StoreError};
+use super::trust::TrustedCertificates;
 use super::{failure, version_1};
 use crate::seam;
 
@@ -32,7 +32,7 @@ const INLINE_TRUSTED: &str = "ssl.truststore.certificates";
 const STORE_TYPES: &[&str] = &["JKS", "PKCS12", "PEM"];
 const DEFAULT_ENGINE: &str = "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory";
 
-/// The settings that [`Material::load`] reads, each with its valid values unless it takes any.
+/// The settings that [`TlsMaterial::load`] reads, each with its valid values unless it takes any.
 /// The settings that choose parts of Java are valid only with values that change nothing here.
 pub const SETTINGS: [(&str, &[&str]); 20] = [
     (CIPHER_SUITES, &[]),
@@ -69,13 +69,13 @@ pub(super) enum ClientAuth {
 }
 
 /// The keys, certificates and choices of one side of TLS connections.
-pub struct Material {
+pub struct TlsMaterial {
     /// This side's certificate, followed by its issuers. It is empty without a key store.
     pub chain: Vec<Certificate>,
     /// The certificates of the trust store. It is empty without a trust store.
     pub trusted: Vec<Certificate>,
     pub(super) key: Option<Arc<SingleCertAndKey>>,
-    pub(super) trust: Option<Arc<Trust>>,
+    pub(super) trust: Option<Arc<TrustedCertificates>>,
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) versions: Vec<&'static SupportedProtocolVersion>,
     pub(super) checks_host: bool,
@@ -113,12 +113,12 @@ pub enum ValueError {
     NoSuite { supported: String },
 }
 
-impl Material {
+impl TlsMaterial {
     /// Reads the settings and their files. This blocks, so a shard must not call it.
     ///
     /// # Errors
     /// A value is not valid, or a store cannot be read.
-    pub fn load(setting: &dyn Fn(&str) -> Option<String>) -> Result<Material, SettingError> {
+    pub fn load(setting: &dyn Fn(&str) -> Option<String>) -> Result<TlsMaterial, SettingError> {
         let given = |name: &str| setting(name).filter(|value| !value.is_empty());
         for (name, _) in SETTINGS {
             check_setting(name, &given(name).unwrap_or_default()).map_err(about(name))?;
@@ -137,7 +137,7 @@ impl Material {
         }
         let (chain, key) = key_store(&given, &provider)?.unzip();
         let (trusted, trust) = trust_store(&given)?.unzip();
-        Ok(Material {
+        Ok(TlsMaterial {
             chain: chain.unwrap_or_default(),
             trusted: trusted.unwrap_or_default(),
             key: key.map(|key| Arc::new(key.into())),
@@ -270,11 +270,11 @@ fn key_store(
     provider: &CryptoProvider,
 ) -> Result<Option<(Vec<Certificate>, CertifiedKey)>, SettingError> {
     let [store, key] = [KEY_STORE_PASSWORD, KEY_PASSWORD].map(|it| given(it).unwrap_or_default());
-    let passwords = Passwords { store: &store, key: Some(&key) };
+    let passwords = StorePasswords { store: &store, key: Some(&key) };
     let (name, store) = match (given(KEY_STORE), given(INLINE_KEY), given(INLINE_CHAIN)) {
         (None, None, None) => return Ok(None),
-        (Some(path), None, None) => (KEY_STORE, Store::of_file(&path, passwords)),
-        (None, Some(key), Some(chain)) => (INLINE_KEY, Store::of_pem(&(key + &chain), passwords)),
+        (Some(path), None, None) => (KEY_STORE, StoreContents::of_file(&path, passwords)),
+        (None, Some(key), Some(chain)) => (INLINE_KEY, StoreContents::of_pem(&(key + &chain), passwords)),
         (Some(_), ..) => (KEY_STORE, Err(StoreError::ConflictsWith(INLINE_KEY))),
         (None, Some(_), None) => (INLINE_KEY, Err(StoreError::Needs(INLINE_CHAIN))),
         (None, None, Some(_)) => (INLINE_CHAIN, Err(StoreError::Needs(INLINE_KEY))),
@@ -284,7 +284,7 @@ fn key_store(
 
 /// Takes the first key of a store, finds its certificate, and follows that one's issuers.
 fn identity(
-    store: Store,
+    store: StoreContents,
     provider: &CryptoProvider,
 ) -> Result<(Vec<Certificate>, CertifiedKey), StoreError> {
     let key = store.keys.into_iter().next().ok_or(StoreError::NoKey)?;
@@ -302,22 +302,22 @@ fn identity(
     Ok((chain, key))
 }
 
-fn trust_store(given: Lookup<'_>) -> Result<Option<(Vec<Certificate>, Trust)>, SettingError> {
+fn trust_store(given: Lookup<'_>) -> Result<Option<(Vec<Certificate>, TrustedCertificates)>, SettingError> {
     let password = given(TRUST_STORE_PASSWORD).unwrap_or_default();
-    let passwords = Passwords { store: &password, key: None };
+    let passwords = StorePasswords { store: &password, key: None };
     let (name, store) = match (given(TRUST_STORE), given(INLINE_TRUSTED)) {
         (None, None) => return Ok(None),
-        (Some(path), None) => (TRUST_STORE, Store::of_file(&path, passwords)),
-        (None, Some(text)) => (INLINE_TRUSTED, Store::of_pem(&text, passwords)),
+        (Some(path), None) => (TRUST_STORE, StoreContents::of_file(&path, passwords)),
+        (None, Some(text)) => (INLINE_TRUSTED, StoreContents::of_pem(&text, passwords)),
         _ => (TRUST_STORE, Err(StoreError::ConflictsWith(INLINE_TRUSTED))),
     };
     let trusted = certificates_of(&store.map_err(about(name))?);
-    let trust = Trust::new(&trusted).map_err(about(name))?;
+    let trust = TrustedCertificates::new(&trusted).map_err(about(name))?;
     Ok(Some((trusted, trust)))
 }
 
 /// Large bundles have a few certificates that cannot be parsed. Those are not trusted.
-fn certificates_of(store: &Store) -> Vec<Certificate> {
+fn certificates_of(store: &StoreContents) -> Vec<Certificate> {
     store.trusted.iter().filter_map(|der| Certificate::parse(der).ok()).collect()
 }
 
@@ -329,7 +329,7 @@ pub(super) fn system_certificates() -> Result<Vec<Certificate>, SettingError> {
         "/etc/ssl/ca-bundle.pem",
         "/etc/ssl/cert.pem",
     ];
-    let read = |path| Some(certificates_of(&Store::of_file(path, Passwords::default()).ok()?));
+    let read = |path| Some(certificates_of(&StoreContents::of_file(path, StorePasswords::default()).ok()?));
     BUNDLES.into_iter().filter_map(read).find(|found| !found.is_empty()).ok_or_else(|| {
         about(TRUST_STORE)(format!("this is needed, because the system has no {}", BUNDLES[0]))
     })

@@ -1,8 +1,8 @@
 //! TLS, with rustls. It sits below [`crate::Service`], so a service sees only plaintext.
 //!
-//! [`Material`] is what Kafka's `ssl.*` settings describe. [`ClientTls`] and [`ServerTls`] are
-//! made from it, and [`crate::Core::start_tls`] and [`crate::Core::accept_tls`] apply them to a
-//! connection.
+//! [`TlsMaterial`] is what Kafka's `ssl.*` settings describe. [`ClientTls`] and [`ServerTls`] are
+//! made from it, and [`crate::Reactor::start_tls`] and [`crate::Reactor::accept_tls`] apply them to
+//! a connection.
 //!
 //! Invariants:
 //! - No error and no `Debug` output contains a password or a key.
@@ -31,5 +31,5 @@ pub use self::certificate::Certificate;
 pub use self::client::ClientTls;
 pub(crate) use self::failure::UNSUPPORTED;
 pub use self::failure::explain;
-pub use self::material::{Material, SETTINGS, SettingError, ValueError, check_setting};
+pub use self::material::{TlsMaterial, SETTINGS, SettingError, ValueError, check_setting};
 pub use self::server::ServerTls;

@@ -10,14 +10,14 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ServerConfig, ServerConnection};
 
 use super::certificate::Certificate;
-use super::material::{ClientAuth, Material, SettingError, WallClock, about, now};
+use super::material::{ClientAuth, TlsMaterial, SettingError, WallClock, about, now};
 use super::trust::ClientVerifier;
 
 /// How one listener accepts TLS connections. All clones follow [`ServerTls::replace`].
 #[derive(Clone)]
-pub struct ServerTls(Arc<Shared>);
+pub struct ServerTls(Arc<SharedServerState>);
 
-struct Shared {
+struct SharedServerState {
     config: RwLock<Arc<ServerConfig>>,
     completed: AtomicU64,
     failed: AtomicU64,
@@ -28,7 +28,7 @@ impl ServerTls {
     ///
     /// # Errors
     /// There is no key store, or clients are asked for certificates without a trust store.
-    pub fn new(material: &Material) -> Result<ServerTls, SettingError> {
+    pub fn new(material: &TlsMaterial) -> Result<ServerTls, SettingError> {
         ServerTls::with_verifier(material, client_verifier(material)?)
     }
 
@@ -37,7 +37,7 @@ impl ServerTls {
     /// # Errors
     /// There is no key store.
     pub fn with_verifier(
-        material: &Material,
+        material: &TlsMaterial,
         verifier: Arc<dyn ClientCertVerifier>,
     ) -> Result<ServerTls, SettingError> {
         let key = material.key.clone().ok_or("a listener with TLS needs a key store");
@@ -50,7 +50,7 @@ impl ServerTls {
                 .with_cert_resolver(key);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(ServerTls(Arc::new(Shared {
+        Ok(ServerTls(Arc::new(SharedServerState {
             config: RwLock::new(Arc::new(config)),
             completed: AtomicU64::new(0),
             failed: AtomicU64::new(0),
@@ -95,7 +95,7 @@ impl fmt::Debug for ServerTls {
     }
 }
 
-impl Material {
+impl TlsMaterial {
     /// How a server checks the certificates of its clients, if it asks for any.
     pub fn client_verifier(&self) -> Option<Arc<dyn ClientCertVerifier>> {
         client_verifier(self).ok().filter(|it| it.offer_client_auth())
@@ -110,7 +110,7 @@ impl Material {
     }
 }
 
-fn client_verifier(material: &Material) -> Result<Arc<dyn ClientCertVerifier>, SettingError> {
+fn client_verifier(material: &TlsMaterial) -> Result<Arc<dyn ClientCertVerifier>, SettingError> {
     if material.client_auth == ClientAuth::None {
         return Ok(WebPkiClientVerifier::no_client_auth());
     }

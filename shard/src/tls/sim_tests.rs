@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::tests::{sides, stores};
 use super::{ClientTls, ServerTls};
-use crate::buf::{Landing, ReadBuf};
+use crate::buf::{ReceiveChunk, ReadBuf};
 use crate::sim::{self, Listener, Machine, Stream};
-use crate::{CloseReason, ConnId, Core, Service, ShardConfig, ShardId};
+use crate::{CloseReason, ConnId, Reactor, Service, ShardConfig, ShardId};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TOTAL_BYTES: usize = 600_000;
@@ -45,7 +45,7 @@ fn pattern() -> Vec<u8> {
 }
 
 impl Side {
-    fn count_echo(&mut self, core: &mut Core<()>, conn: ConnId, bytes: usize) {
+    fn count_echo(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: usize) {
         self.echoed += bytes;
         if self.echoed == TOTAL_BYTES {
             core.close(conn);
@@ -56,7 +56,7 @@ impl Side {
 impl Service for Side {
     type Message = ();
 
-    fn start(&mut self, core: &mut Core<()>) {
+    fn start(&mut self, core: &mut Reactor<()>) {
         if let Role::Client(tls, to) = &self.role {
             let conn = core.connect(*to).unwrap();
             core.start_tls(conn, tls, "node");
@@ -67,17 +67,17 @@ impl Service for Side {
         }
     }
 
-    fn accepted(&mut self, core: &mut Core<()>, conn: ConnId, _: usize, _: SocketAddr) -> bool {
+    fn accepted(&mut self, core: &mut Reactor<()>, conn: ConnId, _: usize, _: SocketAddr) -> bool {
         let Role::Server(tls) = &self.role else { return false };
         core.accept_tls(conn, tls);
         true
     }
 
-    fn secured(&mut self, _: &mut Core<()>, _: ConnId, subject: Option<&str>) {
+    fn secured(&mut self, _: &mut Reactor<()>, _: ConnId, subject: Option<&str>) {
         self.seen.lock().unwrap().subject = subject.map(String::from);
     }
 
-    fn received(&mut self, core: &mut Core<()>, conn: ConnId, bytes: &[u8]) {
+    fn received(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
         assert!(self.paused.is_none() && self.seen.lock().unwrap().subject.is_some());
         if let Role::Client(..) = self.role {
             return self.seen.lock().unwrap().bytes.extend_from_slice(bytes);
@@ -95,32 +95,32 @@ impl Service for Side {
         }
     }
 
-    fn landed(&mut self, core: &mut Core<()>, conn: ConnId, landing: Landing) {
+    fn landed(&mut self, core: &mut Reactor<()>, conn: ConnId, landing: ReceiveChunk) {
         core.send_slice(conn, landing.into_chunk(&[], &[]).slice(0..LANDING_BYTES));
         self.count_echo(core, conn, LANDING_BYTES);
     }
 
-    fn drained(&mut self, core: &mut Core<()>, conn: ConnId) {
+    fn drained(&mut self, core: &mut Reactor<()>, conn: ConnId) {
         assert_eq!(core.queued_bytes(conn), 0);
         self.seen.lock().unwrap().drained += 1;
     }
 
-    fn closed(&mut self, _: &mut Core<()>, _: ConnId, why: CloseReason) {
+    fn closed(&mut self, _: &mut Reactor<()>, _: ConnId, why: CloseReason) {
         self.seen.lock().unwrap().closed.push(why);
     }
 
-    fn timer(&mut self, core: &mut Core<()>) {
+    fn timer(&mut self, core: &mut Reactor<()>) {
         if let Some(conn) = self.paused.take() {
             core.resume(conn);
         }
     }
 
-    fn turn_end(&mut self, core: &mut Core<()>) {
+    fn turn_end(&mut self, core: &mut Reactor<()>) {
         self.seen.lock().unwrap().stashed = core.stashed_bytes();
     }
 
-    fn disk_done(&mut self, _: &mut Core<()>, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
-    fn message(&mut self, _: &mut Core<()>, _: ShardId, (): ()) {}
+    fn disk_done(&mut self, _: &mut Reactor<()>, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
+    fn message(&mut self, _: &mut Reactor<()>, _: ShardId, (): ()) {}
 }
 
 fn start(role: Role) -> (SocketAddr, Arc<Mutex<Seen>>) {

@@ -24,7 +24,7 @@ const CONVERT_KEY: &str = "Convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc
 
 /// The contents of a store. All certificates are in DER.
 #[derive(Default)]
-pub(super) struct Store {
+pub(super) struct StoreContents {
     pub keys: Vec<PrivateKeyDer<'static>>,
     pub certificates: Vec<Vec<u8>>,
     /// The certificates that count if this is a trust store.
@@ -33,7 +33,7 @@ pub(super) struct Store {
 
 /// The passwords of a store. An empty one is the same as none.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Passwords<'a> {
+pub(super) struct StorePasswords<'a> {
     /// Opens a JKS or PKCS12 file and its keys.
     pub store: &'a str,
     /// Opens an encrypted key in a PEM or JKS file. `None` means that keys are skipped.
@@ -109,26 +109,26 @@ pub(super) fn read_file(path: &str) -> Result<Vec<u8>, StoreError> {
     std::fs::read(path).map_err(unreadable)
 }
 
-impl Store {
-    pub fn of_file(path: &str, passwords: Passwords<'_>) -> Result<Store, StoreError> {
+impl StoreContents {
+    pub fn of_file(path: &str, passwords: StorePasswords<'_>) -> Result<StoreContents, StoreError> {
         let bytes = read_file(path)?;
         if bytes.starts_with(&JCEKS_MAGIC) {
             return Err(StoreError::Jceks { path: path.into() });
         }
         let text = String::from_utf8_lossy(&bytes);
         let store = if bytes.starts_with(&jks::MAGIC) {
-            Store::of_jks(&bytes, passwords)
+            StoreContents::of_jks(&bytes, passwords)
         } else if text.contains(PEM_BEGIN) {
-            Store::of_pem(&text, passwords)
+            StoreContents::of_pem(&text, passwords)
         } else {
-            Store::of_pkcs12(&bytes, passwords.store)
+            StoreContents::of_pkcs12(&bytes, passwords.store)
         };
         store.map_err(|why| StoreError::InFile { path: path.into(), why: Box::new(why) })
     }
 
     /// As in Kafka, any white space may stand for the line breaks.
-    pub fn of_pem(text: &str, passwords: Passwords<'_>) -> Result<Store, StoreError> {
-        let mut store = Store::default();
+    pub fn of_pem(text: &str, passwords: StorePasswords<'_>) -> Result<StoreContents, StoreError> {
+        let mut store = StoreContents::default();
         for section in text.split(PEM_BEGIN).skip(1) {
             let parts = section.split_once(PEM_DASHES);
             let parts = parts.and_then(|(label, rest)| Some((label, rest.split_once("-----END")?)));
@@ -160,9 +160,9 @@ impl Store {
         Ok(store)
     }
 
-    fn of_jks(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, StoreError> {
-        let jks::Entries { keys, trusted } = jks::read(bytes, passwords.store)?;
-        let mut store = Store::default();
+    fn of_jks(bytes: &[u8], passwords: StorePasswords<'_>) -> Result<StoreContents, StoreError> {
+        let jks::JksEntries { keys, trusted } = jks::read(bytes, passwords.store)?;
+        let mut store = StoreContents::default();
         if let (Some((key, _)), Some(own)) = (keys.first(), passwords.key) {
             let key = jks::decrypt(key, if own.is_empty() { passwords.store } else { own });
             store.keys.push(PrivateKeyDer::Pkcs8(key.ok_or(StoreError::JksKeyPassword)?.into()));
@@ -175,7 +175,7 @@ impl Store {
         Ok(store)
     }
 
-    fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
+    fn of_pkcs12(bytes: &[u8], password: &str) -> Result<StoreContents, StoreError> {
         let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| match error {
             Pkcs12Error::MacError(_) => StoreError::Pkcs12Password,
             Pkcs12Error::Pkcs5Error(_) | Pkcs12Error::UnpadError => StoreError::Pkcs12KeyPassword,
@@ -190,7 +190,7 @@ impl Store {
         let trusted = archive.certs.iter();
         let trusted = trusted.filter(|bag| is_bare || bag.trusted || bag.local_key_id.is_some());
         let keys = archive.keys.iter().map(|bag| bag.key.as_der().to_vec());
-        Ok(Store {
+        Ok(StoreContents {
             keys: keys.map(|der| PrivateKeyDer::Pkcs8(der.into())).collect(),
             certificates: archive.certs.iter().map(|bag| bag.cert.as_der().to_vec()).collect(),
             trusted: trusted.map(|bag| bag.cert.as_der().to_vec()).collect(),

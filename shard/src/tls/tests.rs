@@ -8,7 +8,7 @@ use rcgen::{
 };
 use rustls::Connection;
 
-use super::channel::{Channel, open};
+use super::channel::{TlsChannel, open};
 use super::*;
 
 fn params(common_name: &str, hosts: &[&str]) -> CertificateParams {
@@ -35,8 +35,8 @@ pub(super) fn stores(common_name: &str, hosts: &[&str]) -> [String; 2] {
     [(middle.pem() + &own_key.serialize_pem() + &own.pem()).replace('\n', " "), root.pem()]
 }
 
-fn load(settings: &[(&str, &str)]) -> Result<Material, SettingError> {
-    Material::load(&|name| settings.iter().rfind(|it| it.0 == name).map(|it| it.1.to_string()))
+fn load(settings: &[(&str, &str)]) -> Result<TlsMaterial, SettingError> {
+    TlsMaterial::load(&|name| settings.iter().rfind(|it| it.0 == name).map(|it| it.1.to_string()))
 }
 
 /// Both sides, which demand each other's certificates.
@@ -79,7 +79,7 @@ fn data(name: &str) -> String {
     format!("{}/tests/data/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-fn load_pem(key: &str, certificate: &str, password: &str) -> Result<Material, SettingError> {
+fn load_pem(key: &str, certificate: &str, password: &str) -> Result<TlsMaterial, SettingError> {
     let [key, chain] = [key, certificate].map(|it| std::fs::read_to_string(data(it)).unwrap());
     let names = ["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.key.password"];
     load(&[(names[0], &key), (names[1], &chain), (names[2], password)])
@@ -205,8 +205,8 @@ fn an_incomplete_record_is_counted_wherever_it_is_cut() {
     let records =
         [&[23, 3, 3, 1, 0][..], &[9; 256], &[23, 3, 3, 0, 0, 23, 3, 3, 0, 9, 1, 2]].concat();
     for step in 1..records.len() {
-        let mut channel = Channel::new(server.connection().unwrap().into(), None);
-        channel.stage = channel::Stage::Established;
+        let mut channel = TlsChannel::new(server.connection().unwrap().into(), None);
+        channel.stage = channel::TlsStage::Established;
         for bytes in records.chunks(step) {
             channel.note_received(bytes);
         }

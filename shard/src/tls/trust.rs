@@ -26,21 +26,21 @@ use super::version_1::with_version;
 
 /// The contents of a trust store.
 #[derive(Debug)]
-pub(super) struct Trust {
+pub(super) struct TrustedCertificates {
     authorities: Arc<RootCertStore>,
     pinned: Vec<Certificate>,
 }
 
-impl Trust {
+impl TrustedCertificates {
     /// Sorts the certificates of a store. The error says that none of them is usable.
-    pub(super) fn new(certificates: &[Certificate]) -> Result<Trust, StoreError> {
+    pub(super) fn new(certificates: &[Certificate]) -> Result<TrustedCertificates, StoreError> {
         if certificates.is_empty() {
             return Err(StoreError::NoCertificate);
         }
         let signers = certificates.iter().filter(|it| it.is_authority);
         let mut authorities = RootCertStore::empty();
         authorities.add_parsable_certificates(signers.map(|it| it.der[..].into()));
-        Ok(Trust { authorities: Arc::new(authorities), pinned: certificates.to_vec() })
+        Ok(TrustedCertificates { authorities: Arc::new(authorities), pinned: certificates.to_vec() })
     }
 
     /// The verdict on a certificate that is pinned, or `None` if it is not.
@@ -69,7 +69,7 @@ impl Trust {
 /// Checks the certificates of clients.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    trust: Arc<Trust>,
+    trust: Arc<TrustedCertificates>,
     /// This is `None` if the store has no authority.
     by_authorities: Option<Arc<dyn ClientCertVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -78,7 +78,7 @@ pub(super) struct ClientVerifier {
 
 impl ClientVerifier {
     pub(super) fn new(
-        trust: Arc<Trust>,
+        trust: Arc<TrustedCertificates>,
         provider: Arc<CryptoProvider>,
         is_mandatory: bool,
     ) -> Self {
@@ -153,7 +153,7 @@ mod tests {
         let key = || KeyPair::generate().unwrap();
         let eve = CertifiedIssuer::self_signed(params("eve"), key()).unwrap();
         let forged = params("admin").signed_by(&key(), &eve).unwrap();
-        let trust = Arc::new(Trust::new(&[Certificate::parse(eve.der()).unwrap()]).unwrap());
+        let trust = Arc::new(TrustedCertificates::new(&[Certificate::parse(eve.der()).unwrap()]).unwrap());
         let clients =
             ClientVerifier::new(trust.clone(), aws_lc_rs::default_provider().into(), true);
         for (own, is_accepted) in [(eve.der(), true), (forged.der(), false)] {

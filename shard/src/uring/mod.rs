@@ -21,12 +21,12 @@ use std::time::{Duration, Instant};
 use io_uring::types::{CancelBuilder, Fd, FsyncFlags};
 use io_uring::{IoUring, cqueue, opcode, squeue};
 
-use crate::buf::{BLOCK_BYTES, Landing, ReadBuf, WriteRange};
+use crate::buf::{BLOCK_BYTES, ReceiveChunk, ReadBuf, WriteRange};
 use crate::fs::File;
 
-pub use receive::{Lent, Received};
-pub use registered::Registered;
-pub use send::{OutPiece, Released, SendBatch};
+pub use receive::{LentBuffer, ReceivedBuffer};
+pub use registered::RegisteredBuffers;
+pub use send::{OutPiece, ZeroCopyNotification, SendBatch};
 pub use setup::{BufferConfig, RingConfig, try_out, unsupported};
 pub use sys::{EventFd, disconnect, forbid, run_in_background, write_back};
 pub(crate) use sys::{signal, unacknowledged_bytes, with_descriptor};
@@ -53,7 +53,7 @@ const PAYLOAD_MASK: u64 = (1 << KIND_SHIFT) - 1;
 
 /// Which receive buffers a connection draws from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Group {
+pub enum BufferGroupId {
     /// Many small buffers, for connections that send little.
     Small = 0,
     /// A few large buffers, for busy connections.
@@ -62,7 +62,7 @@ pub enum Group {
 
 /// How long to wait for a completion when submitting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wait {
+pub enum SubmitWait {
     /// Not at all.
     No,
     /// Until there is one.
@@ -73,7 +73,7 @@ pub enum Wait {
 
 /// A completed ring operation. The simulated ring uses its own socket and buffer types.
 #[derive(Debug)]
-pub enum Completion<Socket = OwnedFd, Buffer = Received> {
+pub enum RingCompletion<Socket = OwnedFd, Buffer = ReceivedBuffer> {
     /// A connection arrived, or accepting failed.
     Accepted {
         /// The key given to [`Ring::accept`].
@@ -98,7 +98,7 @@ pub enum Completion<Socket = OwnedFd, Buffer = Received> {
         /// The number of bytes received. 0 is the end of the stream.
         result: io::Result<usize>,
         /// The buffer with the received bytes. It may not be full yet.
-        landing: Landing,
+        landing: ReceiveChunk,
     },
     /// A send has ended.
     Sent {
@@ -114,7 +114,7 @@ pub enum Completion<Socket = OwnedFd, Buffer = Received> {
         /// The key given to [`Ring::send`].
         conn: u64,
         /// The batch, and what became of it.
-        released: Released,
+        released: ZeroCopyNotification,
     },
     /// A connection attempt has ended.
     Connected {
@@ -143,7 +143,7 @@ pub enum Completion<Socket = OwnedFd, Buffer = Received> {
 
 /// An operation in flight, with all that the kernel uses.
 #[derive(Debug)]
-enum Op {
+enum InFlightOp {
     Send {
         conn: u64,
         batch: Box<SendBatch>,
@@ -152,11 +152,11 @@ enum Op {
     /// A zero-copy send that has ended, but whose memory the kernel still uses.
     Lent {
         conn: u64,
-        released: Released,
+        released: ZeroCopyNotification,
     },
     Land {
         conn: u64,
-        landing: Landing,
+        landing: ReceiveChunk,
     },
     Connect {
         conn: u64,
@@ -189,9 +189,9 @@ pub struct Ring {
     io: IoUring,
     /// The bytes of the writes in flight.
     writing_bytes: usize,
-    ops: slab::Slab<Op>,
+    ops: slab::Slab<InFlightOp>,
     groups: [BufferGroup; 2],
-    registered: Registered,
+    registered: RegisteredBuffers,
     /// Submissions whose last completion has not come.
     outstanding: usize,
     /// System calls that submitted or waited.
@@ -203,7 +203,7 @@ pub struct Ring {
 impl Ring {
     /// Submits the queued operations and waits as `wait` specifies. An interruption or a temporary
     /// lack of memory is not an error: operations that were not submitted stay queued.
-    pub fn submit(&mut self, wait: Wait) -> io::Result<()> {
+    pub fn submit(&mut self, wait: SubmitWait) -> io::Result<()> {
         let queued = {
             let mut queue = self.io.submission();
             queue.sync();
@@ -254,13 +254,13 @@ impl Ring {
     }
 
     /// Starts a multishot receive into the buffers of `group`.
-    pub fn receive(&mut self, conn: u64, fd: RawFd, group: Group) {
+    pub fn receive(&mut self, conn: u64, fd: RawFd, group: BufferGroupId) {
         let entry = opcode::RecvMulti::new(Fd(fd), group as u16).build();
         self.push(entry.user_data(user_data(RECEIVE, conn)));
     }
 
     /// Receives once from a connection, at most `bytes`, into a buffer of a group.
-    pub fn receive_once(&mut self, conn: u64, fd: RawFd, group: Group, bytes: usize) {
+    pub fn receive_once(&mut self, conn: u64, fd: RawFd, group: BufferGroupId, bytes: usize) {
         let entry = opcode::Recv::new(Fd(fd), std::ptr::null_mut(), bytes as u32);
         let entry = entry.buf_group(group as u16).build().flags(squeue::Flags::BUFFER_SELECT);
         self.push(entry.user_data(user_data(RECEIVE, conn)));
@@ -268,9 +268,9 @@ impl Ring {
 
     /// Receives once into a landing. The receive does not wait until the landing is full: io_uring
     /// moves a receive that has waited often enough to a worker thread, which it then occupies.
-    pub fn land(&mut self, conn: u64, fd: RawFd, mut landing: Landing) {
+    pub fn land(&mut self, conn: u64, fd: RawFd, mut landing: ReceiveChunk) {
         let entry = opcode::Recv::new(Fd(fd), landing.address(), landing.missing() as u32).build();
-        self.start(entry, Op::Land { conn, landing });
+        self.start(entry, InFlightOp::Land { conn, landing });
     }
 
     /// Cancels a connection's receive, which then produces its last completion.
@@ -285,27 +285,27 @@ impl Ring {
         self.push(entry.user_data(user_data(IGNORED, 0)));
     }
 
-    /// See [`crate::Core::lend`].
-    pub fn lend(&mut self, bytes: &[u8]) -> Option<Lent> {
+    /// See [`crate::Reactor::lend`].
+    pub fn lend(&mut self, bytes: &[u8]) -> Option<LentBuffer> {
         self.groups.iter_mut().find_map(|group| group.lend(bytes))
     }
 
     /// Gives a receive buffer back to the kernel.
-    pub fn recycle(&mut self, buffer: Received) {
+    pub fn recycle(&mut self, buffer: ReceivedBuffer) {
         self.groups[buffer.group() as usize].recycle(buffer);
     }
 
     /// Sends a batch. With `zero_copy` the kernel sends from its memory in place.
     pub fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool) {
         let entry = batch.entry(fd, zero_copy);
-        self.start(entry, Op::Send { conn, batch, zero_copy });
+        self.start(entry, InFlightOp::Send { conn, batch, zero_copy });
     }
 
     /// Connects a socket.
     pub fn connect(&mut self, conn: u64, fd: RawFd, to: SocketAddr) {
         let address = Box::new(socket2::SockAddr::from(to));
         let entry = opcode::Connect::new(Fd(fd), address.as_ptr().cast(), address.len()).build();
-        self.start(entry, Op::Connect { conn, _address: address });
+        self.start(entry, InFlightOp::Connect { conn, _address: address });
     }
 
     /// Writes a range to a file. A partial write is continued.
@@ -338,15 +338,15 @@ impl Ring {
         self.push(entry.user_data(user_data(POLL, 0)));
     }
 
-    /// Puts a [`Completion::Doorbell`] into another ring.
+    /// Puts a [`RingCompletion::Doorbell`] into another ring.
     pub fn ring_doorbell(&mut self, ring: RawFd) {
         let entry = opcode::MsgRingData::new(Fd(ring), 0, user_data(DOORBELL, 0), None).build();
         self.push(entry.user_data(user_data(IGNORED, 0)));
     }
 
     /// Registers the memory of a pool, piece by piece as it is used, up to `bytes_max`.
-    pub fn register_pool(&mut self, pool: &crate::buf::Pool, bytes_max: usize) {
-        self.registered = Registered::new(&self.io, pool, bytes_max);
+    pub fn register_pool(&mut self, pool: &crate::buf::BufferPool, bytes_max: usize) {
+        self.registered = RegisteredBuffers::new(&self.io, pool, bytes_max);
     }
 
     /// Ends the registration of the pool's megabyte with this index.
@@ -355,7 +355,7 @@ impl Ring {
     }
 
     /// Converts a raw completion into a `Completion`. Returns `None` if there is nothing to report.
-    pub fn interpret(&mut self, raw: RawCompletion) -> Option<Completion> {
+    pub fn interpret(&mut self, raw: RawCompletion) -> Option<RingCompletion> {
         let RawCompletion(entry) = raw;
         let kind = entry.user_data() >> KIND_SHIFT;
         let payload = entry.user_data() & PAYLOAD_MASK;
@@ -369,7 +369,7 @@ impl Ring {
             ACCEPT => {
                 // SAFETY: a successful accept hands over a new descriptor that nobody else owns.
                 let result = result.map(|fd| unsafe { OwnedFd::from_raw_fd(fd as RawFd) });
-                Some(Completion::Accepted { listener: payload as usize, result })
+                Some(RingCompletion::Accepted { listener: payload as usize, result })
             }
             RECEIVE => {
                 let result = match (result, cqueue::buffer_select(entry.flags())) {
@@ -377,11 +377,11 @@ impl Ring {
                     (Ok(_), None) => Ok(None),
                     (Err(error), _) => Err(error),
                 };
-                Some(Completion::Received { conn: payload, result, more })
+                Some(RingCompletion::Received { conn: payload, result, more })
             }
             OPERATION => self.operation_done(payload, result, &entry),
-            POLL => Some(Completion::Readable { more }),
-            DOORBELL => Some(Completion::Doorbell),
+            POLL => Some(RingCompletion::Readable { more }),
+            DOORBELL => Some(RingCompletion::Doorbell),
             IGNORED => None,
             _ => unreachable!("a completion of a kind we never submitted"),
         }
@@ -413,24 +413,24 @@ impl Ring {
                 return;
             }
             // The queue is full, so submit it and retry. An error means that the ring is broken.
-            if let Err(error) = self.submit(Wait::No) {
+            if let Err(error) = self.submit(SubmitWait::No) {
                 panic!("io_uring_enter failed: {error}");
             }
         }
     }
 
     /// Submits `entry`, and keeps `op` until the entry's last completion.
-    fn start(&mut self, entry: squeue::Entry, op: Op) {
+    fn start(&mut self, entry: squeue::Entry, op: InFlightOp) {
         let slot = self.ops.insert(op) as u64;
         self.push(entry.user_data(user_data(OPERATION, slot)));
     }
 
-    fn release(&mut self, slot: u64) -> Op {
+    fn release(&mut self, slot: u64) -> InFlightOp {
         self.ops.try_remove(slot as usize).expect("an operation completes once")
     }
 
     fn start_plain(&mut self, entry: squeue::Entry, file: File, token: u64) {
-        self.start(entry, Op::Plain { token, _file: file });
+        self.start(entry, InFlightOp::Plain { token, _file: file });
     }
 
     fn start_write(&mut self, token: u64, file: File, at: u64, range: WriteRange, written: u32) {
@@ -453,7 +453,7 @@ impl Ring {
         if self.writing_bytes > INLINE_WRITE_BYTES_MAX {
             entry = entry.flags(squeue::Flags::ASYNC);
         }
-        self.start(entry, Op::Write { token, file, at, range, written, _vectors: vectors });
+        self.start(entry, InFlightOp::Write { token, file, at, range, written, _vectors: vectors });
     }
 
     fn start_read(
@@ -468,10 +468,10 @@ impl Ring {
         let to = buf.address_at(filled);
         let len = (wanted - filled) as u32;
         let entry = self.registered.read(file.as_raw_fd(), to, len, at + filled as u64);
-        self.start(entry, Op::Read { token, file, at, buf, wanted, filled });
+        self.start(entry, InFlightOp::Read { token, file, at, buf, wanted, filled });
     }
 
-    fn buffer(&mut self, id: u16, bytes: usize) -> Option<Received> {
+    fn buffer(&mut self, id: u16, bytes: usize) -> Option<ReceivedBuffer> {
         // A completion does not name the group; the ids of the large one follow the small ones.
         let group = if id >= self.groups[1].first_id() { 1 } else { 0 };
         let buffer = self.groups[group].filled(id, bytes);
@@ -487,58 +487,58 @@ impl Ring {
         slot: u64,
         result: io::Result<u32>,
         entry: &cqueue::Entry,
-    ) -> Option<Completion> {
+    ) -> Option<RingCompletion> {
         if cqueue::more(entry.flags()) {
             return self.zero_copy_reported(slot, result);
         }
         match self.release(slot) {
-            Op::Send { conn, batch, zero_copy } => {
+            InFlightOp::Send { conn, batch, zero_copy } => {
                 let result = result.map(|bytes| bytes as usize);
                 if !zero_copy {
-                    return Some(Completion::Sent { conn, result, batch: Some(batch) });
+                    return Some(RingCompletion::Sent { conn, result, batch: Some(batch) });
                 }
                 // No notification follows, because the kernel has refused the send.
-                let released = Released { batch, result, was_copied: false, is_reported: false };
-                Some(Completion::Released { conn, released })
+                let released = ZeroCopyNotification { batch, result, was_copied: false, is_reported: false };
+                Some(RingCompletion::Released { conn, released })
             }
-            Op::Lent { conn, mut released } => {
+            InFlightOp::Lent { conn, mut released } => {
                 assert!(cqueue::notif(entry.flags()), "a notification ends a zero-copy send");
                 released.was_copied = entry.result() as u32 & send::USAGE_COPIED != 0;
-                Some(Completion::Released { conn, released })
+                Some(RingCompletion::Released { conn, released })
             }
-            Op::Land { conn, mut landing } => {
+            InFlightOp::Land { conn, mut landing } => {
                 let result = result.map(|bytes| bytes as usize);
                 // SAFETY: the kernel has written that many bytes there, and the receive is over.
                 unsafe { landing.advance(*result.as_ref().unwrap_or(&0)) };
-                Some(Completion::Landed { conn, result, landing })
+                Some(RingCompletion::Landed { conn, result, landing })
             }
-            Op::Connect { conn, .. } => {
-                Some(Completion::Connected { conn, result: result.map(drop) })
+            InFlightOp::Connect { conn, .. } => {
+                Some(RingCompletion::Connected { conn, result: result.map(drop) })
             }
-            Op::Write { token, file, at, range, written, .. } => {
+            InFlightOp::Write { token, file, at, range, written, .. } => {
                 self.writing_bytes -= range.len();
                 self.write_done(token, file, at, range, written, result)
             }
-            Op::Read { token, file, at, buf, wanted, filled } => {
+            InFlightOp::Read { token, file, at, buf, wanted, filled } => {
                 self.read_done(token, file, at, buf, wanted, filled, result)
             }
-            Op::Plain { token, .. } => Some(Completion::Disk { token, result, read: None }),
+            InFlightOp::Plain { token, .. } => Some(RingCompletion::Disk { token, result, read: None }),
         }
     }
 
     /// Handles the first completion of a zero-copy send, while the kernel still uses its memory. A
     /// complete send is reported now. A partial send is reported when the memory is released.
-    fn zero_copy_reported(&mut self, slot: u64, result: io::Result<u32>) -> Option<Completion> {
-        let Op::Send { conn, batch, .. } = self.release(slot) else {
+    fn zero_copy_reported(&mut self, slot: u64, result: io::Result<u32>) -> Option<RingCompletion> {
+        let InFlightOp::Send { conn, batch, .. } = self.release(slot) else {
             unreachable!("only sends complete in two steps")
         };
         let result = result.map(|bytes| bytes as usize);
         let bytes = batch.bytes();
         let is_reported = result.as_ref().is_ok_and(|sent| *sent == bytes);
-        let released = Released { batch, result, was_copied: false, is_reported };
-        let again = self.ops.insert(Op::Lent { conn, released }) as u64;
+        let released = ZeroCopyNotification { batch, result, was_copied: false, is_reported };
+        let again = self.ops.insert(InFlightOp::Lent { conn, released }) as u64;
         assert!(again == slot, "the slab reuses the slot that it has freed last");
-        is_reported.then_some(Completion::Sent { conn, result: Ok(bytes), batch: None })
+        is_reported.then_some(RingCompletion::Sent { conn, result: Ok(bytes), batch: None })
     }
 
     fn write_done(
@@ -549,7 +549,7 @@ impl Ring {
         mut range: WriteRange,
         mut written: u32,
         result: io::Result<u32>,
-    ) -> Option<Completion> {
+    ) -> Option<RingCompletion> {
         let result = match result {
             Ok(bytes) if (bytes as usize) < range.len() => {
                 let whole = bytes as usize - bytes as usize % BLOCK_BYTES;
@@ -569,7 +569,7 @@ impl Ring {
             }
             Err(error) => Err(error),
         };
-        Some(Completion::Disk { token, result, read: None })
+        Some(RingCompletion::Disk { token, result, read: None })
     }
 
     #[allow(clippy::too_many_arguments)]
@@ -582,7 +582,7 @@ impl Ring {
         wanted: usize,
         mut filled: usize,
         result: io::Result<u32>,
-    ) -> Option<Completion> {
+    ) -> Option<RingCompletion> {
         let result = match result {
             Ok(bytes) => {
                 filled += bytes as usize;
@@ -600,7 +600,7 @@ impl Ring {
             }
             Err(error) => Err(error),
         };
-        Some(Completion::Disk { token, result, read: Some(buf) })
+        Some(RingCompletion::Disk { token, result, read: Some(buf) })
     }
 
     /// Cancels what can be cancelled and waits until the kernel has let go of all memory.
@@ -612,13 +612,13 @@ impl Ring {
         let mut raw = Vec::new();
         while self.outstanding > 0 {
             let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() || self.submit(Wait::AtMost(left)).is_err() {
+            if left.is_zero() || self.submit(SubmitWait::AtMost(left)).is_err() {
                 return false;
             }
             self.reap(&mut raw);
             for entry in raw.drain(..) {
                 match self.interpret(entry) {
-                    Some(Completion::Received { result: Ok(Some(buffer)), .. }) => {
+                    Some(RingCompletion::Received { result: Ok(Some(buffer)), .. }) => {
                         self.recycle(buffer);
                     }
                     other => drop(other),

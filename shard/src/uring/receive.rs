@@ -2,9 +2,9 @@
 //!
 //! Invariants:
 //! - A buffer belongs to the kernel from [`BufferGroup::recycle`] to the completion that names it,
-//!   and to its [`Received`] from then until it is recycled: never to both.
-//! - The kernel never gets a buffer of which a part is [`Lent`]. It gets a spare one instead. The
-//!   spare buffers are a fixed number, which bounds the memory that other threads can hold.
+//!   and to its [`ReceivedBuffer`] from then until it is recycled: never to both.
+//! - The kernel never gets a buffer of which a part is [`LentBuffer`]. It gets a spare one instead.
+//!   The spare buffers are a fixed number, which bounds the memory that other threads can hold.
 
 use std::io;
 use std::ops::{Deref, Range};
@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use io_uring::IoUring;
 use io_uring::types::BufRingEntry;
 
-use super::Group;
-use crate::buf::{BLOCK_BYTES, Region};
+use super::BufferGroupId;
+use crate::buf::{BLOCK_BYTES, MemoryRegion};
 
 /// A group has this many spare buffers, or as many as the kernel has if that is more. It covers the
 /// receives of several turns. A spare buffer takes memory only once it has been used.
@@ -25,25 +25,25 @@ const SPARES_MIN: usize = 32;
 /// Keeps a group's memory mapped. Each buffer wraps this in a reference count of its own, which
 /// shows whether that buffer is lent.
 #[derive(Debug)]
-struct RegionRef(Arc<Region>);
+struct RegionRef(Arc<MemoryRegion>);
 
 impl Deref for RegionRef {
-    type Target = Region;
+    type Target = MemoryRegion;
 
-    fn deref(&self) -> &Region {
+    fn deref(&self) -> &MemoryRegion {
         &self.0
     }
 }
 
 /// Received bytes that stay valid, on any thread, until this is dropped.
 #[derive(Debug)]
-pub struct Lent {
+pub struct LentBuffer {
     /// The group sees from this handle's count that the buffer is in use.
     buffer: Arc<RegionRef>,
     range: Range<usize>,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for LentBuffer {
     fn as_ref(&self) -> &[u8] {
         let start = self.buffer.at(self.range.start).as_ptr();
         // SAFETY: `lend` has got these bytes as a slice, so the kernel had finished with them. It
@@ -54,22 +54,22 @@ impl AsRef<[u8]> for Lent {
 
 /// A buffer that the kernel has filled.
 #[derive(Debug)]
-pub struct Received {
+pub struct ReceivedBuffer {
     memory: Rc<RegionRef>,
     offset: usize,
     len: usize,
     id: u16,
-    group: Group,
+    group: BufferGroupId,
 }
 
-impl Received {
+impl ReceivedBuffer {
     /// The group that the buffer belongs to.
-    pub fn group(&self) -> Group {
+    pub fn group(&self) -> BufferGroupId {
         self.group
     }
 }
 
-impl Deref for Received {
+impl Deref for ReceivedBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -82,11 +82,11 @@ impl Deref for Received {
 /// The buffers of one group.
 #[derive(Debug)]
 pub(super) struct BufferGroup {
-    group: Group,
+    group: BufferGroupId,
     first_id: u16,
     count: u16,
     bytes: usize,
-    entries: Region,
+    entries: MemoryRegion,
     memory: Rc<RegionRef>,
     /// A handle for each buffer in `memory`. It has no clones unless the buffer is lent.
     buffers: Vec<Arc<RegionRef>>,
@@ -102,17 +102,17 @@ impl BufferGroup {
     /// Their ids start at `first_id`.
     pub(super) fn new(
         io: &IoUring,
-        group: Group,
+        group: BufferGroupId,
         first_id: u16,
         count: u16,
         bytes: usize,
     ) -> io::Result<BufferGroup> {
         assert!(count.is_power_of_two(), "a buffer ring has a power of two of entries");
         let entry_bytes = usize::from(count) * size_of::<BufRingEntry>();
-        let entries = Region::new(entry_bytes.next_multiple_of(BLOCK_BYTES))?;
+        let entries = MemoryRegion::new(entry_bytes.next_multiple_of(BLOCK_BYTES))?;
         let ids = usize::from(count);
         let all = ids + ids.max(SPARES_MIN);
-        let memory = Arc::new(Region::new((all * bytes).next_multiple_of(BLOCK_BYTES))?);
+        let memory = Arc::new(MemoryRegion::new((all * bytes).next_multiple_of(BLOCK_BYTES))?);
         // SAFETY: `entries` is zeroed, page-aligned, has room for `count` entries, and lives (or
         // is leaked) until the ring is closed: the fields of `Ring` are dropped after it drained.
         unsafe {
@@ -147,15 +147,15 @@ impl BufferGroup {
     }
 
     /// The buffer that a completion names.
-    pub(super) fn filled(&mut self, id: u16, len: usize) -> Received {
+    pub(super) fn filled(&mut self, id: u16, len: usize) -> ReceivedBuffer {
         assert!(id >= self.first_id && id - self.first_id < self.count, "an id of this group");
         assert!(len <= self.bytes, "the kernel fills no more than the buffer");
         let offset = self.by_id[usize::from(id - self.first_id)] * self.bytes;
-        Received { memory: self.memory.clone(), offset, len, id, group: self.group }
+        ReceivedBuffer { memory: self.memory.clone(), offset, len, id, group: self.group }
     }
 
     /// Lends `bytes` if they lie in one of this group's buffers, and a spare one can replace it.
-    pub(super) fn lend(&mut self, bytes: &[u8]) -> Option<Lent> {
+    pub(super) fn lend(&mut self, bytes: &[u8]) -> Option<LentBuffer> {
         let start = bytes.as_ptr().addr().checked_sub(self.memory.at(0).as_ptr().addr())?;
         let at = start / self.bytes;
         let range = start..start + bytes.len();
@@ -163,7 +163,7 @@ impl BufferGroup {
             return None;
         }
         self.free_spare()?;
-        Some(Lent { buffer: Arc::clone(&self.buffers[at]), range })
+        Some(LentBuffer { buffer: Arc::clone(&self.buffers[at]), range })
     }
 
     /// The position of a spare buffer that is not lent.
@@ -172,7 +172,7 @@ impl BufferGroup {
     }
 
     /// Gives a buffer to the kernel again, or a spare one if it is lent.
-    pub(super) fn recycle(&mut self, buffer: Received) {
+    pub(super) fn recycle(&mut self, buffer: ReceivedBuffer) {
         assert!(buffer.group == self.group, "a buffer returns to its group");
         let index = buffer.id - self.first_id;
         if Arc::get_mut(&mut self.buffers[self.by_id[usize::from(index)]]).is_none() {

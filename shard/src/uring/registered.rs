@@ -10,14 +10,14 @@ use io_uring::types::Fd;
 use io_uring::{IoUring, opcode, squeue};
 
 use crate::buf::PoolMemory;
-use crate::buf::{CHUNK_BYTES_MAX, Pool};
+use crate::buf::{CHUNK_BYTES_MAX, BufferPool};
 
 /// The most buffers that the kernel registers with one ring (`IORING_MAX_REG_BUFFERS`).
 const BUFFERS_MAX: usize = 1 << 14;
 
 /// Which megabytes of a pool are registered.
 #[derive(Debug)]
-pub struct Registered {
+pub struct RegisteredBuffers {
     base: usize,
     /// For each megabyte of the pool, whether it is registered. Its index is also its buffer index.
     done: Vec<bool>,
@@ -25,29 +25,29 @@ pub struct Registered {
     _memory: Option<PoolMemory>,
 }
 
-impl Registered {
+impl RegisteredBuffers {
     /// Nothing is registered.
-    pub(super) fn none() -> Registered {
-        Registered { base: 0, done: Vec::new(), left_bytes: 0, _memory: None }
+    pub(super) fn none() -> RegisteredBuffers {
+        RegisteredBuffers { base: 0, done: Vec::new(), left_bytes: 0, _memory: None }
     }
 
     /// Prepares a table for the pool; megabytes are registered when first written from.
-    pub(super) fn new(io: &IoUring, pool: &Pool, bytes_max: usize) -> Registered {
+    pub(super) fn new(io: &IoUring, pool: &BufferPool, bytes_max: usize) -> RegisteredBuffers {
         let (base, bytes, memory) = pool.span();
         let count = (bytes / CHUNK_BYTES_MAX).min(BUFFERS_MAX);
         if bytes_max < CHUNK_BYTES_MAX {
-            return Registered::none();
+            return RegisteredBuffers::none();
         }
         if let Err(error) = io.submitter().register_buffers_sparse(count as u32) {
             tracing::warn!(
                 %error,
                 "io_uring buffers cannot be registered, so writes may be slower"
             );
-            return Registered::none();
+            return RegisteredBuffers::none();
         }
         let done = vec![false; count];
         let base = base as usize;
-        Registered { base, done, left_bytes: bytes_max, _memory: Some(memory) }
+        RegisteredBuffers { base, done, left_bytes: bytes_max, _memory: Some(memory) }
     }
 
     /// A write, from registered memory where possible.

@@ -31,15 +31,15 @@ pub(super) const USAGE_COPIED: u32 = 1 << 31;
 
 /// The end of a zero-copy send: the kernel no longer reads the batch's memory.
 #[derive(Debug)]
-pub struct Released {
+pub struct ZeroCopyNotification {
     /// The batch, as it was given to the ring.
     pub batch: Box<SendBatch>,
     /// Bytes sent.
     pub result: io::Result<usize>,
     /// Whether the kernel has copied some of these bytes after all.
     pub was_copied: bool,
-    /// Whether [`Completion::Sent`](super::Completion::Sent) has reported this send before. If not,
-    /// the send may be incomplete.
+    /// Whether [`RingCompletion::Sent`](super::RingCompletion::Sent) has reported this send before.
+    /// If not, the send may be incomplete.
     pub is_reported: bool,
 }
 

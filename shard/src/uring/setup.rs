@@ -5,7 +5,7 @@ use std::io;
 use io_uring::{IoUring, Probe};
 
 use super::receive::BufferGroup;
-use super::{Group, Registered, Ring, Wait};
+use super::{BufferGroupId, RegisteredBuffers, Ring, SubmitWait};
 
 /// Completion-queue entries for each submission-queue entry: multishot operations complete many
 /// times.
@@ -49,7 +49,7 @@ fn build(entries: u32) -> io::Result<IoUring> {
 pub fn try_out() -> io::Result<()> {
     let buffers = BufferConfig { count: 1, bytes: 4096 };
     let config = RingConfig { entries: 8, large: buffers, small: buffers };
-    Ring::new(config)?.submit(Wait::No)
+    Ring::new(config)?.submit(SubmitWait::No)
 }
 
 /// Which of these operations the kernel does not have.
@@ -76,15 +76,15 @@ impl Ring {
         let small = config.small;
         let large = config.large;
         let groups = [
-            BufferGroup::new(&io, Group::Small, 0, small.count, small.bytes)?,
-            BufferGroup::new(&io, Group::Large, small.count, large.count, large.bytes)?,
+            BufferGroup::new(&io, BufferGroupId::Small, 0, small.count, small.bytes)?,
+            BufferGroup::new(&io, BufferGroupId::Large, small.count, large.count, large.bytes)?,
         ];
         Ok(Ring {
             io,
             writing_bytes: 0,
             ops: slab::Slab::new(),
             groups,
-            registered: Registered::none(),
+            registered: RegisteredBuffers::none(),
             outstanding: 0,
             submissions: 0,
             _here: std::marker::PhantomData,

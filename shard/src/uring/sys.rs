@@ -7,18 +7,18 @@ use std::time::Duration;
 use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring};
 
-use super::Wait;
+use super::SubmitWait;
 
 /// Enters the kernel: submits, runs deferred work, and waits if asked to.
-pub(super) fn enter(ring: &IoUring, queued: u32, wait: Wait) -> io::Result<()> {
+pub(super) fn enter(ring: &IoUring, queued: u32, wait: SubmitWait) -> io::Result<()> {
     let submitter = ring.submitter();
     let flags = EnterFlags::GETEVENTS.bits();
     let entered = match wait {
         // SAFETY: no argument is passed, and the ring is alive for the call.
-        Wait::No => unsafe { submitter.enter::<libc::sigset_t>(queued, 0, flags, None) },
+        SubmitWait::No => unsafe { submitter.enter::<libc::sigset_t>(queued, 0, flags, None) },
         // SAFETY: as above.
-        Wait::Forever => unsafe { submitter.enter::<libc::sigset_t>(queued, 1, flags, None) },
-        Wait::AtMost(time) => {
+        SubmitWait::Forever => unsafe { submitter.enter::<libc::sigset_t>(queued, 1, flags, None) },
+        SubmitWait::AtMost(time) => {
             let time = Timespec::from(time.max(Duration::from_nanos(1)));
             let args = SubmitArgs::new().timespec(&time);
             let flags = flags | EnterFlags::EXT_ARG.bits();

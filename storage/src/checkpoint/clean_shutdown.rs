@@ -19,7 +19,7 @@ pub struct CleanShutdown {
 /// The keys of the JSON object.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Fields {
+struct CleanShutdownJson {
     version: i64,
     broker_epoch: i64,
 }
@@ -32,7 +32,7 @@ impl CleanShutdown {
 
     /// Reads a file's bytes.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
-        let Fields { version, broker_epoch } = json_object(bytes)?;
+        let CleanShutdownJson { version, broker_epoch } = json_object(bytes)?;
         if version != 0 {
             return Err(CheckpointError::at(0, "the version must be 0", &version.to_string()));
         }

@@ -33,7 +33,7 @@ pub struct QuorumState {
 /// The keys of the JSON object, in both versions.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Fields {
+struct QuorumStateJson {
     #[serde(rename = "data_version")]
     version: i64,
     leader_id: i32,
@@ -66,7 +66,7 @@ impl QuorumState {
 
     /// Reads a file's bytes, version 0 or 1.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
-        let fields: Fields = json_object(bytes)?;
+        let fields: QuorumStateJson = json_object(bytes)?;
         let missing = |key| CheckpointError::at(0, "a key is missing", key);
         let (voted_directory_id, voters) = match fields.version {
             0 => {

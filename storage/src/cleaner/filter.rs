@@ -4,32 +4,32 @@
 //! - A tombstone gets a delete horizon in the first round that sees it, and is dropped in the first
 //!   round after that time (KIP-534).
 //! - A marker is treated like a tombstone once a round finds no batch of its transaction.
-//! - Unlike in Kafka, neither goes in a round with [`Plan::keep_tombstones`].
-//! - A batch without records goes, unless [`Plan::keeps_header`].
+//! - Unlike in Kafka, neither goes in a round with [`CleaningPlan::keep_tombstones`].
+//! - A batch without records goes, unless [`CleaningPlan::keeps_header`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Compression};
 use ringlog_wire::batch::{INFLATED_BYTES_MAX, Record};
 
-use super::offset_map::{Digest, OffsetMap};
-use super::output::Output;
-use super::plan::Plan;
-use crate::transaction::{AbortedTxn, Marker};
+use super::offset_map::{KeyDigest, OffsetMap};
+use super::output::OutputSegment;
+use super::plan::CleaningPlan;
+use crate::transaction::{AbortedTxn, TxnMarker};
 
 /// The records whose keys are prefetched together: more than the loads that a CPU can overlap.
 const ENTRIES_MAX: usize = 64;
 
 /// What the rules need to know of a record.
 #[derive(Clone, Copy)]
-struct Entry {
+struct RecordInfo {
     offset: i64,
-    key: Option<Digest>,
+    key: Option<KeyDigest>,
     is_tombstone: bool,
 }
 
 /// What a round has learned of keys and transactions.
-pub(super) struct Filter {
+pub(super) struct CompactionFilter {
     pub map: OffsetMap,
     /// The dirty records below this offset are in the map.
     pub mapped_to: i64,
@@ -42,14 +42,14 @@ pub(super) struct Filter {
     decoder: Codecs,
     encoder: Codecs,
     /// The next records of the current batch.
-    entries: Vec<Entry>,
+    entries: Vec<RecordInfo>,
     /// For each record of the current batch, whether it stays.
     verdicts: Vec<bool>,
 }
 
 /// How the outcome of its transaction affects a batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Status {
+enum BatchTxnStatus {
     Live,
     /// A marker whose transaction has no batch left.
     Expiring,
@@ -57,9 +57,9 @@ enum Status {
     Obsolete,
 }
 
-impl Filter {
-    pub fn new(map: OffsetMap, first_dirty_offset: i64) -> Filter {
-        Filter {
+impl CompactionFilter {
+    pub fn new(map: OffsetMap, first_dirty_offset: i64) -> CompactionFilter {
+        CompactionFilter {
             map,
             mapped_to: first_dirty_offset,
             is_map_full: false,
@@ -95,7 +95,7 @@ impl Filter {
     }
 
     /// Adds a batch's keys to the map, as far as they fit. Returns the bytes of records looked at.
-    pub fn map_batch(&mut self, plan: &Plan, batch: &Batch<'_>) -> Result<usize, BatchError> {
+    pub fn map_batch(&mut self, plan: &CleaningPlan, batch: &Batch<'_>) -> Result<usize, BatchError> {
         let header = batch.header();
         let is_aborted = self.aborted_txn(header).is_some();
         if is_aborted || header.is_control() || header.last_offset() < plan.dirty.start {
@@ -105,7 +105,7 @@ impl Filter {
         let plain = decompressed(batch, &mut self.decoder)?;
         let mut records = checked_records(&plain);
         while next_entries(&mut records, &self.map, &mut self.entries)? {
-            for &Entry { offset, key, .. } in &self.entries {
+            for &RecordInfo { offset, key, .. } in &self.entries {
                 let Some(key) = key.filter(|_| offset >= plan.dirty.start) else { continue };
                 if self.map.is_full() {
                     self.is_map_full = true;
@@ -119,44 +119,44 @@ impl Filter {
         Ok(plain.body().len())
     }
 
-    fn status(&mut self, plan: &Plan, batch: &Batch<'_>, output: &mut Output) -> Status {
+    fn status(&mut self, plan: &CleaningPlan, batch: &Batch<'_>, output: &mut OutputSegment) -> BatchTxnStatus {
         let header = batch.header();
         let aborted = self.aborted_txn(header);
         if !header.is_control() {
             if header.is_transactional() {
                 self.ongoing.insert(header.producer_id);
             }
-            return if aborted.is_some() { Status::Obsolete } else { Status::Live };
+            return if aborted.is_some() { BatchTxnStatus::Obsolete } else { BatchTxnStatus::Live };
         }
-        if Marker::decode(batch).is_none() {
-            return Status::Live;
+        if TxnMarker::decode(batch).is_none() {
+            return BatchTxnStatus::Live;
         }
         if self.ongoing.remove(&header.producer_id) {
             output.aborted.extend(aborted.filter(|txn| txn.last_offset == header.last_offset()));
-            return Status::Live;
+            return BatchTxnStatus::Live;
         }
-        if is_past_horizon(plan, header) { Status::Obsolete } else { Status::Expiring }
+        if is_past_horizon(plan, header) { BatchTxnStatus::Obsolete } else { BatchTxnStatus::Expiring }
     }
 
     /// Appends what stays of a batch to `output`. Returns the bytes of records looked at.
     pub fn copy_batch(
         &mut self,
-        plan: &Plan,
+        plan: &CleaningPlan,
         batch: &Batch<'_>,
-        output: &mut Output,
+        output: &mut OutputSegment,
     ) -> Result<usize, BatchError> {
         let header = batch.header();
         let status = self.status(plan, batch, output);
         let plain = match status {
-            Status::Obsolete => Batch::from_parts(header.emptied(), &[]),
+            BatchTxnStatus::Obsolete => Batch::from_parts(header.emptied(), &[]),
             _ => decompressed(batch, &mut self.decoder)?,
         };
         let drops_tombstones = is_past_horizon(plan, header);
-        let mut needs_horizon = status == Status::Expiring;
+        let mut needs_horizon = status == BatchTxnStatus::Expiring;
         self.verdicts.clear();
         let mut records = checked_records(&plain);
         while next_entries(&mut records, &self.map, &mut self.entries)? {
-            for &Entry { offset, key, is_tombstone } in &self.entries {
+            for &RecordInfo { offset, key, is_tombstone } in &self.entries {
                 let is_latest = |key| self.map.get(key).is_none_or(|latest| latest <= offset);
                 let is_unmapped = offset >= self.mapped_to;
                 let stays = header.is_control()
@@ -185,16 +185,16 @@ impl Filter {
     }
 }
 
-/// Whether [`Filter::copy_batch`] neither keeps nor learns anything of this mapped batch, unless
-/// the map has one of its offsets.
-pub(super) fn depends_only_on_map(plan: &Plan, header: &BatchHeader) -> bool {
+/// Whether [`CompactionFilter::copy_batch`] neither keeps nor learns anything of this mapped batch,
+/// unless the map has one of its offsets.
+pub(super) fn depends_only_on_map(plan: &CleaningPlan, header: &BatchHeader) -> bool {
     header.base_offset >= plan.dirty.start
         && !header.is_transactional()
         && !header.is_control()
         && !plan.keeps_header(header)
 }
 
-fn is_past_horizon(plan: &Plan, header: &BatchHeader) -> bool {
+fn is_past_horizon(plan: &CleaningPlan, header: &BatchHeader) -> bool {
     !plan.keeps_tombstones && header.delete_horizon().is_some_and(|horizon| horizon <= plan.now_ms)
 }
 
@@ -210,13 +210,13 @@ fn decompressed<'a>(batch: &Batch<'a>, codecs: &'a mut Codecs) -> Result<Batch<'
 fn next_entries<'a>(
     records: &mut impl Iterator<Item = Result<(i64, Record<'a>), BatchError>>,
     map: &OffsetMap,
-    entries: &mut Vec<Entry>,
+    entries: &mut Vec<RecordInfo>,
 ) -> Result<bool, BatchError> {
     entries.clear();
     for record in records.take(ENTRIES_MAX) {
         let (offset, record) = record?;
         let key = record.key.map(|key| map.digest(key));
-        entries.push(Entry { offset, key, is_tombstone: record.value.is_none() });
+        entries.push(RecordInfo { offset, key, is_tombstone: record.value.is_none() });
     }
     map.prefetch(entries.iter().filter_map(|entry| entry.key));
     Ok(!entries.is_empty())

@@ -2,7 +2,8 @@
 //!
 //! A round reads the dirty segments into a map from key to latest offset, until the map is full. It
 //! then copies the log from its start to the last mapped offset, without the obsolete records.
-//! Segments are copied in groups. Each group becomes one segment, which a [`Swap`] puts in place.
+//! Segments are copied in groups. Each group becomes one segment, which a [`SegmentSwap`] puts in
+//! place.
 //!
 //! Invariants: the cleaner reads only sealed segments and writes only `.cleaned` files, so a round
 //! can be abandoned after any step. Groups are swapped oldest first, so a value never outlives its
@@ -23,13 +24,13 @@ use ringlog_wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES, INFLATED
 
 use crate::ops::{Disk, DiskError};
 use crate::segment::file_name;
-use filter::Filter;
+use filter::CompactionFilter;
 use offset_map::OffsetMap;
-use output::Output;
-pub use pace::{Backlog, Pace};
-pub use plan::{CleanError, Plan};
-use spans::Spans;
-pub use swap::Swap;
+use output::OutputSegment;
+pub use pace::{CleanerBacklog, CleanerPace};
+pub use plan::{CleanError, CleaningPlan};
+use spans::BatchSpans;
+pub use swap::SegmentSwap;
 
 /// The bytes that one step reads at most, unless it is urgent. This is about the size of one
 /// produce request, because such a request may have to wait for the step.
@@ -37,7 +38,7 @@ pub const STEP_READ_BYTES_MAX: usize = 64 << 10;
 
 /// The memory that a round may use.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct CleanerLimits {
     /// Bytes of the offset map, 24 for each slot (`log.cleaner.dedupe.buffer.size`).
     pub map_bytes: usize,
     /// The share of the slots that may be filled (`log.cleaner.io.buffer.load.factor`).
@@ -49,25 +50,25 @@ pub struct Limits {
 
 /// What is to be done after a step.
 #[derive(Debug)]
-pub enum Progress {
+pub enum CleanerProgress {
     /// Take another step.
     More,
     /// Put this segment in place, then take another step.
-    Swap(Swap),
+    Swap(SegmentSwap),
     /// The round is complete: the log is clean below this offset.
     Done(i64),
 }
 
 /// Bytes of batches that a round has moved.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Traffic {
+pub struct CleanerTraffic {
     /// Read, to map keys or to copy records.
     pub read: u64,
     /// Written to cleaned segments.
     pub written: u64,
 }
 
-enum Phase {
+enum CleanerPhase {
     Starting,
     Mapping,
     Copying,
@@ -75,14 +76,14 @@ enum Phase {
 
 /// One round over one log. See the module.
 pub struct Cleaner {
-    plan: Plan,
+    plan: CleaningPlan,
     step_bytes: usize,
     is_urgent: bool,
-    phase: Phase,
-    filter: Filter,
-    spans: Spans,
+    phase: CleanerPhase,
+    filter: CompactionFilter,
+    spans: BatchSpans,
     /// The segment being written; `None` while mapping and between groups.
-    output: Option<Output>,
+    output: Option<OutputSegment>,
     /// The segment being read, as an index into the plan.
     segment: usize,
     /// The byte position of the next batch in that segment.
@@ -92,27 +93,27 @@ pub struct Cleaner {
     /// The bytes from `position` on that are read already.
     buffer: Vec<u8>,
     file_sizes: BTreeMap<PathBuf, u64>,
-    traffic: Traffic,
+    traffic: CleanerTraffic,
 }
 
 impl Cleaner {
     /// A round that has not touched the disk yet. `secret` keys the digests of record keys and must
     /// be random.
-    pub fn new(plan: Plan, limits: Limits, secret: &[u8; 16]) -> Cleaner {
+    pub fn new(plan: CleaningPlan, limits: CleanerLimits, secret: &[u8; 16]) -> Cleaner {
         let map = OffsetMap::new(limits.map_bytes, limits.load_factor, secret);
         Cleaner {
             step_bytes: limits.step_bytes.max(HEADER_BYTES),
             is_urgent: false,
-            phase: Phase::Starting,
-            filter: Filter::new(map, plan.dirty.start),
-            spans: Spans::new(&plan, limits.step_bytes),
+            phase: CleanerPhase::Starting,
+            filter: CompactionFilter::new(map, plan.dirty.start),
+            spans: BatchSpans::new(&plan, limits.step_bytes),
             output: None,
             segment: plan.segments.partition_point(|it| it.offsets.end <= plan.dirty.start),
             position: 0,
             next_offset: 0,
             buffer: Vec::new(),
             file_sizes: BTreeMap::new(),
-            traffic: Traffic::default(),
+            traffic: CleanerTraffic::default(),
             plan,
         }
     }
@@ -123,7 +124,7 @@ impl Cleaner {
     }
 
     /// The traffic since the last call.
-    pub fn take_traffic(&mut self) -> Traffic {
+    pub fn take_traffic(&mut self) -> CleanerTraffic {
         std::mem::take(&mut self.traffic)
     }
 
@@ -137,23 +138,23 @@ impl Cleaner {
     ///
     /// # Errors
     /// The round cannot go on: call [`Cleaner::remove_unfinished`].
-    pub fn step(&mut self, disk: &mut dyn Disk) -> Result<Progress, CleanError> {
+    pub fn step(&mut self, disk: &mut dyn Disk) -> Result<CleanerProgress, CleanError> {
         match self.phase {
-            Phase::Starting => {
+            CleanerPhase::Starting => {
                 // A leftover `.cleaned` file would make recovery discard a committed swap.
                 self.remove_unfinished(disk)?;
                 let entries = disk.list(&self.plan.dir)?.into_iter();
                 self.file_sizes = entries.map(|entry| (entry.name.into(), entry.size)).collect();
-                self.phase = Phase::Mapping;
+                self.phase = CleanerPhase::Mapping;
             }
-            Phase::Mapping => self.map(disk)?,
-            Phase::Copying => return self.copy(disk),
+            CleanerPhase::Mapping => self.map(disk)?,
+            CleanerPhase::Copying => return self.copy(disk),
         }
-        Ok(Progress::More)
+        Ok(CleanerProgress::More)
     }
 
-    /// Removes the log's `.cleaned` files; blocks. Never call it after a failed [`Swap::run`]:
-    /// those files then tell recovery that the swap is incomplete.
+    /// Removes the log's `.cleaned` files; blocks. Never call it after a failed
+    /// [`SegmentSwap::run`]: those files then tell recovery that the swap is incomplete.
     ///
     /// # Errors
     /// A disk error. The next round, or the next opening of the log, removes the remaining files.
@@ -174,7 +175,7 @@ impl Cleaner {
         self.filter.mapped_to = self.filter.mapped_to.max(base_offset);
         if self.filter.is_map_full || base_offset >= self.plan.dirty.end {
             self.spans.keep_obsolete(self.filter.map.offsets());
-            self.phase = Phase::Copying;
+            self.phase = CleanerPhase::Copying;
             self.segment = 0;
             self.position = 0;
             self.buffer.clear();
@@ -182,25 +183,25 @@ impl Cleaner {
         Ok(())
     }
 
-    fn copy(&mut self, disk: &mut dyn Disk) -> Result<Progress, CleanError> {
+    fn copy(&mut self, disk: &mut dyn Disk) -> Result<CleanerProgress, CleanError> {
         if let Some(output) = self.output.take_if(|it| it.group.end == self.segment) {
-            return output.finish(disk, &self.plan).map(Progress::Swap);
+            return output.finish(disk, &self.plan).map(CleanerProgress::Swap);
         }
         if self.output.is_none() {
             let first = self.segment;
             let end_offset = self.filter.mapped_to;
             if self.plan.segments[first].offsets.start >= end_offset {
-                return Ok(Progress::Done(end_offset));
+                return Ok(CleanerProgress::Done(end_offset));
             }
             let length = self.plan.group_length(first, end_offset, &self.file_sizes);
-            self.output = Some(Output::new(&self.plan, first..first + length));
+            self.output = Some(OutputSegment::new(&self.plan, first..first + length));
         }
         self.read_batches(disk)?;
         let output = self.output.as_mut().expect("a group was begun");
         if self.segment == output.group.end || output.buffer.len() >= self.step_bytes {
             self.traffic.written += output.write(disk)?;
         }
-        Ok(Progress::More)
+        Ok(CleanerProgress::More)
     }
 
     /// Maps or copies the next batches of the current segment, and moves on at its end.

@@ -7,7 +7,7 @@ use siphasher::sip128::SipHasher13;
 
 /// Stands for a key in the map that has computed it.
 #[derive(Clone, Copy)]
-pub(super) struct Digest {
+pub(super) struct KeyDigest {
     low: u64,
     high: u64,
 }
@@ -46,20 +46,20 @@ impl OffsetMap {
         self.keys >= self.keys_max
     }
 
-    pub fn digest(&self, key: &[u8]) -> Digest {
+    pub fn digest(&self, key: &[u8]) -> KeyDigest {
         let (low, high) = self.hasher.hash(key).as_u64();
-        Digest { low, high }
+        KeyDigest { low, high }
     }
 
     /// Loads the slots of these keys into the CPU's cache. A lookup mostly waits for main memory,
     /// and in this loop the waits overlap.
-    pub fn prefetch(&self, keys: impl Iterator<Item = Digest>) {
+    pub fn prefetch(&self, keys: impl Iterator<Item = KeyDigest>) {
         for key in keys {
             std::hint::black_box(self.slots[self.home(key.low)]);
         }
     }
 
-    pub fn insert(&mut self, Digest { low, high }: Digest, offset: i64) {
+    pub fn insert(&mut self, KeyDigest { low, high }: KeyDigest, offset: i64) {
         assert!(!self.is_full(), "a free slot ends every probe sequence");
         if self.keys >= self.slots.len() / 2 && self.slots.len() < self.slots_max {
             self.grow();
@@ -69,7 +69,7 @@ impl OffsetMap {
         self.slots[at] = [low, high, offset as u64 + 1];
     }
 
-    pub fn get(&self, Digest { low, high }: Digest) -> Option<i64> {
+    pub fn get(&self, KeyDigest { low, high }: KeyDigest) -> Option<i64> {
         self.slots[self.probe(low, high)][2].checked_sub(1).map(|offset| offset as i64)
     }
 

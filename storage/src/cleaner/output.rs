@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use ringlog_wire::batch::BatchHeader;
 
-use super::plan::{CleanError, Plan};
-use super::swap::{CLEANED, Swap, staged};
+use super::plan::{CleanError, CleaningPlan};
+use super::swap::{CLEANED, SegmentSwap, staged};
 use crate::config::SEGMENT_BYTES_MAX;
 use crate::index::SegmentIndexes;
 use crate::ops::Disk;
 use crate::transaction::{AbortedTxn, encode_index};
 
 /// A segment that is being written.
-pub(super) struct Output {
+pub(super) struct OutputSegment {
     /// The segments that it replaces, as indexes into the plan.
     pub group: Range<usize>,
     /// Its transaction index.
@@ -29,10 +29,10 @@ pub(super) struct Output {
     index_interval_bytes: u32,
 }
 
-impl Output {
-    pub fn new(plan: &Plan, group: Range<usize>) -> Output {
+impl OutputSegment {
+    pub fn new(plan: &CleaningPlan, group: Range<usize>) -> OutputSegment {
         let base = plan.segments[group.start].offsets.start;
-        Output {
+        OutputSegment {
             group,
             aborted: Vec::new(),
             buffer: Vec::new(),
@@ -74,7 +74,7 @@ impl Output {
     }
 
     /// Adds the indexes to a written segment, and makes all of its files durable.
-    pub fn finish(mut self, disk: &mut dyn Disk, plan: &Plan) -> Result<Swap, CleanError> {
+    pub fn finish(mut self, disk: &mut dyn Disk, plan: &CleaningPlan) -> Result<SegmentSwap, CleanError> {
         assert!(self.buffer.is_empty(), "the batches were written");
         disk.sync(&self.path)?;
         self.indexes.close();
@@ -94,7 +94,7 @@ impl Output {
         disk.set_modified(&self.path, modified_ms)?;
         disk.sync_dir(&plan.dir)?;
         let replaced = &plan.segments[self.group];
-        Ok(Swap {
+        Ok(SegmentSwap {
             dir: plan.dir.clone(),
             replaced: replaced.iter().map(|old| old.offsets.start).collect(),
             replaced_bytes: replaced.iter().map(|old| old.size).sum(),

@@ -14,7 +14,7 @@ const RISE_FACTOR_MIN: u64 = 3;
 
 /// The dirty bytes of all of a cleaner's logs at one time.
 #[derive(Clone, Copy, Debug)]
-pub struct Backlog {
+pub struct CleanerBacklog {
     /// The time on a steady clock, in milliseconds.
     pub at_ms: i64,
     /// The sum of [`Log::dirty_bytes`](crate::Log::dirty_bytes).
@@ -23,26 +23,26 @@ pub struct Backlog {
 
 /// How well a cleaner has kept up since it was last idle.
 #[derive(Debug)]
-pub struct Pace {
+pub struct CleanerPace {
     /// The traffic that was missing at the last tick, in bytes.
     shortfall: u64,
     /// The traffic since the last tick, in bytes.
     moved: u64,
     /// The backlog at the beginning of a recent round.
-    sample: Backlog,
+    sample: CleanerBacklog,
     /// The sample since which each one was larger than the one before.
-    low: Backlog,
+    low: CleanerBacklog,
     is_falling_behind: bool,
 }
 
-impl Pace {
+impl CleanerPace {
     /// An idle cleaner has found work.
-    pub fn new(backlog: Backlog) -> Pace {
-        Pace { shortfall: 0, moved: 0, sample: backlog, low: backlog, is_falling_behind: false }
+    pub fn new(backlog: CleanerBacklog) -> CleanerPace {
+        CleanerPace { shortfall: 0, moved: 0, sample: backlog, low: backlog, is_falling_behind: false }
     }
 
     /// A round begins.
-    pub fn begin_round(&mut self, backlog: Backlog) {
+    pub fn begin_round(&mut self, backlog: CleanerBacklog) {
         if backlog.at_ms - self.sample.at_ms < SAMPLE_MS_MIN {
             return;
         }
@@ -59,7 +59,7 @@ impl Pace {
     }
 
     /// Call this once a second, with the bytes that were appended to the logs meanwhile.
-    pub fn tick(&mut self, backlog: Backlog, appended_bytes: u64) {
+    pub fn tick(&mut self, backlog: CleanerBacklog, appended_bytes: u64) {
         let needed = appended_bytes * TRAFFIC_PER_NEW_BYTE;
         // The limit lets the cleaner yield again as soon as a heavy load has ended.
         self.shortfall = (self.shortfall + needed).saturating_sub(self.moved).min(needed);
@@ -83,13 +83,13 @@ impl Pace {
 mod tests {
     use super::*;
 
-    fn backlog(second: u64, bytes: u64) -> Backlog {
-        Backlog { at_ms: second as i64 * 1000, bytes }
+    fn backlog(second: u64, bytes: u64) -> CleanerBacklog {
+        CleanerBacklog { at_ms: second as i64 * 1000, bytes }
     }
 
     #[test]
     fn only_the_traffic_that_pauses_have_prevented_is_urgent() {
-        let mut pace = Pace::new(backlog(0, 1 << 40));
+        let mut pace = CleanerPace::new(backlog(0, 1 << 40));
         assert!(!pace.is_urgent(), "a backlog alone can wait");
         pace.note_traffic(400);
         pace.tick(backlog(1, 1 << 40), 100);
@@ -108,7 +108,7 @@ mod tests {
     /// The seconds of an hour in which the cleaner of a log that gets 100 bytes a second falls
     /// behind. `speed` gives the bytes that it cleans in each second.
     fn seconds_behind(mut dirty: u64, speed: fn(u64) -> u64) -> Vec<u64> {
-        let mut pace = Pace::new(backlog(0, dirty));
+        let mut pace = CleanerPace::new(backlog(0, dirty));
         let mut planned = dirty;
         let mut cleaned = 0;
         let is_behind = |&second: &u64| {

@@ -12,21 +12,21 @@ use crate::segment::file_name;
 use crate::transaction::{AbortedTxn, check_index_size, decode_index};
 
 /// A snapshot of a log, from [`Log::begin_cleaning`](crate::Log::begin_cleaning).
-pub struct Plan {
+pub struct CleaningPlan {
     pub(crate) dir: PathBuf,
     pub(crate) config: LogConfig,
     pub(crate) now_ms: i64,
     /// The offsets whose keys are to be mapped. The end is a segment's base offset.
     pub(crate) dirty: Range<i64>,
     /// All segments: a transaction's marker may lie behind the dirty range.
-    pub(crate) segments: Vec<Source>,
+    pub(crate) segments: Vec<SourceSegment>,
     pub(crate) producers: BTreeMap<i64, LastBatch>,
-    /// See [`Plan::keep_tombstones`].
+    /// See [`CleaningPlan::keep_tombstones`].
     pub(crate) keeps_tombstones: bool,
 }
 
 /// A segment as the cleaner sees it.
-pub(crate) struct Source {
+pub(crate) struct SourceSegment {
     /// From its base offset to that of the next segment.
     pub offsets: Range<i64>,
     pub size: u64,
@@ -75,7 +75,7 @@ impl From<DiskError> for CleanError {
     }
 }
 
-impl Plan {
+impl CleaningPlan {
     /// Makes this round keep all tombstones and transaction markers, however old they are. A
     /// replica that lacks them still has the records that they delete or abort.
     pub fn keep_tombstones(&mut self) {
@@ -140,7 +140,7 @@ impl Plan {
         let mut log = 0;
         let mut index = 0;
         let mut timeindex = 0;
-        let fits = |source: &&Source| {
+        let fits = |source: &&SourceSegment| {
             let size = |suffix| sizes.get(&file_name(source.offsets.start, suffix)).unwrap_or(&0);
             log += source.size;
             index += size("index");

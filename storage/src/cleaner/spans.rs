@@ -8,14 +8,14 @@ use std::ops::Range;
 
 use ringlog_wire::batch::BatchHeader;
 
-use super::plan::Plan;
+use super::plan::CleaningPlan;
 
 /// A large log gets longer spans rather than more than this many, besides one for each segment.
 /// They then take less than 1 MiB of memory.
 const SPANS_MAX: u64 = 8192;
 
 /// Consecutive batches of one segment.
-pub(super) struct Span {
+pub(super) struct BatchSpan {
     /// An index into the plan.
     segment: usize,
     pub positions: Range<u64>,
@@ -23,17 +23,18 @@ pub(super) struct Span {
     is_needed: bool,
 }
 
-/// The mapped part of a log, in order. After [`Spans::keep_obsolete`], only what can be skipped.
-pub(super) struct Spans {
-    spans: VecDeque<Span>,
+/// The mapped part of a log, in order. After [`BatchSpans::keep_obsolete`], only what can be
+/// skipped.
+pub(super) struct BatchSpans {
+    spans: VecDeque<BatchSpan>,
     span_bytes: u64,
 }
 
-impl Spans {
-    pub fn new(plan: &Plan, span_bytes_min: usize) -> Spans {
+impl BatchSpans {
+    pub fn new(plan: &CleaningPlan, span_bytes_min: usize) -> BatchSpans {
         let log_bytes: u64 = plan.segments.iter().map(|it| it.size).sum();
         let span_bytes = (log_bytes / SPANS_MAX).max(span_bytes_min as u64);
-        Spans { spans: VecDeque::new(), span_bytes }
+        BatchSpans { spans: VecDeque::new(), span_bytes }
     }
 
     /// Adds the next batch. If it `is_needed`, its span is copied whatever the map says.
@@ -48,7 +49,7 @@ impl Spans {
             last.offsets.end = offsets.end;
             last.is_needed |= is_needed;
         } else {
-            self.spans.push_back(Span { segment, positions, offsets, is_needed });
+            self.spans.push_back(BatchSpan { segment, positions, offsets, is_needed });
         }
     }
 
@@ -69,7 +70,7 @@ impl Spans {
     }
 
     /// Takes the first span, if it begins at this place.
-    pub fn take_at(&mut self, segment: usize, position: u64) -> Option<Span> {
+    pub fn take_at(&mut self, segment: usize, position: u64) -> Option<BatchSpan> {
         if self.begins_at(segment, position) { self.spans.pop_front() } else { None }
     }
 }

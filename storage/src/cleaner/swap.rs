@@ -29,7 +29,7 @@ pub(crate) fn staged(dir: &Path, base_offset: i64, kind: &str, suffix: &str) -> 
 
 /// A cleaned segment that is durable under its `.cleaned` names.
 #[derive(Clone, Debug)]
-pub struct Swap {
+pub struct SegmentSwap {
     pub(crate) dir: PathBuf,
     /// The base offsets of the segments that it replaces, ascending.
     pub(crate) replaced: Vec<i64>,
@@ -46,7 +46,7 @@ pub struct Swap {
     pub(crate) needs_flushed: i64,
 }
 
-impl Swap {
+impl SegmentSwap {
     /// By how many bytes the swap shrinks its log.
     pub fn removed_bytes(&self) -> u64 {
         self.replaced_bytes.saturating_sub(self.size)

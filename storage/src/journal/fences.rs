@@ -1,15 +1,15 @@
-//! Knows which partitions need a [`Fence`] before their logs are truncated or opened again.
+//! Knows which partitions need a [`JournalFence`] before their logs are truncated or opened again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlog_wire::{TopicPartition, Uuid};
 
-use super::{Fence, Leftover};
+use super::{JournalFence, LeftoverEntries};
 
 /// The fences of one partition, by their eras.
 #[derive(Default)]
-struct Eras {
+struct PartitionFences {
     /// The fence behind all of the partition's entries. It may not be durable yet.
     current: Option<u64>,
     previous: Option<u64>,
@@ -17,15 +17,15 @@ struct Eras {
 
 /// The partitions of a shard that have had entries in its journals.
 #[derive(Default)]
-pub struct Fences {
+pub struct JournalFences {
     era: u64,
     /// The closed logs whose segments lack records that are in a journal. Without a copy of those
     /// records, a log stays closed until a restart replays the journal.
-    pub stranded: BTreeMap<TopicPartition, Option<Arc<Leftover>>>,
-    partitions: BTreeMap<TopicPartition, Eras>,
+    pub stranded: BTreeMap<TopicPartition, Option<Arc<LeftoverEntries>>>,
+    partitions: BTreeMap<TopicPartition, PartitionFences>,
 }
 
-impl Fences {
+impl JournalFences {
     /// The era of the next frame.
     #[inline]
     pub(super) fn era(&self) -> u64 {
@@ -40,19 +40,19 @@ impl Fences {
 
     /// The fence that must be written before a closed log's files change, if it needs one, and the
     /// era of the fence that this one replaces.
-    pub fn next(&mut self, of: TopicPartition) -> Option<(Fence, Option<u64>)> {
+    pub fn next(&mut self, of: TopicPartition) -> Option<(JournalFence, Option<u64>)> {
         let eras = self.partitions.get_mut(&of)?;
         let era = *eras.current.get_or_insert_with(|| {
             self.era += 1;
             self.era
         });
-        Some((Fence { topic: of.topic, partition: of.index, era }, eras.previous))
+        Some((JournalFence { topic: of.topic, partition: of.index, era }, eras.previous))
     }
 
-    /// Like [`Fences::next`], for a log that is removed. A stranded log may also have entries in
-    /// the journals of an earlier run, and it makes no new entries until a restart.
-    pub fn for_removal(&mut self, of: TopicPartition) -> Option<(Fence, Option<u64>)> {
-        let last = Fence::last(of.topic, of.index);
+    /// Like [`JournalFences::next`], for a log that is removed. A stranded log may also have
+    /// entries in the journals of an earlier run, and it makes no new entries until a restart.
+    pub fn for_removal(&mut self, of: TopicPartition) -> Option<(JournalFence, Option<u64>)> {
+        let last = JournalFence::last(of.topic, of.index);
         self.next(of).or(self.stranded.contains_key(&of).then_some((last, None)))
     }
 
@@ -71,10 +71,10 @@ mod tests {
 
     #[test]
     fn only_new_entries_need_a_new_fence() {
-        let mut fences = Fences::default();
+        let mut fences = JournalFences::default();
         assert_eq!(fences.next(OF), None);
         for (era, previous) in [(1, None), (2, Some(1))] {
-            let fence = Fence { topic: OF.topic, partition: OF.index, era };
+            let fence = JournalFence { topic: OF.topic, partition: OF.index, era };
             fences.note_entries(OF);
             assert_eq!(fences.next(OF), Some((fence, previous)));
             assert_eq!(fences.next(OF), Some((fence, previous)), "its write may have failed");
@@ -84,9 +84,9 @@ mod tests {
 
     #[test]
     fn a_stranded_log_is_fenced_for_good_unless_its_topic_is_deleted() {
-        let mut fences = Fences::default();
+        let mut fences = JournalFences::default();
         fences.stranded.insert(OF, None);
-        assert_eq!(fences.for_removal(OF), Some((Fence::last(OF.topic, OF.index), None)));
+        assert_eq!(fences.for_removal(OF), Some((JournalFence::last(OF.topic, OF.index), None)));
         fences.forget(OF.topic);
         assert_eq!(fences.for_removal(OF), None);
     }

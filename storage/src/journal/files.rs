@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use ringlog_wire::Uuid;
 
-use super::Kind;
+use super::JournalKind;
 use crate::ops::{Disk, DiskError, DiskErrorKind};
 
 /// The directory of the journals. Older versions advise moving an unknown directory away, so its
@@ -19,32 +19,32 @@ pub const FILES: usize = 16;
 
 /// Identifies a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Name {
+pub struct JournalName {
     /// The shard that writes the journal. The replay does not depend on it.
     pub shard: usize,
     /// The random number with which every frame begins.
     pub salt: u64,
     /// How the journal is written.
-    pub kind: Kind,
+    pub kind: JournalKind,
 }
 
-impl Name {
+impl JournalName {
     /// The path of the file with this number, relative to the data directory.
     pub fn path(&self, number: impl std::fmt::Display) -> String {
         format!("{DIR}/{}.{:016x}.{number}.{}", self.shard, self.salt, self.kind.name())
     }
 
-    fn parse(parts: &[&str]) -> Option<Name> {
+    fn parse(parts: &[&str]) -> Option<JournalName> {
         // In version 0.3, a journal had one file without a number.
         let ([shard, salt, kind] | [shard, salt, _, kind]) = parts else { return None };
-        let kind = Kind::ALL.into_iter().find(|it| it.name() == *kind)?;
-        Some(Name { shard: shard.parse().ok()?, salt: u64::from_str_radix(salt, 16).ok()?, kind })
+        let kind = JournalKind::ALL.into_iter().find(|it| it.name() == *kind)?;
+        Some(JournalName { shard: shard.parse().ok()?, salt: u64::from_str_radix(salt, 16).ok()?, kind })
     }
 }
 
 /// A fence makes a partition's entries void in all frames of earlier eras.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fence {
+pub struct JournalFence {
     /// The topic's id.
     pub topic: Uuid,
     /// The partition's index.
@@ -53,10 +53,10 @@ pub struct Fence {
     pub era: u64,
 }
 
-impl Fence {
+impl JournalFence {
     /// The fence that makes all entries of a partition void, whatever their era.
-    pub fn last(topic: Uuid, partition: i32) -> Fence {
-        Fence { topic, partition, era: u64::MAX }
+    pub fn last(topic: Uuid, partition: i32) -> JournalFence {
+        JournalFence { topic, partition, era: u64::MAX }
     }
 
     /// The path of the fence's empty file in its log directory.
@@ -64,11 +64,11 @@ impl Fence {
         format!("{DIR}/{}.{}.{}.fence", self.topic, self.partition, self.era).into()
     }
 
-    fn parse(parts: &[&str]) -> Option<Fence> {
+    fn parse(parts: &[&str]) -> Option<JournalFence> {
         let [topic, partition, era, "fence"] = parts else { return None };
         let topic = topic.parse().ok()?;
         let partition = partition.parse().ok()?;
-        Some(Fence { topic, partition, era: era.parse().ok()? })
+        Some(JournalFence { topic, partition, era: era.parse().ok()? })
     }
 
     /// Makes `fences` durable. The segments must already have all acknowledged bytes that they make
@@ -76,17 +76,18 @@ impl Fence {
     ///
     /// # Errors
     /// The disk fails. The caller must not change the logs then.
-    pub fn write_all(disk: &mut dyn Disk, fences: &[Fence]) -> Result<(), DiskError> {
+    pub fn write_all(disk: &mut dyn Disk, fences: &[JournalFence]) -> Result<(), DiskError> {
         fences.iter().try_for_each(|fence| disk.write_at(&fence.path(), 0, &[]))?;
         disk.sync_dir(DIR.as_ref())
     }
 
-    /// Like [`Fence::write_all`], and then removes the partition's fence of the `previous` era.
+    /// Like [`JournalFence::write_all`], and then removes the partition's fence of the `previous`
+    /// era.
     pub fn write(self, disk: &mut dyn Disk, previous: Option<u64>) -> Result<(), DiskError> {
-        Fence::write_all(disk, &[self])?;
+        JournalFence::write_all(disk, &[self])?;
         if let Some(era) = previous {
             // An outdated fence does no harm, and is removed together with the journals.
-            let _ = disk.remove(&Fence { era, ..self }.path());
+            let _ = disk.remove(&JournalFence { era, ..self }.path());
         }
         Ok(())
     }
@@ -94,9 +95,9 @@ impl Fence {
 
 /// What an earlier process has left.
 #[derive(Debug, Default)]
-pub struct Files {
+pub struct JournalFiles {
     /// The journals that exist, with the paths of their files.
-    pub journals: BTreeMap<Name, Vec<String>>,
+    pub journals: BTreeMap<JournalName, Vec<String>>,
     /// The era of each partition's newest fence, by topic id and index.
     pub fences: BTreeMap<(Uuid, i32), u64>,
     /// Whether [`LIST`] exists. Without it, a gap in a journal is no damage: a removal was cut
@@ -108,25 +109,25 @@ pub struct Files {
     pub unknown: Vec<String>,
 }
 
-impl Files {
+impl JournalFiles {
     /// Lists the files. After a clean stop there are none.
     ///
     /// # Errors
     /// The disk fails.
-    pub fn find(disk: &mut dyn Disk) -> Result<Files, DiskError> {
+    pub fn find(disk: &mut dyn Disk) -> Result<JournalFiles, DiskError> {
         let names = or_nothing(disk.list(DIR.as_ref()))?.into_iter().map(|entry| entry.name);
-        Ok(Files::of(names.collect(), &or_nothing(disk.read_file(LIST.as_ref()))?))
+        Ok(JournalFiles::of(names.collect(), &or_nothing(disk.read_file(LIST.as_ref()))?))
     }
 
     /// Sorts the `names` in [`DIR`]. `listed` is the content of [`LIST`].
-    pub fn of(names: Vec<String>, listed: &[u8]) -> Files {
-        let mut files = Files { is_listed: !listed.is_empty(), ..Files::default() };
+    pub fn of(names: Vec<String>, listed: &[u8]) -> JournalFiles {
+        let mut files = JournalFiles { is_listed: !listed.is_empty(), ..JournalFiles::default() };
         for name in names {
             let parts: Vec<_> = name.split('.').collect();
-            if let Some(Fence { topic, partition, era }) = Fence::parse(&parts) {
+            if let Some(JournalFence { topic, partition, era }) = JournalFence::parse(&parts) {
                 let newest = files.fences.entry((topic, partition)).or_default();
                 *newest = era.max(*newest);
-            } else if let Some(journal) = Name::parse(&parts) {
+            } else if let Some(journal) = JournalName::parse(&parts) {
                 files.journals.entry(journal).or_default().push(format!("{DIR}/{name}"));
             } else {
                 files.unknown.push(name);
@@ -143,7 +144,7 @@ impl Files {
 ///
 /// # Errors
 /// The disk fails. The journals must not be used then.
-pub fn create(disk: &mut dyn Disk, names: &[Name]) -> Result<(), DiskError> {
+pub fn create(disk: &mut dyn Disk, names: &[JournalName]) -> Result<(), DiskError> {
     disk.create_dir(DIR.as_ref())?;
     let paths = || names.iter().flat_map(|name| (0..FILES).map(|number| name.path(number)));
     paths().try_for_each(|path| disk.write_at(path.as_ref(), 0, &[]))?;

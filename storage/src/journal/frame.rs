@@ -26,13 +26,13 @@ pub struct FrameHeader {
     pub sequence: u64,
     /// The segments have the content of all frames before this sequence number.
     pub needed_from: u64,
-    /// How many [fences](super::Fence) the shard had made before this frame.
+    /// How many [fences](super::JournalFence) the shard had made before this frame.
     pub era: u64,
 }
 
 /// Some bytes of a segment. They need not begin or end with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry<'a> {
+pub struct JournalEntry<'a> {
     /// The topic's id.
     pub topic: Uuid,
     /// The partition's index.
@@ -66,7 +66,7 @@ impl FrameBuilder {
 
     /// Adds an entry.
     #[inline]
-    pub fn push(&mut self, entry: &Entry<'_>) {
+    pub fn push(&mut self, entry: &JournalEntry<'_>) {
         self.0.extend_from_slice(&entry.topic.0);
         self.0.extend_from_slice(&entry.partition.to_be_bytes());
         self.0.extend_from_slice(&entry.base_offset.to_be_bytes());
@@ -97,15 +97,15 @@ impl FrameBuilder {
 }
 
 /// An intact frame.
-pub(super) struct Frame<'a> {
+pub(super) struct JournalFrame<'a> {
     pub header: FrameHeader,
     pub size: usize,
     entries: &'a [u8],
 }
 
-impl<'a> Frame<'a> {
+impl<'a> JournalFrame<'a> {
     /// Parses the frame at the start of `bytes`, whose salt the caller has checked.
-    pub fn parse(bytes: &'a [u8]) -> Option<Frame<'a>> {
+    pub fn parse(bytes: &'a [u8]) -> Option<JournalFrame<'a>> {
         let rest = &mut bytes.get(size_of::<u64>()..)?;
         let crc = u32::from_be_bytes(take(rest)?);
         let size = u32::from_be_bytes(take(rest)?) as usize;
@@ -113,7 +113,7 @@ impl<'a> Frame<'a> {
         let header = FrameHeader { sequence: number()?, needed_from: number()?, era: number()? };
         let entries = bytes.get(FRAME_HEADER_BYTES..size)?;
         let is_intact = crc32c::crc32c(&bytes[CHECKED_FROM..size]) == crc;
-        is_intact.then_some(Frame { header, size, entries })
+        is_intact.then_some(JournalFrame { header, size, entries })
     }
 
     /// The sequence number in the header of a frame that is not intact.
@@ -121,14 +121,14 @@ impl<'a> Frame<'a> {
         take(&mut bytes.get(16..)?).map(u64::from_be_bytes)
     }
 
-    pub fn next_entry(&mut self) -> Option<Entry<'a>> {
+    pub fn next_entry(&mut self) -> Option<JournalEntry<'a>> {
         let rest = &mut self.entries;
         let topic = Uuid(take(rest)?);
         let partition = i32::from_be_bytes(take(rest)?);
         let [base_offset, end_offset] = [take(rest)?, take(rest)?].map(i64::from_be_bytes);
         let [position, length] = [take(rest)?, take(rest)?].map(u32::from_be_bytes);
         let bytes = rest.split_off(..length as usize)?;
-        Some(Entry { topic, partition, base_offset, end_offset, position, bytes })
+        Some(JournalEntry { topic, partition, base_offset, end_offset, position, bytes })
     }
 }
 

@@ -1,13 +1,15 @@
-//! A shard's journal: its format, [`Policy`] and replay (`broker/docs/reference/journal.md`).
+//! A shard's journal: its format, [`JournalPolicy`] and replay
+//! (`broker/docs/reference/journal.md`).
 //!
 //! A journal holds a copy of the bytes that logs have appended and not yet written to their
-//! segments. Each [`Entry`] says at which position of which segment its bytes belong. Appends never
-//! change a segment's bytes, so it does no harm to replay an entry twice or out of order. Two
-//! things do change them, and each makes the older entries void:
+//! segments. Each [`JournalEntry`] says at which position of which segment its bytes belong.
+//! Appends never change a segment's bytes, so it does no harm to replay an entry twice or out of
+//! order. Two things do change them, and each makes the older entries void:
 //!
 //! - Compaction, repair and retention touch only flushed segments. The replay skips the entries
 //!   below a log's newest producer snapshot, which is written after such a flush.
-//! - A truncation, a reopening and a new replica reuse positions. Each begins with a [`Fence`].
+//! - A truncation, a reopening and a new replica reuse positions. Each begins with a
+//!   [`JournalFence`].
 //!
 //! A log that leaves for another log directory also gets a fence. So if a start finds entries of a
 //! log that lies in another directory, somebody has moved that log by hand.
@@ -31,20 +33,20 @@ mod replay;
 #[cfg(test)]
 mod tests;
 
-pub use fences::Fences;
-pub use files::{DIR, FILES, Fence, Files, LIST, Name, create, remove};
-pub use frame::{ENTRY_HEADER_BYTES, Entry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader};
+pub use fences::JournalFences;
+pub use files::{DIR, FILES, JournalFence, JournalFiles, LIST, JournalName, create, remove};
+pub use frame::{ENTRY_HEADER_BYTES, JournalEntry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader};
 pub use policy::{
-    Bypass, Conditions, DeviceCache, FRAME_BYTES_MAX, FileAction, FileJob, HeldMemory,
-    JournalGroupProgress, LogMut, LogTable, Placement, Policy, Route, Usage, WriteMode,
+    BypassReason, JournalConditions, DeviceCache, FRAME_BYTES_MAX, FileAction, FileJob, HeldMemory,
+    JournalGroupProgress, LogMut, LogTable, FramePlacement, JournalPolicy, WriteRoute, JournalUsage, WriteMode,
 };
-pub use replay::{Contents, Flush, Leftover, Restored, restore, select};
+pub use replay::{JournalContents, ReplayFlush, LeftoverEntries, RestoredEntries, restore, select};
 
 use crate::ops::BLOCK_BYTES;
 
 /// The sizes of one journal, in bytes. With 0, there is no journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sizes {
+pub struct JournalSizes {
     /// The journal stays within this size while the disk keeps up with the producers.
     pub usual: u64,
     /// Otherwise the cached journal grows up to this size.
@@ -53,31 +55,31 @@ pub struct Sizes {
 
 /// Each shard has one journal of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum JournalKind {
     /// This journal is written through the page cache, so it survives a crash of the process.
     Cached,
     /// This journal is written with direct I/O and flushed, so it also survives a power loss.
     Flushed,
 }
 
-impl Kind {
+impl JournalKind {
     /// Both kinds, in the order of their numbers.
-    pub const ALL: [Kind; 2] = [Kind::Cached, Kind::Flushed];
+    pub const ALL: [JournalKind; 2] = [JournalKind::Cached, JournalKind::Flushed];
 
     /// The bytes from the start of a frame of `bytes` bytes to the start of the next frame. Flushed
     /// frames share no block, so that a torn write cannot damage an acknowledged frame.
     pub fn span(self, bytes: usize) -> u64 {
         (bytes as u64).next_multiple_of(match self {
-            Kind::Cached => 8,
-            Kind::Flushed => BLOCK_BYTES,
+            JournalKind::Cached => 8,
+            JournalKind::Flushed => BLOCK_BYTES,
         })
     }
 
     /// The suffix of the journal's file.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Cached => "cached",
-            Kind::Flushed => "flushed",
+            JournalKind::Cached => "cached",
+            JournalKind::Flushed => "flushed",
         }
     }
 }

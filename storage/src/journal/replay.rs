@@ -9,8 +9,8 @@ use std::path::Path;
 
 use ringlog_wire::Uuid;
 
-use super::frame::Frame;
-use super::{Entry, Fence, Name};
+use super::frame::JournalFrame;
+use super::{JournalEntry, JournalFence, JournalName};
 use crate::ops::{Disk, DiskError, DiskErrorKind};
 use crate::segment::{file_name, parse_name};
 
@@ -19,26 +19,26 @@ const WRITE_BYTES: usize = 1 << 20;
 
 /// What a journal holds that its segments may lack.
 #[derive(Debug, Default)]
-pub struct Contents<'a> {
+pub struct JournalContents<'a> {
     /// The entries, by topic id and partition.
-    pub logs: BTreeMap<(Uuid, i32), Vec<Entry<'a>>>,
+    pub logs: BTreeMap<(Uuid, i32), Vec<JournalEntry<'a>>>,
     /// The bytes of needed frames that are unreadable, although a later frame is intact.
     pub lost_bytes: u64,
     /// Whether a torn or damaged frame follows the last intact one.
     pub is_torn: bool,
 }
 
-impl<'a> Contents<'a> {
+impl<'a> JournalContents<'a> {
     /// Reads all `files` of the journal `name`, in any order. Any bytes are accepted.
-    pub fn parse(name: Name, files: &'a [Vec<u8>], fences: &BTreeMap<(Uuid, i32), u64>) -> Self {
+    pub fn parse(name: JournalName, files: &'a [Vec<u8>], fences: &BTreeMap<(Uuid, i32), u64>) -> Self {
         let mut frames = Vec::new();
         let mut broken = Vec::new();
         for mut rest in files.iter().map(Vec::as_slice) {
             while !rest.is_empty() {
                 let has_salt = rest.first_chunk() == Some(&name.salt.to_be_bytes());
-                let frame = has_salt.then(|| Frame::parse(rest)).flatten();
+                let frame = has_salt.then(|| JournalFrame::parse(rest)).flatten();
                 if has_salt && frame.is_none() {
-                    broken.extend(Frame::claimed_sequence(rest));
+                    broken.extend(JournalFrame::claimed_sequence(rest));
                 }
                 let step = name.kind.span(frame.as_ref().map_or(1, |frame| frame.size));
                 rest = rest.get(step as usize..).unwrap_or_default();
@@ -48,7 +48,7 @@ impl<'a> Contents<'a> {
         frames.sort_by_key(|(frame, _)| frame.header.sequence);
         let needed_from = frames.last().map_or(0, |(frame, _)| frame.header.needed_from);
         let after_last = frames.last().map(|(_, rest)| *rest);
-        let mut contents = Contents::default();
+        let mut contents = JournalContents::default();
         let mut expected = needed_from;
         for (mut frame, _) in frames.into_iter().filter(|(it, _)| it.header.sequence >= needed_from)
         {
@@ -63,8 +63,8 @@ impl<'a> Contents<'a> {
         }
         // The damage may be in the salt or in the sequence number, so either one shows a frame.
         let is_torn = |next: &[u8]| {
-            (expected > 0 && Frame::claimed_sequence(next) == Some(expected))
-                || (next.starts_with(&name.salt.to_be_bytes()) && Frame::parse(next).is_none())
+            (expected > 0 && JournalFrame::claimed_sequence(next) == Some(expected))
+                || (next.starts_with(&name.salt.to_be_bytes()) && JournalFrame::parse(next).is_none())
         };
         contents.is_torn = broken.contains(&expected)
             || files.iter().map(Vec::as_slice).chain(after_last).any(is_torn);
@@ -74,7 +74,7 @@ impl<'a> Contents<'a> {
 
 /// What became of a log's entries that were not flushed.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoredEntries {
     /// The bytes that were written.
     pub bytes: u64,
     /// The base offsets of the segments that have entries and no file.
@@ -85,7 +85,7 @@ pub struct Restored {
 /// `names`. Returns the base offsets of the segments that such entries need, and that have no file.
 /// The saved `recovery_point` counts only if somebody has removed the log's snapshots.
 pub fn select<'n>(
-    entries: &mut Vec<Entry<'_>>,
+    entries: &mut Vec<JournalEntry<'_>>,
     names: impl Iterator<Item = &'n str> + Clone,
     recovery_point: i64,
 ) -> Vec<i64> {
@@ -101,7 +101,7 @@ pub fn select<'n>(
 
 /// How the writes of a replay become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flush {
+pub enum ReplayFlush {
     /// [`restore`] flushes each segment that it has written.
     EachFile,
     /// The caller flushes the whole volume, before it removes or fences any entry.
@@ -116,14 +116,14 @@ pub fn restore(
     disk: &mut dyn Disk,
     dir: &Path,
     recovery_point: i64,
-    mut entries: Vec<Entry<'_>>,
-    flush: Flush,
-) -> Result<Restored, DiskError> {
+    mut entries: Vec<JournalEntry<'_>>,
+    flush: ReplayFlush,
+) -> Result<RestoredEntries, DiskError> {
     let files = disk.list(dir)?;
     let missing = select(&mut entries, files.iter().map(|it| it.name.as_str()), recovery_point);
     entries.sort_by_key(|entry| (entry.base_offset, entry.position));
     let mut joined = Vec::new();
-    let mut restored = Restored { bytes: 0, missing };
+    let mut restored = RestoredEntries { bytes: 0, missing };
     for entries in entries.chunk_by(|one, next| one.base_offset == next.base_offset) {
         let path = dir.join(file_name(entries[0].base_offset, "log"));
         for (index, entry) in entries.iter().enumerate() {
@@ -136,7 +136,7 @@ pub fn restore(
                 joined.clear();
             }
         }
-        if flush == Flush::EachFile {
+        if flush == ReplayFlush::EachFile {
             disk.sync(&path)?;
         }
     }
@@ -145,12 +145,12 @@ pub fn restore(
 
 /// A copy of one log's entries, which [`restore`] could not write.
 #[derive(Debug, Default)]
-pub struct Leftover(Vec<(Entry<'static>, Vec<u8>)>);
+pub struct LeftoverEntries(Vec<(JournalEntry<'static>, Vec<u8>)>);
 
-impl Leftover {
+impl LeftoverEntries {
     /// Adds copies of `entries`.
-    pub fn extend(&mut self, entries: &[Entry<'_>]) {
-        self.0.extend(entries.iter().map(|it| (Entry { bytes: &[], ..*it }, it.bytes.to_vec())));
+    pub fn extend(&mut self, entries: &[JournalEntry<'_>]) {
+        self.0.extend(entries.iter().map(|it| (JournalEntry { bytes: &[], ..*it }, it.bytes.to_vec())));
     }
 
     /// Tries [`restore`] again, and then makes the entries void for later starts.
@@ -163,15 +163,15 @@ impl Leftover {
         dir: &Path,
         recovery_point: i64,
     ) -> Result<(), DiskError> {
-        let Some((Entry { topic, partition, .. }, _)) = self.0.first() else { return Ok(()) };
-        let entries = self.0.iter().map(|(entry, bytes)| Entry { bytes, ..*entry }).collect();
-        match restore(disk, dir, recovery_point, entries, Flush::EachFile) {
+        let Some((JournalEntry { topic, partition, .. }, _)) = self.0.first() else { return Ok(()) };
+        let entries = self.0.iter().map(|(entry, bytes)| JournalEntry { bytes, ..*entry }).collect();
+        match restore(disk, dir, recovery_point, entries, ReplayFlush::EachFile) {
             // An operator may be repairing the file.
             Ok(it) if !it.missing.is_empty() => {
                 return Err(DiskError::new(DiskErrorKind::NotFound));
             }
             restored => restored?,
         };
-        Fence::last(*topic, *partition).write(disk, None)
+        JournalFence::last(*topic, *partition).write(disk, None)
     }
 }

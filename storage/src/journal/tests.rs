@@ -9,13 +9,13 @@ use super::*;
 use crate::Disk;
 use crate::sim::SimDisk;
 
-const NAME: Name = Name { shard: 0, salt: 0x1234_5678_9abc_def0, kind: Kind::Cached };
+const NAME: JournalName = JournalName { shard: 0, salt: 0x1234_5678_9abc_def0, kind: JournalKind::Cached };
 const LOG: (Uuid, i32) = (Uuid([7; 16]), 3);
 /// The size of each frame in these tests.
 const SPAN: u64 = 88;
 
-fn entry(base_offset: i64, end_offset: i64, position: u32, bytes: &[u8]) -> Entry<'_> {
-    Entry { topic: LOG.0, partition: LOG.1, base_offset, end_offset, position, bytes }
+fn entry(base_offset: i64, end_offset: i64, position: u32, bytes: &[u8]) -> JournalEntry<'_> {
+    JournalEntry { topic: LOG.0, partition: LOG.1, base_offset, end_offset, position, bytes }
 }
 
 /// A journal with the frames of these numbers. Each needs the two frames before it, and has its
@@ -33,7 +33,7 @@ fn journal(numbers: &[u64]) -> Vec<u8> {
 
 fn parse(bytes: &[u8], fence: u64) -> (Vec<u32>, u64, bool) {
     let files: Vec<_> = bytes.chunks(2 * SPAN as usize).rev().map(Vec::from).collect();
-    let found = Contents::parse(NAME, &files, &BTreeMap::from([(LOG, fence)]));
+    let found = JournalContents::parse(NAME, &files, &BTreeMap::from([(LOG, fence)]));
     (found.logs.values().flatten().map(|it| it.position).collect(), found.lost_bytes, found.is_torn)
 }
 
@@ -60,7 +60,7 @@ fn any_damaged_byte_is_reported_and_costs_only_its_frame() {
 fn the_files_of_this_version_and_of_the_last_are_found_and_a_loss_is_noticed() {
     let names = ["0.123456789abcdef0.cached", "0.123456789abcdef0.3.cached"];
     let listed = [3, 4].map(|number| NAME.path(number)).join("\n");
-    let files = Files::of(names.map(String::from).into(), listed.as_bytes());
+    let files = JournalFiles::of(names.map(String::from).into(), listed.as_bytes());
     assert_eq!((files.journals[&NAME].len(), files.missing), (2, vec![NAME.path(4)]));
 }
 
@@ -85,8 +85,8 @@ fn the_replay_touches_no_flushed_segment_and_creates_none() {
         let entries = [(0, 10, 0), (10, 13, 6), (10, 11, 1), (10, 12, 3), (20, 21, 0)];
         let entries = entries.map(|(base, end, position)| entry(base, end, position, b"ab"));
         assert_eq!(
-            restore(&mut disk, dir, recovery_point, entries.into(), Flush::EachFile),
-            Ok(Restored { bytes: 6, missing: vec![20] })
+            restore(&mut disk, dir, recovery_point, entries.into(), ReplayFlush::EachFile),
+            Ok(RestoredEntries { bytes: 6, missing: vec![20] })
         );
         let found = [0, 10, 20].map(|base| disk.content(&path(base, "log")));
         assert_eq!(found, [Some(&b"...."[..]), Some(b".abab\0ab"), None]);

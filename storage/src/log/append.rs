@@ -5,10 +5,10 @@ use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES, TimestampType};
 
 use super::Log;
 use crate::index::NO_TIMESTAMP;
-use crate::ops::{BLOCK_BYTES, Memory};
-use crate::producer::{Origin, ProducerBatch, ProducerError, ProducerTable, Verdict};
-use crate::tail::{BatchAt, Tail};
-use crate::transaction::{Completed, Marker};
+use crate::ops::{BLOCK_BYTES, ChunkAllocator};
+use crate::producer::{AppendOrigin, ProducerBatch, ProducerError, ProducerTable, SequenceVerdict};
+use crate::tail::{BatchAt, TailCache};
+use crate::transaction::{CompletedTxn, TxnMarker};
 
 /// The maximum number of unsealed segments in one log. Each holds an open file and a producer
 /// snapshot in memory, and a client could choose timestamps that make every batch roll the log.
@@ -16,7 +16,7 @@ const OPEN_SEGMENTS_MAX: usize = 64;
 
 /// Where a batch went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendInfo {
     /// The first record's offset.
     pub base_offset: i64,
     /// The last record's offset.
@@ -83,8 +83,8 @@ pub(crate) fn producer_batch(header: &BatchHeader, base_offset: i64) -> Producer
 pub(crate) fn note_producer(
     table: &mut ProducerTable,
     header: &BatchHeader,
-    marker: Option<&Marker>,
-) -> Option<Completed> {
+    marker: Option<&TxnMarker>,
+) -> Option<CompletedTxn> {
     if header.producer_id < 0 || header.producer_epoch < 0 || header.last_offset_delta < 0 {
         return None;
     }
@@ -98,29 +98,29 @@ pub(crate) fn note_producer(
     None
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Appends one batch whose CRC and records the caller has checked. Its bytes are copied once,
     /// with the base offset and `leader_epoch` stamped in. After an error nothing has changed.
     pub fn append(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
         leader_epoch: i32,
-    ) -> Result<Appended, AppendError> {
-        self.append_from(Origin::Client, now_ms, memory, batch, leader_epoch)
+    ) -> Result<AppendInfo, AppendError> {
+        self.append_from(AppendOrigin::Client, now_ms, memory, batch, leader_epoch)
     }
 
     /// Like `append`, for a batch of the given origin. The caller must verify with the transaction
     /// coordinator that the batch may begin a transaction.
     pub fn append_from(
         &mut self,
-        origin: Origin,
+        origin: AppendOrigin,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
         leader_epoch: i32,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         match self.admit(origin, batch.header(), leader_epoch)? {
             Some(duplicate) => Ok(duplicate),
             None => {
@@ -159,13 +159,13 @@ impl<M: Memory> Log<M> {
         header: &BatchHeader,
         leader_epoch: i32,
         make: impl FnOnce(&[u8], &[u8; HEADER_BYTES]) -> M::Chunk,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         let header = &self.stamped(header, leader_epoch);
         assert!(!self.must_roll(header, now_ms), "the caller has asked where it lands");
-        if let Some(duplicate) = self.admit(Origin::Client, header, leader_epoch)? {
+        if let Some(duplicate) = self.admit(AppendOrigin::Client, header, leader_epoch)? {
             return Ok(duplicate);
         }
-        let put = |tail: &mut Tail<M::Chunk>, offset, head: &[u8; HEADER_BYTES]| {
+        let put = |tail: &mut TailCache<M::Chunk>, offset, head: &[u8; HEADER_BYTES]| {
             tail.adopt(offset, header.size(), now_ms, |before| make(before, head));
         };
         Ok(self.place(now_ms, header, None, put))
@@ -174,10 +174,10 @@ impl<M: Memory> Log<M> {
     /// Checks whether a batch may be appended. For a duplicate, returns the original's offsets.
     fn admit(
         &self,
-        origin: Origin,
+        origin: AppendOrigin,
         header: &BatchHeader,
         leader_epoch: i32,
-    ) -> Result<Option<Appended>, AppendError> {
+    ) -> Result<Option<AppendInfo>, AppendError> {
         self.check_batch(header, leader_epoch)?;
         // Only a leader refuses this. A follower has to copy whatever an earlier setting allowed.
         if header.size() as u64 > self.config.segment_bytes {
@@ -193,13 +193,13 @@ impl<M: Memory> Log<M> {
         if !header.has_producer_id() {
             return Ok(None);
         }
-        if header.base_sequence < 0 && origin != Origin::Coordinator {
+        if header.base_sequence < 0 && origin != AppendOrigin::Coordinator {
             return Err(AppendError::Malformed);
         }
         let known = producer_batch(header, self.end);
         match self.producers.check(&known, origin).map_err(AppendError::Producer)? {
-            Verdict::Append => Ok(None),
-            Verdict::Duplicate(entry) => Ok(Some(Appended {
+            SequenceVerdict::Append => Ok(None),
+            SequenceVerdict::Duplicate(entry) => Ok(Some(AppendInfo {
                 base_offset: entry.base_offset(),
                 last_offset: entry.last_offset,
                 log_append_time: entry.timestamp,
@@ -217,17 +217,17 @@ impl<M: Memory> Log<M> {
     pub(super) fn append_checked(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         header: &BatchHeader,
         body: &[u8],
-        marker: Option<&Marker>,
-    ) -> Result<Appended, AppendError> {
+        marker: Option<&TxnMarker>,
+    ) -> Result<AppendInfo, AppendError> {
         let bytes = header.size();
         let reserved = if self.must_roll(header, now_ms) {
             if self.segments.len() - self.first_open() >= OPEN_SEGMENTS_MAX {
                 return Err(AppendError::NoMemory);
             }
-            let next = Tail::new(0, Vec::new());
+            let next = TailCache::new(0, Vec::new());
             let reserved = next.reserve(memory, bytes, now_ms).ok_or(AppendError::NoMemory)?;
             self.roll();
             reserved
@@ -235,7 +235,7 @@ impl<M: Memory> Log<M> {
             let tail = &self.active().tail;
             tail.reserve(memory, bytes, now_ms).ok_or(AppendError::NoMemory)?
         };
-        let put = |tail: &mut Tail<M::Chunk>, offset, head: &[u8; HEADER_BYTES]| {
+        let put = |tail: &mut TailCache<M::Chunk>, offset, head: &[u8; HEADER_BYTES]| {
             tail.append(reserved, offset, [head, body], now_ms);
         };
         Ok(self.place(now_ms, header, marker, put))
@@ -268,9 +268,9 @@ impl<M: Memory> Log<M> {
         &mut self,
         now_ms: i64,
         header: &BatchHeader,
-        marker: Option<&Marker>,
-        put: impl FnOnce(&mut Tail<M::Chunk>, i64, &[u8; HEADER_BYTES]),
-    ) -> Appended {
+        marker: Option<&TxnMarker>,
+        put: impl FnOnce(&mut TailCache<M::Chunk>, i64, &[u8; HEADER_BYTES]),
+    ) -> AppendInfo {
         let head = header.encode();
         let leader_epoch = header.partition_leader_epoch;
         // This is the base offset unless there is a gap. A read inside a gap must find this batch.
@@ -295,7 +295,7 @@ impl<M: Memory> Log<M> {
         if let Some(completed) = note_producer(&mut self.producers, header, marker) {
             self.completed(completed);
         }
-        Appended {
+        AppendInfo {
             base_offset: header.base_offset,
             last_offset: header.last_offset(),
             log_append_time: append_time(header),

@@ -1,7 +1,7 @@
 //! Lets a log write its segments late, while a [journal](crate::journal) protects the records.
 //!
-//! The journal's [policy](crate::journal::Policy) has the [`Log::unjournaled`] bytes copied, and
-//! reports that with [`Log::journaled`]. The records then count as written, or as flushed. The
+//! The journal's [policy](crate::journal::JournalPolicy) has the [`Log::unjournaled`] bytes copied,
+//! and reports that with [`Log::journaled`]. The records then count as written, or as flushed. The
 //! policy keeps the journal's copy until [`Log::is_stored`].
 //!
 //! Invariants:
@@ -14,14 +14,14 @@ use std::path::PathBuf;
 
 use super::Log;
 use crate::config::Durability;
-use crate::journal::{Bypass, Kind};
-use crate::ops::{Chunk, Disk, DiskError, FileId, Memory};
-use crate::segment::{Segment, Writer};
+use crate::journal::{BypassReason, JournalKind};
+use crate::ops::{Chunk, Disk, DiskError, FileId, ChunkAllocator};
+use crate::segment::{Segment, SegmentWriter};
 use crate::tail::BatchAt;
 
 /// A range of an open segment that ends with a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Extent {
+pub struct SegmentExtent {
     /// The segment.
     pub file: FileId,
     /// The segment's base offset.
@@ -33,7 +33,7 @@ pub struct Extent {
 }
 
 /// The acknowledged bytes that a failed log has not stored.
-pub struct Rescue<S> {
+pub struct UnstoredRecords<S> {
     writes: Vec<RescueWrite<S>>,
 }
 
@@ -44,7 +44,7 @@ struct RescueWrite<S> {
     slices: Vec<S>,
 }
 
-impl<S: AsRef<[u8]>> Rescue<S> {
+impl<S: AsRef<[u8]>> UnstoredRecords<S> {
     /// Writes the bytes, and returns the result of flushing them. This blocks.
     ///
     /// # Errors
@@ -59,12 +59,12 @@ impl<S: AsRef<[u8]>> Rescue<S> {
     }
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// The kind of journal that gives this log's records their durability.
-    pub fn journal_kind(&self) -> Kind {
+    pub fn journal_kind(&self) -> JournalKind {
         match self.config.durability {
-            Durability::Written => Kind::Cached,
-            Durability::Synced => Kind::Flushed,
+            Durability::Written => JournalKind::Cached,
+            Durability::Synced => JournalKind::Flushed,
         }
     }
 
@@ -95,15 +95,15 @@ impl<M: Memory> Log<M> {
     }
 
     /// How many bytes a journal of this kind lacks, or why it cannot take care of them.
-    pub(crate) fn journal_backlog(&self, kind: Kind) -> Result<u64, Bypass> {
+    pub(crate) fn journal_backlog(&self, kind: JournalKind) -> Result<u64, BypassReason> {
         self.open_segments().try_fold(0, |sum, (segment, writer)| {
             let from = writer.protected(kind);
-            if kind == Kind::Flushed && from != segment.size {
+            if kind == JournalKind::Flushed && from != segment.size {
                 if !writer.is_dir_entry_synced {
-                    return Err(Bypass::NewSegment);
+                    return Err(BypassReason::NewSegment);
                 }
                 if !segment.tail.holds(from) {
-                    return Err(Bypass::Evicted);
+                    return Err(BypassReason::Evicted);
                 }
             }
             Ok(sum + segment.size - from)
@@ -113,7 +113,7 @@ impl<M: Memory> Log<M> {
     /// Adds the extents to `out` that a journal has to take, if [`Log::journal_backlog`] allows it.
     /// A new segment is left out until its file exists. For a failed log, the extents are all that
     /// depends on the journal, so that the owner can replace the old copy with a new one.
-    pub(crate) fn unjournaled(&mut self, kind: Kind, out: &mut Vec<Extent>) {
+    pub(crate) fn unjournaled(&mut self, kind: JournalKind, out: &mut Vec<SegmentExtent>) {
         let is_failed = self.is_failed();
         for index in self.first_open()..self.segments.len() {
             let Segment { file, base_offset, size, .. } = self.segments[index];
@@ -125,12 +125,12 @@ impl<M: Memory> Log<M> {
                 (writer.protected(kind), end)
             };
             if from < end.position && writer.is_created {
-                if kind == Kind::Flushed {
+                if kind == JournalKind::Flushed {
                     writer.held = writer.held.max(end.position);
                 }
                 let positions = from..end.position;
                 let end_offset = end.offset;
-                out.push(Extent { file, base_offset, positions, end_offset });
+                out.push(SegmentExtent { file, base_offset, positions, end_offset });
             }
         }
     }
@@ -142,7 +142,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// A journal has an extent, with the durability of its kind.
-    pub(crate) fn journaled(&mut self, kind: Kind, extent: &Extent) {
+    pub(crate) fn journaled(&mut self, kind: JournalKind, extent: &SegmentExtent) {
         if self.is_failed() {
             return;
         }
@@ -155,7 +155,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// Whether a journal may forget the bytes of a segment that lie before `position`.
-    pub(crate) fn is_stored(&self, kind: Kind, file: FileId, position: u64) -> bool {
+    pub(crate) fn is_stored(&self, kind: JournalKind, file: FileId, position: u64) -> bool {
         let open = self.open_segments().find(|(segment, _)| segment.file == file);
         open.is_none_or(|(_, writer)| {
             writer.stored(kind) >= position || (self.is_failed() && !writer.needs(kind))
@@ -163,31 +163,31 @@ impl<M: Memory> Log<M> {
     }
 
     /// Has the next ops store a segment up to `position`, so that a journal may forget those bytes.
-    pub(crate) fn demand(&mut self, kind: Kind, file: FileId, position: u64) {
+    pub(crate) fn demand(&mut self, kind: JournalKind, file: FileId, position: u64) {
         // The earlier segments are being written and flushed because they have rolled.
         if self.active().file == file {
             let writer = self.writer_mut(self.segments.len() - 1);
             let is_coming = writer.due.flush >= position;
             match kind {
-                Kind::Cached => writer.due.write = writer.due.write.max(position),
-                Kind::Flushed if is_coming => {}
-                Kind::Flushed => self.flush(),
+                JournalKind::Cached => writer.due.write = writer.due.write.max(position),
+                JournalKind::Flushed if is_coming => {}
+                JournalKind::Flushed => self.flush(),
             }
         }
     }
 
     /// Has the next ops write all records to their segments, without a flush.
     pub fn write_all(&mut self) {
-        self.demand(Kind::Cached, self.active().file, self.active().size);
+        self.demand(JournalKind::Cached, self.active().file, self.active().size);
     }
 
     /// Whether acknowledged records would be lost without the journals.
     pub fn needs_journal(&self) -> bool {
-        Kind::ALL.into_iter().any(|kind| self.dependent_bytes(kind) > 0)
+        JournalKind::ALL.into_iter().any(|kind| self.dependent_bytes(kind) > 0)
     }
 
     /// How many acknowledged bytes depend on the journal of this kind.
-    pub fn dependent_bytes(&self, kind: Kind) -> u64 {
+    pub fn dependent_bytes(&self, kind: JournalKind) -> u64 {
         self.open_segments().map(|(_, it)| it.protected(kind) - it.stored(kind)).sum()
     }
 
@@ -197,10 +197,10 @@ impl<M: Memory> Log<M> {
     }
 
     /// What a failed log [needs its journals for](Log::needs_journal). No op may be in flight. The
-    /// log may be opened again only after [`Rescue::run`] and [`Log::rescued`].
-    pub fn rescue(&self) -> Rescue<<M::Chunk as Chunk>::Slice> {
+    /// log may be opened again only after [`UnstoredRecords::run`] and [`Log::rescued`].
+    pub fn rescue(&self) -> UnstoredRecords<<M::Chunk as Chunk>::Slice> {
         let writes = self.open_segments().flat_map(|(segment, writer)| {
-            Kind::ALL.into_iter().filter(|kind| writer.needs(*kind)).map(|kind| {
+            JournalKind::ALL.into_iter().filter(|kind| writer.needs(*kind)).map(|kind| {
                 let slices = segment.tail.slices(writer.stored(kind)..writer.protected(kind));
                 RescueWrite {
                     path: self.dir.join(segment.log_name()),
@@ -209,10 +209,10 @@ impl<M: Memory> Log<M> {
                 }
             })
         });
-        Rescue { writes: writes.collect() }
+        UnstoredRecords { writes: writes.collect() }
     }
 
-    /// Takes the result of the flush with which [`Rescue::run`] has ended.
+    /// Takes the result of the flush with which [`UnstoredRecords::run`] has ended.
     pub fn rescued(&mut self, flush: Result<(), DiskError>) {
         if let Err(error) = flush {
             return self.flush_failed(self.active().file, error);
@@ -225,7 +225,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// The segments that have a writer, newest first.
-    pub(super) fn open_segments(&self) -> impl Iterator<Item = (&Segment<M::Chunk>, &Writer)> {
+    pub(super) fn open_segments(&self) -> impl Iterator<Item = (&Segment<M::Chunk>, &SegmentWriter)> {
         self.segments.iter().rev().map_while(|it| Some((it, it.writer.as_ref()?)))
     }
 }

@@ -6,14 +6,14 @@
 
 use super::open::remove_if_there;
 use super::{EPOCHS_NAME, Log};
-use crate::ops::{Disk, DiskError, Memory};
-use crate::segment::{Seal, file_name};
+use crate::ops::{Disk, DiskError, ChunkAllocator};
+use crate::segment::{SealState, file_name};
 use crate::tail::{block_ceil, block_floor};
 
 /// The maximum size in bytes of one write while closing.
 const CLOSE_WRITE_BYTES: u64 = 1 << 20;
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Stops cleanly; blocks. No op may be in flight; what is dirty is written here. A log that
     /// has failed is left as it is: the directory must then not be marked as cleanly stopped.
     pub fn close(mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
@@ -83,7 +83,7 @@ impl<M: Memory> Log<M> {
             for (name, bytes) in segment.index_files() {
                 disk.replace(&self.dir.join(name), &bytes)?;
             }
-            if let Some(Seal { next_base, snapshot: Some(ticket), .. }) = seal {
+            if let Some(SealState { next_base, snapshot: Some(ticket), .. }) = seal {
                 let path = self.dir.join(file_name(next_base, "snapshot"));
                 disk.replace(&path, &self.producers.finish_snapshot(&ticket))?;
             }

@@ -8,16 +8,16 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use super::{FailedOperation, Failure, Log};
-use crate::cleaner::plan::{LastBatch, Source};
-use crate::cleaner::{Plan, Swap};
-use crate::ops::{DiskError, Memory};
-use crate::segment::{AbortedIndex, Indexes, Segment};
-use crate::tail::Tail;
+use super::{FailedOperation, LogFailure, Log};
+use crate::cleaner::plan::{LastBatch, SourceSegment};
+use crate::cleaner::{CleaningPlan, SegmentSwap};
+use crate::ops::{DiskError, ChunkAllocator};
+use crate::segment::{AbortedIndex, LazyIndexes, Segment};
+use crate::tail::TailCache;
 
 /// How far a log is compacted.
 #[derive(Debug, Default)]
-pub(super) struct Cleaning {
+pub(super) struct CleaningState {
     /// The first offset that no round has mapped; 0 if unknown.
     pub offset: i64,
     pub is_running: bool,
@@ -27,7 +27,7 @@ pub(super) struct Cleaning {
     pub accepted_gaps: Vec<i64>,
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// The log is compacted below this offset: its line in `cleaner-offset-checkpoint`, or 0.
     pub fn cleaner_offset(&self) -> i64 {
         self.cleaning.offset
@@ -92,10 +92,10 @@ impl<M: Memory> Log<M> {
     }
 
     /// Begins a round, if one is due. It lasts until [`Log::end_cleaning`].
-    pub fn begin_cleaning(&mut self, now_ms: i64, high_watermark: i64) -> Option<Plan> {
+    pub fn begin_cleaning(&mut self, now_ms: i64, high_watermark: i64) -> Option<CleaningPlan> {
         self.needs_cleaning(now_ms, high_watermark)?;
         self.cleaning.is_running = true;
-        let segments = self.segments.iter().enumerate().map(|(index, segment)| Source {
+        let segments = self.segments.iter().enumerate().map(|(index, segment)| SourceSegment {
             offsets: segment.base_offset..self.segment_end(index),
             size: segment.size,
             modified_ms: segment.modified_ms,
@@ -105,7 +105,7 @@ impl<M: Memory> Log<M> {
             Some(batch) => (id, LastBatch::Data { last_offset: batch.last_offset }),
             None => (id, LastBatch::Marker { epoch: entry.epoch }),
         });
-        Some(Plan {
+        Some(CleaningPlan {
             dir: self.dir.clone(),
             config: self.config.clone(),
             now_ms,
@@ -116,12 +116,12 @@ impl<M: Memory> Log<M> {
         })
     }
 
-    /// Whether [`Swap::run`] may be called now. If not, the log has to be flushed first: run its
-    /// ops and ask again.
+    /// Whether [`SegmentSwap::run`] may be called now. If not, the log has to be flushed first: run
+    /// its ops and ask again.
     ///
-    /// Data read from a file that was opened after [`Swap::run`] began must not be passed to the
-    /// log before [`Log::finish_swap`].
-    pub fn begin_swap(&mut self, swap: &Swap) -> bool {
+    /// Data read from a file that was opened after [`SegmentSwap::run`] began must not be passed to
+    /// the log before [`Log::finish_swap`].
+    pub fn begin_swap(&mut self, swap: &SegmentSwap) -> bool {
         assert!(self.cleaning.is_running, "a swap belongs to a round");
         if self.end - self.unflushed_messages() < swap.needs_flushed {
             self.flush();
@@ -129,26 +129,27 @@ impl<M: Memory> Log<M> {
         self.flushed >= swap.needs_flushed
     }
 
-    /// Applies the result of [`Swap::run`]. [`Log::take_deleted_files`] then returns the old files.
+    /// Applies the result of [`SegmentSwap::run`]. [`Log::take_deleted_files`] then returns the old
+    /// files.
     ///
     /// # Errors
     /// The swap's error. The files then match neither the old segments nor the new one, so the log
     /// has failed, and none of its files may be opened until it is reopened.
     pub fn finish_swap(
         &mut self,
-        swap: &Swap,
+        swap: &SegmentSwap,
         deleted: Result<Vec<PathBuf>, DiskError>,
     ) -> Result<(), DiskError> {
         let base_offset = swap.offsets.start;
         self.cleaning.swaps += 1;
         self.removals.delayed.extend(deleted.inspect_err(|&error| {
             let operation = FailedOperation::ReplaceFiles;
-            self.failure.get_or_insert(Failure { operation, base_offset, error });
+            self.failure.get_or_insert(LogFailure { operation, base_offset, error });
         })?);
         let first = self.segment_for(base_offset);
         let cleaned = Segment {
             size: swap.size,
-            indexes: Indexes::OnDisk,
+            indexes: LazyIndexes::OnDisk,
             aborted: if swap.has_aborted {
                 AbortedIndex::OnDisk
             } else {
@@ -158,7 +159,7 @@ impl<M: Memory> Log<M> {
             first_timestamp: swap.first_timestamp,
             modified_ms: swap.modified_ms,
             has_snapshot: self.segments[first].has_snapshot,
-            tail: Tail::closed(swap.size),
+            tail: TailCache::closed(swap.size),
             writer: None,
             ..Segment::empty(self.new_file(), base_offset, self.config.segment_index_bytes)
         };

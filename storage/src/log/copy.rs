@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use ringlog_wire::batch::{Batch, BatchHeader};
 
 use super::Log;
-use crate::ops::{DirEntry, Disk, DiskError, DiskErrorKind, FileId, Memory};
+use crate::ops::{DirEntry, Disk, DiskError, DiskErrorKind, FileId, ChunkAllocator};
 use crate::segment::{Segment, file_name, parse_name};
 
 /// The files that belong to a segment beside its batches. They are final once it is closed.
@@ -28,7 +28,7 @@ const FINISH_STEP_BYTES: u64 = 4 << 20;
 
 /// The whole batches that a segment's file has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredBatches {
     /// Identifies its file.
     pub file: FileId,
     base_offset: i64,
@@ -61,10 +61,10 @@ impl fmt::Display for CopyError {
     }
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// What the files of the segments have now.
-    pub fn stored_segments(&self) -> Vec<Stored> {
-        let stored = |segment: &Segment<M::Chunk>| Stored {
+    pub fn stored_segments(&self) -> Vec<StoredBatches> {
+        let stored = |segment: &Segment<M::Chunk>| StoredBatches {
             file: segment.file,
             base_offset: segment.base_offset,
             bytes: segment.writer.as_ref().map_or(segment.size, |it| it.written_mark.position),
@@ -74,12 +74,12 @@ impl<M: Memory> Log<M> {
     }
 
     /// What the files of the segments will have after [`Log::close`].
-    pub fn segments_when_closed(&self) -> Vec<Stored> {
+    pub fn segments_when_closed(&self) -> Vec<StoredBatches> {
         let sizes = self.segments.iter().map(|segment| segment.size);
         self.stored_segments()
             .into_iter()
             .zip(sizes)
-            .map(|(it, bytes)| Stored { bytes, ..it })
+            .map(|(it, bytes)| StoredBatches { bytes, ..it })
             .collect()
     }
 }
@@ -90,7 +90,7 @@ pub struct LogCopy {
     from: PathBuf,
     to: PathBuf,
     /// What the copy has, by base offset.
-    copied: BTreeMap<i64, Stored>,
+    copied: BTreeMap<i64, StoredBatches>,
     /// The offset after the batch that was copied last.
     pub end_offset: i64,
 }
@@ -101,23 +101,23 @@ impl LogCopy {
         LogCopy { from, to, copied: BTreeMap::new(), end_offset: 0 }
     }
 
-    fn of(&self, segment: &Stored) -> Option<&Stored> {
+    fn of(&self, segment: &StoredBatches) -> Option<&StoredBatches> {
         self.copied.get(&segment.base_offset).filter(|it| it.file == segment.file)
     }
 
     /// The first of the log's `segments` of which the copy lacks something.
-    pub fn next(&self, segments: &[Stored]) -> Option<Stored> {
+    pub fn next(&self, segments: &[StoredBatches]) -> Option<StoredBatches> {
         segments.iter().find(|segment| self.of(segment) != Some(segment)).copied()
     }
 
     /// How many bytes of the log's `segments` the copy has.
-    pub fn bytes(&self, segments: &[Stored]) -> u64 {
+    pub fn bytes(&self, segments: &[StoredBatches]) -> u64 {
         segments.iter().filter_map(|segment| self.of(segment)).map(|it| it.bytes).sum()
     }
 
     /// Whether the copy lacks only the end of the last of the log's `segments`, and at most
     /// `bytes_max` of it.
-    pub fn is_nearly_complete(&self, segments: &[Stored], bytes_max: u64) -> bool {
+    pub fn is_nearly_complete(&self, segments: &[StoredBatches], bytes_max: u64) -> bool {
         self.next(segments).is_none_or(|next| {
             let missing = next.bytes - self.of(&next).map_or(0, |it| it.bytes);
             segments.last() == Some(&next) && missing <= bytes_max
@@ -126,7 +126,7 @@ impl LogCopy {
 
     /// Whether a failed step is of no consequence, because the log's `segments` no longer include
     /// the one that it has read.
-    pub fn is_outdated(segment: Stored, segments: &[Stored]) -> bool {
+    pub fn is_outdated(segment: StoredBatches, segments: &[StoredBatches]) -> bool {
         segments.iter().all(|it| it.file != segment.file)
     }
 
@@ -139,7 +139,7 @@ impl LogCopy {
         &mut self,
         source: &mut dyn Disk,
         target: &mut dyn Disk,
-        segment: Stored,
+        segment: StoredBatches,
         bytes_max: u64,
     ) -> Result<(), CopyError> {
         let name = file_name(segment.base_offset, "log");
@@ -171,7 +171,7 @@ impl LogCopy {
                 })?;
             }
         }
-        self.copied.insert(segment.base_offset, Stored { bytes, is_closed, ..segment });
+        self.copied.insert(segment.base_offset, StoredBatches { bytes, is_closed, ..segment });
         Ok(())
     }
 
@@ -196,10 +196,10 @@ impl LogCopy {
         &mut self,
         source: &mut dyn Disk,
         target: &mut dyn Disk,
-        segments: &[Stored],
+        segments: &[StoredBatches],
     ) -> Result<(), CopyError> {
         // The closing may have changed the companions of the last segment, even a closed one.
-        let is_final = |it: &&Stored| it.is_closed && self.of(it) == Some(it);
+        let is_final = |it: &&StoredBatches| it.is_closed && self.of(it) == Some(it);
         let earlier = segments.split_last().map_or(segments, |(_, earlier)| earlier);
         let finals: Vec<_> = earlier.iter().filter(is_final).map(|it| it.base_offset).collect();
         while let Some(segment) = self.next(segments) {

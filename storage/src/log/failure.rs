@@ -51,7 +51,7 @@ impl fmt::Display for FailedOperation {
 
 /// Why a log accepts no more records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct LogFailure {
     /// The operation that has failed.
     pub operation: FailedOperation,
     /// The base offset of the segment that the operation was for.
@@ -60,7 +60,7 @@ pub struct Failure {
     pub error: DiskError,
 }
 
-impl Failure {
+impl LogFailure {
     /// Whether a flush has failed. The kernel may then have dropped earlier writes, and a second
     /// flush would not report that. A flush that never began for lack of file descriptors does not
     /// count.
@@ -69,9 +69,9 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for LogFailure {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Failure { operation, base_offset, error } = self;
+        let LogFailure { operation, base_offset, error } = self;
         write!(out, "{operation} of segment {base_offset:020} failed: {error}")
     }
 }

@@ -4,9 +4,9 @@
 //! nothing waits for a flush by time.
 
 use super::Log;
-use crate::ops::Memory;
+use crate::ops::ChunkAllocator;
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// The number of offsets that no flush, finished or requested, covers.
     pub fn unflushed_messages(&self) -> i64 {
         let active = self.active();

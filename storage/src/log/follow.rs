@@ -6,12 +6,12 @@
 
 use ringlog_wire::batch::{Batch, BatchHeader};
 
-use super::{AppendError, Appended, Log, Truncation};
+use super::{AppendError, AppendInfo, Log, Truncation};
 use crate::epochs::EpochEnd;
-use crate::ops::Memory;
-use crate::transaction::Marker;
+use crate::ops::ChunkAllocator;
+use crate::transaction::TxnMarker;
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Appends a batch at the offset and in the leader epoch that its header gives. The caller has
     /// checked the CRC. Sequence numbers, producer epochs and the size are not checked: the leader
     /// did that. A batch that is larger than `segment.bytes` gets a segment of its own.
@@ -25,9 +25,9 @@ impl<M: Memory> Log<M> {
     pub fn append_as_follower(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         let header = batch.header();
         self.check_batch(header, header.partition_leader_epoch)?;
         let next = header.base_offset.checked_add(i64::from(header.last_offset_delta) + 1);
@@ -40,7 +40,7 @@ impl<M: Memory> Log<M> {
             return Err(AppendError::UnexpectedOffset { expected: self.end, found });
         }
         // Compaction may leave a control batch empty: it then ends no transaction.
-        let marker = header.is_control().then(|| Marker::decode(batch)).flatten();
+        let marker = header.is_control().then(|| TxnMarker::decode(batch)).flatten();
         if is_far {
             // The log rolls, and a new segment begins at its end.
             self.end = header.base_offset;

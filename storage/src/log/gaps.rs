@@ -21,10 +21,10 @@ use super::walk::damage;
 use super::{EPOCHS_NAME, Log};
 use crate::epochs::EpochCache;
 use crate::index::SegmentIndexes;
-use crate::ops::{Disk, DiskError, DiskErrorKind, Memory};
-use crate::segment::{AbortedIndex, Indexes, Segment, file_name, parse_name};
-use crate::tail::Tail;
-use crate::transaction::{AbortedTxn, Marker, encode_index};
+use crate::ops::{Disk, DiskError, DiskErrorKind, ChunkAllocator};
+use crate::segment::{AbortedIndex, LazyIndexes, Segment, file_name, parse_name};
+use crate::tail::TailCache;
+use crate::transaction::{AbortedTxn, TxnMarker, encode_index};
 
 /// Creates an empty first segment if the leader epochs show that the log in `dir` has lost its
 /// first segments, and returns the lost offsets. Call this before opening a log that has other
@@ -67,7 +67,7 @@ pub fn mark_lost_start(
 }
 
 /// A new segment for the front of a gap.
-pub struct Refill {
+pub struct GapRefill {
     dir: PathBuf,
     base_offset: i64,
     /// Whether an empty segment has this base offset.
@@ -79,7 +79,7 @@ pub struct Refill {
     aborted: Vec<AbortedTxn>,
 }
 
-impl Refill {
+impl GapRefill {
     /// The offset of the first batch.
     pub fn first_offset(&self) -> i64 {
         self.first_offset
@@ -108,7 +108,7 @@ impl Refill {
     }
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Whether records may be lost if there is a gap before the segment that begins at `end`.
     pub fn is_gap_suspect(&self, end: i64) -> bool {
         !self.config.cleanup.compact
@@ -136,7 +136,7 @@ impl<M: Memory> Log<M> {
         gap: Range<i64>,
         copy: &[u8],
         aborted: &[(i64, i64)],
-    ) -> Option<Refill> {
+    ) -> Option<GapRefill> {
         let first = *Batch::parse(copy).ok()?.0.header();
         let mut indexes = SegmentIndexes::new(gap.start, self.config.segment_index_bytes as usize);
         let interval = self.config.index_interval_bytes.try_into().unwrap_or(u32::MAX);
@@ -155,7 +155,7 @@ impl<M: Memory> Log<M> {
             let is_own =
                 |(id, first): &(i64, i64)| *id == header.producer_id && *first < last_offset;
             if header.is_control()
-                && Marker::decode(&batch).is_some_and(|marker| !marker.committed)
+                && TxnMarker::decode(&batch).is_some_and(|marker| !marker.committed)
                 && let Some(at) = open.iter().position(is_own)
             {
                 let (producer_id, first_offset) = open.remove(at);
@@ -171,7 +171,7 @@ impl<M: Memory> Log<M> {
             left.start = header.next_offset();
         }
         indexes.close();
-        (size > 0).then(|| Refill {
+        (size > 0).then(|| GapRefill {
             dir: self.dir.clone(),
             base_offset: gap.start,
             replaces: self.segments[self.segment_for(gap.start)].base_offset == gap.start,
@@ -184,12 +184,12 @@ impl<M: Memory> Log<M> {
     }
 
     /// Adds a segment that has been written. Call it right after [`Log::end_patch`].
-    pub fn finish_refill(&mut self, refill: &Refill) {
+    pub fn finish_refill(&mut self, refill: &GapRefill) {
         let index = self.segment_for(refill.base_offset);
         let size = refill.batches.len() as u64;
         let segment = Segment {
             size,
-            indexes: Indexes::OnDisk,
+            indexes: LazyIndexes::OnDisk,
             aborted: if refill.aborted.is_empty() {
                 AbortedIndex::Loaded(Vec::new())
             } else {
@@ -199,7 +199,7 @@ impl<M: Memory> Log<M> {
             first_timestamp: refill.first_timestamp,
             modified_ms: self.segments[index + 1].modified_ms,
             has_snapshot: refill.replaces && self.segments[index].has_snapshot,
-            tail: Tail::closed(size),
+            tail: TailCache::closed(size),
             writer: None,
             ..Segment::empty(self.new_file(), refill.base_offset, self.config.segment_index_bytes)
         };

@@ -8,11 +8,11 @@
 
 use super::append::note_producer;
 use super::open::{OpenError, at};
-use super::recover::Attempt;
+use super::recover::RecoveryAttempt;
 use super::scan::ScanFrom;
 use crate::producer::{ProducerHistory, ProducerTable};
 use crate::segment::file_name;
-use crate::transaction::Marker;
+use crate::transaction::TxnMarker;
 use ringlog_wire::batch::BatchHeader;
 
 /// Where to find the producers' earlier batches, which their snapshot omits.
@@ -39,14 +39,14 @@ const LOOK_BACK_SEGMENTS: usize = 64;
 const PAST_INDEX_BYTES: u64 = 2 << 20;
 
 /// A part of a segment that is read again.
-struct Part {
+struct RereadRange {
     base_offset: i64,
     /// Bytes from the segment's start.
     from: u64,
     upto: u64,
 }
 
-impl Attempt<'_> {
+impl RecoveryAttempt<'_> {
     /// Completes the producers that came from a snapshot with the batches before it.
     pub(super) fn look_back(&mut self) -> Result<(), OpenError> {
         if self.report.snapshot.is_none() || self.has_history || self.producers.count() == 0 {
@@ -67,7 +67,7 @@ impl Attempt<'_> {
                 recovery_point: 0,
                 are_gaps_flushed: false,
             };
-            let found = |header: &BatchHeader, _, marker: Option<&Marker>| {
+            let found = |header: &BatchHeader, _, marker: Option<&TxnMarker>| {
                 if header.base_offset < upto {
                     note_producer(&mut earlier, header, marker);
                 }
@@ -82,7 +82,7 @@ impl Attempt<'_> {
     }
 
     /// The parts of segments to read again before offset `upto`, newest first.
-    fn parts_before(&mut self, upto: i64) -> Result<Vec<Part>, OpenError> {
+    fn parts_before(&mut self, upto: i64) -> Result<Vec<RereadRange>, OpenError> {
         let mut left = self.look_back.bytes_max;
         let mut parts = Vec::new();
         let listing = self.listing;
@@ -98,7 +98,7 @@ impl Attempt<'_> {
                 None if files.size <= left => (0, files.size),
                 None => break,
             };
-            parts.push(Part { base_offset: files.base_offset, from, upto: end });
+            parts.push(RereadRange { base_offset: files.base_offset, from, upto: end });
             left = left.saturating_sub(end - from);
             if left == 0 {
                 break;

@@ -2,10 +2,10 @@
 
 use super::Log;
 use crate::index::SegmentIndexes;
-use crate::ops::{Chunk, Memory};
-use crate::segment::{AbortedIndex, Indexes, Segment};
+use crate::ops::{Chunk, ChunkAllocator};
+use crate::segment::{AbortedIndex, LazyIndexes, Segment};
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Cached bytes that [`Log::evict`] could free now.
     pub fn clean_bytes(&self) -> u64 {
         let clean =
@@ -60,7 +60,7 @@ impl<M: Memory> Log<M> {
         let mut freed = 0;
         for segment in self.segments.iter_mut().filter(|segment| segment.writer.is_none()) {
             freed += index_bytes(segment);
-            segment.indexes = Indexes::OnDisk;
+            segment.indexes = LazyIndexes::OnDisk;
             // An empty transaction index has no file.
             if segment.aborted().is_some_and(|aborted| !aborted.is_empty()) {
                 segment.aborted = AbortedIndex::OnDisk;

@@ -10,9 +10,9 @@
 //! replaced. So the log can be opened again after a crash during opening, and the recovery point is
 //! valid once opening returns.
 //!
-//! A slowly written log usually [resumes](Outcome::may_resume) instead: it is flushed, and keeps
-//! its files and its old recovery point. Another crash then finds what it would have found if the
-//! log had never stopped.
+//! A slowly written log usually [resumes](RecoveryOutcome::may_resume) instead: it is flushed, and
+//! keeps its files and its old recovery point. Another crash then finds what it would have found if
+//! the log had never stopped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -21,16 +21,16 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::legacy;
 
 use super::look_back::LookBack;
-use super::recover::{Attempt, Outcome};
+use super::recover::{RecoveryAttempt, RecoveryOutcome};
 use super::recover_swap::recover_swaps;
 pub use super::scan::CutReason;
-use super::{Checkpoints, EPOCHS_NAME, Log, Removals};
+use super::{RecoveryCheckpoints, EPOCHS_NAME, Log, FileRemovals};
 use crate::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use crate::config::LogConfig;
 use crate::epochs::EpochCache;
-use crate::ops::{Chunk, Disk, DiskError, DiskErrorKind, FileId, Memory};
-use crate::segment::{Indexes, SEGMENT_SUFFIXES, Segment, Writer, file_name, parse_name};
-use crate::tail::Tail;
+use crate::ops::{Chunk, Disk, DiskError, DiskErrorKind, FileId, ChunkAllocator};
+use crate::segment::{LazyIndexes, SEGMENT_SUFFIXES, Segment, SegmentWriter, file_name, parse_name};
+use crate::tail::TailCache;
 use crate::transaction::encode_index;
 
 /// What the files at the root of the data directory say about this log.
@@ -62,7 +62,7 @@ pub(super) enum OpenReason {
 
 /// What was cut off a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct TruncatedTail {
     /// The new log end offset.
     pub offset: i64,
     /// The base offset of the truncated segment.
@@ -85,7 +85,7 @@ pub struct RecoveryReport {
     /// Batches that were checked.
     pub scanned_batches: u64,
     /// Where the last segment was cut. [`CutReason::Unwritten`] loses nothing.
-    pub cut: Option<Cut>,
+    pub cut: Option<TruncatedTail>,
     /// The base offsets of the segments that were removed because they lay after a cut.
     pub removed_segments: Vec<i64>,
     /// The log ends below its recovery point: what had been flushed is gone.
@@ -196,7 +196,7 @@ pub(super) fn flushed(path: &Path, result: Result<(), DiskError>) -> Result<(), 
 fn forget_unflushed(
     disk: &mut dyn Disk,
     dir: &Path,
-    listing: &Listing,
+    listing: &PartitionDirListing,
     recovery_point: i64,
 ) -> Result<(), OpenError> {
     for (index, files) in listing.segments.iter().enumerate() {
@@ -209,18 +209,19 @@ fn forget_unflushed(
     Ok(())
 }
 
-/// Like [`Attempt::settle`], but first writes the right base offset into each misplaced batch.
+/// Like [`RecoveryAttempt::settle`], but first writes the right base offset into each misplaced
+/// batch.
 fn settle<C: Chunk>(
     disk: &mut dyn Disk,
     dir: &Path,
     config: &LogConfig,
     hint: RecoveryHint,
     look_back: LookBack<'_>,
-    listing: &Listing,
-) -> Result<Outcome<C>, OpenError> {
+    listing: &PartitionDirListing,
+) -> Result<RecoveryOutcome<C>, OpenError> {
     let mut corrected = Vec::new();
     loop {
-        let mut outcome = Attempt::settle(disk, dir, config, hint, look_back, listing)?;
+        let mut outcome = RecoveryAttempt::settle(disk, dir, config, hint, look_back, listing)?;
         let Some(cut) = outcome.report.cut.filter(|it| it.reason == CutReason::Misplaced) else {
             outcome.report.corrected_offsets = corrected;
             return Ok(outcome);
@@ -259,7 +260,7 @@ pub(super) struct SegmentFiles {
 }
 
 /// A partition directory as listed.
-pub(super) struct Listing {
+pub(super) struct PartitionDirListing {
     /// Oldest first.
     pub segments: Vec<SegmentFiles>,
     /// Offsets of producer snapshots, oldest first.
@@ -268,7 +269,7 @@ pub(super) struct Listing {
     pub strays: Vec<String>,
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Opens the log in `dir`, creating it when absent. Blocks; takes no chunk memory.
     pub fn open(
         disk: &mut dyn Disk,
@@ -352,7 +353,7 @@ impl<M: Memory> Log<M> {
         config: LogConfig,
         hint: RecoveryHint,
         topic_id: Uuid,
-        outcome: Outcome<M::Chunk>,
+        outcome: RecoveryOutcome<M::Chunk>,
     ) -> Result<(Log<M>, RecoveryReport), OpenError> {
         let first_base = outcome.segments.front().map_or(0, |first| first.base_offset);
         let local_start = hint.log_start.max(first_base);
@@ -373,12 +374,12 @@ impl<M: Memory> Log<M> {
             written: outcome.end,
             flushed: outcome.end,
             as_closed: !outcome.dirty,
-            checkpoints: Checkpoints {
+            checkpoints: RecoveryCheckpoints {
                 recovery_point: outcome.end,
                 mid_snapshots: outcome.kept_snapshots,
-                ..Checkpoints::default()
+                ..RecoveryCheckpoints::default()
             },
-            removals: Removals::default(),
+            removals: FileRemovals::default(),
             cleaning: Default::default(),
             pending: Vec::new(),
             next_id: 1,
@@ -471,7 +472,7 @@ impl<M: Memory> Log<M> {
         // last stop or this recovery flushes.
         let is_dir_entry_synced = self.segments.len() > 1 || self.active().size > 0;
         let active = self.active_mut();
-        active.writer = Some(Writer { is_dir_entry_synced, ..Writer::new(active.size, end) });
+        active.writer = Some(SegmentWriter { is_dir_entry_synced, ..SegmentWriter::new(active.size, end) });
         Ok(())
     }
 
@@ -488,7 +489,7 @@ impl<M: Memory> Log<M> {
                 return Err(OpenError::Disk { path, error });
             }
         }
-        self.active_mut().tail = Tail::new(size, head);
+        self.active_mut().tail = TailCache::new(size, head);
         Ok(())
     }
 
@@ -518,7 +519,7 @@ impl<M: Memory> Log<M> {
                 at(&path, disk.replace(&path, &bytes))?;
             }
             if !is_last {
-                segment.indexes = Indexes::OnDisk;
+                segment.indexes = LazyIndexes::OnDisk;
             }
         }
         Ok(())
@@ -620,7 +621,7 @@ pub(super) fn list_or_create(
     disk: &mut dyn Disk,
     dir: &Path,
     topic_id: Uuid,
-) -> Result<Listing, OpenError> {
+) -> Result<PartitionDirListing, OpenError> {
     let entries = match disk.list(dir) {
         Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => {
             at(dir, disk.create_dir(dir))?;
@@ -676,7 +677,7 @@ pub(super) fn list_or_create(
         return list_or_create(disk, dir, topic_id);
     }
     let snapshots = names("snapshot").into_iter().map(|(offset, _)| offset).collect();
-    Ok(Listing { segments, snapshots, strays })
+    Ok(PartitionDirListing { segments, snapshots, strays })
 }
 
 fn check_metadata(

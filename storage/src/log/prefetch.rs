@@ -1,15 +1,15 @@
 //! Loads what an append needs into the CPU's cache.
 //!
 //! With a thousand busy logs, an append mostly waits for main memory, one pointer after the other.
-//! An owner that knows its next logs takes each [`Prefetch`] step for all of them before the next
-//! step, so that these waits overlap.
+//! An owner that knows its next logs takes each [`PrefetchStage`] step for all of them before the
+//! next step, so that these waits overlap.
 
 use super::Log;
-use crate::ops::{Chunk, Memory};
+use crate::ops::{Chunk, ChunkAllocator};
 
 /// The steps, in their order. Each reads only what the earlier steps have loaded.
 #[derive(Clone, Copy, Debug)]
-pub enum Prefetch {
+pub enum PrefetchStage {
     /// The active segment and the latest leader epoch.
     Segment,
     /// What the segment points to.
@@ -22,23 +22,23 @@ pub enum Prefetch {
     Room(usize),
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Takes one step. It changes nothing.
     #[inline(always)]
-    pub fn prefetch(&self, step: Prefetch) {
+    pub fn prefetch(&self, step: PrefetchStage) {
         let segment = self.active();
         let tail = &self.active().tail;
         match step {
-            Prefetch::Segment => {
+            PrefetchStage::Segment => {
                 M::Chunk::prefetch(segment);
                 Self::hint(self.epochs.entries().last());
             }
-            Prefetch::Tail => {
+            PrefetchStage::Tail => {
                 tail.prefetch_last();
                 Self::hint(segment.loaded());
                 Self::hint(segment.writer.as_ref().and_then(|writer| writer.marks.back()));
             }
-            Prefetch::Entries => {
+            PrefetchStage::Entries => {
                 if let Some(chunk) = tail.prefetch_last() {
                     chunk.prefetch_end(0);
                 }
@@ -47,8 +47,8 @@ impl<M: Memory> Log<M> {
                     Self::hint(time);
                 }
             }
-            Prefetch::Producer(id) => Self::hint(self.producers.get(id)),
-            Prefetch::Room(bytes) => {
+            PrefetchStage::Producer(id) => Self::hint(self.producers.get(id)),
+            PrefetchStage::Room(bytes) => {
                 if let Some(chunk) = tail.prefetch_last() {
                     chunk.prefetch_end(bytes);
                 }

@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use ringlog_wire::batch::BatchHeader;
 
 use super::Log;
-use super::walk::{Found, TailWalk, damage, look};
+use super::walk::{BatchParseResult, TailWalk, damage, look};
 use crate::index::SegmentIndexes;
-use crate::ops::{BLOCK_BYTES, Chunk, FileId, Memory};
-use crate::segment::{Indexes, Segment, decode_indexes, file_name};
+use crate::ops::{BLOCK_BYTES, Chunk, FileId, ChunkAllocator};
+use crate::segment::{LazyIndexes, Segment, decode_indexes, file_name};
 use crate::tail::{block_ceil, block_floor};
 
 /// How many closed segments of one log keep their indexes in memory (up to 6 MiB each with the
@@ -44,7 +44,7 @@ pub enum ReadPlan<S> {
 
 /// A place at which an open log has ended. It is valid until that log is opened again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cursor {
+pub struct LogCursor {
     file: FileId,
     position: u64,
 }
@@ -72,7 +72,7 @@ pub struct DiskPlan {
 
 /// The whole batches found in the bytes that were read for a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Batches {
+pub struct ReadBatches {
     /// The batches' range within the bytes that were read.
     pub range: Range<usize>,
     /// The offset after the last batch, or the requested offset if there is no batch.
@@ -179,7 +179,7 @@ impl DiskPlan {
 /// the requested batch, however large `index.interval.bytes` is.
 const INDEX_SLACK_MAX: u64 = 1 << 20;
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Plans a read of whole batches, starting with the batch that holds `from`. The batches lie
     /// below `upto` and total at most `bytes_max`. With `min_one`, the first batch is returned
     /// however large it is.
@@ -228,15 +228,15 @@ impl<M: Memory> Log<M> {
     }
 
     /// Where the log ends now.
-    pub fn cursor(&self) -> Cursor {
-        Cursor { file: self.active().file, position: self.active().size }
+    pub fn cursor(&self) -> LogCursor {
+        LogCursor { file: self.active().file, position: self.active().size }
     }
 
     /// All batches that were appended since `cursor`, which takes no search. Returns `None` if they
     /// exceed `bytes_max`, or are not all in the memory of the active segment.
     pub fn read_since(
         &self,
-        cursor: Cursor,
+        cursor: LogCursor,
         bytes_max: usize,
     ) -> Option<Vec<<M::Chunk as Chunk>::Slice>> {
         let Segment { file, size, tail, .. } = self.active();
@@ -273,7 +273,7 @@ impl<M: Memory> Log<M> {
         bytes_max: usize,
         min_one: bool,
         raw: &[u8],
-    ) -> Result<Batches, ReadError> {
+    ) -> Result<ReadBatches, ReadError> {
         let Some(index) = self.segment_index(plan.file) else { return Err(ReadError::Stale) };
         let base_offset = self.segments[index].base_offset;
         let raw = plan.usable(raw);
@@ -294,14 +294,14 @@ impl<M: Memory> Log<M> {
                 break Err(if behind { go_on } else { ReadError::Stale });
             }
             match look(raw, at) {
-                Found::Batch(header) | Found::Part(header) if header.last_offset() < from => {
+                BatchParseResult::Batch(header) | BatchParseResult::Part(header) if header.last_offset() < from => {
                     skipped = Some((at, header, lowest));
                     at += header.size();
                     lowest = header.next_offset();
                 }
-                Found::Batch(header) | Found::Part(header) => break Ok(header),
-                Found::Short(need) => return Err(plan.more(at, need, base_offset)),
-                Found::Corrupt => {
+                BatchParseResult::Batch(header) | BatchParseResult::Part(header) => break Ok(header),
+                BatchParseResult::Short(need) => return Err(plan.more(at, need, base_offset)),
+                BatchParseResult::Corrupt => {
                     break Err(ReadError::Corrupt { base_offset, position: plan.at + at as u64 });
                 }
             }
@@ -317,14 +317,14 @@ impl<M: Memory> Log<M> {
         }
         check(at, &first, lowest)?;
         if first.last_offset() >= upto || (first.size() > bytes_max && !min_one) {
-            return Ok(Batches { range: at..at, next_offset: from });
+            return Ok(ReadBatches { range: at..at, next_offset: from });
         }
         if at + first.size() > raw.len() {
             return Err(plan.more(at, first.size(), base_offset));
         }
         let mut end = at + first.size();
         let mut next_offset = first.next_offset();
-        while let Found::Batch(header) = look(raw, end)
+        while let BatchParseResult::Batch(header) = look(raw, end)
             && header.last_offset() < upto
             && end + header.size() - at <= bytes_max
             && check(end, &header, next_offset).is_ok()
@@ -332,7 +332,7 @@ impl<M: Memory> Log<M> {
             end += header.size();
             next_offset = header.next_offset();
         }
-        Ok(Batches { range: at..end, next_offset })
+        Ok(ReadBatches { range: at..end, next_offset })
     }
 
     /// Loads the index files that an [`IndexPlan`] asked for. Pass a missing file as empty bytes.
@@ -349,7 +349,7 @@ impl<M: Memory> Log<M> {
         let size = segment.size;
         let indexes = decode_indexes(base, index, timeindex, bytes_max, end_offset, size);
         let indexes = indexes.unwrap_or_else(|_| SegmentIndexes::new(base, bytes_max as usize));
-        segment.indexes = Indexes::Loaded(Box::new(indexes));
+        segment.indexes = LazyIndexes::Loaded(Box::new(indexes));
         self.keep_index(file);
     }
 
@@ -362,7 +362,7 @@ impl<M: Memory> Log<M> {
         let mut count = self.segments.iter().filter(|segment| closed(segment)).count();
         for segment in &mut self.segments {
             if count > SEALED_INDEXES_MAX && closed(segment) && segment.file != file {
-                segment.indexes = Indexes::OnDisk;
+                segment.indexes = LazyIndexes::OnDisk;
                 count -= 1;
             }
         }

@@ -12,18 +12,18 @@ use super::EPOCHS_NAME;
 use super::append::note_producer;
 use super::look_back::LookBack;
 use super::open::{
-    Cut, CutReason, Listing, OpenError, RecoveryHint, RecoveryReport, SegmentFiles, at, flushed,
+    TruncatedTail, CutReason, PartitionDirListing, OpenError, RecoveryHint, RecoveryReport, SegmentFiles, at, flushed,
     next_file, remove_if_there,
 };
-use super::scan::{ScanEnd, ScanFrom, Scanner};
+use super::scan::{ScanEnd, ScanFrom, SegmentScanner};
 use crate::config::LogConfig;
 use crate::epochs::EpochCache;
 use crate::index::{OffsetIndex, SegmentIndexes, TIME_ENTRY_BYTES, TimeIndex};
 use crate::ops::{Chunk, Disk, DiskError, DiskErrorKind};
 use crate::producer::ProducerTable;
-use crate::segment::{AbortedIndex, Indexes, SEGMENT_SUFFIXES, Segment, file_name};
-use crate::tail::Tail;
-use crate::transaction::{AbortedTxn, Marker, TXN_ENTRY_BYTES, check_index_size, decode_index};
+use crate::segment::{AbortedIndex, LazyIndexes, SEGMENT_SUFFIXES, Segment, file_name};
+use crate::tail::TailCache;
+use crate::transaction::{AbortedTxn, TxnMarker, TXN_ENTRY_BYTES, check_index_size, decode_index};
 use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
 
 /// The memory limit, in bytes, for the producer snapshots that an attempt creates at segment base
@@ -31,7 +31,7 @@ use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
 const BASE_SNAPSHOTS_BYTES_MAX: usize = 32 << 20;
 
 /// Everything an attempt has found out.
-pub(super) struct Outcome<C: Chunk> {
+pub(super) struct RecoveryOutcome<C: Chunk> {
     pub segments: VecDeque<Segment<C>>,
     pub end: i64,
     pub epochs: EpochCache,
@@ -58,11 +58,11 @@ pub(super) struct Outcome<C: Chunk> {
 }
 
 /// See the module.
-pub(super) struct Attempt<'a> {
-    pub(super) scanner: Scanner<'a>,
+pub(super) struct RecoveryAttempt<'a> {
+    pub(super) scanner: SegmentScanner<'a>,
     pub(super) dir: &'a Path,
     pub(super) config: &'a LogConfig,
-    pub(super) listing: &'a Listing,
+    pub(super) listing: &'a PartitionDirListing,
     clean: bool,
     trusted: i64,
     recovery_point: i64,
@@ -84,7 +84,7 @@ pub(super) struct Attempt<'a> {
 }
 
 /// Whether the stop was clean, the offset `trusted`, and the offset of the [`anchor`].
-struct Trust {
+struct TrustedOffsets {
     clean: bool,
     trusted: i64,
     anchor: Option<i64>,
@@ -98,7 +98,7 @@ enum SegmentRecovery<C: Chunk> {
     Gone(CutReason),
 }
 
-impl<'a> Attempt<'a> {
+impl<'a> RecoveryAttempt<'a> {
     /// Runs attempts, each trusting less than the previous one, until the result is consistent
     /// or ends at a [`CutReason::Misplaced`] batch.
     pub fn settle<C: Chunk>(
@@ -107,8 +107,8 @@ impl<'a> Attempt<'a> {
         config: &LogConfig,
         hint: RecoveryHint,
         look_back: LookBack<'_>,
-        listing: &Listing,
-    ) -> Result<Outcome<C>, OpenError> {
+        listing: &PartitionDirListing,
+    ) -> Result<RecoveryOutcome<C>, OpenError> {
         let last_base = listing.segments.last().map_or(0, |last| last.base_offset);
         let mut clean = hint.clean;
         let mut trusted = hint.recovery_point.max(0);
@@ -118,8 +118,8 @@ impl<'a> Attempt<'a> {
         let mut anchor = anchor(listing);
         let mut is_first = true;
         loop {
-            let trust = Trust { clean, trusted, anchor };
-            let outcome = Attempt::run(disk, dir, config, trust, hint, look_back, listing)?;
+            let trust = TrustedOffsets { clean, trusted, anchor };
+            let outcome = RecoveryAttempt::run(disk, dir, config, trust, hint, look_back, listing)?;
             if outcome.report.cut.is_some_and(|cut| cut.reason == CutReason::Misplaced) {
                 return Ok(outcome);
             }
@@ -163,14 +163,14 @@ impl<'a> Attempt<'a> {
         disk: &mut dyn Disk,
         dir: &Path,
         config: &LogConfig,
-        trust: Trust,
+        trust: TrustedOffsets,
         hint: RecoveryHint,
         look_back: LookBack<'_>,
-        listing: &Listing,
-    ) -> Result<Outcome<C>, OpenError> {
-        let Trust { clean, trusted, anchor } = trust;
-        let mut attempt = Attempt {
-            scanner: Scanner::new(disk),
+        listing: &PartitionDirListing,
+    ) -> Result<RecoveryOutcome<C>, OpenError> {
+        let TrustedOffsets { clean, trusted, anchor } = trust;
+        let mut attempt = RecoveryAttempt {
+            scanner: SegmentScanner::new(disk),
             dir,
             config,
             listing,
@@ -205,14 +205,14 @@ impl<'a> Attempt<'a> {
         let (segments, end) = attempt.segments(scan_from)?;
         attempt.epochs.truncate_from_end(end);
         attempt.look_back()?;
-        let Attempt { epochs, producers, mut report, scanned, files, scanner, .. } = attempt;
-        let Attempt { base_snapshots, aborted_changed, distrusted, .. } = attempt;
+        let RecoveryAttempt { epochs, producers, mut report, scanned, files, scanner, .. } = attempt;
+        let RecoveryAttempt { base_snapshots, aborted_changed, distrusted, .. } = attempt;
         report.scanned_bytes = scanner.scanned_bytes;
         report.scanned_batches = scanner.scanned_batches;
         let epochs_changed = epochs_found.as_ref() != Some(&epochs);
         let unsnapped = report.snapshot != Some(end) && end > first_base;
         let rebuilt = !report.rebuilt_indexes.is_empty();
-        Ok(Outcome {
+        Ok(RecoveryOutcome {
             dirty: !clean || unsnapped || rebuilt || epochs_changed || !aborted_changed.is_empty(),
             kept_snapshots: report.snapshot.into_iter().collect(),
             snapshots: listing.snapshots.clone(),
@@ -303,7 +303,7 @@ impl<'a> Attempt<'a> {
                     if let (None, Some(last)) = (self.report.cut, kept.back()) {
                         let base_offset = last.base_offset;
                         let position = last.size;
-                        let cut = Cut { offset: end, base_offset, position, bytes: 0, reason };
+                        let cut = TruncatedTail { offset: end, base_offset, position, bytes: 0, reason };
                         self.report.cut = Some(cut);
                     }
                     break;
@@ -371,11 +371,11 @@ impl<'a> Attempt<'a> {
             self.aborted_changed.push(base_offset);
         }
         let next = ended.next.unwrap_or(base_offset);
-        segment.tail = Tail::closed(segment.size);
+        segment.tail = TailCache::closed(segment.size);
         if let Some(reason) = ended.cut {
             let position = segment.size;
             let bytes = files.size - segment.size;
-            let cut = Cut { offset: next, base_offset, position, bytes, reason };
+            let cut = TruncatedTail { offset: next, base_offset, position, bytes, reason };
             self.report.cut = Some(cut);
         }
         Ok(SegmentRecovery::Kept(Box::new(segment), next))
@@ -441,8 +441,8 @@ impl<'a> Attempt<'a> {
         }
         segment.max_timestamp = decoded.last();
         segment.size = files.size;
-        segment.tail = Tail::closed(files.size);
-        segment.indexes = Indexes::OnDisk;
+        segment.tail = TailCache::closed(files.size);
+        segment.indexes = LazyIndexes::OnDisk;
         Ok(true)
     }
 
@@ -475,7 +475,7 @@ impl<'a> Attempt<'a> {
         if let Some((indexes, start)) = self.restore(files, scan_from)? {
             segment.first_timestamp = self.first_timestamp(files)?;
             segment.max_timestamp = indexes.max_timestamp();
-            segment.indexes = Indexes::Loaded(Box::new(indexes));
+            segment.indexes = LazyIndexes::Loaded(Box::new(indexes));
             segment.size = start;
             let ended = self.scan_from(segment, files, start)?;
             if ended.position > start || start == 0 {
@@ -487,7 +487,7 @@ impl<'a> Attempt<'a> {
             // The batch that the index points to is invalid, so the index is discarded.
             let fresh = SegmentIndexes::new(base, self.config.segment_index_bytes as usize);
             segment.max_timestamp = fresh.max_timestamp();
-            segment.indexes = Indexes::Loaded(Box::new(fresh));
+            segment.indexes = LazyIndexes::Loaded(Box::new(fresh));
             segment.size = 0;
         }
         if files.size > 0 {
@@ -521,9 +521,9 @@ impl<'a> Attempt<'a> {
         };
         let path = self.dir.join(file_name(base_offset, "log"));
         let interval = self.config.index_interval_bytes;
-        let Attempt { scanner, producers, producers_from, epochs, compacted_at, .. } = self;
+        let RecoveryAttempt { scanner, producers, producers_from, epochs, compacted_at, .. } = self;
         let mut expected = from.expected;
-        let found = |header: &BatchHeader, found_at: u64, marker: Option<&Marker>| {
+        let found = |header: &BatchHeader, found_at: u64, marker: Option<&TxnMarker>| {
             assert!(segment.size == found_at, "batches follow one another");
             let follows = expected.replace(header.next_offset());
             if header.records_count == 0 || follows.is_some_and(|it| it < header.base_offset) {
@@ -609,7 +609,7 @@ impl<'a> Attempt<'a> {
     }
 }
 
-impl<C: Chunk> Outcome<C> {
+impl<C: Chunk> RecoveryOutcome<C> {
     /// Whether a crash has left the log as a running log has it: intact, with its recovery point in
     /// the active segment, and with so little above that point that it needs no new one.
     pub fn may_resume(&self, config: &LogConfig, hint: RecoveryHint) -> bool {
@@ -632,7 +632,7 @@ impl<C: Chunk> Outcome<C> {
         &self,
         disk: &mut dyn Disk,
         dir: &Path,
-        listing: &Listing,
+        listing: &PartitionDirListing,
         kept_bytes_max: u64,
     ) -> Result<(), OpenError> {
         let active = self.segments.back().map(|segment| segment.file);
@@ -678,7 +678,7 @@ fn has_only_zeros(
 /// If older segments were deleted, returns the first base offset that has a producer snapshot. Such
 /// a snapshot is written after all earlier data is flushed, so it is valid even if the saved
 /// recovery point lags. It is also the only record of the producers of the deleted segments.
-fn anchor(listing: &Listing) -> Option<i64> {
+fn anchor(listing: &PartitionDirListing) -> Option<i64> {
     let mut bases = listing.segments.iter().map(|files| files.base_offset);
     let is_cut = listing.segments.first().is_some_and(|first| first.base_offset > 0);
     if is_cut { bases.find(|base| listing.snapshots.contains(base)) } else { None }

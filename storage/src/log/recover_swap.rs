@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::open::{OpenError, at};
-use super::scan::{ScanFrom, Scanner};
+use super::scan::{ScanFrom, SegmentScanner};
 use crate::cleaner::swap::{CLEANED, SWAP, replace_logs};
 use crate::ops::{DirEntry, Disk};
 
@@ -75,7 +75,7 @@ fn offsets_of(
         are_gaps_flushed: false,
     };
     let path = dir.join(&entry.name);
-    let ended = at(&path, Scanner::new(disk).scan(&path, from, |_, _, _| {}))?;
+    let ended = at(&path, SegmentScanner::new(disk).scan(&path, from, |_, _, _| {}))?;
     match ended.cut {
         Some(_) => Err(OpenError::Swap { name: entry.name.clone(), position: ended.position }),
         None => Ok(base_offset..ended.next.unwrap_or(base_offset)),

@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use ringlog_wire::batch::{Batch, HEADER_BYTES};
 
 use super::Log;
-use super::walk::{Found, damage, look};
-use crate::ops::{Disk, DiskError, FileId, Memory};
-use crate::tail::Tail;
+use super::walk::{BatchParseResult, damage, look};
+use crate::ops::{Disk, DiskError, FileId, ChunkAllocator};
+use crate::tail::TailCache;
 
 /// How many bytes one step of a check reads, unless a batch is larger.
 pub const CHECK_STEP_BYTES: usize = 1 << 20;
@@ -44,7 +44,7 @@ pub struct SegmentCheck {
 
 /// What a step of a check has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Checked {
+pub enum SegmentCheckResult {
     /// The batches so far are intact, and more follow.
     More,
     /// The rest of the segment is intact.
@@ -84,13 +84,13 @@ impl SegmentCheck {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn step(&mut self, disk: &mut impl Disk) -> Result<Checked, DiskError> {
+    pub fn step(&mut self, disk: &mut impl Disk) -> Result<SegmentCheckResult, DiskError> {
         if !self.has_begun {
             self.has_begun = true;
             disk.forget(&self.path)?;
         }
         let mut bytes = self.read(disk, CHECK_STEP_BYTES)?;
-        if let Found::Batch(first) | Found::Part(first) = look(&bytes, 0)
+        if let BatchParseResult::Batch(first) | BatchParseResult::Part(first) = look(&bytes, 0)
             && (bytes.len()..=BATCH_BYTES_MAX).contains(&(first.size() + HEADER_BYTES))
         {
             bytes = self.read(disk, first.size() + HEADER_BYTES)?;
@@ -100,7 +100,7 @@ impl SegmentCheck {
         let usable =
             if is_last_step { bytes.len() } else { bytes.len().saturating_sub(HEADER_BYTES) };
         let mut at = 0;
-        while let Found::Batch(header) = look(&bytes, at)
+        while let BatchParseResult::Batch(header) = look(&bytes, at)
             && at + header.size() <= usable
             && damage(&bytes, at, self.offset()..self.offsets.end).is_none()
         {
@@ -110,15 +110,15 @@ impl SegmentCheck {
         self.position += at as u64;
         if self.position == self.size {
             disk.forget(&self.path)?;
-            return Ok(Checked::Intact);
+            return Ok(SegmentCheckResult::Intact);
         }
         if at == 0 && self.next_offset.is_none() {
             // The damaged batch's own offset cannot be trusted, so it needs its predecessor.
             self.position = 0;
             self.next_offset = Some(self.offsets.start);
-            return Ok(Checked::More);
+            return Ok(SegmentCheckResult::More);
         }
-        Ok(if at == 0 { Checked::Damaged } else { Checked::More })
+        Ok(if at == 0 { SegmentCheckResult::Damaged } else { SegmentCheckResult::More })
     }
 
     /// Reads up to `bytes_max` bytes from the current position.
@@ -157,13 +157,13 @@ impl SegmentCheck {
     /// replacement ends where both replicas continue with the same offset, or with the segment.
     fn replacement_bytes(&self, own: &[u8], copy: &[u8]) -> Option<usize> {
         let base_offset_at = |bytes, at| match look(bytes, at) {
-            Found::Batch(header) | Found::Part(header) => Some(header.base_offset),
-            Found::Short(_) | Found::Corrupt => None,
+            BatchParseResult::Batch(header) | BatchParseResult::Part(header) => Some(header.base_offset),
+            BatchParseResult::Short(_) | BatchParseResult::Corrupt => None,
         };
         let mut end = 0;
         let mut next_offset = self.offset();
         loop {
-            let Found::Batch(header) = look(copy, end) else { return None };
+            let BatchParseResult::Batch(header) = look(copy, end) else { return None };
             if damage(copy, end, next_offset..self.offsets.end).is_some() {
                 return None;
             }
@@ -185,7 +185,7 @@ impl SegmentCheck {
     }
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Plans a check of the first segment that has written batches at or after `offset`. The check
     /// begins shortly before that offset if the segment's index is in memory, and otherwise at the
     /// segment's start. Returns `None` if there is no such segment.
@@ -256,7 +256,7 @@ impl<M: Memory> Log<M> {
         segment.file = check.file;
         if segment.size < check.size {
             segment.size = check.size;
-            segment.tail = Tail::closed(check.size);
+            segment.tail = TailCache::closed(check.size);
         }
         self.cleaning.is_running = false;
     }

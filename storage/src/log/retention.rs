@@ -6,12 +6,12 @@
 //! watermark.
 
 use super::Log;
-use crate::ops::Memory;
+use crate::ops::ChunkAllocator;
 use crate::segment::Segment;
 
 /// What retention has deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Expired {
+pub struct ExpiredSegments {
     /// Segments beyond `retention.bytes`.
     pub by_size: u64,
     /// Segments older than `retention.ms`.
@@ -20,14 +20,14 @@ pub struct Expired {
     pub bytes: u64,
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Moves the log start offset past the segments that have expired at wall clock time `now_ms`,
     /// first by size and then by time. If the active segment is among them, the log rolls. Returns
     /// `None` if nothing has expired.
     ///
     /// A tiered log expires through its manifest. It expires here only if its uploads are paused
     /// and it has no records left in the bucket.
-    pub fn apply_retention(&mut self, now_ms: i64, high_watermark: i64) -> Option<Expired> {
+    pub fn apply_retention(&mut self, now_ms: i64, high_watermark: i64) -> Option<ExpiredSegments> {
         let is_local = self.log_start == self.local_start
             && self.config.tiering.is_none_or(|tiering| tiering.is_paused);
         if !self.config.cleanup.delete || self.failure.is_some() || !is_local {
@@ -95,11 +95,11 @@ impl<M: Memory> Log<M> {
         age_ms_max: Option<i64>,
         bound: i64,
         age_ms: impl Fn(&Segment<M::Chunk>) -> i64,
-    ) -> Option<(i64, Expired)> {
+    ) -> Option<(i64, ExpiredSegments)> {
         // Segments below the local start offset are being deleted already, and do not count.
         let first = self.segment_for(self.local_start);
         let mut next = first;
-        let mut expired = Expired::default();
+        let mut expired = ExpiredSegments::default();
         if let Some(limit) = bytes_max {
             let mut size: u64 = self.segments.range(first..).map(|segment| segment.size).sum();
             while self.may_expire(next, bound) && size - self.segments[next].size >= limit {

@@ -16,8 +16,8 @@
 use std::path::PathBuf;
 
 use super::write::WriteOf;
-use super::{Checkpoints, Log, Purpose};
-use crate::ops::{DiskKind, DiskOp, FileId, Memory, deleted_name};
+use super::{RecoveryCheckpoints, Log, DiskOpPurpose};
+use crate::ops::{DiskKind, DiskOp, FileId, ChunkAllocator, deleted_name};
 use crate::segment::{FileState, file_name};
 
 /// The suffixes of the files that are renamed, in this order. The log is last because indexes can
@@ -27,7 +27,7 @@ const RENAMED: [&str; 3] = ["index", "timeindex", "log"];
 /// then, recovery needs the segment's producer snapshot and its aborted transactions.
 const AFTER_LOG: [&str; 2] = ["txnindex", "snapshot"];
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Advances the log start offset to `offset`, and never moves it back. Producer state is kept
     /// even if the producers' records are deleted (rule 29 of `wire/PROTOCOL.md`).
     pub fn advance_log_start(&mut self, offset: i64) {
@@ -63,7 +63,7 @@ impl<M: Memory> Log<M> {
         }
         let base = self.segments[0].base_offset;
         let paths = RENAMED.map(|suffix| file_name(base, suffix)).into();
-        self.hand_out(0, Purpose::Retire, DiskKind::Retire { paths }, out);
+        self.hand_out(0, DiskOpPurpose::Retire, DiskKind::Retire { paths }, out);
     }
 
     pub(super) fn may_retire(&self) -> bool {
@@ -76,7 +76,7 @@ impl<M: Memory> Log<M> {
             Some(writer) => writer.state == FileState::Open || writer.written > 0,
             None => true,
         };
-        let Checkpoints { epochs_trimmed, epochs_in_flight, .. } = self.checkpoints;
+        let RecoveryCheckpoints { epochs_trimmed, epochs_in_flight, .. } = self.checkpoints;
         let busy = self.cleaning.is_running
             || (self.config.tiering.is_some() && (epochs_trimmed || epochs_in_flight))
             || self.pending.iter().any(|pending| pending.file == first.file);

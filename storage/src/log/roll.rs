@@ -10,11 +10,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use ringlog_wire::batch::BatchHeader;
 
 use super::Log;
-use crate::ops::Memory;
-use crate::segment::{Seal, SealStep, Segment};
+use crate::ops::ChunkAllocator;
+use crate::segment::{SealState, SealStep, Segment};
 use crate::transaction::ABORTED_PER_SEGMENT_MAX;
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Whether the log must roll before this batch. By Kafka's rule (`LogSegment.shouldRoll`), it
     /// rolls if the segment would be too large or too old by batch timestamps, an index is full, or
     /// the relative offset would not fit in 32 bits. Ringlog also rolls at
@@ -86,7 +86,7 @@ impl<M: Memory> Log<M> {
             writer.checkpoint = None;
         }
         writer.due.write = segment.size;
-        writer.seal = Some(Seal { next_base, snapshot, step: SealStep::Draining });
+        writer.seal = Some(SealState { next_base, snapshot, step: SealStep::Draining });
         self.segments.push_back(Segment::empty(file, next_base, index_bytes));
         self.checkpoints.requested = false;
     }

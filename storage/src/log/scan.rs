@@ -11,7 +11,7 @@ use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 
 use crate::ops::{Disk, DiskError};
 use crate::tail::{block_ceil, block_floor};
-use crate::transaction::{MARKER_BYTES_MAX, Marker};
+use crate::transaction::{MARKER_BYTES_MAX, TxnMarker};
 
 /// The size in bytes of the scan's buffer, and so of its largest read.
 const SCAN_BYTES: usize = 1 << 20;
@@ -82,7 +82,7 @@ pub(super) struct ScanEnd {
 }
 
 /// A window over a file.
-pub(super) struct Scanner<'a> {
+pub(super) struct SegmentScanner<'a> {
     disk: &'a mut dyn Disk,
     buffer: Vec<u8>,
     start: u64,
@@ -90,9 +90,9 @@ pub(super) struct Scanner<'a> {
     pub scanned_batches: u64,
 }
 
-impl<'a> Scanner<'a> {
-    pub fn new(disk: &'a mut dyn Disk) -> Scanner<'a> {
-        Scanner { disk, buffer: Vec::new(), start: 0, scanned_bytes: 0, scanned_batches: 0 }
+impl<'a> SegmentScanner<'a> {
+    pub fn new(disk: &'a mut dyn Disk) -> SegmentScanner<'a> {
+        SegmentScanner { disk, buffer: Vec::new(), start: 0, scanned_bytes: 0, scanned_batches: 0 }
     }
 
     pub fn disk(&mut self) -> &mut dyn Disk {
@@ -105,7 +105,7 @@ impl<'a> Scanner<'a> {
         &mut self,
         path: &Path,
         from: ScanFrom,
-        mut found: impl FnMut(&BatchHeader, u64, Option<&Marker>),
+        mut found: impl FnMut(&BatchHeader, u64, Option<&TxnMarker>),
     ) -> Result<ScanEnd, DiskError> {
         self.buffer.clear();
         self.start = 0;
@@ -225,13 +225,13 @@ impl<'a> Scanner<'a> {
         from: &ScanFrom,
         position: u64,
         header: &BatchHeader,
-    ) -> Result<Option<Marker>, DiskError> {
+    ) -> Result<Option<TxnMarker>, DiskError> {
         let is_marker = header.is_control() && header.has_producer_id();
         if !is_marker || header.size() > MARKER_BYTES_MAX {
             return Ok(None);
         }
         let bytes = self.window(path, from.size, position, header.size())?;
-        Ok(Batch::parse(bytes).ok().and_then(|(batch, _)| Marker::decode(&batch)))
+        Ok(Batch::parse(bytes).ok().and_then(|(batch, _)| TxnMarker::decode(&batch)))
     }
 
     /// `wanted` bytes at `position`; fewer only where the file ends before it should.

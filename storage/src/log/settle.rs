@@ -5,18 +5,18 @@
 //! replaces an earlier error, because it is more severe: the log must not be reopened. A checkpoint
 //! that cannot be written does not fail the log. It is abandoned, and the next checkpoint retries.
 
-use super::{FailedOperation, Failure, Log, Pending, Purpose};
-use crate::ops::{DiskDone, DiskError, DiskErrorKind, FileId, Memory};
-use crate::segment::{Checkpoint, FileState, SealStep, Writer};
+use super::{FailedOperation, LogFailure, Log, PendingDiskOp, DiskOpPurpose};
+use crate::ops::{DiskDone, DiskError, DiskErrorKind, FileId, ChunkAllocator};
+use crate::segment::{CheckpointState, FileState, SealStep, SegmentWriter};
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Handles the completion of an op from [`Log::take_ops`]. Call `take_ops` again afterwards.
     pub fn done(&mut self, done: DiskDone) {
         let at = self.pending.iter().position(|pending| pending.id == done.id);
         let at = at.expect("every op is answered once");
-        let Pending { id, file, purpose } = self.pending.swap_remove(at);
+        let PendingDiskOp { id, file, purpose } = self.pending.swap_remove(at);
         if self.failure.is_some() {
-            let is_flush = matches!(purpose, Purpose::Sync { .. } | Purpose::SealSync);
+            let is_flush = matches!(purpose, DiskOpPurpose::Sync { .. } | DiskOpPurpose::SealSync);
             if is_flush && let Err(error) = done.result {
                 self.flush_failed(file, error);
             }
@@ -35,48 +35,48 @@ impl<M: Memory> Log<M> {
         let is_known = self.failure.is_some_and(|failure| failure.is_flush());
         if !is_known && let Some(index) = self.segment_index(file) {
             let base_offset = self.segments[index].base_offset;
-            self.failure = Some(Failure { operation: FailedOperation::Flush, base_offset, error });
+            self.failure = Some(LogFailure { operation: FailedOperation::Flush, base_offset, error });
         }
     }
 
-    fn succeeded(&mut self, index: usize, id: u64, purpose: Purpose) {
+    fn succeeded(&mut self, index: usize, id: u64, purpose: DiskOpPurpose) {
         match purpose {
-            Purpose::Create => {
+            DiskOpPurpose::Create => {
                 let writer = self.writer_mut(index);
                 writer.state = FileState::Open;
                 writer.is_created = true;
             }
-            Purpose::Allocate { to } => {
+            DiskOpPurpose::Allocate { to } => {
                 let writer = self.writer_mut(index);
                 writer.allocating = false;
                 writer.allocated = to;
             }
-            Purpose::Write => self.writer_mut(index).landed(id),
-            Purpose::Sync { mark } => {
+            DiskOpPurpose::Write => self.writer_mut(index).landed(id),
+            DiskOpPurpose::Sync { mark } => {
                 let writer = self.writer_mut(index);
                 writer.syncing = false;
                 assert!(mark.position >= writer.synced_mark.position, "flushes do not go back");
                 writer.synced_mark = mark;
                 writer.is_dir_entry_synced = true;
             }
-            Purpose::SealTruncate => self.set_seal_step(index, SealStep::Truncated),
-            Purpose::SealSync => {
+            DiskOpPurpose::SealTruncate => self.set_seal_step(index, SealStep::Truncated),
+            DiskOpPurpose::SealSync => {
                 let writer = self.writer_mut(index);
                 writer.synced_mark = writer.written_mark;
                 writer.is_dir_entry_synced = true;
                 self.set_seal_step(index, SealStep::Synced);
             }
-            Purpose::SealFile => self.sealed_file(index),
-            Purpose::SealClose => {
+            DiskOpPurpose::SealFile => self.sealed_file(index),
+            DiskOpPurpose::SealClose => {
                 self.segments[index].writer = None;
                 let file = self.segments[index].file;
                 self.keep_index(file);
                 self.keep_aborted(file);
             }
-            Purpose::CheckpointFile => self.checkpointed_file(index),
-            Purpose::Epochs => self.checkpoints.epochs_in_flight = false,
-            Purpose::Remove => {}
-            Purpose::Retire => self.retired(index),
+            DiskOpPurpose::CheckpointFile => self.checkpointed_file(index),
+            DiskOpPurpose::Epochs => self.checkpoints.epochs_in_flight = false,
+            DiskOpPurpose::Remove => {}
+            DiskOpPurpose::Retire => self.retired(index),
         }
         self.settle_offsets();
     }
@@ -116,25 +116,25 @@ impl<M: Memory> Log<M> {
 
     /// Abandons the checkpoint that a failed op belonged to, and returns whether the failure is
     /// tolerated. The recovery point then stays, which only makes the scan after a crash longer.
-    fn gives_up(&mut self, index: usize, purpose: Purpose) -> bool {
+    fn gives_up(&mut self, index: usize, purpose: DiskOpPurpose) -> bool {
         let first_open = self.first_open();
         let mut writers = self.segments.range(first_open..).filter_map(|it| it.writer.as_ref());
         match purpose {
-            Purpose::CheckpointFile => {
+            DiskOpPurpose::CheckpointFile => {
                 let checkpoint = self.writer_mut(index).checkpoint.as_mut();
                 checkpoint.expect("a recovery point is being made").is_given_up = true;
                 self.checkpointed_file(index);
                 true
             }
             // A tiered log must not retire deleted segments before their epochs have left the file.
-            Purpose::Epochs if self.first_with_epochs() > 0 => false,
-            Purpose::Epochs if writers.all(|writer| writer.seal.is_none()) => {
+            DiskOpPurpose::Epochs if self.first_with_epochs() > 0 => false,
+            DiskOpPurpose::Epochs if writers.all(|writer| writer.seal.is_none()) => {
                 self.checkpoints.epochs_dirty = true;
                 self.checkpoints.epochs_in_flight = false;
                 let writer = self.active_mut().writer.as_mut();
                 let writer = writer.expect("the active segment has a writer");
                 // A checkpoint that is writing its files already has its epochs on disk.
-                let waits = |checkpoint: &mut Checkpoint| checkpoint.files.is_none();
+                let waits = |checkpoint: &mut CheckpointState| checkpoint.files.is_none();
                 if writer.checkpoint.take_if(waits).is_some() {
                     writer.checkpointed = 0;
                 }
@@ -150,7 +150,7 @@ impl<M: Memory> Log<M> {
 
     /// Advances the written and flushed offsets over the open segments, up to the first hole.
     pub(super) fn settle_offsets(&mut self) {
-        let written = self.contiguous(Writer::written_offset);
+        let written = self.contiguous(SegmentWriter::written_offset);
         let flushed = self.contiguous(|writer| writer.synced_mark.offset);
         assert!(written >= self.written, "the written offset does not go back");
         assert!(flushed >= self.flushed, "the flushed offset does not go back");
@@ -160,7 +160,7 @@ impl<M: Memory> Log<M> {
         self.flushed = flushed;
     }
 
-    pub(super) fn contiguous(&self, reached: impl Fn(&Writer) -> i64) -> i64 {
+    pub(super) fn contiguous(&self, reached: impl Fn(&SegmentWriter) -> i64) -> i64 {
         for index in self.first_open()..self.segments.len() {
             let writer = self.segments[index].writer.as_ref().expect("an open segment");
             let reached = reached(writer);
@@ -171,26 +171,26 @@ impl<M: Memory> Log<M> {
         self.end
     }
 
-    fn fail(&mut self, index: usize, purpose: Purpose, error: DiskError) {
+    fn fail(&mut self, index: usize, purpose: DiskOpPurpose, error: DiskError) {
         let operation = match purpose {
-            Purpose::Create => FailedOperation::CreateFile,
-            Purpose::Allocate { .. } => FailedOperation::Allocate,
-            Purpose::Write => FailedOperation::Write,
-            Purpose::Sync { .. } | Purpose::SealSync => FailedOperation::Flush,
-            Purpose::SealTruncate => FailedOperation::TruncateFile,
-            Purpose::SealFile => FailedOperation::ReplaceIndex,
-            Purpose::CheckpointFile => unreachable!("a recovery point is given up"),
-            Purpose::SealClose => FailedOperation::CloseFile,
-            Purpose::Epochs => FailedOperation::ReplaceEpochs,
-            Purpose::Remove => FailedOperation::RemoveSnapshot,
-            Purpose::Retire => FailedOperation::RemoveFiles,
+            DiskOpPurpose::Create => FailedOperation::CreateFile,
+            DiskOpPurpose::Allocate { .. } => FailedOperation::Allocate,
+            DiskOpPurpose::Write => FailedOperation::Write,
+            DiskOpPurpose::Sync { .. } | DiskOpPurpose::SealSync => FailedOperation::Flush,
+            DiskOpPurpose::SealTruncate => FailedOperation::TruncateFile,
+            DiskOpPurpose::SealFile => FailedOperation::ReplaceIndex,
+            DiskOpPurpose::CheckpointFile => unreachable!("a recovery point is given up"),
+            DiskOpPurpose::SealClose => FailedOperation::CloseFile,
+            DiskOpPurpose::Epochs => FailedOperation::ReplaceEpochs,
+            DiskOpPurpose::Remove => FailedOperation::RemoveSnapshot,
+            DiskOpPurpose::Retire => FailedOperation::RemoveFiles,
         };
         let base_offset = self.segments[index].base_offset;
-        self.failure = Some(Failure { operation, base_offset, error });
+        self.failure = Some(LogFailure { operation, base_offset, error });
     }
 }
 
 /// A snapshot that is not there need not be removed.
-fn is_harmless(purpose: Purpose, error: DiskError) -> bool {
-    purpose == Purpose::Remove && error.kind == DiskErrorKind::NotFound
+fn is_harmless(purpose: DiskOpPurpose, error: DiskError) -> bool {
+    purpose == DiskOpPurpose::Remove && error.kind == DiskErrorKind::NotFound
 }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
-use super::{AppendError, Appended, Log, ReadError, ReadPlan, RecoveryHint, RecoveryReport};
+use super::{AppendError, AppendInfo, Log, ReadError, ReadPlan, RecoveryHint, RecoveryReport};
 use crate::ops::{Disk, DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
 use crate::sim::{SimDisk, SimMemory, SimWrite};
 use crate::{LogConfig, OpenError};
@@ -95,7 +95,7 @@ impl Bench {
         self.log.as_mut().expect("the log is open")
     }
 
-    fn append_bytes(&mut self, bytes: &[u8], epoch: i32) -> Result<Appended, AppendError> {
+    fn append_bytes(&mut self, bytes: &[u8], epoch: i32) -> Result<AppendInfo, AppendError> {
         let (batch, rest) = Batch::parse(bytes).expect("a good batch");
         assert!(rest.is_empty());
         let log = self.log.as_mut().expect("the log is open");
@@ -103,7 +103,7 @@ impl Bench {
     }
 
     /// Appends `count` batches of one record with a value of `value_bytes`.
-    fn append(&mut self, count: i64, value_bytes: usize) -> Appended {
+    fn append(&mut self, count: i64, value_bytes: usize) -> AppendInfo {
         let mut last = None;
         for _ in 0..count {
             let timestamp = self.log().end_offset();

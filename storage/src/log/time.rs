@@ -2,19 +2,19 @@
 //!
 //! The time index gives a starting point in a segment. From there the search walks the batch
 //! headers, in memory or in ranges read from disk, until a batch reaches the timestamp. Each step
-//! returns a plan, and the search continues with [`TimeStep::Continue`]. A compressed batch that
-//! may hold the record is returned as an [`OpenBatch`], so that the caller can decompress it where
-//! that delays no other request.
+//! returns a plan, and the search continues with [`TimestampLookupStep::Continue`]. A compressed
+//! batch that may hold the record is returned as an [`OpenBatch`], so that the caller can
+//! decompress it where that delays no other request.
 
 use ringlog_wire::batch::{
-    Batch, BatchError, BatchHeader, Codecs, Compression, Seen, TimestampType,
+    Batch, BatchError, BatchHeader, Codecs, Compression, ScannedRecord, TimestampType,
 };
 
 use super::Log;
 use super::read::{DiskPlan, IndexPlan, ReadError, index_plan, memory_start};
-use super::walk::{Found, TailWalk, look};
+use super::walk::{BatchParseResult, TailWalk, look};
 use crate::index::TimeEntry;
-use crate::ops::{Chunk, Memory};
+use crate::ops::{Chunk, ChunkAllocator};
 use crate::segment::Segment;
 
 /// Bytes read at a time while walking on disk.
@@ -56,7 +56,7 @@ impl OpenBatch {
         let (batch, _) = Batch::parse(&self.bytes)?;
         let header = *batch.header();
         let offset = |delta: i32| header.base_offset + i64::from(delta);
-        let timestamp = |seen: &Seen| match header.timestamp_type() {
+        let timestamp = |seen: &ScannedRecord| match header.timestamp_type() {
             TimestampType::CreateTime => seen.timestamp,
             TimestampType::LogAppendTime => header.max_timestamp,
         };
@@ -99,7 +99,7 @@ pub enum TimePlan {
 
 /// The result of searching a range that was read from disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TimeStep {
+pub enum TimestampLookupStep {
     /// The record was found.
     Found(TimestampAndOffset),
     /// As [`TimePlan::Open`].
@@ -113,7 +113,7 @@ pub enum TimeStep {
     },
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// The first record with a timestamp of at least `target`, at or after `from` and below
     /// `upto`. Begin with `from` = [`Log::local_start_offset`].
     pub fn offset_for_timestamp(&self, target: i64, from: i64, upto: i64) -> TimePlan {
@@ -156,7 +156,7 @@ impl<M: Memory> Log<M> {
         from: i64,
         upto: i64,
         raw: &[u8],
-    ) -> Result<TimeStep, ReadError> {
+    ) -> Result<TimestampLookupStep, ReadError> {
         let Some(index) = self.segment_index(plan.file) else { return Err(ReadError::Stale) };
         let base_offset = self.segments[index].base_offset;
         let raw = plan.usable(raw);
@@ -165,31 +165,31 @@ impl<M: Memory> Log<M> {
         loop {
             let position = plan.at + at as u64;
             if position >= plan.end_position {
-                return Ok(TimeStep::Continue { from: plan.end_offset.max(from + 1) });
+                return Ok(TimestampLookupStep::Continue { from: plan.end_offset.max(from + 1) });
             }
             match (look(raw, at), next) {
-                (Found::Batch(header), _) => {
+                (BatchParseResult::Batch(header), _) => {
                     let bytes = &raw[at..at + header.size()];
                     if header.base_offset >= upto {
-                        return Ok(TimeStep::NotFound);
+                        return Ok(TimestampLookupStep::NotFound);
                     }
                     match find_in_batch(&header, bytes, from, target) {
                         Some(InBatch::Found(answer)) if answer.offset < upto => {
-                            return Ok(TimeStep::Found(answer));
+                            return Ok(TimestampLookupStep::Found(answer));
                         }
-                        Some(InBatch::Found(_)) => return Ok(TimeStep::NotFound),
-                        Some(InBatch::Open(open)) => return Ok(TimeStep::Open(open)),
+                        Some(InBatch::Found(_)) => return Ok(TimestampLookupStep::NotFound),
+                        Some(InBatch::Open(open)) => return Ok(TimestampLookupStep::Open(open)),
                         None => {}
                     }
                     at += header.size();
                     next = Some(header.next_offset());
                 }
-                (Found::Part(_) | Found::Short(_), Some(next)) if next > from => {
-                    return Ok(TimeStep::Continue { from: next });
+                (BatchParseResult::Part(_) | BatchParseResult::Short(_), Some(next)) if next > from => {
+                    return Ok(TimestampLookupStep::Continue { from: next });
                 }
-                (Found::Part(header), _) => return Err(plan.more(at, header.size(), base_offset)),
-                (Found::Short(need), _) => return Err(plan.more(at, need, base_offset)),
-                (Found::Corrupt, _) => return Err(ReadError::Corrupt { base_offset, position }),
+                (BatchParseResult::Part(header), _) => return Err(plan.more(at, header.size(), base_offset)),
+                (BatchParseResult::Short(need), _) => return Err(plan.more(at, need, base_offset)),
+                (BatchParseResult::Corrupt, _) => return Err(ReadError::Corrupt { base_offset, position }),
             }
         }
     }

@@ -14,15 +14,15 @@ use std::path::PathBuf;
 use ringlog_wire::batch::Batch;
 
 use super::Log;
-use super::append::{AppendError, Appended};
+use super::append::{AppendError, AppendInfo};
 use super::read::{ReadError, SEALED_INDEXES_MAX};
-use crate::ops::{FileId, Memory};
+use crate::ops::{FileId, ChunkAllocator};
 use crate::segment::{AbortedIndex, Segment, file_name};
-use crate::transaction::{AbortedTxn, Completed, Marker, decode_index};
+use crate::transaction::{AbortedTxn, CompletedTxn, TxnMarker, decode_index};
 
 /// A transaction whose marker is in the log, but perhaps not on every replica.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Decided {
+pub(crate) struct UnreplicatedTxn {
     first_offset: i64,
     marker_offset: i64,
 }
@@ -75,18 +75,18 @@ pub struct AbortedPlan {
     pub path: PathBuf,
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Appends the marker that ends a producer's transaction. `version` is the coordinator's
     /// transaction version (rule 35 of `wire/PROTOCOL.md`). As in Kafka, a marker is appended even
     /// if no transaction is open, because it may be a retry. After an error nothing has changed.
     pub fn append_marker(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
-        marker: &Marker,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
+        marker: &TxnMarker,
         version: i8,
         leader_epoch: i32,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         if marker.producer_id < 0 || marker.producer_epoch < 0 {
             return Err(AppendError::Malformed);
         }
@@ -99,14 +99,14 @@ impl<M: Memory> Log<M> {
     }
 
     /// Records the transaction that a newly appended marker has ended.
-    pub(super) fn completed(&mut self, completed: Completed) {
-        let Completed { txn, committed } = completed;
+    pub(super) fn completed(&mut self, completed: CompletedTxn) {
+        let CompletedTxn { txn, committed } = completed;
         if !committed {
             self.active_mut().aborted_mut().push(txn);
         }
         let first_offset = txn.first_offset;
         let marker_offset = txn.last_offset;
-        self.decided.push_back(Decided { first_offset, marker_offset });
+        self.decided.push_back(UnreplicatedTxn { first_offset, marker_offset });
     }
 
     /// The offset below which every transaction has a marker below `high_watermark`. An unstable

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use super::look_back::LookBack;
 use super::open::{OpenError, OpenReason, RecoveryHint, RecoveryReport};
 use super::open::{at, flushed, remove_if_there};
-use super::scan::{ScanFrom, Scanner};
+use super::scan::{ScanFrom, SegmentScanner};
 use super::{EPOCHS_NAME, Log};
 use crate::epochs::EpochCache;
-use crate::ops::{Disk, Memory};
+use crate::ops::{Disk, ChunkAllocator};
 use crate::segment::{SEGMENT_SUFFIXES, file_name};
 
 /// What a follower does to its log when the log has diverged from the leader's.
@@ -27,7 +27,7 @@ pub enum Truncation {
     /// Drop everything, and continue at this offset.
     RestartAt(i64),
     /// Drop everything, and continue where the bucket's part of the log ends.
-    Resume(Arc<Resume>),
+    Resume(Arc<RemoteLogState>),
 }
 
 impl Truncation {
@@ -42,7 +42,7 @@ impl Truncation {
 
 /// What a log has to know about its records in the bucket, in order to continue after them.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Resume {
+pub struct RemoteLogState {
     /// The offsets in the bucket.
     pub offsets: std::ops::Range<i64>,
     /// Their leader epochs.
@@ -51,13 +51,13 @@ pub struct Resume {
     pub producers: Option<Vec<u8>>,
 }
 
-impl std::fmt::Debug for Resume {
+impl std::fmt::Debug for RemoteLogState {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.offsets.fmt(out)
     }
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Truncates the log and reopens it, without open files. No op may be in flight. The caller
     /// must first lower the log's checkpointed offsets to the truncation offset. A crash during
     /// truncation leaves a prefix of the log.
@@ -77,7 +77,7 @@ impl<M: Memory> Log<M> {
             Truncation::To(offset) | Truncation::RestartAt(offset) => {
                 // The bucket keeps its records, whatever happens to those on this disk.
                 let start = self.config.tiering.map_or(offset, |_| self.log_start.min(offset));
-                Arc::new(Resume {
+                Arc::new(RemoteLogState {
                     offsets: start..offset,
                     epochs: EpochCache::new(),
                     producers: None,
@@ -223,7 +223,7 @@ impl<M: Memory> Log<M> {
         let path = self.dir.join(segment.log_name());
         let mut end = segment.base_offset;
         let mut cut = None;
-        let scanned = Scanner::new(disk).scan(&path, from, |header, at, _| {
+        let scanned = SegmentScanner::new(disk).scan(&path, from, |header, at, _| {
             if header.last_offset() < offset {
                 end = header.next_offset();
             } else {

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use super::Log;
 use super::transactions::AbortedSearch;
-use super::walk::{Found, damage, look};
-use crate::ops::{Disk, DiskError, DiskErrorKind, Memory};
+use super::walk::{BatchParseResult, damage, look};
+use crate::ops::{Disk, DiskError, DiskErrorKind, ChunkAllocator};
 use crate::producer::ProducerTable;
 use crate::remote_index::{RemoteChunk, RemoteIndex};
 use crate::segment::file_name;
@@ -20,14 +20,14 @@ const CHUNKS_PER_PART: usize = 8;
 
 /// The aborted transactions whose markers lie in one local segment.
 #[derive(Debug)]
-enum Aborted {
+enum SegmentAbortedTxns {
     Loaded(Vec<AbortedTxn>),
     OnDisk,
 }
 
 /// The upload of one segment, or of its rest. It does not borrow the log.
 #[derive(Debug)]
-pub struct Upload {
+pub struct SegmentUpload {
     dir: PathBuf,
     /// The local segment's base offset. Replicas roll at different offsets, so the offsets to
     /// upload may begin later.
@@ -41,13 +41,13 @@ pub struct Upload {
     is_gap_suspect: bool,
     chunks: Vec<RemoteChunk>,
     /// By the base offset of this segment, and of the later ones that have aborted transactions.
-    aborted: Vec<(i64, Aborted)>,
+    aborted: Vec<(i64, SegmentAbortedTxns)>,
     age_timestamp: i64,
 }
 
-/// The result of one step of an [`Upload`].
+/// The result of one step of an [`SegmentUpload`].
 #[derive(Debug)]
-pub enum Piece {
+pub enum UploadPiece {
     /// The step has only passed batches that the bucket has already.
     Skipped,
     /// The number of a part, and its batches.
@@ -88,7 +88,7 @@ impl std::fmt::Display for UploadError {
     }
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// The index of the segment that holds `from`, if it is sealed and ends at or below `stable`.
     fn uploadable(&self, from: i64, stable: i64) -> Option<usize> {
         let index = self.segment_for(from);
@@ -99,17 +99,17 @@ impl<M: Memory> Log<M> {
 
     /// Plans the upload of the offsets from `from` to the end of their segment. Returns `None`
     /// until that segment is sealed and lies below `stable`, the last stable offset.
-    pub fn plan_upload(&self, from: i64, stable: i64) -> Option<Upload> {
+    pub fn plan_upload(&self, from: i64, stable: i64) -> Option<SegmentUpload> {
         let index = self.uploadable(from, stable)?;
         let segment = &self.segments[index];
         let offsets = from..self.segment_end(index);
         let aborted = self.segments.range(index..).filter_map(|later| {
             let Some(loaded) = later.aborted() else {
-                return Some((later.base_offset, Aborted::OnDisk));
+                return Some((later.base_offset, SegmentAbortedTxns::OnDisk));
             };
-            (!loaded.is_empty()).then(|| (later.base_offset, Aborted::Loaded(loaded.to_vec())))
+            (!loaded.is_empty()).then(|| (later.base_offset, SegmentAbortedTxns::Loaded(loaded.to_vec())))
         });
-        Some(Upload {
+        Some(SegmentUpload {
             dir: self.dir.clone(),
             segment: segment.base_offset,
             size: segment.size,
@@ -136,21 +136,21 @@ impl<M: Memory> Log<M> {
     }
 }
 
-impl Upload {
+impl SegmentUpload {
     /// Reads the next part, which has at most `part_bytes` unless one batch is larger. Blocks.
     ///
     /// # Errors
     /// See [`UploadError`]. The upload cannot go on.
-    pub fn step(&mut self, disk: &mut dyn Disk, part_bytes: usize) -> Result<Piece, UploadError> {
+    pub fn step(&mut self, disk: &mut dyn Disk, part_bytes: usize) -> Result<UploadPiece, UploadError> {
         let path = self.dir.join(file_name(self.segment, "log"));
         if self.position == self.size {
             if self.is_gap_suspect && self.next_offset < self.offsets.end {
                 return Err(UploadError::Gap(self.next_offset..self.offsets.end));
             }
-            return self.end(disk).map(Piece::End);
+            return self.end(disk).map(UploadPiece::End);
         }
         let mut bytes = self.read(disk, &path, part_bytes)?;
-        if let Found::Part(large) = look(&bytes, 0) {
+        if let BatchParseResult::Part(large) = look(&bytes, 0) {
             bytes = self.read(disk, &path, large.size())?;
         }
         let part = self.chunks.last().map_or(0, |chunk| chunk.part + 1);
@@ -162,7 +162,7 @@ impl Upload {
         for chunk in self.chunks.iter_mut().rev().take_while(|chunk| chunk.part == part) {
             chunk.crc = crc32c::crc32c(&bytes[chunk.position as usize..][..chunk.bytes as usize]);
         }
-        Ok(if bytes.is_empty() { Piece::Skipped } else { Piece::Part(part, bytes) })
+        Ok(if bytes.is_empty() { UploadPiece::Skipped } else { UploadPiece::Part(part, bytes) })
     }
 
     fn read(&self, disk: &mut dyn Disk, path: &Path, most: usize) -> Result<Vec<u8>, UploadError> {
@@ -176,7 +176,7 @@ impl Upload {
     /// of `part`. Returns where they lie in `bytes`, or `None` if a batch is damaged.
     fn divide(&mut self, bytes: &[u8], part: u32, chunk_bytes: usize) -> Option<Range<usize>> {
         let mut kept = 0..0;
-        while let Found::Batch(header) = look(bytes, kept.end) {
+        while let BatchParseResult::Batch(header) = look(bytes, kept.end) {
             if damage(bytes, kept.end, self.next_offset..self.offsets.end).is_some() {
                 return None;
             }
@@ -208,8 +208,8 @@ impl Upload {
         let mut search = AbortedSearch::new(self.offsets.start, self.offsets.end);
         for (base_offset, aborted) in std::mem::take(&mut self.aborted) {
             let aborted = match aborted {
-                Aborted::Loaded(aborted) => aborted,
-                Aborted::OnDisk => {
+                SegmentAbortedTxns::Loaded(aborted) => aborted,
+                SegmentAbortedTxns::OnDisk => {
                     let path = self.dir.join(file_name(base_offset, "txnindex"));
                     let bytes = disk.read_file(&path);
                     let bytes = bytes.map_err(|error| UploadError::Disk(path.clone(), error))?;

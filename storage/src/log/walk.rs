@@ -6,16 +6,16 @@ use std::ops::Range;
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 
 use crate::ops::Chunk;
-use crate::tail::Tail;
+use crate::tail::TailCache;
 
 /// Reads headers out of a tail, holding on to one chunk's slice at a time.
 pub(super) struct TailWalk<'a, C: Chunk> {
-    tail: &'a Tail<C>,
+    tail: &'a TailCache<C>,
     slice: Option<(u64, C::Slice)>,
 }
 
 impl<'a, C: Chunk> TailWalk<'a, C> {
-    pub fn new(tail: &'a Tail<C>) -> TailWalk<'a, C> {
+    pub fn new(tail: &'a TailCache<C>) -> TailWalk<'a, C> {
         TailWalk { tail, slice: None }
     }
 
@@ -46,7 +46,7 @@ fn parse_own(head: &[u8]) -> BatchHeader {
 }
 
 /// The result of parsing at a position in bytes that were read from a file.
-pub(super) enum Found {
+pub(super) enum BatchParseResult {
     /// A whole batch.
     Batch(BatchHeader),
     /// The header of a batch that extends past the available bytes.
@@ -58,16 +58,16 @@ pub(super) enum Found {
 }
 
 /// Looks at `bytes[at..]`.
-pub(super) fn look(bytes: &[u8], at: usize) -> Found {
-    let Some(rest) = bytes.get(at..) else { return Found::Short(HEADER_BYTES) };
+pub(super) fn look(bytes: &[u8], at: usize) -> BatchParseResult {
+    let Some(rest) = bytes.get(at..) else { return BatchParseResult::Short(HEADER_BYTES) };
     if rest.len() < HEADER_BYTES {
-        return Found::Short(HEADER_BYTES);
+        return BatchParseResult::Short(HEADER_BYTES);
     }
     match BatchHeader::parse(rest) {
-        Err(_) => Found::Corrupt,
-        Ok(header) if header.last_offset_delta < 0 || header.base_offset < 0 => Found::Corrupt,
-        Ok(header) if header.size() <= rest.len() => Found::Batch(header),
-        Ok(header) => Found::Part(header),
+        Err(_) => BatchParseResult::Corrupt,
+        Ok(header) if header.last_offset_delta < 0 || header.base_offset < 0 => BatchParseResult::Corrupt,
+        Ok(header) if header.size() <= rest.len() => BatchParseResult::Batch(header),
+        Ok(header) => BatchParseResult::Part(header),
     }
 }
 
@@ -82,10 +82,10 @@ pub(super) fn damage(bytes: &[u8], at: usize, offsets: Range<i64>) -> Option<&'s
     // out of place only if it also overlaps the next one.
     let header = batch.header();
     let overlaps_next = || match look(bytes, at + header.size()) {
-        Found::Batch(next) | Found::Part(next) => {
+        BatchParseResult::Batch(next) | BatchParseResult::Part(next) => {
             (offsets.start..=header.last_offset()).contains(&next.base_offset)
         }
-        Found::Short(_) | Found::Corrupt => false,
+        BatchParseResult::Short(_) | BatchParseResult::Corrupt => false,
     };
     let is_within =
         offsets.contains(&header.base_offset) && offsets.contains(&header.last_offset());

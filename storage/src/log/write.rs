@@ -14,17 +14,17 @@
 
 use std::path::PathBuf;
 
-use super::{EPOCHS_NAME, Log, MID_SNAPSHOTS_MAX, Pending, Purpose};
+use super::{EPOCHS_NAME, Log, MID_SNAPSHOTS_MAX, PendingDiskOp, DiskOpPurpose};
 use crate::config::{Durability, LogConfig};
-use crate::journal::Kind;
-use crate::ops::{BLOCK_BYTES, Chunk, DiskKind, DiskOp, FileId, Memory};
+use crate::journal::JournalKind;
+use crate::ops::{BLOCK_BYTES, Chunk, DiskKind, DiskOp, FileId, ChunkAllocator};
 use crate::producer::{ProducerTable, SnapshotTicket};
 use crate::segment::{
-    Checkpoint, FileState, Flight, FlightState, SealStep, Segment, Writer, file_name,
+    CheckpointState, FileState, PendingWrite, FlightState, SealStep, Segment, SegmentWriter, file_name,
 };
 use crate::tail::{BatchAt, block_ceil, block_floor};
 
-pub(super) type WriteOf<M> = <<M as Memory>::Chunk as Chunk>::Write;
+pub(super) type WriteOf<M> = <<M as ChunkAllocator>::Chunk as Chunk>::Write;
 
 /// Up to this size, each preallocation doubles a file.
 const DOUBLING_BYTES_MAX: u64 = 1 << 20;
@@ -42,23 +42,23 @@ struct WriteQuota {
 }
 
 /// Assigns ids to disk ops and records the purpose of each.
-struct Submitter<'a, W> {
+struct DiskOpSubmitter<'a, W> {
     next_id: &'a mut u64,
-    pending: &'a mut Vec<Pending>,
+    pending: &'a mut Vec<PendingDiskOp>,
     out: &'a mut Vec<DiskOp<W>>,
 }
 
-impl<W> Submitter<'_, W> {
-    fn hand_out(&mut self, file: FileId, purpose: Purpose, kind: DiskKind<W>) -> u64 {
+impl<W> DiskOpSubmitter<'_, W> {
+    fn hand_out(&mut self, file: FileId, purpose: DiskOpPurpose, kind: DiskKind<W>) -> u64 {
         let id = *self.next_id;
         *self.next_id += 1;
-        self.pending.push(Pending { id, file, purpose });
+        self.pending.push(PendingDiskOp { id, file, purpose });
         self.out.push(DiskOp { id, file, kind });
         id
     }
 }
 
-impl<M: Memory> Log<M> {
+impl<M: ChunkAllocator> Log<M> {
     /// Adds all disk ops that can be issued now to `out`. Call it once per turn of the shard's
     /// loop, after the appends and the calls of [`Log::done`], so that their writes are grouped.
     pub fn take_ops(&mut self, out: &mut Vec<DiskOp<WriteOf<M>>>) {
@@ -81,7 +81,7 @@ impl<M: Memory> Log<M> {
         self.take_epochs(first_open, out);
         for path in std::mem::take(&mut self.removals.immediate) {
             let kind = DiskKind::Remove { path };
-            self.hand_out(self.segments.len() - 1, Purpose::Remove, kind, out);
+            self.hand_out(self.segments.len() - 1, DiskOpPurpose::Remove, kind, out);
         }
         self.take_retirement(out);
     }
@@ -97,7 +97,7 @@ impl<M: Memory> Log<M> {
     /// need not compete with this file for the disk.
     fn take_epochs(&mut self, first_open: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         let mut writers = self.segments.range(first_open..).filter_map(|it| it.writer.as_ref());
-        let is_wanted = |writer: &Writer| writer.checkpoint.is_some() || writer.seal.is_some();
+        let is_wanted = |writer: &SegmentWriter| writer.checkpoint.is_some() || writer.seal.is_some();
         if !self.checkpoints.epochs_dirty
             || self.checkpoints.epochs_in_flight
             || !(self.checkpoints.epochs_trimmed || writers.any(is_wanted))
@@ -109,7 +109,7 @@ impl<M: Memory> Log<M> {
         self.checkpoints.epochs_trimmed = false;
         let bytes = self.epochs.render().into_bytes();
         let kind = DiskKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes };
-        self.hand_out(self.segments.len() - 1, Purpose::Epochs, kind, out);
+        self.hand_out(self.segments.len() - 1, DiskOpPurpose::Epochs, kind, out);
     }
 
     fn take_segment_ops(
@@ -138,7 +138,7 @@ impl<M: Memory> Log<M> {
             writer.state = FileState::Opening;
             writer.is_dir_entry_synced = true;
             let kind = DiskKind::Create { path: segment.log_name(), size: 0, durable: true, ordered };
-            return self.hand_out(index, Purpose::Create, kind, out);
+            return self.hand_out(index, DiskOpPurpose::Create, kind, out);
         }
         let is_absent = writer.state == FileState::Absent;
         if segment.size == 0 || (is_absent && !is_wanted(&self.config, segment)) {
@@ -162,7 +162,7 @@ impl<M: Memory> Log<M> {
             let durable = needs_entry && !writer.is_dir_entry_synced;
             writer.is_dir_entry_synced |= durable;
             let kind = DiskKind::Create { path: segment.log_name(), size, durable, ordered };
-            return self.hand_out(index, Purpose::Create, kind, out);
+            return self.hand_out(index, DiskOpPurpose::Create, kind, out);
         }
         if writer.state == FileState::Opening {
             return;
@@ -170,7 +170,7 @@ impl<M: Memory> Log<M> {
         if let Some(to) = next_allocation(&self.config, segment.size, writer) {
             writer.allocating = true;
             let kind = DiskKind::Allocate { from: writer.allocated, to };
-            self.hand_out(index, Purpose::Allocate { to }, kind, out);
+            self.hand_out(index, DiskOpPurpose::Allocate { to }, kind, out);
         }
         self.take_sync(index, out);
         self.take_writes(index, quota, out);
@@ -193,7 +193,7 @@ impl<M: Memory> Log<M> {
         out: &mut Vec<DiskOp<WriteOf<M>>>,
     ) {
         let Log { config, segments, next_id, pending, .. } = self;
-        let mut submitter = Submitter { next_id, pending, out };
+        let mut submitter = DiskOpSubmitter { next_id, pending, out };
         take_waiting(&mut segments[index], &mut submitter);
         take_fresh(config, &mut segments[index], quota, &mut submitter);
     }
@@ -217,7 +217,7 @@ impl<M: Memory> Log<M> {
         let mark = writer.written_mark;
         let entry = !writer.is_dir_entry_synced;
         self.writer_mut(index).syncing = true;
-        self.hand_out(index, Purpose::Sync { mark }, DiskKind::Sync { entry }, out);
+        self.hand_out(index, DiskOpPurpose::Sync { mark }, DiskKind::Sync { entry }, out);
     }
 
     /// Writes a checkpoint's indexes and then its snapshot, once its data is flushed.
@@ -248,7 +248,7 @@ impl<M: Memory> Log<M> {
         checkpoint.expect("the checkpoint is in progress").files = Some(files.len());
         for (path, bytes) in files {
             let kind = DiskKind::Replace { path, bytes };
-            self.hand_out(index, Purpose::CheckpointFile, kind, out);
+            self.hand_out(index, DiskOpPurpose::CheckpointFile, kind, out);
         }
     }
 
@@ -266,12 +266,12 @@ impl<M: Memory> Log<M> {
         match seal.step {
             SealStep::Draining if is_idle => {
                 seal.step = SealStep::Truncating;
-                self.hand_out(index, Purpose::SealTruncate, DiskKind::Truncate { size }, out);
+                self.hand_out(index, DiskOpPurpose::SealTruncate, DiskKind::Truncate { size }, out);
             }
             SealStep::Truncated => {
                 seal.step = SealStep::Syncing;
                 let entry = !writer.is_dir_entry_synced;
-                self.hand_out(index, Purpose::SealSync, DiskKind::Sync { entry }, out);
+                self.hand_out(index, DiskOpPurpose::SealSync, DiskKind::Sync { entry }, out);
             }
             // Oldest first, because a recovery point after this segment covers all earlier
             // segments.
@@ -287,7 +287,7 @@ impl<M: Memory> Log<M> {
             }
             SealStep::Filed => {
                 seal.step = SealStep::Closing;
-                self.hand_out(index, Purpose::SealClose, DiskKind::Close, out);
+                self.hand_out(index, DiskOpPurpose::SealClose, DiskKind::Close, out);
             }
             _ => {}
         }
@@ -303,7 +303,7 @@ impl<M: Memory> Log<M> {
         seal.step = SealStep::Files(files.len());
         for (path, bytes) in files {
             let kind = DiskKind::Replace { path, bytes };
-            self.hand_out(index, Purpose::SealFile, kind, out);
+            self.hand_out(index, DiskOpPurpose::SealFile, kind, out);
         }
     }
 
@@ -353,7 +353,7 @@ impl<M: Memory> Log<M> {
         let writer = self.writer_mut(index);
         writer.checkpointed = at.position;
         writer.due.write = at.position;
-        writer.checkpoint = Some(Checkpoint { at, snapshot, files: None, is_given_up: false });
+        writer.checkpoint = Some(CheckpointState { at, snapshot, files: None, is_given_up: false });
     }
 
     /// Records that a mid-segment snapshot is durable, and removes the older ones that are no
@@ -376,19 +376,19 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    pub(super) fn writer_mut(&mut self, index: usize) -> &mut Writer {
+    pub(super) fn writer_mut(&mut self, index: usize) -> &mut SegmentWriter {
         self.segments[index].writer.as_mut().expect("an open segment has a writer")
     }
 
     pub(super) fn hand_out(
         &mut self,
         index: usize,
-        purpose: Purpose,
+        purpose: DiskOpPurpose,
         kind: DiskKind<WriteOf<M>>,
         out: &mut Vec<DiskOp<WriteOf<M>>>,
     ) {
         let Log { segments, next_id, pending, .. } = self;
-        Submitter { next_id, pending, out }.hand_out(segments[index].file, purpose, kind);
+        DiskOpSubmitter { next_id, pending, out }.hand_out(segments[index].file, purpose, kind);
     }
 }
 
@@ -416,7 +416,7 @@ fn is_wanted<C: Chunk>(config: &LogConfig, segment: &Segment<C>) -> bool {
 
 /// The position up to which a segment is to be written now. Nothing is to be written if the result
 /// is at most `writer.submitted`.
-fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &Writer) -> u64 {
+fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &SegmentWriter) -> u64 {
     let is_busy = !writer.flights.is_empty();
     let blocks_end = block_floor(segment.size);
     let if_larger = |end, bytes| if end >= block_ceil(writer.submitted) + bytes { end } else { 0 };
@@ -435,8 +435,8 @@ fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &Writer
 }
 
 /// The written but unflushed bytes that block an acknowledgement or the release of a journal.
-fn awaited_flush_bytes(config: &LogConfig, writer: &Writer) -> u64 {
-    let is_promised = config.durability == Durability::Synced || writer.needs(Kind::Flushed);
+fn awaited_flush_bytes(config: &LogConfig, writer: &SegmentWriter) -> u64 {
+    let is_promised = config.durability == Durability::Synced || writer.needs(JournalKind::Flushed);
     let unflushed = writer.written_mark.position - writer.synced_mark.position;
     if is_promised && !writer.is_write_behind { unflushed } else { 0 }
 }
@@ -461,7 +461,7 @@ fn allocation_for(config: &LogConfig, size: u64, size_before: u64) -> u64 {
 }
 
 /// The size to extend the file to, once the data is past the middle of the last preallocation step.
-fn next_allocation(config: &LogConfig, size: u64, writer: &Writer) -> Option<u64> {
+fn next_allocation(config: &LogConfig, size: u64, writer: &SegmentWriter) -> Option<u64> {
     // A log whose `segment.bytes` shrank has to write all of a segment that is larger.
     let size_max = size_max(config).max(block_ceil(size));
     let piece = piece_for(config, writer.allocated);
@@ -477,16 +477,16 @@ fn next_allocation(config: &LogConfig, size: u64, writer: &Writer) -> Option<u64
 }
 
 /// Issues the waiting rewrites of partial blocks whose earlier write has completed.
-fn take_waiting<C: Chunk>(segment: &mut Segment<C>, submitter: &mut Submitter<'_, C::Write>) {
+fn take_waiting<C: Chunk>(segment: &mut Segment<C>, submitter: &mut DiskOpSubmitter<'_, C::Write>) {
     let writer = segment.writer.as_mut().expect("an open segment has a writer");
     for at in 0..writer.flights.len() {
-        let Flight { start, state, .. } = writer.flights[at];
+        let PendingWrite { start, state, .. } = writer.flights[at];
         if state != FlightState::Waiting || writer.block_is_in_flight(start) {
             continue;
         }
         let data = segment.tail.write(start..start + BLOCK_BYTES);
         let kind = DiskKind::Write { at: start, data };
-        let id = submitter.hand_out(segment.file, Purpose::Write, kind);
+        let id = submitter.hand_out(segment.file, DiskOpPurpose::Write, kind);
         writer.flights[at].state = FlightState::InFlight(id);
     }
 }
@@ -496,7 +496,7 @@ fn take_fresh<C: Chunk>(
     config: &LogConfig,
     segment: &mut Segment<C>,
     quota: &mut WriteQuota,
-    submitter: &mut Submitter<'_, C::Write>,
+    submitter: &mut DiskOpSubmitter<'_, C::Write>,
 ) {
     let writer = segment.writer.as_ref().expect("an open segment has a writer");
     let upto = write_end(config, segment, writer).min(writer.allocated);
@@ -520,9 +520,9 @@ fn take_fresh<C: Chunk>(
         } else {
             let data = segment.tail.write(start..start + BLOCK_BYTES);
             let kind = DiskKind::Write { at: start, data };
-            FlightState::InFlight(submitter.hand_out(segment.file, Purpose::Write, kind))
+            FlightState::InFlight(submitter.hand_out(segment.file, DiskOpPurpose::Write, kind))
         };
-        writer.flights.push_back(Flight { start, end: upto.min(fresh_from), state });
+        writer.flights.push_back(PendingWrite { start, end: upto.min(fresh_from), state });
         writer.submitted = upto.min(fresh_from);
     }
     let piece = block_ceil(config.write_bytes_max.min(quota.piece));
@@ -533,14 +533,14 @@ fn take_fresh<C: Chunk>(
         quota.left = quota.left.saturating_sub(end - start);
         let data = segment.tail.write(start..block_ceil(end));
         let kind = DiskKind::Write { at: start, data };
-        let id = submitter.hand_out(segment.file, Purpose::Write, kind);
-        writer.flights.push_back(Flight { start, end, state: FlightState::InFlight(id) });
+        let id = submitter.hand_out(segment.file, DiskOpPurpose::Write, kind);
+        writer.flights.push_back(PendingWrite { start, end, state: FlightState::InFlight(id) });
         writer.submitted = end;
     }
 }
 
 /// Whether so much data awaits a flush that new writes must wait. The flush in turn waits for the
 /// writes in flight: without concurrent writes it is faster and covers more data.
-fn must_flush_first(config: &LogConfig, writer: &Writer) -> bool {
+fn must_flush_first(config: &LogConfig, writer: &SegmentWriter) -> bool {
     awaited_flush_bytes(config, writer) >= config.flush_alone_bytes
 }

@@ -23,7 +23,7 @@ use ringlog_wire::Uuid;
 
 use super::snapshot::checksum;
 use super::{BATCHES_MAX, BatchEntry, ProducerTable};
-use crate::transaction::Fields;
+use crate::transaction::FieldReader;
 
 const VERSION: i16 = 1;
 
@@ -62,7 +62,7 @@ impl ProducerTable {
 
     /// Adds the history's earlier batches to a table that was loaded from the matching snapshot.
     pub(crate) fn remember(&mut self, history: &ProducerHistory) {
-        let mut reader = Fields { bytes: &history.producers };
+        let mut reader = FieldReader { bytes: &history.producers };
         while let Some((id, earlier)) = decode_producer(&mut reader) {
             if let Some(entry) = self.producers.get_mut(&id) {
                 entry.put_before(&earlier);
@@ -78,7 +78,7 @@ impl ProducerHistory {
     }
 }
 
-fn decode_producer(reader: &mut Fields<'_>) -> Option<(i64, Vec<BatchEntry>)> {
+fn decode_producer(reader: &mut FieldReader<'_>) -> Option<(i64, Vec<BatchEntry>)> {
     let id = i64::from_be_bytes(reader.take()?);
     let [count] = reader.take()?;
     let mut batches = Vec::with_capacity(BATCHES_MAX);
@@ -113,7 +113,7 @@ pub fn encode(histories: &[(Uuid, i32, ProducerHistory)]) -> Vec<u8> {
 /// Decodes the file into histories by topic and partition. The result is empty if the file is
 /// damaged or has another version.
 pub fn decode(bytes: &[u8]) -> HashMap<(Uuid, i32), ProducerHistory> {
-    let mut reader = Fields { bytes };
+    let mut reader = FieldReader { bytes };
     let version = reader.take().map(i16::from_be_bytes);
     let crc = reader.take();
     if version != Some(VERSION) || crc != Some(crc32c::crc32c(reader.bytes).to_be_bytes()) {
@@ -122,7 +122,7 @@ pub fn decode(bytes: &[u8]) -> HashMap<(Uuid, i32), ProducerHistory> {
     std::iter::from_fn(|| decode_log(&mut reader)).collect()
 }
 
-fn decode_log(reader: &mut Fields<'_>) -> Option<((Uuid, i32), ProducerHistory)> {
+fn decode_log(reader: &mut FieldReader<'_>) -> Option<((Uuid, i32), ProducerHistory)> {
     let topic = Uuid(reader.take()?);
     let partition = i32::from_be_bytes(reader.take()?);
     let snapshot_offset = i64::from_be_bytes(reader.take()?);

@@ -11,14 +11,14 @@
 //!
 //! A busy log takes a snapshot every minute and at every roll, and a table may hold 1 million
 //! producers. So a snapshot is encoded in slices while appends continue. Before a producer that is
-//! not encoded yet changes, its old entry is saved ([`Encoding::keep`]).
+//! not encoded yet changes, its old entry is saved ([`SnapshotEncoder::keep`]).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, Weak};
 
 use super::{BatchEntry, NONE, ProducerEntry, ProducerTable};
-use crate::transaction::Fields;
+use crate::transaction::FieldReader;
 
 const VERSION: i16 = 1;
 pub(super) const CRC_AT: usize = size_of::<i16>();
@@ -64,7 +64,7 @@ pub(crate) struct SnapshotTicket(Arc<()>);
 
 /// A snapshot that is being taken. Producers below `next` are encoded.
 #[derive(Clone, Debug)]
-pub(super) struct Encoding {
+pub(super) struct SnapshotEncoder {
     ticket: Weak<()>,
     /// The number of producers when the snapshot began.
     count: usize,
@@ -76,7 +76,7 @@ pub(super) struct Encoding {
     before: BTreeMap<i64, Option<EntryBytes>>,
 }
 
-impl Encoding {
+impl SnapshotEncoder {
     /// Saves the entry of producer `id`, which is about to change, unless it is already encoded.
     fn keep(&mut self, id: i64, producers: &BTreeMap<i64, Box<ProducerEntry>>) {
         if self.next.is_some_and(|next| id >= next)
@@ -112,7 +112,7 @@ impl ProducerTable {
     /// Begins a snapshot of the table as it is now, and encodes its first `slice` producers.
     pub(crate) fn begin_snapshot(&mut self, slice: usize) -> SnapshotTicket {
         let ticket = Arc::new(());
-        let mut encoding = Encoding {
+        let mut encoding = SnapshotEncoder {
             ticket: Arc::downgrade(&ticket),
             count: self.producers.len(),
             bytes: head(self.producers.len()),
@@ -139,12 +139,12 @@ impl ProducerTable {
 
     /// The snapshot's bytes, if it is complete. They are handed out once.
     pub(crate) fn take_snapshot(&mut self, ticket: &SnapshotTicket) -> Option<Vec<u8>> {
-        let is_its = |encoding: &Encoding| encoding.ticket.as_ptr() == Arc::as_ptr(&ticket.0);
+        let is_its = |encoding: &SnapshotEncoder| encoding.ticket.as_ptr() == Arc::as_ptr(&ticket.0);
         let at = self.encodings.iter().position(is_its).expect("a ticket has its snapshot");
         if self.encodings[at].next.is_some() {
             return None;
         }
-        let Encoding { bytes, count, .. } = self.encodings.swap_remove(at);
+        let SnapshotEncoder { bytes, count, .. } = self.encodings.swap_remove(at);
         assert!(bytes.len() == ENTRIES_AT + count * ENTRY_BYTES, "each producer is there once");
         Some(sealed(bytes))
     }
@@ -179,7 +179,7 @@ impl ProducerTable {
     /// `producers_max` producers, the most recently active ones are kept.
     pub fn decode_snapshot(bytes: &[u8], producers_max: usize) -> Result<Self, SnapshotError> {
         let size = Err(SnapshotError::Size { bytes: bytes.len() });
-        let mut reader = Fields { bytes };
+        let mut reader = FieldReader { bytes };
         let (Some(version), Some(stated)) = (reader.take(), reader.take()) else { return size };
         let version = i16::from_be_bytes(version);
         let stated = u32::from_be_bytes(stated);
@@ -255,7 +255,7 @@ fn encode_entry(id: i64, entry: &ProducerEntry) -> EntryBytes {
     out
 }
 
-fn decode_entry(reader: &mut Fields<'_>) -> Option<(i64, ProducerEntry)> {
+fn decode_entry(reader: &mut FieldReader<'_>) -> Option<(i64, ProducerEntry)> {
     let id = i64::from_be_bytes(reader.take()?);
     let epoch = i16::from_be_bytes(reader.take()?);
     let last_sequence = i32::from_be_bytes(reader.take()?);

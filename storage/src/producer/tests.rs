@@ -17,12 +17,12 @@ fn batch(producer_id: i64, epoch: i16, first_sequence: i32, records: i32) -> Pro
 
 /// Checks a batch, appends it at `base_offset` if it is new, and returns the verdict as text.
 fn offer(table: &mut ProducerTable, b: ProducerBatch, base_offset: i64) -> String {
-    match table.check(&b, Origin::Client) {
-        Ok(Verdict::Append) => {
+    match table.check(&b, AppendOrigin::Client) {
+        Ok(SequenceVerdict::Append) => {
             table.update(&ProducerBatch { base_offset, timestamp: base_offset, ..b });
             "append".into()
         }
-        Ok(Verdict::Duplicate(known)) => format!("{}..{}", known.base_offset(), known.last_offset),
+        Ok(SequenceVerdict::Duplicate(known)) => format!("{}..{}", known.base_offset(), known.last_offset),
         Err(ProducerError::OutOfOrderSequence { expected, .. }) => format!("want {expected}"),
         Err(ProducerError::InvalidEpoch { current, .. }) => format!("epoch {current}"),
         Err(ProducerError::TableFull) => "full".into(),
@@ -31,8 +31,8 @@ fn offer(table: &mut ProducerTable, b: ProducerBatch, base_offset: i64) -> Strin
     }
 }
 
-fn marker(producer_id: i64, producer_epoch: i16, coordinator_epoch: i32) -> Marker {
-    Marker { producer_id, producer_epoch, committed: false, coordinator_epoch }
+fn marker(producer_id: i64, producer_epoch: i16, coordinator_epoch: i32) -> TxnMarker {
+    TxnMarker { producer_id, producer_epoch, committed: false, coordinator_epoch }
 }
 
 /// Offers a batch for each step of (epoch, first sequence, record count, expected verdict).
@@ -161,7 +161,7 @@ fn a_full_table_forgets_the_longest_silent() {
     assert!(table.get(7).is_some() && table.get(8).is_none());
     let mut table = ProducerTable::new(1);
     table.update(&ProducerBatch { transactional: true, ..batch(1, 0, 0, 1) });
-    assert_eq!(table.check(&batch(2, 0, 0, 1), Origin::Client), Err(ProducerError::TableFull));
+    assert_eq!(table.check(&batch(2, 0, 0, 1), AppendOrigin::Client), Err(ProducerError::TableFull));
     table.update_marker(&marker(2, 0, 0), 7, 0);
     assert_eq!((table.count(), table.first_unstable_offset()), (2, Some(0)), "one marker more");
     assert_eq!(offer(&mut table, batch(3, 0, 0, 1), 9), "append");
@@ -193,12 +193,12 @@ fn transactional(producer_id: i64, epoch: i16, first_sequence: i32) -> ProducerB
 fn rule_26_version_2_begins_what_nobody_knows_at_zero() {
     let mut table = ProducerTable::new(3);
     let verdict = |table: &ProducerTable, b: ProducerBatch, origin| match table.check(&b, origin) {
-        Ok(Verdict::Append) => "append".to_owned(),
+        Ok(SequenceVerdict::Append) => "append".to_owned(),
         Err(ProducerError::OutOfOrderSequence { expected, .. }) => format!("want {expected}"),
         other => panic!("{other:?}"),
     };
-    let first = Origin::Client;
-    let second = Origin::ClientOfVersion2;
+    let first = AppendOrigin::Client;
+    let second = AppendOrigin::ClientOfVersion2;
     assert_eq!(verdict(&table, transactional(1, 0, 5), first), "append");
     assert_eq!(verdict(&table, transactional(1, 0, 5), second), "want 0");
     assert_eq!(verdict(&table, transactional(1, 0, 0), second), "append");
@@ -224,12 +224,12 @@ fn a_coordinators_records_have_an_epoch_and_no_sequence() {
     let mut table = ProducerTable::new(3);
     for base_offset in 0..3 {
         let b = ProducerBatch { base_offset, ..transactional(1, 4, 0) };
-        assert_eq!(table.check(&b, Origin::Coordinator), Ok(Verdict::Append));
+        assert_eq!(table.check(&b, AppendOrigin::Coordinator), Ok(SequenceVerdict::Append));
         table.update(&b);
     }
-    let old = table.check(&transactional(1, 3, 0), Origin::Coordinator);
+    let old = table.check(&transactional(1, 3, 0), AppendOrigin::Coordinator);
     assert_eq!(old, Err(ProducerError::InvalidEpoch { current: 4, found: 3 }));
-    let outside = table.check(&batch(1, 4, 0, 1), Origin::Coordinator);
+    let outside = table.check(&batch(1, 4, 0, 1), AppendOrigin::Coordinator);
     assert_eq!(outside, Err(ProducerError::InvalidTxnState));
 }
 
@@ -260,7 +260,7 @@ fn rule_35_markers_are_fenced_by_version() {
     ];
     for (is_open, version, marker, expected) in cases {
         let mut table = ProducerTable::new(3);
-        table.update_marker(&Marker { coordinator_epoch: 3, ..marker_of(1, 5) }, 0, 0);
+        table.update_marker(&TxnMarker { coordinator_epoch: 3, ..marker_of(1, 5) }, 0, 0);
         if is_open {
             table.update(&ProducerBatch { base_offset: 1, ..transactional(1, 5, 0) });
         }
@@ -269,7 +269,7 @@ fn rule_35_markers_are_fenced_by_version() {
     }
 }
 
-fn marker_of(producer_id: i64, producer_epoch: i16) -> Marker {
+fn marker_of(producer_id: i64, producer_epoch: i16) -> TxnMarker {
     marker(producer_id, producer_epoch, 0)
 }
 
@@ -287,12 +287,12 @@ fn a_marker_ends_what_is_open_and_says_what_is_stable() {
         last_stable_offset,
     };
     let ended = table.update_marker(&marker_of(2, 1), 30, 0);
-    assert_eq!(ended, Some(Completed { txn: txn(2, 20, 30, 10), committed: false }));
+    assert_eq!(ended, Some(CompletedTxn { txn: txn(2, 20, 30, 10), committed: false }));
     assert_eq!(table.first_unstable_offset(), Some(10));
     assert_eq!(table.update_marker(&marker_of(2, 1), 31, 0), None, "written again");
-    let commit = Marker { committed: true, ..marker_of(1, 1) };
+    let commit = TxnMarker { committed: true, ..marker_of(1, 1) };
     let ended = table.update_marker(&commit, 32, 0);
-    assert_eq!(ended, Some(Completed { txn: txn(1, 10, 32, 33), committed: true }));
+    assert_eq!(ended, Some(CompletedTxn { txn: txn(1, 10, 32, 33), committed: true }));
     assert_eq!(table.first_unstable_offset(), None);
     // A snapshot includes the open transactions.
     table.update(&ProducerBatch { base_offset: 40, ..transactional(1, 1, 0) });

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::ops::{BLOCK_BYTES, Chunk, Memory};
+use crate::ops::{BLOCK_BYTES, Chunk, ChunkAllocator};
 
 /// A budget of chunks.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ impl SimMemory {
     }
 }
 
-impl Memory for SimMemory {
+impl ChunkAllocator for SimMemory {
     type Chunk = SimChunk;
 
     fn take(&mut self, bytes: usize) -> Option<SimChunk> {

@@ -4,18 +4,18 @@ use std::panic::catch_unwind;
 
 use ringlog_simulation::seeds;
 
-use super::world::{Figures, Plan, World};
+use super::world::{SimulationCounts, Plan, World};
 use super::{Crash, Fault, FaultPoint, SimDisk, SimMemory};
 use crate::ops::DiskErrorKind;
 use crate::{Disk, Log, LogConfig, RecoveryHint};
 
-fn run(plan: &Plan) -> Figures {
+fn run(plan: &Plan) -> SimulationCounts {
     World::run(plan.clone()).unwrap_or_else(|error| panic!("{error}"))
 }
 
 #[test]
 fn seeds() {
-    let mut total = Figures::default();
+    let mut total = SimulationCounts::default();
     seeds::run(seeds::chosen(100), |seed| total.add(&run(&Plan::random(seed))));
     println!("{total:?}");
 }
@@ -34,8 +34,8 @@ fn calm(seed: u64) -> Plan {
     Plan { actions: 60, chaos: false, ..Plan::random(seed) }
 }
 
-fn exhaust(points: impl Fn(&Figures) -> Vec<(FaultPoint, Fault, Crash)>) {
-    let mut total = Figures::default();
+fn exhaust(points: impl Fn(&SimulationCounts) -> Vec<(FaultPoint, Fault, Crash)>) {
+    let mut total = SimulationCounts::default();
     let chosen = seeds::fraction(1, 75);
     seeds::run(chosen.clone(), |seed| {
         for (point, fault, crash) in points(&run(&calm(seed))) {
@@ -47,7 +47,7 @@ fn exhaust(points: impl Fn(&Figures) -> Vec<(FaultPoint, Fault, Crash)>) {
     assert!(chosen.count() < 4 || total.expired > 0, "retention was not among the steps");
 }
 
-fn all_points(whole: &Figures) -> Vec<FaultPoint> {
+fn all_points(whole: &SimulationCounts) -> Vec<FaultPoint> {
     let ops = (0..whole.ops).map(FaultPoint::Op);
     ops.chain((0..whole.calls).map(FaultPoint::Call)).collect()
 }

@@ -2,14 +2,14 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::*;
 
-fn marker(committed: bool) -> Marker {
-    Marker { producer_id: 7, producer_epoch: 3, committed, coordinator_epoch: 9 }
+fn marker(committed: bool) -> TxnMarker {
+    TxnMarker { producer_id: 7, producer_epoch: 3, committed, coordinator_epoch: 9 }
 }
 
-fn decoded(bytes: &[u8]) -> Option<Marker> {
+fn decoded(bytes: &[u8]) -> Option<TxnMarker> {
     let (batch, rest) = Batch::parse(bytes).expect("a batch");
     assert!(rest.is_empty());
-    Marker::decode(&batch)
+    TxnMarker::decode(&batch)
 }
 
 /// A control batch with this record.
@@ -45,7 +45,7 @@ fn markers_are_kafkas() {
 fn what_is_no_marker_is_none() {
     let abort = [0, 0, 0, 0];
     let epoch = [0, 0, 0, 0, 0, 9];
-    let cases: [(&str, Vec<u8>, Option<Marker>); 9] = [
+    let cases: [(&str, Vec<u8>, Option<TxnMarker>); 9] = [
         ("an abort", control(&abort, &epoch), Some(marker(false))),
         ("a later version", control(&[0, 1, 0, 0, 5], &[0, 1, 0, 0, 0, 9, 7]), Some(marker(false))),
         ("a leader change", control(&[0, 0, 0, 2], &epoch), None),

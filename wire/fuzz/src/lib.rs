@@ -34,7 +34,7 @@ use ringlog_wire::consumer_protocol::{
 };
 use ringlog_wire::frame::{FRAME_BYTES_MAX, SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
-use ringlog_wire::link::{ENTRIES_MAX, Push, PushDecoder, Report};
+use ringlog_wire::link::{ENTRIES_MAX, LeaderPush, PushDecoder, FollowerReport};
 use ringlog_wire::records::{
     ControlRecord, GroupRecord, MetadataRecord, ShareRecord, TransactionRecord,
 };
@@ -43,13 +43,13 @@ use ringlog_wire::{DecodeError, Reader};
 /// Decodes the bytes as each kind of input that a peer link has.
 pub fn link(bytes: &[u8]) {
     let mut out = Vec::new();
-    if let Ok(report) = Report::decode(bytes) {
+    if let Ok(report) = FollowerReport::decode(bytes) {
         assert!(report.entries.len() <= ENTRIES_MAX);
         report.encode(&mut out);
-        assert_eq!(Report::decode(&out), Ok(report));
+        assert_eq!(FollowerReport::decode(&out), Ok(report));
     }
     // A fuzzer cannot guess checksums, so a header is also tried without one.
-    if let Ok(push) = Push::decode(bytes) {
+    if let Ok(push) = LeaderPush::decode(bytes) {
         out.clear();
         push.encode(&mut out);
         assert_eq!(PushDecoder::default().next(&mut &out[..]), Ok(Some(push)));

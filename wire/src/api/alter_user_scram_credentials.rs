@@ -6,7 +6,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::sasl::Secret;
-use crate::sasl::scram::{Hash, ITERATIONS};
+use crate::sasl::scram::{ScramHash, ITERATIONS};
 
 /// The API's key and versions.
 pub const API: Api = Api {
@@ -71,7 +71,7 @@ messages! {
 impl ScramCredentialUpsertion {
     /// Salts a password with 4,096 iterations, which is the default of Kafka's tools. `salt` must
     /// be random.
-    pub fn new(name: &str, hash: Hash, password: &Secret, salt: &[u8]) -> Self {
+    pub fn new(name: &str, hash: ScramHash, password: &Secret, salt: &[u8]) -> Self {
         let iterations = *ITERATIONS.start();
         ScramCredentialUpsertion {
             name: name.into(),

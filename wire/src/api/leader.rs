@@ -2,7 +2,7 @@
 //! current leader and its address (KIP-951). Both APIs use the same layout.
 
 use crate::codec::Writer;
-use crate::message::{Form, Wire, messages};
+use crate::message::{FieldEncoding, Wire, messages};
 
 messages! {
     /// A partition's leader.
@@ -45,7 +45,7 @@ pub(super) fn put_leader(out: &mut Vec<u8>, tag: u32, leader_id: i32, leader_epo
 pub(super) fn put_endpoints(out: &mut Vec<u8>, version: i16, endpoints: &[NodeEndpoint]) {
     out.put_uvarint(u32::from(!endpoints.is_empty()));
     if !endpoints.is_empty() {
-        let form = Form { version, flexible: true, nullable: false };
+        let form = FieldEncoding { version, flexible: true, nullable: false };
         let mut content = Vec::new();
         content.put_count(true, Some(endpoints.len()));
         for endpoint in endpoints {

@@ -4,7 +4,7 @@
 //! each record's offset and timestamp.
 
 use super::builder::{bytes_length, length, put_bytes, varint_length};
-use super::deflate::Encoder;
+use super::deflate::BatchCompressor;
 use super::{BatchError, BatchHeader, Codecs, Compression, Record, TimestampType};
 use super::{COMPRESSION_MASK, DELETE_HORIZON, HEADER_BYTES};
 use crate::codec::Writer;
@@ -46,7 +46,7 @@ impl BatchHeader {
         let codec = self.compression()?;
         let default_level = if codec == Compression::Zstd { 3 } else { -1 };
         let bytes_max = i32::MAX as usize - HEADER_BYTES;
-        let mut encoder = Encoder::new(&mut codecs.deflate, codec, default_level, bytes_max)?;
+        let mut encoder = BatchCompressor::new(&mut codecs.deflate, codec, default_level, bytes_max)?;
         let mut header = BatchHeader { records_count: 0, max_timestamp: -1, ..*self };
         let mut base_timestamp = delete_horizon;
         let mut piece = Vec::new();

@@ -13,7 +13,7 @@ use flate2::write::GzEncoder;
 use zstd_safe::zstd_sys::ZSTD_EndDirective;
 use zstd_safe::{CCtx, CParameter, InBuffer, OutBuffer, ResetDirective};
 
-use super::inflate::{Deflate, XERIAL_HEAD};
+use super::inflate::{CompressionState, XERIAL_HEAD};
 use super::{BatchError, Compression};
 
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
@@ -30,12 +30,12 @@ const ZSTD_WINDOW_LOG: u32 = 21;
 const PIECE_BYTES: usize = 32 << 10;
 
 /// An output buffer with a size limit.
-struct Capped<'a> {
+struct CappedBuffer<'a> {
     bytes: &'a mut Vec<u8>,
     bytes_max: usize,
 }
 
-impl Capped<'_> {
+impl CappedBuffer<'_> {
     fn put(&mut self, bytes: &[u8]) -> Result<(), BatchError> {
         if bytes.len() > self.bytes_max - self.bytes.len() {
             return Err(BatchError::Deflated { bytes_max: self.bytes_max });
@@ -45,7 +45,7 @@ impl Capped<'_> {
     }
 }
 
-impl Write for Capped<'_> {
+impl Write for CappedBuffer<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.put(bytes).map(|()| bytes.len()).map_err(|_| io::ErrorKind::WriteZero.into())
     }
@@ -55,56 +55,56 @@ impl Write for Capped<'_> {
     }
 }
 
-enum Kind<'a> {
-    None(Capped<'a>),
-    Gzip(Box<GzEncoder<Capped<'a>>>),
-    Snappy(Blocks<'a>, Box<snap::raw::Encoder>),
-    Lz4(Blocks<'a>),
-    Zstd(&'a mut CCtx<'static>, &'a mut Vec<u8>, Capped<'a>),
+enum EncoderKind<'a> {
+    None(CappedBuffer<'a>),
+    Gzip(Box<GzEncoder<CappedBuffer<'a>>>),
+    Snappy(BlockCompressor<'a>, Box<snap::raw::Encoder>),
+    Lz4(BlockCompressor<'a>),
+    Zstd(&'a mut CCtx<'static>, &'a mut Vec<u8>, CappedBuffer<'a>),
 }
 
 /// Collects input into blocks, for the codecs that compress block by block.
-struct Blocks<'a> {
+struct BlockCompressor<'a> {
     gathered: &'a mut Vec<u8>,
     scratch: &'a mut Vec<u8>,
-    out: Capped<'a>,
+    out: CappedBuffer<'a>,
 }
 
 /// Takes records in pieces, and makes the compressed body of a batch.
-pub(super) struct Encoder<'a> {
-    kind: Kind<'a>,
+pub(super) struct BatchCompressor<'a> {
+    kind: EncoderKind<'a>,
     bytes_max: usize,
 }
 
 const BROKEN: BatchError = BatchError::Corrupt("zstd");
 
-impl<'a> Encoder<'a> {
+impl<'a> BatchCompressor<'a> {
     /// An encoder that writes at most `bytes_max` bytes into `deflate.body`.
     pub fn new(
-        deflate: &'a mut Deflate,
+        deflate: &'a mut CompressionState,
         to: Compression,
         level: i32,
         bytes_max: usize,
-    ) -> Result<Encoder<'a>, BatchError> {
-        let Deflate { block, scratch, zstd, body } = deflate;
+    ) -> Result<BatchCompressor<'a>, BatchError> {
+        let CompressionState { block, scratch, zstd, body } = deflate;
         body.clear();
         block.clear();
-        let mut out = Capped { bytes: body, bytes_max };
+        let mut out = CappedBuffer { bytes: body, bytes_max };
         let kind = match to {
-            Compression::None => Kind::None(out),
+            Compression::None => EncoderKind::None(out),
             Compression::Gzip => {
                 let level = u32::try_from(level).map_or(6, |level| level.clamp(1, 9));
                 let level = flate2::Compression::new(level);
-                Kind::Gzip(Box::new(GzEncoder::new(out, level)))
+                EncoderKind::Gzip(Box::new(GzEncoder::new(out, level)))
             }
             Compression::Snappy => {
                 out.put(&XERIAL_HEAD)?;
-                let blocks = Blocks { gathered: block, scratch, out };
-                Kind::Snappy(blocks, Box::new(snap::raw::Encoder::new()))
+                let blocks = BlockCompressor { gathered: block, scratch, out };
+                EncoderKind::Snappy(blocks, Box::new(snap::raw::Encoder::new()))
             }
             Compression::Lz4 => {
                 out.put(&LZ4_HEAD)?;
-                Kind::Lz4(Blocks { gathered: block, scratch, out })
+                EncoderKind::Lz4(BlockCompressor { gathered: block, scratch, out })
             }
             Compression::Zstd => {
                 let context = match zstd {
@@ -113,23 +113,23 @@ impl<'a> Encoder<'a> {
                 };
                 begin_zstd(context, level)?;
                 scratch.resize(scratch.len().max(PIECE_BYTES), 0);
-                Kind::Zstd(context, scratch, out)
+                EncoderKind::Zstd(context, scratch, out)
             }
         };
-        Ok(Encoder { kind, bytes_max })
+        Ok(BatchCompressor { kind, bytes_max })
     }
 
     /// Compresses the next bytes of the records.
     pub fn put(&mut self, bytes: &[u8]) -> Result<(), BatchError> {
         let deflated = BatchError::Deflated { bytes_max: self.bytes_max };
         match &mut self.kind {
-            Kind::None(out) => out.put(bytes),
-            Kind::Gzip(gzip) => gzip.write_all(bytes).map_err(|_| deflated),
-            Kind::Snappy(blocks, encoder) => {
+            EncoderKind::None(out) => out.put(bytes),
+            EncoderKind::Gzip(gzip) => gzip.write_all(bytes).map_err(|_| deflated),
+            EncoderKind::Snappy(blocks, encoder) => {
                 blocks.put(bytes, SNAPPY_BLOCK_BYTES, |blocks| blocks.end_snappy(encoder))
             }
-            Kind::Lz4(blocks) => blocks.put(bytes, LZ4_BLOCK_BYTES, Blocks::end_lz4),
-            Kind::Zstd(context, scratch, out) => {
+            EncoderKind::Lz4(blocks) => blocks.put(bytes, LZ4_BLOCK_BYTES, BlockCompressor::end_lz4),
+            EncoderKind::Zstd(context, scratch, out) => {
                 put_zstd(context, scratch, out, bytes, ZSTD_EndDirective::ZSTD_e_continue)
             }
         }
@@ -139,21 +139,21 @@ impl<'a> Encoder<'a> {
     pub fn finish(self) -> Result<(), BatchError> {
         let deflated = BatchError::Deflated { bytes_max: self.bytes_max };
         match self.kind {
-            Kind::None(_) => Ok(()),
-            Kind::Gzip(gzip) => gzip.finish().map(|_| ()).map_err(|_| deflated),
-            Kind::Snappy(mut blocks, mut encoder) => blocks.end_snappy(&mut encoder),
-            Kind::Lz4(mut blocks) => {
+            EncoderKind::None(_) => Ok(()),
+            EncoderKind::Gzip(gzip) => gzip.finish().map(|_| ()).map_err(|_| deflated),
+            EncoderKind::Snappy(mut blocks, mut encoder) => blocks.end_snappy(&mut encoder),
+            EncoderKind::Lz4(mut blocks) => {
                 blocks.end_lz4()?;
                 blocks.out.put(&0u32.to_le_bytes())
             }
-            Kind::Zstd(context, scratch, mut out) => {
+            EncoderKind::Zstd(context, scratch, mut out) => {
                 put_zstd(context, scratch, &mut out, &[], ZSTD_EndDirective::ZSTD_e_end)
             }
         }
     }
 }
 
-impl Blocks<'_> {
+impl BlockCompressor<'_> {
     fn put(
         &mut self,
         mut bytes: &[u8],
@@ -223,7 +223,7 @@ fn begin_zstd(context: &mut CCtx<'static>, level: i32) -> Result<(), BatchError>
 fn put_zstd(
     context: &mut CCtx<'static>,
     scratch: &mut [u8],
-    out: &mut Capped<'_>,
+    out: &mut CappedBuffer<'_>,
     bytes: &[u8],
     end: ZSTD_EndDirective,
 ) -> Result<(), BatchError> {

@@ -19,8 +19,8 @@ use super::{BatchError, Compression};
 mod lz4;
 mod snappy;
 
-pub(super) use lz4::Lz4;
-pub(super) use snappy::{Snappy, XERIAL_HEAD};
+pub(super) use lz4::Lz4Reader;
+pub(super) use snappy::{SnappyReader, XERIAL_HEAD};
 
 /// The most bytes that one batch's records may decompress to. It bounds the time for which a
 /// decompression bomb keeps a thread busy.
@@ -41,7 +41,7 @@ pub struct Codecs {
     window: Vec<u8>,
     block: Vec<u8>,
     inflate_zstd: Option<DCtx<'static>>,
-    pub(super) deflate: Deflate,
+    pub(super) deflate: CompressionState,
     /// The remaining decompression budget for all batches together, in bytes.
     left: u64,
 }
@@ -52,7 +52,7 @@ impl Default for Codecs {
             window: Vec::new(),
             block: Vec::new(),
             inflate_zstd: None,
-            deflate: Deflate::default(),
+            deflate: CompressionState::default(),
             left: u64::MAX,
         }
     }
@@ -60,7 +60,7 @@ impl Default for Codecs {
 
 /// The buffers and the context for compression.
 #[derive(Default)]
-pub(super) struct Deflate {
+pub(super) struct CompressionState {
     /// Input that is collected until its block is full.
     pub block: Vec<u8>,
     /// A compressed block.
@@ -130,30 +130,30 @@ impl Codecs {
         &'a mut self,
         compression: Compression,
         body: &'a [u8],
-    ) -> Result<(Stream<'a>, &'a mut Deflate), BatchError> {
+    ) -> Result<(DecompressedStream<'a>, &'a mut CompressionState), BatchError> {
         if self.left == 0 {
             return Err(INFLATED);
         }
         self.window.resize(WINDOW_BYTES, 0);
         let source = match compression {
-            Compression::None => Source::Plain(body),
-            Compression::Gzip => Source::Gzip(Box::new(MultiGzDecoder::new(body))),
-            Compression::Snappy => Source::Snappy(Snappy::new(body, &mut self.block)),
-            Compression::Lz4 => Source::Lz4(Lz4::new(body, &mut self.block)?),
-            Compression::Zstd => Source::Zstd(Zstd::new(body, &mut self.inflate_zstd)?),
+            Compression::None => CompressedSource::Plain(body),
+            Compression::Gzip => CompressedSource::Gzip(Box::new(MultiGzDecoder::new(body))),
+            Compression::Snappy => CompressedSource::Snappy(SnappyReader::new(body, &mut self.block)),
+            Compression::Lz4 => CompressedSource::Lz4(Lz4Reader::new(body, &mut self.block)?),
+            Compression::Zstd => CompressedSource::Zstd(ZstdReader::new(body, &mut self.inflate_zstd)?),
         };
         let left = STREAMED_BYTES_MAX.min(self.left);
         let window = &mut self.window;
         let budget = &mut self.left;
         let stream =
-            Stream { source, window, start: 0, end: 0, left, given: 0, counted: 0, budget };
+            DecompressedStream { source, window, start: 0, end: 0, left, given: 0, counted: 0, budget };
         Ok((stream, &mut self.deflate))
     }
 }
 
 /// A stream of decompressed records, read through a fixed-size window.
-pub(super) struct Stream<'a> {
-    source: Source<'a>,
+pub(super) struct DecompressedStream<'a> {
+    source: CompressedSource<'a>,
     window: &'a mut [u8],
     start: usize,
     end: usize,
@@ -168,7 +168,7 @@ pub(super) struct Stream<'a> {
 
 const INFLATED: BatchError = BatchError::Inflated { bytes_max: STREAMED_BYTES_MAX };
 
-impl Stream<'_> {
+impl DecompressedStream<'_> {
     /// The bytes in the window that have not been consumed yet.
     #[inline(always)]
     pub fn rest(&self) -> &[u8] {
@@ -182,7 +182,7 @@ impl Stream<'_> {
         self.start += bytes;
     }
 
-    /// The largest piece that [`Stream::wants`] can bring into the window.
+    /// The largest piece that [`DecompressedStream::wants`] can bring into the window.
     pub fn window_bytes(&self) -> usize {
         self.window.len()
     }
@@ -221,7 +221,7 @@ impl Stream<'_> {
     }
 }
 
-impl BufRead for Stream<'_> {
+impl BufRead for DecompressedStream<'_> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         let filled = self.wants(1, &mut |_| Ok(()));
         filled.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -233,7 +233,7 @@ impl BufRead for Stream<'_> {
     }
 }
 
-impl Read for Stream<'_> {
+impl Read for DecompressedStream<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let count = self.fill_buf()?.read(out)?;
         self.pass(count);
@@ -244,30 +244,30 @@ impl Read for Stream<'_> {
 /// A callback that receives all decompressed bytes of a stream, in order.
 pub(super) type Tee<'t> = dyn FnMut(&[u8]) -> Result<(), BatchError> + 't;
 
-enum Source<'a> {
+enum CompressedSource<'a> {
     Plain(&'a [u8]),
     Gzip(Box<MultiGzDecoder<&'a [u8]>>),
-    Snappy(Snappy<'a>),
-    Lz4(Lz4<'a>),
-    Zstd(Zstd<'a>),
+    Snappy(SnappyReader<'a>),
+    Lz4(Lz4Reader<'a>),
+    Zstd(ZstdReader<'a>),
 }
 
-impl Source<'_> {
+impl CompressedSource<'_> {
     /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end. `left` is
     /// the most that the stream may still produce.
     fn read(&mut self, out: &mut [u8], left: u64) -> Result<usize, BatchError> {
         match self {
-            Source::Plain(body) => {
+            CompressedSource::Plain(body) => {
                 let count = body.len().min(out.len());
                 let (now, later) = body.split_at(count);
                 out[..count].copy_from_slice(now);
                 *body = later;
                 Ok(count)
             }
-            Source::Gzip(gzip) => gzip.read(out).map_err(|_| BatchError::Corrupt("gzip")),
-            Source::Snappy(snappy) => snappy.read(out, left),
-            Source::Lz4(lz4) => lz4.read(out),
-            Source::Zstd(zstd) => zstd.read(out),
+            CompressedSource::Gzip(gzip) => gzip.read(out).map_err(|_| BatchError::Corrupt("gzip")),
+            CompressedSource::Snappy(snappy) => snappy.read(out, left),
+            CompressedSource::Lz4(lz4) => lz4.read(out),
+            CompressedSource::Zstd(zstd) => zstd.read(out),
         }
     }
 
@@ -275,15 +275,15 @@ impl Source<'_> {
     /// reader.
     fn opened(&self) -> Option<u64> {
         match self {
-            Source::Plain(_) | Source::Gzip(_) | Source::Zstd(_) => None,
-            Source::Snappy(snappy) => Some(snappy.opened()),
-            Source::Lz4(lz4) => Some(lz4.opened()),
+            CompressedSource::Plain(_) | CompressedSource::Gzip(_) | CompressedSource::Zstd(_) => None,
+            CompressedSource::Snappy(snappy) => Some(snappy.opened()),
+            CompressedSource::Lz4(lz4) => Some(lz4.opened()),
         }
     }
 }
 
 /// A decompressed block and the read position in it.
-struct Opened<'a> {
+struct DecompressedBlock<'a> {
     block: &'a mut Vec<u8>,
     at: usize,
     end: usize,
@@ -291,9 +291,9 @@ struct Opened<'a> {
     total: u64,
 }
 
-impl<'a> Opened<'a> {
-    fn nothing(block: &'a mut Vec<u8>) -> Opened<'a> {
-        Opened { block, at: 0, end: 0, total: 0 }
+impl<'a> DecompressedBlock<'a> {
+    fn nothing(block: &'a mut Vec<u8>) -> DecompressedBlock<'a> {
+        DecompressedBlock { block, at: 0, end: 0, total: 0 }
     }
 
     /// A buffer for a block of at most `bytes` bytes.
@@ -315,7 +315,7 @@ impl<'a> Opened<'a> {
         end
     }
 
-    /// The same for a block in [`Opened::room`], which is read next.
+    /// The same for a block in [`DecompressedBlock::room`], which is read next.
     fn filled(&mut self, bytes: usize, end: Result<usize, BatchError>) -> Result<(), BatchError> {
         self.end = self.counted(bytes, end)?;
         self.at = 0;
@@ -335,21 +335,21 @@ impl<'a> Opened<'a> {
 }
 
 /// Zstandard frames, one after the other.
-struct Zstd<'a> {
+struct ZstdReader<'a> {
     context: &'a mut DCtx<'static>,
     input: InBuffer<'a>,
     /// Whether a frame has begun that has not ended.
     inside: bool,
 }
 
-impl<'a> Zstd<'a> {
-    fn new(body: &'a [u8], kept: &'a mut Option<DCtx<'static>>) -> Result<Zstd<'a>, BatchError> {
+impl<'a> ZstdReader<'a> {
+    fn new(body: &'a [u8], kept: &'a mut Option<DCtx<'static>>) -> Result<ZstdReader<'a>, BatchError> {
         let context = match kept {
             Some(context) => context,
             None => kept.insert(DCtx::try_create().ok_or(BatchError::Corrupt("zstd"))?),
         };
         context.reset(ResetDirective::SessionOnly).map_err(|_| BatchError::Corrupt("zstd"))?;
-        Ok(Zstd { context, input: InBuffer::around(body), inside: true })
+        Ok(ZstdReader { context, input: InBuffer::around(body), inside: true })
     }
 
     fn read(&mut self, out: &mut [u8]) -> Result<usize, BatchError> {

@@ -13,15 +13,15 @@ use super::{BatchError, BatchHeader, Compression};
 
 /// Reads the fields of one record. Its methods return `None` for any malformed input.
 #[derive(Clone, Copy)]
-pub(super) struct Cursor<'a> {
+pub(super) struct RecordCursor<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> RecordCursor<'a> {
     /// A cursor at the start of `rest`.
     #[inline(always)]
-    pub fn new(rest: &'a [u8]) -> Cursor<'a> {
-        Cursor { rest }
+    pub fn new(rest: &'a [u8]) -> RecordCursor<'a> {
+        RecordCursor { rest }
     }
 
     /// The number of bytes that have not been read yet.
@@ -135,7 +135,7 @@ pub(super) fn walk_records(header: &BatchHeader, body: &[u8]) -> Result<WalkSumm
     }
     let count = u32::try_from(header.records_count)
         .map_err(|_| BatchError::RecordsCount(header.records_count))?;
-    let mut walk = Walk { rest: body, index: 0, count, tally: Tally::default() };
+    let mut walk = RecordWalk { rest: body, index: 0, count, tally: SummaryBuilder::default() };
     while walk.index < count {
         let from = walk.index;
         walk = walk.alike();
@@ -143,7 +143,7 @@ pub(super) fn walk_records(header: &BatchHeader, body: &[u8]) -> Result<WalkSumm
         // headers on all of its records or on none.
         let others = if walk.index == from { OTHERS } else { 1 };
         for index in walk.index..count.min(walk.index.saturating_add(others)) {
-            let mut cursor = Cursor { rest: walk.rest };
+            let mut cursor = RecordCursor { rest: walk.rest };
             let facts = any_record(&mut cursor).ok_or(BatchError::Record(index))?;
             if facts.offset_delta as u32 != index {
                 return Err(BatchError::OffsetDelta(index));
@@ -161,31 +161,31 @@ pub(super) fn walk_records(header: &BatchHeader, body: &[u8]) -> Result<WalkSumm
 
 /// The general path: reads one record of any shape, including its length prefix.
 #[inline(never)]
-fn any_record(body: &mut Cursor<'_>) -> Option<RecordFacts> {
+fn any_record(body: &mut RecordCursor<'_>) -> Option<RecordFacts> {
     let length = body.varint()?;
-    walk_record(&mut Cursor { rest: body.take(length)? })
+    walk_record(&mut RecordCursor { rest: body.take(length)? })
 }
 
 /// The progress of a scan over a batch's records.
-struct Walk<'a> {
+struct RecordWalk<'a> {
     rest: &'a [u8],
     /// The index of the next record.
     index: u32,
     count: u32,
-    tally: Tally,
+    tally: SummaryBuilder,
 }
 
 /// The length -1 as a zigzag varint.
 const NULL: u64 = 1;
 
-impl<'a> Walk<'a> {
+impl<'a> RecordWalk<'a> {
     /// The fast path: scans consecutive *plain* records, which nearly all records are. A plain
     /// record has no headers, a key length of 1 byte, and other varints of 1 or 2 bytes. Varints
     /// usually have the same widths as in the previous record, so each combination of widths has
     /// its own loop. The scan stops at the first record that does not fit, whether it is valid or
     /// not.
     #[inline(always)]
-    fn alike(self) -> Walk<'a> {
+    fn alike(self) -> RecordWalk<'a> {
         let Some(head) = self.rest.first_chunk() else { return self };
         let head = u64::from_le_bytes(*head);
         let is_wide = |at: u32| head >> (8 * at) & 0x80 != 0;
@@ -209,17 +209,17 @@ impl<'a> Walk<'a> {
     fn run<const LENGTH: u32, const TIMESTAMP: u32, const OFFSET: u32>(
         self,
         head: u64,
-    ) -> Walk<'a> {
-        let first = Form::read::<LENGTH, TIMESTAMP, OFFSET>(head, self.rest);
+    ) -> RecordWalk<'a> {
+        let first = RecordLayout::read::<LENGTH, TIMESTAMP, OFFSET>(head, self.rest);
         let Some(mut form) = first else { return self };
-        let Walk { mut rest, mut index, count, mut tally } = self;
+        let RecordWalk { mut rest, mut index, count, mut tally } = self;
         let timestamp_at = LENGTH + 1;
         let offset_at = timestamp_at + TIMESTAMP;
         while index < count {
             let Some(head) = rest.first_chunk() else { break };
             let head = u64::from_le_bytes(*head);
             if (head ^ form.head) & form.head_mask != 0 {
-                match Form::read::<LENGTH, TIMESTAMP, OFFSET>(head, rest) {
+                match RecordLayout::read::<LENGTH, TIMESTAMP, OFFSET>(head, rest) {
                     Some(found) => form = found,
                     None => break,
                 }
@@ -246,13 +246,13 @@ impl<'a> Walk<'a> {
             rest = after;
             index += 1;
         }
-        Walk { rest, index, count, tally }
+        RecordWalk { rest, index, count, tally }
     }
 }
 
 /// The layout of a plain record, with masks that test whether the next record has the same layout.
 /// If it does, it need not be decoded. Producers often send records of a single size.
-struct Form {
+struct RecordLayout {
     /// The record's first 8 bytes. `head_mask` selects the bits that determine the layout.
     head: u64,
     head_mask: u64,
@@ -266,14 +266,14 @@ struct Form {
     key_is_null: bool,
 }
 
-impl Form {
+impl RecordLayout {
     /// Reads a record's layout. Returns `None` if it is not plain, is malformed, or has other
     /// widths.
     #[inline(always)]
     fn read<const LENGTH: u32, const TIMESTAMP: u32, const OFFSET: u32>(
         head: u64,
         bytes: &[u8],
-    ) -> Option<Form> {
+    ) -> Option<RecordLayout> {
         let timestamp_at = LENGTH + 1;
         let offset_at = timestamp_at + TIMESTAMP;
         let key_at = offset_at + OFFSET;
@@ -303,7 +303,7 @@ impl Form {
             return None;
         }
         let lengths = if LENGTH == 2 { 0xffff } else { 0xff } | 0xff << (8 * key_at);
-        Some(Form {
+        Some(RecordLayout {
             head,
             head_mask: width_mask | lengths,
             value,
@@ -322,21 +322,21 @@ fn number<const BYTES: u32>(word: u64) -> u64 {
 }
 
 /// Accumulates a `WalkSummary` record by record.
-pub(super) struct Tally {
+pub(super) struct SummaryBuilder {
     delta_min: i64,
     delta_max: i64,
     delta_max_index: u32,
     null_keys: u32,
 }
 
-impl Default for Tally {
+impl Default for SummaryBuilder {
     #[inline(always)]
-    fn default() -> Tally {
-        Tally { delta_min: i64::MAX, delta_max: i64::MIN, delta_max_index: 0, null_keys: 0 }
+    fn default() -> SummaryBuilder {
+        SummaryBuilder { delta_min: i64::MAX, delta_max: i64::MIN, delta_max_index: 0, null_keys: 0 }
     }
 }
 
-impl Tally {
+impl SummaryBuilder {
     #[inline(always)]
     pub fn add(&mut self, index: u32, facts: &RecordFacts) {
         self.null_keys += u32::from(facts.key_is_null);
@@ -370,7 +370,7 @@ pub(super) struct RecordFacts {
 
 /// Validates one record, given without its length prefix. Returns `None` if it is malformed.
 #[inline(always)]
-pub(super) fn walk_record(record: &mut Cursor<'_>) -> Option<RecordFacts> {
+pub(super) fn walk_record(record: &mut RecordCursor<'_>) -> Option<RecordFacts> {
     record.take(1)?;
     let timestamp_delta = record.varlong()?;
     let offset_delta = record.varint()?;
@@ -387,7 +387,7 @@ pub(super) fn walk_record(record: &mut Cursor<'_>) -> Option<RecordFacts> {
 }
 
 /// Skips a record's headers, and returns a cursor just after them.
-fn walk_headers(mut record: Cursor<'_>, count: i32) -> Option<Cursor<'_>> {
+fn walk_headers(mut record: RecordCursor<'_>, count: i32) -> Option<RecordCursor<'_>> {
     for _ in 0..u32::try_from(count).ok()? {
         record.bytes()??;
         record.bytes()?;
@@ -415,14 +415,14 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// The headers' keys and values.
     pub fn headers(&self) -> RecordHeaderIter<'a> {
-        RecordHeaderIter { cursor: Cursor { rest: self.headers }, left: self.headers_count }
+        RecordHeaderIter { cursor: RecordCursor { rest: self.headers }, left: self.headers_count }
     }
 }
 
 /// An iterator over a record's headers.
 #[derive(Clone)]
 pub struct RecordHeaderIter<'a> {
-    cursor: Cursor<'a>,
+    cursor: RecordCursor<'a>,
     left: u32,
 }
 
@@ -439,7 +439,7 @@ impl<'a> Iterator for RecordHeaderIter<'a> {
 /// An iterator over a batch's records. It ends after an error.
 #[derive(Clone)]
 pub struct RecordIter<'a> {
-    cursor: Cursor<'a>,
+    cursor: RecordCursor<'a>,
     index: u32,
     count: u32,
     refused: Option<BatchError>,
@@ -454,12 +454,12 @@ impl<'a> RecordIter<'a> {
             (Ok(_), _) => Some(BatchError::Compressed),
         };
         let count = header.records_count.max(0) as u32;
-        RecordIter { cursor: Cursor { rest: body }, index: 0, count, refused }
+        RecordIter { cursor: RecordCursor { rest: body }, index: 0, count, refused }
     }
 
     fn record(&mut self) -> Option<Record<'a>> {
         let length = self.cursor.varint()?;
-        let mut record = Cursor { rest: self.cursor.take(length)? };
+        let mut record = RecordCursor { rest: self.cursor.take(length)? };
         record.take(1)?;
         let timestamp_delta = record.varlong()?;
         let offset_delta = record.varint()?;
@@ -508,8 +508,8 @@ mod tests {
 
     /// The reference implementation: parses every record independently.
     fn one_by_one(header: &BatchHeader, body: &[u8]) -> Result<WalkSummary, BatchError> {
-        let mut body = Cursor::new(body);
-        let mut tally = Tally::default();
+        let mut body = RecordCursor::new(body);
+        let mut tally = SummaryBuilder::default();
         let count = header.records_count as u32;
         for index in 0..count {
             let facts = any_record(&mut body).ok_or(BatchError::Record(index))?;

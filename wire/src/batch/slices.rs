@@ -18,7 +18,7 @@ pub fn end_offset<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<i64> {
 
 /// A summary of consecutive batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct BatchRun {
     /// The offset after the last batch.
     pub end_offset: i64,
     /// The size of all batches in bytes.
@@ -28,10 +28,10 @@ pub struct Run {
     pub headers_crc: u32,
 }
 
-impl Run {
+impl BatchRun {
     /// Summarizes the batches in `slices`, which may be any bytes. Returns `None` if they are too
     /// short for a batch.
-    pub fn of<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<Run> {
+    pub fn of<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<BatchRun> {
         let mut bytes = 0;
         let mut headers_crc = 0;
         let mut end_offset = None;
@@ -39,13 +39,13 @@ impl Run {
             headers_crc = crc32c::crc32c_append(headers_crc, &head);
             end_offset = Some(offsets(&head).end);
         }
-        Some(Run { end_offset: end_offset?, bytes, headers_crc })
+        Some(BatchRun { end_offset: end_offset?, bytes, headers_crc })
     }
 }
 
 /// What the header of a batch says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outline {
+pub struct BatchOutline {
     /// Where the batch lies, counted from the start of the first slice.
     pub bytes: Range<usize>,
     /// Its offsets.
@@ -57,13 +57,13 @@ pub struct Outline {
 }
 
 /// The outline of each batch. The batches must be whole and valid, as those that a log returns are.
-pub fn outlines<'a>(slices: impl Iterator<Item = &'a [u8]>) -> impl Iterator<Item = Outline> {
+pub fn outlines<'a>(slices: impl Iterator<Item = &'a [u8]>) -> impl Iterator<Item = BatchOutline> {
     heads::<HEADER_BYTES>(slices).scan(0, |at, head| {
         let attributes = i16::from_be_bytes(field(&head, ATTRIBUTES_AT));
         let count = i32::from_be_bytes(field(&head, RECORDS_COUNT_AT));
         let producer_id = i64::from_be_bytes(field(&head, PRODUCER_ID_AT));
         let start = std::mem::replace(at, *at + size(&head));
-        Some(Outline {
+        Some(BatchOutline {
             bytes: start..*at,
             offsets: offsets(&head),
             has_data: attributes & CONTROL == 0 && count > 0,
@@ -149,12 +149,12 @@ mod tests {
         assert_eq!(bytes[found[1].bytes.clone()], batch(8, 1));
         assert!(found.iter().all(|it| it.has_data && it.transaction.is_none()));
 
-        let run = Run::of(bytes.chunks(7)).unwrap();
+        let run = BatchRun::of(bytes.chunks(7)).unwrap();
         assert_eq!((run.end_offset, run.bytes), (100, bytes.len()));
         for bit in 0..8 * LOOKED_AT_BYTES {
             let mut flipped = bytes.clone();
             flipped[batch(5, 3).len() + bit / 8] ^= 1 << (bit % 8);
-            assert_ne!(Run::of(flipped.chunks(7)).unwrap().headers_crc, run.headers_crc, "{bit}");
+            assert_ne!(BatchRun::of(flipped.chunks(7)).unwrap().headers_crc, run.headers_crc, "{bit}");
         }
     }
 }

@@ -7,8 +7,8 @@
 
 use std::convert::Infallible;
 
-use super::inflate::{Stream, Tee};
-use super::record::{Cursor, RecordFacts, Tally, walk_record};
+use super::inflate::{DecompressedStream, Tee};
+use super::record::{RecordCursor, RecordFacts, SummaryBuilder, walk_record};
 use super::{BatchError, BatchHeader, WalkSummary};
 
 /// The maximum length of a varint, in bytes.
@@ -16,7 +16,7 @@ const VARINT_BYTES_MAX: usize = 10;
 
 /// The properties of one record that a scan reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ScannedRecord {
     /// The record's index in the batch.
     pub index: u32,
     /// The record's offset relative to the batch's base offset.
@@ -28,7 +28,7 @@ pub struct Seen {
 }
 
 /// How a walk ended.
-pub(super) enum Walked<T> {
+pub(super) enum WalkOutcome<T> {
     /// Every record was seen.
     Whole(WalkSummary),
     /// The walk was ended at a record, with this result.
@@ -38,11 +38,11 @@ pub(super) enum Walked<T> {
 /// Scans all records. See [`walk_stream`].
 pub(super) fn walk_whole(
     header: &BatchHeader,
-    stream: &mut Stream<'_>,
+    stream: &mut DecompressedStream<'_>,
     dense: bool,
     tee: &mut Tee<'_>,
 ) -> Result<WalkSummary, BatchError> {
-    let Walked::Whole(summary) = walk_stream(header, stream, dense, tee, |_| None::<Infallible>)?;
+    let WalkOutcome::Whole(summary) = walk_stream(header, stream, dense, tee, |_| None::<Infallible>)?;
     Ok(summary)
 }
 
@@ -50,14 +50,14 @@ pub(super) fn walk_whole(
 /// offset delta must equal its index. That holds for produced batches, but not for compacted ones.
 pub(super) fn walk_stream<T>(
     header: &BatchHeader,
-    stream: &mut Stream<'_>,
+    stream: &mut DecompressedStream<'_>,
     dense: bool,
     tee: &mut Tee<'_>,
-    mut until: impl FnMut(Seen) -> Option<T>,
-) -> Result<Walked<T>, BatchError> {
+    mut until: impl FnMut(ScannedRecord) -> Option<T>,
+) -> Result<WalkOutcome<T>, BatchError> {
     let count = u32::try_from(header.records_count)
         .map_err(|_| BatchError::RecordsCount(header.records_count))?;
-    let mut tally = Tally::default();
+    let mut tally = SummaryBuilder::default();
     for index in 0..count {
         let facts = match one_record(stream, tee)? {
             Some(facts) => facts,
@@ -66,27 +66,27 @@ pub(super) fn walk_stream<T>(
         if dense && facts.offset_delta as u32 != index {
             return Err(BatchError::OffsetDelta(index));
         }
-        let seen = Seen {
+        let seen = ScannedRecord {
             index,
             offset_delta: facts.offset_delta,
             timestamp: header.base_timestamp.wrapping_add(facts.timestamp_delta),
             has_key: !facts.key_is_null,
         };
         if let Some(found) = until(seen) {
-            return Ok(Walked::At(found));
+            return Ok(WalkOutcome::At(found));
         }
         tally.add(index, &facts);
     }
     if stream.wants(1, tee)? {
         return Err(BatchError::Trailing(stream.rest().len()));
     }
-    Ok(Walked::Whole(tally.summary(header, count)))
+    Ok(WalkOutcome::Whole(tally.summary(header, count)))
 }
 
 /// Validates the next record. Returns `None` if it is malformed or the stream has ended.
 #[inline(always)]
 fn one_record(
-    stream: &mut Stream<'_>,
+    stream: &mut DecompressedStream<'_>,
     tee: &mut Tee<'_>,
 ) -> Result<Option<RecordFacts>, BatchError> {
     let Some(length) = varint(stream, &mut { usize::MAX }, tee)? else { return Ok(None) };
@@ -97,7 +97,7 @@ fn one_record(
     if !stream.wants(length, tee)? {
         return Ok(None);
     }
-    let facts = walk_record(&mut Cursor::new(&stream.rest()[..length]));
+    let facts = walk_record(&mut RecordCursor::new(&stream.rest()[..length]));
     stream.pass(length);
     Ok(facts)
 }
@@ -105,7 +105,7 @@ fn one_record(
 /// Validates a record that is larger than the window.
 #[cold]
 fn large_record(
-    stream: &mut Stream<'_>,
+    stream: &mut DecompressedStream<'_>,
     length: usize,
     tee: &mut Tee<'_>,
 ) -> Result<Option<RecordFacts>, BatchError> {
@@ -138,7 +138,7 @@ fn large_record(
 
 #[inline(always)]
 fn varint(
-    stream: &mut Stream<'_>,
+    stream: &mut DecompressedStream<'_>,
     left: &mut usize,
     tee: &mut Tee<'_>,
 ) -> Result<Option<i32>, BatchError> {
@@ -146,7 +146,7 @@ fn varint(
 }
 
 fn varlong(
-    stream: &mut Stream<'_>,
+    stream: &mut DecompressedStream<'_>,
     left: &mut usize,
     tee: &mut Tee<'_>,
 ) -> Result<Option<i64>, BatchError> {
@@ -155,16 +155,16 @@ fn varlong(
 
 #[inline(always)]
 fn number<T>(
-    stream: &mut Stream<'_>,
+    stream: &mut DecompressedStream<'_>,
     left: &mut usize,
     tee: &mut Tee<'_>,
-    read: impl FnOnce(&mut Cursor<'_>) -> Option<T>,
+    read: impl FnOnce(&mut RecordCursor<'_>) -> Option<T>,
 ) -> Result<Option<T>, BatchError> {
     // Ignore the result: a short varint at the end of the stream needs fewer bytes.
     stream.wants(VARINT_BYTES_MAX, tee)?;
     let rest = stream.rest();
     let rest = &rest[..rest.len().min(*left)];
-    let mut cursor = Cursor::new(rest);
+    let mut cursor = RecordCursor::new(rest);
     let Some(value) = read(&mut cursor) else { return Ok(None) };
     let used = rest.len() - cursor.remaining();
     stream.pass(used);
@@ -175,7 +175,7 @@ fn number<T>(
 /// Skips length-prefixed bytes. The outer `None` means malformed, and the inner `None` means null.
 #[allow(clippy::option_option)]
 fn bytes(
-    stream: &mut Stream<'_>,
+    stream: &mut DecompressedStream<'_>,
     left: &mut usize,
     tee: &mut Tee<'_>,
 ) -> Result<Option<Option<()>>, BatchError> {
@@ -190,7 +190,7 @@ fn bytes(
 }
 
 fn skip(
-    stream: &mut Stream<'_>,
+    stream: &mut DecompressedStream<'_>,
     bytes: usize,
     left: &mut usize,
     tee: &mut Tee<'_>,

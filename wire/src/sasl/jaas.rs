@@ -31,7 +31,7 @@ pub struct LoginModule {
 }
 
 #[derive(PartialEq)]
-enum Token {
+enum JaasToken {
     Word(String),
     Equals,
     End,
@@ -48,15 +48,15 @@ impl LoginModule {
         LoginModule::of(&tokens(text).ok_or(JaasError::Unended)?)
     }
 
-    fn of(tokens: &[Token]) -> Result<LoginModule, JaasError> {
-        use Token::{End, Equals, Word};
+    fn of(tokens: &[JaasToken]) -> Result<LoginModule, JaasError> {
+        use JaasToken::{End, Equals, Word};
         let [Word(class), Word(flag), options @ .., End] = tokens else {
             return Err(JaasError::Module);
         };
         if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(flag)) {
             return Err(JaasError::Module);
         }
-        let option = |tokens: &[Token]| match tokens {
+        let option = |tokens: &[JaasToken]| match tokens {
             [Word(name), Equals, Word(value)] => Some((name.clone(), value.into())),
             _ => None,
         };
@@ -71,7 +71,7 @@ impl LoginModule {
 /// # Errors
 /// The text is malformed.
 pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
-    use Token::{Close, End, Open, Word};
+    use JaasToken::{Close, End, Open, Word};
     let tokens = tokens(text).ok_or(JaasError::Unended)?;
     let mut sections = BTreeMap::new();
     let mut rest = &tokens[..];
@@ -87,22 +87,22 @@ pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Jaas
     Ok(sections)
 }
 
-fn tokens(text: &str) -> Option<Vec<Token>> {
+fn tokens(text: &str) -> Option<Vec<JaasToken>> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
         let (token, after) = match first {
-            '=' => (Some(Token::Equals), &rest[1..]),
-            ';' => (Some(Token::End), &rest[1..]),
-            '{' => (Some(Token::Open), &rest[1..]),
-            '}' => (Some(Token::Close), &rest[1..]),
+            '=' => (Some(JaasToken::Equals), &rest[1..]),
+            ';' => (Some(JaasToken::End), &rest[1..]),
+            '{' => (Some(JaasToken::Open), &rest[1..]),
+            '}' => (Some(JaasToken::Close), &rest[1..]),
             '"' | '\'' => quoted(&rest[1..], first).map(|(word, after)| (Some(word), after))?,
             _ if rest.starts_with("/*") => (None, rest[2..].split_once("*/")?.1),
             _ if rest.starts_with("//") => (None, rest.split_once('\n').unwrap_or_default().1),
             _ => {
                 let end = rest.find(|it: char| it.is_whitespace() || "=;{}\"'".contains(it));
                 let (word, after) = rest.split_at(end.unwrap_or(rest.len()));
-                (Some(Token::Word(word.into())), after)
+                (Some(JaasToken::Word(word.into())), after)
             }
         };
         tokens.extend(token);
@@ -112,7 +112,7 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
 }
 
 /// Reads up to the closing `quote`, and returns the word and the text after it.
-fn quoted(text: &str, quote: char) -> Option<(Token, &str)> {
+fn quoted(text: &str, quote: char) -> Option<(JaasToken, &str)> {
     let mut word = String::new();
     let mut chars = text.chars();
     loop {
@@ -123,7 +123,7 @@ fn quoted(text: &str, quote: char) -> Option<(Token, &str)> {
                 't' => '\t',
                 other => other,
             }),
-            next if next == quote => return Some((Token::Word(word), chars.as_str())),
+            next if next == quote => return Some((JaasToken::Word(word), chars.as_str())),
             next => word.push(next),
         }
     }

@@ -11,8 +11,8 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 
 use super::jaas::LoginModule;
-use super::scram::{self, Hash};
-use super::{Mechanism, Secret};
+use super::scram::{self, ScramHash};
+use super::{SaslMechanism, Secret};
 use crate::api::Api;
 use crate::api::sasl_authenticate::{self, SaslAuthenticateRequest, SaslAuthenticateResponse};
 use crate::api::sasl_handshake::{self, SaslHandshakeRequest, SaslHandshakeResponse};
@@ -29,7 +29,7 @@ pub type Nonce = [u8; 24];
 #[derive(Debug, thiserror::Error)]
 #[error("a login with {mechanism} needs the option {name}")]
 pub struct MissingOption {
-    mechanism: Mechanism,
+    mechanism: SaslMechanism,
     name: &'static str,
 }
 
@@ -37,13 +37,13 @@ pub struct MissingOption {
 #[derive(Debug, thiserror::Error)]
 #[error("the login with {mechanism} failed: {failure}")]
 pub struct LoginError {
-    mechanism: Mechanism,
-    failure: Failure,
+    mechanism: SaslMechanism,
+    failure: LoginFailure,
 }
 
 /// What is wrong with a broker's response.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum LoginFailure {
     #[error(transparent)]
     Malformed(#[from] DecodeError),
     #[error("the listener does not use SASL")]
@@ -62,8 +62,8 @@ enum Failure {
 }
 
 /// What a client logs in with.
-pub struct Credentials {
-    mechanism: Mechanism,
+pub struct SaslCredentials {
+    mechanism: SaslMechanism,
     /// Empty for OAUTHBEARER.
     user: String,
     /// The password, or the token of OAUTHBEARER.
@@ -71,30 +71,30 @@ pub struct Credentials {
     /// Whether `user` and `secret` are the id and the HMAC of a delegation token.
     is_delegation_token: bool,
     /// The last result of PBKDF2, which takes milliseconds. All brokers name the same salt.
-    salted: Mutex<Option<Salted>>,
+    salted: Mutex<Option<SaltedPassword>>,
 }
 
-struct Salted {
+struct SaltedPassword {
     salt: Vec<u8>,
     iterations: u32,
     password: Vec<u8>,
 }
 
-impl Credentials {
+impl SaslCredentials {
     /// Takes the `username` and `password` of a login module, for PLAIN or SCRAM.
     ///
     /// # Errors
     /// The module lacks one of the two options.
     pub fn of_module(
-        mechanism: Mechanism,
+        mechanism: SaslMechanism,
         module: &LoginModule,
-    ) -> Result<Credentials, MissingOption> {
+    ) -> Result<SaslCredentials, MissingOption> {
         let option = |name: &'static str| {
             let value = module.options.get(name).filter(|value| !value.expose().is_empty());
             value.ok_or(MissingOption { mechanism, name })
         };
         let is_true = |value: &Secret| value.expose().eq_ignore_ascii_case("true");
-        Ok(Credentials {
+        Ok(SaslCredentials {
             mechanism,
             user: option("username")?.expose().into(),
             secret: option("password")?.clone(),
@@ -104,8 +104,8 @@ impl Credentials {
     }
 
     /// Credentials for PLAIN or SCRAM.
-    pub fn of_password(mechanism: Mechanism, user: &str, password: Secret) -> Credentials {
-        Credentials {
+    pub fn of_password(mechanism: SaslMechanism, user: &str, password: Secret) -> SaslCredentials {
+        SaslCredentials {
             mechanism,
             user: user.into(),
             secret: password,
@@ -115,20 +115,20 @@ impl Credentials {
     }
 
     /// Credentials for OAUTHBEARER.
-    pub fn of_token(token: Secret) -> Credentials {
-        Credentials::of_password(Mechanism::OAuthBearer, "", token)
+    pub fn of_token(token: Secret) -> SaslCredentials {
+        SaslCredentials::of_password(SaslMechanism::OAuthBearer, "", token)
     }
 
     /// The name and the password, if these are the credentials of a SCRAM user.
     pub fn scram_user(&self) -> Option<(&str, &Secret)> {
-        let is_user = matches!(self.mechanism, Mechanism::Scram(_)) && !self.is_delegation_token;
+        let is_user = matches!(self.mechanism, SaslMechanism::Scram(_)) && !self.is_delegation_token;
         is_user.then_some((&self.user, &self.secret))
     }
 
     /// The same login as the value of HTTP's `Authorization` header. A delegation token has none.
     pub fn http_authorization(&self) -> Option<Secret> {
         let secret = self.secret.expose();
-        let value = if self.mechanism == Mechanism::OAuthBearer {
+        let value = if self.mechanism == SaslMechanism::OAuthBearer {
             format!("Bearer {secret}")
         } else {
             format!("Basic {}", STANDARD.encode(format!("{}:{secret}", self.user)))
@@ -136,7 +136,7 @@ impl Credentials {
         (!self.is_delegation_token).then(|| value.into())
     }
 
-    fn salted_password(&self, hash: Hash, salt: Vec<u8>, iterations: u32) -> Vec<u8> {
+    fn salted_password(&self, hash: ScramHash, salt: Vec<u8>, iterations: u32) -> Vec<u8> {
         let last = || self.salted.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(same) =
             last().as_ref().filter(|it| (&it.salt, it.iterations) == (&salt, iterations))
@@ -144,12 +144,12 @@ impl Credentials {
             return same.password.clone();
         }
         let password = hash.salt_password(self.secret.expose().as_bytes(), &salt, iterations);
-        *last() = Some(Salted { salt, iterations, password: password.clone() });
+        *last() = Some(SaltedPassword { salt, iterations, password: password.clone() });
         password
     }
 }
 
-impl fmt::Debug for Credentials {
+impl fmt::Debug for SaslCredentials {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} as {:?}", self.mechanism, self.user)
     }
@@ -157,17 +157,17 @@ impl fmt::Debug for Credentials {
 
 /// What the client has to do next.
 pub enum ClientLoginStep {
-    /// Send a request with this body, and pass the response's body to [`Login::advance`].
+    /// Send a request with this body, and pass the response's body to [`ClientLogin::advance`].
     Call(&'static Api, Vec<u8>),
     /// The client is logged in. The broker ends the session after this time, if there is one.
     Done(Option<Duration>),
 }
 
 /// The response that a login waits for.
-enum Awaited {
+enum AwaitedResponse {
     Handshake,
     /// SCRAM's challenge to this first message.
-    Challenge(Hash, String),
+    Challenge(ScramHash, String),
     /// SCRAM's last message, which must be this text.
     Signature(String),
     /// An empty message.
@@ -175,19 +175,19 @@ enum Awaited {
 }
 
 /// One login in progress.
-pub struct Login {
-    credentials: Arc<Credentials>,
+pub struct ClientLogin {
+    credentials: Arc<SaslCredentials>,
     nonce: String,
-    awaited: Awaited,
+    awaited: AwaitedResponse,
 }
 
-impl Login {
+impl ClientLogin {
     /// Begins a login, and returns its first step.
-    pub fn begin(credentials: &Arc<Credentials>, nonce: Nonce) -> (Login, ClientLoginStep) {
+    pub fn begin(credentials: &Arc<SaslCredentials>, nonce: Nonce) -> (ClientLogin, ClientLoginStep) {
         let request = SaslHandshakeRequest { mechanism: credentials.mechanism.name().into() };
         let credentials = Arc::clone(credentials);
         let nonce = URL_SAFE_NO_PAD.encode(nonce);
-        let login = Login { credentials, nonce, awaited: Awaited::Handshake };
+        let login = ClientLogin { credentials, nonce, awaited: AwaitedResponse::Handshake };
         (login, call(&sasl_handshake::API, &request))
     }
 
@@ -197,12 +197,12 @@ impl Login {
     /// # Errors
     /// The error of `exchange`, or the one that `refused` makes from the reason of a refusal.
     pub fn run<E>(
-        credentials: &Arc<Credentials>,
+        credentials: &Arc<SaslCredentials>,
         nonce: Nonce,
         mut exchange: impl FnMut(&'static Api, &[u8]) -> Result<Vec<u8>, E>,
         refused: impl Fn(LoginError) -> E,
     ) -> Result<(), E> {
-        let (mut login, mut step) = Login::begin(credentials, nonce);
+        let (mut login, mut step) = ClientLogin::begin(credentials, nonce);
         while let ClientLoginStep::Call(api, body) = step {
             step = login.advance(&exchange(api, &body)?).map_err(&refused)?;
         }
@@ -214,56 +214,56 @@ impl Login {
     /// # Errors
     /// The broker has refused the login, or has not proved that it knows the password.
     pub fn advance(&mut self, body: &[u8]) -> Result<ClientLoginStep, LoginError> {
-        let step = match std::mem::replace(&mut self.awaited, Awaited::Success) {
-            Awaited::Handshake => self.after_handshake(body),
+        let step = match std::mem::replace(&mut self.awaited, AwaitedResponse::Success) {
+            AwaitedResponse::Handshake => self.after_handshake(body),
             awaited => self.after_message(awaited, body),
         };
         step.map_err(|failure| LoginError { mechanism: self.credentials.mechanism, failure })
     }
 
-    fn after_handshake(&mut self, body: &[u8]) -> Result<ClientLoginStep, Failure> {
+    fn after_handshake(&mut self, body: &[u8]) -> Result<ClientLoginStep, LoginFailure> {
         let response = SaslHandshakeResponse::read(VERSION, body)?;
         if !response.error_code.is_none() {
             return Err(match &response.mechanisms[..] {
-                [] => Failure::NoSasl,
-                offered => Failure::OtherMechanisms(offered.to_vec()),
+                [] => LoginFailure::NoSasl,
+                offered => LoginFailure::OtherMechanisms(offered.to_vec()),
             });
         }
-        let Credentials { user, secret, .. } = &*self.credentials;
+        let SaslCredentials { user, secret, .. } = &*self.credentials;
         Ok(authenticate(match self.credentials.mechanism {
-            Mechanism::Plain => format!("\0{user}\0{}", secret.expose()),
-            Mechanism::OAuthBearer => format!("n,,\x01auth=Bearer {}\x01\x01", secret.expose()),
-            Mechanism::Scram(hash) => {
+            SaslMechanism::Plain => format!("\0{user}\0{}", secret.expose()),
+            SaslMechanism::OAuthBearer => format!("n,,\x01auth=Bearer {}\x01\x01", secret.expose()),
+            SaslMechanism::Scram(hash) => {
                 let user = user.replace('=', "=3D").replace(',', "=2C");
                 let is_token = self.credentials.is_delegation_token;
                 let extension = if is_token { ",tokenauth=true" } else { "" };
                 let first = format!("n={user},r={}{extension}", self.nonce);
-                self.awaited = Awaited::Challenge(hash, first.clone());
+                self.awaited = AwaitedResponse::Challenge(hash, first.clone());
                 format!("n,,{first}")
             }
         }))
     }
 
-    fn after_message(&mut self, awaited: Awaited, body: &[u8]) -> Result<ClientLoginStep, Failure> {
+    fn after_message(&mut self, awaited: AwaitedResponse, body: &[u8]) -> Result<ClientLoginStep, LoginFailure> {
         let response = SaslAuthenticateResponse::read(VERSION, body)?;
         if !response.error_code.is_none() {
             let reason =
                 response.error_message.as_deref().map(reason_in).filter(|it| !it.is_empty());
-            return Err(Failure::Refused(reason.unwrap_or(response.error_code.name()).into()));
+            return Err(LoginFailure::Refused(reason.unwrap_or(response.error_code.name()).into()));
         }
         let message = String::from_utf8_lossy(&response.auth_bytes);
         match awaited {
-            Awaited::Challenge(hash, first) => {
-                return self.answer(hash, &first, &message).ok_or(Failure::Challenge);
+            AwaitedResponse::Challenge(hash, first) => {
+                return self.answer(hash, &first, &message).ok_or(LoginFailure::Challenge);
             }
-            Awaited::Signature(expected) => {
+            AwaitedResponse::Signature(expected) => {
                 let found = message.split(',').next().unwrap_or_default();
                 if !scram::are_equal(found.as_bytes(), expected.as_bytes()) {
-                    return Err(Failure::Signature);
+                    return Err(LoginFailure::Signature);
                 }
             }
             // OAUTHBEARER refuses with a message in place of an error code.
-            _ if !message.is_empty() => return Err(Failure::Unexpected(message.into())),
+            _ if !message.is_empty() => return Err(LoginFailure::Unexpected(message.into())),
             _ => {}
         }
         let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
@@ -272,7 +272,7 @@ impl Login {
 
     /// Answers SCRAM's `challenge`, unless it is malformed, replayed, or asks for a number of
     /// iterations that would weaken the password or stall this thread.
-    fn answer(&mut self, hash: Hash, first: &str, challenge: &str) -> Option<ClientLoginStep> {
+    fn answer(&mut self, hash: ScramHash, first: &str, challenge: &str) -> Option<ClientLoginStep> {
         let mut parts = challenge.split(',');
         let mut part = |name: &str| parts.next()?.strip_prefix(name);
         let nonce = part("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
@@ -282,7 +282,7 @@ impl Login {
         let last = format!("c=biws,r={nonce}");
         let transcript = format!("{first},{challenge},{last}").into_bytes();
         let signature = hash.hmac(&hash.keys(&salted).server_key, &transcript);
-        self.awaited = Awaited::Signature(format!("v={}", STANDARD.encode(signature)));
+        self.awaited = AwaitedResponse::Signature(format!("v={}", STANDARD.encode(signature)));
         Some(authenticate(format!(
             "{last},p={}",
             STANDARD.encode(hash.proof(&salted, &transcript))
@@ -322,7 +322,7 @@ mod tests {
     }
 
     /// Gives the login a message of the server. Returns its answer, or "" if it is done.
-    fn tell(login: &mut Login, message: &str) -> Result<String, LoginError> {
+    fn tell(login: &mut ClientLogin, message: &str) -> Result<String, LoginError> {
         let response =
             SaslAuthenticateResponse { auth_bytes: message.into(), ..Default::default() };
         Ok(match login.advance(&body(&response))? {
@@ -335,10 +335,10 @@ mod tests {
     }
 
     /// The login of RFC 7677's example, which waits for its challenge.
-    fn example() -> Login {
+    fn example() -> ClientLogin {
         let module = LoginModule::parse("A required username=user password=pencil;").unwrap();
-        let credentials = Credentials::of_module(Mechanism::Scram(Hash::Sha256), &module).unwrap();
-        let (mut login, _) = Login::begin(&Arc::new(credentials), Nonce::default());
+        let credentials = SaslCredentials::of_module(SaslMechanism::Scram(ScramHash::Sha256), &module).unwrap();
+        let (mut login, _) = ClientLogin::begin(&Arc::new(credentials), Nonce::default());
         login.nonce = NONCE.into();
         assert!(login.advance(&body(&SaslHandshakeResponse::default())).is_ok());
         login

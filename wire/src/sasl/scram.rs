@@ -12,7 +12,7 @@ pub const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
 
 /// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Hash {
+pub enum ScramHash {
     /// SCRAM-SHA-256.
     Sha256 = 1,
     /// SCRAM-SHA-512.
@@ -21,17 +21,17 @@ pub enum Hash {
 
 /// What a server stores in place of a password.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Keys {
+pub struct ScramKeys {
     /// The digest of the client's key, with which the server checks a proof.
     pub stored_key: Vec<u8>,
     /// The key with which the server proves itself.
     pub server_key: Vec<u8>,
 }
 
-impl Hash {
+impl ScramHash {
     /// The hash of the mechanism that Kafka's requests and records name by this number.
-    pub fn with_id(id: i8) -> Option<Hash> {
-        [Hash::Sha256, Hash::Sha512].into_iter().find(|hash| hash.id() == id)
+    pub fn with_id(id: i8) -> Option<ScramHash> {
+        [ScramHash::Sha256, ScramHash::Sha512].into_iter().find(|hash| hash.id() == id)
     }
 
     /// The number by which Kafka's requests and records name the mechanism.
@@ -52,8 +52,8 @@ impl Hash {
     /// The RFC's `SaltedPassword`. 4,096 iterations take 1 to 3 ms. 0 iterations count as 1.
     pub fn salt_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         let algorithm = match self {
-            Hash::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
-            Hash::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
+            ScramHash::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
+            ScramHash::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
         };
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
         let mut salted = vec![0; self.hmac_algorithm().digest_algorithm().output_len()];
@@ -62,8 +62,8 @@ impl Hash {
     }
 
     /// The keys that a server stores for a salted password.
-    pub fn keys(self, salted_password: &[u8]) -> Keys {
-        Keys {
+    pub fn keys(self, salted_password: &[u8]) -> ScramKeys {
+        ScramKeys {
             stored_key: self.digest(&self.client_key(salted_password)),
             server_key: self.hmac(salted_password, b"Server Key"),
         }
@@ -88,8 +88,8 @@ impl Hash {
 
     fn hmac_algorithm(self) -> hmac::Algorithm {
         match self {
-            Hash::Sha256 => hmac::HMAC_SHA256,
-            Hash::Sha512 => hmac::HMAC_SHA512,
+            ScramHash::Sha256 => hmac::HMAC_SHA256,
+            ScramHash::Sha512 => hmac::HMAC_SHA512,
         }
     }
 }
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn the_example_of_rfc_7677_is_reproduced() {
-        let hash = Hash::Sha256;
+        let hash = ScramHash::Sha256;
         let salt = "W22ZaJ0SNY7soEsUEjb6gQ==";
         let nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let transcript =

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::SecurityProtocol;
 use crate::properties;
 use crate::sasl::jaas::{JaasError, LoginModule};
-use crate::sasl::login::{Credentials, MissingOption};
-use crate::sasl::{Mechanism, Secret};
+use crate::sasl::login::{SaslCredentials, MissingOption};
+use crate::sasl::{SaslMechanism, Secret};
 
 const PROTOCOL: &str = "security.protocol";
 const MECHANISM: &str = "sasl.mechanism";
@@ -31,7 +31,7 @@ pub enum ClientPropertiesError {
     /// The SASL mechanism is missing or unknown.
     #[error(
         "{MECHANISM}: expected one of {}. Kerberos is not supported",
-        Mechanism::ALL.map(Mechanism::name).join(", ")
+        SaslMechanism::ALL.map(SaslMechanism::name).join(", ")
     )]
     Mechanism,
     /// There is no login module.
@@ -60,7 +60,7 @@ pub struct ClientProperties {
     /// The file's `security.protocol`.
     pub protocol: SecurityProtocol,
     /// What to log in with, if the protocol has SASL.
-    pub credentials: Option<Arc<Credentials>>,
+    pub credentials: Option<Arc<SaslCredentials>>,
     settings: BTreeMap<String, Secret>,
 }
 
@@ -107,13 +107,13 @@ impl ClientProperties {
     fn read_credentials(
         &self,
         read: impl Fn(&str) -> io::Result<Vec<u8>>,
-    ) -> Result<Credentials, ClientPropertiesError> {
-        let mechanism = self.get(MECHANISM).and_then(|name| Mechanism::named(&name));
+    ) -> Result<SaslCredentials, ClientPropertiesError> {
+        let mechanism = self.get(MECHANISM).and_then(|name| SaslMechanism::named(&name));
         let mechanism = mechanism.ok_or(ClientPropertiesError::Mechanism)?;
-        if mechanism != Mechanism::OAuthBearer {
+        if mechanism != SaslMechanism::OAuthBearer {
             let text = self.get(JAAS).ok_or(ClientPropertiesError::NoModule)?;
             let module = LoginModule::parse(&text).map_err(ClientPropertiesError::Module)?;
-            return Credentials::of_module(mechanism, &module)
+            return SaslCredentials::of_module(mechanism, &module)
                 .map_err(ClientPropertiesError::Credentials);
         }
         let url = self.get(TOKEN_URL).unwrap_or_default();
@@ -121,7 +121,7 @@ impl ClientProperties {
         let path = path.ok_or(ClientPropertiesError::TokenUrl)?;
         let token =
             read(path).map_err(|error| ClientPropertiesError::TokenFile(path.into(), error))?;
-        Ok(Credentials::of_token(String::from_utf8_lossy(&token).trim().into()))
+        Ok(SaslCredentials::of_token(String::from_utf8_lossy(&token).trim().into()))
     }
 }
 

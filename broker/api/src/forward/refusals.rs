@@ -64,7 +64,7 @@ use crate::{EncodedResponse, ResponseTarget, config_results};
 type Refuse = Box<dyn FnOnce(ResponseTarget, ErrorCode, Option<String>) -> EncodedResponse<Slice>>;
 
 /// What a broker needs to know about a request that it forwards.
-pub struct Forwardable {
+pub struct ForwardableRequest {
     /// How long the client is willing to wait, if the request says so.
     pub timeout_ms: Option<i32>,
     /// How many topics, partitions, replicas and settings the request names together.
@@ -74,21 +74,21 @@ pub struct Forwardable {
     pub errors: fn(i16, &[u8]) -> Vec<ErrorCode>,
 }
 
-impl Forwardable {
+impl ForwardableRequest {
     fn new<R: Message>(
         timeout_ms: Option<i32>,
         elements: usize,
         refuse: impl FnOnce(ErrorCode, Option<String>) -> R + 'static,
-    ) -> Forwardable {
+    ) -> ForwardableRequest {
         let refuse =
             Box::new(|to: ResponseTarget, code, message| to.answer(&refuse(code, message)));
         let errors =
             |version, body: &[u8]| R::read(version, body).map_or(Vec::new(), |it| it.errors());
-        Forwardable { timeout_ms, elements, refuse, errors }
+        ForwardableRequest { timeout_ms, elements, refuse, errors }
     }
 
     /// Decodes the body of a request of any API that is forwarded.
-    pub fn decode(api: &Api, version: i16, body: &[u8]) -> Result<Forwardable, DecodeError> {
+    pub fn decode(api: &Api, version: i16, body: &[u8]) -> Result<ForwardableRequest, DecodeError> {
         Ok(match *api {
             create_topics::API => of_create_topics(Message::read(version, body)?),
             create_partitions::API => of_create_partitions(Message::read(version, body)?),
@@ -115,7 +115,7 @@ impl Forwardable {
                 let request = ListPartitionReassignmentsRequest::read(version, body)?;
                 let topics = request.topics.iter().flatten();
                 let elements = topics.map(|it| 1 + it.partition_indexes.len()).sum();
-                Forwardable::new(Some(request.timeout_ms), elements, |error_code, error_message| {
+                ForwardableRequest::new(Some(request.timeout_ms), elements, |error_code, error_message| {
                     let empty = ListPartitionReassignmentsResponse::default();
                     ListPartitionReassignmentsResponse { error_code, error_message, ..empty }
                 })
@@ -123,14 +123,14 @@ impl Forwardable {
             update_features::API => {
                 let request = UpdateFeaturesRequest::read(version, body)?;
                 let elements = request.feature_updates.len();
-                Forwardable::new(Some(request.timeout_ms), elements, |error_code, error_message| {
+                ForwardableRequest::new(Some(request.timeout_ms), elements, |error_code, error_message| {
                     UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
                 })
             }
             describe_quorum::API => {
                 let topics = DescribeQuorumRequest::read(version, body)?.topics;
                 let elements = topics.iter().map(|it| 1 + it.partitions.len()).sum();
-                Forwardable::new(None, elements, |error_code, error_message| {
+                ForwardableRequest::new(None, elements, |error_code, error_message| {
                     DescribeQuorumResponse { error_code, error_message, ..Default::default() }
                 })
             }
@@ -152,17 +152,17 @@ impl Forwardable {
 }
 
 /// For a request whose response is only an error code and a message.
-fn with_status(_: impl Message) -> Forwardable {
-    Forwardable::new(None, 0, |error_code, error_message| StatusResponse {
+fn with_status(_: impl Message) -> ForwardableRequest {
+    ForwardableRequest::new(None, 0, |error_code, error_message| StatusResponse {
         throttle_time_ms: 0,
         error_code,
         error_message,
     })
 }
 
-fn of_users(request: AlterUserScramCredentialsRequest) -> Forwardable {
+fn of_users(request: AlterUserScramCredentialsRequest) -> ForwardableRequest {
     let elements = request.deletions.len() + request.upsertions.len();
-    Forwardable::new(None, elements, |error_code, message| {
+    ForwardableRequest::new(None, elements, |error_code, message| {
         let deleted = request.deletions.into_iter().map(|it| it.name);
         let users: BTreeSet<_> =
             deleted.chain(request.upsertions.into_iter().map(|it| it.name)).collect();
@@ -176,23 +176,23 @@ fn of_users(request: AlterUserScramCredentialsRequest) -> Forwardable {
     })
 }
 
-fn of_new_token(request: CreateDelegationTokenRequest) -> Forwardable {
-    Forwardable::new(None, request.renewers.len(), |error_code, _| CreateDelegationTokenResponse {
+fn of_new_token(request: CreateDelegationTokenRequest) -> ForwardableRequest {
+    ForwardableRequest::new(None, request.renewers.len(), |error_code, _| CreateDelegationTokenResponse {
         error_code,
         ..Default::default()
     })
 }
 
-fn of_token(_: RenewDelegationTokenRequest) -> Forwardable {
-    Forwardable::new(None, 0, |error_code, _| RenewDelegationTokenResponse {
+fn of_token(_: RenewDelegationTokenRequest) -> ForwardableRequest {
+    ForwardableRequest::new(None, 0, |error_code, _| RenewDelegationTokenResponse {
         error_code,
         ..Default::default()
     })
 }
 
-fn of_quotas(request: AlterClientQuotasRequest) -> Forwardable {
+fn of_quotas(request: AlterClientQuotasRequest) -> ForwardableRequest {
     let elements = request.entries.iter().map(|it| 1 + it.entity.len() + it.ops.len()).sum();
-    Forwardable::new(None, elements, |error_code, message| {
+    ForwardableRequest::new(None, elements, |error_code, message| {
         let result = |entry: EntryData| EntryResult {
             error_code,
             error_message: message.clone(),
@@ -203,21 +203,21 @@ fn of_quotas(request: AlterClientQuotasRequest) -> Forwardable {
     })
 }
 
-fn of_reassignments(request: AlterPartitionReassignmentsRequest) -> Forwardable {
+fn of_reassignments(request: AlterPartitionReassignmentsRequest) -> ForwardableRequest {
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     let replicas: usize = partitions.map(|it| 1 + it.replicas.as_ref().map_or(0, Vec::len)).sum();
     let elements = request.topics.len() + replicas;
-    Forwardable::new(Some(request.timeout_ms), elements, |error_code, error_message| {
+    ForwardableRequest::new(Some(request.timeout_ms), elements, |error_code, error_message| {
         AlterPartitionReassignmentsResponse { error_code, error_message, ..Default::default() }
     })
 }
 
 /// For CreateTopics.
-pub fn of_create_topics(request: CreateTopicsRequest) -> Forwardable {
+pub fn of_create_topics(request: CreateTopicsRequest) -> ForwardableRequest {
     let assignments = request.topics.iter().flat_map(|topic| &topic.assignments);
     let assigned: usize = assignments.map(|it| 1 + it.broker_ids.len()).sum();
     let elements = request.topics.iter().map(|it| 1 + it.configs.len()).sum::<usize>() + assigned;
-    Forwardable::new(Some(request.timeout_ms), elements, |error_code, message| {
+    ForwardableRequest::new(Some(request.timeout_ms), elements, |error_code, message| {
         let result = |topic: CreatableTopic| CreatableTopicResult {
             name: topic.name,
             error_code,
@@ -229,11 +229,11 @@ pub fn of_create_topics(request: CreateTopicsRequest) -> Forwardable {
     })
 }
 
-fn of_create_partitions(request: CreatePartitionsRequest) -> Forwardable {
+fn of_create_partitions(request: CreatePartitionsRequest) -> ForwardableRequest {
     let assignments = request.topics.iter().flat_map(|topic| topic.assignments.iter().flatten());
     let elements =
         request.topics.len() + assignments.map(|it| 1 + it.broker_ids.len()).sum::<usize>();
-    Forwardable::new(Some(request.timeout_ms), elements, |error_code, message| {
+    ForwardableRequest::new(Some(request.timeout_ms), elements, |error_code, message| {
         let result = |topic: CreatePartitionsTopic| CreatePartitionsTopicResult {
             name: topic.name,
             error_code,
@@ -244,11 +244,11 @@ fn of_create_partitions(request: CreatePartitionsRequest) -> Forwardable {
     })
 }
 
-fn of_delete_topics(request: DeleteTopicsRequest) -> Forwardable {
+fn of_delete_topics(request: DeleteTopicsRequest) -> ForwardableRequest {
     let by_name = request.topic_names.into_iter().map(|name| (Some(name), Uuid::ZERO));
     let by_state = request.topics.into_iter().map(|topic| (topic.name, topic.topic_id));
     let topics: Vec<_> = by_name.chain(by_state).collect();
-    Forwardable::new(Some(request.timeout_ms), topics.len(), |error_code, message| {
+    ForwardableRequest::new(Some(request.timeout_ms), topics.len(), |error_code, message| {
         let result = |(name, topic_id)| DeletableTopicResult {
             name,
             topic_id,
@@ -260,27 +260,27 @@ fn of_delete_topics(request: DeleteTopicsRequest) -> Forwardable {
     })
 }
 
-fn of_create_acls(request: CreateAclsRequest) -> Forwardable {
+fn of_create_acls(request: CreateAclsRequest) -> ForwardableRequest {
     let count = request.creations.len();
-    Forwardable::new(None, count, move |error_code, error_message| {
+    ForwardableRequest::new(None, count, move |error_code, error_message| {
         let results = vec![AclCreationResult { error_code, error_message }; count];
         CreateAclsResponse { throttle_time_ms: 0, results }
     })
 }
 
-fn of_delete_acls(request: DeleteAclsRequest) -> Forwardable {
+fn of_delete_acls(request: DeleteAclsRequest) -> ForwardableRequest {
     let count = request.filters.len();
-    Forwardable::new(None, count, move |error_code, error_message| {
+    ForwardableRequest::new(None, count, move |error_code, error_message| {
         let result =
             DeleteAclsFilterResult { error_code, error_message, matching_acls: Vec::new() };
         DeleteAclsResponse { throttle_time_ms: 0, filter_results: vec![result; count] }
     })
 }
 
-fn of_elect_leaders(request: ElectLeadersRequest) -> Forwardable {
+fn of_elect_leaders(request: ElectLeadersRequest) -> ForwardableRequest {
     let topics = request.topic_partitions.unwrap_or_default();
     let partitions = topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
-    Forwardable::new(Some(request.timeout_ms), partitions, |error_code, message| {
+    ForwardableRequest::new(Some(request.timeout_ms), partitions, |error_code, message| {
         let of_partition = |partition_id| PartitionResult {
             partition_id,
             error_code,
@@ -297,7 +297,7 @@ fn of_elect_leaders(request: ElectLeadersRequest) -> Forwardable {
 
 /// For AlterConfigs and IncrementalAlterConfigs. Each resource has its type, its name and the
 /// number of its settings.
-fn of_configs(resources: impl Iterator<Item = (i8, String, usize)>) -> Forwardable {
+fn of_configs(resources: impl Iterator<Item = (i8, String, usize)>) -> ForwardableRequest {
     let resources: Vec<_> = resources.collect();
     let elements = resources.iter().map(|(.., settings)| 1 + settings).sum();
     let refuse = Box::new(|to, code, message: Option<String>| {
@@ -305,5 +305,5 @@ fn of_configs(resources: impl Iterator<Item = (i8, String, usize)>) -> Forwardab
         let refused = |(kind, name, _)| ((kind, name), refusal.clone());
         config_results::reply(to, resources.into_iter().map(refused))
     });
-    Forwardable { timeout_ms: None, elements, refuse, errors: |_, _| Vec::new() }
+    ForwardableRequest { timeout_ms: None, elements, refuse, errors: |_, _| Vec::new() }
 }

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ringlog_api::right::Right;
+use ringlog_api::right::RequiredRight;
 use ringlog_api::table;
 use ringlog_api::table::ListenerKind;
 use ringlog_config::Config;
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::acls::Acls;
-use ringlog_metadata::access::{Authorizer, Operation, Principal, Resource, Rights};
+use ringlog_metadata::access::{Authorizer, AclOperation, Principal, Resource, ClientRights};
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_net::connections::{Connections, Limits};
+use ringlog_net::connections::{ConnectionQuotas, ConnectionLimits};
 use ringlog_shard::{ConnId, probe};
 
 /// Clients get 1 in this many file descriptors, because a broker in the process needs the rest.
@@ -25,17 +25,17 @@ const TRIALS_MAX: usize = 128;
 /// How long a trial lasts. A TLS handshake and a login have to fit into it.
 const TRIAL_MS: i64 = 5000;
 
-struct Trial {
+struct UnprovenConnection {
     conn: ConnId,
     peer: IpAddr,
     until_ms: i64,
 }
 
 /// Counts the connections that are not known to come from nodes.
-pub struct Admission {
-    connections: Connections,
+pub struct ConnectionAdmission {
+    connections: ConnectionQuotas,
     /// The oldest comes first.
-    trials: VecDeque<Trial>,
+    trials: VecDeque<UnprovenConnection>,
     authorizer: Option<Arc<Authorizer>>,
     /// `None` until the controller has caught up. Only super users have rights before that.
     acls: Option<Arc<Acls>>,
@@ -45,14 +45,14 @@ pub struct Admission {
 /// Whether only brokers and controllers use the API with this key.
 pub fn is_for_nodes(key: i16) -> bool {
     let right = table::find(ListenerKind::Controller, key).map(|row| row.controller_right);
-    matches!(right, Some(Right::Cluster([Operation::ClusterAction], _)))
+    matches!(right, Some(RequiredRight::Cluster([AclOperation::ClusterAction], _)))
 }
 
-impl Admission {
-    pub fn new(config: &Config) -> Admission {
+impl ConnectionAdmission {
+    pub fn new(config: &Config) -> ConnectionAdmission {
         let descriptors = (probe::raise_open_files() / DESCRIPTOR_SHARE) as usize;
-        Admission {
-            connections: Connections::new(Limits::new(&config.defaults, descriptors)),
+        ConnectionAdmission {
+            connections: ConnectionQuotas::new(ConnectionLimits::new(&config.defaults, descriptors)),
             trials: VecDeque::new(),
             authorizer: config.authorizer.clone(),
             acls: None,
@@ -61,7 +61,7 @@ impl Admission {
     }
 
     /// Takes the dynamic limits and the ACLs. Returns whether the ACLs have changed.
-    pub fn follow(&mut self, image: &Image) -> bool {
+    pub fn follow(&mut self, image: &MetadataImage) -> bool {
         let statics = &BTreeMap::new();
         let node_id = self.node_id;
         self.connections.reconfigure(ConfigSources { image, statics, node_id });
@@ -71,8 +71,8 @@ impl Admission {
     /// Whether a peer has ClusterAction, as every node does.
     pub fn may_be_node(&self, principal: &Principal, host: IpAddr) -> bool {
         self.authorizer.as_deref().is_none_or(|authorizer| match self.acls.as_deref() {
-            Some(acls) => Rights { authorizer, acls, principal, host }
-                .allows(Operation::ClusterAction, Resource::CLUSTER),
+            Some(acls) => ClientRights { authorizer, acls, principal, host }
+                .allows(AclOperation::ClusterAction, Resource::CLUSTER),
             None => authorizer.is_super_user(principal),
         })
     }
@@ -81,7 +81,7 @@ impl Admission {
     /// oldest from the address with the most trials, so that a flood displaces only itself.
     pub fn enter(&mut self, now_ms: i64, conn: ConnId, peer: IpAddr) -> Option<ConnId> {
         self.connections.enter(peer).err()?;
-        self.trials.push_back(Trial { conn, peer, until_ms: now_ms + TRIAL_MS });
+        self.trials.push_back(UnprovenConnection { conn, peer, until_ms: now_ms + TRIAL_MS });
         if self.trials.len() <= TRIALS_MAX {
             return None;
         }

@@ -1,17 +1,17 @@
 //! A set of connections that share a memory budget, under the rules of the brokers' listeners. The
 //! controller has one such set for the cluster's nodes and one for all other clients.
 
-use ringlog_net::input::{INPUT_SMALL, Input};
-use ringlog_net::session::{Session, Stall};
+use ringlog_net::input::{INPUT_SMALL, RequestMemory};
+use ringlog_net::session::{ClientSession, StallReason};
 use ringlog_shard::buf::Slice;
-use ringlog_shard::{ConnId, Core};
+use ringlog_shard::{ConnId, Reactor};
 use ringlog_wire::frame::SIZE_BYTES;
 use rustc_hash::FxHashMap;
 
 /// The connections and their budget.
 pub struct ConnectionGroup {
-    pub sessions: FxHashMap<ConnId, Session<Slice>>,
-    pub input: Input,
+    pub sessions: FxHashMap<ConnId, ClientSession<Slice>>,
+    pub input: RequestMemory,
     /// The bytes of input above which large requests wait.
     pub budget: usize,
     /// The size limit of a request in bytes.
@@ -19,7 +19,7 @@ pub struct ConnectionGroup {
 }
 
 /// Whether a connection holds a whole request and much input, and so must receive no more.
-fn is_full(session: &Session<Slice>) -> bool {
+fn is_full(session: &ClientSession<Slice>) -> bool {
     session.missing_bytes() == 0 && session.input_bytes() > INPUT_SMALL
 }
 
@@ -27,7 +27,7 @@ impl ConnectionGroup {
     pub fn new(budget: usize, frame_bytes_max: usize) -> ConnectionGroup {
         ConnectionGroup {
             sessions: FxHashMap::default(),
-            input: Input::default(),
+            input: RequestMemory::default(),
             budget,
             frame_bytes_max,
         }
@@ -36,9 +36,9 @@ impl ConnectionGroup {
     /// Takes a connection that is new, or that comes from the other set.
     pub fn insert<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         conn: ConnId,
-        mut session: Session<Slice>,
+        mut session: ClientSession<Slice>,
     ) {
         if session.stalled.take().is_some() {
             core.resume(conn);
@@ -48,7 +48,7 @@ impl ConnectionGroup {
         self.sessions.insert(conn, session);
     }
 
-    pub fn remove(&mut self, conn: ConnId) -> Option<Session<Slice>> {
+    pub fn remove(&mut self, conn: ConnId) -> Option<ClientSession<Slice>> {
         let session = self.sessions.remove(&conn)?;
         self.input.left(conn, &session);
         Some(session)
@@ -56,13 +56,13 @@ impl ConnectionGroup {
 
     /// Pauses a connection whose input has grown, if it holds too much. `stashed` further bytes
     /// count against the budget.
-    pub fn limit<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, stashed: usize) {
+    pub fn limit<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId, stashed: usize) {
         let Some(session) = self.sessions.get(&conn) else { return };
         let stall = if is_full(session) {
-            Stall::Replies
+            StallReason::Replies
         } else if self.input.must_wait(&self.sessions, conn, stashed, self.budget) {
             self.input.queue(core.now(), conn, session, self.budget);
-            Stall::Input
+            StallReason::Input
         } else {
             return;
         };
@@ -71,7 +71,7 @@ impl ConnectionGroup {
     }
 
     /// Resumes the connections for which the budget has room again.
-    pub fn resume<M: Send + 'static>(&mut self, core: &mut Core<M>, stashed: usize) {
+    pub fn resume<M: Send + 'static>(&mut self, core: &mut Reactor<M>, stashed: usize) {
         while let Some(conn) =
             self.input.admit_next(core.now(), &mut self.sessions, stashed, self.budget)
         {
@@ -83,10 +83,10 @@ impl ConnectionGroup {
     /// Takes the connection's first frame, which has `size` bytes. Returns it without its size.
     pub fn take_frame<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         conn: ConnId,
         size: usize,
-    ) -> Option<(Vec<u8>, &mut Session<Slice>)> {
+    ) -> Option<(Vec<u8>, &mut ClientSession<Slice>)> {
         let session = self.sessions.get_mut(&conn)?;
         let (input, from) = session.take_input();
         let frame = input[from + SIZE_BYTES..from + size].to_vec();
@@ -95,20 +95,20 @@ impl ConnectionGroup {
         session.input_seen = Default::default();
         self.input.bytes -= size;
         self.input.handled(conn, session);
-        if !is_full(session) && session.stalled.take_if(|why| *why == Stall::Replies).is_some() {
+        if !is_full(session) && session.stalled.take_if(|why| *why == StallReason::Replies).is_some() {
             core.resume(conn);
         }
         Some((frame, session))
     }
 
     /// The bytes of all responses that have not left yet.
-    pub fn unsent_bytes<M: Send + 'static>(&self, core: &Core<M>) -> usize {
+    pub fn unsent_bytes<M: Send + 'static>(&self, core: &Reactor<M>) -> usize {
         self.sessions.keys().map(|conn| core.queued_bytes(*conn)).sum()
     }
 
     /// The connections that hold memory which others need, each with the reason. Call it once a
     /// second.
-    pub fn overdue<M: Send + 'static>(&mut self, core: &Core<M>) -> Vec<(ConnId, &'static str)> {
+    pub fn overdue<M: Send + 'static>(&mut self, core: &Reactor<M>) -> Vec<(ConnId, &'static str)> {
         let is_short = self.input.has_waiting() || self.unsent_bytes(core) > self.budget;
         let slow = self.input.slow_writers(core.now(), &mut self.sessions, self.budget);
         let why = "the client sends its request too slowly while others wait";

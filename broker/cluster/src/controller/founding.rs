@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use ringlog_api as api;
 use ringlog_config::Config;
 use ringlog_config::cluster::ControllerConfig;
-use ringlog_controller::quorum::founding::{Peer, Verdict};
+use ringlog_controller::quorum::founding::{PeerStatus, FoundingVerdict};
 use ringlog_controller::quorum::{HostPort, founding};
 use ringlog_metadata::access::Authorizer;
 use ringlog_metrics::status::{ControllerStatus, SharedStatus};
-use ringlog_net::link::Link;
-use ringlog_net::resolver::Resolver;
+use ringlog_net::link::OutgoingLink;
+use ringlog_net::resolver::AddressResolver;
 use ringlog_shard::buf::ReadBuf;
-use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
+use ringlog_shard::{CloseReason, ConnId, Reactor, Service, ShardId};
 use ringlog_wire::api::api_versions::{self, ApiVersionsResponse};
 use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_CONTROLLERS,
@@ -27,8 +27,8 @@ use ringlog_wire::api::found_quorum::{self, FoundQuorumRequest, FoundQuorumRespo
 use ringlog_wire::api::{Api, sasl_authenticate, sasl_handshake, vote};
 use ringlog_wire::{Address, Uuid};
 
-use super::inbound::{Inbound, Parsed};
-use super::logins::{Logins, first_users};
+use super::inbound::{ControllerListener, ParsedRequest};
+use super::logins::{ControllerLogins, first_users};
 
 /// How often each controller is asked.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -46,25 +46,25 @@ pub struct FoundingThread {
     own: FoundQuorumResponse,
     listener: String,
     voters: BTreeMap<i32, HostPort>,
-    links: BTreeMap<HostPort, Link>,
-    answers: BTreeMap<HostPort, Peer>,
-    inbound: Inbound,
+    links: BTreeMap<HostPort, OutgoingLink>,
+    answers: BTreeMap<HostPort, PeerStatus>,
+    inbound: ControllerListener,
     authorizer: Option<Arc<Authorizer>>,
-    resolver: Resolver,
+    resolver: AddressResolver,
     status: Arc<SharedStatus>,
     warns_at: Option<Instant>,
-    verdicts: Sender<Verdict>,
+    verdicts: Sender<FoundingVerdict>,
 }
 
 impl FoundingThread {
     /// A thread for the node whose data directory will get the id `directory_id`. It sends one
-    /// verdict, which is not [`Verdict::Wait`].
+    /// verdict, which is not [`FoundingVerdict::Wait`].
     pub fn new(
         config: &Config,
         controller: &ControllerConfig,
         directory_id: Uuid,
         status: Arc<SharedStatus>,
-        verdicts: Sender<Verdict>,
+        verdicts: Sender<FoundingVerdict>,
     ) -> FoundingThread {
         let listed: Vec<_> =
             controller.voters.iter().map(|(id, at)| format!("{id}@{at}")).collect();
@@ -75,7 +75,7 @@ impl FoundingThread {
         };
         let others =
             controller.voters.values().chain(&controller.bootstrap).filter(|it| !is_own(it));
-        let logins = Logins::new(config, &first_users(config), Arc::clone(&status));
+        let logins = ControllerLogins::new(config, &first_users(config), Arc::clone(&status));
         FoundingThread {
             own: FoundQuorumResponse {
                 node_id,
@@ -86,23 +86,23 @@ impl FoundingThread {
             listener: controller.listener.clone(),
             voters: controller.voters.iter().map(|(id, at)| (*id, at.host_port())).collect(),
             links: others
-                .map(|at| (at.host_port(), Link::to_controller("founding", node_id)))
+                .map(|at| (at.host_port(), OutgoingLink::to_controller("founding", node_id)))
                 .collect(),
             answers: BTreeMap::new(),
-            inbound: Inbound::new(config, logins),
+            inbound: ControllerListener::new(config, logins),
             authorizer: config.authorizer.clone(),
-            resolver: Resolver::new(&config.cluster, None),
+            resolver: AddressResolver::new(&config.cluster, None),
             status,
             warns_at: None,
             verdicts,
         }
     }
 
-    fn answer_requests(&mut self, core: &mut Core<()>) {
+    fn answer_requests(&mut self, core: &mut Reactor<()>) {
         for frame in self.inbound.take_frames(core) {
             let response = match frame.parse(|key| SERVED.into_iter().find(|api| api.key == key)) {
-                Ok(Parsed::Answered(response)) => response,
-                Ok(Parsed::Request(it)) if *it.api == found_quorum::API => {
+                Ok(ParsedRequest::Answered(response)) => response,
+                Ok(ParsedRequest::Request(it)) if *it.api == found_quorum::API => {
                     // There are no ACLs yet, so only super users have ClusterAction.
                     if self.authorizer.as_ref().is_some_and(|of| !of.is_super_user(it.principal)) {
                         let who = it.principal.to_string();
@@ -112,7 +112,7 @@ impl FoundingThread {
                     }
                     it.response_target().answer(&self.own).bytes
                 }
-                Ok(Parsed::Request(it)) => {
+                Ok(ParsedRequest::Request(it)) => {
                     let apis = SERVED.into_iter().chain(OF_LOGINS);
                     let api_keys = apis.map(api::api_versions::range).collect();
                     it.response_target()
@@ -128,7 +128,7 @@ impl FoundingThread {
         }
     }
 
-    fn ask(&mut self, core: &mut Core<()>) {
+    fn ask(&mut self, core: &mut Reactor<()>) {
         for ((host, port), link) in &mut self.links {
             link.set_address(core, Some(Address { host: host.clone(), port: *port }));
             if !link.poll(core, &self.resolver, true) {
@@ -150,7 +150,7 @@ impl FoundingThread {
         }
     }
 
-    fn report_wait(&mut self, core: &mut Core<()>, why: &str) {
+    fn report_wait(&mut self, core: &mut Reactor<()>, why: &str) {
         let now = core.now();
         let problem = format!("This node belongs to no cluster yet: {why}.");
         if *self.warns_at.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
@@ -170,35 +170,35 @@ impl FoundingThread {
 impl Service for FoundingThread {
     type Message = ();
 
-    fn start(&mut self, _: &mut Core<()>) {}
+    fn start(&mut self, _: &mut Reactor<()>) {}
 
-    fn accepted(&mut self, core: &mut Core<()>, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
+    fn accepted(&mut self, core: &mut Reactor<()>, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
         self.inbound.accept(core, conn, peer);
         true
     }
 
-    fn secured(&mut self, core: &mut Core<()>, conn: ConnId, subject: Option<&str>) {
+    fn secured(&mut self, core: &mut Reactor<()>, conn: ConnId, subject: Option<&str>) {
         self.inbound.secured(core, conn, subject);
     }
 
-    fn received(&mut self, core: &mut Core<()>, conn: ConnId, bytes: &[u8]) {
+    fn received(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
         self.inbound.received(core, conn, bytes);
         for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
             let Some(response) = link.received(core, bytes) else { continue };
             let member = |it: DescribeClusterResponse| {
-                Peer::Member(it.error_code.is_none().then_some(it.cluster_id))
+                PeerStatus::Member(it.error_code.is_none().then_some(it.cluster_id))
             };
             let answer = match *response.api {
-                found_quorum::API => link.decode(core, &response).map(Peer::Empty),
+                found_quorum::API => link.decode(core, &response).map(PeerStatus::Empty),
                 _ => link.decode(core, &response).map(member),
             };
             self.answers.extend(answer.map(|answer| (address.clone(), answer)));
         }
     }
 
-    fn drained(&mut self, _: &mut Core<()>, _: ConnId) {}
+    fn drained(&mut self, _: &mut Reactor<()>, _: ConnId) {}
 
-    fn closed(&mut self, core: &mut Core<()>, conn: ConnId, why: CloseReason) {
+    fn closed(&mut self, core: &mut Reactor<()>, conn: ConnId, why: CloseReason) {
         self.inbound.log_tls_failure(core.steady_ms(), conn, why);
         self.inbound.forget(conn);
         for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
@@ -207,17 +207,17 @@ impl Service for FoundingThread {
         }
     }
 
-    fn disk_done(&mut self, _: &mut Core<()>, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
+    fn disk_done(&mut self, _: &mut Reactor<()>, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
 
-    fn message(&mut self, _: &mut Core<()>, _: ShardId, (): ()) {}
+    fn message(&mut self, _: &mut Reactor<()>, _: ShardId, (): ()) {}
 
-    fn timer(&mut self, _: &mut Core<()>) {}
+    fn timer(&mut self, _: &mut Reactor<()>) {}
 
-    fn turn_end(&mut self, core: &mut Core<()>) {
+    fn turn_end(&mut self, core: &mut Reactor<()>) {
         self.answer_requests(core);
         self.ask(core);
         match founding::decide(&self.own, &self.listener, &self.voters, &self.answers) {
-            Verdict::Wait(why) => self.report_wait(core, &why),
+            FoundingVerdict::Wait(why) => self.report_wait(core, &why),
             verdict => {
                 // If nobody listens any more, the start has been given up.
                 let _ = self.verdicts.send(verdict);

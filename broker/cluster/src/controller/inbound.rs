@@ -15,22 +15,22 @@ use ringlog_api as api;
 use ringlog_api::Request;
 use ringlog_config::tls::ListenerTls;
 use ringlog_config::{Config, ListenerId};
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_metrics::refusals::{Fault, Refusals};
-use ringlog_net::fair::Rotation;
+use ringlog_metrics::refusals::{ResponsibleParty, RefusalCounters};
+use ringlog_net::fair::RoundRobin;
 use ringlog_net::input::INPUT_SMALL;
-use ringlog_net::session::Session;
-use ringlog_shard::{CloseReason, ConnId, Core};
+use ringlog_net::session::ClientSession;
+use ringlog_shard::{CloseReason, ConnId, Reactor};
 use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::{DecodeError, frame};
 use rustc_hash::FxHashSet;
 
-use super::admission::{Admission, is_for_nodes};
+use super::admission::{ConnectionAdmission, is_for_nodes};
 use super::connections::ConnectionGroup;
-use super::logins::{Guarded, Logins};
+use super::logins::{LoginVerdict, ControllerLogins};
 
 /// The most connections that count as those of nodes. A broker needs 4 or 5, and a controller 3.
 const NODE_CONNECTIONS_MAX: usize = 8192;
@@ -44,7 +44,7 @@ const OUTPUT_BYTES_GRANTED: usize = 16 << 10;
 const TICK_MS: i64 = 1000;
 
 /// One whole request, without its size.
-pub struct Frame {
+pub struct RequestFrame {
     pub conn: ConnId,
     pub principal: Principal,
     pub peer: IpAddr,
@@ -63,29 +63,29 @@ pub enum HeaderError {
 }
 
 /// A request whose header has been read.
-pub enum Parsed<'a> {
+pub enum ParsedRequest<'a> {
     Request(Request<'a>),
     /// An ApiVersions request of an unknown version, with the response to it.
     Answered(Vec<u8>),
 }
 
-impl Frame {
+impl RequestFrame {
     /// Reads the header. `find` returns the API of a key, if that API is served.
     pub fn parse(
         &self,
         find: impl Fn(i16) -> Option<&'static Api>,
-    ) -> Result<Parsed<'_>, HeaderError> {
+    ) -> Result<ParsedRequest<'_>, HeaderError> {
         let prefix = header::parse_prefix(&self.bytes)?;
         let api = find(prefix.key).ok_or(HeaderError::Key(prefix.key))?;
         if !api.serves(prefix.version) && *api == api_versions::API {
-            return Ok(Parsed::Answered(api::api_versions::unsupported_version(
+            return Ok(ParsedRequest::Answered(api::api_versions::unsupported_version(
                 prefix.correlation_id,
             )));
         } else if !api.serves(prefix.version) {
             return Err(HeaderError::Version { api: api.name, version: prefix.version });
         }
         let (header, body) = RequestHeader::parse(api, &self.bytes)?;
-        Ok(Parsed::Request(Request {
+        Ok(ParsedRequest::Request(Request {
             conn: self.conn,
             listener: ListenerId::default(),
             sequence: 0,
@@ -101,14 +101,14 @@ impl Frame {
 }
 
 /// The controller listener.
-pub struct Inbound {
+pub struct ControllerListener {
     nodes: ConnectionGroup,
     clients: ConnectionGroup,
-    admission: Admission,
+    admission: ConnectionAdmission,
     /// The connections that have a request in progress or in `rotation`.
     busy: FxHashSet<ConnId>,
     /// The whole requests of clients, as their connections and sizes.
-    rotation: Rotation<(ConnId, usize)>,
+    rotation: RoundRobin<(ConnId, usize)>,
     /// `connections.max.idle.ms`.
     idle_ms: i64,
     tick_ms: i64,
@@ -116,29 +116,29 @@ pub struct Inbound {
     /// envelopes do.
     pub trusted: FxHashSet<ConnId>,
     pub lines: LogLimiter,
-    pub refusals: Refusals,
+    pub refusals: RefusalCounters,
     /// Present if the listener has TLS.
     pub tls: Option<Arc<ListenerTls>>,
-    pub logins: Logins,
+    pub logins: ControllerLogins,
 }
 
-impl Inbound {
-    pub fn new(config: &Config, logins: Logins) -> Inbound {
+impl ControllerListener {
+    pub fn new(config: &Config, logins: ControllerLogins) -> ControllerListener {
         let request_bytes_max = config.defaults.socket_request_max_bytes as usize;
-        Inbound {
+        ControllerListener {
             nodes: ConnectionGroup::new(NODE_INPUT_BYTES, FRAME_BYTES_MAX),
             clients: ConnectionGroup::new(
                 config.memory_per_shard as usize / 8,
                 request_bytes_max.min(FRAME_BYTES_MAX),
             ),
-            admission: Admission::new(config),
+            admission: ConnectionAdmission::new(config),
             busy: FxHashSet::default(),
-            rotation: Rotation::default(),
+            rotation: RoundRobin::default(),
             idle_ms: config.defaults.connections_max_idle_ms,
             tick_ms: 0,
             trusted: FxHashSet::default(),
             lines: LogLimiter::default(),
-            refusals: Refusals::default(),
+            refusals: RefusalCounters::default(),
             tls: config.controller.as_ref().and_then(|it| it.tls.clone()),
             logins,
         }
@@ -156,7 +156,7 @@ impl Inbound {
     /// Takes a new connection of the listener.
     pub fn accept<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         conn: ConnId,
         peer: SocketAddr,
     ) {
@@ -166,27 +166,27 @@ impl Inbound {
             tls.accept(core, conn);
         }
         self.logins.accepted(conn, peer.ip());
-        let session = Session::new(peer, ListenerId::default(), core.steady_ms());
+        let session = ClientSession::new(peer, ListenerId::default(), core.steady_ms());
         self.clients.insert(core, conn, session);
         self.count_client(core, conn, peer.ip());
     }
 
-    fn count_client<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, peer: IpAddr) {
+    fn count_client<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId, peer: IpAddr) {
         if let Some(displaced) = self.admission.enter(core.steady_ms(), conn, peer) {
             self.refuse_over_limit(core, displaced);
         }
     }
 
     /// Takes a connection of this process's broker.
-    pub fn accept_own<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId) {
+    pub fn accept_own<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId) {
         let peer = (Ipv4Addr::LOCALHOST, 0).into();
-        let session = Session::new(peer, ListenerId::default(), core.steady_ms());
+        let session = ClientSession::new(peer, ListenerId::default(), core.steady_ms());
         self.nodes.insert(core, conn, session);
         self.trusted.insert(conn);
     }
 
     /// Applies current metadata. A peer that has lost ClusterAction becomes a client again.
-    pub fn follow<M: Send + 'static>(&mut self, core: &mut Core<M>, image: &Image) {
+    pub fn follow<M: Send + 'static>(&mut self, core: &mut Reactor<M>, image: &MetadataImage) {
         if !self.admission.follow(image) {
             return;
         }
@@ -204,7 +204,7 @@ impl Inbound {
     /// A TLS handshake has ended. The peer's certificate, if it has one, gives its principal.
     pub fn secured<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         conn: ConnId,
         subject: Option<&str>,
     ) {
@@ -241,7 +241,7 @@ impl Inbound {
     /// Buffers bytes. Returns false if `conn` is not one of these connections.
     pub fn received<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         conn: ConnId,
         bytes: &[u8],
     ) -> bool {
@@ -261,7 +261,7 @@ impl Inbound {
     }
 
     /// Moves a connection to the nodes if the start of its request shows that it belongs there.
-    fn recognize<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId) {
+    fn recognize<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId) {
         if let Some(session) = self.clients.sessions.get(&conn)
             && let Some(request) = session.input().get(frame::SIZE_BYTES..)
             && header::parse_prefix(request).is_ok_and(|it| is_for_nodes(it.key))
@@ -276,8 +276,8 @@ impl Inbound {
     }
 
     /// The next request of each node, and a turn's share of the clients' requests. Call
-    /// [`Inbound::respond`] or [`Inbound::refuse`] for each.
-    pub fn take_frames<M: Send + 'static>(&mut self, core: &mut Core<M>) -> Vec<Frame> {
+    /// [`ControllerListener::respond`] or [`ControllerListener::refuse`] for each.
+    pub fn take_frames<M: Send + 'static>(&mut self, core: &mut Reactor<M>) -> Vec<RequestFrame> {
         self.logins.poll(core, &mut self.lines);
         if self.tick_ms <= core.steady_ms() {
             self.tick(core);
@@ -309,7 +309,7 @@ impl Inbound {
 
     /// Marks the connections as busy whose next frame can be handled, and returns them with the
     /// frames' sizes. Closes the connections whose frame is not acceptable.
-    fn find_frames<M: Send + 'static>(&mut self, core: &mut Core<M>) -> Vec<(ConnId, usize)> {
+    fn find_frames<M: Send + 'static>(&mut self, core: &mut Reactor<M>) -> Vec<(ConnId, usize)> {
         let mut found = Vec::new();
         let mut broken = Vec::new();
         let mut in_the_way = Vec::new();
@@ -344,16 +344,16 @@ impl Inbound {
     /// Takes a whole frame. Returns it unless it belongs to the login or is refused.
     fn take_frame<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         conn: ConnId,
         size: usize,
-    ) -> Option<Frame> {
+    ) -> Option<RequestFrame> {
         let group = if self.is_node(conn) { &mut self.nodes } else { &mut self.clients };
         let (bytes, session) = group.take_frame(core, conn, size)?;
         match self.logins.guard(core, conn, &bytes, &mut self.lines) {
-            Guarded::Admitted => {}
-            Guarded::Refused => return None,
-            Guarded::Answered(reply, principal) => {
+            LoginVerdict::Admitted => {}
+            LoginVerdict::Refused => return None,
+            LoginVerdict::Answered(reply, principal) => {
                 if let Some(principal) = principal {
                     session.principal = Rc::new(principal);
                 }
@@ -371,11 +371,11 @@ impl Inbound {
             self.refuse_over_limit(core, conn);
             return None;
         }
-        Some(Frame { conn, principal, peer, bytes })
+        Some(RequestFrame { conn, principal, peer, bytes })
     }
 
     /// Closes the connections that are idle, or that hold what others need.
-    fn tick<M: Send + 'static>(&mut self, core: &mut Core<M>) {
+    fn tick<M: Send + 'static>(&mut self, core: &mut Reactor<M>) {
         let now_ms = core.steady_ms();
         self.tick_ms = now_ms + TICK_MS;
         let overdue = [self.nodes.overdue(core), self.clients.overdue(core)].concat();
@@ -399,7 +399,7 @@ impl Inbound {
     }
 
     /// Sends the response to the connection's request in progress.
-    pub fn respond<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, frame: &[u8]) {
+    pub fn respond<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId, frame: &[u8]) {
         if !self.has_room_for(conn, frame.len(), || self.group(conn).unsent_bytes(core)) {
             self.refuse_for_memory(core, conn, "too many responses of the controller are unread");
         } else if self.busy.remove(&conn) {
@@ -410,7 +410,7 @@ impl Inbound {
     /// Closes a connection because of what its peer has sent.
     pub fn refuse<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         conn: ConnId,
         why: &dyn Display,
     ) {
@@ -422,21 +422,21 @@ impl Inbound {
     /// Closes a connection that needs more memory than it may have.
     pub fn refuse_for_memory<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         conn: ConnId,
         why: &str,
     ) {
         self.refuse_for(core, conn, ExhaustedResource::ControllerMemory, why);
     }
 
-    fn refuse_over_limit<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId) {
+    fn refuse_over_limit<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId) {
         self.refuse_for(core, conn, ExhaustedResource::ControllerConnections, "it is not a node");
     }
 
-    /// Closes a connection, and [reports](Inbound::report) what it has lacked.
+    /// Closes a connection, and [reports](ControllerListener::report) what it has lacked.
     pub fn refuse_for<M: Send + 'static>(
         &mut self,
-        core: &mut Core<M>,
+        core: &mut Reactor<M>,
         conn: ConnId,
         resource: ExhaustedResource,
         why: &str,
@@ -456,7 +456,7 @@ impl Inbound {
         why: &dyn Display,
     ) {
         if let Some(peer) = self.group(conn).sessions.get(&conn).map(|it| it.peer.ip()) {
-            self.refusals.note(now_ms, resource, Fault::Client, &format_args!("{peer} ({why})"));
+            self.refusals.note(now_ms, resource, ResponsibleParty::Client, &format_args!("{peer} ({why})"));
         }
     }
 
@@ -471,7 +471,7 @@ impl Inbound {
         }
     }
 
-    pub fn close_all<M: Send + 'static>(&mut self, core: &mut Core<M>) {
+    pub fn close_all<M: Send + 'static>(&mut self, core: &mut Reactor<M>) {
         let all = self.nodes.sessions.keys().chain(self.clients.sessions.keys());
         for conn in all.copied().collect::<Vec<_>>() {
             self.forget(conn);

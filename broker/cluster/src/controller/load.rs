@@ -1,7 +1,8 @@
 //! Reads a controller's metadata log at its start, and repairs its files.
 //!
 //! Invariants:
-//! - [`Loaded::read`] changes nothing, so a start that is refused leaves the files as they were.
+//! - [`LoadedMetadataLog::read`] changes nothing, so a start that is refused leaves the files as
+//!   they were.
 //! - A damaged file is never deleted. It is kept under its name with the suffix `.damaged`.
 //! - Damage is repaired only if the mark of what was flushed is there. Without the mark, the node
 //!   could not know which records it has lost.
@@ -10,20 +11,20 @@ use std::io;
 use std::sync::Arc;
 
 use ringlog_config::Config;
-use ringlog_controller::quorum::recovery::{FLUSHED_FILE, Scan};
-use ringlog_controller::quorum::{Commits, Election, ReplicaKey, Stored, recovery};
+use ringlog_controller::quorum::recovery::{FLUSHED_FILE, RecoveryScan};
+use ringlog_controller::quorum::{CommitState, ElectionState, ReplicaKey, StoredRaftState, recovery};
 use ringlog_dirs::space::DiskSpace;
 use ringlog_metadata::names::METADATA_TOPIC_ID;
 use ringlog_metadata::snapshot::{SnapshotError, SnapshotId};
 use ringlog_metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule, SnapshotSettings};
-use ringlog_metadata::{Fold, FoldError, Image, Position, bootstrap, snapshot};
-use ringlog_partition::datadir::{BOOTSTRAP_CHECKPOINT, METADATA_DIR, Root};
-use ringlog_shard::fs::{DataDir, Entry};
+use ringlog_metadata::{ImageBuilder, FoldError, MetadataImage, MetadataPosition, bootstrap, snapshot};
+use ringlog_partition::datadir::{BOOTSTRAP_CHECKPOINT, METADATA_DIR, RootFiles};
+use ringlog_shard::fs::{DataDir, DirEntry};
 use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_wire::records::MetadataRecord;
 
-use super::store::{Rolling, Segment, Store, path, segment_path};
+use super::store::{RollPolicy, MetadataSegment, MetadataLogStore, path, segment_path};
 
 /// The ends of the names of files that only describe the segments, or that were left unfinished.
 /// They would become stale, because the controller does not maintain them.
@@ -68,34 +69,34 @@ pub enum LoadError {
 }
 
 /// What the files of the metadata log hold.
-pub struct Loaded {
+pub struct LoadedMetadataLog {
     /// The quorum's part.
-    pub stored: Stored,
+    pub stored: StoredRaftState,
     /// The image of the newest intact snapshot.
-    pub image: Image,
+    pub image: MetadataImage,
     /// The records with which a new cluster begins.
     pub initial: Vec<MetadataRecord>,
     /// What has to be done to the files before the controller runs.
-    pub repairs: Repairs,
+    pub repairs: MetadataLogRepairs,
 }
 
 /// The state of the files, and what is wrong with them.
 #[derive(Default)]
-pub struct Repairs {
-    entries: Vec<Entry>,
+pub struct MetadataLogRepairs {
+    entries: Vec<DirEntry>,
     snapshots: Vec<SnapshotFile>,
     /// The segments that stay, with the sizes to which they are cut.
-    segments: Vec<Segment>,
+    segments: Vec<MetadataSegment>,
     /// The names of the damaged files, and of the segments behind a damaged one.
     pub damaged: Vec<String>,
     /// The offset at which the log begins anew, if its segments do not reach the snapshot.
     restart_at: Option<i64>,
     bytes_since_snapshot: u64,
     /// The mark of what was flushed, and the last record that was found.
-    flushed: Option<Position>,
-    last: Option<Position>,
+    flushed: Option<MetadataPosition>,
+    last: Option<MetadataPosition>,
     /// What the mark says about commits.
-    commits: Commits,
+    commits: CommitState,
     /// How many bytes at the end of the log are not known to be flushed.
     unflushed_bytes: u64,
 }
@@ -105,25 +106,25 @@ fn read_file(data: &DataDir, name: &str) -> Result<Vec<u8>, LoadError> {
         .map_err(|error| LoadError::Io(format!("{METADATA_DIR}/{name}"), error))
 }
 
-impl Loaded {
+impl LoadedMetadataLog {
     /// Reads the metadata log of a formatted data directory.
     ///
     /// # Errors
     /// A file cannot be read, has records that this build does not know, or is damaged in a way
     /// that cannot be repaired safely.
-    pub fn read(data: &DataDir, root: &Root) -> Result<Loaded, LoadError> {
+    pub fn read(data: &DataDir, root: &RootFiles) -> Result<LoadedMetadataLog, LoadError> {
         let entries = match data.list(METADATA_DIR) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(|error| LoadError::Io(METADATA_DIR.into(), error))?,
         };
-        let mut loaded = Loaded {
-            stored: Stored {
+        let mut loaded = LoadedMetadataLog {
+            stored: StoredRaftState {
                 election: root.quorum_state.as_ref().map(election),
-                ..Stored::default()
+                ..StoredRaftState::default()
             },
-            image: Image::new(&root.cluster_id),
+            image: MetadataImage::new(&root.cluster_id),
             initial: bootstrap::feature_levels().collect(),
-            repairs: Repairs { entries, ..Repairs::default() },
+            repairs: MetadataLogRepairs { entries, ..MetadataLogRepairs::default() },
         };
         // Only Apache Kafka and older single nodes write indexes, and neither maintains the mark.
         let has = |end| loaded.repairs.entries.iter().any(|entry| entry.name.ends_with(end));
@@ -136,7 +137,7 @@ impl Loaded {
         loaded.read_bootstrap(data)?;
         loaded.read_snapshots(data)?;
         loaded.read_segments(data)?;
-        let Loaded { stored, repairs, .. } = &mut loaded;
+        let LoadedMetadataLog { stored, repairs, .. } = &mut loaded;
         let is_covered = |name: &&String| {
             SnapshotId::parse(name).is_some_and(|id| id.end_offset <= stored.log.end_offset())
         };
@@ -156,8 +157,8 @@ impl Loaded {
     ///
     /// # Errors
     /// The log has a record that this build cannot apply.
-    pub fn final_image(&self) -> Result<Image, LoadError> {
-        let mut fold = Fold::new(self.image.clone());
+    pub fn final_image(&self) -> Result<MetadataImage, LoadError> {
+        let mut fold = ImageBuilder::new(self.image.clone());
         let mut entries = self.stored.log.entries_from(0);
         let applied = entries.try_for_each(|entry| fold.apply_batches(&entry.bytes));
         applied.map_err(LoadError::Replay)?;
@@ -182,14 +183,14 @@ impl Loaded {
         }
     }
 
-    fn take_initial(&mut self, image: &Image) {
+    fn take_initial(&mut self, image: &MetadataImage) {
         if image.metadata_version().is_some() {
             self.initial = snapshot::records(image).collect();
         }
     }
 
     fn read_snapshots(&mut self, data: &DataDir) -> Result<(), LoadError> {
-        let file = |entry: &Entry| {
+        let file = |entry: &DirEntry| {
             let id = SnapshotId::parse(&entry.name)?;
             Some(SnapshotFile { id, bytes: entry.bytes, written_ms: entry.modified_ms })
         };
@@ -224,18 +225,18 @@ impl Loaded {
     }
 
     fn read_segments(&mut self, data: &DataDir) -> Result<(), LoadError> {
-        let segment = |it: &Entry| {
+        let segment = |it: &DirEntry| {
             let base_offset = it.name.strip_suffix(".log")?.parse().ok()?;
-            Some(Segment { base_offset, size: it.bytes })
+            Some(MetadataSegment { base_offset, size: it.bytes })
         };
-        let mut segments: Vec<Segment> = self.repairs.entries.iter().filter_map(segment).collect();
+        let mut segments: Vec<MetadataSegment> = self.repairs.entries.iter().filter_map(segment).collect();
         let start = self.image.applied;
         let first =
             segments.partition_point(|it| it.base_offset <= start.offset + 1).saturating_sub(1);
         let mut scan =
-            Scan::new(start, self.stored.election.map(|it| it.epoch), self.stored.flushed);
+            RecoveryScan::new(start, self.stored.election.map(|it| it.epoch), self.stored.flushed);
         for at in first..segments.len() {
-            let name = |it: &Segment| format!("{:020}.log", it.base_offset);
+            let name = |it: &MetadataSegment| format!("{:020}.log", it.base_offset);
             let bytes = read_file(data, &name(&segments[at]))?;
             let intact = scan.segment(segments[at].base_offset, &bytes);
             segments[at].size = intact as u64;
@@ -256,7 +257,7 @@ impl Loaded {
             }
         }
         // Older single nodes had no mark. Their producer snapshots are at flushed offsets instead.
-        let offset_of = |it: &Entry| it.name.strip_suffix(".snapshot")?.parse::<i64>().ok();
+        let offset_of = |it: &DirEntry| it.name.strip_suffix(".snapshot")?.parse::<i64>().ok();
         let flushed_end = self.repairs.entries.iter().filter_map(offset_of).max();
         if self.stored.flushed.is_none() && flushed_end > Some(scan.log.end_offset()) {
             self.repairs
@@ -264,7 +265,7 @@ impl Loaded {
                 .push(format!("{:020}.log", segments.last().map_or(0, |it| it.base_offset)));
         }
         let can_continue = scan.reaches_snapshot()
-            || segments.last() == Some(&Segment { base_offset: start.offset + 1, size: 0 });
+            || segments.last() == Some(&MetadataSegment { base_offset: start.offset + 1, size: 0 });
         self.repairs.restart_at = (!can_continue).then_some(start.offset + 1);
         self.repairs.segments = segments;
         self.stored.log = scan.log;
@@ -272,7 +273,7 @@ impl Loaded {
     }
 }
 
-impl Repairs {
+impl MetadataLogRepairs {
     /// Whether the metadata log's directory is missing or has no file.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -287,7 +288,7 @@ impl Repairs {
         data: &DataDir,
         space: &Arc<DiskSpace>,
         config: &Config,
-    ) -> io::Result<Store> {
+    ) -> io::Result<MetadataLogStore> {
         data.create_dir(METADATA_DIR)?;
         data.sync_dir("")?;
         if !self.entries.iter().any(|entry| entry.name == PARTITION_METADATA) {
@@ -297,7 +298,7 @@ impl Repairs {
         self.remove_unusable(data)?;
         self.flush_segments(data)?;
         data.sync_dir(METADATA_DIR)?;
-        let last = self.last.unwrap_or(Position::START);
+        let last = self.last.unwrap_or(MetadataPosition::START);
         let number = |name| config.defaults.number(name);
         let snapshot_settings = SnapshotSettings {
             bytes_between: number("metadata.log.max.record.bytes.between.snapshots") as u64,
@@ -305,12 +306,12 @@ impl Repairs {
             retention_bytes: number("metadata.max.retention.bytes"),
             retention_ms: number("metadata.max.retention.ms"),
         };
-        let mut store = Store {
+        let mut store = MetadataLogStore {
             data: data.clone(),
             space: Arc::clone(space),
             segments: self.segments,
             end_offset: last.offset + 1,
-            rolling: Rolling {
+            rolling: RollPolicy {
                 bytes_max: number("metadata.log.segment.bytes") as u64,
                 age_ms_max: number("metadata.log.segment.ms"),
                 since_ms: None,
@@ -353,7 +354,7 @@ impl Repairs {
             );
             data.replace(path(&copy), &data.read_file(path(name))?)?;
         }
-        for Entry { name, .. } in self.entries.iter().rev() {
+        for DirEntry { name, .. } in self.entries.iter().rev() {
             let base = name.strip_suffix(".log").and_then(|base| base.parse::<i64>().ok());
             let is_obsolete = match base {
                 Some(base) => !self.segments.iter().any(|kept| kept.base_offset == base),
@@ -373,7 +374,7 @@ impl Repairs {
 
     /// Cuts each segment after its last intact batch, and makes the end of the log durable.
     fn flush_segments(&self, data: &DataDir) -> io::Result<()> {
-        for (at, &Segment { base_offset, size }) in self.segments.iter().enumerate() {
+        for (at, &MetadataSegment { base_offset, size }) in self.segments.iter().enumerate() {
             let file = segment_path(base_offset);
             let is_last = at + 1 == self.segments.len();
             if !is_last && data.size(&file)? == size {
@@ -392,9 +393,9 @@ impl Repairs {
     }
 }
 
-fn election(state: &QuorumState) -> Election {
+fn election(state: &QuorumState) -> ElectionState {
     let directory = state.voted_directory_id.parse().unwrap_or_default();
-    Election {
+    ElectionState {
         epoch: state.leader_epoch,
         leader: Some(state.leader_id).filter(|id| *id >= 0),
         voted: (state.voted_id >= 0).then_some(ReplicaKey { id: state.voted_id, directory }),

@@ -1,4 +1,4 @@
-//! Runs the [`Login`] of each connection to the controller listener, if that has SASL.
+//! Runs the [`ServerLogin`] of each connection to the controller listener, if that has SASL.
 //!
 //! Controllers must log in to each other before they can know what is committed. So after its
 //! start, a controller checks SCRAM logins against the end of its own log. If that log has no
@@ -14,17 +14,17 @@ use std::sync::Arc;
 use ringlog_config::{Config, random_uuid};
 use ringlog_controller::decisions::users::{self, NodeUsers};
 use ringlog_metadata::access::Principal;
-use ringlog_metadata::access::login::{Event, Login, LoginContext, LoginOutcome, LoginSettings};
+use ringlog_metadata::access::login::{LoginEvent, ServerLogin, LoginContext, LoginOutcome, LoginSettings};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metadata::security::SecurityImage;
-use ringlog_metadata::{Image, Position};
+use ringlog_metadata::{MetadataImage, MetadataPosition};
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::login_events::record_login;
 use ringlog_metrics::status::SharedStatus;
-use ringlog_shard::{ConnId, Core};
+use ringlog_shard::{ConnId, Reactor};
 use ringlog_wire::records::MetadataRecord;
 use ringlog_wire::sasl::Secret;
-use ringlog_wire::sasl::scram::Hash;
+use ringlog_wire::sasl::scram::ScramHash;
 use rustc_hash::FxHashMap;
 
 /// The records of the user in `--add-user`, if there is one. The SCRAM users with which this node
@@ -37,12 +37,12 @@ pub fn first_users(config: &Config) -> Vec<MetadataRecord> {
 }
 
 /// What becomes of a frame.
-pub enum Guarded {
+pub enum LoginVerdict {
     /// The frame goes to its API.
     Admitted,
     /// The frame was a part of the login. It has this reply, and may have named the client.
     Answered(Vec<u8>, Option<Principal>),
-    /// The connection must not be read any more. [`Logins::poll`] closes it.
+    /// The connection must not be read any more. [`ControllerLogins::poll`] closes it.
     Refused,
 }
 
@@ -53,16 +53,16 @@ struct DelayedResponse {
 }
 
 /// The logins of the controller listener.
-pub struct Logins {
+pub struct ControllerLogins {
     settings: Option<Arc<LoginSettings>>,
-    by_connection: FxHashMap<ConnId, (Login, IpAddr)>,
+    by_connection: FxHashMap<ConnId, (ServerLogin, IpAddr)>,
     /// The last replies to failed logins, ascending by the time at which they are due.
     delayed: VecDeque<DelayedResponse>,
     security: SecurityImage,
     /// It is random until the log has metadata.
     cluster_id: Arc<str>,
     /// The position in the log that `security` reflects.
-    position: Position,
+    position: MetadataPosition,
     /// Until the controller has caught up, this has who has logged in, and against which
     /// credentials. Those may be outdated.
     early: Option<FxHashMap<ConnId, (Principal, SecurityImage)>>,
@@ -72,16 +72,16 @@ pub struct Logins {
     status: Arc<SharedStatus>,
 }
 
-impl Logins {
+impl ControllerLogins {
     /// `initial` are the records with which a new cluster would begin.
-    pub fn new(config: &Config, initial: &[MetadataRecord], status: Arc<SharedStatus>) -> Logins {
-        Logins {
+    pub fn new(config: &Config, initial: &[MetadataRecord], status: Arc<SharedStatus>) -> ControllerLogins {
+        ControllerLogins {
             settings: config.logins.of_controller.clone(),
             by_connection: FxHashMap::default(),
             delayed: VecDeque::new(),
             security: SecurityImage::of_users(initial),
             cluster_id: random_uuid().to_string().into(),
-            position: Position::START,
+            position: MetadataPosition::START,
             early: Some(FxHashMap::default()),
             own_users: config.cluster.scram_users(),
             token_keys: TokenKeys::default(),
@@ -91,7 +91,7 @@ impl Logins {
 
     /// Takes the credentials of `image`, unless they are older than the present ones. In a later
     /// epoch, a shorter log is newer, because the rest was truncated.
-    pub fn follow(&mut self, image: &Image) {
+    pub fn follow(&mut self, image: &MetadataImage) {
         let is_newer = image.applied.offset > self.position.offset
             || image.applied.epoch > self.position.epoch;
         if self.settings.is_some() && is_newer && image.metadata_version().is_some() {
@@ -105,11 +105,11 @@ impl Logins {
     /// have logged in with a credential that was outdated, or with a delegation token.
     pub fn take_outdated(&mut self) -> Vec<ConnId> {
         let is_outdated = |(_, (who, then)): &(ConnId, (Principal, SecurityImage))| {
-            let differs = |hash: Hash| {
+            let differs = |hash: ScramHash| {
                 then.scram_credential(&who.name, hash.id())
                     != self.security.scram_credential(&who.name, hash.id())
             };
-            who.is_token || [Hash::Sha256, Hash::Sha512].into_iter().any(differs)
+            who.is_token || [ScramHash::Sha256, ScramHash::Sha512].into_iter().any(differs)
         };
         self.early.take().into_iter().flatten().filter(is_outdated).map(|it| it.0).collect()
     }
@@ -123,7 +123,7 @@ impl Logins {
 
     /// Demands a login of a new connection if the listener has SASL.
     pub fn accepted(&mut self, conn: ConnId, peer: IpAddr) {
-        self.by_connection.extend(self.settings.clone().map(|it| (conn, (Login::new(it), peer))));
+        self.by_connection.extend(self.settings.clone().map(|it| (conn, (ServerLogin::new(it), peer))));
     }
 
     /// Drops the login of a connection that has ended, or that needs none.
@@ -142,18 +142,18 @@ impl Logins {
     /// Decides about a frame, which is without its size.
     pub fn guard<M: Send + 'static>(
         &mut self,
-        core: &Core<M>,
+        core: &Reactor<M>,
         conn: ConnId,
         frame: &[u8],
         lines: &mut LogLimiter,
-    ) -> Guarded {
+    ) -> LoginVerdict {
         let Some((login, peer)) = self.by_connection.get_mut(&conn) else {
-            return Guarded::Admitted;
+            return LoginVerdict::Admitted;
         };
         let now_ms = core.steady_ms();
         if login.admits(now_ms, frame) {
             login.served(frame);
-            return Guarded::Admitted;
+            return LoginVerdict::Admitted;
         }
         let mut context = LoginContext {
             now_ms,
@@ -172,20 +172,20 @@ impl Logins {
                 // The time must lie ahead, or no timer would be set for it.
                 let due_ms = now_ms + login.settings().failure_delay_ms.max(1);
                 self.delayed.push_back(DelayedResponse { due_ms, conn, reply });
-                Guarded::Refused
+                LoginVerdict::Refused
             }
-            Some(Event::LoggedIn(principal)) => {
+            Some(LoginEvent::LoggedIn(principal)) => {
                 if let Some(early) = &mut self.early {
                     early.insert(conn, (principal.clone(), self.security.clone()));
                 }
-                Guarded::Answered(reply, Some(principal))
+                LoginVerdict::Answered(reply, Some(principal))
             }
-            _ => Guarded::Answered(reply, None),
+            _ => LoginVerdict::Answered(reply, None),
         }
     }
 
     /// Closes the connections whose login has failed or takes too long.
-    pub fn poll<M: Send + 'static>(&mut self, core: &mut Core<M>, lines: &mut LogLimiter) {
+    pub fn poll<M: Send + 'static>(&mut self, core: &mut Reactor<M>, lines: &mut LogLimiter) {
         while self.deadline_ms().is_some_and(|due_ms| due_ms <= core.steady_ms())
             && let Some(DelayedResponse { conn, reply, .. }) = self.delayed.pop_front()
         {

@@ -38,23 +38,23 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringlog_config::Config;
-use ringlog_controller::decisions::{Controller, ControllerNode, Notice};
+use ringlog_controller::decisions::{Controller, ControllerNode, OperatorNotice};
 use ringlog_metadata::snapshot::SnapshotId;
-use ringlog_metadata::{BrokerImage, Position};
-use ringlog_metrics::quorum::Meter;
+use ringlog_metadata::{BrokerImage, MetadataPosition};
+use ringlog_metrics::quorum::QuorumMeter;
 use ringlog_metrics::status::{ControllerStatus, SharedStatus};
 use ringlog_net::own_controller::BrokerMessage;
-use ringlog_net::resolver::Resolver;
+use ringlog_net::resolver::AddressResolver;
 use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::fs::is_out_of_descriptors;
-use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
+use ringlog_shard::{CloseReason, ConnId, Reactor, Service, ShardId};
 
-use self::inbound::Inbound;
-use self::logins::Logins;
-use self::peers::Peers;
-use self::probes::{Probes, Suspicion};
-use self::requests::Requests;
-pub use self::store::Store;
+use self::inbound::ControllerListener;
+use self::logins::ControllerLogins;
+use self::peers::VoterLinks;
+use self::probes::{LivenessProbes, ProbeReason};
+use self::requests::ControllerRequests;
+pub use self::store::MetadataLogStore;
 
 /// How often the status is refreshed, and a snapshot is considered.
 const TICK_MS: i64 = 1000;
@@ -83,7 +83,7 @@ pub enum ControllerMessage {
 
 /// How far a stop has come. The times are the latest at which each phase ends.
 #[derive(Clone, Copy)]
-enum Stop {
+enum StopPhase {
     Lingering { until_ms: i64 },
     HandingOver { until_ms: i64 },
 }
@@ -99,12 +99,12 @@ struct LoggedQuorum {
 pub struct ControllerThread {
     node: ControllerNode,
     /// Only the helper thread locks it.
-    store: Arc<Mutex<Store>>,
+    store: Arc<Mutex<MetadataLogStore>>,
     status: Arc<SharedStatus>,
-    resolver: Resolver,
-    requests: Requests,
-    peers: Peers,
-    probes: Probes,
+    resolver: AddressResolver,
+    requests: ControllerRequests,
+    peers: VoterLinks,
+    probes: LivenessProbes,
     /// Whether the process has no broker, and so has nothing to do after a failure.
     is_alone: bool,
     is_writing: bool,
@@ -117,35 +117,35 @@ pub struct ControllerThread {
     /// When the quorum last had a leader, and when a broker was last seen shutting down.
     led_ms: i64,
     leaving_ms: i64,
-    meter: Meter,
+    meter: QuorumMeter,
     /// The position of the metadata that the status shows.
-    published: Position,
+    published: MetadataPosition,
     tick_ms: i64,
-    stop: Option<Stop>,
+    stop: Option<StopPhase>,
     failure: Option<String>,
 }
 
-type ControllerCore = Core<ControllerMessage>;
+type ControllerCore = Reactor<ControllerMessage>;
 
 impl ControllerThread {
     /// A thread that runs `node`. `is_alone` says that the process has no broker.
     pub fn new(
         node: ControllerNode,
-        store: Store,
-        resolver: Resolver,
+        store: MetadataLogStore,
+        resolver: AddressResolver,
         status: Arc<SharedStatus>,
         is_alone: bool,
-        logins: Logins,
+        logins: ControllerLogins,
         config: &Config,
     ) -> Self {
         ControllerThread {
-            peers: Peers::new(node.quorum.config().me.id),
+            peers: VoterLinks::new(node.quorum.config().me.id),
             node,
             store: Arc::new(Mutex::new(store)),
             status,
             resolver,
-            requests: Requests::new(Inbound::new(config, logins), config.authorizer.clone()),
-            probes: Probes::default(),
+            requests: ControllerRequests::new(ControllerListener::new(config, logins), config.authorizer.clone()),
+            probes: LivenessProbes::default(),
             is_alone,
             is_writing: false,
             interruption: None,
@@ -154,8 +154,8 @@ impl ControllerThread {
             was_active: false,
             led_ms: 0,
             leaving_ms: 0,
-            meter: Meter::new(),
-            published: Position::START,
+            meter: QuorumMeter::new(),
+            published: MetadataPosition::START,
             tick_ms: 0,
             stop: None,
             failure: None,
@@ -180,7 +180,7 @@ impl ControllerThread {
             self.node.quorum.stop(core.steady_ms());
             self.requests.close_all(core);
             if self.is_alone {
-                self.stop = Some(Stop::HandingOver { until_ms: core.steady_ms() + FAREWELL_MS });
+                self.stop = Some(StopPhase::HandingOver { until_ms: core.steady_ms() + FAREWELL_MS });
             }
         }
     }
@@ -241,7 +241,7 @@ impl ControllerThread {
                 self.node.decide(now_ms, |it, out| it.change_partition(now_ms, *change, out));
             }
             BrokerMessage::Stop => {
-                self.stop.get_or_insert(Stop::Lingering { until_ms: now_ms + LINGER_MS_MAX });
+                self.stop.get_or_insert(StopPhase::Lingering { until_ms: now_ms + LINGER_MS_MAX });
             }
         }
     }
@@ -266,37 +266,37 @@ impl ControllerThread {
     fn log_changes(&mut self) -> bool {
         for notice in self.node.take_notices() {
             match notice {
-                Notice::Fenced(broker, why) => tracing::warn!(broker, why, "fenced a broker"),
-                Notice::UncleanElections(partitions) => {
+                OperatorNotice::Fenced(broker, why) => tracing::warn!(broker, why, "fenced a broker"),
+                OperatorNotice::UncleanElections(partitions) => {
                     self.meter.metrics.unclean_elections += partitions as u64;
                     tracing::warn!(
                         partitions,
                         "elected leaders that are not known to be in sync, so records may be lost"
                     )
                 }
-                Notice::LastLeadersReplaced(partitions) => tracing::warn!(
+                OperatorNotice::LastLeadersReplaced(partitions) => tracing::warn!(
                     partitions,
                     "elected the replicas that have the records which the last leaders had lost"
                 ),
-                Notice::ElectionsWait(partitions) => tracing::warn!(
+                OperatorNotice::ElectionsWait(partitions) => tracing::warn!(
                     partitions,
                     "all in-sync replicas have crashed, and an election could lose records. Start \
                      the other replicas' brokers. If that is impossible or does not help, run \
                      `ringlog cluster force-leaders`"
                 ),
-                Notice::Rebalanced(partitions) => {
+                OperatorNotice::Rebalanced(partitions) => {
                     tracing::info!(partitions, "returned partitions to their preferred leaders")
                 }
-                Notice::PlanStalls(why) => tracing::warn!(%why, "the plan makes no progress"),
-                Notice::MovesBegin { task, partitions } => {
+                OperatorNotice::PlanStalls(why) => tracing::warn!(%why, "the plan makes no progress"),
+                OperatorNotice::MovesBegin { task, partitions } => {
                     tracing::info!(%task, partitions, "moving partitions for a plan")
                 }
-                Notice::GoalsMissed { uneven_partitions, crowded_brokers } => tracing::warn!(
+                OperatorNotice::GoalsMissed { uneven_partitions, crowded_brokers } => tracing::warn!(
                     uneven_partitions,
                     ?crowded_brokers,
                     "the plan leaves partitions uneven over the racks, or disks over 80 % full"
                 ),
-                Notice::PlanCompleted(task) => tracing::info!(%task, "the plan is carried out"),
+                OperatorNotice::PlanCompleted(task) => tracing::info!(%task, "the plan is carried out"),
             }
         }
         let quorum = &self.node.quorum;
@@ -316,7 +316,7 @@ impl ControllerThread {
             if let Some((id, heard_ms)) = quorum.last_contact() {
                 self.probes.note_contact(id, heard_ms);
                 self.probes.locate(Some(id), self.peers.leader_ip);
-                self.probes.suspect(&self.node, Some(id), Suspicion::Disconnected);
+                self.probes.suspect(&self.node, Some(id), ProbeReason::Disconnected);
             }
         }
         std::mem::replace(&mut self.logged, now) != self.logged || has_changed
@@ -417,16 +417,16 @@ impl ControllerThread {
             self.leaving_ms = now_ms;
         }
         match self.stop? {
-            Stop::Lingering { until_ms } => {
+            StopPhase::Lingering { until_ms } => {
                 let until_ms = until_ms.min(self.leaving_ms + FAREWELL_MS);
                 if now_ms < until_ms {
                     return Some(until_ms);
                 }
                 self.node.quorum.stop(now_ms);
-                self.stop = Some(Stop::HandingOver { until_ms: now_ms + FAREWELL_MS });
+                self.stop = Some(StopPhase::HandingOver { until_ms: now_ms + FAREWELL_MS });
                 Some(now_ms + 1)
             }
-            Stop::HandingOver { until_ms } => {
+            StopPhase::HandingOver { until_ms } => {
                 let is_told = now_ms >= until_ms || !self.node.quorum.is_handing_over();
                 if is_told && !self.is_writing && !self.is_snapshotting {
                     core.stop();
@@ -483,7 +483,7 @@ impl Service for ControllerThread {
         self.probes.note_end(core.steady_ms(), conn, leader, why);
         self.probes.closed(core.steady_ms(), &mut self.node, conn, is_refused);
         self.peers.closed(core, &mut self.node.quorum, conn, why, is_refused);
-        self.probes.suspect(&self.node, self.requests.closed(conn), Suspicion::Disconnected);
+        self.probes.suspect(&self.node, self.requests.closed(conn), ProbeReason::Disconnected);
     }
 
     fn disk_done(
@@ -522,7 +522,7 @@ impl Service for ControllerThread {
             self.requests.inbound.lines.report();
             self.requests.audit.tick();
             for id in self.node.active().into_iter().flat_map(|it| it.missing_brokers(now_ms)) {
-                self.probes.suspect(&self.node, Some(id), Suspicion::Missing);
+                self.probes.suspect(&self.node, Some(id), ProbeReason::Missing);
             }
         }
         if is_working {

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use ringlog_controller::decisions::{ControllerNode, OwnRequest};
 use ringlog_controller::quorum::{FollowerError, HostPort, LogRequest, PeerRequest, Quorum};
 use ringlog_metrics::quorum::LinkTraffic;
-use ringlog_net::link::{Destination, Link};
-use ringlog_net::resolver::Resolver;
+use ringlog_net::link::{LinkDestination, OutgoingLink};
+use ringlog_net::resolver::AddressResolver;
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::api::fetch::FetchResponse;
 use ringlog_wire::api::quorum::StatusResponse;
@@ -25,14 +25,14 @@ use super::ControllerCore;
 /// The pause between two requests in which a controller tells the active one about itself.
 const OWN_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 
-pub struct Peers {
+pub struct VoterLinks {
     node_id: i32,
     /// The link to each other voter, with the request in flight.
-    voters: BTreeMap<i32, (Link, Option<PeerRequest>)>,
-    fetches: Link,
-    own: Link,
+    voters: BTreeMap<i32, (OutgoingLink, Option<PeerRequest>)>,
+    fetches: OutgoingLink,
+    own: OutgoingLink,
     /// Where a leader has last answered a fetch.
-    leader: Option<Destination>,
+    leader: Option<LinkDestination>,
     /// The IP address of that leader.
     pub leader_ip: Option<IpAddr>,
     /// What the operator has to do about the last refusal of this node, if anything.
@@ -43,11 +43,11 @@ fn address(it: Option<HostPort>) -> Option<Address> {
     it.map(|(host, port)| Address { host, port })
 }
 
-impl Peers {
-    pub fn new(node_id: i32) -> Peers {
-        let fetches = Link::to_controller("quorum-fetch", node_id);
-        let own = Link::to_controller("quorum-self", node_id);
-        Peers {
+impl VoterLinks {
+    pub fn new(node_id: i32) -> VoterLinks {
+        let fetches = OutgoingLink::to_controller("quorum-fetch", node_id);
+        let own = OutgoingLink::to_controller("quorum-self", node_id);
+        VoterLinks {
             node_id,
             voters: BTreeMap::new(),
             fetches,
@@ -60,7 +60,7 @@ impl Peers {
 
     pub fn deadlines(&self) -> impl Iterator<Item = Instant> {
         let links = self.voters.values().map(|(link, _)| link).chain([&self.fetches, &self.own]);
-        links.filter_map(Link::deadline)
+        links.filter_map(OutgoingLink::deadline)
     }
 
     /// What has passed over these connections since the last call.
@@ -79,7 +79,7 @@ impl Peers {
     pub fn poll(
         &mut self,
         core: &mut ControllerCore,
-        resolver: &Resolver,
+        resolver: &AddressResolver,
         node: &mut ControllerNode,
         is_working: bool,
     ) {
@@ -113,7 +113,7 @@ impl Peers {
     fn poll_voters(
         &mut self,
         core: &mut ControllerCore,
-        resolver: &Resolver,
+        resolver: &AddressResolver,
         quorum: &mut Quorum,
         timeout: Duration,
     ) {
@@ -122,10 +122,10 @@ impl Peers {
         for voter in quorum.voters().iter().filter(|voter| voter.id != node_id) {
             self.voters
                 .entry(voter.id)
-                .or_insert_with(|| (Link::to_controller("quorum", node_id), None));
+                .or_insert_with(|| (OutgoingLink::to_controller("quorum", node_id), None));
         }
         for (&id, (link, in_flight)) in &mut self.voters {
-            let voter = |at| Destination::node(at, &quorum.config().cluster_id, id);
+            let voter = |at| LinkDestination::node(at, &quorum.config().cluster_id, id);
             link.set_destination(core, address(quorum.address_of(id)).map(voter));
             if !link.poll(core, resolver, quorum.is_due(now_ms, id)) {
                 continue;
@@ -155,7 +155,7 @@ impl Peers {
     fn poll_fetches(
         &mut self,
         core: &mut ControllerCore,
-        resolver: &Resolver,
+        resolver: &AddressResolver,
         quorum: &mut Quorum,
         timeout: Duration,
     ) {

@@ -1,6 +1,6 @@
 //! Finds out whether the process of a broker has ended, so that it need not be waited for.
 //!
-//! If the machine of a [suspect](Suspicion) refuses a connection on each of its listeners, the
+//! If the machine of a [suspect](ProbeReason) refuses a connection on each of its listeners, the
 //! broker is fenced. A wrong verdict costs a failover, but never data.
 //!
 //! A firewall refuses connections too. But it ends the existing ones with a reset, while the kernel
@@ -16,7 +16,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ringlog_controller::decisions::ControllerNode;
-use ringlog_net::resolver::{Dialed, LOOKUP_POLL, Resolver};
+use ringlog_net::resolver::{ConnectOutcome, LOOKUP_POLL, AddressResolver};
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::Address;
 use rustc_hash::FxHashMap;
@@ -38,7 +38,7 @@ const CLOSE_COUNTS_MS: i64 = 5000;
 
 /// Why a broker is probed.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Suspicion {
+pub enum ProbeReason {
     /// Its heartbeat connection has ended, or the quorum has lost the leader in its process.
     Disconnected,
     /// Another process claims its id.
@@ -48,7 +48,7 @@ pub enum Suspicion {
 }
 
 #[derive(Default)]
-struct Probe {
+struct LivenessProbe {
     broker_epoch: i64,
     addresses: Vec<Address>,
     /// How many of the addresses have refused in a row.
@@ -65,8 +65,8 @@ struct Probe {
 }
 
 #[derive(Default)]
-pub struct Probes {
-    by_broker: BTreeMap<i32, Probe>,
+pub struct LivenessProbes {
+    by_broker: BTreeMap<i32, LivenessProbe>,
     /// Where each broker's process was last heard from.
     heard_from: BTreeMap<i32, IpAddr>,
     /// The node at the other end of each incoming connection, where that is known.
@@ -75,9 +75,9 @@ pub struct Probes {
     closed_ms: BTreeMap<i32, i64>,
 }
 
-impl Probes {
+impl LivenessProbes {
     /// Begins to probe a broker, if it has a session at this controller.
-    pub fn suspect(&mut self, node: &ControllerNode, broker: Option<i32>, why: Suspicion) {
+    pub fn suspect(&mut self, node: &ControllerNode, broker: Option<i32>, why: ProbeReason) {
         let Some(broker) = node.active().zip(broker).and_then(|(it, id)| it.live_broker(id)) else {
             return;
         };
@@ -85,9 +85,9 @@ impl Probes {
             broker.endpoints.iter().map(|it| Address { host: it.host.clone(), port: it.port });
         let broker_epoch = broker.epoch;
         let addresses = addresses.collect();
-        let probe = Probe { broker_epoch, addresses, ..Probe::default() };
+        let probe = LivenessProbe { broker_epoch, addresses, ..LivenessProbe::default() };
         let probe = self.by_broker.entry(broker.id).or_insert(probe);
-        probe.has_other_cause |= why != Suspicion::Disconnected;
+        probe.has_other_cause |= why != ProbeReason::Disconnected;
     }
 
     /// Notes the node that has sent a request on `conn`.
@@ -126,7 +126,7 @@ impl Probes {
     }
 
     /// Ends the probes that are no longer needed, and starts the attempts that are due.
-    pub fn poll(&mut self, core: &mut ControllerCore, resolver: &Resolver, node: &ControllerNode) {
+    pub fn poll(&mut self, core: &mut ControllerCore, resolver: &AddressResolver, node: &ControllerNode) {
         self.by_broker.retain(|id, probe| {
             let began = *probe.began.get_or_insert(core.now());
             let is_needed = probe.is_needed(node, *id) && core.now() < began + SPAN_MAX;
@@ -138,16 +138,16 @@ impl Probes {
             };
             if probe.conn.is_none() && probe.due_ms <= core.steady_ms() {
                 match resolver.connect(core, address, began, 0) {
-                    Dialed::Begun(conn, socket) => {
+                    ConnectOutcome::Begun(conn, socket) => {
                         probe.conn = Some(conn);
                         probe.is_address_certain |= address.host.parse::<IpAddr>().is_ok()
                             || socket.is_some_and(|it| self.heard_from.get(id) == Some(&it.ip()));
                     }
-                    Dialed::Resolving => {
+                    ConnectOutcome::Resolving => {
                         probe.due_ms = core.steady_ms() + LOOKUP_POLL.as_millis() as i64;
                         return true;
                     }
-                    Dialed::Failed => {}
+                    ConnectOutcome::Failed => {}
                 }
                 probe.attempts += usize::from(probe.refused == 0);
                 probe.due_ms = core.steady_ms() + RETRY_MS;
@@ -156,7 +156,7 @@ impl Probes {
         });
     }
 
-    fn owner(&mut self, conn: ConnId) -> Option<(i32, &mut Probe)> {
+    fn owner(&mut self, conn: ConnId) -> Option<(i32, &mut LivenessProbe)> {
         self.by_broker.iter_mut().find(|(_, it)| it.conn == Some(conn)).map(|(id, it)| (*id, it))
     }
 
@@ -188,7 +188,7 @@ impl Probes {
             return;
         }
         let could_object = now_ms - *probe.refusing_since_ms.get_or_insert(now_ms) >= OBJECTION_MS;
-        let Probe { is_address_certain, has_other_cause, .. } = *probe;
+        let LivenessProbe { is_address_certain, has_other_cause, .. } = *probe;
         let is_in_doubt = !is_address_certain || self.senders.values().any(|it| *it == id);
         let has_cause = has_other_cause || self.closed_ms.contains_key(&id);
         if has_cause && (could_object || !is_in_doubt) {
@@ -197,7 +197,7 @@ impl Probes {
     }
 }
 
-impl Probe {
+impl LivenessProbe {
     fn is_needed(&self, node: &ControllerNode, id: i32) -> bool {
         let broker = node.active().and_then(|controller| controller.live_broker(id));
         self.attempts < ATTEMPTS_MAX && broker.is_some_and(|it| it.epoch == self.broker_epoch)

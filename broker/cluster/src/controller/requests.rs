@@ -4,18 +4,18 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_api::controller::{Call, ControllerOutcome};
-use ringlog_api::guard::{Audit, Policy};
-use ringlog_api::right::{Right, Screened};
-use ringlog_api::table::{ControllerHandler, Forwarding, ListenerKind, Row};
-use ringlog_api::{BadRequest, Outcome, Request, ResponseTarget, forward, table};
+use ringlog_api::controller::{ControllerCall, ControllerOutcome};
+use ringlog_api::guard::{AuthorizationAudit, AccessPolicy};
+use ringlog_api::right::{RequiredRight, AuthorizedPart};
+use ringlog_api::table::{ControllerHandler, ForwardingMode, ListenerKind, ApiSpec};
+use ringlog_api::{BadRequest, HandlerOutcome, Request, ResponseTarget, forward, table};
 use ringlog_config::random_uuid;
 use ringlog_controller::decisions::ControllerNode;
 use ringlog_metadata::access::{Authorizer, Principal};
 use ringlog_metadata::cluster::admission;
-use ringlog_metadata::{Image, Position};
+use ringlog_metadata::{MetadataImage, MetadataPosition};
 use ringlog_metrics::outcomes::may_be_fixed_limit;
-use ringlog_net::link::Link;
+use ringlog_net::link::OutgoingLink;
 use ringlog_shard::ConnId;
 use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
 use ringlog_wire::api::fetch::{self, FetchRequest};
@@ -24,8 +24,8 @@ use ringlog_wire::{ErrorCode, frame};
 use rustc_hash::FxHashMap;
 
 use super::ControllerCore;
-use super::inbound::{Frame, HeaderError, Inbound, Parsed};
-use super::probes::{Probes, Suspicion};
+use super::inbound::{RequestFrame, HeaderError, ControllerListener, ParsedRequest};
+use super::probes::{LivenessProbes, ProbeReason};
 
 /// The longest time that a fetch of the metadata log is held, in milliseconds.
 const FETCH_WAIT_MS_MAX: i64 = 30_000;
@@ -50,27 +50,27 @@ enum RequestError {
 }
 
 /// What a request in progress waits for.
-enum Waiting {
+enum DelayedRequest {
     /// This response is sent as soon as the quorum may send.
     Ready(Vec<u8>),
     /// This response is sent when the log is committed up to this record.
-    Commit(Position, Vec<u8>),
+    Commit(MetadataPosition, Vec<u8>),
     /// This fetch is answered when there is news, or at this time.
     Fetch(ResponseTarget, Box<FetchRequest>, i64),
 }
 
-impl Waiting {
+impl DelayedRequest {
     fn response_bytes(&self) -> usize {
         match self {
-            Waiting::Ready(response) | Waiting::Commit(_, response) => response.len(),
-            Waiting::Fetch(..) => 0,
+            DelayedRequest::Ready(response) | DelayedRequest::Commit(_, response) => response.len(),
+            DelayedRequest::Fetch(..) => 0,
         }
     }
 }
 
-pub struct Requests {
-    pub inbound: Inbound,
-    waiting: FxHashMap<ConnId, Waiting>,
+pub struct ControllerRequests {
+    pub inbound: ControllerListener,
+    waiting: FxHashMap<ConnId, DelayedRequest>,
     /// The broker whose heartbeats arrive on each connection.
     heartbeats: FxHashMap<ConnId, i32>,
     authorizer: Option<Arc<Authorizer>>,
@@ -78,28 +78,28 @@ pub struct Requests {
     pub reports_acls: bool,
     /// The report, while the cluster has such ACLs.
     pub unenforced_acls: Option<String>,
-    pub audit: Audit,
+    pub audit: AuthorizationAudit,
 }
 
-fn row_of(key: i16) -> Option<&'static Row> {
+fn row_of(key: i16) -> Option<&'static ApiSpec> {
     table::find(ListenerKind::Controller, key)
 }
 
-impl Requests {
-    pub fn new(inbound: Inbound, authorizer: Option<Arc<Authorizer>>) -> Requests {
-        Requests {
+impl ControllerRequests {
+    pub fn new(inbound: ControllerListener, authorizer: Option<Arc<Authorizer>>) -> ControllerRequests {
+        ControllerRequests {
             inbound,
             waiting: FxHashMap::default(),
             heartbeats: FxHashMap::default(),
             authorizer,
             reports_acls: false,
             unenforced_acls: None,
-            audit: Audit::default(),
+            audit: AuthorizationAudit::default(),
         }
     }
 
     /// Logs it when the cluster gets ACLs that this controller does not enforce.
-    pub fn watch_acls(&mut self, image: &Image) {
+    pub fn watch_acls(&mut self, image: &MetadataImage) {
         let problem = admission::unenforced_acls(image, !self.reports_acls);
         if let (None, Some(problem)) = (&self.unenforced_acls, &problem) {
             tracing::error!("{problem}");
@@ -112,7 +112,7 @@ impl Requests {
         &mut self,
         core: &mut ControllerCore,
         node: &mut ControllerNode,
-        probes: &mut Probes,
+        probes: &mut LivenessProbes,
     ) {
         let now_ms = core.steady_ms();
         self.inbound.logins.follow(node.image());
@@ -127,20 +127,20 @@ impl Requests {
             let parsed = frame.parse(|key| row_of(key).map(|row| row.api));
             let waiting = parsed.map_err(RequestError::from).and_then(|parsed| {
                 let request = match parsed {
-                    Parsed::Request(request) => request,
-                    Parsed::Answered(response) => return Ok(Waiting::Ready(response)),
+                    ParsedRequest::Request(request) => request,
+                    ParsedRequest::Answered(response) => return Ok(DelayedRequest::Ready(response)),
                 };
                 let authorizer = self.authorizer.as_ref();
                 let acls = &Arc::clone(&node.image().acls);
-                let policy = Policy { authorizer, acls, audit: &self.audit };
+                let policy = AccessPolicy { authorizer, acls, audit: &self.audit };
                 let users = || self.inbound.logins.node_users(|conn| self.inbound.is_node(conn));
-                let mut call = Call::new(node, policy, &users, now_ms, core.wall_ms(), random_uuid);
+                let mut call = ControllerCall::new(node, policy, &users, now_ms, core.wall_ms(), random_uuid);
                 let answer = if self.inbound.trusted.contains(&frame.conn) {
                     run(&mut call, &request)
                 } else {
                     run_if_allowed(&mut call, &request)
                 }?;
-                let Call { alive, suspect, errors, .. } = call;
+                let ControllerCall { alive, suspect, errors, .. } = call;
                 if let Some((api, codes)) = errors
                     && let Some(code) = codes.iter().find(|it| may_be_fixed_limit(api, **it))
                 {
@@ -149,21 +149,21 @@ impl Requests {
                 }
                 self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));
                 let client_id = request.client_id.filter(|_| self.inbound.is_node(frame.conn));
-                probes.identify(frame.conn, alive.or(client_id.and_then(Link::node_of)));
+                probes.identify(frame.conn, alive.or(client_id.and_then(OutgoingLink::node_of)));
                 probes.locate(alive, Some(frame.peer));
                 probes.acquit(alive);
-                probes.suspect(node, suspect, Suspicion::Replaced);
+                probes.suspect(node, suspect, ProbeReason::Replaced);
                 Ok(match answer {
-                    ControllerOutcome::Now(response) => Waiting::Ready(response),
+                    ControllerOutcome::Now(response) => DelayedRequest::Ready(response),
                     ControllerOutcome::WhenCommitted(response) => {
-                        Waiting::Commit(node.quorum.log().last(), response)
+                        DelayedRequest::Commit(node.quorum.log().last(), response)
                     }
                     ControllerOutcome::NotActive => {
-                        Waiting::Ready(forward::not_controller(&request)?)
+                        DelayedRequest::Ready(forward::not_controller(&request)?)
                     }
                     ControllerOutcome::Fetch(fetch) => {
                         let until_ms = now_ms + i64::from(fetch.max_wait_ms).min(FETCH_WAIT_MS_MAX);
-                        Waiting::Fetch(request.response_target(), fetch, until_ms)
+                        DelayedRequest::Fetch(request.response_target(), fetch, until_ms)
                     }
                 })
             });
@@ -187,7 +187,7 @@ impl Requests {
     }
 
     /// Whether there is room for one more response. Nodes and clients each have their own limit.
-    fn may_hold(&self, conn: ConnId, waiting: &Waiting) -> bool {
+    fn may_hold(&self, conn: ConnId, waiting: &DelayedRequest) -> bool {
         let is_node = self.inbound.is_node(conn);
         let alike = self.waiting.iter().filter(|(it, _)| self.inbound.is_node(**it) == is_node);
         let held = || alike.map(|(_, it)| it.response_bytes()).sum();
@@ -201,14 +201,14 @@ impl Requests {
         }
         self.waiting.retain(|conn, waiting| {
             match waiting {
-                Waiting::Ready(response) => self.inbound.respond(core, *conn, response),
-                Waiting::Commit(last, response) => match node.is_committed(*last) {
+                DelayedRequest::Ready(response) => self.inbound.respond(core, *conn, response),
+                DelayedRequest::Commit(last, response) => match node.is_committed(*last) {
                     Some(true) => self.inbound.respond(core, *conn, response),
                     Some(false) => return true,
                     // The outcome is unknown. The sender repeats its request at the next leader.
                     None => core.abort(*conn),
                 },
-                Waiting::Fetch(to, request, until_ms) => {
+                DelayedRequest::Fetch(to, request, until_ms) => {
                     let may_wait = core.steady_ms() < *until_ms;
                     let Some(response) =
                         node.quorum.answer_fetch(core.steady_ms(), request, may_wait)
@@ -225,7 +225,7 @@ impl Requests {
     /// The times at which held fetches, failed logins and queued requests have to be answered.
     pub fn deadlines_ms(&self, now_ms: i64) -> impl Iterator<Item = i64> {
         let fetches = self.waiting.values().filter_map(move |waiting| match waiting {
-            Waiting::Fetch(.., until_ms) if *until_ms > now_ms => Some(*until_ms),
+            DelayedRequest::Fetch(.., until_ms) if *until_ms > now_ms => Some(*until_ms),
             _ => None,
         });
         let backlog = self.inbound.has_backlog().then_some(now_ms + 1);
@@ -247,18 +247,18 @@ impl Requests {
 
 /// Like [`run`], but only as far as the client's rights go.
 fn run_if_allowed(
-    call: &mut Call<'_>,
+    call: &mut ControllerCall<'_>,
     request: &Request<'_>,
 ) -> Result<ControllerOutcome, RequestError> {
     let row = row_of(request.api.key).expect("the request's header was checked");
-    if row.forwarding != Forwarding::Never && call.policy.authorizer.is_some() {
+    if row.forwarding != ForwardingMode::Never && call.policy.authorizer.is_some() {
         // The check of the rights decodes such a request.
         row.limit.check(request)?;
     }
     let right = row.controller_right;
     let is_ordinary = |it: &Arc<Authorizer>| !it.is_super_user(request.principal);
     if !call.node.is_loaded()
-        && !matches!(right, Right::Nothing)
+        && !matches!(right, RequiredRight::Nothing)
         && call.policy.authorizer.is_some_and(is_ordinary)
     {
         // A closed connection makes the peer try again, which an error code would not.
@@ -268,7 +268,7 @@ fn run_if_allowed(
     let image = call.node.active().map_or(call.node.image(), |active| active.image());
     match right.admit(&call.policy.guard(request), image, request) {
         Ok(None) => run(call, request),
-        Ok(Some(Screened { body, complete })) => {
+        Ok(Some(AuthorizedPart { body, complete })) => {
             Ok(match run(call, &Request { body: &body, ..*request })? {
                 ControllerOutcome::Now(response) => {
                     ControllerOutcome::Now(complete(response).bytes)
@@ -279,18 +279,18 @@ fn run_if_allowed(
                 other => other,
             })
         }
-        Err(Outcome::Respond(refusal)) => Ok(ControllerOutcome::Now(refusal.bytes)),
-        Err(Outcome::Close(why) | Outcome::TooLarge(why)) => Err(RequestError::Denied(why)),
+        Err(HandlerOutcome::Respond(refusal)) => Ok(ControllerOutcome::Now(refusal.bytes)),
+        Err(HandlerOutcome::Close(why) | HandlerOutcome::TooLarge(why)) => Err(RequestError::Denied(why)),
         Err(_) => unreachable!("a refusal is a reply or closes the connection"),
     }
 }
 
 /// Runs one request.
-fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<ControllerOutcome, RequestError> {
+fn run(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Result<ControllerOutcome, RequestError> {
     let malformed = |error| BadRequest::Malformed { api: request.api.name, error };
     let row = row_of(request.api.key).expect("the request's header was checked");
     row.limit.check(request)?;
-    if row.forwarding != Forwarding::Never {
+    if row.forwarding != ForwardingMode::Never {
         forward::check_size(request)?;
     } else if *request.api == fetch::API && request.body.len() > FETCH_BYTES_MAX {
         return Err(RequestError::FetchTooLong);
@@ -307,7 +307,7 @@ fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<ControllerOutcome, 
 
 /// Runs the request in an envelope, and wraps its response (`broker/KRAFT.md` F4).
 fn unwrap(
-    call: &mut Call<'_>,
+    call: &mut ControllerCall<'_>,
     outer: &Request<'_>,
     envelope: EnvelopeRequest,
 ) -> ControllerOutcome {
@@ -331,9 +331,9 @@ fn unwrap(
     let Some(peer) = address_of(&envelope.client_host_address) else {
         return refuse(ErrorCode::InvalidRequest);
     };
-    let inner = Frame { conn: outer.conn, principal, peer, bytes: envelope.request_data };
+    let inner = RequestFrame { conn: outer.conn, principal, peer, bytes: envelope.request_data };
     let forwardable = |key| row_of(key).filter(|row| row.may_be_forwarded()).map(|row| row.api);
-    let Ok(Parsed::Request(request)) = inner.parse(forwardable) else {
+    let Ok(ParsedRequest::Request(request)) = inner.parse(forwardable) else {
         return refuse(ErrorCode::UnsupportedVersion);
     };
     match run_if_allowed(call, &request) {

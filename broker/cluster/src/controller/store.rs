@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringlog_controller::quorum::recovery::{FLUSHED_FILE, render_flushed};
-use ringlog_controller::quorum::{Commits, DiskOp, DiskWork, Election};
+use ringlog_controller::quorum::{CommitState, DiskOp, DiskWork, ElectionState};
 use ringlog_dirs::space::DiskSpace;
 use ringlog_metadata::snapshot::SnapshotId;
 use ringlog_metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule};
-use ringlog_metadata::{Image, Position, snapshot};
+use ringlog_metadata::{MetadataImage, MetadataPosition, snapshot};
 use ringlog_partition::datadir::{METADATA_DIR, SPARE};
 use ringlog_shard::fs::{DataDir, File, OpenMode, is_out_of_descriptors};
 use ringlog_storage::checkpoint::QuorumState;
@@ -37,7 +37,7 @@ pub(super) fn segment_path(base_offset: i64) -> PathBuf {
 }
 
 /// When the log begins a new segment.
-pub(super) struct Rolling {
+pub(super) struct RollPolicy {
     /// `metadata.log.segment.bytes`.
     pub bytes_max: u64,
     /// `metadata.log.segment.ms`.
@@ -50,25 +50,25 @@ pub(super) struct Rolling {
 
 /// A file of the metadata log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Segment {
+pub(super) struct MetadataSegment {
     pub base_offset: i64,
     pub size: u64,
 }
 
 /// The files of the metadata log.
-pub struct Store {
+pub struct MetadataLogStore {
     pub(super) data: DataDir,
     /// The volume, whose reserve lets the log grow when it is full.
     pub(super) space: Arc<DiskSpace>,
     /// The segments, oldest first. There is always one.
-    pub(super) segments: Vec<Segment>,
+    pub(super) segments: Vec<MetadataSegment>,
     /// The offset after the last record in the segments.
     pub(super) end_offset: i64,
-    pub(super) rolling: Rolling,
+    pub(super) rolling: RollPolicy,
     /// The epoch in the mark of what was flushed, if that file is intact.
     pub(super) marked_epoch: Option<i32>,
     /// What the mark says about commits.
-    pub(super) commits: Commits,
+    pub(super) commits: CommitState,
     /// Whether the mark was overwritten since it was last flushed.
     pub(super) is_mark_dirty: bool,
     /// The last segment and the mark. They stay open, so that appends need no new file descriptor.
@@ -81,21 +81,21 @@ pub struct Store {
     pub(super) failed_ms: Option<i64>,
 }
 
-impl Store {
+impl MetadataLogStore {
     /// Carries out the quorum's writes, and flushes them.
     ///
     /// # Errors
     /// The OS error. If it is a lack of file descriptors or of space, you may call
-    /// [`Store::resume`] later.
+    /// [`MetadataLogStore::resume`] later.
     pub fn write(&mut self, work: DiskWork) -> io::Result<()> {
         self.unfinished = Some(work);
         self.resume()
     }
 
-    /// Goes on with the last [`Store::write`].
+    /// Goes on with the last [`MetadataLogStore::write`].
     ///
     /// # Errors
-    /// As [`Store::write`].
+    /// As [`MetadataLogStore::write`].
     pub fn resume(&mut self) -> io::Result<()> {
         let Some(mut work) = self.unfinished.take() else { return Ok(()) };
         let mut carry_out = || {
@@ -126,7 +126,7 @@ impl Store {
 
     /// Updates the mark of what was flushed. Only a change of its epoch or of the commit mode has
     /// to be durable at once, because a mark that lags behind otherwise is still true.
-    fn note_flushed(&mut self, flushed: Position, commits: Commits) -> io::Result<()> {
+    fn note_flushed(&mut self, flushed: MetadataPosition, commits: CommitState) -> io::Result<()> {
         let before = std::mem::replace(&mut self.commits, commits);
         if self.marked_epoch != Some(flushed.epoch) || before.commit_mode != commits.commit_mode {
             self.replace_mark(flushed)?;
@@ -150,7 +150,7 @@ impl Store {
         }
     }
 
-    fn replace_mark(&mut self, flushed: Position) -> io::Result<()> {
+    fn replace_mark(&mut self, flushed: MetadataPosition) -> io::Result<()> {
         self.open_mark = None;
         self.marked_epoch = None;
         self.replace(FLUSHED_FILE, &render_flushed(flushed, self.commits))?;
@@ -162,14 +162,14 @@ impl Store {
         self.space.with_reserve(|| self.data.replace_with_spare(path(name), bytes, SPARE))
     }
 
-    fn last(&mut self) -> &mut Segment {
+    fn last(&mut self) -> &mut MetadataSegment {
         self.segments.last_mut().expect("the log has a segment")
     }
 
     /// Writes and flushes the appends at the front of `ops` that fit into one segment, and returns
     /// their number. That is 0 if a new segment had to be begun first.
     fn append(&mut self, ops: &[DiskOp]) -> io::Result<usize> {
-        let Segment { base_offset, size } = *self.last();
+        let MetadataSegment { base_offset, size } = *self.last();
         let mut end_offset = self.end_offset;
         let mut bytes = Vec::new();
         let mut count = 0;
@@ -221,7 +221,7 @@ impl Store {
             // The next attempt must create the file anew, and may choose another offset.
             return self.data.remove(segment_path(base_offset)).and(Err(error));
         }
-        self.segments.push(Segment { base_offset, size: 0 });
+        self.segments.push(MetadataSegment { base_offset, size: 0 });
         self.open_segment = Some(file);
         self.end_offset = base_offset;
         self.rolling.since_ms = None;
@@ -232,7 +232,7 @@ impl Store {
     /// Removes the segments whose base offset is above `offset`, newest first, so that a crash
     /// leaves no gap.
     pub(super) fn remove_segments_above(&mut self, offset: i64) -> io::Result<()> {
-        while let Some(&Segment { base_offset, .. }) =
+        while let Some(&MetadataSegment { base_offset, .. }) =
             self.segments.last().filter(|it| it.base_offset > offset)
         {
             self.open_segment = None;
@@ -279,7 +279,7 @@ impl Store {
     pub fn snapshot_if_due(
         &mut self,
         now_ms: i64,
-        image: &Image,
+        image: &MetadataImage,
     ) -> Option<(SnapshotId, Arc<[u8]>)> {
         let has_failed = self.failed_ms.is_some_and(|at| (at..at + RETRY_MS).contains(&now_ms));
         if has_failed || self.unfinished.is_some() {
@@ -298,7 +298,7 @@ impl Store {
     fn snapshot(
         &mut self,
         now_ms: i64,
-        image: &Image,
+        image: &MetadataImage,
     ) -> io::Result<Option<(SnapshotId, Arc<[u8]>)>> {
         let id = SnapshotId::of(image);
         // On a full volume, the remaining space is left for metadata records and committed offsets.
@@ -349,7 +349,7 @@ fn open<'a>(data: &DataDir, slot: &'a mut Option<File>, path: PathBuf) -> io::Re
     }
 }
 
-fn render(election: Election) -> Vec<u8> {
+fn render(election: ElectionState) -> Vec<u8> {
     let state = QuorumState {
         leader_id: election.leader.unwrap_or(-1),
         leader_epoch: election.epoch,

@@ -9,20 +9,20 @@
 
 use std::time::{Duration, Instant};
 
-use ringlog_api::forward::{CREATE_TOPICS_VERSION, Failure};
+use ringlog_api::forward::{CREATE_TOPICS_VERSION, ForwardFailure};
 use ringlog_api::frame_reply;
-use ringlog_api::outcome::Wrapped;
+use ringlog_api::outcome::EnvelopedRequest;
 use ringlog_metadata::cluster::fair_queue::FairQueue;
-use ringlog_net::link::Link;
-use ringlog_net::resolver::Resolver;
-use ringlog_shard::Remote;
+use ringlog_net::link::OutgoingLink;
+use ringlog_net::resolver::AddressResolver;
+use ringlog_shard::ShardSender;
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
 use ringlog_wire::api::envelope::{self, EnvelopeResponse};
 use ringlog_wire::message::Message as _;
 use ringlog_wire::{ErrorCode, frame};
 
 use super::requests::RETRY_PAUSE;
-use crate::membership::handle::{Forward, MembershipCore, Notice};
+use crate::membership::handle::{ForwardedRequest, MembershipCore, ClusterNotice};
 
 /// How long the connection may be silent before it is closed. Each request's own deadline is
 /// earlier.
@@ -35,36 +35,36 @@ const OPTIONAL_WAIT: Duration = Duration::from_millis(500);
 const HELD_BYTES_MAX: usize = 32 << 20;
 
 /// A request in the queue.
-struct Queued {
-    request: Forward,
+struct QueuedRequest {
+    request: ForwardedRequest,
     deadline: Instant,
     /// Whether a controller may have acted on it.
     was_sent: bool,
 }
 
 /// A response that waits until the shards have applied the metadata record at `offset`.
-struct Held {
-    queued: Queued,
+struct HeldResponse {
+    queued: QueuedRequest,
     offset: i64,
     response: Vec<u8>,
 }
 
 /// The queue of forwarded requests, and the connection for it.
-pub struct Forwarding {
-    pub link: Link,
+pub struct ForwardingManager {
+    pub link: OutgoingLink,
     /// The first request may be in flight. The requests in `held` still count in this queue.
-    queue: FairQueue<Queued>,
-    held: Vec<Held>,
+    queue: FairQueue<QueuedRequest>,
+    held: Vec<HeldResponse>,
     /// No queued request is overdue before this time. The request that set it may be gone.
     search_at: Option<Instant>,
 }
 
-fn answer(shards: &Remote<Notice>, request: Forward, result: Result<Vec<u8>, Failure>) {
-    let Forward { shard, key, wrapped } = request;
-    shards.post(shard, Notice::Forwarded(key, Box::new(wrapped.envelope), result));
+fn answer(shards: &ShardSender<ClusterNotice>, request: ForwardedRequest, result: Result<Vec<u8>, ForwardFailure>) {
+    let ForwardedRequest { shard, key, wrapped } = request;
+    shards.post(shard, ClusterNotice::Forwarded(key, Box::new(wrapped.envelope), result));
 }
 
-/// Turns the response to a [`Wrapped::own`] request into that of an envelope.
+/// Turns the response to a [`EnvelopedRequest::own`] request into that of an envelope.
 fn as_if_wrapped(response: CreateTopicsResponse) -> EnvelopeResponse {
     if response.errors().contains(&ErrorCode::NotController) {
         return EnvelopeResponse { error_code: ErrorCode::NotController, ..Default::default() };
@@ -76,29 +76,29 @@ fn as_if_wrapped(response: CreateTopicsResponse) -> EnvelopeResponse {
     EnvelopeResponse { response_data, ..Default::default() }
 }
 
-impl Forwarding {
-    pub fn new(node_id: i32) -> Forwarding {
-        let link = Link::to_controller("forwarding", node_id);
-        Forwarding { link, queue: FairQueue::default(), held: Vec::new(), search_at: None }
+impl ForwardingManager {
+    pub fn new(node_id: i32) -> ForwardingManager {
+        let link = OutgoingLink::to_controller("forwarding", node_id);
+        ForwardingManager { link, queue: FairQueue::default(), held: Vec::new(), search_at: None }
     }
 
     /// Queues a request. `is_remote` says that the active controller is in another process.
     pub fn push(
         &mut self,
         now: Instant,
-        shards: &Remote<Notice>,
-        request: Forward,
+        shards: &ShardSender<ClusterNotice>,
+        request: ForwardedRequest,
         is_remote: bool,
     ) {
         if !self.queue.has_room(&request.wrapped.principal, request.wrapped.bytes) {
-            return answer(shards, request, Err(Failure::Backlog));
+            return answer(shards, request, Err(ForwardFailure::Backlog));
         }
         let principal = request.wrapped.principal.clone();
         let bytes = request.wrapped.bytes;
         let is_brief = is_remote && request.wrapped.is_optional;
         let deadline = now + if is_brief { OPTIONAL_WAIT } else { request.wrapped.wait };
         self.search_at = Some(self.search_at.map_or(deadline, |at| at.min(deadline)));
-        self.queue.push(principal, bytes, Queued { deadline, request, was_sent: false });
+        self.queue.push(principal, bytes, QueuedRequest { deadline, request, was_sent: false });
     }
 
     /// When the next request may have to be answered, whatever the controller does.
@@ -107,8 +107,8 @@ impl Forwarding {
     }
 
     /// Takes the request at `index` out of the queue and answers it.
-    fn fail(&mut self, shards: &Remote<Notice>, index: usize, failure: Failure) {
-        let Some(Queued { request, .. }) = self.queue.remove(index) else { return };
+    fn fail(&mut self, shards: &ShardSender<ClusterNotice>, index: usize, failure: ForwardFailure) {
+        let Some(QueuedRequest { request, .. }) = self.queue.remove(index) else { return };
         self.queue.release(&request.wrapped.principal, request.wrapped.bytes);
         answer(shards, request, Err(failure));
     }
@@ -118,8 +118,8 @@ impl Forwarding {
     pub fn expire(
         &mut self,
         core: &mut MembershipCore,
-        shards: &Remote<Notice>,
-        outage: Option<Failure>,
+        shards: &ShardSender<ClusterNotice>,
+        outage: Option<ForwardFailure>,
     ) {
         // A search after each response would make a long queue take quadratic time.
         if outage.is_none() && self.search_at.is_none_or(|at| core.now() < at) {
@@ -127,17 +127,17 @@ impl Forwarding {
         }
         let count = self.queue.iter().len();
         for index in (0..count).rev() {
-            let Some(&mut Queued { deadline, was_sent, ref request }) = self.queue.get_mut(index)
+            let Some(&mut QueuedRequest { deadline, was_sent, ref request }) = self.queue.get_mut(index)
             else {
                 continue;
             };
             let failure = match &outage {
-                Some(Failure::ControllerFailed) => Failure::ControllerFailed,
+                Some(ForwardFailure::ControllerFailed) => ForwardFailure::ControllerFailed,
                 Some(failure) if request.wrapped.is_optional => failure.clone(),
                 _ if deadline > core.now() => continue,
-                _ if was_sent => Failure::NoResponse,
-                None if index > 0 => Failure::Backlog,
-                _ => Failure::NoController,
+                _ if was_sent => ForwardFailure::NoResponse,
+                None if index > 0 => ForwardFailure::Backlog,
+                _ => ForwardFailure::NoController,
             };
             if was_sent {
                 // Close the connection, or a late response would be mistaken for the next
@@ -150,17 +150,17 @@ impl Forwarding {
     }
 
     /// Passes on the responses that need no record after `applied_offset`, or whose time is up.
-    pub fn release(&mut self, now: Instant, shards: &Remote<Notice>, applied_offset: i64) {
-        let is_due = |it: &mut Held| it.offset <= applied_offset || it.queued.deadline <= now;
-        for Held { queued, response, .. } in self.held.extract_if(.., is_due) {
-            let Wrapped { principal, bytes, .. } = &queued.request.wrapped;
+    pub fn release(&mut self, now: Instant, shards: &ShardSender<ClusterNotice>, applied_offset: i64) {
+        let is_due = |it: &mut HeldResponse| it.offset <= applied_offset || it.queued.deadline <= now;
+        for HeldResponse { queued, response, .. } in self.held.extract_if(.., is_due) {
+            let EnvelopedRequest { principal, bytes, .. } = &queued.request.wrapped;
             self.queue.release(principal, bytes + response.len());
             answer(shards, queued.request, Ok(response));
         }
     }
 
     /// Sends the next request, if there is one and the connection is free.
-    pub fn poll(&mut self, core: &mut MembershipCore, resolver: &Resolver, has_controller: bool) {
+    pub fn poll(&mut self, core: &mut MembershipCore, resolver: &AddressResolver, has_controller: bool) {
         // Send nothing without a controller: an unsent request is known to have changed nothing.
         // The link stays connected when idle, because the process may run out of descriptors.
         let has_room = self.held.iter().map(|it| it.response.len()).sum::<usize>() < HELD_BYTES_MAX;
@@ -169,7 +169,7 @@ impl Forwarding {
             && let Some(next) = self.queue.get_mut(0)
         {
             next.was_sent = true;
-            let Wrapped { envelope, own, .. } = &next.request.wrapped;
+            let EnvelopedRequest { envelope, own, .. } = &next.request.wrapped;
             match own {
                 Some(own) => self.link.send(core, &create_topics::API, TIMEOUT, |_| own.clone()),
                 None => self.link.send(core, &envelope::API, TIMEOUT, |_| envelope.clone()),
@@ -178,7 +178,7 @@ impl Forwarding {
     }
 
     /// Takes bytes from the controller.
-    pub fn received(&mut self, core: &mut MembershipCore, shards: &Remote<Notice>, bytes: &[u8]) {
+    pub fn received(&mut self, core: &mut MembershipCore, shards: &ShardSender<ClusterNotice>, bytes: &[u8]) {
         let response = self.link.received(core, bytes).and_then(|it| match *it.api {
             create_topics::API => self.link.decode(core, &it).map(as_if_wrapped),
             _ => self.link.decode(core, &it),
@@ -191,9 +191,9 @@ impl Forwarding {
             (ErrorCode::None, Some(response)) => {
                 let Some(queued) = self.queue.remove(0) else { return };
                 self.queue.grow(&queued.request.wrapped.principal, response.len());
-                self.held.push(Held { queued, offset: metadata_offset, response });
+                self.held.push(HeldResponse { queued, offset: metadata_offset, response });
             }
-            (code, _) => self.fail(shards, 0, Failure::Refused(code)),
+            (code, _) => self.fail(shards, 0, ForwardFailure::Refused(code)),
         }
     }
 }

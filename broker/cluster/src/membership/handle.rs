@@ -6,21 +6,21 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use ringlog_api::outcome::{Failure, Wrapped};
+use ringlog_api::outcome::{ForwardFailure, EnvelopedRequest};
 use ringlog_config::cluster::ClusterConfig;
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_ids::DirIndex;
-use ringlog_metadata::cluster::holds::Holds;
-use ringlog_metadata::cluster::throttle::Throttle;
-use ringlog_metadata::cluster::write_health::Writes;
-use ringlog_metadata::placement::Placement;
-use ringlog_metadata::{Delta, Image, TopicPartition};
-use ringlog_metrics::offline::Offline;
+use ringlog_metadata::cluster::holds::RetentionHolds;
+use ringlog_metadata::cluster::throttle::ReplicationThrottle;
+use ringlog_metadata::cluster::write_health::WriteProgress;
+use ringlog_metadata::placement::ShardPlacement;
+use ringlog_metadata::{MetadataDelta, MetadataImage, TopicPartition};
+use ringlog_metrics::offline::OfflinePartitions;
 use ringlog_net::own_controller::{BrokerMessage, OwnController};
-use ringlog_net::resolver::Resolver;
+use ringlog_net::resolver::AddressResolver;
 use ringlog_partition::replica::IsrChange;
 use ringlog_partition::slab::ForwardKey;
-use ringlog_shard::{Remote, ShardId};
+use ringlog_shard::{ShardSender, ShardId};
 use ringlog_wire::api::broker_heartbeat::{LogEnd, PartitionUsage};
 use ringlog_wire::api::envelope::EnvelopeRequest;
 
@@ -28,32 +28,32 @@ use ringlog_wire::api::envelope::EnvelopeRequest;
 pub(super) const TICK: Duration = Duration::from_secs(1);
 
 /// The membership thread's ring and clocks.
-pub type MembershipCore = ringlog_shard::Core<MembershipMessage>;
+pub type MembershipCore = ringlog_shard::Reactor<MembershipMessage>;
 
 /// A client's request on its way to the controller.
-pub struct Forward {
+pub struct ForwardedRequest {
     /// The shard that has the client's connection.
     pub shard: ShardId,
     /// The key under which that shard waits for the response.
     pub key: ForwardKey,
     /// The request in its envelope.
-    pub wrapped: Wrapped,
+    pub wrapped: EnvelopedRequest,
 }
 
 /// A message from the membership thread to a shard.
-pub enum Notice {
+pub enum ClusterNotice {
     /// The controller has allocated this block of producer ids to the shard.
     ProducerIds(Range<i64>),
     /// The cluster's metadata has changed.
-    Delta(Arc<Delta>),
+    Delta(Arc<MetadataDelta>),
     /// The broker is unfenced for the first time, and every shard knows it. Serve clients.
     Ready,
     /// The survey of the other brokers' settings has changed which deletions are held back.
-    Holds(Arc<Holds>),
+    Holds(Arc<RetentionHolds>),
     /// The controller has refused a leader's proposal.
     IsrChangeRefused(TopicPartition, IsrChange),
     /// The request that was forwarded under this key, and the controller's response to it.
-    Forwarded(ForwardKey, Box<EnvelopeRequest>, Result<Vec<u8>, Failure>),
+    Forwarded(ForwardKey, Box<EnvelopeRequest>, Result<Vec<u8>, ForwardFailure>),
     /// Write what is dirty, close the logs, and stop.
     Stop,
 }
@@ -63,9 +63,9 @@ pub enum MembershipMessage {
     /// The shards have started.
     Serve {
         /// Posts messages to the shards.
-        shards: Remote<Notice>,
+        shards: ShardSender<ClusterNotice>,
         /// The replicas that this broker cannot serve.
-        offline: Arc<Offline>,
+        offline: Arc<OfflinePartitions>,
         /// The log directories, in the order of their registered ids.
         dirs: Arc<LogDirs>,
         /// False if a log lacks records that it was known to have.
@@ -80,12 +80,12 @@ pub enum MembershipMessage {
         /// The shard.
         shard: ShardId,
         /// Its thread.
-        thread: ringlog_shard::process::Thread,
+        thread: ringlog_shard::process::ThreadInfo,
         /// What has become of its writes since its last pulse, by log directory.
-        writes: Vec<Writes>,
+        writes: Vec<WriteProgress>,
     },
     /// The probe of this log directory has ended.
-    Probed(DirIndex, Writes),
+    Probed(DirIndex, WriteProgress),
     /// The probe of this log directory has met an error of the disk.
     ProbeFailed(DirIndex, std::io::Error),
     /// A replica is in another log directory now.
@@ -104,7 +104,7 @@ pub enum MembershipMessage {
     /// This shard needs a block of producer ids.
     WantProducerIds(ShardId),
     /// A client's request for the controller.
-    Forward(Forward),
+    Forward(ForwardedRequest),
     /// The helper thread has written the file of the survey.
     SurveySaved(io::Result<()>),
     /// Stop the shards at once, and exit with this reason.
@@ -114,35 +114,35 @@ pub enum MembershipMessage {
 }
 
 /// The process's membership in its cluster. A single node is a cluster of one.
-pub struct Cluster {
+pub struct ClusterHandle {
     /// The settings for connections to controllers and to other brokers.
     pub settings: ClusterConfig,
     /// Finds the addresses of other nodes.
-    pub resolver: Resolver,
+    pub resolver: AddressResolver,
     /// Which shard owns each partition.
-    pub placement: Arc<Placement>,
+    pub placement: Arc<ShardPlacement>,
     /// Limits the bytes of throttled replicas that this broker sends.
-    pub leader_throttle: Throttle,
+    pub leader_throttle: ReplicationThrottle,
     /// Limits the bytes of throttled replicas that this broker fetches.
-    pub follower_throttle: Throttle,
-    membership: OnceLock<Remote<MembershipMessage>>,
+    pub follower_throttle: ReplicationThrottle,
+    membership: OnceLock<ShardSender<MembershipMessage>>,
     broker_epoch: AtomicI64,
-    stalled_image: Mutex<Option<Arc<Image>>>,
+    stalled_image: Mutex<Option<Arc<MetadataImage>>>,
 }
 
-impl Cluster {
+impl ClusterHandle {
     /// Builds the state of an unregistered broker. `own` is the controller of its process.
     pub fn new(
         settings: ClusterConfig,
         own: Option<OwnController>,
-        placement: Placement,
-    ) -> Cluster {
-        Cluster {
-            resolver: Resolver::new(&settings, own),
+        placement: ShardPlacement,
+    ) -> ClusterHandle {
+        ClusterHandle {
+            resolver: AddressResolver::new(&settings, own),
             settings,
             placement: Arc::new(placement),
-            leader_throttle: Throttle::default(),
-            follower_throttle: Throttle::default(),
+            leader_throttle: ReplicationThrottle::default(),
+            follower_throttle: ReplicationThrottle::default(),
             membership: OnceLock::new(),
             broker_epoch: AtomicI64::new(-1),
             stalled_image: Mutex::default(),
@@ -150,7 +150,7 @@ impl Cluster {
     }
 
     /// The membership thread has started.
-    pub fn attach(&self, membership: Remote<MembershipMessage>) {
+    pub fn attach(&self, membership: ShardSender<MembershipMessage>) {
         self.membership.get_or_init(|| membership);
     }
 
@@ -172,7 +172,7 @@ impl Cluster {
     }
 
     /// The newest metadata, while the broker is stalled. Its shards may get no deltas then.
-    pub fn stalled_image(&self) -> MutexGuard<'_, Option<Arc<Image>>> {
+    pub fn stalled_image(&self) -> MutexGuard<'_, Option<Arc<MetadataImage>>> {
         self.stalled_image.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

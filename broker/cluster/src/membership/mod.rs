@@ -17,37 +17,37 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use ringlog_api::outcome::Failure;
+use ringlog_api::outcome::ForwardFailure;
 use ringlog_dirs::log_dirs::LogDirs;
-use ringlog_metadata::cluster::admission::{Applicant, NotAdmitted};
-use ringlog_metadata::cluster::balance::{self, Collector, Disks};
-use ringlog_metadata::cluster::directories::{Directories, is_cordoned};
-use ringlog_metadata::cluster::membership::{Membership, Phase, RegistrationError, Request};
+use ringlog_metadata::cluster::admission::{JoiningBroker, NotAdmitted};
+use ringlog_metadata::cluster::balance::{self, LoadReportCollector, DiskCapacity};
+use ringlog_metadata::cluster::directories::{DirAssignmentTracker, is_cordoned};
+use ringlog_metadata::cluster::membership::{BrokerLifecycle, BrokerPhase, RegistrationError, LifecycleRequest};
 use ringlog_metadata::cluster::observer::ObserverError;
 use ringlog_metadata::cluster::survey::RetentionReports;
 use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_metadata::cluster::{admission, availability};
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{Delta, DeltaQueue, Image, TopicPartition};
+use ringlog_metadata::{MetadataDelta, DeltaQueue, MetadataImage, TopicPartition};
 use ringlog_metrics::change_log::log_brokers;
-use ringlog_metrics::offline::{Cause, Offline};
+use ringlog_metrics::offline::{OfflineCause, OfflinePartitions};
 use ringlog_metrics::status::{ControllerStatus, SharedStatus};
-use ringlog_net::link::Link;
+use ringlog_net::link::OutgoingLink;
 use ringlog_net::own_controller::BrokerMessage;
 use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::fs::DataDir;
-use ringlog_shard::{CloseReason, ConnId, Remote, Service, ShardId};
+use ringlog_shard::{CloseReason, ConnId, ShardSender, Service, ShardId};
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 use ringlog_wire::api::broker_registration::BrokerRegistrationResponse;
 use ringlog_wire::api::{broker_heartbeat, broker_registration};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use self::forwarding::Forwarding;
-use self::quorum::{OWN_CONTROLLER_POLL, Quorum};
-use self::requests::Requests;
+use self::forwarding::ForwardingManager;
+use self::quorum::{OWN_CONTROLLER_POLL, MetadataFetcher};
+use self::requests::ControllerChannel;
 use self::surveyor::RetentionChecker;
-use self::watchdog::Watchdog;
-use crate::membership::handle::{Cluster, MembershipCore, MembershipMessage, Notice, TICK};
+use self::watchdog::WriteHealthWatchdog;
+use crate::membership::handle::{ClusterHandle, MembershipCore, MembershipMessage, ClusterNotice, TICK};
 
 /// How long a shutdown waits for the controller. If heartbeats do not get through, the broker is
 /// fenced by then.
@@ -77,7 +77,7 @@ pub enum MembershipError {
 #[derive(Clone)]
 pub struct MembershipStart {
     /// What the thread shares with the shards.
-    pub cluster: Arc<Cluster>,
+    pub cluster: Arc<ClusterHandle>,
     /// The broker's id.
     pub node_id: i32,
     /// The number of shards.
@@ -95,7 +95,7 @@ pub struct MembershipStart {
     /// The directory that has the broker's metadata.
     pub data: DataDir,
     /// What decides whether the broker may register. `None` once that has been decided.
-    pub applicant: Option<Arc<Applicant>>,
+    pub applicant: Option<Arc<JoiningBroker>>,
     /// Whether the thread only reports that decision, with the image, and never registers.
     pub is_dry_run: bool,
     /// What other brokers have told about their settings in earlier runs.
@@ -105,13 +105,13 @@ pub struct MembershipStart {
     /// Whether the broker has `--remote-storage`.
     pub has_bucket: bool,
     /// Gets the image by which the logs are to be opened, and why the broker has to stop.
-    pub reports: Sender<Result<Arc<Image>, MembershipError>>,
+    pub reports: Sender<Result<Arc<MetadataImage>, MembershipError>>,
 }
 
 /// The running shards.
-struct Shards {
-    remote: Remote<Notice>,
-    offline: Arc<Offline>,
+struct RunningShards {
+    remote: ShardSender<ClusterNotice>,
+    offline: Arc<OfflinePartitions>,
     dirs: Arc<LogDirs>,
     /// Present until the shards serve clients.
     on_ready: Option<Box<dyn FnOnce() + Send>>,
@@ -119,21 +119,21 @@ struct Shards {
     serving_offset: Option<i64>,
     /// Whether the shards were told to stop. They get no more metadata.
     are_stopping: bool,
-    usage: Collector,
+    usage: LoadReportCollector,
 }
 
-impl Shards {
+impl RunningShards {
     /// The log directories that take new replicas.
-    fn disks(&self, membership: &Membership) -> Option<Disks> {
+    fn disks(&self, membership: &BrokerLifecycle) -> Option<DiskCapacity> {
         let cordoned = membership.cordoned.as_deref().unwrap_or_default();
         let open = self.dirs.open.iter().filter(|it| !it.is_down() && !cordoned.contains(&it.id));
-        Disks::together(open.map(|dir| dir.space.metrics()).map(|it| Disks {
+        DiskCapacity::together(open.map(|dir| dir.space.metrics()).map(|it| DiskCapacity {
             total_bytes: it.total_bytes as i64,
             free_bytes: it.free_bytes as i64,
         }))
     }
 
-    fn broadcast(&self, notice: impl Fn() -> Notice) {
+    fn broadcast(&self, notice: impl Fn() -> ClusterNotice) {
         for it in ShardId::all(self.remote.shards()) {
             self.remote.post(it, notice());
         }
@@ -142,19 +142,19 @@ impl Shards {
     fn stop(&mut self) {
         if !self.are_stopping {
             self.are_stopping = true;
-            self.broadcast(|| Notice::Stop);
+            self.broadcast(|| ClusterNotice::Stop);
         }
     }
 
     /// Lets the shards serve clients once they have applied an `image` with which the broker
     /// `may_serve`.
-    fn begin_serving(&mut self, image: &Image, may_serve: bool, applied_offset: i64) {
+    fn begin_serving(&mut self, image: &MetadataImage, may_serve: bool, applied_offset: i64) {
         self.serving_offset = self.serving_offset.or(may_serve.then_some(image.applied.offset));
         if self.serving_offset.is_some_and(|offset| offset <= applied_offset)
             && !self.are_stopping
             && let Some(on_ready) = self.on_ready.take()
         {
-            self.broadcast(|| Notice::Ready);
+            self.broadcast(|| ClusterNotice::Ready);
             on_ready();
         }
     }
@@ -163,23 +163,23 @@ impl Shards {
 /// The state of the thread that talks to the controllers.
 pub struct MembershipThread {
     start: MembershipStart,
-    quorum: Quorum,
-    membership: Membership,
-    heartbeats: Link,
+    quorum: MetadataFetcher,
+    membership: BrokerLifecycle,
+    heartbeats: OutgoingLink,
     /// The error of the last registration, so that each is logged once.
     last_refusal: ErrorCode,
-    requests: Requests,
-    forwarding: Forwarding,
-    directories: Directories,
+    requests: ControllerChannel,
+    forwarding: ForwardingManager,
+    directories: DirAssignmentTracker,
     surveyor: RetentionChecker,
-    watchdog: Watchdog,
+    watchdog: WriteHealthWatchdog,
     /// The newest committed metadata.
-    image: Arc<Image>,
+    image: Arc<MetadataImage>,
     /// The deltas since the image with which the logs were opened.
     deltas: Option<DeltaQueue>,
     /// The next delta for the shards.
-    unsent: Option<Arc<Delta>>,
-    shards: Option<Shards>,
+    unsent: Option<Arc<MetadataDelta>>,
+    shards: Option<RunningShards>,
     /// Messages from shards that arrived before [`MembershipMessage::Serve`].
     early: Vec<MembershipMessage>,
     next_tick: Option<Instant>,
@@ -189,26 +189,26 @@ pub struct MembershipThread {
 
 impl MembershipThread {
     /// Builds a thread that will register the broker through `membership`.
-    pub fn new(start: MembershipStart, membership: Membership) -> MembershipThread {
+    pub fn new(start: MembershipStart, membership: BrokerLifecycle) -> MembershipThread {
         let MembershipStart { node_id, directory, has_bucket, .. } = start;
         let controllers = start.cluster.settings.controllers.clone();
         let cluster_id = start.cluster_id.as_deref();
         let status = Arc::clone(&start.status);
         let mut quorum =
-            Quorum::new(controllers, cluster_id, node_id, directory, start.is_controller, status);
+            MetadataFetcher::new(controllers, cluster_id, node_id, directory, start.is_controller, status);
         quorum.own = start.cluster.resolver.own_controller().map(|own| own.address.clone());
         MembershipThread {
             quorum,
             surveyor: RetentionChecker::new(node_id, start.data.clone(), start.answers.clone()),
-            watchdog: Watchdog::new(node_id, start.shards, start.log_dirs.len()),
-            directories: Directories::new(node_id, start.log_dirs.clone(), has_bucket),
+            watchdog: WriteHealthWatchdog::new(node_id, start.shards, start.log_dirs.len()),
+            directories: DirAssignmentTracker::new(node_id, start.log_dirs.clone(), has_bucket),
             start,
             membership,
-            heartbeats: Link::to_controller("heartbeats", node_id),
+            heartbeats: OutgoingLink::to_controller("heartbeats", node_id),
             last_refusal: ErrorCode::None,
-            requests: Requests::new(node_id),
-            forwarding: Forwarding::new(node_id),
-            image: Arc::new(Image::new("")),
+            requests: ControllerChannel::new(node_id),
+            forwarding: ForwardingManager::new(node_id),
+            image: Arc::new(MetadataImage::new("")),
             deltas: None,
             unsent: None,
             shards: None,
@@ -219,7 +219,7 @@ impl MembershipThread {
         }
     }
 
-    fn links(&mut self) -> [&mut Link; 3] {
+    fn links(&mut self) -> [&mut OutgoingLink; 3] {
         [&mut self.heartbeats, &mut self.requests.link, &mut self.forwarding.link]
     }
 
@@ -331,10 +331,10 @@ impl MembershipThread {
         let timeout = self.membership.timeout(&self.image);
         if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
             match self.membership.request(now_ms, &self.image, applied) {
-                Request::Register(it) => {
+                LifecycleRequest::Register(it) => {
                     link.send(core, &broker_registration::API, timeout, |_| it)
                 }
-                Request::Heartbeat(it) => link.send(core, &broker_heartbeat::API, timeout, |_| it),
+                LifecycleRequest::Heartbeat(it) => link.send(core, &broker_heartbeat::API, timeout, |_| it),
             }
         }
         core.now() + Duration::from_millis(wait_ms as u64)
@@ -369,7 +369,7 @@ impl MembershipThread {
         }
         let offline = shards.offline.all();
         if is_tick && shards.on_ready.is_none() && !shards.are_stopping {
-            let full = offline.iter().filter(|(_, cause)| **cause == Cause::DiskFull);
+            let full = offline.iter().filter(|(_, cause)| **cause == OfflineCause::DiskFull);
             let full = full
                 .filter_map(|(topic_partition, _)| shards.dirs.dir_of(*topic_partition))
                 .collect();
@@ -416,17 +416,17 @@ impl MembershipThread {
         let (Some(shards), cluster) = (&mut self.shards, &self.start.cluster) else { return };
         cluster.set_broker_epoch(self.membership.epoch());
         if is_tick && !balance::is_active(&self.image) {
-            shards.usage = Collector::default();
-            let is_nearly_full = shards.disks(&self.membership).is_some_and(Disks::is_nearly_full);
+            shards.usage = LoadReportCollector::default();
+            let is_nearly_full = shards.disks(&self.membership).is_some_and(DiskCapacity::is_nearly_full);
             self.membership.usage = Some(BrokerUsage { is_nearly_full, ..BrokerUsage::default() });
         }
         if let Some(delta) = self.unsent.take()
             && !shards.are_stopping
         {
-            shards.broadcast(|| Notice::Delta(Arc::clone(&delta)));
+            shards.broadcast(|| ClusterNotice::Delta(Arc::clone(&delta)));
         }
         if let Some(holds) = self.surveyor.poll(core, cluster, &self.image, is_tick) {
-            shards.broadcast(|| Notice::Holds(Arc::clone(&holds)));
+            shards.broadcast(|| ClusterNotice::Holds(Arc::clone(&holds)));
         }
         // A client that finds a broker which awaits the DNS must learn of the other brokers.
         let may_serve = self.membership.is_unfenced(&self.image) || self.membership.awaits_dns;
@@ -443,10 +443,10 @@ impl MembershipThread {
     }
 
     /// Why the broker has no active controller, if it has none.
-    fn outage(&self) -> Option<Failure> {
+    fn outage(&self) -> Option<ForwardFailure> {
         let status = self.start.status.lock();
-        let has_failed = status.final_failure().map(|_| Failure::ControllerFailed);
-        has_failed.or(status.controller_outage.as_ref().map(|_| Failure::NoController))
+        let has_failed = status.final_failure().map(|_| ForwardFailure::ControllerFailed);
+        has_failed.or(status.controller_outage.as_ref().map(|_| ForwardFailure::NoController))
     }
 
     /// Fails if the broker is still starting, and no controller will ever unfence it. Also fails if
@@ -483,7 +483,7 @@ impl MembershipThread {
         // Without a successor, nothing is gained by resigning first. The shards stop as leaders, so
         // the writes in flight are still acknowledged.
         if !self.membership.has_successor(&self.image) {
-            self.shards.iter_mut().for_each(Shards::stop);
+            self.shards.iter_mut().for_each(RunningShards::stop);
         }
     }
 }
@@ -551,14 +551,14 @@ impl Service for MembershipThread {
                 // Nobody may hand partitions to this broker before it has been judged.
                 offline.set_write_health(WriteHealth::Doubtful);
                 let on_ready = Some(on_ready);
-                let shards = Shards {
+                let shards = RunningShards {
                     remote,
                     offline,
                     dirs,
                     on_ready,
                     serving_offset: None,
                     are_stopping: false,
-                    usage: Collector::default(),
+                    usage: LoadReportCollector::default(),
                 };
                 self.shards = Some(shards);
                 self.next_tick = None;
@@ -622,13 +622,13 @@ impl Service for MembershipThread {
                 if let Some(why) = self.failure.take() {
                     let _ = self.start.reports.send(Err(why));
                 }
-                self.shards.iter_mut().for_each(Shards::stop);
+                self.shards.iter_mut().for_each(RunningShards::stop);
                 self.start.cluster.tell_own_controller(BrokerMessage::Stop);
                 core.stop();
             }
             return;
         }
-        if self.membership.phase() == Phase::Loading && self.deltas.is_none() {
+        if self.membership.phase() == BrokerPhase::Loading && self.deltas.is_none() {
             self.deltas = Some(DeltaQueue::new(self.start.shards, self.image.applied.offset));
             let _ = self.start.reports.send(Ok(Arc::clone(&self.image)));
         }
@@ -645,7 +645,7 @@ impl Service for MembershipThread {
         let own =
             own.into_iter().chain([self.surveyor.link.deadline(), self.forwarding.deadline()]);
         let deadlines = self.links().map(|link| link.deadline()).into_iter().chain(own);
-        let deadlines = deadlines.chain(self.watchdog.links().map(Link::deadline));
+        let deadlines = deadlines.chain(self.watchdog.links().map(OutgoingLink::deadline));
         core.wake_at(deadlines.flatten().filter(|at| *at > now).min());
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_metadata::Delta;
-use ringlog_metadata::cluster::observer::{Observed, Observer, ObserverError};
+use ringlog_metadata::MetadataDelta;
+use ringlog_metadata::cluster::observer::{ObserverOutcome, MetadataObserver, ObserverError};
 use ringlog_metrics::status::{ControllerOutage, SharedStatus};
-use ringlog_net::link::{Destination, Link, Response, backoff};
-use ringlog_net::resolver::Resolver;
+use ringlog_net::link::{LinkDestination, OutgoingLink, ResponseFrame, backoff};
+use ringlog_net::resolver::AddressResolver;
 use ringlog_shard::CloseReason;
 use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_CONTROLLERS,
@@ -33,8 +33,8 @@ const FIRST_WARNING_AFTER: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The connection on which the metadata log arrives.
-pub struct Quorum {
-    pub link: Link,
+pub struct MetadataFetcher {
+    pub link: OutgoingLink,
     /// The controllers given with `--join`, plus any others that were later found to be the leader.
     controllers: Vec<Address>,
     node_id: i32,
@@ -45,11 +45,11 @@ pub struct Quorum {
     /// The address of that controller, if it runs in this process.
     pub own: Option<Address>,
     /// `None` until the cluster's id is known.
-    observer: Option<Observer>,
+    observer: Option<MetadataObserver>,
     /// The controller that last answered as the leader.
     pub active: Option<Address>,
     /// Where that controller has answered. Its name may lead to another controller by now.
-    pub reached: Option<Destination>,
+    pub reached: Option<LinkDestination>,
     /// How many controllers have been tried since the active controller was last found.
     misses: usize,
     next_try: Option<Instant>,
@@ -59,12 +59,12 @@ pub struct Quorum {
     status: Arc<SharedStatus>,
 }
 
-fn observer(cluster_id: &str, node_id: i32, directory: Uuid, is_controller: bool) -> Observer {
-    let observer = Observer::new(cluster_id, node_id, directory);
+fn observer(cluster_id: &str, node_id: i32, directory: Uuid, is_controller: bool) -> MetadataObserver {
+    let observer = MetadataObserver::new(cluster_id, node_id, directory);
     if is_controller { observer.beside_controller() } else { observer }
 }
 
-impl Quorum {
+impl MetadataFetcher {
     /// Without a `cluster_id`, the first controller that answers is asked for it.
     pub fn new(
         controllers: Vec<Address>,
@@ -73,9 +73,9 @@ impl Quorum {
         directory: Uuid,
         is_controller: bool,
         status: Arc<SharedStatus>,
-    ) -> Quorum {
-        Quorum {
-            link: Link::to_controller("metadata", node_id),
+    ) -> MetadataFetcher {
+        MetadataFetcher {
+            link: OutgoingLink::to_controller("metadata", node_id),
             controllers,
             node_id,
             directory,
@@ -94,16 +94,16 @@ impl Quorum {
 
     /// Whether the deltas returned so far cover all metadata that is known to be committed.
     pub fn is_caught_up(&self) -> bool {
-        self.observer.as_ref().is_some_and(Observer::is_caught_up)
+        self.observer.as_ref().is_some_and(MetadataObserver::is_caught_up)
     }
 
-    /// When [`Quorum::poll`] has something to do.
+    /// When [`MetadataFetcher::poll`] has something to do.
     pub fn deadline(&self) -> Option<Instant> {
         self.next_try.or(self.link.deadline())
     }
 
     /// Sends the next request, if it is time for one.
-    pub fn poll(&mut self, core: &mut MembershipCore, resolver: &Resolver) {
+    pub fn poll(&mut self, core: &mut MembershipCore, resolver: &AddressResolver) {
         self.next_try.take_if(|at| *at <= core.now());
         if self.own.is_some() && self.status.lock().controller.is_none() {
             self.next_try = Some(core.now() + OWN_CONTROLLER_POLL);
@@ -185,10 +185,10 @@ impl Quorum {
         &mut self,
         core: &mut MembershipCore,
         bytes: &[u8],
-    ) -> Result<Option<Delta>, ObserverError> {
+    ) -> Result<Option<MetadataDelta>, ObserverError> {
         let Some(response) = self.link.received(core, bytes) else { return Ok(None) };
         match self.observe(core, &response).transpose()? {
-            Some(Observed::Leader(delta)) => {
+            Some(ObserverOutcome::Leader(delta)) => {
                 self.reached =
                     self.observer.as_ref().and_then(|it| self.link.reached(&it.cluster_id()));
                 let address = self.link.address();
@@ -205,16 +205,16 @@ impl Quorum {
                 }
                 return Ok(delta);
             }
-            Some(Observed::Redirect(host, port)) => {
+            Some(ObserverOutcome::Redirect(host, port)) => {
                 let named = Some(Address { host, port })
                     .filter(|it| Some(it) != self.link.address() && !self.is_silent(it));
                 self.miss(core, "it is not the leader", named);
             }
-            Some(Observed::Refused(ErrorCode::UnknownLeaderEpoch)) => {
+            Some(ObserverOutcome::Refused(ErrorCode::UnknownLeaderEpoch)) => {
                 self.miss(core, "it reports an older epoch than another controller did", None);
             }
-            Some(Observed::Refused(code)) => self.miss(core, code.name(), None),
-            Some(Observed::Again) | None => {}
+            Some(ObserverOutcome::Refused(code)) => self.miss(core, code.name(), None),
+            Some(ObserverOutcome::Again) | None => {}
         }
         Ok(None)
     }
@@ -222,8 +222,8 @@ impl Quorum {
     fn observe(
         &mut self,
         core: &mut MembershipCore,
-        response: &Response,
-    ) -> Option<Result<Observed, ObserverError>> {
+        response: &ResponseFrame,
+    ) -> Option<Result<ObserverOutcome, ObserverError>> {
         Some(match &mut self.observer {
             Some(it) if response.api.key == fetch::API.key => {
                 it.fetched(&self.link.decode(core, response)?)
@@ -246,7 +246,7 @@ impl Quorum {
                         --cluster-id";
                     self.miss(core, why, None);
                 }
-                Ok(Observed::Again)
+                Ok(ObserverOutcome::Again)
             }
         })
     }

@@ -5,18 +5,18 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringlog_ids::ShardId;
-use ringlog_metadata::placement::Placement;
-use ringlog_net::link::{Link, Response};
-use ringlog_net::resolver::Resolver;
+use ringlog_metadata::placement::ShardPlacement;
+use ringlog_net::link::{OutgoingLink, ResponseFrame};
+use ringlog_net::resolver::AddressResolver;
 use ringlog_partition::replica::isr_changes::IsrChanges;
-use ringlog_shard::Remote;
+use ringlog_shard::ShardSender;
 use ringlog_wire::api::allocate_producer_ids::{
     self, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
 };
 use ringlog_wire::api::alter_partition;
 use ringlog_wire::api::assign_replicas_to_dirs::{self, AssignReplicasToDirsRequest, Directory};
 
-use crate::membership::handle::{MembershipCore, Notice};
+use crate::membership::handle::{MembershipCore, ClusterNotice};
 
 /// How long a response may take. Every request here may be repeated.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,8 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The pending requests to the controller, and the connection that carries them.
-pub struct Requests {
-    pub link: Link,
+pub struct ControllerChannel {
+    pub link: OutgoingLink,
     pub isr_changes: IsrChanges,
     /// The shards that wait for a block of producer ids.
     pub wanting_ids: VecDeque<ShardId>,
@@ -35,10 +35,10 @@ pub struct Requests {
     last_api: i16,
 }
 
-impl Requests {
-    pub fn new(node_id: i32) -> Requests {
-        Requests {
-            link: Link::to_controller("controller", node_id),
+impl ControllerChannel {
+    pub fn new(node_id: i32) -> ControllerChannel {
+        ControllerChannel {
+            link: OutgoingLink::to_controller("controller", node_id),
             isr_changes: IsrChanges::default(),
             wanting_ids: VecDeque::new(),
             directories: Vec::new(),
@@ -50,7 +50,7 @@ impl Requests {
     pub fn poll(
         &mut self,
         core: &mut MembershipCore,
-        resolver: &Resolver,
+        resolver: &AddressResolver,
         broker_id: i32,
         broker_epoch: i64,
     ) {
@@ -89,8 +89,8 @@ impl Requests {
     pub fn received(
         &mut self,
         core: &mut MembershipCore,
-        shards: &Remote<Notice>,
-        placement: &Placement,
+        shards: &ShardSender<ClusterNotice>,
+        placement: &ShardPlacement,
         bytes: &[u8],
     ) {
         if let Some(response) = self.link.received(core, bytes)
@@ -105,9 +105,9 @@ impl Requests {
     fn apply(
         &mut self,
         core: &mut MembershipCore,
-        shards: &Remote<Notice>,
-        placement: &Placement,
-        response: &Response,
+        shards: &ShardSender<ClusterNotice>,
+        placement: &ShardPlacement,
+        response: &ResponseFrame,
     ) -> Option<()> {
         match *response.api {
             alter_partition::API => {
@@ -115,7 +115,7 @@ impl Requests {
                 let is_done = refused.is_empty() && !self.isr_changes.has_unanswered();
                 for (of, change) in refused {
                     let Some(shard) = placement.shard_of(of.topic, of.index) else { continue };
-                    shards.post(shard, Notice::IsrChangeRefused(of, change));
+                    shards.post(shard, ClusterNotice::IsrChangeRefused(of, change));
                 }
                 return is_done.then_some(());
             }
@@ -127,7 +127,7 @@ impl Requests {
                     .checked_add(count)
                     .filter(|_| block.error_code.is_none() && first >= 0)?;
                 let shard = self.wanting_ids.pop_front()?;
-                shards.post(shard, Notice::ProducerIds(first..end));
+                shards.post(shard, ClusterNotice::ProducerIds(first..end));
             }
             // Directories are reported until the metadata shows them.
             _ => {

@@ -5,22 +5,22 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_metadata::Image;
-use ringlog_metadata::cluster::holds::Holds;
+use ringlog_metadata::MetadataImage;
+use ringlog_metadata::cluster::holds::RetentionHolds;
 use ringlog_metadata::cluster::survey::{RetentionCheck, RetentionReports, SURVEY_FILE};
-use ringlog_net::link::{Destination, Link};
+use ringlog_net::link::{LinkDestination, OutgoingLink};
 use ringlog_shard::fs::DataDir;
 use ringlog_wire::Address;
 use ringlog_wire::api::describe_configs;
 
-use crate::membership::handle::{Cluster, MembershipCore, MembershipMessage, TICK};
+use crate::membership::handle::{ClusterHandle, MembershipCore, MembershipMessage, TICK};
 
 /// How long the surveyor waits for one broker before it asks the next one.
 const TURN: Duration = Duration::from_secs(5);
 
 /// The broker that is being asked.
 #[derive(Clone, Copy)]
-struct Turn {
+struct PeerQuery {
     broker: i32,
     epoch: i64,
     ends_at: Instant,
@@ -28,13 +28,13 @@ struct Turn {
 
 /// The survey, its connection and its file.
 pub struct RetentionChecker {
-    pub link: Link,
+    pub link: OutgoingLink,
     survey: RetentionCheck,
-    turn: Option<Turn>,
+    turn: Option<PeerQuery>,
     /// Whether an answer has arrived since the holds were last computed.
     has_news: bool,
     /// The holds that the shards have.
-    published: Arc<Holds>,
+    published: Arc<RetentionHolds>,
     data: DataDir,
     /// What the file holds, or is about to hold. `None` after a failed write.
     saved: Option<RetentionReports>,
@@ -47,11 +47,11 @@ impl RetentionChecker {
     /// `answers` are those in the file in `data`.
     pub fn new(node_id: i32, data: DataDir, answers: RetentionReports) -> RetentionChecker {
         RetentionChecker {
-            link: Link::to_broker("settings", node_id),
+            link: OutgoingLink::to_broker("settings", node_id),
             survey: RetentionCheck::new(node_id, answers.clone()),
             turn: None,
             has_news: true,
-            published: Arc::new(Holds::before_survey()),
+            published: Arc::new(RetentionHolds::before_survey()),
             data,
             saved: Some(answers),
             is_saving: false,
@@ -63,10 +63,10 @@ impl RetentionChecker {
     pub fn poll(
         &mut self,
         core: &mut MembershipCore,
-        cluster: &Cluster,
-        image: &Image,
+        cluster: &ClusterHandle,
+        image: &MetadataImage,
         is_tick: bool,
-    ) -> Option<Arc<Holds>> {
+    ) -> Option<Arc<RetentionHolds>> {
         let is_due = std::mem::take(&mut self.has_news) || is_tick;
         if is_due && self.turn.is_none_or(|turn| turn.ends_at <= core.now()) {
             self.begin_turn(core, &cluster.settings.listener, image);
@@ -87,14 +87,14 @@ impl RetentionChecker {
         })
     }
 
-    fn begin_turn(&mut self, core: &mut MembershipCore, listener: &str, image: &Image) {
+    fn begin_turn(&mut self, core: &mut MembershipCore, listener: &str, image: &MetadataImage) {
         let chosen = self.survey.choose(core.steady_ms(), image);
         let endpoint = chosen.and_then(|broker| broker.endpoint(listener));
         let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
         let ends_at = core.now() + TURN;
-        self.turn = chosen.map(|it| Turn { broker: it.id, epoch: it.epoch, ends_at });
+        self.turn = chosen.map(|it| PeerQuery { broker: it.id, epoch: it.epoch, ends_at });
         let to =
-            address.zip(chosen).map(|(at, it)| Destination::node(at, &image.cluster_id, it.id));
+            address.zip(chosen).map(|(at, it)| LinkDestination::node(at, &image.cluster_id, it.id));
         self.link.set_destination(core, to);
     }
 

@@ -12,34 +12,34 @@ use std::time::Duration;
 use ringlog_dirs::blocking::disk_error;
 use ringlog_dirs::log_dirs::{DOWN, LogDirs};
 use ringlog_ids::{DirIndex, ShardId};
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_metadata::cluster::directories::FitBrokers;
-use ringlog_metadata::cluster::write_health::{Symptoms, WriteHealth, Writes};
-use ringlog_net::link::{Destination, Link};
+use ringlog_metadata::cluster::write_health::{SymptomTimers, WriteHealth, WriteProgress};
+use ringlog_net::link::{LinkDestination, OutgoingLink};
 use ringlog_partition::datadir::RESERVE;
 use ringlog_shard::fs::DataDir;
-use ringlog_shard::process::Thread;
-use ringlog_shard::{CloseReason, ConnId, Queue};
+use ringlog_shard::process::ThreadInfo;
+use ringlog_shard::{CloseReason, ConnId, JobQueue};
 use ringlog_storage::DiskErrorKind;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_wire::{Address, Uuid};
 
-use crate::membership::handle::{Cluster, MembershipCore, MembershipMessage, TICK};
+use crate::membership::handle::{ClusterHandle, MembershipCore, MembershipMessage, TICK};
 
 /// A broker that takes longer to answer does not count as fit.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Another broker that is being asked.
-struct Peer {
-    link: Link,
+struct ProbedPeer {
+    link: OutgoingLink,
     is_fit: bool,
     unfit_dirs: Vec<Uuid>,
 }
 
 /// What is known about one log directory.
-struct Disk {
-    symptoms: Symptoms,
+struct WatchedDisk {
+    symptoms: SymptomTimers,
     is_probing: bool,
     /// The kernel's count of the device's writes at the last tick.
     device_writes: Option<u64>,
@@ -47,29 +47,29 @@ struct Disk {
 }
 
 /// The write health of this broker and of the others.
-pub struct Watchdog {
+pub struct WriteHealthWatchdog {
     node_id: i32,
     /// By log directory.
-    disks: Vec<Disk>,
+    disks: Vec<WatchedDisk>,
     /// The number under which a disk's probe sends its pulses. The shards have the lower ones.
     probe: usize,
-    threads: BTreeMap<ShardId, Thread>,
-    peers: BTreeMap<i32, Peer>,
+    threads: BTreeMap<ShardId, ThreadInfo>,
+    peers: BTreeMap<i32, ProbedPeer>,
     /// Whether more partitions may be ready to be handed over before the next tick.
     pub has_news: bool,
 }
 
-impl Watchdog {
-    pub fn new(node_id: i32, shards: usize, dirs: usize) -> Watchdog {
-        let symptoms = || Symptoms::new(shards + 1);
-        let disk = |_| Disk {
+impl WriteHealthWatchdog {
+    pub fn new(node_id: i32, shards: usize, dirs: usize) -> WriteHealthWatchdog {
+        let symptoms = || SymptomTimers::new(shards + 1);
+        let disk = |_| WatchedDisk {
             symptoms: symptoms(),
             is_probing: false,
             device_writes: None,
             write_health: WriteHealth::Fit,
         };
         let disks = (0..dirs).map(disk).collect();
-        Watchdog {
+        WriteHealthWatchdog {
             node_id,
             disks,
             probe: shards,
@@ -95,7 +95,7 @@ impl Watchdog {
     }
 
     /// Takes a shard's pulse.
-    pub fn pulse(&mut self, shard: ShardId, thread: Thread, writes: &[Writes]) {
+    pub fn pulse(&mut self, shard: ShardId, thread: ThreadInfo, writes: &[WriteProgress]) {
         self.threads.insert(shard, thread);
         for (disk, writes) in self.disks.iter_mut().zip(writes) {
             disk.symptoms.pulse(shard.index(), *writes);
@@ -103,7 +103,7 @@ impl Watchdog {
     }
 
     /// Takes a probe's pulse.
-    pub fn probed(&mut self, dir: DirIndex, writes: Writes) {
+    pub fn probed(&mut self, dir: DirIndex, writes: WriteProgress) {
         self.disks[dir].is_probing = false;
         self.disks[dir].symptoms.pulse(self.probe, writes);
     }
@@ -120,7 +120,7 @@ impl Watchdog {
         }
         // Nothing tells for which disk a thread waits, so all of them have to be alive.
         for (shard, thread) in &self.threads {
-            let may_wait = |disk: &Disk| disk.symptoms.is_silent_beside_writes(shard.index());
+            let may_wait = |disk: &WatchedDisk| disk.symptoms.is_silent_beside_writes(shard.index());
             if self.disks.iter().all(may_wait) && thread.waits_for_disk() {
                 for disk in &mut self.disks {
                     disk.symptoms.waiting(shard.index());
@@ -143,7 +143,7 @@ impl Watchdog {
         &mut self,
         core: &mut MembershipCore,
         dirs: &Arc<LogDirs>,
-        image: &Image,
+        image: &MetadataImage,
         full: &BTreeSet<DirIndex>,
     ) {
         let before = self.write_health();
@@ -161,10 +161,10 @@ impl Watchdog {
                     Err(error) if !is_shortage(&error) => {
                         MembershipMessage::ProbeFailed(dir, error)
                     }
-                    Ok(()) if writes => MembershipMessage::Probed(dir, Writes::Completed),
-                    _ => MembershipMessage::Probed(dir, Writes::Idle),
+                    Ok(()) if writes => MembershipMessage::Probed(dir, WriteProgress::Completed),
+                    _ => MembershipMessage::Probed(dir, WriteProgress::Idle),
                 });
-                core.blocking_on_disk(log_dir.disk, Queue::Unordered, job);
+                core.blocking_on_disk(log_dir.disk, JobQueue::Unordered, job);
             }
         }
         let write_health = self.write_health();
@@ -189,11 +189,11 @@ impl Watchdog {
     }
 
     /// Asks each other broker once a second, for as long as this one cannot write.
-    pub fn poll(&mut self, core: &mut MembershipCore, cluster: &Cluster, image: &Image) {
+    pub fn poll(&mut self, core: &mut MembershipCore, cluster: &ClusterHandle, image: &MetadataImage) {
         let asks = self.has_problem();
         if asks {
-            let new = || Peer {
-                link: Link::to_broker("fitness", self.node_id),
+            let new = || ProbedPeer {
+                link: OutgoingLink::to_broker("fitness", self.node_id),
                 is_fit: false,
                 unfit_dirs: Vec::new(),
             };
@@ -201,13 +201,13 @@ impl Watchdog {
                 self.peers.entry(*id).or_insert_with(new);
             }
         }
-        self.peers.retain(|id, Peer { link, is_fit, .. }| {
+        self.peers.retain(|id, ProbedPeer { link, is_fit, .. }| {
             let broker = image.brokers.get(id).filter(|it| asks && it.is_active());
             let endpoint = broker.and_then(|it| it.endpoint(&cluster.settings.listener));
             let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
             link.set_destination(
                 core,
-                address.map(|at| Destination::node(at, &image.cluster_id, *id)),
+                address.map(|at| LinkDestination::node(at, &image.cluster_id, *id)),
             );
             *is_fit &= endpoint.is_some();
             if link.poll(core, &cluster.resolver, endpoint.is_some()) {
@@ -226,7 +226,7 @@ impl Watchdog {
     }
 
     /// The links to the other brokers.
-    pub fn links(&self) -> impl Iterator<Item = &Link> {
+    pub fn links(&self) -> impl Iterator<Item = &OutgoingLink> {
         self.peers.values().map(|peer| &peer.link)
     }
 

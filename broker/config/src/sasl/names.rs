@@ -3,11 +3,11 @@
 //! ignore such a setting.
 
 use ringlog_metadata::broker_config;
-use ringlog_wire::sasl::Mechanism;
+use ringlog_wire::sasl::SaslMechanism;
 
 use crate::listeners;
-use crate::origin::{Report, Setting, WrittenFor};
-use crate::sources::Sources;
+use crate::origin::{ConfigReport, GivenSetting, WrittenFor};
+use crate::sources::ConfigInputs;
 
 const OAUTH_PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
 /// The classes in [`OAUTH_PACKAGE`] that check a token against a key set.
@@ -18,7 +18,7 @@ const VALIDATORS: [&str; 2] =
 fn split(name: &str) -> (Option<&str>, Option<&str>, &str) {
     let prefixed = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
     let Some((listener, rest)) = prefixed else { return (None, None, name) };
-    let is_mechanism = |it: &str| it == "gssapi" || Mechanism::named(&it.to_uppercase()).is_some();
+    let is_mechanism = |it: &str| it == "gssapi" || SaslMechanism::named(&it.to_uppercase()).is_some();
     match rest.split_once('.').filter(|(first, _)| is_mechanism(first)) {
         Some((mechanism, base)) => (Some(listener), Some(mechanism), base),
         None => (Some(listener), None, rest),
@@ -41,8 +41,8 @@ pub(super) fn is_validator(class: &str) -> bool {
 }
 
 /// Checks every setting for logins. `is_used` says whether this node uses SASL at all.
-pub(super) fn check(sources: &Sources, is_used: bool, report: &mut Report) {
-    for Setting { name, given, written_for } in sources.effective_settings() {
+pub(super) fn check(sources: &ConfigInputs, is_used: bool, report: &mut ConfigReport) {
+    for GivenSetting { name, given, written_for } in sources.effective_settings() {
         if !is_for_logins(name) || given.value.is_empty() {
             continue;
         }

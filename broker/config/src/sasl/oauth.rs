@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_metadata::access::jwt::{JwtRules, SigningKeys};
-use ringlog_wire::sasl::Mechanism::OAuthBearer;
+use ringlog_wire::sasl::SaslMechanism::OAuthBearer;
 
 use super::{INT_MAX, full_name, names, number, problem, setting};
-use crate::origin::Report;
-use crate::sources::Sources;
+use crate::origin::ConfigReport;
+use crate::sources::ConfigInputs;
 
 const HANDLER: &str = "sasl.server.callback.handler.class";
 
@@ -32,10 +32,10 @@ pub struct KeySource {
 
 /// Reads the rules of a listener, and adds the source of its keys to `known` if that is new.
 pub(super) fn resolve(
-    sources: &Sources,
+    sources: &ConfigInputs,
     listener: &str,
     known: &mut Vec<KeySource>,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) -> Option<JwtRules> {
     let handler = setting(sources, listener, OAuthBearer, HANDLER);
     if !handler.is_some_and(|it| names::is_validator(&it.value)) {

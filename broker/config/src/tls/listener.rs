@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::image::RESOURCE_BROKER;
-use ringlog_shard::tls::{Certificate, ClientTls, Material, ServerTls, SettingError};
-use ringlog_shard::{ConnId, Core};
+use ringlog_shard::tls::{Certificate, ClientTls, TlsMaterial, ServerTls, SettingError};
+use ringlog_shard::{ConnId, Reactor};
 use ringlog_wire::security::SecurityProtocol;
 
-use super::mapping::Rules;
+use super::mapping::PrincipalMappingRules;
 use crate::error::{InvalidValue, invalid};
 
 pub(super) const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -24,17 +24,17 @@ pub(super) const NEW_HOSTS: &str = "ssl.allow.san.changes";
 type Values = BTreeMap<String, String>;
 
 /// Finds the values of one listener's settings.
-pub(super) struct Settings {
+pub(super) struct ListenerSettings {
     name: String,
     prefix: String,
     has_sasl: bool,
     statics: Values,
 }
 
-impl Settings {
-    pub fn new(name: &str, protocol: SecurityProtocol, statics: Values) -> Settings {
+impl ListenerSettings {
+    pub fn new(name: &str, protocol: SecurityProtocol, statics: Values) -> ListenerSettings {
         let prefix = format!("listener.name.{}.", name.to_lowercase());
-        Settings { name: name.into(), prefix, has_sasl: protocol.has_sasl(), statics }
+        ListenerSettings { name: name.into(), prefix, has_sasl: protocol.has_sasl(), statics }
     }
 
     /// A name with the listener's prefix wins over one without, and then a dynamic value wins over
@@ -52,7 +52,7 @@ impl Settings {
 
 /// What a node does with a listener.
 #[derive(Clone, Copy)]
-pub(super) struct Use {
+pub(super) struct ListenerUse {
     /// The node has this listener.
     pub accepts: bool,
     /// The node connects to this listener of other nodes.
@@ -61,9 +61,9 @@ pub(super) struct Use {
 
 /// The stores that a listener uses now.
 #[derive(Clone)]
-pub struct State {
+pub struct ActiveKeyStores {
     /// What they contain.
-    pub material: Arc<Material>,
+    pub material: Arc<TlsMaterial>,
     /// Why newer stores were refused, if they were.
     pub refusal: Option<String>,
     /// The fingerprint of the settings and files that were last tried.
@@ -79,10 +79,10 @@ pub struct ListenerTls {
     pub server: Option<ServerTls>,
     /// Present if this node connects to this listener of other nodes.
     pub client: Option<ClientTls>,
-    rules: Rules,
-    settings: Settings,
+    rules: PrincipalMappingRules,
+    settings: ListenerSettings,
     /// No file is read while this is locked, so shards may lock it.
-    state: Mutex<State>,
+    state: Mutex<ActiveKeyStores>,
 }
 
 /// The subject of a peer's certificate gives no principal, so the peer is refused.
@@ -91,35 +91,35 @@ pub struct ListenerTls {
 pub struct UnmappedSubject(String);
 
 /// Stores that have been read, and are not in use yet.
-struct Loaded {
-    material: Material,
+struct LoadedKeyStores {
+    material: TlsMaterial,
     server: Option<ServerTls>,
     client: Option<ClientTls>,
 }
 
-impl Loaded {
-    fn new(settings: &Settings, dynamic: &Values, used: Use) -> Result<Loaded, SettingError> {
-        let material = Material::load(&|name| settings.get(dynamic, name))?;
+impl LoadedKeyStores {
+    fn new(settings: &ListenerSettings, dynamic: &Values, used: ListenerUse) -> Result<LoadedKeyStores, SettingError> {
+        let material = TlsMaterial::load(&|name| settings.get(dynamic, name))?;
         let server = used.accepts.then(|| ServerTls::new(&material)).transpose()?;
         let client = used.connects.then(|| ClientTls::new(&material)).transpose()?;
-        Ok(Loaded { material, server, client })
+        Ok(LoadedKeyStores { material, server, client })
     }
 }
 
 impl ListenerTls {
-    pub(super) fn load(settings: Settings, used: Use) -> Result<ListenerTls, SettingError> {
+    pub(super) fn load(settings: ListenerSettings, used: ListenerUse) -> Result<ListenerTls, SettingError> {
         let dynamic = Arc::<Values>::default();
-        let rules = Rules::parse(&settings.get(&dynamic, MAPPING_RULES).unwrap_or_default())
+        let rules = PrincipalMappingRules::parse(&settings.get(&dynamic, MAPPING_RULES).unwrap_or_default())
             .map_err(|why| SettingError { setting: MAPPING_RULES, why: why.to_string() })?;
-        let fingerprint = Material::fingerprint(&|name| settings.get(&dynamic, name));
-        let Loaded { material, server, client } = Loaded::new(&settings, &dynamic, used)?;
-        let state = State { material: Arc::new(material), refusal: None, fingerprint, dynamic };
+        let fingerprint = TlsMaterial::fingerprint(&|name| settings.get(&dynamic, name));
+        let LoadedKeyStores { material, server, client } = LoadedKeyStores::new(&settings, &dynamic, used)?;
+        let state = ActiveKeyStores { material: Arc::new(material), refusal: None, fingerprint, dynamic };
         let name = settings.name.clone();
         Ok(ListenerTls { name, server, client, rules, settings, state: Mutex::new(state) })
     }
 
     /// Begins the handshake of a connection that this node's listener has just accepted.
-    pub fn accept<M: Send + 'static>(&self, core: &mut Core<M>, conn: ConnId) {
+    pub fn accept<M: Send + 'static>(&self, core: &mut Reactor<M>, conn: ConnId) {
         core.accept_tls(conn, self.server.as_ref().expect("the node has this listener"));
     }
 
@@ -137,17 +137,17 @@ impl ListenerTls {
     }
 
     /// The stores in use.
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> ActiveKeyStores {
         self.lock().clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ActiveKeyStores> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes the settings that `image` has for this node. This reads no file, and the settings
     /// take effect at the next [`ListenerTls::refresh`].
-    pub fn reconfigure(&self, image: &Image, node_id: i32) {
+    pub fn reconfigure(&self, image: &MetadataImage, node_id: i32) {
         let dynamic = image.configs_of(RESOURCE_BROKER, &node_id.to_string());
         self.lock().dynamic = dynamic.cloned().unwrap_or_default();
     }
@@ -161,16 +161,16 @@ impl ListenerTls {
     /// Replaces the stores if their files or settings have changed since the last call, and logs
     /// the outcome. This blocks, and only one thread at a time may call it.
     pub fn refresh(&self) {
-        let State { dynamic, fingerprint: last, .. } = self.state();
+        let ActiveKeyStores { dynamic, fingerprint: last, .. } = self.state();
         // The fingerprint comes first, so that a file which changes meanwhile is read again.
-        let fingerprint = Material::fingerprint(&|name| self.settings.get(&dynamic, name));
+        let fingerprint = TlsMaterial::fingerprint(&|name| self.settings.get(&dynamic, name));
         if fingerprint == last {
             return;
         }
         let listener = &self.name;
         let loaded = self.load_successor(&dynamic);
         match &loaded {
-            Ok(Loaded { material, .. }) => {
+            Ok(LoadedKeyStores { material, .. }) => {
                 let serial = material.chain.first().map(|own| &own.serial);
                 tracing::info!(listener, serial, "new connections use the new TLS stores");
             }
@@ -181,7 +181,7 @@ impl ListenerTls {
         let mut state = self.lock();
         state.fingerprint = fingerprint;
         state.refusal = loaded.as_ref().err().map(ToString::to_string);
-        if let Ok(Loaded { material, server, client }) = loaded {
+        if let Ok(LoadedKeyStores { material, server, client }) = loaded {
             for (old, new) in self.server.iter().zip(&server) {
                 old.replace(new);
             }
@@ -193,9 +193,9 @@ impl ListenerTls {
     }
 
     /// Reads stores, and checks that they can follow the present ones.
-    fn load_successor(&self, dynamic: &Values) -> Result<Loaded, InvalidValue> {
-        let used = Use { accepts: self.server.is_some(), connects: self.client.is_some() };
-        let loaded = Loaded::new(&self.settings, dynamic, used).map_err(InvalidValue::new)?;
+    fn load_successor(&self, dynamic: &Values) -> Result<LoadedKeyStores, InvalidValue> {
+        let used = ListenerUse { accepts: self.server.is_some(), connects: self.client.is_some() };
+        let loaded = LoadedKeyStores::new(&self.settings, dynamic, used).map_err(InvalidValue::new)?;
         let old = self.state().material;
         let new = &loaded.material;
         match (old.chain.first(), new.chain.first()) {

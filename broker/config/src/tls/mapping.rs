@@ -5,26 +5,26 @@ use regex::{Captures, Regex};
 use crate::error::{InvalidValue, invalid};
 
 /// A list of rules. The first that matches a subject decides.
-pub(super) struct Rules(Vec<Rule>);
+pub(super) struct PrincipalMappingRules(Vec<PrincipalMappingRule>);
 
-enum Rule {
+enum PrincipalMappingRule {
     /// `DEFAULT`: the name is the subject.
     Default,
     /// `RULE:pattern/replacement/`, with an optional `L` or `U`.
     Replace { whole: Regex, pattern: Regex, replacement: String, case: fn(&str) -> String },
 }
 
-impl Rules {
+impl PrincipalMappingRules {
     /// An empty text stands for `DEFAULT`.
-    pub fn parse(text: &str) -> Result<Rules, InvalidValue> {
+    pub fn parse(text: &str) -> Result<PrincipalMappingRules, InvalidValue> {
         let mut rules = Vec::new();
         let mut rest = if text.is_empty() { "DEFAULT" } else { text };
         loop {
             rest = rest.trim_start_matches(|it: char| it == ',' || it.is_whitespace());
             if rest.is_empty() {
-                return Ok(Rules(rules));
+                return Ok(PrincipalMappingRules(rules));
             }
-            let (rule, after) = Rule::parse(rest)?;
+            let (rule, after) = PrincipalMappingRule::parse(rest)?;
             rules.push(rule);
             rest = after;
         }
@@ -33,8 +33,8 @@ impl Rules {
     /// The user's name, if a rule matches.
     pub fn apply(&self, subject: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_string()),
-            Rule::Replace { whole, pattern, replacement, case } => {
+            PrincipalMappingRule::Default => Some(subject.to_string()),
+            PrincipalMappingRule::Replace { whole, pattern, replacement, case } => {
                 let expand = |groups: &Captures<'_>| expand(replacement, groups);
                 whole.is_match(subject).then(|| case(&pattern.replace_all(subject, expand)))
             }
@@ -42,15 +42,15 @@ impl Rules {
     }
 }
 
-impl Rule {
+impl PrincipalMappingRule {
     /// Reads the first rule of `text`, and returns it with what follows it.
-    fn parse(text: &str) -> Result<(Rule, &str), InvalidValue> {
+    fn parse(text: &str) -> Result<(PrincipalMappingRule, &str), InvalidValue> {
         let malformed =
             || invalid!("expected DEFAULT or RULE:pattern/replacement/, found {text:?}");
         let Some(rest) = text.strip_prefix("RULE:") else {
             let (word, rest) = text.split_once(',').unwrap_or((text, ""));
             return (word.trim() == "DEFAULT")
-                .then_some((Rule::Default, rest))
+                .then_some((PrincipalMappingRule::Default, rest))
                 .ok_or_else(malformed);
         };
         let (pattern, rest) = split_at_slash(rest).ok_or_else(malformed)?;
@@ -71,7 +71,7 @@ impl Rule {
         };
         let whole = compile(&format!("^(?:{pattern})$"))?;
         let pattern = compile(pattern)?;
-        Ok((Rule::Replace { whole, pattern, replacement: replacement.into(), case }, rest))
+        Ok((PrincipalMappingRule::Replace { whole, pattern, replacement: replacement.into(), case }, rest))
     }
 }
 
@@ -117,13 +117,13 @@ fn reference<'a, 'b>(text: &'a str, groups: &Captures<'b>) -> Option<(&'b str, &
 
 #[cfg(test)]
 mod tests {
-    use super::Rules;
+    use super::PrincipalMappingRules;
 
     #[test]
     fn the_first_rule_that_matches_the_whole_subject_decides() {
         let rules = r"RULE:^CN=(.*?),OU=Services.*$/$1/, RULE:CN=(\w+),OU=(\w+)/$1x@$2/L,
             RULE:^CN=a\/(?<rest>.{1,3})$/\$${rest}\/$12$7/U";
-        let rules = Rules::parse(rules).unwrap();
+        let rules = PrincipalMappingRules::parse(rules).unwrap();
         for (subject, name) in [
             ("CN=Orders,OU=Services,O=Shop", Some("Orders")),
             ("CN=Ann,OU=Staff", Some("annx@staff")),
@@ -133,7 +133,7 @@ mod tests {
             assert_eq!(rules.apply(subject).as_deref(), name, "{subject}");
         }
         for text in ["", "RULE:x/y/ , DEFAULT "] {
-            assert_eq!(Rules::parse(text).unwrap().apply("CN=a").as_deref(), Some("CN=a"));
+            assert_eq!(PrincipalMappingRules::parse(text).unwrap().apply("CN=a").as_deref(), Some("CN=a"));
         }
     }
 
@@ -141,7 +141,7 @@ mod tests {
     fn a_malformed_rule_is_refused() {
         for text in ["default", "RULE:a/b", "RULE:a/b/X", "RULE:(/b/", "RULE:(?=a)/b/", "DEFAULT x"]
         {
-            assert!(Rules::parse(text).is_err(), "{text}");
+            assert!(PrincipalMappingRules::parse(text).is_err(), "{text}");
         }
     }
 }

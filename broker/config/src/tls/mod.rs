@@ -1,7 +1,7 @@
 //! The TLS of a node's listeners, and of its connections to other nodes.
 //! `broker/docs/operating/tls.md` describes it for operators.
 //!
-//! Invariant: a listener whose protocol has TLS is in [`Tls`], or the node does not start.
+//! Invariant: a listener whose protocol has TLS is in [`TlsListeners`], or the node does not start.
 
 mod listener;
 mod mapping;
@@ -9,19 +9,19 @@ mod mapping;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_shard::tls::{self, ClientTls, SettingError};
 use ringlog_wire::security::SecurityProtocol;
 
-pub use self::listener::{ListenerTls, State, UnmappedSubject};
-use self::listener::{Settings, Use};
-use self::mapping::Rules;
+pub use self::listener::{ListenerTls, ActiveKeyStores, UnmappedSubject};
+use self::listener::{ListenerSettings, ListenerUse};
+use self::mapping::PrincipalMappingRules;
 use crate::cluster::{ClusterConfig, ControllerConfig};
 use crate::error::{InvalidValue, invalid};
 use crate::http::HTTPS_LISTENER;
 use crate::listeners::Listener;
-use crate::origin::{Report, Setting, WrittenFor};
-use crate::sources::Sources;
+use crate::origin::{ConfigReport, GivenSetting, WrittenFor};
+use crate::sources::ConfigInputs;
 use crate::{http, listeners};
 
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
@@ -30,9 +30,9 @@ const DEFAULT_BUILDER: &str =
 
 /// The listeners with TLS that a node has or connects to. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Tls(Vec<Arc<ListenerTls>>);
+pub struct TlsListeners(Vec<Arc<ListenerTls>>);
 
-impl Tls {
+impl TlsListeners {
     /// The TLS of the listener with this name, if it has any.
     pub fn of(&self, name: &str) -> Option<&Arc<ListenerTls>> {
         self.0.iter().find(|listener| listener.name == name)
@@ -44,7 +44,7 @@ impl Tls {
     }
 
     /// Calls [`ListenerTls::reconfigure`] for all listeners.
-    pub fn reconfigure(&self, image: &Image, node_id: i32) {
+    pub fn reconfigure(&self, image: &MetadataImage, node_id: i32) {
         for listener in &self.0 {
             listener.reconfigure(image, node_id);
         }
@@ -80,33 +80,33 @@ impl Tls {
 
 /// Loads the stores of all listeners, and gives `cluster` and `controller` their parts.
 pub(super) fn resolve(
-    sources: &Sources,
+    sources: &ConfigInputs,
     listeners: &[Listener],
     cluster: &mut ClusterConfig,
     controller: Option<&mut ControllerConfig>,
-    report: &mut Report,
-) -> Tls {
+    report: &mut ConfigReport,
+) -> TlsListeners {
     let has_peers = controller.as_ref().is_none_or(|own| own.address.is_some());
     let is_own_quorum = controller.as_ref().is_some_and(|own| own.is_own_quorum());
     let controller_name = listeners::controller_name(sources);
-    let mut uses: Vec<(&str, SecurityProtocol, Use)> = Vec::new();
+    let mut uses: Vec<(&str, SecurityProtocol, ListenerUse)> = Vec::new();
     for Listener { name, protocol, .. } in listeners {
         let connects = has_peers && *name == cluster.listener;
-        uses.push((name, *protocol, Use { accepts: true, connects }));
+        uses.push((name, *protocol, ListenerUse { accepts: true, connects }));
     }
     if has_peers {
         listeners::check_controller_is_mapped(sources, listeners, report);
-        let used = Use { accepts: controller.is_some(), connects: true };
+        let used = ListenerUse { accepts: controller.is_some(), connects: true };
         uses.push((&controller_name, cluster.controller_protocol, used));
     }
     if http::has_tls(sources) {
         // Browsers log in with passwords, so the general `ssl.client.auth` does not apply.
-        let used = Use { accepts: true, connects: false };
+        let used = ListenerUse { accepts: true, connects: false };
         uses.push((HTTPS_LISTENER, SecurityProtocol::SaslSsl, used));
     }
     uses.retain(|(_, protocol, _)| protocol.has_tls());
     let given: BTreeMap<_, _> = sources.settings.iter().map(|it| (&it.name, it)).collect();
-    let given: Vec<&Setting> = given.into_values().filter(|it| is_of_tls(&it.name)).collect();
+    let given: Vec<&GivenSetting> = given.into_values().filter(|it| is_of_tls(&it.name)).collect();
     let problems_before = report.problems.len();
     // Without TLS, the setting that an unknown name may stand for would have no effect either.
     let is_idle = |name: &str| uses.is_empty() && name.contains("ssl.") && tls_part(name).is_none();
@@ -114,15 +114,15 @@ pub(super) fn resolve(
         report.check(&setting.given.origin, check(sources, setting));
     }
     if report.problems.len() > problems_before {
-        return Tls::default();
+        return TlsListeners::default();
     } else if uses.is_empty() {
         report_unused(&given, report);
     }
     let statics: BTreeMap<_, _> =
         given.iter().map(|it| (it.name.clone(), it.given.value.clone())).collect();
-    let mut tls = Tls::default();
+    let mut tls = TlsListeners::default();
     for (name, protocol, used) in uses {
-        let settings = Settings::new(name, protocol, statics.clone());
+        let settings = ListenerSettings::new(name, protocol, statics.clone());
         let problem = match ListenerTls::load(settings, used) {
             Ok(listener) => {
                 let material = listener.state().material;
@@ -169,7 +169,7 @@ fn tls_part(name: &str) -> Option<&'static str> {
 
 /// Says why the node cannot start with a setting. Kafka ignores a misspelled name, but a misspelled
 /// `ssl.client.auth` would leave a port open.
-fn check(sources: &Sources, setting: &Setting) -> Result<(), InvalidValue> {
+fn check(sources: &ConfigInputs, setting: &GivenSetting) -> Result<(), InvalidValue> {
     let name = setting.name.as_str();
     let value = setting.given.value.as_str();
     if name == "security.providers" {
@@ -207,15 +207,15 @@ fn check(sources: &Sources, setting: &Setting) -> Result<(), InvalidValue> {
         listener::NEW_SUBJECT | listener::NEW_HOSTS if !is_one_of(&["true", "false"]) => {
             Err(invalid!("expected true or false, found {value:?}"))
         }
-        listener::MAPPING_RULES => Rules::parse(value).map(drop),
+        listener::MAPPING_RULES => PrincipalMappingRules::parse(value).map(drop),
         _ => tls::check_setting(known, value).map_err(InvalidValue::new),
     }
 }
 
 /// Kafka's own configurations often have such settings left over. An operator who gives them to
 /// Ringlog expects a protection that no listener has.
-fn report_unused(given: &[&Setting], report: &mut Report) {
-    for Setting { given, written_for, .. } in given.iter().filter(|it| it.name.contains("ssl.")) {
+fn report_unused(given: &[&GivenSetting], report: &mut ConfigReport) {
+    for GivenSetting { given, written_for, .. } in given.iter().filter(|it| it.name.contains("ssl.")) {
         match written_for {
             WrittenFor::Kafka => report.warn(&given.origin, "has no effect: no listener uses TLS"),
             WrittenFor::Ringlog => report.problem(
@@ -227,10 +227,10 @@ fn report_unused(given: &[&Setting], report: &mut Report) {
 }
 
 fn warn_of_ignored_client_auth(
-    sources: &Sources,
+    sources: &ConfigInputs,
     name: &str,
     protocol: SecurityProtocol,
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) {
     let own = format!("listener.name.{}.{}", name.to_lowercase(), listener::CLIENT_AUTH);
     let general = sources.setting(listener::CLIENT_AUTH);

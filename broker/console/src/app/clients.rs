@@ -6,14 +6,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ringlog_client::{Admin, Bootstrap, Error, ErrorKind};
+use ringlog_client::{Admin, BootstrapServers, Error, ErrorKind};
 use ringlog_config::tls::ListenerTls;
 use ringlog_config::{Config, ListenerId};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_shard::tls::ClientTls;
 
-use super::problem::Problem;
-use super::sessions::User;
+use super::problem::ConsoleError;
+use super::sessions::ConsoleUser;
 use crate::lock::lock;
 
 /// The most clients that are kept between requests. Each has a connection to each broker.
@@ -28,22 +28,22 @@ const REST_FACTOR: u32 = 19;
 const REST_MIN: Duration = Duration::from_millis(100);
 const REST_MAX: Duration = Duration::from_secs(3);
 
-struct Client {
-    user: Arc<User>,
+struct UserClient {
+    user: Arc<ConsoleUser>,
     admin: Admin,
     connected: Instant,
 }
 
 /// Connects users to the cluster through one of this broker's listeners.
-pub(super) struct Clients {
-    bootstrap: Bootstrap,
+pub(super) struct AdminClientPool {
+    bootstrap: BootstrapServers,
     tls: Option<Arc<ListenerTls>>,
     clocks: Clocks,
-    idle: Mutex<Vec<Client>>,
+    idle: Mutex<Vec<UserClient>>,
 }
 
-impl Clients {
-    pub fn new(config: &Config, listener: ListenerId, clocks: Clocks) -> Clients {
+impl AdminClientPool {
+    pub fn new(config: &Config, listener: ListenerId, clocks: Clocks) -> AdminClientPool {
         let listener = config.listener(listener);
         let ip = match listener.address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -52,20 +52,20 @@ impl Clients {
         };
         // In a container, the advertised address often works only from outside.
         let advertised = listener.advertised.to_string();
-        let bootstrap = Bootstrap::new(&advertised)
+        let bootstrap = BootstrapServers::new(&advertised)
             .with_shortcut(advertised, SocketAddr::new(ip, listener.address.port()))
             .with_timeout(TIMEOUT)
             .with_client_id("ringlog-console");
         let tls = config.tls.of(&listener.name).cloned();
-        Clients { bootstrap, tls, clocks, idle: Mutex::default() }
+        AdminClientPool { bootstrap, tls, clocks, idle: Mutex::default() }
     }
 
     /// Calls `work` with a client that has logged in as `user`. This blocks.
     pub fn with<T>(
         &self,
-        user: &Arc<User>,
-        work: impl FnOnce(&mut Admin) -> Result<T, Problem>,
-    ) -> Result<T, Problem> {
+        user: &Arc<ConsoleUser>,
+        work: impl FnOnce(&mut Admin) -> Result<T, ConsoleError>,
+    ) -> Result<T, ConsoleError> {
         self.close_old();
         let kept = {
             let mut idle = lock(&self.idle);
@@ -79,7 +79,7 @@ impl Clients {
         result
     }
 
-    fn connect(&self, user: &Arc<User>) -> Result<Client, Error> {
+    fn connect(&self, user: &Arc<ConsoleUser>) -> Result<UserClient, Error> {
         let tls = self.tls.as_ref().map(|it| ClientTls::without_certificate(&it.state().material));
         let tls =
             tls.transpose().map_err(|error| Error::new(ErrorKind::CannotConnect, error.why))?;
@@ -93,10 +93,10 @@ impl Clients {
             }
             _ => error,
         })?;
-        Ok(Client { user: user.clone(), admin, connected: (self.clocks.now)() })
+        Ok(UserClient { user: user.clone(), admin, connected: (self.clocks.now)() })
     }
 
-    pub fn close(&self, user: &User) {
+    pub fn close(&self, user: &ConsoleUser) {
         lock(&self.idle).retain(|it| it.user.token != user.token);
     }
 

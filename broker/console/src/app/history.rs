@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::histogram::BOUNDS;
-use ringlog_metrics::{Histogram, Query, Totals};
-use ringlog_shard::{Remote, ShardId};
+use ringlog_metrics::{Histogram, ShardQuery, ShardTotals};
+use ringlog_shard::{ShardSender, ShardId};
 use serde_json::{Value, json};
 
 /// The most samples: one hour, at one sample in 5 seconds. They take about 450 KiB.
@@ -18,14 +18,14 @@ const SAMPLES_MAX: usize = 720;
 /// How often, and how many times, the sampler looks for the shards' answers.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const LOOKS_MAX: usize = 20;
-/// The names of [`Totals::latencies`].
+/// The names of [`ShardTotals::latencies`].
 const LATENCIES: [&str; 3] = ["produce", "fetch", "disk"];
 
 /// The number of durations in each bucket of a [`Histogram`].
 type Counts = [u32; BOUNDS + 1];
 
 /// What has happened between two readings of the shards.
-pub(super) struct Sample {
+pub(super) struct MetricsSample {
     at_ms: i64,
     /// Messages in, bytes in and bytes out, per second.
     rates: [f64; 3],
@@ -36,35 +36,35 @@ pub(super) struct Sample {
 
 /// Reads the shards, and remembers the last reading.
 #[derive(Default)]
-pub(super) struct Sampler(Option<(Instant, Vec<Totals>)>);
+pub(super) struct MetricsSampler(Option<(Instant, Vec<ShardTotals>)>);
 
-impl Sampler {
+impl MetricsSampler {
     /// There is no sample at the first call, or if a shard does not answer within a second.
-    pub async fn sample(&mut self, remote: &Remote<Query>, clocks: Clocks) -> Option<Sample> {
+    pub async fn sample(&mut self, remote: &ShardSender<ShardQuery>, clocks: Clocks) -> Option<MetricsSample> {
         let (to, answers) = channel();
         let now = (clocks.now)();
         for shard in ShardId::all(remote.shards()) {
-            remote.post(shard, Query::Totals(to.clone()));
+            remote.post(shard, ShardQuery::Totals(to.clone()));
         }
         let mut new = Vec::new();
         for _ in 0..LOOKS_MAX {
             tokio::time::sleep(LOOK_INTERVAL).await;
             new.extend(answers.try_iter());
             if new.len() == remote.shards() {
-                new.sort_by_key(|it: &Totals| it.shard);
+                new.sort_by_key(|it: &ShardTotals| it.shard);
                 let (before, old) = self.0.replace((now, new.clone()))?;
-                return Some(Sample::between(&old, &new, now - before, (clocks.wall_ms)()));
+                return Some(MetricsSample::between(&old, &new, now - before, (clocks.wall_ms)()));
             }
         }
         None
     }
 }
 
-impl Sample {
-    fn between(old: &[Totals], new: &[Totals], elapsed: Duration, at_ms: i64) -> Sample {
+impl MetricsSample {
+    fn between(old: &[ShardTotals], new: &[ShardTotals], elapsed: Duration, at_ms: i64) -> MetricsSample {
         let seconds = elapsed.as_secs_f64().max(0.001);
         let latencies = [[0; BOUNDS + 1]; 3];
-        let mut sample = Sample { at_ms, rates: [0.0; 3], latencies, shards: Vec::new() };
+        let mut sample = MetricsSample { at_ms, rates: [0.0; 3], latencies, shards: Vec::new() };
         for (old, new) in old.iter().zip(new) {
             let [before, after] =
                 [old.traffic, new.traffic].map(|it| [it.messages_in, it.bytes_in, it.bytes_out]);
@@ -108,10 +108,10 @@ fn percentile(counts: &Counts, share: f64) -> Option<u64> {
 }
 
 #[derive(Default)]
-pub(super) struct History(VecDeque<Sample>);
+pub(super) struct MetricsHistory(VecDeque<MetricsSample>);
 
-impl History {
-    pub fn push(&mut self, sample: Sample) {
+impl MetricsHistory {
+    pub fn push(&mut self, sample: MetricsSample) {
         if let Some(last) = self.0.back_mut() {
             last.shards = Vec::new();
         }
@@ -125,7 +125,7 @@ impl History {
     pub fn since(&self, since_ms: i64) -> Value {
         let samples: Vec<_> = self.0.iter().filter(|it| it.at_ms >= since_ms).collect();
         let column =
-            |of: &dyn Fn(&Sample) -> Value| Value::from_iter(samples.iter().map(|it| of(it)));
+            |of: &dyn Fn(&MetricsSample) -> Value| Value::from_iter(samples.iter().map(|it| of(it)));
         let rate = |at: usize| column(&|it| ((it.rates[at] * 10.0).round() / 10.0).into());
         let mut columns = json!({
             "at_ms": column(&|it| it.at_ms.into()),
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_sample_has_only_what_happened_between_two_readings() {
-        let mut old = Totals::default();
+        let mut old = ShardTotals::default();
         old.traffic.messages_in = 1000;
         old.latencies[0].record(Duration::from_secs(9));
         let mut new = old.clone();
@@ -162,10 +162,10 @@ mod tests {
         for _ in 0..100 {
             new.latencies[0].record(Duration::from_micros(1000));
         }
-        let mut history = History::default();
+        let mut history = MetricsHistory::default();
         let [old, new] = [old, new].map(|it| vec![it; 2]);
         for at_ms in 0..2 * SAMPLES_MAX as i64 {
-            history.push(Sample::between(&old, &new, Duration::from_secs(5), at_ms));
+            history.push(MetricsSample::between(&old, &new, Duration::from_secs(5), at_ms));
         }
         let columns = history.since(0);
         assert_eq!(columns["at_ms"][0], SAMPLES_MAX);

@@ -8,12 +8,12 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use regex::bytes::{Regex, RegexBuilder};
-use ringlog_client::{Admin, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Start};
+use ringlog_client::{Admin, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, StartPosition};
 use ringlog_metrics::clocks::Clocks;
-use ringlog_schemas::{Decoder, names_schema};
+use ringlog_schemas::{MessageDecoder, names_schema};
 use serde::{Deserialize, Serialize};
 
-use super::problem::Problem;
+use super::problem::ConsoleError;
 
 /// The most messages in one answer.
 const PAGE: usize = 100;
@@ -40,13 +40,13 @@ type Offsets = BTreeMap<i32, i64>;
 
 /// What the page asks for.
 #[derive(Deserialize)]
-pub(super) struct Search {
+pub(super) struct MessageSearch {
     topic: String,
     /// Empty for all partitions.
     #[serde(default)]
     partitions: Vec<i32>,
     /// Where to begin. Without this, the newest messages are wanted.
-    start: Option<Start>,
+    start: Option<StartPosition>,
     /// For the newest messages: the `next` of the last answer, to get only what is newer.
     after: Option<Offsets>,
     /// Only messages with this text in their key, value or headers are wanted, in any case.
@@ -55,7 +55,7 @@ pub(super) struct Search {
 }
 
 #[derive(Default, Serialize)]
-pub(super) struct Found {
+pub(super) struct FoundMessages {
     /// The oldest first. Keys and values are cut, and headers are left out.
     messages: Vec<Message>,
     /// How many messages were read.
@@ -67,8 +67,8 @@ pub(super) struct Found {
 }
 
 /// One search in progress.
-struct Scan<'a> {
-    decoder: &'a Decoder<'a>,
+struct MessageScan<'a> {
+    decoder: &'a MessageDecoder<'a>,
     topic: String,
     filter: Option<Regex>,
     wants_newest: bool,
@@ -86,9 +86,9 @@ struct Scan<'a> {
     clocks: Clocks,
 }
 
-impl<'a> Scan<'a> {
-    fn new(search: &Search, clocks: Clocks, decoder: &'a Decoder<'a>) -> Result<Self, Problem> {
-        let too_long = || Problem::invalid("The text of the filter is too long.");
+impl<'a> MessageScan<'a> {
+    fn new(search: &MessageSearch, clocks: Clocks, decoder: &'a MessageDecoder<'a>) -> Result<Self, ConsoleError> {
+        let too_long = || ConsoleError::invalid("The text of the filter is too long.");
         let filter = match search.text.len() {
             0 => None,
             1..=FILTER_BYTES_MAX => {
@@ -98,7 +98,7 @@ impl<'a> Scan<'a> {
             _ => return Err(too_long()),
         };
         let share = if search.after.is_some() { LIVE_SHARE } else { 1 };
-        Ok(Scan {
+        Ok(MessageScan {
             decoder,
             topic: search.topic.clone(),
             filter,
@@ -187,7 +187,7 @@ impl<'a> Scan<'a> {
                 return Ok(open.is_empty());
             }
             let partitions = open.keys().copied().collect();
-            let start = Start::Offsets(open);
+            let start = StartPosition::Offsets(open);
             let options = ReadOptions {
                 partitions,
                 start,
@@ -261,17 +261,17 @@ fn preview(mut message: Message) -> Message {
 /// Partitions that have no leader are left out.
 pub(super) fn search(
     admin: &mut Admin,
-    search: Search,
+    search: MessageSearch,
     clocks: Clocks,
-    decoder: &Decoder<'_>,
-) -> Result<Found, Problem> {
-    let mut scan = Scan::new(&search, clocks, decoder)?;
-    let Search { topic, partitions, start, after, .. } = search;
+    decoder: &MessageDecoder<'_>,
+) -> Result<FoundMessages, ConsoleError> {
+    let mut scan = MessageScan::new(&search, clocks, decoder)?;
+    let MessageSearch { topic, partitions, start, after, .. } = search;
     let options = ReadOptions { partitions, ..ReadOptions::new(&topic) };
     let mut offsets_at = |start| {
         Consumer::open(admin, &ReadOptions { start, ..options.clone() }).map(|it| it.positions())
     };
-    let ends = offsets_at(Start::End)?;
+    let ends = offsets_at(StartPosition::End)?;
     scan.is_merged = ends.len() > 1;
     let (next, is_complete) = if let Some(start) = start {
         let mut next = offsets_at(start)?;
@@ -279,13 +279,13 @@ pub(super) fn search(
         next.append(&mut scan.left_over);
         (next, is_complete)
     } else {
-        let mut floors = after.map_or_else(|| offsets_at(Start::Beginning), Ok)?;
+        let mut floors = after.map_or_else(|| offsets_at(StartPosition::Beginning), Ok)?;
         let is_complete = scan.backwards(admin, &floors, &ends)?;
         floors.extend(ends);
         (floors, is_complete)
     };
     let searched = scan.searched;
-    Ok(Found { messages: scan.into_page(), searched, next, is_complete })
+    Ok(FoundMessages { messages: scan.into_page(), searched, next, is_complete })
 }
 
 /// One message, with much more of its key and value than a list shows.
@@ -296,7 +296,7 @@ pub(super) fn one(
     offset: i64,
 ) -> Result<Message, Error> {
     let partitions = vec![partition];
-    let start = Start::Offset(offset);
+    let start = StartPosition::Offset(offset);
     let options =
         ReadOptions { partitions, start, bytes_max: SHOWN_BYTES, ..ReadOptions::new(topic) };
     let mut first = None;

@@ -26,25 +26,25 @@ use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use ringlog_client::ErrorKind;
 use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, HttpListen};
-use ringlog_metrics::Query;
+use ringlog_metrics::ShardQuery;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::status::SharedStatus;
-use ringlog_shard::Remote;
-use ringlog_wire::sasl::{Mechanism, Secret};
+use ringlog_shard::ShardSender;
+use ringlog_wire::sasl::{SaslMechanism, Secret};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use self::clients::{Clients, RefreshLimiter};
-use self::history::Sampler;
-use self::operations::{Call, Node};
-use self::problem::{Problem, parse};
-use self::sessions::{LoginForm, Requests, Sessions, User};
+use self::clients::{AdminClientPool, RefreshLimiter};
+use self::history::MetricsSampler;
+use self::operations::{ConsoleCall, NodeInfo};
+use self::problem::{ConsoleError, parse};
+use self::sessions::{LoginForm, RunningRequests, ConsoleSessions, ConsoleUser};
 use crate::body::read_body;
 use crate::lock::lock;
 use crate::reply::{HttpResponse, JSON, reply};
-use crate::shards::{Endpoint, Endpoints};
+use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
 use crate::{guard, registry, reply};
 
 /// The most threads that wait for Kafka responses.
@@ -66,22 +66,22 @@ const HAS_HOSTS: &str = "Some ACLs name a host, and they would apply to this bro
 
 pub(super) struct Console {
     config: ConsoleConfig,
-    mechanisms: Vec<Mechanism>,
+    mechanisms: Vec<SaslMechanism>,
     /// Browsers do not keep cookies apart by port, so the name has the node's id and port.
     cookie_name: String,
     has_tls: bool,
     has_authorizer: bool,
     clocks: Clocks,
-    node: Node,
-    endpoints: Endpoints,
-    registry: Arc<registry::Service>,
+    node: NodeInfo,
+    endpoints: MonitoringEndpoints,
+    registry: Arc<registry::RegistryService>,
     /// The last answer of `/health`, which all tabs share for one [`TICK`].
     health: Mutex<Option<(Instant, Bytes)>>,
     /// Absent if the console is closed.
-    clients: Option<Clients>,
-    sessions: Mutex<Sessions>,
+    clients: Option<AdminClientPool>,
+    sessions: Mutex<ConsoleSessions>,
     limiter: RefreshLimiter,
-    requests: Mutex<Requests>,
+    requests: Mutex<RunningRequests>,
     /// Limits the lines about refusals in one [`TICK`].
     refusal_lines: Mutex<LogLimiter>,
     /// The same for failed logins. They have their own limit, so that refusals cannot hide them.
@@ -96,9 +96,9 @@ impl Console {
         listen: HttpListen,
         clocks: Clocks,
         status: &Arc<SharedStatus>,
-        endpoints: &Endpoints,
-        registry: &Arc<registry::Service>,
-        remote: Arc<OnceLock<Remote<Query>>>,
+        endpoints: &MonitoringEndpoints,
+        registry: &Arc<registry::RegistryService>,
+        remote: Arc<OnceLock<ShardSender<ShardQuery>>>,
     ) -> Arc<Console> {
         let listener = match config.console.access {
             ConsoleAccess::Open(listener) | ConsoleAccess::Login(listener) => Some(listener),
@@ -112,11 +112,11 @@ impl Console {
             has_tls: listen.has_tls,
             has_authorizer: config.authorizer.is_some(),
             clocks,
-            node: Node::new(config, clocks, status),
+            node: NodeInfo::new(config, clocks, status),
             endpoints: endpoints.clone(),
             registry: registry.clone(),
             health: Mutex::default(),
-            clients: listener.map(|listener| Clients::new(config, listener, clocks)),
+            clients: listener.map(|listener| AdminClientPool::new(config, listener, clocks)),
             sessions: Mutex::default(),
             limiter: RefreshLimiter::new(clocks),
             requests: Mutex::default(),
@@ -130,8 +130,8 @@ impl Console {
         console
     }
 
-    async fn upkeep(self: Arc<Self>, remote: Arc<OnceLock<Remote<Query>>>) {
-        let mut sampler = Sampler::default();
+    async fn upkeep(self: Arc<Self>, remote: Arc<OnceLock<ShardSender<ShardQuery>>>) {
+        let mut sampler = MetricsSampler::default();
         loop {
             let Some(remote) = remote.get() else {
                 tokio::time::sleep(TICK / 10).await;
@@ -141,7 +141,7 @@ impl Console {
                 lock(&self.node.history).push(sample);
             }
             self.change_sessions(|sessions, now| sessions.expire(now));
-            self.clients.iter().for_each(Clients::close_old);
+            self.clients.iter().for_each(AdminClientPool::close_old);
             lock(&self.refusal_lines).report();
             lock(&self.login_lines).report();
             tokio::time::sleep(TICK).await;
@@ -178,9 +178,9 @@ impl Console {
         self: &Arc<Self>,
         request: Request<Incoming>,
         peer: IpAddr,
-    ) -> Result<HttpResponse, Problem> {
+    ) -> Result<HttpResponse, ConsoleError> {
         if !guard::is_from_console(request.headers()) {
-            return Err(Problem::other_site());
+            return Err(ConsoleError::other_site());
         }
         let is_post = request.method() == Method::POST;
         let name = &request.uri().path()[5..];
@@ -189,7 +189,7 @@ impl Console {
         match (name, is_post) {
             ("session", false) => Ok(self.describe_session(access, user.as_deref(), None)),
             ("login", true) if !matches!(access, ConsoleAccess::Login(_)) => {
-                Err(Problem::invalid("This console has no login."))
+                Err(ConsoleError::invalid("This console has no login."))
             }
             ("login", true) => self.log_in(request, peer).await,
             ("logout", true) => {
@@ -200,7 +200,7 @@ impl Console {
             }
             _ => {
                 let operation = operations::find(request.method(), name)?;
-                self.run(operation, user.ok_or_else(Problem::needs_login)?, request, peer).await
+                self.run(operation, user.ok_or_else(ConsoleError::needs_login)?, request, peer).await
             }
         }
     }
@@ -227,7 +227,7 @@ impl Console {
     }
 
     /// The user who has sent a request with these headers.
-    fn user(&self, access: ConsoleAccess, headers: &HeaderMap) -> Option<Arc<User>> {
+    fn user(&self, access: ConsoleAccess, headers: &HeaderMap) -> Option<Arc<ConsoleUser>> {
         match access {
             ConsoleAccess::Open(_) => return Some(Arc::default()),
             ConsoleAccess::Closed(_) | ConsoleAccess::Off => return None,
@@ -244,7 +244,7 @@ impl Console {
     fn describe_session(
         &self,
         access: ConsoleAccess,
-        user: Option<&User>,
+        user: Option<&ConsoleUser>,
         key: Option<&str>,
     ) -> HttpResponse {
         let (mode, why) = match access {
@@ -273,14 +273,14 @@ impl Console {
         reply
     }
 
-    fn change_sessions<T>(&self, change: impl FnOnce(&mut Sessions, Instant) -> T) -> T {
+    fn change_sessions<T>(&self, change: impl FnOnce(&mut ConsoleSessions, Instant) -> T) -> T {
         let mut sessions = lock(&self.sessions);
         let result = change(&mut sessions, (self.clocks.now)());
         self.node.status.lock().console.sessions = sessions.count();
         result
     }
 
-    fn end_session(&self, user: &User) {
+    fn end_session(&self, user: &ConsoleUser) {
         self.change_sessions(|sessions, _| sessions.end(user));
         if let Some(clients) = &self.clients {
             clients.close(user);
@@ -291,12 +291,12 @@ impl Console {
         self: &Arc<Self>,
         request: Request<Incoming>,
         peer: IpAddr,
-    ) -> Result<HttpResponse, Problem> {
+    ) -> Result<HttpResponse, ConsoleError> {
         let form: LoginForm = parse(&read_body(request, LOGIN_BYTES_MAX).await?)?;
         let user = Arc::new(form.into_user(&self.mechanisms)?);
-        let permit = self.logins.clone().try_acquire_owned().map_err(|_| Problem::busy())?;
+        let permit = self.logins.clone().try_acquire_owned().map_err(|_| ConsoleError::busy())?;
         if !self.change_sessions(|sessions, now| sessions.attempts.try_begin(peer, now)) {
-            return Err(Problem::too_many_logins());
+            return Err(ConsoleError::too_many_logins());
         }
         let console = self.clone();
         let candidate = user.clone();
@@ -304,7 +304,7 @@ impl Console {
             let _permit = permit;
             console.clients()?.with(&candidate, |_| Ok(()))
         });
-        if let Err(problem) = checked.await.map_err(|_| Problem::busy())? {
+        if let Err(problem) = checked.await.map_err(|_| ConsoleError::busy())? {
             // The broker logs the failure too, but sees only its own address. The name is left out,
             // because it may be a password in the wrong field.
             if lock(&self.login_lines).allow() {
@@ -319,24 +319,24 @@ impl Console {
         Ok(self.with_cookie(session, user.token.expose()))
     }
 
-    fn clients(&self) -> Result<&Clients, Problem> {
-        self.clients.as_ref().ok_or_else(Problem::needs_login)
+    fn clients(&self) -> Result<&AdminClientPool, ConsoleError> {
+        self.clients.as_ref().ok_or_else(ConsoleError::needs_login)
     }
 
     /// Runs an operation on a thread of low priority.
     async fn run(
         self: &Arc<Self>,
-        operation: &'static operations::Operation,
-        user: Arc<User>,
+        operation: &'static operations::ConsoleOperation,
+        user: Arc<ConsoleUser>,
         request: Request<Incoming>,
         peer: IpAddr,
-    ) -> Result<HttpResponse, Problem> {
+    ) -> Result<HttpResponse, ConsoleError> {
         let refresh = match guard::is_refresh(request.headers()).then(|| self.limiter.try_begin()) {
             // The page keeps what it shows, and asks again soon.
             Some(None) => return Ok(reply(StatusCode::NO_CONTENT, JSON, "")),
             refresh => refresh,
         };
-        let permit = lock(&self.requests).admit(&user).ok_or_else(Problem::busy)?;
+        let permit = lock(&self.requests).admit(&user).ok_or_else(ConsoleError::busy)?;
         let query = request.uri().query().unwrap_or_default().to_string();
         let body = read_body(request, BODY_BYTES_MAX).await?;
         let health = if operation.needs_health { self.health().await } else { Value::Null };
@@ -349,7 +349,7 @@ impl Console {
             let name = user.name.as_str();
             let registry = console.registry.session(user.credentials.as_ref(), peer);
             let call =
-                Call { query: &query, body: &body, health, node, user: name, peer, registry };
+                ConsoleCall { query: &query, body: &body, health, node, user: name, peer, registry };
             let answer = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));
             let has_failed = |kind| answer.as_ref().is_err_and(|problem| problem.is(kind));
             if has_failed(ErrorKind::LoginFailed) {
@@ -359,7 +359,7 @@ impl Console {
             }
             answer
         });
-        Ok(reply(StatusCode::OK, JSON, answer.await.map_err(|_| Problem::busy())??))
+        Ok(reply(StatusCode::OK, JSON, answer.await.map_err(|_| ConsoleError::busy())??))
     }
 
     async fn health(&self) -> Value {
@@ -368,7 +368,7 @@ impl Console {
         let body = match kept {
             Some((_, body)) => body,
             None => {
-                let body = self.endpoints.get(Endpoint::Health).await.body;
+                let body = self.endpoints.get(MonitoringEndpoint::Health).await.body;
                 lock(&self.health).insert((now, body)).1.clone()
             }
         };

@@ -12,48 +12,48 @@ use std::sync::{Arc, Mutex};
 
 use hyper::Method;
 use ringlog_client::{
-    Admin, Error, ErrorKind, NewMessage, NewTopic, ResetPlan, ResetTarget, Scope, Selection, Start,
-    Trim,
+    Admin, Error, ErrorKind, NewMessage, NewTopic, ResetPlan, ResetTarget, ConfigScope, PartitionSelection, StartPosition,
+    RecordsToDelete,
 };
 use ringlog_config::Config;
 use ringlog_metrics::clocks::Clocks;
-use ringlog_metrics::status::{Election, SharedStatus};
-use ringlog_schemas::{Decoder, Workers};
+use ringlog_metrics::status::{LeaderChange, SharedStatus};
+use ringlog_schemas::{MessageDecoder, SchemaWorkers};
 use ringlog_tools::acl::Acl;
-use ringlog_tools::registry::{DECODE_TIMEOUT, Rest, Schemas};
+use ringlog_tools::registry::{DECODE_TIMEOUT, RestClient, RegistrySchemas};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::history::History;
+use super::history::MetricsHistory;
 use super::messages;
-use super::problem::{Problem, parse};
+use super::problem::{ConsoleError, parse};
 use crate::lock::lock;
 
 /// The most groups whose lag the list of groups has.
 const DESCRIBED_GROUPS_MAX: usize = 500;
 
 /// The JSON of the response.
-type OperationResult = Result<Vec<u8>, Problem>;
+type OperationResult = Result<Vec<u8>, ConsoleError>;
 
-pub(super) struct Operation {
+pub(super) struct ConsoleOperation {
     method: Method,
     /// The path after `/api/`.
     name: &'static str,
-    /// Whether the operation reads [`Call::health`].
+    /// Whether the operation reads [`ConsoleCall::health`].
     pub needs_health: bool,
-    pub run: fn(&mut Admin, &Call<'_>) -> OperationResult,
+    pub run: fn(&mut Admin, &ConsoleCall<'_>) -> OperationResult,
 }
 
-const fn get(name: &'static str, run: fn(&mut Admin, &Call<'_>) -> OperationResult) -> Operation {
-    Operation { method: Method::GET, name, needs_health: false, run }
+const fn get(name: &'static str, run: fn(&mut Admin, &ConsoleCall<'_>) -> OperationResult) -> ConsoleOperation {
+    ConsoleOperation { method: Method::GET, name, needs_health: false, run }
 }
 
-const fn post(name: &'static str, run: fn(&mut Admin, &Call<'_>) -> OperationResult) -> Operation {
-    Operation { method: Method::POST, name, needs_health: false, run }
+const fn post(name: &'static str, run: fn(&mut Admin, &ConsoleCall<'_>) -> OperationResult) -> ConsoleOperation {
+    ConsoleOperation { method: Method::POST, name, needs_health: false, run }
 }
 
-static OPERATIONS: &[Operation] = &[
-    Operation { method: Method::GET, name: "overview", needs_health: true, run: overview },
+static OPERATIONS: &[ConsoleOperation] = &[
+    ConsoleOperation { method: Method::GET, name: "overview", needs_health: true, run: overview },
     get("cluster", cluster),
     get("topics", |admin, _| json(admin.list_topics()?)),
     get("topic", |admin, call| json(admin.describe_topic(&call.parameter::<String>("name")?)?)),
@@ -93,34 +93,34 @@ static OPERATIONS: &[Operation] = &[
     post("quota/change", access::change_quota),
 ];
 
-pub(super) fn find(method: &Method, name: &str) -> Result<&'static Operation, Error> {
+pub(super) fn find(method: &Method, name: &str) -> Result<&'static ConsoleOperation, Error> {
     let found = OPERATIONS.iter().find(|it| it.name == name && it.method == *method);
     found.ok_or_else(|| Error::new(ErrorKind::NotFound, "The console has no such operation."))
 }
 
 /// What the console knows about its own node.
-pub(super) struct Node {
+pub(super) struct NodeInfo {
     pub id: i32,
     pub status: Arc<SharedStatus>,
-    pub history: Mutex<History>,
+    pub history: Mutex<MetricsHistory>,
     log_dirs: Vec<PathBuf>,
     started_ms: i64,
     clocks: Clocks,
     /// The registry has other workers, so that decoding cannot delay a registration.
-    workers: Workers,
+    workers: SchemaWorkers,
     /// The decoder for `--schema-registry`, which all users share.
-    outside_decoder: Option<Arc<Decoder<'static>>>,
+    outside_decoder: Option<Arc<MessageDecoder<'static>>>,
 }
 
-impl Node {
-    pub fn new(config: &Config, clocks: Clocks, status: &Arc<SharedStatus>) -> Node {
-        let workers = Workers::default();
+impl NodeInfo {
+    pub fn new(config: &Config, clocks: Clocks, status: &Arc<SharedStatus>) -> NodeInfo {
+        let workers = SchemaWorkers::default();
         let outside_decoder = config.console.schema_registry.as_ref().map(|url| {
-            let registry = Rest::at(url.expose(), None, DECODE_TIMEOUT);
+            let registry = RestClient::at(url.expose(), None, DECODE_TIMEOUT);
             let registry = registry.expect("the configuration has checked the address");
-            Arc::new(Decoder::new(workers.clone(), Schemas(registry)))
+            Arc::new(MessageDecoder::new(workers.clone(), RegistrySchemas(registry)))
         });
-        Node {
+        NodeInfo {
             id: config.node_id,
             status: status.clone(),
             history: Mutex::default(),
@@ -134,29 +134,29 @@ impl Node {
 }
 
 /// One request for an operation.
-pub(super) struct Call<'a> {
+pub(super) struct ConsoleCall<'a> {
     pub query: &'a str,
     pub body: &'a [u8],
     /// The body of `/health`.
     pub health: Value,
-    pub node: &'a Node,
+    pub node: &'a NodeInfo,
     pub user: &'a str,
     pub peer: IpAddr,
     /// The built-in schema registry, with the user's rights.
-    pub registry: crate::registry::Session<'a>,
+    pub registry: crate::registry::RegistrySession<'a>,
 }
 
-impl Call<'_> {
-    fn parameter<T: FromStr>(&self, name: &str) -> Result<T, Problem> {
+impl ConsoleCall<'_> {
+    fn parameter<T: FromStr>(&self, name: &str) -> Result<T, ConsoleError> {
         let found = form_urlencoded::parse(self.query.as_bytes()).find(|(key, _)| key == name);
         let value = found.and_then(|(_, value)| value.parse().ok());
-        value.ok_or_else(|| Problem::invalid(format!("The request lacks a valid {name}.")))
+        value.ok_or_else(|| ConsoleError::invalid(format!("The request lacks a valid {name}.")))
     }
 
-    fn decoder(&self) -> Arc<Decoder<'_>> {
+    fn decoder(&self) -> Arc<MessageDecoder<'_>> {
         match &self.node.outside_decoder {
             Some(decoder) => decoder.clone(),
-            None => Arc::new(Decoder::new(self.node.workers.clone(), Schemas(self.registry))),
+            None => Arc::new(MessageDecoder::new(self.node.workers.clone(), RegistrySchemas(self.registry))),
         }
     }
 
@@ -173,7 +173,7 @@ fn json(value: impl Serialize) -> OperationResult {
     Ok(serde_json::to_vec(&value).expect("the keys of maps are texts or numbers"))
 }
 
-fn overview(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn overview(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     if !admin.may_describe_cluster()? {
         let why = "The overview needs the right Describe on the cluster.";
         return Err(Error::new(ErrorKind::NotAuthorized, why).into());
@@ -199,7 +199,7 @@ fn overview(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     }))
 }
 
-fn cluster(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn cluster(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let status = admin.cluster_status()?;
     let elections = call.node.status.lock().elections.clone();
     // The cluster lists only the topics that the user may describe.
@@ -208,28 +208,28 @@ fn cluster(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     } else {
         admin.topic_names(true)?.into_iter().collect()
     };
-    let show = |it: &Election| {
-        let Election { at_ms, partition, from, to, .. } = it;
+    let show = |it: &LeaderChange| {
+        let LeaderChange { at_ms, partition, from, to, .. } = it;
         json!({"at_ms": at_ms, "topic": &*it.topic, "partition": partition, "from": from, "to": to})
     };
     let elections = elections.iter().rev().filter(|it| visible.contains(&*it.topic)).map(show);
     json(json!({ "status": status, "elections": Value::from_iter(elections) }))
 }
 
-/// The parameter `scope` is a [`Scope`] in JSON.
-fn settings(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+/// The parameter `scope` is a [`ConfigScope`] in JSON.
+fn settings(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     json(admin.settings(&parse(call.parameter::<String>("scope")?.as_bytes())?)?)
 }
 
-fn create_topic(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn create_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let topic: NewTopic = parse(call.body)?;
     call.done("create a topic", &topic.name, admin.create_topic(&topic)?)
 }
 
-fn change_settings(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn change_settings(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Change {
-        scope: Scope,
+        scope: ConfigScope,
         set: BTreeMap<String, String>,
         delete: Vec<String>,
     }
@@ -238,30 +238,30 @@ fn change_settings(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     call.done("change settings", &scope.to_string(), ())
 }
 
-fn plan_trim(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn plan_trim(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Wish {
         name: String,
         partitions: Vec<i32>,
-        first_kept: Start,
+        first_kept: StartPosition,
     }
     let Wish { name, partitions, first_kept } = parse(call.body)?;
     json(admin.plan_trim(&name, &partitions, first_kept)?)
 }
 
 /// Deletes exactly the messages that the user has seen in the preview.
-fn trim(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn trim(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Plan {
         name: String,
-        plan: Vec<Trim>,
+        plan: Vec<RecordsToDelete>,
     }
     let Plan { name, plan } = parse(call.body)?;
     admin.trim(&name, &plan)?;
     call.done("delete records", &name, ())
 }
 
-fn abort_transaction(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn abort_transaction(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Place {
         topic: String,
@@ -273,7 +273,7 @@ fn abort_transaction(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     call.done("abort a transaction", &format!("{topic}-{partition} at {start_offset}"), ())
 }
 
-fn grow_topic(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn grow_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Growth {
         name: String,
@@ -285,17 +285,17 @@ fn grow_topic(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct NameParameter {
     name: String,
 }
 
-fn delete_topic(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
-    let Named { name } = parse(call.body)?;
+fn delete_topic(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
+    let NameParameter { name } = parse(call.body)?;
     admin.delete_topic(&name)?;
     call.done("delete a topic", &name, ())
 }
 
-fn message(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn message(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let topic: String = call.parameter("topic")?;
     let mut message =
         messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?;
@@ -303,7 +303,7 @@ fn message(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     json(message)
 }
 
-fn produce(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn produce(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Typed {
         topic: String,
@@ -321,7 +321,7 @@ fn produce(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     call.done("produce a message", &topic, admin.produce(&topic, message)?)
 }
 
-fn groups(admin: &mut Admin, _: &Call<'_>) -> OperationResult {
+fn groups(admin: &mut Admin, _: &ConsoleCall<'_>) -> OperationResult {
     let mut listed = admin.list_groups()?;
     let others = listed.split_off(listed.len().min(DESCRIBED_GROUPS_MAX));
     let described = admin.describe_listed(listed)?.into_iter().map(|it| {
@@ -340,11 +340,11 @@ fn groups(admin: &mut Admin, _: &Call<'_>) -> OperationResult {
     json(Value::from_iter(described.chain(others)))
 }
 
-fn plan_reset(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn plan_reset(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Reset {
         name: String,
-        topics: Vec<Selection>,
+        topics: Vec<PartitionSelection>,
         target: ResetTarget,
     }
     let Reset { name, topics, target } = parse(call.body)?;
@@ -352,14 +352,14 @@ fn plan_reset(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
 }
 
 /// Commits exactly the offsets that the user has seen in the preview.
-fn reset_group(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+fn reset_group(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let plan: ResetPlan = parse(call.body)?;
     admin.apply_reset(&plan)?;
     call.done("reset a group's offsets", &plan.group, ())
 }
 
-fn delete_group(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
-    let Named { name } = parse(call.body)?;
+fn delete_group(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
+    let NameParameter { name } = parse(call.body)?;
     admin.delete_group(&name)?;
     call.done("delete a group", &name, ())
 }

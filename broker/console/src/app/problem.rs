@@ -10,35 +10,35 @@ use crate::body::BodyError;
 use crate::reply::{HttpResponse, JSON, reply};
 
 #[derive(Debug)]
-pub(super) struct Problem {
+pub(super) struct ConsoleError {
     status: StatusCode,
     /// Absent if the console itself has refused the request, to protect the broker.
     kind: Option<ErrorKind>,
     message: String,
 }
 
-impl Problem {
-    fn rejected(status: StatusCode, message: impl Into<String>) -> Problem {
-        Problem { status, kind: None, message: message.into() }
+impl ConsoleError {
+    fn rejected(status: StatusCode, message: impl Into<String>) -> ConsoleError {
+        ConsoleError { status, kind: None, message: message.into() }
     }
 
-    pub fn other_site() -> Problem {
-        Problem::rejected(StatusCode::FORBIDDEN, "Only the console's own pages may call this API.")
+    pub fn other_site() -> ConsoleError {
+        ConsoleError::rejected(StatusCode::FORBIDDEN, "Only the console's own pages may call this API.")
     }
 
-    pub fn busy() -> Problem {
-        Problem::rejected(StatusCode::TOO_MANY_REQUESTS, "The console is busy. Try again soon.")
+    pub fn busy() -> ConsoleError {
+        ConsoleError::rejected(StatusCode::TOO_MANY_REQUESTS, "The console is busy. Try again soon.")
     }
 
-    pub fn too_many_logins() -> Problem {
-        Problem::rejected(StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LOGINS)
+    pub fn too_many_logins() -> ConsoleError {
+        ConsoleError::rejected(StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LOGINS)
     }
 
-    pub fn needs_login() -> Problem {
+    pub fn needs_login() -> ConsoleError {
         Error::new(ErrorKind::LoginFailed, "Log in first.").into()
     }
 
-    pub fn invalid(message: impl Into<String>) -> Problem {
+    pub fn invalid(message: impl Into<String>) -> ConsoleError {
         Error::new(ErrorKind::InvalidInput, message.into()).into()
     }
 
@@ -52,8 +52,8 @@ impl Problem {
     }
 }
 
-impl From<Error> for Problem {
-    fn from(Error { kind, message, .. }: Error) -> Problem {
+impl From<Error> for ConsoleError {
+    fn from(Error { kind, message, .. }: Error) -> ConsoleError {
         let status = match kind {
             ErrorKind::LoginFailed => StatusCode::UNAUTHORIZED,
             ErrorKind::NotAuthorized => StatusCode::FORBIDDEN,
@@ -63,30 +63,30 @@ impl From<Error> for Problem {
             ErrorKind::CannotConnect | ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             ErrorKind::Other => StatusCode::BAD_GATEWAY,
         };
-        Problem { status, kind: Some(kind), message }
+        ConsoleError { status, kind: Some(kind), message }
     }
 }
 
-impl From<BodyError> for Problem {
-    fn from(error: BodyError) -> Problem {
+impl From<BodyError> for ConsoleError {
+    fn from(error: BodyError) -> ConsoleError {
         let message = error.to_string();
         match error {
-            BodyError::TooLarge { .. } => Problem::rejected(StatusCode::PAYLOAD_TOO_LARGE, message),
-            BodyError::Late => Problem::invalid(message),
+            BodyError::TooLarge { .. } => ConsoleError::rejected(StatusCode::PAYLOAD_TOO_LARGE, message),
+            BodyError::Late => ConsoleError::invalid(message),
         }
     }
 }
 
-impl From<Problem> for HttpResponse {
-    fn from(problem: Problem) -> HttpResponse {
+impl From<ConsoleError> for HttpResponse {
+    fn from(problem: ConsoleError) -> HttpResponse {
         reply(problem.status, JSON, json!({ "message": problem.message }).to_string())
     }
 }
 
 /// Reads the JSON body of a request.
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ConsoleError> {
     // The error's own text could quote a password.
     serde_json::from_slice(body).map_err(|error| {
-        Problem::invalid(format!("The request has a wrong value near column {}.", error.column()))
+        ConsoleError::invalid(format!("The request has a wrong value near column {}.", error.column()))
     })
 }

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ringlog_wire::sasl::login::Credentials;
-use ringlog_wire::sasl::{Mechanism, Secret};
+use ringlog_wire::sasl::login::SaslCredentials;
+use ringlog_wire::sasl::{SaslMechanism, Secret};
 use serde::Deserialize;
 
-use super::problem::Problem;
-use crate::attempts::Attempts;
+use super::problem::ConsoleError;
+use crate::attempts::LoginAttempts;
 
 /// The most sessions. Each holds a login of at most 32 KiB.
 const SESSIONS_MAX: usize = 128;
@@ -30,7 +30,7 @@ const NAME_CHARACTERS_MAX: usize = 200;
 
 /// Someone who uses the console. The default is the one user of a console without a login.
 #[derive(Default)]
-pub(super) struct User {
+pub(super) struct ConsoleUser {
     /// The name to show. The cluster decides by the credentials alone.
     pub name: String,
     /// The value of the session's cookie.
@@ -38,7 +38,7 @@ pub(super) struct User {
     /// A second secret, which the page keeps and sends in a header. A browser sends its cookies to
     /// every port of the host, so the cookie alone must not be enough.
     pub key: Secret,
-    pub credentials: Option<Arc<Credentials>>,
+    pub credentials: Option<Arc<SaslCredentials>>,
 }
 
 /// What the login page sends.
@@ -53,21 +53,21 @@ pub(super) struct LoginForm {
 
 impl LoginForm {
     /// The user that the form claims. The cluster has yet to check the credentials.
-    pub fn into_user(self, offered: &[Mechanism]) -> Result<User, Problem> {
-        let mechanism = Mechanism::named(&self.mechanism).filter(|it| offered.contains(it));
-        let mechanism = mechanism.ok_or(Problem::invalid("This mechanism is not enabled."))?;
+    pub fn into_user(self, offered: &[SaslMechanism]) -> Result<ConsoleUser, ConsoleError> {
+        let mechanism = SaslMechanism::named(&self.mechanism).filter(|it| offered.contains(it));
+        let mechanism = mechanism.ok_or(ConsoleError::invalid("This mechanism is not enabled."))?;
         let (name, credentials) = match mechanism {
-            Mechanism::OAuthBearer => {
+            SaslMechanism::OAuthBearer => {
                 let token = self.password.trim();
-                (subject_of(token).unwrap_or("token".into()), Credentials::of_token(token.into()))
+                (subject_of(token).unwrap_or("token".into()), SaslCredentials::of_token(token.into()))
             }
             _ => {
                 let credentials =
-                    Credentials::of_password(mechanism, &self.user, self.password.into());
+                    SaslCredentials::of_password(mechanism, &self.user, self.password.into());
                 (self.user, credentials)
             }
         };
-        Ok(User {
+        Ok(ConsoleUser {
             name: name.chars().take(NAME_CHARACTERS_MAX).collect(),
             token: random_secret(),
             key: random_secret(),
@@ -91,12 +91,12 @@ fn subject_of(token: &str) -> Option<String> {
 
 /// The requests that run or wait, each with its user's name.
 #[derive(Default)]
-pub(super) struct Requests(Vec<Weak<str>>);
+pub(super) struct RunningRequests(Vec<Weak<str>>);
 
-impl Requests {
+impl RunningRequests {
     /// Admits a request, which holds a slot until the result is dropped. A logged-in user must hold
     /// fewer slots than are free, so that one user cannot take all of them.
-    pub fn admit(&mut self, user: &User) -> Option<Arc<str>> {
+    pub fn admit(&mut self, user: &ConsoleUser) -> Option<Arc<str>> {
         self.0.retain(|slot| slot.strong_count() > 0);
         let is_own = |name: &Arc<str>| user.credentials.is_some() && **name == *user.name;
         let own = self.0.iter().filter_map(Weak::upgrade).filter(is_own).count();
@@ -108,27 +108,27 @@ impl Requests {
     }
 }
 
-struct Session {
-    user: Arc<User>,
+struct ConsoleSession {
+    user: Arc<ConsoleUser>,
     begun: Instant,
     used: Instant,
 }
 
 #[derive(Default)]
-pub(super) struct Sessions {
-    sessions: Vec<Session>,
-    pub attempts: Attempts,
+pub(super) struct ConsoleSessions {
+    sessions: Vec<ConsoleSession>,
+    pub attempts: LoginAttempts,
 }
 
-impl Sessions {
+impl ConsoleSessions {
     pub fn count(&self) -> usize {
         self.sessions.len()
     }
 
     /// Begins the session of a user whose login from `peer` has succeeded.
-    pub fn begin(&mut self, user: Arc<User>, peer: IpAddr, now: Instant) {
+    pub fn begin(&mut self, user: Arc<ConsoleUser>, peer: IpAddr, now: Instant) {
         self.attempts.succeeded(peer);
-        self.sessions.push(Session { user, begun: now, used: now });
+        self.sessions.push(ConsoleSession { user, begun: now, used: now });
         if self.sessions.len() > SESSIONS_MAX {
             let all = &self.sessions;
             let held = |name: &str| all.iter().filter(|it| it.user.name == name).count();
@@ -139,14 +139,14 @@ impl Sessions {
     }
 
     /// The user whose cookie has the value `token`.
-    pub fn find(&mut self, token: &str, now: Instant) -> Option<Arc<User>> {
+    pub fn find(&mut self, token: &str, now: Instant) -> Option<Arc<ConsoleUser>> {
         let token = Secret::from(token);
         let session = self.sessions.iter_mut().find(|it| it.user.token == token)?;
         session.used = now;
         Some(session.user.clone())
     }
 
-    pub fn end(&mut self, user: &User) {
+    pub fn end(&mut self, user: &ConsoleUser) {
         self.sessions.retain(|it| it.user.token != user.token);
     }
 
@@ -166,13 +166,13 @@ mod tests {
 
     const PEER: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
 
-    fn user(name: &str, token: &str) -> Arc<User> {
-        Arc::new(User { name: name.into(), token: token.into(), ..User::default() })
+    fn user(name: &str, token: &str) -> Arc<ConsoleUser> {
+        Arc::new(ConsoleUser { name: name.into(), token: token.into(), ..ConsoleUser::default() })
     }
 
     #[test]
     fn a_flood_of_sessions_ends_only_those_of_the_same_user() {
-        let mut sessions = Sessions::default();
+        let mut sessions = ConsoleSessions::default();
         let now = Instant::now();
         sessions.begin(user("alice", "a"), PEER, now);
         for count in 1..500 {
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_session_ends_when_it_is_idle_or_old() {
-        let mut sessions = Sessions::default();
+        let mut sessions = ConsoleSessions::default();
         let begun = Instant::now();
         sessions.begin(user("idle", "i"), PEER, begun);
         sessions.begin(user("busy", "b"), PEER, begun);

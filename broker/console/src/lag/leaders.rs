@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ringlog_client::{Bootstrap, Client};
+use ringlog_client::{BootstrapServers, BrokerClient};
 use ringlog_config::cluster::ClusterConfig;
-use ringlog_metadata::{Image, TopicPartition};
+use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_wire::api::list_offsets::{
     self, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
@@ -19,22 +19,22 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The connections to the other brokers.
-pub(super) struct Leaders {
+pub(super) struct LeaderConnections {
     listener: String,
     /// What the inter-broker listener demands, without an address.
-    access: Bootstrap,
+    access: BootstrapServers,
     /// By node id.
-    clients: BTreeMap<i32, Client>,
+    clients: BTreeMap<i32, BrokerClient>,
     clocks: Clocks,
     warned_at: Option<Instant>,
 }
 
-impl Leaders {
-    pub(super) fn new(config: &ClusterConfig, clocks: Clocks) -> Leaders {
+impl LeaderConnections {
+    pub(super) fn new(config: &ClusterConfig, clocks: Clocks) -> LeaderConnections {
         let tls = config.broker_tls.clone();
         let login = config.broker_login.clone();
-        let access = Bootstrap::new("").with_tls(tls).with_credentials(login);
-        Leaders {
+        let access = BootstrapServers::new("").with_tls(tls).with_credentials(login);
+        LeaderConnections {
             listener: config.listener.clone(),
             access: access.with_timeout(TIMEOUT).with_client_id("ringlog-lag"),
             clients: BTreeMap::new(),
@@ -47,7 +47,7 @@ impl Leaders {
     /// the broker is fenced or does not answer.
     pub(super) fn ends(
         &mut self,
-        image: &Image,
+        image: &MetadataImage,
         broker: i32,
         partitions: &[TopicPartition],
     ) -> Option<Vec<(TopicPartition, i64)>> {
@@ -86,12 +86,12 @@ impl Leaders {
     ) -> ringlog_client::Result<ListOffsetsResponse> {
         // A broker closes a connection that is idle or whose session has ended, so a failure of
         // the kept connection means nothing.
-        let call = |client: &mut Client| client.call(&list_offsets::API, request);
+        let call = |client: &mut BrokerClient| client.call(&list_offsets::API, request);
         if let Some(Ok(response)) = self.clients.get_mut(&broker).map(call) {
             return Ok(response);
         }
         self.clients.remove(&broker);
-        let mut client = Client::connect(&self.access.at(address.to_string()))?;
+        let mut client = BrokerClient::connect(&self.access.at(address.to_string()))?;
         let response = call(&mut client)?;
         self.clients.insert(broker, client);
         Ok(response)
@@ -111,7 +111,7 @@ impl Leaders {
 }
 
 /// The request that a consumer would send for the ends of these sorted partitions.
-fn request(image: &Image, partitions: &[TopicPartition]) -> ListOffsetsRequest {
+fn request(image: &MetadataImage, partitions: &[TopicPartition]) -> ListOffsetsRequest {
     let partition = |topic_partition: &TopicPartition| ListOffsetsPartition {
         partition_index: topic_partition.index,
         timestamp: list_offsets::LATEST,

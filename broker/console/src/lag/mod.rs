@@ -20,16 +20,16 @@ use std::time::{Duration, Instant};
 
 use ringlog_config::Config;
 use ringlog_coordinators::group::GroupSummary;
-use ringlog_metadata::placement::Placement;
-use ringlog_metadata::{Image, TopicPartition};
+use ringlog_metadata::placement::ShardPlacement;
+use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::groups::{EndOffsets, GroupQuery};
-use ringlog_metrics::text::Text;
-use ringlog_metrics::{Query, groups};
-use ringlog_shard::{Remote, ShardId};
+use ringlog_metrics::text::PrometheusText;
+use ringlog_metrics::{ShardQuery, groups};
+use ringlog_shard::{ShardSender, ShardId};
 
-use self::leaders::Leaders;
-use self::shares::Shares;
+use self::leaders::LeaderConnections;
+use self::shares::ShareLagCache;
 
 /// How long a scrape waits for the collection that it has begun. Then it gets the previous one.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -45,7 +45,7 @@ const PARTITIONS_PER_QUESTION: usize = 1000;
 /// The scraping side's handle to the collecting thread. Dropping it ends the thread.
 pub struct GroupMetrics {
     clocks: Clocks,
-    requests: Sender<Remote<Query>>,
+    requests: Sender<ShardSender<ShardQuery>>,
     /// One for each request; `None` if the collection was abandoned.
     results: Receiver<Option<String>>,
     /// When the last collection began.
@@ -61,12 +61,12 @@ impl GroupMetrics {
         if config.group_series == 0 || !config.is_broker {
             return None;
         }
-        let mut collector = Collector {
+        let mut collector = LagCollector {
             node_id: config.node_id,
             series_max: config.group_series,
-            leaders: Leaders::new(&config.cluster, clocks),
+            leaders: LeaderConnections::new(&config.cluster, clocks),
             ends: EndOffsets::new(),
-            shares: Shares::default(),
+            shares: ShareLagCache::default(),
         };
         let (requests, asked) = channel();
         let (answer, results) = channel();
@@ -91,7 +91,7 @@ impl GroupMetrics {
     }
 
     /// The part of `/metrics` about groups. This blocks for at most [`WAIT_MAX`].
-    pub fn page(&mut self, remote: &Remote<Query>) -> String {
+    pub fn page(&mut self, remote: &ShardSender<ShardQuery>) -> String {
         self.receive(Duration::ZERO);
         let now = (self.clocks.now)();
         if !self.is_collecting && self.begun.is_none_or(|begun| begun + INTERVAL_MIN <= now) {
@@ -101,7 +101,7 @@ impl GroupMetrics {
         }
         self.latest.take_if(|(_, begun)| *begun + AGE_MAX < now);
         let Some((page, begun)) = &self.latest else { return String::new() };
-        let mut text = Text::default();
+        let mut text = PrometheusText::default();
         let help = "How long ago the metrics of groups were collected.";
         let age = now - *begun;
         text.gauge("ringlog_group_metrics_age_seconds", help, age.as_secs_f64());
@@ -117,19 +117,19 @@ impl GroupMetrics {
 }
 
 /// The state of the collecting thread.
-struct Collector {
+struct LagCollector {
     node_id: i32,
     series_max: usize,
-    leaders: Leaders,
+    leaders: LeaderConnections,
     /// The last known end of each partition. It stands in while the partition has no leader that
     /// answers, so that an election does not make the lag drop and reset an alert.
     ends: EndOffsets,
-    shares: Shares,
+    shares: ShareLagCache,
 }
 
-impl Collector {
+impl LagCollector {
     /// Renders the metrics. Returns `None` if a shard does not answer.
-    fn collect(&mut self, remote: &Remote<Query>) -> Option<String> {
+    fn collect(&mut self, remote: &ShardSender<ShardQuery>) -> Option<String> {
         // A group can appear twice if its coordinator is reloaded between two pages.
         let mut by_id = BTreeMap::new();
         let mut metadata = None;
@@ -160,9 +160,9 @@ impl Collector {
     /// Asks the leaders of `wanted` for their high watermarks.
     fn find_ends(
         &mut self,
-        remote: &Remote<Query>,
-        image: &Image,
-        placement: &Placement,
+        remote: &ShardSender<ShardQuery>,
+        image: &MetadataImage,
+        placement: &ShardPlacement,
         wanted: &BTreeSet<TopicPartition>,
     ) -> Option<EndOffsets> {
         let mut by_shard: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
@@ -212,11 +212,11 @@ fn partitions_of(groups: &[GroupSummary]) -> BTreeSet<TopicPartition> {
 
 /// Asks one shard and waits for its answer.
 fn ask<T>(
-    remote: &Remote<Query>,
+    remote: &ShardSender<ShardQuery>,
     shard: ShardId,
     query: impl FnOnce(Sender<T>) -> GroupQuery,
 ) -> Option<T> {
     let (to, answer) = channel();
-    remote.post(shard, Query::Groups(Box::new(query(to))));
+    remote.post(shard, ShardQuery::Groups(Box::new(query(to))));
     answer.recv_timeout(SHARD_TIMEOUT).ok()
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use ringlog_coordinators::group::{GroupSummary, TopicOffsets};
 use ringlog_coordinators::share::state::ShareKey;
-use ringlog_metadata::Image;
-use ringlog_metrics::Query;
+use ringlog_metadata::MetadataImage;
+use ringlog_metrics::ShardQuery;
 use ringlog_metrics::groups::GroupQuery;
-use ringlog_shard::{Remote, ShardId};
+use ringlog_shard::{ShardSender, ShardId};
 
 /// The most share partitions in one question. Each becomes a call of its own.
 const PARTITIONS_PER_QUESTION: usize = 200;
@@ -22,17 +22,17 @@ type Progress = HashMap<ShareKey, Option<i64>>;
 /// The last known progress in each share partition. It stands in while a share coordinator does
 /// not answer, so that a failover does not make the lag drop and reset an alert.
 #[derive(Default)]
-pub(super) struct Shares {
+pub(super) struct ShareLagCache {
     known: Progress,
 }
 
-impl Shares {
+impl ShareLagCache {
     /// Adds the progress of the share groups to their `topics`. Returns the number of share
     /// partitions whose coordinator has not answered.
     pub(super) fn fill_in(
         &mut self,
-        remote: &Remote<Query>,
-        image: &Image,
+        remote: &ShardSender<ShardQuery>,
+        image: &MetadataImage,
         groups: &mut [GroupSummary],
     ) -> usize {
         let wanted: Vec<_> = groups.iter().flat_map(keys_of).collect();
@@ -67,14 +67,14 @@ fn keys_of(group: &GroupSummary) -> impl Iterator<Item = ShareKey> {
 }
 
 /// Asks for one piece at a time, through each shard in turn.
-fn ask(remote: &Remote<Query>, wanted: &[ShareKey]) -> Progress {
+fn ask(remote: &ShardSender<ShardQuery>, wanted: &[ShareKey]) -> Progress {
     let mut found = Progress::new();
     for (shard, piece) in
         (ShardId::all(remote.shards())).cycle().zip(wanted.chunks(PARTITIONS_PER_QUESTION))
     {
         let (to, answers) = channel();
         let query = GroupQuery::Shares(piece.to_vec(), to);
-        remote.post(shard, Query::Groups(Box::new(query)));
+        remote.post(shard, ShardQuery::Groups(Box::new(query)));
         loop {
             match answers.recv_timeout(TIMEOUT) {
                 Ok(answer) => found.extend([answer]),

@@ -1,7 +1,8 @@
 //! The Kafka requests of the registry, which it sends with the node's own rights. It reaches its
 //! own broker over a pair of sockets, and the others as replication does.
 //!
-//! Invariant: nothing is sent twice here. An error has [`Code::Unavailable`] if a retry may help.
+//! Invariant: nothing is sent twice here. An error has [`RegistryErrorCode::Unavailable`] if a
+//! retry may help.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -9,12 +10,12 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlog_client::{Bootstrap, Client, requests};
+use ringlog_client::{BootstrapServers, BrokerClient, requests};
 use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC as TOPIC};
-use ringlog_metadata::{Image, PartitionImage};
-use ringlog_metrics::Query;
-use ringlog_partition::condition::Condition;
-use ringlog_registry::{Code, Error, Record};
+use ringlog_metadata::{MetadataImage, PartitionImage};
+use ringlog_metrics::ShardQuery;
+use ringlog_partition::condition::AppendCondition;
+use ringlog_registry::{RegistryErrorCode, Error, RegistryRecord};
 use ringlog_shard::ShardId;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
@@ -31,7 +32,7 @@ use ringlog_wire::batch::BatchBuilder;
 use ringlog_wire::message::Message;
 use ringlog_wire::{Address, ErrorCode, Uuid};
 
-use super::node::Node;
+use super::node::NodeContext;
 
 /// How long a broker may work on a request, in milliseconds.
 const WORK_MS: i32 = 4000;
@@ -44,7 +45,7 @@ const REGISTRY_PROTOCOL: &str = "sr";
 
 /// The leader of `_schemas`. It refuses the requests below in any other epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Leader {
+pub(super) struct SchemasTopicLeader {
     pub topic: Uuid,
     pub broker: i32,
     pub epoch: i32,
@@ -52,21 +53,21 @@ pub(super) struct Leader {
 
 /// The outcome of a conditional append.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Appended {
+pub(super) enum AppendOutcome {
     Committed,
     /// Nothing was appended, because the log is no longer as the decision has seen it.
     Outdated,
 }
 
-pub(super) struct Brokers {
-    node: Arc<Node>,
+pub(super) struct BrokerConnections {
+    node: Arc<NodeContext>,
     /// The connections whose last request was answered, by node id.
-    clients: BTreeMap<i32, Client>,
+    clients: BTreeMap<i32, BrokerClient>,
 }
 
-impl Brokers {
-    pub fn new(node: Arc<Node>) -> Brokers {
-        Brokers { node, clients: BTreeMap::new() }
+impl BrokerConnections {
+    pub fn new(node: Arc<NodeContext>) -> BrokerConnections {
+        BrokerConnections { node, clients: BTreeMap::new() }
     }
 
     fn call<R: Message>(
@@ -81,21 +82,21 @@ impl Brokers {
         Ok(response)
     }
 
-    fn connect(&self, broker: i32) -> Result<Client, Error> {
+    fn connect(&self, broker: i32) -> Result<BrokerClient, Error> {
         let image = self.node.image()?;
-        let bootstrap = Bootstrap::new("").with_timeout(TIMEOUT).with_client_id("ringlog-registry");
+        let bootstrap = BootstrapServers::new("").with_timeout(TIMEOUT).with_client_id("ringlog-registry");
         if broker == self.node.config.node_id {
             let (near, far) = UnixStream::pair().map_err(unavailable)?;
             let shards = self.node.shards.get().expect("the broker serves");
-            shards.post(ShardId::FIRST, Query::Connect(far.into()));
-            return Client::within_process(near, &bootstrap).map_err(explain);
+            shards.post(ShardId::FIRST, ShardQuery::Connect(far.into()));
+            return BrokerClient::within_process(near, &bootstrap).map_err(explain);
         }
         let cluster = &self.node.config.cluster;
         let endpoint = image.brokers.get(&broker).and_then(|it| it.endpoint(&cluster.listener));
         let endpoint = endpoint.ok_or_else(|| unavailable("it has no leader"))?;
         let address = Address { host: endpoint.host.clone(), port: endpoint.port };
         let bootstrap = bootstrap.at(address.to_string()).with_tls(cluster.broker_tls.clone());
-        Client::connect(&bootstrap.with_credentials(cluster.broker_login.clone())).map_err(explain)
+        BrokerClient::connect(&bootstrap.with_credentials(cluster.broker_login.clone())).map_err(explain)
     }
 
     /// Asks the controller whether the topic exists. This node's metadata may not have it yet.
@@ -136,7 +137,7 @@ impl Brokers {
 
     /// The offset for [`list_offsets::EARLIEST`] or [`list_offsets::LATEST`]. Unlike a fetch, this
     /// fails while a new leader's high watermark is below that of its predecessor (KIP-207).
-    pub fn offset(&mut self, leader: Leader, which: i64) -> Result<i64, Error> {
+    pub fn offset(&mut self, leader: SchemasTopicLeader, which: i64) -> Result<i64, Error> {
         let mut request = requests::list_offsets(TOPIC, [(0, which)]);
         request.topics[0].partitions[0].current_leader_epoch = leader.epoch;
         let response: ListOffsetsResponse =
@@ -150,9 +151,9 @@ impl Brokers {
     /// out once fewer replicas remain that have not confirmed the epoch.
     pub fn confirm(
         &mut self,
-        image: &Image,
+        image: &MetadataImage,
         partition: &PartitionImage,
-        leader: Leader,
+        leader: SchemasTopicLeader,
     ) -> Result<(), Error> {
         let min_isr = self.node.settings(image).min_isr(TOPIC, partition.replicas.len());
         let has_controller = self.node.status.lock().controller_outage.is_none();
@@ -175,7 +176,7 @@ impl Brokers {
     }
 
     /// Whether the leader has the records that were written up to `end` in `epoch` (KIP-320).
-    pub fn has_records(&mut self, leader: Leader, epoch: i32, end: i64) -> Result<bool, Error> {
+    pub fn has_records(&mut self, leader: SchemasTopicLeader, epoch: i32, end: i64) -> Result<bool, Error> {
         let partitions = vec![OffsetForLeaderPartition {
             partition: 0,
             current_leader_epoch: leader.epoch,
@@ -190,7 +191,7 @@ impl Brokers {
     }
 
     /// The batches from `offset` on, or `None` if the log does not have that offset.
-    pub fn fetch(&mut self, leader: Leader, offset: i64) -> Result<Option<Vec<u8>>, Error> {
+    pub fn fetch(&mut self, leader: SchemasTopicLeader, offset: i64) -> Result<Option<Vec<u8>>, Error> {
         let mut request = requests::fetch(TOPIC, [(0, offset)], FETCH_BYTES);
         request.min_bytes = 1;
         request.max_wait_ms = WORK_MS;
@@ -210,24 +211,24 @@ impl Brokers {
     }
 
     /// Appends the records if the log ends at `end_offset`, and waits until they are committed. The
-    /// error has [`Code::Timeout`] if they may be committed nevertheless.
+    /// error has [`RegistryErrorCode::Timeout`] if they may be committed nevertheless.
     pub fn append(
         &mut self,
-        leader: Leader,
+        leader: SchemasTopicLeader,
         end_offset: i64,
-        records: &[Record],
-    ) -> Result<Appended, Error> {
-        let condition = Condition { end_offset, leader_epoch: leader.epoch };
+        records: &[RegistryRecord],
+    ) -> Result<AppendOutcome, Error> {
+        let condition = AppendCondition { end_offset, leader_epoch: leader.epoch };
         let mut batch = BatchBuilder::new(condition.batch_options());
         let now_ms = (self.node.clocks.wall_ms)();
-        for Record { key, value } in records {
+        for RegistryRecord { key, value } in records {
             batch.push(now_ms, Some(key.as_slice()), value.as_deref(), &[]);
         }
         let mut request = requests::produce(TOPIC, [(0, batch.finish())], -1, WORK_MS);
         request.topic_data[0].topic_id = leader.topic;
         let in_doubt = |error: Error| match error.code {
-            Code::Unavailable => {
-                Error::new(Code::Timeout, format!("{error} The change may have been stored."))
+            RegistryErrorCode::Unavailable => {
+                Error::new(RegistryErrorCode::Timeout, format!("{error} The change may have been stored."))
             }
             _ => error,
         };
@@ -235,11 +236,11 @@ impl Brokers {
             .call(leader.broker, &produce::API, &request)
             .and_then(|it: ProduceResponse| only(only(it.responses)?.partition_responses));
         match result.map_err(in_doubt)?.error_code {
-            Condition::UNMET | ErrorCode::FencedLeaderEpoch => Ok(Appended::Outdated),
+            AppendCondition::UNMET | ErrorCode::FencedLeaderEpoch => Ok(AppendOutcome::Outdated),
             ErrorCode::NotEnoughReplicas => Err(unavailable("too few of its replicas are in sync")),
             ErrorCode::MessageTooLarge => {
                 let why = format!("The change exceeds max.message.bytes of the topic {TOPIC}.");
-                Err(Error::new(Code::TooLarge, why))
+                Err(Error::new(RegistryErrorCode::TooLarge, why))
             }
             ErrorCode::InvalidRecord => {
                 let why = format!(
@@ -247,14 +248,14 @@ impl Brokers {
                      because that broker runs Apache Kafka or an older Ringlog.",
                     leader.broker
                 );
-                Err(Error::new(Code::NotPermitted, why))
+                Err(Error::new(RegistryErrorCode::NotPermitted, why))
             }
-            code => check(code).map(|()| Appended::Committed).map_err(in_doubt),
+            code => check(code).map(|()| AppendOutcome::Committed).map_err(in_doubt),
         }
     }
 
     /// The id of a group in which another schema registry has members.
-    pub fn outside_registry(&mut self, image: &Image) -> Result<Option<String>, Error> {
+    pub fn outside_registry(&mut self, image: &MetadataImage) -> Result<Option<String>, Error> {
         let Some(offsets) = image.topic_named(OFFSETS_TOPIC) else { return Ok(None) };
         let coordinators: BTreeSet<i32> = offsets.partitions.values().map(|it| it.leader).collect();
         let states = ["PreparingRebalance", "CompletingRebalance", "Stable"];
@@ -275,12 +276,12 @@ impl Brokers {
 /// The topic cannot be used, for a reason that may pass.
 pub(super) fn unavailable(why: impl Display) -> Error {
     let message = format!("The schema registry cannot use the topic {TOPIC}: {why}.");
-    Error::new(Code::Unavailable, message)
+    Error::new(RegistryErrorCode::Unavailable, message)
 }
 
 /// The topic cannot be used until an operator acts.
 pub(super) fn unusable(why: impl Display) -> Error {
-    Error { code: Code::Store, ..unavailable(why) }
+    Error { code: RegistryErrorCode::Store, ..unavailable(why) }
 }
 
 fn explain(error: ringlog_client::Error) -> Error {

@@ -1,4 +1,4 @@
-//! The two ways into the registry: an HTTP request, and a [`Session`] of the console.
+//! The two ways into the registry: an HTTP request, and a [`RegistrySession`] of the console.
 //!
 //! Invariant: no body is read before the login. Large bodies and answers share a budget of memory.
 
@@ -11,14 +11,14 @@ use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use ringlog_config::ConsoleAccess;
 use ringlog_config::tls::ListenerTls;
-use ringlog_metadata::access::{Principal, Subject};
-use ringlog_registry::{BODY_BYTES_MAX, Code, Error, MEDIA_TYPE, Request};
-use ringlog_wire::sasl::login::Credentials;
+use ringlog_metadata::access::{Principal, AclSubject};
+use ringlog_registry::{BODY_BYTES_MAX, RegistryErrorCode, Error, MEDIA_TYPE, RegistryRequest};
+use ringlog_wire::sasl::login::SaslCredentials;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::logins::{log_in, unauthorized};
 use super::threads::stopping;
-use super::{Call, Service};
+use super::{PendingRequest, RegistryService};
 use crate::body::{BodyError, SMALL_BYTES, read_body};
 use crate::certificates::Chain;
 use crate::guard;
@@ -30,12 +30,12 @@ const RETRY_TIME: Duration = Duration::from_secs(10);
 const CONSOLE_RETRY_TIME: Duration = Duration::from_secs(3);
 
 /// An answer that keeps its part of the budget until it has been sent.
-struct Charged {
+struct ChargedBody {
     text: String,
     _charge: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Charged {
+impl AsRef<[u8]> for ChargedBody {
     fn as_ref(&self) -> &[u8] {
         self.text.as_bytes()
     }
@@ -46,7 +46,7 @@ fn cost(bytes: usize) -> u32 {
     u32::try_from(bytes.saturating_sub(SMALL_BYTES)).unwrap_or(u32::MAX)
 }
 
-impl Service {
+impl RegistryService {
     /// Answers a request of the REST API.
     pub(crate) async fn answer(
         self: &Arc<Self>,
@@ -79,16 +79,16 @@ impl Service {
     ) -> Result<Bytes, Error> {
         let headers = request.headers();
         guard::check_browser(headers, &self.node.config.console.hosts)
-            .map_err(|why| Error::new(Code::Forbidden, why))?;
+            .map_err(|why| Error::new(RegistryErrorCode::Forbidden, why))?;
         if guard::is_from_other_site(headers) {
-            return Err(Error::new(Code::Forbidden, "Other sites' pages may not call this API."));
+            return Err(Error::new(RegistryErrorCode::Forbidden, "Other sites' pages may not call this API."));
         }
         if !self.node.config.is_broker {
             let why = "This node is only a controller. Use the schema registry of a broker.";
-            return Err(Error::new(Code::Unavailable, why));
+            return Err(Error::new(RegistryErrorCode::Unavailable, why));
         }
         let principal = self.logins.principal(headers, peer, chain).await?;
-        let user = Subject { principal, host: peer };
+        let user = AclSubject { principal, host: peer };
 
         let announced = request.body().size_hint().upper().unwrap_or(u64::MAX);
         let bytes = announced.min(BODY_BYTES_MAX as u64) as usize;
@@ -96,22 +96,22 @@ impl Service {
         let method = request.method().clone();
         let uri = request.uri().clone();
         let body = read_body(request, BODY_BYTES_MAX).await.map_err(|error| match error {
-            BodyError::TooLarge { .. } => Error::new(Code::TooLarge, error.to_string()),
-            BodyError::Late => Error::new(Code::BadRequest, error.to_string()),
+            BodyError::TooLarge { .. } => Error::new(RegistryErrorCode::TooLarge, error.to_string()),
+            BodyError::Late => Error::new(RegistryErrorCode::BadRequest, error.to_string()),
         })?;
         let is_small = body.len() <= SMALL_BYTES;
         let parse = move || -> Result<_, Error> {
             let query = uri.query().unwrap_or_default();
-            let request = Request::parse(method.as_str(), uri.path(), query, &body)?;
-            Ok(Call::new(request, method, uri.path(), user))
+            let request = RegistryRequest::parse(method.as_str(), uri.path(), query, &body)?;
+            Ok(PendingRequest::new(request, method, uri.path(), user))
         };
         let call = if is_small { parse() } else { self.queries.run(parse).await }?;
 
         let text = self.run(call, RETRY_TIME).await?;
         let charge = self.answer_budget.clone().try_acquire_many_owned(cost(text.len()));
         let why = "Too many large answers are being sent. Try again soon.";
-        let _charge = charge.map_err(|_| Error::new(Code::Unavailable, why))?;
-        Ok(Bytes::from_owner(Charged { text, _charge }))
+        let _charge = charge.map_err(|_| Error::new(RegistryErrorCode::Unavailable, why))?;
+        Ok(Bytes::from_owner(ChargedBody { text, _charge }))
     }
 
     /// The listeners that judge the certificates of the registry's clients.
@@ -127,27 +127,27 @@ impl Service {
     /// The registry for the user of the console who has these credentials and this address.
     pub(crate) fn session<'a>(
         self: &'a Arc<Self>,
-        credentials: Option<&'a Arc<Credentials>>,
+        credentials: Option<&'a Arc<SaslCredentials>>,
         peer: IpAddr,
-    ) -> Session<'a> {
-        Session { service: self, credentials, peer }
+    ) -> RegistrySession<'a> {
+        RegistrySession { service: self, credentials, peer }
     }
 }
 
 /// Reads the registry with the rights of one user of the console.
 #[derive(Clone, Copy)]
-pub(crate) struct Session<'a> {
-    service: &'a Arc<Service>,
-    credentials: Option<&'a Arc<Credentials>>,
+pub(crate) struct RegistrySession<'a> {
+    service: &'a Arc<RegistryService>,
+    credentials: Option<&'a Arc<SaslCredentials>>,
     peer: IpAddr,
 }
 
-impl Session<'_> {
+impl RegistrySession<'_> {
     /// The API's answer to a GET request for a percent-encoded path and query. This blocks.
     pub fn answer(&self, target: &str) -> Result<String, Error> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let user = Subject { principal: self.principal()?, host: self.peer };
-        let call = Call::new(Request::parse("GET", path, query, &[])?, Method::GET, path, user);
+        let user = AclSubject { principal: self.principal()?, host: self.peer };
+        let call = PendingRequest::new(RegistryRequest::parse("GET", path, query, &[])?, Method::GET, path, user);
         let service = self.service.clone();
         let (to, answer) = mpsc::channel();
         self.service.runtime.spawn(async move {

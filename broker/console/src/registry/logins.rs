@@ -14,23 +14,23 @@ use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use ringlog_config::tls::ListenerTls;
 use ringlog_config::{Config, HttpListen, Listener, ListenerId, random_uuid};
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
-use ringlog_metadata::access::login::{Event, Login, LoginContext, LoginSettings};
+use ringlog_metadata::access::login::{LoginEvent, ServerLogin, LoginContext, LoginSettings};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::login_events::record_login;
-use ringlog_registry::{Code, Error};
+use ringlog_registry::{RegistryErrorCode, Error};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::frame::SIZE_BYTES;
 use ringlog_wire::header::parse_response;
-use ringlog_wire::sasl::Mechanism;
-use ringlog_wire::sasl::login::{self as client, Credentials, VERSION};
-use ringlog_wire::sasl::scram::Hash;
+use ringlog_wire::sasl::SaslMechanism;
+use ringlog_wire::sasl::login::{self as client, SaslCredentials, VERSION};
+use ringlog_wire::sasl::scram::ScramHash;
 
-use super::node::Node;
-use super::threads::{Owner, Threads};
-use crate::attempts::{Attempts, TOO_MANY_LOGINS, source};
+use super::node::NodeContext;
+use super::threads::{RequestOwner, ThreadPool};
+use crate::attempts::{LoginAttempts, TOO_MANY_LOGINS, source};
 use crate::certificates::Chain;
 use crate::guard;
 use crate::lock::lock;
@@ -51,13 +51,13 @@ const NO_CERTIFICATE: &str = "The client certificate is missing or wrong. Connec
                               without a proxy, and show one that a Kafka listener accepts.";
 
 /// A Kafka listener that the clients of the HTTP port could reach too.
-struct Reachable {
+struct ReachableListener {
     tls: Option<Arc<ListenerTls>>,
     login: Option<Arc<LoginSettings>>,
 }
 
 /// The listeners that count at an HTTP port that is bound to `ip`.
-fn reachable(config: &Config, ip: IpAddr, is_encrypted: bool) -> Arc<[Reachable]> {
+fn reachable(config: &Config, ip: IpAddr, is_encrypted: bool) -> Arc<[ReachableListener]> {
     let is_secured = |it: &Listener| it.protocol.has_sasl() || it.protocol.has_tls();
     // In a secured cluster, often only a firewall protects the listener between brokers.
     let has_private = config.listeners.len() > 1 && config.listeners.iter().any(is_secured);
@@ -70,7 +70,7 @@ fn reachable(config: &Config, ip: IpAddr, is_encrypted: bool) -> Arc<[Reachable]
         let is_private = has_private && listener.name == config.cluster.listener;
         let tls = config.tls.of(&listener.name).cloned();
         if is_reachable && !is_private && (is_encrypted || tls.is_none()) {
-            found.push(Reachable { tls, login: config.logins.of(id).cloned() });
+            found.push(ReachableListener { tls, login: config.logins.of(id).cloned() });
         }
     }
     found.into()
@@ -78,18 +78,18 @@ fn reachable(config: &Config, ip: IpAddr, is_encrypted: bool) -> Arc<[Reachable]
 
 /// What the Kafka listeners offer to one client.
 #[derive(Default)]
-struct Offer {
+struct OfferedMechanisms {
     is_anonymous: bool,
     /// The principal that the client's certificate gives without a login.
     certified: Option<Principal>,
     logins: Vec<Arc<LoginSettings>>,
 }
 
-impl Offer {
+impl OfferedMechanisms {
     /// A certificate that a listener refuses counts as none there, as the client could omit it.
-    fn new(listeners: &[Reachable], chain: &Chain) -> Offer {
-        let mut offer = Offer::default();
-        for Reachable { tls, login } in listeners {
+    fn new(listeners: &[ReachableListener], chain: &Chain) -> OfferedMechanisms {
+        let mut offer = OfferedMechanisms::default();
+        for ReachableListener { tls, login } in listeners {
             if let Some(tls) = tls {
                 let material = tls.state().material;
                 match material.accepted_subject(chain).map(|it| tls.principal(Some(&it))) {
@@ -111,15 +111,15 @@ impl Offer {
         match self.certified {
             Some(principal) => Ok(principal),
             None if self.is_anonymous => Ok(Principal::ANONYMOUS),
-            None if self.logins.is_empty() => Err(Error::new(Code::Forbidden, NO_CERTIFICATE)),
+            None if self.logins.is_empty() => Err(Error::new(RegistryErrorCode::Forbidden, NO_CERTIFICATE)),
             None => Err(unauthorized()),
         }
     }
 }
 
 /// An `Authorization` header from one address.
-#[derive(PartialEq, Eq, Hash)]
-struct Claim {
+#[derive(PartialEq, Eq, ScramHash)]
+struct PresentedCredentials {
     source: IpAddr,
     /// Where the header is tried. A login at one listener says nothing about another.
     listeners: Vec<String>,
@@ -127,33 +127,33 @@ struct Claim {
 }
 
 /// The result of checking credentials.
-pub(super) struct Checked {
+pub(super) struct CheckedCredentials {
     /// Absent if the credentials are wrong.
     pub principal: Option<Principal>,
     until: Instant,
 }
 
-pub(super) struct Logins {
-    node: Arc<Node>,
-    direct: Arc<[Reachable]>,
+pub(super) struct RegistryLogins {
+    node: Arc<NodeContext>,
+    direct: Arc<[ReachableListener]>,
     /// For requests through a proxy, which may come from anywhere.
-    proxied: Arc<[Reachable]>,
-    threads: Threads,
-    checked: Mutex<HashMap<Claim, Checked>>,
-    attempts: Mutex<Attempts>,
+    proxied: Arc<[ReachableListener]>,
+    threads: ThreadPool,
+    checked: Mutex<HashMap<PresentedCredentials, CheckedCredentials>>,
+    attempts: Mutex<LoginAttempts>,
     lines: Mutex<LogLimiter>,
 }
 
-impl Logins {
-    pub fn new(node: Arc<Node>, listen: HttpListen) -> io::Result<Logins> {
+impl RegistryLogins {
+    pub fn new(node: Arc<NodeContext>, listen: HttpListen) -> io::Result<RegistryLogins> {
         let ip = listen.address.ip().to_canonical();
         let is_encrypted = listen.has_tls || ip.is_loopback();
         let proxy_ip = if ip.is_loopback() { Ipv4Addr::UNSPECIFIED.into() } else { ip };
-        Ok(Logins {
+        Ok(RegistryLogins {
             direct: reachable(&node.config, ip, is_encrypted),
             proxied: reachable(&node.config, proxy_ip, is_encrypted),
             node,
-            threads: Threads::new("registry-login", 2)?,
+            threads: ThreadPool::new("registry-login", 2)?,
             checked: Mutex::default(),
             attempts: Mutex::default(),
             lines: Mutex::default(),
@@ -164,18 +164,18 @@ impl Logins {
         self.direct.iter().filter_map(|it| it.tls.as_deref())
     }
 
-    async fn offer(&self, headers: &HeaderMap, peer: IpAddr, chain: Chain) -> Result<Offer, Error> {
+    async fn offer(&self, headers: &HeaderMap, peer: IpAddr, chain: Chain) -> Result<OfferedMechanisms, Error> {
         let is_proxied = guard::is_proxied(headers);
         let listeners = if is_proxied { &self.proxied } else { &self.direct }.clone();
         if listeners.is_empty() {
-            return Err(Error::new(Code::Forbidden, NO_LISTENER));
+            return Err(Error::new(RegistryErrorCode::Forbidden, NO_LISTENER));
         }
         // A proxy's certificate says nothing about its clients.
         if is_proxied || chain.is_empty() {
-            return Ok(Offer::new(&listeners, &Chain::default()));
+            return Ok(OfferedMechanisms::new(&listeners, &Chain::default()));
         }
-        let _share = self.threads.share(Owner::Address(source(peer))).await;
-        self.threads.run(move || Ok(Offer::new(&listeners, &chain))).await
+        let _share = self.threads.share(RequestOwner::Address(source(peer))).await;
+        self.threads.run(move || Ok(OfferedMechanisms::new(&listeners, &chain))).await
     }
 
     /// The principal of the client at `peer` that has sent these headers and certificates.
@@ -190,21 +190,21 @@ impl Logins {
             Some(header) if !offer.logins.is_empty() => header.to_str().unwrap_or_default(),
             _ => return offer.without_login(),
         };
-        let digest = Hash::Sha256.digest(header.as_bytes());
+        let digest = ScramHash::Sha256.digest(header.as_bytes());
         let listeners = offer.logins.iter().map(|it| it.listener.to_string()).collect();
-        let claim = Claim { source: source(peer), listeners, digest };
+        let claim = PresentedCredentials { source: source(peer), listeners, digest };
         if let Some(principal) = self.trusted(&claim)? {
             return Ok(principal);
         }
         // An address has one check at a time, so clients that start together need only the first.
-        let _share = self.threads.share(Owner::Address(claim.source)).await;
+        let _share = self.threads.share(RequestOwner::Address(claim.source)).await;
         if let Some(principal) = self.trusted(&claim)? {
             return Ok(principal);
         }
         let image = self.node.image()?;
         let is_guess = !lock(&self.checked).contains_key(&claim);
         if is_guess && !lock(&self.attempts).try_begin(peer, (self.node.clocks.now)()) {
-            return Err(Error::new(Code::TooManyLogins, TOO_MANY_LOGINS));
+            return Err(Error::new(RegistryErrorCode::TooManyLogins, TOO_MANY_LOGINS));
         }
         let node = self.node.clone();
         let logins = offer.logins;
@@ -218,20 +218,20 @@ impl Logins {
         principal.ok_or_else(unauthorized)
     }
 
-    fn trusted(&self, claim: &Claim) -> Result<Option<Principal>, Error> {
+    fn trusted(&self, claim: &PresentedCredentials) -> Result<Option<Principal>, Error> {
         // This comes first, or the remembered logins would tell which further guess is right.
         if lock(&self.attempts).are_used_up(claim.source) {
-            return Err(Error::new(Code::TooManyLogins, TOO_MANY_LOGINS));
+            return Err(Error::new(RegistryErrorCode::TooManyLogins, TOO_MANY_LOGINS));
         }
         let now = (self.node.clocks.now)();
         let checked = lock(&self.checked);
         Ok(checked.get(claim).filter(|it| now < it.until).and_then(|it| it.principal.clone()))
     }
 
-    fn record(&self, claim: Claim, checked: Checked, peer: IpAddr) {
+    fn record(&self, claim: PresentedCredentials, checked: CheckedCredentials, peer: IpAddr) {
         let event = match &checked.principal {
-            Some(principal) => Event::LoggedIn(principal.clone()),
-            None => Event::Failed("no enabled mechanism accepts the credentials".into()),
+            Some(principal) => LoginEvent::LoggedIn(principal.clone()),
+            None => LoginEvent::Failed("no enabled mechanism accepts the credentials".into()),
         };
         record_login(&event, "schema registry", peer, &self.node.status, &mut lock(&self.lines));
         let mut all = lock(&self.checked);
@@ -252,39 +252,39 @@ impl Logins {
 pub(super) fn unauthorized() -> Error {
     let why = "The login is missing or wrong. Send the name and the password of a Kafka user \
                (Basic), or an OAuth token (Bearer).";
-    Error::new(Code::Unauthorized, why)
+    Error::new(RegistryErrorCode::Unauthorized, why)
 }
 
 /// Tries an `Authorization` header with each mechanism of each listener.
-fn check(node: &Node, image: &Image, logins: &[Arc<LoginSettings>], header: &str) -> Checked {
+fn check(node: &NodeContext, image: &MetadataImage, logins: &[Arc<LoginSettings>], header: &str) -> CheckedCredentials {
     let accepted = logins.iter().find_map(|settings| {
         let mut candidates = settings.mechanisms.iter().filter_map(|it| credentials(header, *it));
         candidates.find_map(|it| log_in(node, image, settings, &Arc::new(it)))
     });
-    accepted.unwrap_or(Checked { principal: None, until: (node.clocks.now)() + REFUSAL_KEPT })
+    accepted.unwrap_or(CheckedCredentials { principal: None, until: (node.clocks.now)() + REFUSAL_KEPT })
 }
 
 /// The credentials in an `Authorization` header, if its scheme suits `mechanism`.
-fn credentials(header: &str, mechanism: Mechanism) -> Option<Credentials> {
+fn credentials(header: &str, mechanism: SaslMechanism) -> Option<SaslCredentials> {
     let (scheme, value) = header.split_once(' ')?;
     let value_of = |expected| scheme.eq_ignore_ascii_case(expected).then_some(value.trim());
     match mechanism {
-        Mechanism::OAuthBearer => Some(Credentials::of_token(value_of("Bearer")?.into())),
-        Mechanism::Plain | Mechanism::Scram(_) => {
+        SaslMechanism::OAuthBearer => Some(SaslCredentials::of_token(value_of("Bearer")?.into())),
+        SaslMechanism::Plain | SaslMechanism::Scram(_) => {
             let text = String::from_utf8(STANDARD.decode(value_of("Basic")?).ok()?).ok()?;
             let (user, password) = text.split_once(':')?;
-            Some(Credentials::of_password(mechanism, user, password.into()))
+            Some(SaslCredentials::of_password(mechanism, user, password.into()))
         }
     }
 }
 
 /// Runs both sides of a listener's SASL login in memory. Returns `None` if the login fails.
 pub(super) fn log_in(
-    node: &Node,
-    image: &Image,
+    node: &NodeContext,
+    image: &MetadataImage,
     settings: &Arc<LoginSettings>,
-    credentials: &Arc<Credentials>,
-) -> Option<Checked> {
+    credentials: &Arc<SaslCredentials>,
+) -> Option<CheckedCredentials> {
     let begun = (node.clocks.now)();
     let mut context = LoginContext {
         now_ms: 0,
@@ -294,19 +294,19 @@ pub(super) fn log_in(
         token_keys: &mut TokenKeys::default(),
         random: random_uuid,
     };
-    let mut server = Login::new(settings.clone());
+    let mut server = ServerLogin::new(settings.clone());
     // Nobody sees this exchange, so the client's nonce need not be random.
-    let (mut client, mut step) = client::Login::begin(credentials, client::Nonce::default());
+    let (mut client, mut step) = client::ClientLogin::begin(credentials, client::Nonce::default());
     while let client::ClientLoginStep::Call(api, body) = step {
         let request = encode_request(api, VERSION, 0, None, |out| out.extend(body));
         let answer = server.advance(&mut context, &request[SIZE_BYTES..]);
         let (_, response) = parse_response(api, VERSION, answer.reply.get(SIZE_BYTES..)?).ok()?;
         step = client.advance(response).ok()?;
         if let client::ClientLoginStep::Done(lifetime) = &step
-            && let Some(Event::LoggedIn(principal)) = answer.event
+            && let Some(LoginEvent::LoggedIn(principal)) = answer.event
         {
             let until = begun + lifetime.unwrap_or(TRUSTED).min(TRUSTED);
-            return Some(Checked { principal: Some(principal), until });
+            return Some(CheckedCredentials { principal: Some(principal), until });
         }
     }
     None

@@ -24,25 +24,25 @@ use std::time::Duration;
 
 use hyper::Method;
 use ringlog_config::{Config, HttpListen};
-use ringlog_metadata::access::Subject;
-use ringlog_metrics::Query;
+use ringlog_metadata::access::AclSubject;
+use ringlog_metrics::ShardQuery;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::status::SharedStatus;
-use ringlog_registry::{Code, Error, Findings, Question, Record, RegistryAction, Request, Right};
-use ringlog_schemas::{WORKERS_MAX, Workers};
-use ringlog_shard::Remote;
+use ringlog_registry::{RegistryErrorCode, Error, ParserResults, ParserRequest, RegistryRecord, RegistryAction, RegistryRequest, RegistryRight};
+use ringlog_schemas::{WORKERS_MAX, SchemaWorkers};
+use ringlog_shard::ShardSender;
 use tokio::runtime::Handle;
 use tokio::sync::{MutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use self::brokers::{Appended, unavailable};
-pub(crate) use self::http::Session;
-use self::logins::Logins;
-use self::node::Node;
-use self::replay::Position;
-use self::threads::{Owner, Threads};
-use self::topic::{State, Topic};
+use self::brokers::{AppendOutcome, unavailable};
+pub(crate) use self::http::RegistrySession;
+use self::logins::RegistryLogins;
+use self::node::NodeContext;
+use self::replay::ReplayPosition;
+use self::threads::{RequestOwner, ThreadPool};
+use self::topic::{SharedRegistryState, SchemasTopic};
 use crate::lock::lock;
 
 /// The longest time that a request may take, with all its checks of compatibility.
@@ -60,80 +60,80 @@ const TICK: Duration = Duration::from_secs(5);
 const BUDGET_BYTES: usize = 64 << 20;
 
 /// One request.
-struct Call {
-    request: Request,
+struct PendingRequest {
+    request: RegistryRequest,
     method: Method,
     /// The start of the path, for the log.
     path: String,
-    user: Subject,
-    findings: Mutex<Findings>,
+    user: AclSubject,
+    findings: Mutex<ParserResults>,
     /// The user's share of the parsers. The request keeps it from its first question to its end.
     parser_share: OnceLock<OwnedSemaphorePermit>,
 }
 
-impl Call {
-    fn new(request: Request, method: Method, path: &str, user: Subject) -> Arc<Call> {
+impl PendingRequest {
+    fn new(request: RegistryRequest, method: Method, path: &str, user: AclSubject) -> Arc<PendingRequest> {
         let path = format!("{path:.300}");
         let findings = Mutex::default();
-        Arc::new(Call { request, method, path, user, findings, parser_share: OnceLock::new() })
+        Arc::new(PendingRequest { request, method, path, user, findings, parser_share: OnceLock::new() })
     }
 }
 
 /// The turn to write. A node's requests take it in order, so they do not outdate each other.
 #[derive(Default)]
-struct Turn {
+struct WritePermit {
     writes: u64,
     paused_until: Option<Instant>,
 }
 
-pub(crate) struct Service {
-    node: Arc<Node>,
+pub(crate) struct RegistryService {
+    node: Arc<NodeContext>,
     runtime: Handle,
     started: Once,
-    logins: Logins,
-    state: Arc<State>,
-    topic: Mutex<Topic>,
-    turn: tokio::sync::Mutex<Turn>,
-    workers: Workers,
+    logins: RegistryLogins,
+    state: Arc<SharedRegistryState>,
+    topic: Mutex<SchemasTopic>,
+    turn: tokio::sync::Mutex<WritePermit>,
+    workers: SchemaWorkers,
     /// Decides the requests for an id.
-    lookups: Threads,
+    lookups: ThreadPool,
     /// Decides all other requests.
-    queries: Threads,
+    queries: ThreadPool,
     /// Waits for the `workers`.
-    parsers: Threads,
+    parsers: ThreadPool,
     /// Uses the `topic`.
-    storage: Threads,
+    storage: ThreadPool,
     body_budget: Semaphore,
     answer_budget: Arc<Semaphore>,
     /// Limits the lines about refusals in one [`TICK`].
     refusal_lines: Mutex<LogLimiter>,
 }
 
-impl Service {
+impl RegistryService {
     /// Creates the registry on the current runtime.
     pub(crate) fn new(
         config: &Config,
         listen: HttpListen,
         clocks: Clocks,
         status: &Arc<SharedStatus>,
-        shards: Arc<OnceLock<Remote<Query>>>,
-    ) -> io::Result<Arc<Service>> {
+        shards: Arc<OnceLock<ShardSender<ShardQuery>>>,
+    ) -> io::Result<Arc<RegistryService>> {
         let node =
-            Arc::new(Node { config: config.clone(), clocks, status: status.clone(), shards });
-        let state = Arc::new(State::new(&node));
-        Ok(Arc::new(Service {
+            Arc::new(NodeContext { config: config.clone(), clocks, status: status.clone(), shards });
+        let state = Arc::new(SharedRegistryState::new(&node));
+        Ok(Arc::new(RegistryService {
             runtime: Handle::current(),
             started: Once::new(),
-            logins: Logins::new(node.clone(), listen)?,
-            topic: Mutex::new(Topic::new(node.clone(), state.clone())),
+            logins: RegistryLogins::new(node.clone(), listen)?,
+            topic: Mutex::new(SchemasTopic::new(node.clone(), state.clone())),
             node,
             state,
             turn: Default::default(),
-            workers: Workers::default(),
-            lookups: Threads::new("registry-lookup", 1)?,
-            queries: Threads::new("registry-query", 4)?,
-            parsers: Threads::new("registry-parser", WORKERS_MAX)?,
-            storage: Threads::new("registry-topic", 1)?,
+            workers: SchemaWorkers::default(),
+            lookups: ThreadPool::new("registry-lookup", 1)?,
+            queries: ThreadPool::new("registry-query", 4)?,
+            parsers: ThreadPool::new("registry-parser", WORKERS_MAX)?,
+            storage: ThreadPool::new("registry-topic", 1)?,
             body_budget: Semaphore::new(BUDGET_BYTES),
             answer_budget: Arc::new(Semaphore::new(BUDGET_BYTES)),
             refusal_lines: Mutex::default(),
@@ -151,17 +151,17 @@ impl Service {
             self.logins.expire();
             lock(&self.refusal_lines).report();
             // The topic reports its failures to `/health`.
-            let _ = self.with_topic(Topic::refresh).await;
+            let _ = self.with_topic(SchemasTopic::refresh).await;
         }
     }
 
     /// Answers a request. While the topic is not available, this tries again for `retry_time`.
-    async fn run(self: &Arc<Self>, call: Arc<Call>, retry_time: Duration) -> Result<String, Error> {
+    async fn run(self: &Arc<Self>, call: Arc<PendingRequest>, retry_time: Duration) -> Result<String, Error> {
         let work = self.retry(&call, Instant::now() + retry_time);
         let late = "The request has taken too long. If it was a change, that may have been stored.";
         let result = timeout(REQUEST_TIME_MAX, work).await;
-        let result = result.map_err(|_| Error::new(Code::Timeout, late))?;
-        if let Err(Error { code: Code::Forbidden, message }) = &result
+        let result = result.map_err(|_| Error::new(RegistryErrorCode::Timeout, late))?;
+        if let Err(Error { code: RegistryErrorCode::Forbidden, message }) = &result
             && lock(&self.refusal_lines).allow()
         {
             tracing::warn!(
@@ -175,7 +175,7 @@ impl Service {
         result
     }
 
-    async fn retry(self: &Arc<Self>, call: &Arc<Call>, until: Instant) -> Result<String, Error> {
+    async fn retry(self: &Arc<Self>, call: &Arc<PendingRequest>, until: Instant) -> Result<String, Error> {
         if call.request.is_by_id()
             && let Ok(answer) = self.attempt(call, until).await
         {
@@ -192,8 +192,8 @@ impl Service {
                 Err(error) => Err(error),
             };
             failure = match result {
-                Err(error) if error.code == Code::Unavailable => error,
-                Err(error) if error.code == Code::Timeout && is_repeatable => error,
+                Err(error) if error.code == RegistryErrorCode::Unavailable => error,
+                Err(error) if error.code == RegistryErrorCode::Timeout && is_repeatable => error,
                 done => return done,
             };
             sleep(RETRY_PAUSE).await;
@@ -202,8 +202,8 @@ impl Service {
     }
 
     /// Carries out the steps that the rules ask for, until they have an answer.
-    async fn attempt(self: &Arc<Self>, call: &Arc<Call>, until: Instant) -> Result<String, Error> {
-        let mut turn: Option<MutexGuard<'_, Turn>> = None;
+    async fn attempt(self: &Arc<Self>, call: &Arc<PendingRequest>, until: Instant) -> Result<String, Error> {
+        let mut turn: Option<MutexGuard<'_, WritePermit>> = None;
         loop {
             let (step, seen) = self.decide(call).await?;
             match step {
@@ -219,7 +219,7 @@ impl Service {
                         turn = Some(self.turn.lock().await);
                         continue;
                     };
-                    if self.write(turn, call, seen, write.records).await? == Appended::Committed {
+                    if self.write(turn, call, seen, write.records).await? == AppendOutcome::Committed {
                         return Ok(write.answer);
                     }
                     if Instant::now() > until {
@@ -235,12 +235,12 @@ impl Service {
     /// The next step of a request, and the position of the state on which it was decided.
     async fn decide(
         self: &Arc<Self>,
-        call: &Arc<Call>,
-    ) -> Result<(RegistryAction, Position), Error> {
+        call: &Arc<PendingRequest>,
+    ) -> Result<(RegistryAction, ReplayPosition), Error> {
         let (threads, _share) = if call.request.is_by_id() {
             (&self.lookups, None)
         } else {
-            (&self.queries, Some(self.queries.share(Owner::of(&call.user)).await))
+            (&self.queries, Some(self.queries.share(RequestOwner::of(&call.user)).await))
         };
         let service = self.clone();
         let call = call.clone();
@@ -250,7 +250,7 @@ impl Service {
             if state.position.leader.is_some_and(|it| image.topic(it.topic).is_none()) {
                 return Err(unavailable("it was deleted"));
             }
-            let allows = |right: Right<'_>| service.node.allows(&image, &call.user, right);
+            let allows = |right: RegistryRight<'_>| service.node.allows(&image, &call.user, right);
             let step = state.registry.handle(&call.request, &allows, &lock(&call.findings))?;
             Ok((step, state.position))
         };
@@ -258,11 +258,11 @@ impl Service {
     }
 
     /// Has a child process answer the question, or else waits for the user's share of them.
-    async fn learn(&self, call: &Arc<Call>, question: Question) -> Result<(), Error> {
+    async fn learn(&self, call: &Arc<PendingRequest>, question: ParserRequest) -> Result<(), Error> {
         if call.parser_share.get().is_none() {
             // A question can have megabytes, and the rules will ask it again.
             drop(question);
-            let _ = call.parser_share.set(self.parsers.share(Owner::of(&call.user)).await);
+            let _ = call.parser_share.set(self.parsers.share(RequestOwner::of(&call.user)).await);
             return Ok(());
         }
         let call = call.clone();
@@ -272,18 +272,18 @@ impl Service {
 
     async fn write(
         self: &Arc<Self>,
-        turn: &mut Turn,
-        call: &Call,
-        seen: Position,
-        records: Vec<Record>,
-    ) -> Result<Appended, Error> {
+        turn: &mut WritePermit,
+        call: &PendingRequest,
+        seen: ReplayPosition,
+        records: Vec<RegistryRecord>,
+    ) -> Result<AppendOutcome, Error> {
         if let Some(until) = turn.paused_until.take() {
             sleep_until(until).await;
         }
         let is_alone = self.node.image()?.brokers.len() == 1;
         let begun = Instant::now();
         let appended = self.with_topic(move |topic| topic.append(seen, &records)).await?;
-        if appended == Appended::Committed {
+        if appended == AppendOutcome::Committed {
             tracing::info!(
                 principal = ?call.user.principal.to_string(),
                 host = %call.user.host,
@@ -309,7 +309,7 @@ impl Service {
 
     async fn with_topic<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&mut Topic) -> Result<T, Error> + Send + 'static,
+        work: impl FnOnce(&mut SchemasTopic) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let service = self.clone();
         self.storage.run(move || work(&mut lock(&service.topic))).await

@@ -6,29 +6,29 @@ use ringlog_metrics::limiter::LogLimiter;
 use ringlog_registry::Registry;
 use ringlog_wire::batch::{Batch, BatchError, Codecs, Compression, INFLATED_BYTES_MAX};
 
-use super::brokers::Leader;
+use super::brokers::SchemasTopicLeader;
 
 /// How far the topic has been read.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Position {
+pub(super) struct ReplayPosition {
     /// The last leader that is known to have all these records. It is absent without a topic.
-    pub leader: Option<Leader>,
+    pub leader: Option<SchemasTopicLeader>,
     /// The offset of the next record.
     pub end: i64,
     /// The leader epoch of the last batch.
     pub last_epoch: Option<i32>,
 }
 
-pub(super) struct Replayed {
+pub(super) struct ReplayedRegistry {
     pub registry: Registry,
-    pub position: Position,
+    pub position: ReplayPosition,
 }
 
-impl Replayed {
+impl ReplayedRegistry {
     /// An empty state, which may grow to half of the node's `--memory`.
-    pub fn new(config: &Config) -> Replayed {
+    pub fn new(config: &Config) -> ReplayedRegistry {
         let registry = Registry::new(config.memory_per_shard as usize * config.shards / 2);
-        Replayed { registry, position: Position::default() }
+        ReplayedRegistry { registry, position: ReplayPosition::default() }
     }
 
     /// Applies the next batch. Like other registries, this takes no account of transactions.

@@ -5,8 +5,8 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use ringlog_metadata::access::{Principal, Subject};
-use ringlog_registry::{Code, Error};
+use ringlog_metadata::access::{Principal, AclSubject};
+use ringlog_registry::{RegistryErrorCode, Error};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -15,38 +15,38 @@ use crate::lock::lock;
 
 /// Whose requests share a limit.
 #[derive(PartialEq, Eq, Hash)]
-pub(super) enum Owner {
+pub(super) enum RequestOwner {
     User(Principal),
     Address(IpAddr),
 }
 
-impl Owner {
-    pub fn of(user: &Subject) -> Owner {
+impl RequestOwner {
+    pub fn of(user: &AclSubject) -> RequestOwner {
         if user.principal == Principal::ANONYMOUS {
-            Owner::Address(source(user.host))
+            RequestOwner::Address(source(user.host))
         } else {
-            Owner::User(user.principal.clone())
+            RequestOwner::User(user.principal.clone())
         }
     }
 }
 
 /// Threads that start when there is work, and end when they have been idle for a few seconds.
-pub(super) struct Threads {
+pub(super) struct ThreadPool {
     /// Only its pool of blocking threads is used. It is present until the drop.
     runtime: Option<Runtime>,
     count: usize,
-    shares: Mutex<HashMap<Owner, Arc<Semaphore>>>,
+    shares: Mutex<HashMap<RequestOwner, Arc<Semaphore>>>,
 }
 
-impl Threads {
-    pub fn new(name: &str, count: usize) -> io::Result<Threads> {
+impl ThreadPool {
+    pub fn new(name: &str, count: usize) -> io::Result<ThreadPool> {
         let runtime =
             Builder::new_current_thread().max_blocking_threads(count).thread_name(name).build()?;
-        Ok(Threads { runtime: Some(runtime), count, shares: Mutex::default() })
+        Ok(ThreadPool { runtime: Some(runtime), count, shares: Mutex::default() })
     }
 
     /// Waits for one of the owner's permits. Each owner has permits for half of the threads.
-    pub async fn share(&self, owner: Owner) -> OwnedSemaphorePermit {
+    pub async fn share(&self, owner: RequestOwner) -> OwnedSemaphorePermit {
         let share = {
             let mut shares = lock(&self.shares);
             shares.retain(|_, share| Arc::strong_count(share) > 1);
@@ -71,7 +71,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for ThreadPool {
     fn drop(&mut self) {
         // Work that waits for a silent broker must not delay the node's stop.
         if let Some(runtime) = self.runtime.take() {
@@ -81,5 +81,5 @@ impl Drop for Threads {
 }
 
 pub(super) fn stopping() -> Error {
-    Error::new(Code::Unavailable, "The node is stopping.")
+    Error::new(RegistryErrorCode::Unavailable, "The node is stopping.")
 }

@@ -9,49 +9,49 @@ use std::time::{Duration, Instant};
 use ringlog_metadata::config_value::is_true;
 use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::internal_topics::SCHEMAS_TOPIC as TOPIC;
-use ringlog_metadata::{Image, topic_config};
+use ringlog_metadata::{MetadataImage, topic_config};
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_registry::{Code, Error, FULL, Record};
+use ringlog_registry::{RegistryErrorCode, Error, FULL, RegistryRecord};
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 
-use super::brokers::{Appended, Brokers, Leader, unavailable, unusable};
-use super::node::Node;
-use super::replay::{Position, Replayed, batches};
+use super::brokers::{AppendOutcome, BrokerConnections, SchemasTopicLeader, unavailable, unusable};
+use super::node::NodeContext;
+use super::replay::{ReplayPosition, ReplayedRegistry, batches};
 
 const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
 /// How long reading may fail before `/health` warns. A failover takes less.
 const OUTAGE_REPORTED: Duration = Duration::from_secs(15);
 
-/// The state, which requests read and only [`Topic`] changes.
-pub(super) struct State(RwLock<Replayed>);
+/// The state, which requests read and only [`SchemasTopic`] changes.
+pub(super) struct SharedRegistryState(RwLock<ReplayedRegistry>);
 
-impl State {
-    pub fn new(node: &Node) -> State {
-        State(RwLock::new(Replayed::new(&node.config)))
+impl SharedRegistryState {
+    pub fn new(node: &NodeContext) -> SharedRegistryState {
+        SharedRegistryState(RwLock::new(ReplayedRegistry::new(&node.config)))
     }
 
-    pub fn read(&self) -> RwLockReadGuard<'_, Replayed> {
+    pub fn read(&self) -> RwLockReadGuard<'_, ReplayedRegistry> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Replayed> {
+    fn write(&self) -> RwLockWriteGuard<'_, ReplayedRegistry> {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Reading has failed ever since this time, and last with this error.
-struct Outage {
+struct ReadOutage {
     since: Instant,
     error: Error,
 }
 
-pub(super) struct Topic {
-    node: Arc<Node>,
-    brokers: Brokers,
-    state: Arc<State>,
+pub(super) struct SchemasTopic {
+    node: Arc<NodeContext>,
+    brokers: BrokerConnections,
+    state: Arc<SharedRegistryState>,
     /// When the last attempt to catch up began.
     read_at: Option<Instant>,
-    outage: Option<Outage>,
+    outage: Option<ReadOutage>,
     /// Why the last check has found the registry to be read-only.
     read_only: Option<String>,
     /// The problem or the warning that the log has named last.
@@ -59,11 +59,11 @@ pub(super) struct Topic {
     lines: LogLimiter,
 }
 
-impl Topic {
-    pub fn new(node: Arc<Node>, state: Arc<State>) -> Topic {
-        let brokers = Brokers::new(node.clone());
+impl SchemasTopic {
+    pub fn new(node: Arc<NodeContext>, state: Arc<SharedRegistryState>) -> SchemasTopic {
+        let brokers = BrokerConnections::new(node.clone());
         let lines = LogLimiter::default();
-        Topic {
+        SchemasTopic {
             node,
             brokers,
             state,
@@ -81,17 +81,17 @@ impl Topic {
             let now = (self.node.clocks.now)();
             self.read_at = Some(now);
             let since = self.outage.as_ref().map_or(now, |it| it.since);
-            self.outage = self.read().err().map(|error| Outage { since, error });
+            self.outage = self.read().err().map(|error| ReadOutage { since, error });
             self.report();
         }
         self.outage.as_ref().map_or(Ok(()), |it| Err(it.error.clone()))
     }
 
     /// Appends the records of a decision that has seen the topic up to `seen`.
-    pub fn append(&mut self, seen: Position, records: &[Record]) -> Result<Appended, Error> {
+    pub fn append(&mut self, seen: ReplayPosition, records: &[RegistryRecord]) -> Result<AppendOutcome, Error> {
         self.check_writable()?;
         let Some(leader) = seen.leader else {
-            return self.brokers.create_topic().map(|()| Appended::Outdated);
+            return self.brokers.create_topic().map(|()| AppendOutcome::Outdated);
         };
         self.brokers.append(leader, seen.end, records)
     }
@@ -114,7 +114,7 @@ impl Topic {
         let known = self.state.read().position.leader;
         if known.is_some_and(|it| image.topic(it.topic).is_none()) {
             tracing::warn!("the topic {TOPIC} was deleted, so all schemas and their ids are gone");
-            *self.state.write() = Replayed::new(&self.node.config);
+            *self.state.write() = ReplayedRegistry::new(&self.node.config);
         }
         let Some((topic, partition)) = topic.and_then(|it| Some((it, it.partitions.get(&0)?)))
         else {
@@ -130,7 +130,7 @@ impl Topic {
         }
         self.check_retention(&image)?;
         let leader =
-            Leader { topic: topic.id, broker: partition.leader, epoch: partition.leader_epoch };
+            SchemasTopicLeader { topic: topic.id, broker: partition.leader, epoch: partition.leader_epoch };
         let end = self.brokers.offset(leader, LATEST)?;
         if !self.try_continue(leader, end)? {
             self.load(leader, end)?;
@@ -139,7 +139,7 @@ impl Topic {
     }
 
     /// Reads on up to `end`. Returns false if the state has to be loaded instead.
-    fn try_continue(&mut self, leader: Leader, end: i64) -> Result<bool, Error> {
+    fn try_continue(&mut self, leader: SchemasTopicLeader, end: i64) -> Result<bool, Error> {
         let position = self.state.read().position;
         if position.leader != Some(leader) {
             let Some(epoch) = position.last_epoch else { return Ok(false) };
@@ -170,11 +170,11 @@ impl Topic {
     }
 
     /// Replaces the state with one that is read from the start up to `end`.
-    fn load(&mut self, leader: Leader, end: i64) -> Result<(), Error> {
+    fn load(&mut self, leader: SchemasTopicLeader, end: i64) -> Result<(), Error> {
         let begun = (self.node.clocks.now)();
         let start = self.brokers.offset(leader, EARLIEST)?;
-        let position = Position { leader: Some(leader), end: start, last_epoch: None };
-        let mut state = Replayed { position, ..Replayed::new(&self.node.config) };
+        let position = ReplayPosition { leader: Some(leader), end: start, last_epoch: None };
+        let mut state = ReplayedRegistry { position, ..ReplayedRegistry::new(&self.node.config) };
         while state.position.end < end {
             let bytes = self.fetch(leader, state.position.end)?;
             for batch in batches(&bytes.ok_or_else(|| unavailable("it is being truncated"))?) {
@@ -188,8 +188,8 @@ impl Topic {
         Ok(())
     }
 
-    /// Like [`Brokers::fetch`], but fails if the reader would not get beyond `offset`.
-    fn fetch(&mut self, leader: Leader, offset: i64) -> Result<Option<Vec<u8>>, Error> {
+    /// Like [`BrokerConnections::fetch`], but fails if the reader would not get beyond `offset`.
+    fn fetch(&mut self, leader: SchemasTopicLeader, offset: i64) -> Result<Option<Vec<u8>>, Error> {
         let is_stuck = |bytes: &[u8]| batches(bytes).all(|it| it.header().next_offset() <= offset);
         match self.brokers.fetch(leader, offset)? {
             Some(bytes) if is_stuck(&bytes) => {
@@ -199,7 +199,7 @@ impl Topic {
         }
     }
 
-    fn check_retention(&self, image: &Image) -> Result<(), Error> {
+    fn check_retention(&self, image: &MetadataImage) -> Result<(), Error> {
         let log = self.node.config.log_config(self.node.settings(image), TOPIC);
         if log.cleanup.delete && (log.retention.ms.is_some() || log.retention.bytes.is_some()) {
             let advice = advice("cleanup.policy=compact");
@@ -228,7 +228,7 @@ impl Topic {
         };
         self.read_only = why.map(|why| format!("The schema registry is read-only, because {why}."));
         self.report();
-        self.read_only.as_ref().map_or(Ok(()), |why| Err(Error::new(Code::NotPermitted, why)))
+        self.read_only.as_ref().map_or(Ok(()), |why| Err(Error::new(RegistryErrorCode::NotPermitted, why)))
     }
 
     /// Updates the metrics, `/health` and the log.
@@ -236,7 +236,7 @@ impl Topic {
         let state = self.state.read();
         let statistics = state.registry.statistics();
         let now = (self.node.clocks.now)();
-        let problem = self.outage.as_ref().filter(|it| it.error.code == Code::Store);
+        let problem = self.outage.as_ref().filter(|it| it.error.code == RegistryErrorCode::Store);
         let warning = match &self.outage {
             _ if problem.is_some() => None,
             Some(it) if now > it.since + OUTAGE_REPORTED => Some(it.error.message.clone()),

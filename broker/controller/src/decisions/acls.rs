@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ringlog_metadata::access::acls::{ALLOW, Acl, Acls, DENY, LITERAL, PREFIXED};
-use ringlog_metadata::access::{Operation, Resource, ResourceKind, filter};
+use ringlog_metadata::access::{AclOperation, Resource, ResourceKind, filter};
 use ringlog_metadata::batches::BATCH_RECORDS_MAX;
 use ringlog_metadata::features::ACL_RANGES_FROM;
 use ringlog_metadata::{MetadataError, ids};
@@ -159,7 +159,7 @@ fn checked(creation: &AclCreation) -> Result<Acl, MetadataError> {
         _ if !matches!(acl.pattern_type, LITERAL | PREFIXED) => {
             "The pattern type must be literal or prefixed."
         }
-        _ if Operation::from_code(acl.operation).is_none() => {
+        _ if AclOperation::from_code(acl.operation).is_none() => {
             "The operation is not valid in an ACL."
         }
         _ if !matches!(acl.permission_type, ALLOW | DENY) => {

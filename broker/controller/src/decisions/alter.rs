@@ -15,7 +15,7 @@ use ringlog_metadata::config_value::{list_items, retired, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{
-    Image, InvalidSetting, MetadataError, TopicImage, broker_config, features, group_config, names,
+    MetadataImage, InvalidSetting, MetadataError, TopicImage, broker_config, features, group_config, names,
     tiering, topic_config,
 };
 use ringlog_wire::ErrorCode;
@@ -35,7 +35,7 @@ const LOGGERS_ALONE: &str =
 
 /// An operation on one config (KIP-339).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Op {
+pub enum AlterConfigOp {
     /// Set the value.
     Set,
     /// Delete the value.
@@ -48,21 +48,21 @@ pub enum Op {
     Unknown(i8),
 }
 
-impl Op {
+impl AlterConfigOp {
     /// The operation that `code` represents on the wire.
-    pub fn from_code(code: i8) -> Op {
+    pub fn from_code(code: i8) -> AlterConfigOp {
         match code {
-            0 => Op::Set,
-            1 => Op::Delete,
-            2 => Op::Append,
-            3 => Op::Subtract,
-            other => Op::Unknown(other),
+            0 => AlterConfigOp::Set,
+            1 => AlterConfigOp::Delete,
+            2 => AlterConfigOp::Append,
+            3 => AlterConfigOp::Subtract,
+            other => AlterConfigOp::Unknown(other),
         }
     }
 }
 
 /// A config's name, the operation on it, and the operation's value.
-pub type Change = (String, Op, Option<String>);
+pub type Change = (String, AlterConfigOp, Option<String>);
 
 /// The requested changes to one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -248,7 +248,7 @@ impl Controller {
         existing: &Configs,
         next: &Configs,
     ) -> Result<(), MetadataError> {
-        let asked = resource.changes.iter().filter(|(_, op, _)| *op != Op::Delete);
+        let asked = resource.changes.iter().filter(|(_, op, _)| *op != AlterConfigOp::Delete);
         let asked: Vec<&str> = asked.map(|(name, _, _)| name.as_str()).collect();
         broker_config::check(&borrowed(next), &asked)
             .and_then(|()| broker_config::check_scope(name, &asked))
@@ -322,9 +322,9 @@ impl Controller {
 ///
 /// # Errors
 /// INVALID_CONFIG.
-pub fn check_cordon_support(image: &Image, resource: &ResourceChange) -> Result<(), MetadataError> {
+pub fn check_cordon_support(image: &MetadataImage, resource: &ResourceChange) -> Result<(), MetadataError> {
     let is_set = resource.kind == RESOURCE_BROKER
-        && resource.changes.iter().any(|(name, op, _)| name == CORDONED && *op != Op::Delete);
+        && resource.changes.iter().any(|(name, op, _)| name == CORDONED && *op != AlterConfigOp::Delete);
     if is_set && image.written_version() < features::CORDONS_FROM {
         let text = format!("{CORDONED} needs metadata.version 4.3-IV0.");
         return refuse(ErrorCode::InvalidConfig, text);
@@ -421,7 +421,7 @@ pub fn check_form(resource: &ResourceChange) -> Result<(), MetadataError> {
         return refuse(ErrorCode::InvalidRequest, "Error due to duplicate config keys");
     }
     let nulls = resource.changes.iter();
-    let nulls = nulls.filter(|(_, op, value)| *op != Op::Delete && value.is_none());
+    let nulls = nulls.filter(|(_, op, value)| *op != AlterConfigOp::Delete && value.is_none());
     let nulls: Vec<&str> = nulls.map(|(name, _, _)| name.as_str()).collect();
     if !nulls.is_empty() {
         let text = format!("Null value not supported for : {}", nulls.join(", "));
@@ -442,13 +442,13 @@ pub fn apply_changes(
     for (name, op, value) in &resource.changes {
         let value = value.as_deref().unwrap_or_default();
         let changed = match op {
-            Op::Set => Some(value.to_string()),
-            Op::Delete => None,
-            Op::Append | Op::Subtract => {
+            AlterConfigOp::Set => Some(value.to_string()),
+            AlterConfigOp::Delete => None,
+            AlterConfigOp::Append | AlterConfigOp::Subtract => {
                 let list = list_of(resource.kind, name, *op, existing)?;
-                Some(changed_list(&list, *op == Op::Append, value))
+                Some(changed_list(&list, *op == AlterConfigOp::Append, value))
             }
-            Op::Unknown(code) => {
+            AlterConfigOp::Unknown(code) => {
                 let text = format!("Unknown operations type {code}");
                 return refuse(ErrorCode::InvalidRequest, text);
             }
@@ -462,7 +462,7 @@ pub fn apply_changes(
 }
 
 /// The current items of a list: the resource's own, else Kafka's default.
-fn list_of(kind: i8, name: &str, op: Op, existing: &Configs) -> Result<Vec<String>, MetadataError> {
+fn list_of(kind: i8, name: &str, op: AlterConfigOp, existing: &Configs) -> Result<Vec<String>, MetadataError> {
     let (setting, default) = match kind {
         RESOURCE_TOPIC => {
             let setting = topic_config::find(name);
@@ -478,7 +478,7 @@ fn list_of(kind: i8, name: &str, op: Op, existing: &Configs) -> Result<Vec<Strin
     };
     if !setting.is_some_and(|kind| kind.is_list()) {
         let (loud, quiet) = match op {
-            Op::Append => ("APPEND", "append"),
+            AlterConfigOp::Append => ("APPEND", "append"),
             _ => ("SUBTRACT", "subtract"),
         };
         let text = match kind {
@@ -585,6 +585,6 @@ mod tests {
         let text = words.join(",");
         assert_eq!(changed_list(&[], true, &text), text);
         assert_eq!(changed_list(&words, false, &text), "");
-        assert_eq!(ringlog_metadata::config_value::Kind::List.normal(&text), text);
+        assert_eq!(ringlog_metadata::config_value::ConfigType::List.normal(&text), text);
     }
 }

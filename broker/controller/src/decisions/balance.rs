@@ -18,11 +18,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::cluster::balance::{self, Job, Task};
+use ringlog_metadata::cluster::balance::{self, BalancingJob, BalancingTask};
 use ringlog_metadata::image::{NO_LEADER, RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{
-    Image, MetadataError, PartitionImage, TopicImage, TopicPartition, features, tiering,
+    MetadataImage, MetadataError, PartitionImage, TopicImage, TopicPartition, features, tiering,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_partition_reassignments::ReassignablePartition;
@@ -30,13 +30,13 @@ use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 use ringlog_wire::api::list_partition_reassignments::PlanStatus;
 use ringlog_wire::records::{ConfigRecord, MetadataRecord};
 
-use super::alter::{ConfigChanges, Op, ResourceChange};
-use super::balancer::{Balancer, Balancing, Obstacle, Phase};
+use super::alter::{ConfigChanges, AlterConfigOp, ResourceChange};
+use super::balancer::{ClusterBalancer, BalancingStatus, BalancingObstacle, BalancingPhase};
 use super::elections::PartitionChange;
-use super::leaders::Batch;
+use super::leaders::PartitionChangeBatch;
 use super::machine::{Batches, Controller};
-use super::sessions::Notice;
-use crate::plan::{self, Move, NoBroker, Plan, Round};
+use super::sessions::OperatorNotice;
+use crate::plan::{self, PartitionMove, NoBroker, ReassignmentPlanner, ReassignmentRound};
 
 /// How often all partitions are searched for moves, in milliseconds.
 const SEARCH_INTERVAL_MS: i64 = 1000;
@@ -67,7 +67,7 @@ fn setting(name: &str, value: Option<String>) -> MetadataRecord {
     })
 }
 
-fn all_partitions(image: &Image) -> impl Iterator<Item = (TopicPartition, &PartitionImage)> {
+fn all_partitions(image: &MetadataImage) -> impl Iterator<Item = (TopicPartition, &PartitionImage)> {
     image.topics.values().flat_map(|topic| {
         topic.partitions.iter().map(|(&index, it)| (TopicPartition { topic: topic.id, index }, it))
     })
@@ -78,23 +78,23 @@ fn is_moving(partition: &PartitionImage) -> bool {
 }
 
 /// What in the metadata keeps a round of `task` from beginning, if anything.
-fn obstacle_to(task: Task, image: &Image) -> Option<Obstacle> {
-    let needs_all = matches!(task, Task::Grow | Task::Balance { .. });
+fn obstacle_to(task: BalancingTask, image: &MetadataImage) -> Option<BalancingObstacle> {
+    let needs_all = matches!(task, BalancingTask::Grow | BalancingTask::Balance { .. });
     if let Some(absent) = image.brokers.values().find(|it| needs_all && !it.is_active()) {
-        return Some(Obstacle::Absent(absent.id));
+        return Some(BalancingObstacle::Absent(absent.id));
     }
     all_partitions(image).find_map(|(topic_partition, it)| {
         let name = || &image.topics[&topic_partition.topic].name;
         if it.leader == NO_LEADER && task.demands_copy(name(), &it.replicas) {
-            return Some(Obstacle::NoLeader(format!("{}-{}", name(), topic_partition.index)));
+            return Some(BalancingObstacle::NoLeader(format!("{}-{}", name(), topic_partition.index)));
         }
-        is_moving(it).then_some(Obstacle::Moves)
+        is_moving(it).then_some(BalancingObstacle::Moves)
     })
 }
 
 /// The moves that are running.
 #[derive(Default)]
-struct Moving {
+struct RunningReassignments {
     partitions: usize,
     bytes_copied: i64,
     bytes_left: i64,
@@ -104,10 +104,10 @@ struct Moving {
     awaited: BTreeSet<i32>,
 }
 
-impl Moving {
-    fn measure(image: &Image, balancer: &Balancer) -> Moving {
+impl RunningReassignments {
+    fn measure(image: &MetadataImage, balancer: &ClusterBalancer) -> RunningReassignments {
         let add = |sum: &mut i64, amount: i64| *sum = sum.saturating_add(amount.max(0));
-        let mut moving = Moving::default();
+        let mut moving = RunningReassignments::default();
         let mut sent = BTreeMap::new();
         let mut received = BTreeMap::new();
         for (topic_partition, it) in all_partitions(image).filter(|(_, it)| is_moving(it)) {
@@ -130,25 +130,25 @@ impl Moving {
 
 impl Controller {
     /// What the metadata log tells this controller to do.
-    fn job(&self) -> Option<Job> {
+    fn job(&self) -> Option<BalancingJob> {
         let rate = balance::rate(self.config_sources());
         match balance::planned(self.image()) {
             Some(job) if job.task.is_automatic() => {
-                Some(Job { rate: rate.unwrap_or(job.rate), ..job })
+                Some(BalancingJob { rate: rate.unwrap_or(job.rate), ..job })
             }
             None if balance::is_pending(self.image()) => {
-                Some(Job { task: Task::Grow, rate: rate? })
+                Some(BalancingJob { task: BalancingTask::Grow, rate: rate? })
             }
             other => other,
         }
     }
 
     /// How far the plan has come, if there is one.
-    pub fn balancing(&self) -> Option<Balancing> {
+    pub fn balancing(&self) -> Option<BalancingStatus> {
         let task = self.job().map(|it| it.task);
         let throttle = balance::throttle(self.image());
         let known = Some(&self.sessions.balancer.status).filter(|it| it.task == task);
-        (task.is_some() || throttle.is_some()).then(|| Balancing {
+        (task.is_some() || throttle.is_some()).then(|| BalancingStatus {
             task,
             throttle,
             ..known.cloned().unwrap_or_default()
@@ -158,7 +158,7 @@ impl Controller {
     /// The same for the commands.
     pub(super) fn plan_status(&self) -> PlanStatus {
         let balancing = self.balancing();
-        let task = balancing.as_ref().map(Balancing::name);
+        let task = balancing.as_ref().map(BalancingStatus::name);
         let it = balancing.unwrap_or_default();
         // An Apache broker neither reports nor obeys the throttle.
         let mut running = self.image().brokers.values().filter(|it| it.is_active());
@@ -177,7 +177,7 @@ impl Controller {
     /// not its task.
     pub(super) fn check_job(&self, value: &str) -> Result<(), MetadataError> {
         let running = balance::planned(self.image()).map(|it| it.task);
-        let text = match (Job::parse(value), running) {
+        let text = match (BalancingJob::parse(value), running) {
             (None, _) => format!(
                 "{} is not valid. Use `ringlog cluster balance` or `decommission` to set it.",
                 balance::PLAN
@@ -224,7 +224,7 @@ impl Controller {
             && !balance::is_active(self.image())
             && let Some(rate) = balance::rate(self.config_sources())
         {
-            let job = Job { task: Task::Relieve, rate };
+            let job = BalancingJob { task: BalancingTask::Relieve, rate };
             self.store(now_ms, balance::PLAN, Some(job.to_string()), out);
         }
     }
@@ -238,7 +238,7 @@ impl Controller {
         let is_throttled = balance::throttle(self.image()).is_some();
         let balancer = &mut self.sessions.balancer;
         let task = job.map(|it| it.task);
-        if task == Some(Task::Grow) && balancer.status.task != task {
+        if task == Some(BalancingTask::Grow) && balancer.status.task != task {
             // A new controller does not know when the last broker has joined.
             balancer.rest_until(now_ms + REST_MS);
         }
@@ -248,17 +248,17 @@ impl Controller {
         }
         balancer.next_relief_ms = now_ms + RELIEF_PAUSE_MS;
         let planned = match &mut balancer.phase {
-            Phase::Planning(plan) => {
+            BalancingPhase::Planning(plan) => {
                 balancer.progressed_ms = now_ms;
                 plan.advance(WORK_PER_STEP).map(|is_done| is_done.then(|| plan.round())).transpose()
             }
-            Phase::Waiting | Phase::Moving { .. } => None,
+            BalancingPhase::Waiting | BalancingPhase::Moving { .. } => None,
         };
         if now_ms < balancer.next_search_ms && planned.is_none() {
             return;
         }
         balancer.next_search_ms = now_ms + SEARCH_INTERVAL_MS;
-        let has_moves = is_throttled || matches!(balancer.phase, Phase::Moving { .. });
+        let has_moves = is_throttled || matches!(balancer.phase, BalancingPhase::Moving { .. });
         let step = match job {
             Some(job) if !has_moves => self.prepare_round(now_ms, job, planned, out),
             _ => self.watch_moves(now_ms, job, out),
@@ -266,11 +266,11 @@ impl Controller {
         let balancer = &mut self.sessions.balancer;
         if let Err(obstacle) = step
             && (now_ms - balancer.progressed_ms >= STALLED_MS
-                || matches!(obstacle, Obstacle::Refused(_)))
+                || matches!(obstacle, BalancingObstacle::Refused(_)))
             && balancer.status.obstacle.as_ref() != Some(&obstacle)
         {
             balancer.status.obstacle = Some(obstacle.clone());
-            self.sessions.notices.push(Notice::PlanStalls(obstacle));
+            self.sessions.notices.push(OperatorNotice::PlanStalls(obstacle));
         }
     }
 
@@ -278,10 +278,10 @@ impl Controller {
     fn prepare_round(
         &mut self,
         now_ms: i64,
-        job: Job,
-        planned: Option<Result<Round, NoBroker>>,
+        job: BalancingJob,
+        planned: Option<Result<ReassignmentRound, NoBroker>>,
         out: &mut Batches,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), BalancingObstacle> {
         let step = match (obstacle_to(job.task, self.image()), planned) {
             (Some(obstacle), _) => Err(obstacle),
             (None, Some(Ok(round))) => self.begin_moves(now_ms, job, round, out),
@@ -291,9 +291,9 @@ impl Controller {
         step.inspect_err(|_| self.sessions.balancer.rest_until(now_ms + REST_MS))
     }
 
-    fn explain(&self, why: &NoBroker) -> Obstacle {
+    fn explain(&self, why: &NoBroker) -> BalancingObstacle {
         let image = self.image();
-        Obstacle::Refused(match tiering::check_brokers(image, image.brokers.keys()) {
+        BalancingObstacle::Refused(match tiering::check_brokers(image, image.brokers.keys()) {
             Err(text) if tiering::is_enabled(image, &why.topic) => format!("{why}. {text}"),
             _ => format!("{why}."),
         })
@@ -304,16 +304,16 @@ impl Controller {
         running.find(|id| !self.sessions.balancer.reports.contains_key(id))
     }
 
-    fn begin_planning(&mut self, now_ms: i64, task: Task) -> Result<(), Obstacle> {
+    fn begin_planning(&mut self, now_ms: i64, task: BalancingTask) -> Result<(), BalancingObstacle> {
         let image = self.image();
         let balancer = &self.sessions.balancer;
-        if now_ms < balancer.rests_until_ms || !matches!(balancer.phase, Phase::Waiting) {
+        if now_ms < balancer.rests_until_ms || !matches!(balancer.phase, BalancingPhase::Waiting) {
             return Ok(());
         }
         if let Some(id) = self.unreported_broker() {
-            return Err(Obstacle::Unreported(id));
+            return Err(BalancingObstacle::Unreported(id));
         }
-        let brokers = image.brokers.values().map(|it| plan::Broker {
+        let brokers = image.brokers.values().map(|it| plan::BrokerModel {
             id: it.id,
             rack: it.rack.clone(),
             is_running: it.is_active(),
@@ -322,12 +322,12 @@ impl Controller {
         });
         let topics = image.topics_by_name().filter(|it| !it.partitions.is_empty());
         let topics = topics.map(|it| self.topic_to_plan(task, it)).collect();
-        let plan = Plan::new(task, &Vec::from_iter(brokers), topics);
-        self.sessions.balancer.phase = Phase::Planning(Box::new(plan));
+        let plan = ReassignmentPlanner::new(task, &Vec::from_iter(brokers), topics);
+        self.sessions.balancer.phase = BalancingPhase::Planning(Box::new(plan));
         Ok(())
     }
 
-    fn topic_to_plan(&self, task: Task, topic: &TopicImage) -> plan::Topic {
+    fn topic_to_plan(&self, task: BalancingTask, topic: &TopicImage) -> plan::TopicModel {
         // A partition with fewer replicas than its minimum refuses writes while a further replica
         // catches up. Only an operator may accept that.
         let replicas_min = if task.is_automatic() {
@@ -341,9 +341,9 @@ impl Controller {
                 self.sessions.balancer.usage(topic_partition, &it.replicas);
             let is_fixed = it.leader == NO_LEADER || it.replicas.len() < replicas_min;
             let replicas = it.replicas.clone();
-            plan::Partition { index, replicas, bytes, bytes_per_second, is_fixed }
+            plan::PartitionModel { index, replicas, bytes, bytes_per_second, is_fixed }
         });
-        plan::Topic {
+        plan::TopicModel {
             name: topic.name.to_string(),
             is_tiered: tiering::is_enabled(self.image(), &topic.name),
             partitions: partitions.collect(),
@@ -355,43 +355,43 @@ impl Controller {
     fn begin_moves(
         &mut self,
         now_ms: i64,
-        job: Job,
-        round: Round,
+        job: BalancingJob,
+        round: ReassignmentRound,
         out: &mut Batches,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), BalancingObstacle> {
         let image = self.image();
-        let is_current = |it: &&Move| {
+        let is_current = |it: &&PartitionMove| {
             let now =
                 image.topic_named(&it.topic).and_then(|topic| topic.partitions.get(&it.index));
             let is_running = |id| image.brokers.get(&id).is_some_and(|it| it.is_active());
             now.is_some_and(|now| now.replicas == it.from) && it.added().all(is_running)
         };
-        let mut batch = Batch::default();
+        let mut batch = PartitionChangeBatch::default();
         let mut refusal = None;
-        for Move { topic, index, to, .. } in round.moves.iter().filter(is_current).take(MOVES_MAX) {
+        for PartitionMove { topic, index, to, .. } in round.moves.iter().filter(is_current).take(MOVES_MAX) {
             let asked =
                 ReassignablePartition { partition_index: *index, replicas: Some(to.clone()) };
             if let Err(MetadataError { message: why, .. }) =
                 self.plan_move(topic, &asked, true, &mut batch)
             {
                 refusal =
-                    Some(Obstacle::Refused(format!("{topic}-{index} cannot be moved. {why}")));
+                    Some(BalancingObstacle::Refused(format!("{topic}-{index} cannot be moved. {why}")));
             }
         }
         let partitions = batch.records.len();
         if partitions > 0 {
             self.store(now_ms, balance::THROTTLE, Some(job.rate.to_string()), out);
             self.append_split(now_ms, batch.records, out);
-            self.sessions.notices.push(Notice::MovesBegin { task: job.task, partitions });
+            self.sessions.notices.push(OperatorNotice::MovesBegin { task: job.task, partitions });
         } else if let Some(refusal) = refusal {
             return Err(refusal);
         }
         let is_last = round.is_last && partitions == round.moves.len();
-        let Round { uneven_partitions, crowded_brokers, .. } = round;
+        let ReassignmentRound { uneven_partitions, crowded_brokers, .. } = round;
         if is_last && (uneven_partitions > 0 || !crowded_brokers.is_empty()) {
-            self.sessions.notices.push(Notice::GoalsMissed { uneven_partitions, crowded_brokers });
+            self.sessions.notices.push(OperatorNotice::GoalsMissed { uneven_partitions, crowded_brokers });
         }
-        self.sessions.balancer.phase = Phase::Moving { is_last };
+        self.sessions.balancer.phase = BalancingPhase::Moving { is_last };
         self.watch_moves(now_ms, Some(job), out)
     }
 
@@ -400,10 +400,10 @@ impl Controller {
     fn watch_moves(
         &mut self,
         now_ms: i64,
-        job: Option<Job>,
+        job: Option<BalancingJob>,
         out: &mut Batches,
-    ) -> Result<(), Obstacle> {
-        let moving = Moving::measure(self.image(), &self.sessions.balancer);
+    ) -> Result<(), BalancingObstacle> {
+        let moving = RunningReassignments::measure(self.image(), &self.sessions.balancer);
         let balancer = &mut self.sessions.balancer;
         let has_progressed = moving.partitions == 0
             || moving.partitions != balancer.status.moving_partitions
@@ -428,20 +428,20 @@ impl Controller {
                 self.store(now_ms, balance::THROTTLE, Some(wanted.to_string()), out);
             }
         }
-        if has_progressed { Ok(()) } else { Err(Obstacle::NotCopying(moving.awaited)) }
+        if has_progressed { Ok(()) } else { Err(BalancingObstacle::NotCopying(moving.awaited)) }
     }
 
     fn end_round(
         &mut self,
         now_ms: i64,
-        task: Option<Task>,
+        task: Option<BalancingTask>,
         out: &mut Batches,
-    ) -> Result<(), Obstacle> {
-        let was_last = matches!(self.sessions.balancer.phase, Phase::Moving { is_last: true });
+    ) -> Result<(), BalancingObstacle> {
+        let was_last = matches!(self.sessions.balancer.phase, BalancingPhase::Moving { is_last: true });
         self.sessions.balancer.rest_until(now_ms + REST_MS);
         self.store(now_ms, balance::THROTTLE, None, out);
         let Some(task) = task else { return Ok(()) };
-        if task != Task::Relieve {
+        if task != BalancingTask::Relieve {
             self.elect_preferred_leaders(now_ms, out);
         }
         // Somebody may have cancelled a move, or created a topic.
@@ -453,16 +453,16 @@ impl Controller {
         Ok(())
     }
 
-    fn complete(&mut self, now_ms: i64, task: Task, out: &mut Batches) -> Result<(), Obstacle> {
-        if let Task::Balance { min_isr: count @ 1.., .. } = task {
+    fn complete(&mut self, now_ms: i64, task: BalancingTask, out: &mut Batches) -> Result<(), BalancingObstacle> {
+        if let BalancingTask::Balance { min_isr: count @ 1.., .. } = task {
             self.set_min_isr(now_ms, count, out)
-                .map_err(|error| Obstacle::Refused(error.message))?;
+                .map_err(|error| BalancingObstacle::Refused(error.message))?;
         }
         let ends_pending = match task {
-            Task::Grow | Task::Balance { .. } => true,
+            BalancingTask::Grow | BalancingTask::Balance { .. } => true,
             // Balancing would fill a running broker again. Its removal asks for it anew.
-            Task::Decommission(id) => self.image().brokers.get(&id).is_some_and(|it| !it.fenced),
-            Task::Relieve => false,
+            BalancingTask::Decommission(id) => self.image().brokers.get(&id).is_some_and(|it| !it.fenced),
+            BalancingTask::Relieve => false,
         };
         if ends_pending {
             self.store(now_ms, balance::PENDING, None, out);
@@ -470,7 +470,7 @@ impl Controller {
         self.store(now_ms, balance::PLAN, None, out);
         self.sessions.balancer.turn_to(None, now_ms);
         self.sessions.balancer.completed = Some(task);
-        self.sessions.notices.push(Notice::PlanCompleted(task));
+        self.sessions.notices.push(OperatorNotice::PlanCompleted(task));
         Ok(())
     }
 
@@ -484,7 +484,7 @@ impl Controller {
         let resource = |kind, name: &str| ResourceChange {
             kind,
             name: Ok(name.into()),
-            changes: vec![(MIN_INSYNC_REPLICAS.into(), Op::Set, Some(count.to_string()))],
+            changes: vec![(MIN_INSYNC_REPLICAS.into(), AlterConfigOp::Set, Some(count.to_string()))],
         };
         let logs = balance::OWN_MIN_ISR.iter().filter(|it| self.image().topic_named(it).is_some());
         let logs = logs.map(|name| resource(RESOURCE_TOPIC, name));

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::cluster::balance::{Disks, Task};
+use ringlog_metadata::cluster::balance::{DiskCapacity, BalancingTask};
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 
-use crate::plan::Plan;
+use crate::plan::ReassignmentPlanner;
 
 /// Why a plan makes no progress. Its text says what the operator can do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum BalancingObstacle {
     /// This broker is fenced, or is shutting down.
     Absent(i32),
     /// Somebody else moves partitions.
@@ -27,24 +27,24 @@ pub enum Obstacle {
     NotCopying(BTreeSet<i32>),
 }
 
-impl fmt::Display for Obstacle {
+impl fmt::Display for BalancingObstacle {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Obstacle::Absent(id) => write!(
+            BalancingObstacle::Absent(id) => write!(
                 out,
                 "Broker {id} is not running. Start it, or cancel the plan and decommission it."
             ),
-            Obstacle::Moves => write!(out, "Other moves of partitions have to end first."),
-            Obstacle::NoLeader(name) => {
+            BalancingObstacle::Moves => write!(out, "Other moves of partitions have to end first."),
+            BalancingObstacle::NoLeader(name) => {
                 write!(out, "{name} has no leader, so it cannot be copied. Start its brokers.")
             }
-            Obstacle::Unreported(id) => write!(
+            BalancingObstacle::Unreported(id) => write!(
                 out,
                 "Broker {id} does not report the sizes of its partitions. It may be Apache Kafka \
                  or an older Ringlog."
             ),
-            Obstacle::Refused(why) => out.write_str(why),
-            Obstacle::NotCopying(ids) => write!(
+            BalancingObstacle::Refused(why) => out.write_str(why),
+            BalancingObstacle::NotCopying(ids) => write!(
                 out,
                 "Nothing is being copied. The moves wait for these brokers: {}. Start them, or see \
                  their /health.",
@@ -56,9 +56,9 @@ impl fmt::Display for Obstacle {
 
 /// How far a plan has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Balancing {
+pub struct BalancingStatus {
     /// What the plan is for, or `None` if it was cancelled and its moves still run.
-    pub task: Option<Task>,
+    pub task: Option<BalancingTask>,
     /// How many partitions are being moved. It is 0 while a round is prepared.
     pub moving_partitions: usize,
     /// What those moves still have to copy.
@@ -66,10 +66,10 @@ pub struct Balancing {
     /// The bytes per second that each broker may send and receive for them.
     pub throttle: Option<i64>,
     /// Why the plan has made no progress for a while.
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<BalancingObstacle>,
 }
 
-impl Balancing {
+impl BalancingStatus {
     /// What the operator knows the plan by.
     pub fn name(&self) -> String {
         self.task.map_or("cancelled".into(), |task| task.to_string())
@@ -84,28 +84,28 @@ impl Balancing {
 
 /// How far the present round has come.
 #[derive(Default)]
-pub(super) enum Phase {
+pub(super) enum BalancingPhase {
     /// It waits for reports, for an obstacle to go, or for the moves of an earlier plan.
     #[default]
     Waiting,
-    Planning(Box<Plan>),
+    Planning(Box<ReassignmentPlanner>),
     Moving {
         is_last: bool,
     },
 }
 
 /// What a broker has last reported.
-pub(super) struct Report {
-    pub disks: Option<Disks>,
+pub(super) struct BrokerLoadReport {
+    pub disks: Option<DiskCapacity>,
     partitions: BTreeMap<TopicPartition, PartitionUsage>,
 }
 
 #[derive(Default)]
-pub(super) struct Balancer {
-    pub status: Balancing,
-    pub phase: Phase,
+pub(super) struct ClusterBalancer {
+    pub status: BalancingStatus,
+    pub phase: BalancingPhase,
     /// By broker.
-    pub reports: BTreeMap<i32, Report>,
+    pub reports: BTreeMap<i32, BrokerLoadReport>,
     /// The brokers that have a nearly full disk, each with the time at which it has last said so.
     pub nearly_full: BTreeMap<i32, i64>,
     /// The size of the new replicas at the last search.
@@ -119,15 +119,15 @@ pub(super) struct Balancer {
     /// A nearly full disk begins no plan before this time.
     pub next_relief_ms: i64,
     /// The last task that was done to its end. A command tells that from a cancellation by this.
-    pub completed: Option<Task>,
+    pub completed: Option<BalancingTask>,
 }
 
-impl Balancer {
+impl ClusterBalancer {
     /// Begins anew if the metadata log has another task than before.
-    pub fn turn_to(&mut self, task: Option<Task>, now_ms: i64) {
+    pub fn turn_to(&mut self, task: Option<BalancingTask>, now_ms: i64) {
         if self.status.task != task {
-            self.status = Balancing { task, ..Balancing::default() };
-            self.phase = Phase::Waiting;
+            self.status = BalancingStatus { task, ..BalancingStatus::default() };
+            self.phase = BalancingPhase::Waiting;
             self.progressed_ms = now_ms;
             self.next_search_ms = now_ms;
             self.completed.take_if(|it| Some(*it) == task);
@@ -137,18 +137,18 @@ impl Balancer {
     /// Forgets the round and the reports, because the cluster is changing.
     pub fn rest_until(&mut self, until_ms: i64) {
         self.rests_until_ms = until_ms;
-        self.phase = Phase::Waiting;
+        self.phase = BalancingPhase::Waiting;
         self.reports.clear();
     }
 
     pub fn note_report(&mut self, broker: i32, usage: &BrokerUsage) {
         let BrokerUsage { total_bytes, free_bytes, .. } = *usage;
-        let disks = (total_bytes >= 0).then_some(Disks { total_bytes, free_bytes });
+        let disks = (total_bytes >= 0).then_some(DiskCapacity { total_bytes, free_bytes });
         let keyed = |it: &PartitionUsage| {
             (TopicPartition { topic: it.topic_id, index: it.partition_index }, it.clone())
         };
         let partitions = usage.partitions.iter().map(keyed).collect();
-        self.reports.insert(broker, Report { disks, partitions });
+        self.reports.insert(broker, BrokerLoadReport { disks, partitions });
     }
 
     /// The highest figures that these brokers have reported for a partition, or 0.

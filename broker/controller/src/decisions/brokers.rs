@@ -7,7 +7,7 @@
 use ringlog_metadata::features::UNREGISTER_CONTROLLERS_FROM;
 use ringlog_metadata::features::{CONTROLLERS_FROM, CORDONS_FROM, DIRECTORIES_FROM};
 use ringlog_metadata::image::{ControllerImage, FeatureRange, RECOVERING};
-use ringlog_metadata::{BrokerImage, Endpoint, Image, features, ids, snapshot};
+use ringlog_metadata::{BrokerImage, Endpoint, MetadataImage, features, ids, snapshot};
 use ringlog_wire::api::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 use ringlog_wire::api::controller_registration::ControllerRegistrationRequest;
@@ -17,9 +17,9 @@ use ringlog_wire::records::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::elections::{self, Leaving};
+use super::elections::{self, LeavingBroker};
 use super::machine::{Batches, Controller};
-use super::sessions::{Notice, Session};
+use super::sessions::{OperatorNotice, BrokerSession};
 
 /// Kafka's default for `broker.session.timeout.ms`, which allows for garbage collection.
 const SESSION_MS: i64 = 9000;
@@ -45,7 +45,7 @@ impl Controller {
                 last_contact.filter(|(id, _)| *id == broker.id && self.is_fast(broker));
             let earliest_ms = now_ms + GRACE_MS - FAST_SESSION_MS;
             let heard_ms = silent_since.map_or(now_ms, |(_, at)| at.max(earliest_ms));
-            (broker.id, Session { is_excused: silent_since.is_none(), ..Session::new(heard_ms) })
+            (broker.id, BrokerSession { is_excused: silent_since.is_none(), ..BrokerSession::new(heard_ms) })
         };
         let unfenced = self.image().brokers.values().filter(|broker| !broker.fenced);
         self.sessions.by_broker = unfenced.map(session).collect();
@@ -71,7 +71,7 @@ impl Controller {
     }
 
     /// The sessions that can expire, with their brokers.
-    pub(super) fn remote_sessions(&self) -> impl Iterator<Item = (&BrokerImage, &Session)> {
+    pub(super) fn remote_sessions(&self) -> impl Iterator<Item = (&BrokerImage, &BrokerSession)> {
         let sessions = self.sessions.by_broker.iter();
         let known = sessions.filter_map(|(id, it)| Some((self.image().brokers.get(id)?, it)));
         known.filter(|(broker, _)| !self.is_own(broker.id, broker.incarnation))
@@ -106,14 +106,14 @@ impl Controller {
                 if is_waiting { now_ms } else { now_ms.min(session.heard_ms + paused_ms) };
         }
         // Other brokers send a heartbeat only once in a fast session.
-        let is_silent = |(broker, session): (&BrokerImage, &Session)| {
+        let is_silent = |(broker, session): (&BrokerImage, &BrokerSession)| {
             let interval_ms = if self.is_fast(broker) { 0 } else { FAST_SESSION_MS };
             now_ms - session.heard_ms >= CUT_OFF_MS + interval_ms
         };
         if self.remote_sessions().all(is_silent) {
             self.excuse_silence();
         }
-        let has_expired = |(broker, session): &(&BrokerImage, &Session)| {
+        let has_expired = |(broker, session): &(&BrokerImage, &BrokerSession)| {
             let is_fast = self.is_fast(broker) && !session.is_excused;
             let default_ms = if is_fast { FAST_SESSION_MS } else { SESSION_MS };
             now_ms - session.heard_ms >= self.configured_session_ms().unwrap_or(default_ms)
@@ -133,13 +133,13 @@ impl Controller {
     pub fn end_session(&mut self, now_ms: i64, id: i32, why: &'static str, out: &mut Batches) {
         self.sessions.by_broker.remove(&id);
         if self.image().brokers.get(&id).is_some_and(|broker| !broker.fenced) {
-            self.sessions.notices.push(Notice::Fenced(id, why));
+            self.sessions.notices.push(OperatorNotice::Fenced(id, why));
             self.fence(now_ms, id, out);
         }
     }
 
     fn fence(&mut self, now_ms: i64, id: i32, out: &mut Batches) {
-        let mut records = self.settled(Some(Leaving::cleanly(id)));
+        let mut records = self.settled(Some(LeavingBroker::cleanly(id)));
         records.push(BrokerRegistrationChangeRecord { fenced: 1, ..self.change_of(id) }.into());
         self.append_split(now_ms, records, out);
     }
@@ -150,7 +150,7 @@ impl Controller {
     }
 
     /// See [`elections::settle`].
-    fn settled(&mut self, leaving: Option<Leaving<'_>>) -> Vec<MetadataRecord> {
+    fn settled(&mut self, leaving: Option<LeavingBroker<'_>>) -> Vec<MetadataRecord> {
         let records = elections::settle(self.config_sources(), leaving);
         let is_unclean = |record: &&MetadataRecord| match record {
             MetadataRecord::PartitionChange(it) => it.leader_recovery_state == RECOVERING,
@@ -158,7 +158,7 @@ impl Controller {
         };
         let count = records.iter().filter(is_unclean).count();
         if count > 0 {
-            self.sessions.notices.push(Notice::UncleanElections(count));
+            self.sessions.notices.push(OperatorNotice::UncleanElections(count));
         }
         records
     }
@@ -215,7 +215,7 @@ impl Controller {
                 self.note_last_pairs(id);
             }
             let records =
-                self.settled(Some(Leaving { id, is_unclean, directories: &broker.directories }));
+                self.settled(Some(LeavingBroker { id, is_unclean, directories: &broker.directories }));
             self.append_split(now_ms, records, out);
             broker.epoch = self.next_offset();
             self.sessions.by_broker.remove(&id);
@@ -242,7 +242,7 @@ impl Controller {
         let is_leaving = broker.in_controlled_shutdown;
         // The broker epoch is the offset of the registration's batch.
         let is_caught_up = request.current_metadata_offset >= broker.epoch;
-        let session = self.sessions.by_broker.entry(id).or_insert(Session::new(now_ms));
+        let session = self.sessions.by_broker.entry(id).or_insert(BrokerSession::new(now_ms));
         session.heard_ms = now_ms;
         session.metadata_offset = request.current_metadata_offset;
         session.is_excused = false;
@@ -344,7 +344,7 @@ impl Controller {
         let broker_epoch =
             self.image().brokers.get(&id).ok_or(ErrorCode::BrokerIdNotRegistered)?.epoch;
         // As in Kafka, the broker stays in the ELRs. Its next registration counts as unclean.
-        let mut records = self.settled(Some(Leaving::cleanly(id)));
+        let mut records = self.settled(Some(LeavingBroker::cleanly(id)));
         records.push(UnregisterBrokerRecord { broker_id: id, broker_epoch }.into());
         self.append_split(now_ms, records, out);
         self.sessions.by_broker.remove(&id);
@@ -404,7 +404,7 @@ impl Controller {
     }
 }
 
-fn check_registration(image: &Image, broker: &BrokerImage) -> Result<(), ErrorCode> {
+fn check_registration(image: &MetadataImage, broker: &BrokerImage) -> Result<(), ErrorCode> {
     if broker.is_migrating_zk_broker {
         return Err(ErrorCode::BrokerIdNotRegistered);
     }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_metadata::config_value::is_true;
-use ringlog_metadata::image::{Image, RESOURCE_TOPIC};
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::image::{MetadataImage, RESOURCE_TOPIC};
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::names::METADATA_TOPIC;
 use ringlog_metadata::topic_config::{ConfigSources, MIN_INSYNC_REPLICAS};
 use ringlog_metadata::{MetadataError, ids, names, tiering, topic_config};
@@ -30,7 +30,7 @@ pub const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
 pub const PARTITIONS_MAX: usize = 1_000_000;
 
 /// A topic that passed every check.
-struct Plan {
+struct ValidatedTopic {
     topic: Uuid,
     configs: BTreeMap<String, String>,
     /// The replicas of each partition, by partition index.
@@ -107,7 +107,7 @@ impl Controller {
         topic: &CreatableTopic,
         planned: usize,
         ids: &mut dyn FnMut() -> Uuid,
-    ) -> Result<Plan, MetadataError> {
+    ) -> Result<ValidatedTopic, MetadataError> {
         let image = self.image();
         check_name(image, &topic.name)?;
         let configs = check_configs(self.config_sources(), topic)?;
@@ -121,10 +121,10 @@ impl Controller {
                 .map_err(|error| MetadataError::new(ErrorCode::InvalidConfig, error))?;
         }
         // Brokers create the coordinators' topics on behalf of whichever client needs them first.
-        if Kind::of_topic(&topic.name).is_none() {
+        if CoordinatorKind::of_topic(&topic.name).is_none() {
             self.mutations.admit(partitions.len())?;
         }
-        Ok(Plan { topic: ids::draw(ids, |id| image.topics.contains_key(id)), configs, partitions })
+        Ok(ValidatedTopic { topic: ids::draw(ids, |id| image.topics.contains_key(id)), configs, partitions })
     }
 
     /// Assigns replicas to a topic without a manual assignment.
@@ -163,9 +163,9 @@ impl Controller {
         placement::place(image, factor as usize, first, count, nearly_full)
     }
 
-    fn describe(&self, name: &str, plan: &Plan) -> CreatableTopicResult {
+    fn describe(&self, name: &str, plan: &ValidatedTopic) -> CreatableTopicResult {
         let sources = self.config_sources();
-        let config = |config: topic_config::Effective| CreatableTopicConfigs {
+        let config = |config: topic_config::EffectiveSetting| CreatableTopicConfigs {
             name: config.name.to_string(),
             value: Some(config.value),
             read_only: false,
@@ -188,7 +188,7 @@ impl Controller {
 
     /// Appends a new topic's records in Kafka's order: Topic, its Configs, ClearElr if the topic
     /// sets `min.insync.replicas`, and its Partitions.
-    fn records_of(&self, name: &str, plan: Plan, out: &mut Vec<MetadataRecord>) {
+    fn records_of(&self, name: &str, plan: ValidatedTopic, out: &mut Vec<MetadataRecord>) {
         let topic_id = plan.topic;
         out.push(MetadataRecord::Topic(TopicRecord { name: name.to_string(), topic_id }));
         let clears_elr = self.has_elr() && plan.configs.contains_key(MIN_INSYNC_REPLICAS);
@@ -252,7 +252,7 @@ fn distinct_topics(
     })
 }
 
-fn check_name(image: &Image, name: &str) -> Result<(), MetadataError> {
+fn check_name(image: &MetadataImage, name: &str) -> Result<(), MetadataError> {
     if name == METADATA_TOPIC {
         let text = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
         return Err(MetadataError::new(ErrorCode::InvalidRequest, text));
@@ -294,7 +294,7 @@ fn check_configs(
 }
 
 /// Validates a topic's manual assignment, and returns the replicas of each partition.
-fn assigned(image: &Image, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, MetadataError> {
+fn assigned(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, MetadataError> {
     let given_twice = |what: &str| {
         let text =
             format!("A manual partition assignment was specified, but {what} was not set to -1.");
@@ -328,7 +328,7 @@ fn assigned(image: &Image, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, Meta
 
 /// Validates a manual assignment. `factor` is the replica count of the preceding partitions.
 pub(super) fn check_replicas(
-    image: &Image,
+    image: &MetadataImage,
     assignment: &CreatableReplicaAssignment,
     factor: Option<usize>,
 ) -> Result<(), MetadataError> {
@@ -346,7 +346,7 @@ pub(super) fn check_replicas(
 }
 
 pub(super) fn check_assignment(
-    image: &Image,
+    image: &MetadataImage,
     replicas: &[i32],
     factor: Option<usize>,
 ) -> Result<(), MetadataError> {

@@ -13,7 +13,7 @@ use super::machine::{Batches, Controller};
 
 /// How a request identifies a topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Target {
+enum TopicNameOrId {
     Name(String),
     Id(Uuid),
 }
@@ -32,7 +32,7 @@ impl Controller {
         let twice = self.meant_twice(&targets);
         for (state, target) in targets {
             // A topic that is listed both by id and by name is refused once, under its name.
-            if matches!(target, Ok(Target::Id(id)) if twice.contains(&id)) {
+            if matches!(target, Ok(TopicNameOrId::Id(id)) if twice.contains(&id)) {
                 continue;
             }
             let found = target.and_then(|target| self.find_deletable(&target, &twice));
@@ -68,25 +68,25 @@ impl Controller {
     /// Topics that the request lists both by id and by name.
     fn meant_twice(
         &self,
-        targets: &[(DeleteTopicState, Result<Target, MetadataError>)],
+        targets: &[(DeleteTopicState, Result<TopicNameOrId, MetadataError>)],
     ) -> BTreeSet<Uuid> {
         let meant = || targets.iter().filter_map(|(_, target)| target.as_ref().ok());
         let by_id: BTreeSet<Uuid> = meant()
             .filter_map(|target| match target {
-                Target::Id(id) => Some(*id),
-                Target::Name(_) => None,
+                TopicNameOrId::Id(id) => Some(*id),
+                TopicNameOrId::Name(_) => None,
             })
             .collect();
         let by_name = meant().filter_map(|target| match target {
-            Target::Name(name) => self.id_of(name),
-            Target::Id(_) => None,
+            TopicNameOrId::Name(name) => self.id_of(name),
+            TopicNameOrId::Id(_) => None,
         });
         by_name.filter(|id| by_id.contains(id)).collect()
     }
 
     fn find_deletable(
         &self,
-        target: &Target,
+        target: &TopicNameOrId,
         twice: &BTreeSet<Uuid>,
     ) -> Result<(String, Uuid), MetadataError> {
         let image = self.image();
@@ -95,12 +95,12 @@ impl Controller {
             return refuse(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
         }
         let (topic, code, text) = match target {
-            Target::Name(name) => (
+            TopicNameOrId::Name(name) => (
                 image.topic_named(name),
                 ErrorCode::UnknownTopicOrPartition,
                 "This server does not host this topic-partition.",
             ),
-            Target::Id(id) => (
+            TopicNameOrId::Id(id) => (
                 image.topic(*id),
                 ErrorCode::UnknownTopicId,
                 "This server does not host this topic ID.",
@@ -127,16 +127,16 @@ fn request_states(request: &DeleteTopicsRequest) -> impl Iterator<Item = DeleteT
 /// and an id, or has neither.
 fn targets(
     request: &DeleteTopicsRequest,
-) -> impl Iterator<Item = (DeleteTopicState, Result<Target, MetadataError>)> {
+) -> impl Iterator<Item = (DeleteTopicState, Result<TopicNameOrId, MetadataError>)> {
     let refuse = |text: &str| Err(MetadataError::new(ErrorCode::InvalidRequest, text));
     let target = move |state: &DeleteTopicState| match (&state.name, state.topic_id) {
         (None, Uuid::ZERO) => refuse("Neither topic name nor id were specified."),
-        (None, id) => Ok(Target::Id(id)),
-        (Some(name), Uuid::ZERO) => Ok(Target::Name(name.clone())),
+        (None, id) => Ok(TopicNameOrId::Id(id)),
+        (Some(name), Uuid::ZERO) => Ok(TopicNameOrId::Name(name.clone())),
         (Some(_), _) => refuse("You may not specify both topic name and topic id."),
     };
     let states: Vec<_> = request_states(request).map(|state| (target(&state), state)).collect();
-    let mut times = BTreeMap::<Target, usize>::new();
+    let mut times = BTreeMap::<TopicNameOrId, usize>::new();
     for target in states.iter().filter_map(|(target, _)| target.as_ref().ok()) {
         *times.entry(target.clone()).or_default() += 1;
     }
@@ -144,8 +144,8 @@ fn targets(
         Err(refusal) => Some((state, Err(refusal))),
         Ok(target) => match (times.remove(&target)?, &target) {
             (1, _) => Some((state, Ok(target))),
-            (_, Target::Name(_)) => Some((state, refuse("Duplicate topic name."))),
-            (_, Target::Id(_)) => Some((state, refuse("Duplicate topic id."))),
+            (_, TopicNameOrId::Name(_)) => Some((state, refuse("Duplicate topic name."))),
+            (_, TopicNameOrId::Id(_)) => Some((state, refuse("Duplicate topic id."))),
         },
     })
 }

@@ -13,7 +13,7 @@ use ringlog_metadata::config_value::trim;
 use ringlog_metadata::features::{DIRECTORIES_FROM, ELR_VERSION};
 use ringlog_metadata::image::{DIRECTORY_MIGRATING, NO_LEADER, RECOVERING, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{Image, PartitionImage, TopicImage, ids, topic_config};
+use ringlog_metadata::{MetadataImage, PartitionImage, TopicImage, ids, topic_config};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::{MetadataRecord, PartitionChangeRecord};
 
@@ -23,7 +23,7 @@ const DIRECTORY_UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
 const SHRINKS_KEEP_EPOCH_FROM: i16 = 12;
 
 /// The directory that is recorded for a new replica on this broker.
-pub(super) fn default_directory(image: &Image, broker: i32) -> Uuid {
+pub(super) fn default_directory(image: &MetadataImage, broker: i32) -> Uuid {
     match image.brokers.get(&broker).map(|it| &it.directories[..]) {
         _ if image.written_version() < DIRECTORIES_FROM => DIRECTORY_MIGRATING,
         Some(&[only]) => only,
@@ -32,7 +32,7 @@ pub(super) fn default_directory(image: &Image, broker: i32) -> Uuid {
 }
 
 /// Whether a replica's broker is active, and has not lost the replica's directory.
-pub(super) fn is_usable(image: &Image, partition: &PartitionImage, replica: i32) -> bool {
+pub(super) fn is_usable(image: &MetadataImage, partition: &PartitionImage, replica: i32) -> bool {
     let at = partition.replicas.iter().position(|id| *id == replica);
     let (Some(at), Some(broker)) = (at, image.brokers.get(&replica)) else { return false };
     let directory = partition.directories[at];
@@ -44,7 +44,7 @@ pub(super) fn is_usable(image: &Image, partition: &PartitionImage, replica: i32)
 
 /// Which replica an election prefers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Election {
+pub(super) enum ElectionType {
     /// Keep the leader if it can still lead. The topic's settings decide about unclean elections.
     IfNeeded,
     /// Elect the first replica if it is in sync.
@@ -55,7 +55,7 @@ pub(super) enum Election {
 
 /// A broker that is about to be fenced, or to register again.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Leaving<'a> {
+pub(super) struct LeavingBroker<'a> {
     pub id: i32,
     /// Whether it may have lost records, so that it also leaves the ELR.
     pub is_unclean: bool,
@@ -63,15 +63,15 @@ pub(super) struct Leaving<'a> {
     pub directories: &'a [Uuid],
 }
 
-impl Leaving<'_> {
+impl LeavingBroker<'_> {
     /// A broker that keeps its records.
-    pub fn cleanly(id: i32) -> Leaving<'static> {
-        Leaving { id, is_unclean: false, directories: &[] }
+    pub fn cleanly(id: i32) -> LeavingBroker<'static> {
+        LeavingBroker { id, is_unclean: false, directories: &[] }
     }
 
     /// Whether the broker returns without the directory of its replica, while another replica may
     /// still have the records.
-    fn is_empty_in(&self, image: &Image, partition: &PartitionImage) -> bool {
+    fn is_empty_in(&self, image: &MetadataImage, partition: &PartitionImage) -> bool {
         let at = partition.replicas.iter().position(|id| *id == self.id);
         let Some(recorded) = at.map(|at| partition.directories[at]) else { return false };
         let known = if ids::is_reserved(&recorded) {
@@ -93,8 +93,8 @@ pub(super) struct PartitionChange<'a> {
     index: i32,
     old: &'a PartitionImage,
     pub new: PartitionImage,
-    pub election: Election,
-    pub leaving: Option<Leaving<'a>>,
+    pub election: ElectionType,
+    pub leaving: Option<LeavingBroker<'a>>,
     /// The replica that a [comparison of the logs](super::outage) has chosen.
     pub best_log: Option<i32>,
 }
@@ -108,7 +108,7 @@ impl<'a> PartitionChange<'a> {
     ) -> PartitionChange<'a> {
         let old = &topic.partitions[&index];
         let new = old.clone();
-        let election = Election::IfNeeded;
+        let election = ElectionType::IfNeeded;
         PartitionChange { sources, topic, index, old, new, election, leaving: None, best_log: None }
     }
 
@@ -191,7 +191,7 @@ impl<'a> PartitionChange<'a> {
     fn elect(&mut self) {
         let PartitionImage { replicas, isr, elr, last_known_elr, leader, .. } = &self.new;
         let complete = if isr.is_empty() { elr } else { isr };
-        let preferred = replicas.first().filter(|_| self.election == Election::Preferred);
+        let preferred = replicas.first().filter(|_| self.election == ElectionType::Preferred);
         let clean = preferred
             .into_iter()
             .chain([leader])
@@ -211,7 +211,7 @@ impl<'a> PartitionChange<'a> {
             Some(_) => self.best_log.as_ref(),
             None => last_known_elr.first().filter(|_| complete.is_empty()),
         };
-        let is_any_allowed = self.election == Election::Unclean || self.allows_unclean();
+        let is_any_allowed = self.election == ElectionType::Unclean || self.allows_unclean();
         self.new.leader = least_loss
             .into_iter()
             .chain(replicas.iter().filter(|_| is_any_allowed))
@@ -300,7 +300,7 @@ impl<'a> PartitionChange<'a> {
 /// give every partition a leader if it can have one.
 pub(super) fn settle(
     sources: ConfigSources<'_>,
-    leaving: Option<Leaving<'_>>,
+    leaving: Option<LeavingBroker<'_>>,
 ) -> Vec<MetadataRecord> {
     let image = sources.image;
     let mut records = Vec::new();

@@ -20,20 +20,20 @@ use ringlog_wire::api::elect_leaders::{
 use ringlog_wire::records::{MetadataRecord, PartitionChangeRecord};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::elections::{Election, PartitionChange};
+use super::elections::{ElectionType, PartitionChange};
 use super::machine::{Batches, Controller};
-use super::sessions::Notice;
+use super::sessions::OperatorNotice;
 
 /// The records for the partitions of one request. A partition is decided on the image from before
 /// the request, so it may appear only once.
 #[derive(Default)]
-pub(super) struct Batch {
+pub(super) struct PartitionChangeBatch {
     seen: BTreeSet<(Uuid, i32)>,
     pub records: Vec<MetadataRecord>,
 }
 
-impl Batch {
-    /// Whether [`Batch::insert`] was called for this partition.
+impl PartitionChangeBatch {
+    /// Whether [`PartitionChangeBatch::insert`] was called for this partition.
     pub fn has(&self, topic: &TopicImage, index: i32) -> bool {
         self.seen.contains(&(topic.id, index))
     }
@@ -60,7 +60,7 @@ impl Controller {
         if let Err(error_code) = self.registration(request.broker_id, request.broker_epoch) {
             return AlterPartitionResponse { error_code, ..Default::default() };
         }
-        let mut batch = Batch::default();
+        let mut batch = PartitionChangeBatch::default();
         let mut checked = Vec::new();
         for topic in &request.topics {
             let check = |it| self.plan_isr(request.broker_id, topic.topic_id, it, &mut batch);
@@ -108,7 +108,7 @@ impl Controller {
         sender: i32,
         topic_id: Uuid,
         proposal: &PartitionProposal,
-        batch: &mut Batch,
+        batch: &mut PartitionChangeBatch,
     ) -> Result<(), ErrorCode> {
         let index = proposal.partition_index;
         let topic = self.topic_with(topic_id, index)?;
@@ -173,7 +173,7 @@ impl Controller {
         {
             return AssignReplicasToDirsResponse { error_code, ..Default::default() };
         }
-        let mut batch = Batch::default();
+        let mut batch = PartitionChangeBatch::default();
         let mut plan = |directory, topic_id, index| {
             let topic = self.topic_with(topic_id, index)?;
             let mut change = PartitionChange::new(self.config_sources(), topic, index);
@@ -214,10 +214,10 @@ impl Controller {
         request: &ElectLeadersRequest,
         out: &mut Batches,
     ) -> ElectLeadersResponse {
-        let mut batch = Batch::default();
+        let mut batch = PartitionChangeBatch::default();
         let response = self.plan_elections(request, &mut batch);
         if request.election_type == ELECTION_UNCLEAN && !batch.records.is_empty() {
-            self.sessions.notices.push(Notice::UncleanElections(batch.records.len()));
+            self.sessions.notices.push(OperatorNotice::UncleanElections(batch.records.len()));
         }
         self.append_split(now_ms, batch.records, out);
         response
@@ -226,7 +226,7 @@ impl Controller {
     fn plan_elections(
         &self,
         request: &ElectLeadersRequest,
-        batch: &mut Batch,
+        batch: &mut PartitionChangeBatch,
     ) -> ElectLeadersResponse {
         let is_known = [ELECTION_PREFERRED, ELECTION_UNCLEAN].contains(&request.election_type);
         let all = || {
@@ -262,7 +262,7 @@ impl Controller {
         kind: i8,
         name: &str,
         index: i32,
-        batch: &mut Batch,
+        batch: &mut PartitionChangeBatch,
     ) -> Result<(), MetadataError> {
         let unknown = |text| MetadataError::new(ErrorCode::UnknownTopicOrPartition, text);
         let shown = names::shown(name);
@@ -272,13 +272,13 @@ impl Controller {
         let old = old.ok_or_else(|| unknown(format!("No such partition as {shown}-{index}")))?;
         let (election, is_needed, code, text) = match kind {
             ELECTION_PREFERRED => (
-                Election::Preferred,
+                ElectionType::Preferred,
                 old.replicas.first() != Some(&old.leader),
                 ErrorCode::PreferredLeaderNotAvailable,
                 "The preferred leader was not available.",
             ),
             ELECTION_UNCLEAN => (
-                Election::Unclean,
+                ElectionType::Unclean,
                 old.leader == NO_LEADER,
                 ErrorCode::EligibleLeadersNotAvailable,
                 "Eligible topic partition leaders are not available.",
@@ -316,12 +316,12 @@ impl Controller {
     /// Returns all partitions to their preferred leaders now, as far as those are in sync.
     pub(super) fn elect_preferred_leaders(&mut self, now_ms: i64, out: &mut Batches) {
         self.sessions.rebalanced_ms = now_ms;
-        let mut batch = Batch::default();
+        let mut batch = PartitionChangeBatch::default();
         let everything = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
         self.plan_elections(&everything, &mut batch);
         let count = batch.records.len();
         if count > 0 {
-            self.sessions.notices.push(Notice::Rebalanced(count));
+            self.sessions.notices.push(OperatorNotice::Rebalanced(count));
         }
         self.append_split(now_ms, batch.records, out);
     }

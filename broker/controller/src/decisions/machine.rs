@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ringlog_metadata::access::tokens::{TokenIds, TokenSettings};
-use ringlog_metadata::batches::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Stamp};
-use ringlog_metadata::bootstrap::Node;
-use ringlog_metadata::fold::Fold;
-use ringlog_metadata::image::{BrokerImage, Image, Position};
-use ringlog_metadata::quota::{Mutations, Window};
+use ringlog_metadata::batches::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, BatchStamp};
+use ringlog_metadata::bootstrap::NodeIdentity;
+use ringlog_metadata::fold::ImageBuilder;
+use ringlog_metadata::image::{BrokerImage, MetadataImage, MetadataPosition};
+use ringlog_metadata::quota::{MutationQuotas, QuotaWindow};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{batches, bootstrap};
 use ringlog_wire::ErrorCode;
@@ -21,7 +21,7 @@ use ringlog_wire::records::{
     AbortTransactionRecord, ControlRecord, MetadataRecord, PartitionChangeRecord, ProducerIdsRecord,
 };
 
-use super::sessions::Sessions;
+use super::sessions::BrokerSessions;
 
 /// The number of producer ids that one ProducerIds record allocates.
 pub const PRODUCER_IDS_BLOCK: i64 = 1000;
@@ -31,7 +31,7 @@ pub type Batches = Vec<Vec<u8>>;
 
 /// What the node's configuration says about topics and tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct ControllerSettings {
     /// `num.partitions`.
     pub num_partitions: i32,
     /// `default.replication.factor`.
@@ -46,11 +46,11 @@ pub struct Settings {
 
 /// The active controller, which validates metadata changes and writes the metadata log.
 pub struct Controller {
-    pub(super) node: Node,
-    pub(crate) settings: Settings,
-    pub(crate) staged: Fold,
-    pub(super) sessions: Sessions,
-    pub(super) mutations: Mutations,
+    pub(super) node: NodeIdentity,
+    pub(crate) settings: ControllerSettings,
+    pub(crate) staged: ImageBuilder,
+    pub(super) sessions: BrokerSessions,
+    pub(super) mutations: MutationQuotas,
     /// All records below this offset are committed.
     pub(super) committed_end: i64,
     /// When expired delegation tokens are next removed, on the steady clock.
@@ -65,12 +65,12 @@ pub(super) struct TooLarge;
 
 impl Controller {
     /// A controller that continues the log after the records in `fold`, which are all committed.
-    pub(crate) fn new(node: Node, settings: Settings, fold: Fold, epoch: i32) -> Controller {
+    pub(crate) fn new(node: NodeIdentity, settings: ControllerSettings, fold: ImageBuilder, epoch: i32) -> Controller {
         let fenced = fold.staged().brokers.values().filter(|it| it.fenced);
         let long_absent = fenced.map(|it| it.epoch).collect();
-        let sessions = Sessions { long_absent, ..Sessions::default() };
+        let sessions = BrokerSessions { long_absent, ..BrokerSessions::default() };
         let committed_end = fold.staged().applied.offset + 1;
-        let mutations = Mutations::new(Window::of_controller(&settings.statics));
+        let mutations = MutationQuotas::new(QuotaWindow::of_controller(&settings.statics));
         let mut token_ids = TokenIds::default();
         if let Some(TokenSettings { key, .. }) = &settings.tokens {
             for it in fold.staged().security.tokens() {
@@ -91,7 +91,7 @@ impl Controller {
     }
 
     /// The metadata on which the controller decides. It includes uncommitted records.
-    pub fn image(&self) -> &Image {
+    pub fn image(&self) -> &MetadataImage {
         self.staged.staged()
     }
 
@@ -216,11 +216,11 @@ impl Controller {
         Ok(())
     }
 
-    fn stamp(&self, now_ms: i64) -> Stamp {
-        Stamp { base_offset: self.next_offset(), epoch: self.epoch, now_ms }
+    fn stamp(&self, now_ms: i64) -> BatchStamp {
+        BatchStamp { base_offset: self.next_offset(), epoch: self.epoch, now_ms }
     }
 
-    fn next_position(&self) -> Position {
-        Position { offset: self.next_offset(), epoch: self.epoch }
+    fn next_position(&self) -> MetadataPosition {
+        MetadataPosition { offset: self.next_offset(), epoch: self.epoch }
     }
 }

@@ -44,7 +44,7 @@ pub mod tokens;
 mod upgrade;
 pub mod users;
 
-pub use balancer::{Balancing, Obstacle};
-pub use machine::{Batches, Controller, Settings};
+pub use balancer::{BalancingStatus, BalancingObstacle};
+pub use machine::{Batches, Controller, ControllerSettings};
 pub use node::{AdvanceError, ControllerNode, NodeStart, OwnRequest};
-pub use sessions::Notice;
+pub use sessions::OperatorNotice;

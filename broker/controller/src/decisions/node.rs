@@ -8,7 +8,7 @@
 use ringlog_metadata::features::CONTROLLERS_FROM;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{
-    Endpoint, Fold, FoldError, Image, MetadataError, Node, Position, bootstrap, features,
+    Endpoint, ImageBuilder, FoldError, MetadataImage, MetadataError, NodeIdentity, MetadataPosition, bootstrap, features,
 };
 use ringlog_wire::api::add_raft_voter::AddRaftVoterRequest;
 use ringlog_wire::api::broker_registration::{Feature, Listener};
@@ -23,8 +23,8 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::brokers::{CHECK_INTERVAL_MS, CUT_OFF_MS};
 use super::describe_quorum;
-use super::machine::{Batches, Controller, Settings};
-use super::sessions::Notice;
+use super::machine::{Batches, Controller, ControllerSettings};
+use super::sessions::OperatorNotice;
 use crate::quorum::{Quorum, SUPERSEDED, VoterChange};
 
 /// Why a controller must not go on with its log.
@@ -45,11 +45,11 @@ pub enum AdvanceError {
 #[derive(Clone, Debug)]
 pub struct NodeStart {
     /// The node's ids and its controller listener.
-    pub node: Node,
+    pub node: NodeIdentity,
     /// The defaults for topics, and the static settings.
-    pub settings: Settings,
+    pub settings: ControllerSettings,
     /// The image of the snapshot that the quorum's log continues.
-    pub image: Image,
+    pub image: MetadataImage,
     /// The records with which a new cluster begins.
     pub initial: Vec<MetadataRecord>,
     /// Whether the node asks to become a voter if it has never been one.
@@ -71,11 +71,11 @@ pub enum OwnRequest {
 pub struct ControllerNode {
     /// Its part in the quorum. Call [`ControllerNode::advance`] after using it.
     pub quorum: Quorum,
-    node: Node,
-    settings: Settings,
+    node: NodeIdentity,
+    settings: ControllerSettings,
     initial: Vec<MetadataRecord>,
     joins_voters: bool,
-    committed: Fold,
+    committed: ImageBuilder,
     is_loaded: bool,
     active: Option<Controller>,
 }
@@ -84,7 +84,7 @@ impl ControllerNode {
     /// A controller that is not active yet.
     pub fn new(quorum: Quorum, start: NodeStart) -> ControllerNode {
         let NodeStart { node, settings, image, initial, joins_voters } = start;
-        let committed = Fold::new(image);
+        let committed = ImageBuilder::new(image);
         ControllerNode {
             quorum,
             node,
@@ -98,7 +98,7 @@ impl ControllerNode {
     }
 
     /// The committed metadata, as far as this node knows it.
-    pub fn image(&self) -> &Image {
+    pub fn image(&self) -> &MetadataImage {
         self.committed.published()
     }
 
@@ -146,7 +146,7 @@ impl ControllerNode {
             self.active = None;
         }
         if let Some(image) = self.quorum.take_installed() {
-            self.committed = Fold::new(image);
+            self.committed = ImageBuilder::new(image);
         }
         let next = self.committed.staged().applied.offset + 1;
         let end = self.quorum.high_watermark();
@@ -247,14 +247,14 @@ impl ControllerNode {
 
     /// Whether the log is committed up to `last`, which this node wrote as the leader. Returns
     /// `None` if it has lost the leadership, so that the outcome is unknown.
-    pub fn is_committed(&self, last: Position) -> Option<bool> {
+    pub fn is_committed(&self, last: MetadataPosition) -> Option<bool> {
         let is_committed = self.quorum.high_watermark() > last.offset;
         (self.quorum.epoch() == last.epoch && (is_committed || self.quorum.is_leader()))
             .then_some(is_committed)
     }
 
     /// What the active controller wants logged.
-    pub fn take_notices(&mut self) -> Vec<Notice> {
+    pub fn take_notices(&mut self) -> Vec<OperatorNotice> {
         self.active.as_mut().map(|it| std::mem::take(&mut it.sessions.notices)).unwrap_or_default()
     }
 

@@ -19,13 +19,13 @@ use ringlog_wire::api::broker_heartbeat::{BrokerHeartbeatRequest, LogEnd};
 
 use super::elections::{PartitionChange, is_usable};
 use super::machine::{Batches, Controller};
-use super::sessions::Notice;
+use super::sessions::OperatorNotice;
 
 /// For how many milliseconds an election waits for replicas that it can do without.
 const WAIT_MS: i64 = 10_000;
 
 /// The log ends in one broker's last heartbeat.
-pub(super) struct Report {
+pub(super) struct LogEndReport {
     broker_epoch: i64,
     /// When the broker began to report log ends.
     since_ms: i64,
@@ -64,7 +64,7 @@ fn covers(log: &LogEnd, other: &LogEnd) -> bool {
 }
 
 /// What the controller knows about the replicas of one partition.
-struct Comparison<'a> {
+struct ReplicaComparison<'a> {
     /// The reported logs, by broker. The last leader's is among them.
     logs: BTreeMap<i32, &'a LogEnd>,
     last_leader: i32,
@@ -74,7 +74,7 @@ struct Comparison<'a> {
     min_isr: usize,
 }
 
-impl Comparison<'_> {
+impl ReplicaComparison<'_> {
     /// The replica with the newest last record among the logs that `qualify`.
     fn newest(&self, qualify: impl Fn(&LogEnd) -> bool) -> i32 {
         let logs = self.logs.iter().filter(|(_, log)| qualify(log));
@@ -143,7 +143,7 @@ impl Controller {
         let (since_ms, had_warned) =
             before.map_or((now_ms, false), |it| (it.since_ms, it.has_warned));
         let has_warned = now_ms - since_ms >= 2 * WAIT_MS;
-        self.sessions.log_ends.insert(id, Report { broker_epoch, since_ms, has_warned, ends });
+        self.sessions.log_ends.insert(id, LogEndReport { broker_epoch, since_ms, has_warned, ends });
 
         let mut records = Vec::new();
         let mut replaced = 0;
@@ -161,14 +161,14 @@ impl Controller {
         }
         let notices = &mut self.sessions.notices;
         if !records.is_empty() {
-            notices.push(Notice::UncleanElections(records.len()));
+            notices.push(OperatorNotice::UncleanElections(records.len()));
         }
         if replaced > 0 {
-            notices.push(Notice::LastLeadersReplaced(replaced));
+            notices.push(OperatorNotice::LastLeadersReplaced(replaced));
         }
         let waiting = request.log_ends.len() - records.len();
         notices.extend(
-            (has_warned && !had_warned && waiting > 0).then_some(Notice::ElectionsWait(waiting)),
+            (has_warned && !had_warned && waiting > 0).then_some(OperatorNotice::ElectionsWait(waiting)),
         );
         self.append_split(now_ms, records, out);
     }
@@ -216,7 +216,7 @@ impl Controller {
         let replicas = partition.replicas.len();
         let min_isr = PartitionChange::new(self.config_sources(), topic, topic_partition.index)
             .min_isr(replicas);
-        let chosen = Comparison { logs, last_leader: last, partner, replicas, min_isr }.best()?;
+        let chosen = ReplicaComparison { logs, last_leader: last, partner, replicas, min_isr }.best()?;
         Some((chosen, chosen == last))
     }
 }

@@ -8,13 +8,13 @@
 use std::collections::BTreeMap;
 
 use ringlog_metadata::cluster::balance;
-use ringlog_metadata::{BrokerImage, Image, MetadataError};
+use ringlog_metadata::{BrokerImage, MetadataImage, MetadataError};
 use ringlog_wire::ErrorCode;
 
 /// The replicas of `count` partitions. `first` is the number of partitions that were placed before;
 /// it makes each topic continue where the previous one stopped.
 pub(super) fn place(
-    image: &Image,
+    image: &MetadataImage,
     factor: usize,
     first: usize,
     count: usize,

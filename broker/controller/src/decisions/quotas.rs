@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::quota::{Entity, Quota, Quotas, Throttle};
+use ringlog_metadata::quota::{QuotaEntity, QuotaType, ClientQuotas, ThrottleTime};
 use ringlog_metadata::{InvalidSetting, MetadataError};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_client_quotas::{
@@ -25,8 +25,8 @@ impl Controller {
         request: &AlterClientQuotasRequest,
         out: &mut Batches,
     ) -> AlterClientQuotasResponse {
-        let entities: Vec<Entity> = request.entries.iter().map(entity_of).collect();
-        let mut times = BTreeMap::<&Entity, usize>::new();
+        let entities: Vec<QuotaEntity> = request.entries.iter().map(entity_of).collect();
+        let mut times = BTreeMap::<&QuotaEntity, usize>::new();
         for entity in &entities {
             *times.entry(entity).or_default() += 1;
         }
@@ -71,25 +71,25 @@ impl Controller {
         understands_refusal: bool,
         decision: impl FnOnce(&mut Controller) -> R,
     ) -> (R, i32) {
-        let limit = self.image().quotas.of_client(Quota::Mutations, user, client_id);
+        let limit = self.image().quotas.of_client(QuotaType::Mutations, user, client_id);
         let bucket = limit.map(|limit| self.mutations.begin(now_ms, limit, understands_refusal));
         let result = decision(self);
         let has_refused = self.mutations.end();
         let bucket = bucket.filter(|_| has_refused || !understands_refusal);
-        let throttle = bucket.and_then(|it| Throttle::of(Quota::Mutations, it.wait_ms(now_ms)));
+        let throttle = bucket.and_then(|it| ThrottleTime::of(QuotaType::Mutations, it.wait_ms(now_ms)));
         (result, throttle.map_or(0, |throttle| throttle.ms))
     }
 }
 
-fn entity_of(entry: &EntryData) -> Entity {
-    Entity::new(entry.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref())))
+fn entity_of(entry: &EntryData) -> QuotaEntity {
+    QuotaEntity::new(entry.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref())))
 }
 
 /// The records for one entry. A value that is already set needs none, and neither does the removal
 /// of a quota that is not set.
 fn changes(
-    quotas: &Quotas,
-    entity: &Entity,
+    quotas: &ClientQuotas,
+    entity: &QuotaEntity,
     entry: &EntryData,
 ) -> Result<Vec<MetadataRecord>, InvalidSetting> {
     entity.check()?;
@@ -110,10 +110,10 @@ fn changes(
                     "{name} is not an IP address. Host names are not supported."
                 )));
             }
-            Quota::check(entity, &op.key, value)?;
+            QuotaType::check(entity, &op.key, value)?;
         }
         if quotas.value(entity, &op.key) != value {
-            records.push(Quotas::record(entity, &op.key, value).into());
+            records.push(ClientQuotas::record(entity, &op.key, value).into());
         }
     }
     Ok(records)

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::{Image, MetadataError, PartitionImage, names, tiering};
+use ringlog_metadata::{MetadataImage, MetadataError, PartitionImage, names, tiering};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
@@ -18,7 +18,7 @@ use ringlog_wire::api::list_partition_reassignments::{
 
 use super::create;
 use super::elections::PartitionChange;
-use super::leaders::Batch;
+use super::leaders::PartitionChangeBatch;
 use super::machine::{Batches, Controller};
 
 /// Checks that a partition may get `replicas`, a list of node ids.
@@ -26,7 +26,7 @@ use super::machine::{Batches, Controller};
 /// # Errors
 /// INVALID_REPLICA_ASSIGNMENT or INVALID_REPLICATION_FACTOR, with Kafka's message.
 fn check_move(
-    image: &Image,
+    image: &MetadataImage,
     partition: &PartitionImage,
     replicas: &[i32],
     factor_may_change: bool,
@@ -53,7 +53,7 @@ impl Controller {
         request: &AlterPartitionReassignmentsRequest,
         out: &mut Batches,
     ) -> AlterPartitionReassignmentsResponse {
-        let mut batch = Batch::default();
+        let mut batch = PartitionChangeBatch::default();
         let mut responses = Vec::new();
         let allow_replication_factor_change = request.allow_replication_factor_change;
         for topic in &request.topics {
@@ -81,7 +81,7 @@ impl Controller {
         name: &str,
         asked: &ReassignablePartition,
         factor_may_change: bool,
-        batch: &mut Batch,
+        batch: &mut PartitionChangeBatch,
     ) -> Result<(), MetadataError> {
         let index = asked.partition_index;
         let unknown = |text| MetadataError::new(ErrorCode::UnknownTopicOrPartition, text);

@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::cluster::balance::Task;
+use ringlog_metadata::cluster::balance::BalancingTask;
 
-use super::balancer::{Balancer, Obstacle};
-use super::outage::Report;
+use super::balancer::{ClusterBalancer, BalancingObstacle};
+use super::outage::LogEndReport;
 
 /// Something that the operator should read in the controller's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum OperatorNotice {
     /// The controller has fenced this broker, for this reason.
     Fenced(i32, &'static str),
     /// This many partitions got a leader that may lack committed records.
@@ -23,11 +23,11 @@ pub enum Notice {
     /// This many partitions went back to their preferred leaders.
     Rebalanced(usize),
     /// The plan makes no progress.
-    PlanStalls(Obstacle),
+    PlanStalls(BalancingObstacle),
     /// The controller has begun a round of a plan.
     MovesBegin {
         /// What the plan is for.
-        task: Task,
+        task: BalancingTask,
         /// The partitions that get other replicas or another preferred leader.
         partitions: usize,
     },
@@ -39,12 +39,12 @@ pub enum Notice {
         crowded_brokers: Vec<i32>,
     },
     /// The plan is carried out.
-    PlanCompleted(Task),
+    PlanCompleted(BalancingTask),
 }
 
 /// A broker that has been heard from recently.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Session {
+pub(super) struct BrokerSession {
     /// When its last heartbeat arrived.
     pub heard_ms: i64,
     /// The last metadata offset that it has applied.
@@ -59,9 +59,9 @@ pub(super) struct Session {
     pub is_excused: bool,
 }
 
-impl Session {
-    pub fn new(heard_ms: i64) -> Session {
-        Session {
+impl BrokerSession {
+    pub fn new(heard_ms: i64) -> BrokerSession {
+        BrokerSession {
             heard_ms,
             metadata_offset: -1,
             shutdown_offset: None,
@@ -72,12 +72,12 @@ impl Session {
 }
 
 #[derive(Default)]
-pub(super) struct Sessions {
-    pub by_broker: BTreeMap<i32, Session>,
+pub(super) struct BrokerSessions {
+    pub by_broker: BTreeMap<i32, BrokerSession>,
     /// The SCRAM user that each broker has named in its last heartbeat.
     pub scram_users: BTreeMap<i32, String>,
     /// The ends of the logs that have no leader, by broker.
-    pub log_ends: BTreeMap<i32, Report>,
+    pub log_ends: BTreeMap<i32, LogEndReport>,
     /// The last two replicas of a partition that had every committed record, from the crash of one
     /// of them until the leader changes the ISR.
     pub last_pairs: BTreeMap<TopicPartition, [i32; 2]>,
@@ -87,6 +87,6 @@ pub(super) struct Sessions {
     pub checked_ms: i64,
     /// When partitions were last returned to their preferred leaders.
     pub rebalanced_ms: i64,
-    pub balancer: Balancer,
-    pub notices: Vec<Notice>,
+    pub balancer: ClusterBalancer,
+    pub notices: Vec<OperatorNotice>,
 }

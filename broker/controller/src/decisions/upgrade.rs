@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use ringlog_metadata::features;
 use ringlog_metadata::features::{ELR_FROM, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION};
-use ringlog_metadata::image::{FeatureRange, Image, RESOURCE_BROKER};
+use ringlog_metadata::image::{FeatureRange, MetadataImage, RESOURCE_BROKER};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::update_features::{
@@ -21,7 +21,7 @@ use super::machine::{Batches, Controller};
 
 /// The kind of level change that a request allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Direction {
+enum FeatureUpgradeType {
     Up,
     DownWithoutLoss,
     DownWithLoss,
@@ -75,16 +75,16 @@ impl Controller {
     ) -> Result<Vec<MetadataRecord>, InvalidUpdate> {
         let image = self.image();
         // If a feature is listed twice, the last entry counts, as in Kafka.
-        let updates: BTreeMap<&str, (i16, Direction)> = request
+        let updates: BTreeMap<&str, (i16, FeatureUpgradeType)> = request
             .feature_updates
             .iter()
             .map(|update| {
                 let direction = match (version, update.allow_downgrade, update.upgrade_type) {
-                    (0, true, _) => Direction::DownWithLoss,
-                    (0, false, _) | (_, _, 1) => Direction::Up,
-                    (_, _, 2) => Direction::DownWithoutLoss,
-                    (_, _, 3) => Direction::DownWithLoss,
-                    _ => Direction::Unknown,
+                    (0, true, _) => FeatureUpgradeType::DownWithLoss,
+                    (0, false, _) | (_, _, 1) => FeatureUpgradeType::Up,
+                    (_, _, 2) => FeatureUpgradeType::DownWithoutLoss,
+                    (_, _, 3) => FeatureUpgradeType::DownWithLoss,
+                    _ => FeatureUpgradeType::Unknown,
                 };
                 (update.feature.as_str(), (update.max_version_level, direction))
             })
@@ -92,7 +92,7 @@ impl Controller {
         let mut records = Vec::new();
         for (&feature, &(level, direction)) in &updates {
             let current = level_of(image, feature);
-            if direction == Direction::Unknown {
+            if direction == FeatureUpgradeType::Unknown {
                 let why = "The controller does not support the given upgrade type.";
                 invalid(feature, level, why)?;
             }
@@ -124,7 +124,7 @@ impl Controller {
 
     /// Adds the records that make `min.insync.replicas` a cluster-wide config without per-broker
     /// values, as eligible leader replicas require.
-    fn settle_min_insync(&self, image: &Image, records: &mut Vec<MetadataRecord>) {
+    fn settle_min_insync(&self, image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
         let setting = |resource_name: &str, value: Option<String>| {
             MetadataRecord::Config(ConfigRecord {
                 resource_type: RESOURCE_BROKER,
@@ -146,7 +146,7 @@ impl Controller {
     }
 }
 
-fn level_of(image: &Image, feature: &str) -> i16 {
+fn level_of(image: &MetadataImage, feature: &str) -> i16 {
     match feature {
         KRAFT_VERSION => image.quorum.kraft_version.unwrap_or(0),
         _ => image.features.get(feature).copied().unwrap_or(0),
@@ -158,7 +158,7 @@ fn invalid(feature: &str, level: i16, why: &str) -> Result<(), InvalidUpdate> {
 }
 
 /// Every registered node must support the level, even one that is fenced or gone.
-fn check_nodes(image: &Image, feature: &str, level: i16) -> Result<(), InvalidUpdate> {
+fn check_nodes(image: &MetadataImage, feature: &str, level: i16) -> Result<(), InvalidUpdate> {
     let brokers = image.brokers.values().map(|it| ("Broker", it.id, &it.features));
     let controllers = image.controllers.values().map(|it| ("Controller", it.id, &it.features));
     for (kind, id, ranges) in brokers.chain(controllers) {
@@ -198,9 +198,9 @@ fn check_direction(
     feature: &str,
     current: i16,
     level: i16,
-    direction: Direction,
+    direction: FeatureUpgradeType,
 ) -> Result<(), InvalidUpdate> {
-    if level > current && direction != Direction::Up {
+    if level > current && direction != FeatureUpgradeType::Up {
         return invalid(feature, level, "Can't downgrade to a newer version.");
     }
     if level > current && feature == KRAFT_VERSION {
@@ -212,7 +212,7 @@ fn check_direction(
     let is_lossless =
         !features::RECORDS_CHANGED_IN.iter().any(|it| (level + 1..=current).contains(it));
     let why = match (feature, direction) {
-        (_, Direction::Up) => {
+        (_, FeatureUpgradeType::Up) => {
             return invalid(
                 feature,
                 level,
@@ -221,7 +221,7 @@ fn check_direction(
             );
         }
         (METADATA_VERSION, _) if is_lossless => return Ok(()),
-        (METADATA_VERSION, Direction::DownWithoutLoss) => {
+        (METADATA_VERSION, FeatureUpgradeType::DownWithoutLoss) => {
             "Refusing to perform the requested downgrade because it might delete metadata \
              information."
         }

@@ -11,11 +11,11 @@ use ringlog_wire::records::{
     MetadataRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord,
 };
 use ringlog_wire::sasl::Secret;
-use ringlog_wire::sasl::scram::{self, Hash, Keys};
+use ringlog_wire::sasl::scram::{self, ScramHash, ScramKeys};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::machine::{Batches, Controller};
-use super::sessions::Sessions;
+use super::sessions::BrokerSessions;
 
 /// The first metadata version with SCRAM credentials (3.5-IV2).
 const SCRAM_FROM: i16 = 11;
@@ -27,13 +27,13 @@ type Decision = Result<MetadataRecord, MetadataError>;
 /// The records that give a new cluster its first user, for both SCRAM mechanisms. `random` draws
 /// the salts.
 pub fn first_user(name: &str, password: &Secret, random: fn() -> Uuid) -> [MetadataRecord; 2] {
-    [Hash::Sha256, Hash::Sha512].map(|hash| {
+    [ScramHash::Sha256, ScramHash::Sha512].map(|hash| {
         credential(hash, &ScramCredentialUpsertion::new(name, hash, password, &random().0))
     })
 }
 
-fn credential(hash: Hash, asked: &ScramCredentialUpsertion) -> MetadataRecord {
-    let Keys { stored_key, server_key } = hash.keys(&asked.salted_password);
+fn credential(hash: ScramHash, asked: &ScramCredentialUpsertion) -> MetadataRecord {
+    let ScramKeys { stored_key, server_key } = hash.keys(&asked.salted_password);
     MetadataRecord::UserScramCredential(UserScramCredentialRecord {
         name: asked.name.clone(),
         mechanism: hash.id(),
@@ -84,7 +84,7 @@ impl NodeUsers {
 
 fn has_password(asked: &ScramCredentialUpsertion, password: &Secret) -> bool {
     let iterations = asked.iterations as u32;
-    let hash = Hash::with_id(asked.mechanism).filter(|_| scram::ITERATIONS.contains(&iterations));
+    let hash = ScramHash::with_id(asked.mechanism).filter(|_| scram::ITERATIONS.contains(&iterations));
     hash.is_some_and(|hash| {
         let salted = hash.salt_password(password.expose().as_bytes(), &asked.salt, iterations);
         scram::are_equal(&salted, &asked.salted_password)
@@ -100,7 +100,7 @@ impl Controller {
         mut nodes: NodeUsers,
         out: &mut Batches,
     ) -> AlterUserScramCredentialsResponse {
-        let Sessions { by_broker, scram_users, .. } = &self.sessions;
+        let BrokerSessions { by_broker, scram_users, .. } = &self.sessions;
         let of_brokers = by_broker.keys().filter_map(|id| scram_users.get(id));
         nodes.others.extend(of_brokers.filter(|name| !name.is_empty()).cloned());
         let mut request = request.clone();
@@ -128,7 +128,7 @@ impl Controller {
         AlterUserScramCredentialsResponse { throttle_time_ms: 0, results }
     }
 
-    fn check_user(&self, name: &str, mechanism: i8) -> Result<Hash, MetadataError> {
+    fn check_user(&self, name: &str, mechanism: i8) -> Result<ScramHash, MetadataError> {
         if self.image().written_version() < SCRAM_FROM {
             let text = "SCRAM needs metadata.version 3.5-IV2.";
             return Err(MetadataError::new(ErrorCode::UnsupportedVersion, text));
@@ -139,7 +139,7 @@ impl Controller {
         }
         let text = "The SCRAM mechanism is unknown.";
         let unknown = MetadataError::new(ErrorCode::UnsupportedSaslMechanism, text);
-        Hash::with_id(mechanism).ok_or(unknown)
+        ScramHash::with_id(mechanism).ok_or(unknown)
     }
 
     fn deletion(&self, asked: &ScramCredentialDeletion) -> Decision {

@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use ringlog_metadata::cluster::balance::{Disks, FREE_SHARE_MIN, FREE_SHARE_WANTED, Task};
+use ringlog_metadata::cluster::balance::{DiskCapacity, FREE_SHARE_MIN, FREE_SHARE_WANTED, BalancingTask};
 
-use super::{BYTES_MIN, Broker, Partition, Topic};
+use super::{BYTES_MIN, BrokerModel, PartitionModel, TopicModel};
 
 /// Load moves between two brokers only if they differ by more than this part of a fair share.
 const TOLERANCE: f64 = 0.05;
@@ -28,7 +28,7 @@ pub const JUDGING_WORK: u64 = 20;
 
 /// The goals, from the highest to the lowest. Each is a sum that a plan lowers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Goal {
+pub enum BalancingGoal {
     /// The pairs of a partition's replicas that share a rack.
     Racks,
     /// The bytes of room that brokers lack.
@@ -41,7 +41,8 @@ pub enum Goal {
     Load,
 }
 
-/// What a change adds to the sum of each [`Goal`]. Arrays compare in the order of the goals.
+/// What a change adds to the sum of each [`BalancingGoal`]. Arrays compare in the order of the
+/// goals.
 type Cost = [f64; 5];
 
 /// A number of replicas with their bytes and their traffic, and a number of leaders with their
@@ -57,14 +58,14 @@ const LED: Range<usize> = 3..5;
 /// Two brokers change places in one partition, or in two. If a partition has only one of them, that
 /// replica moves. If it has both, only their order changes.
 #[derive(Clone, Copy, Debug)]
-pub struct Exchange {
+pub struct ReplicaSwap {
     from: usize,
     to: usize,
     partition: usize,
     partner: Option<usize>,
 }
 
-impl Exchange {
+impl ReplicaSwap {
     fn partitions(self) -> impl Iterator<Item = usize> {
         std::iter::once(self.partition).chain(self.partner)
     }
@@ -72,7 +73,7 @@ impl Exchange {
 
 /// A broker in the plan.
 #[derive(Default)]
-struct Node {
+struct PlannedBroker {
     id: i32,
     rack: usize,
     may_lead: bool,
@@ -94,20 +95,20 @@ struct Node {
     leaving_bytes: f64,
 }
 
-impl Node {
+impl PlannedBroker {
     /// The room that it would lack with these further bytes.
     fn shortage(&self, bytes: f64) -> f64 {
         (self.carried[BYTES] + bytes - self.bytes_wanted).max(0.0)
     }
 
     /// Whether it carries so much more of a kind of weight than `other` that a change is justified.
-    fn exceeds(&self, other: &Node, kind: usize) -> bool {
+    fn exceeds(&self, other: &PlannedBroker, kind: usize) -> bool {
         self.carried[kind] * self.scale[kind] - other.carried[kind] * other.scale[kind] > TOLERANCE
     }
 }
 
 /// A partition in the plan.
-struct Assignment {
+struct PlannedAssignment {
     current: Vec<usize>,
     target: Vec<usize>,
     /// How many replicas it must have.
@@ -118,7 +119,7 @@ struct Assignment {
     is_tiered: bool,
 }
 
-impl Assignment {
+impl PlannedAssignment {
     fn position(&self, node: usize) -> Option<usize> {
         self.target.iter().position(|it| *it == node)
     }
@@ -133,7 +134,7 @@ impl Assignment {
     }
 
     /// Adds the partition to its brokers, or with the `sign` -1 takes it off them.
-    fn count(&self, nodes: &mut [Node], sign: f64) {
+    fn count(&self, nodes: &mut [PlannedBroker], sign: f64) {
         for (position, node) in self.target.iter().enumerate() {
             let node = &mut nodes[*node];
             let weight = self.weight(Some(position));
@@ -148,17 +149,17 @@ impl Assignment {
         }
     }
 
-    fn may_go_to(&self, node: &Node) -> bool {
+    fn may_go_to(&self, node: &PlannedBroker) -> bool {
         let fits = node.carried[BYTES] + self.bytes <= node.bytes_max;
         node.is_open && fits && (node.has_bucket || !self.is_tiered)
     }
 
-    fn count_in_rack(&self, nodes: &[Node], rack: usize) -> f64 {
+    fn count_in_rack(&self, nodes: &[PlannedBroker], rack: usize) -> f64 {
         self.target.iter().filter(|it| nodes[**it].rack == rack).count() as f64
     }
 
-    /// What it costs [`Goal::Racks`] if a replica goes from one rack to another.
-    fn rack_cost(&self, nodes: &[Node], from: usize, to: usize) -> f64 {
+    /// What it costs [`BalancingGoal::Racks`] if a replica goes from one rack to another.
+    fn rack_cost(&self, nodes: &[PlannedBroker], from: usize, to: usize) -> f64 {
         if from == to {
             return 0.0;
         }
@@ -172,12 +173,12 @@ fn pairs_cost(from: f64, to: f64, moved: f64) -> f64 {
 }
 
 /// The brokers and the partitions of a plan.
-pub struct Layout {
-    nodes: Vec<Node>,
+pub struct ReplicaLayout {
+    nodes: Vec<PlannedBroker>,
     racks: usize,
     /// The broker that is being decommissioned.
     leaving: Option<usize>,
-    topics: Vec<Vec<Assignment>>,
+    topics: Vec<Vec<PlannedAssignment>>,
     selected: usize,
     /// The inverse of the whole cluster's weight, or 0 for a kind that does not count.
     scale: Weight,
@@ -187,20 +188,20 @@ pub struct Layout {
     pub work: u64,
 }
 
-impl Layout {
-    pub fn new(task: Task, brokers: &[Broker], topics: &[Topic]) -> Layout {
+impl ReplicaLayout {
+    pub fn new(task: BalancingTask, brokers: &[BrokerModel], topics: &[TopicModel]) -> ReplicaLayout {
         let mut racks = BTreeMap::new();
         let mut nodes = Vec::new();
-        for Broker { id, rack, is_running, has_bucket, disks } in brokers {
+        for BrokerModel { id, rack, is_running, has_bucket, disks } in brokers {
             let new_rack = racks.len();
             let may_lead = *is_running && task.leaving() != Some(*id);
-            nodes.push(Node {
+            nodes.push(PlannedBroker {
                 id: *id,
                 rack: *racks.entry(rack).or_insert(new_rack),
                 may_lead,
                 is_open: may_lead && disks.is_none_or(|it| it.total_bytes > 0),
                 has_bucket: *has_bucket,
-                ..Node::default()
+                ..PlannedBroker::default()
             });
         }
         let open = nodes.iter().filter(|it| it.is_open).count();
@@ -208,13 +209,13 @@ impl Layout {
         // A replica can be on a broker that is no longer registered. These share a further rack.
         let mut position = |id: &i32| {
             *positions.entry(*id).or_insert_with(|| {
-                nodes.push(Node { id: *id, rack: racks.len(), ..Node::default() });
+                nodes.push(PlannedBroker { id: *id, rack: racks.len(), ..PlannedBroker::default() });
                 nodes.len() - 1
             })
         };
-        let mut assign = |topic: &Topic, it: &Partition| {
+        let mut assign = |topic: &TopicModel, it: &PartitionModel| {
             let current: Vec<usize> = it.replicas.iter().map(&mut position).collect();
-            Assignment {
+            PlannedAssignment {
                 factor: task.replicas_min(&topic.name).min(open).max(current.len()),
                 target: current.clone(),
                 current,
@@ -228,12 +229,12 @@ impl Layout {
             }
         };
         let of_topic =
-            |topic: &Topic| topic.partitions.iter().map(|it| assign(topic, it)).collect();
+            |topic: &TopicModel| topic.partitions.iter().map(|it| assign(topic, it)).collect();
         let topics: Vec<Vec<_>> = topics.iter().map(of_topic).collect();
         for it in topics.iter().flatten() {
             it.count(&mut nodes, 1.0);
         }
-        let mut layout = Layout {
+        let mut layout = ReplicaLayout {
             leaving: task.leaving().and_then(|id| positions.get(&id).copied()),
             nodes,
             racks: racks.len() + 1,
@@ -248,8 +249,8 @@ impl Layout {
     }
 
     /// Gives each broker its fair share and its limits. Larger disks get a larger share of bytes.
-    fn set_shares(&mut self, brokers: &[Broker]) {
-        let sum = |of: fn(&Assignment) -> f64| self.topics.iter().flatten().map(of).sum::<f64>();
+    fn set_shares(&mut self, brokers: &[BrokerModel]) {
+        let sum = |of: fn(&PlannedAssignment) -> f64| self.topics.iter().flatten().map(of).sum::<f64>();
         let inverse = |counts: bool, total: f64| if counts { 1.0 / total } else { 0.0 };
         let bytes = sum(|it| it.bytes);
         let traffic = sum(|it| it.traffic);
@@ -260,7 +261,7 @@ impl Layout {
             1.0 / sum(|_| 1.0),
             inverse(traffic >= TRAFFIC_MIN, traffic),
         ];
-        let size = |broker: &Broker| broker.disks.map(|it| it.total_bytes as f64);
+        let size = |broker: &BrokerModel| broker.disks.map(|it| it.total_bytes as f64);
         let open = || brokers.iter().zip(&self.nodes).filter(|(_, node)| node.is_open);
         let all_disks: Option<f64> = open().map(|(broker, _)| size(broker)).sum();
         let open = open().count() as f64;
@@ -271,7 +272,7 @@ impl Layout {
                 node.scale[BYTES] = self.scale[BYTES] * all / own.total_bytes as f64;
             }
             let limit = |free_share: f64| match disks {
-                Some(Disks { total_bytes, free_bytes }) => {
+                Some(DiskCapacity { total_bytes, free_bytes }) => {
                     let kept = (free_share * total_bytes as f64).min(bytes + AMPLE_BYTES);
                     node.carried[BYTES] + free_bytes as f64 - kept.round()
                 }
@@ -300,7 +301,7 @@ impl Layout {
         }
     }
 
-    fn partition(&self, at: usize) -> &Assignment {
+    fn partition(&self, at: usize) -> &PlannedAssignment {
         &self.topics[self.selected][at]
     }
 
@@ -326,7 +327,7 @@ impl Layout {
             let it = self.partition(at);
             let position = vacated.unwrap_or(it.target.len());
             let weight = it.weight(Some(position));
-            let cost = |node: &Node| {
+            let cost = |node: &PlannedBroker| {
                 [
                     it.count_in_rack(&self.nodes, node.rack),
                     node.shortage(it.bytes) - node.shortage(0.0),
@@ -347,15 +348,15 @@ impl Layout {
 
     /// The changes of one partition that may serve `goal`, or any goal if that is the load. This is
     /// where a plan spends its time, so it only compares, and leaves the judging to others.
-    pub fn candidates(&mut self, partition: usize, goal: Goal) -> Vec<Exchange> {
+    pub fn candidates(&mut self, partition: usize, goal: BalancingGoal) -> Vec<ReplicaSwap> {
         let it = &self.topics[self.selected][partition];
         let nodes = &self.nodes[..];
         let mut found = Vec::new();
         if it.is_fixed {
             return found;
         }
-        let mut add = |from, to| found.push(Exchange { from, to, partition, partner: None });
-        if goal >= Goal::Leaders {
+        let mut add = |from, to| found.push(ReplicaSwap { from, to, partition, partner: None });
+        if goal >= BalancingGoal::Leaders {
             for to in &it.target[1..] {
                 add(it.target[0], *to);
             }
@@ -365,16 +366,16 @@ impl Layout {
             let giver = &nodes[from];
             let is_crowded = giver.shortage(0.0) > 0.0;
             let may_give = match goal {
-                Goal::Racks => it.count_in_rack(nodes, giver.rack) > 1.0,
-                Goal::Room => is_crowded,
+                BalancingGoal::Racks => it.count_in_rack(nodes, giver.rack) > 1.0,
+                BalancingGoal::Room => is_crowded,
                 // If others gave first, they would have to be refilled with further copies.
-                Goal::Replicas => {
+                BalancingGoal::Replicas => {
                     let has_more =
-                        |it: &Node| it.replicas > giver.replicas && it.rack == giver.rack;
+                        |it: &PlannedBroker| it.replicas > giver.replicas && it.rack == giver.rack;
                     giver.replicas > 1.0 && !nodes.iter().any(|it| it.is_open && has_more(it))
                 }
-                Goal::Leaders => false,
-                Goal::Load => true,
+                BalancingGoal::Leaders => false,
+                BalancingGoal::Load => true,
             };
             if !may_give {
                 continue;
@@ -384,12 +385,12 @@ impl Layout {
             rack_costs.extend((0..self.racks).map(|rack| it.rack_cost(nodes, giver.rack, rack)));
             for (to, taker) in nodes.iter().enumerate() {
                 let surplus = giver.replicas - taker.replicas;
-                let may_gain = if rack_costs[taker.rack] != 0.0 || goal == Goal::Racks {
+                let may_gain = if rack_costs[taker.rack] != 0.0 || goal == BalancingGoal::Racks {
                     rack_costs[taker.rack] < 0.0
                 } else if is_crowded || surplus > 1.0 {
                     true
                 } else {
-                    goal == Goal::Load
+                    goal == BalancingGoal::Load
                         && surplus == 1.0
                         && STORED.into_iter().any(|kind| giver.exceeds(taker, kind))
                 };
@@ -402,12 +403,12 @@ impl Layout {
     }
 
     /// The ways in which two partitions can trade brokers.
-    pub fn trades(&self, partition: usize, partner: usize) -> impl Iterator<Item = Exchange> {
+    pub fn trades(&self, partition: usize, partner: usize) -> impl Iterator<Item = ReplicaSwap> {
         let one = self.partition(partition);
         let other = self.partition(partner);
         let is_larger = one.bytes > TRADE_RATIO_MIN * other.bytes;
         let is_busier = one.traffic > TRADE_RATIO_MIN * other.traffic;
-        let may_gain = move |it: &Exchange| {
+        let may_gain = move |it: &ReplicaSwap| {
             let exceeds = |kind| self.nodes[it.from].exceeds(&self.nodes[it.to], kind);
             is_larger && exceeds(BYTES)
                 || is_busier && (exceeds(TRAFFIC) || LED.into_iter().any(exceeds))
@@ -415,11 +416,11 @@ impl Layout {
         let may_trade = (is_larger || is_busier) && !one.is_fixed && !other.is_fixed;
         let pairs = one.target.iter().zip(&other.target).take_while(move |_| may_trade);
         let partner = Some(partner);
-        pairs.map(move |(&from, &to)| Exchange { from, to, partition, partner }).filter(may_gain)
+        pairs.map(move |(&from, &to)| ReplicaSwap { from, to, partition, partner }).filter(may_gain)
     }
 
     /// Makes the best of the changes that serve `goal` or a higher one. Returns false if none does.
-    pub fn make_best(&mut self, candidates: &[Exchange], goal: Goal) -> bool {
+    pub fn make_best(&mut self, candidates: &[ReplicaSwap], goal: BalancingGoal) -> bool {
         self.work += JUDGING_WORK * candidates.len() as u64;
         let mut is_any_good = false;
         let good = candidates.iter().filter_map(|it| Some((self.judge(*it, goal)?, *it)));
@@ -432,8 +433,8 @@ impl Layout {
         best.is_some()
     }
 
-    fn make(&mut self, exchange: Exchange) {
-        let Exchange { from, to, .. } = exchange;
+    fn make(&mut self, exchange: ReplicaSwap) {
+        let ReplicaSwap { from, to, .. } = exchange;
         for at in exchange.partitions() {
             self.edit(at, |target| {
                 for node in target.iter_mut().filter(|it| [from, to].contains(it)) {
@@ -444,7 +445,7 @@ impl Layout {
     }
 
     /// The cost of a change, if it is allowed and serves `goal` or a higher one.
-    fn judge(&self, exchange: Exchange, goal: Goal) -> Option<Cost> {
+    fn judge(&self, exchange: ReplicaSwap, goal: BalancingGoal) -> Option<Cost> {
         let from = &self.nodes[exchange.from];
         let to = &self.nodes[exchange.to];
         let mut flow = Weight::default();
@@ -484,20 +485,20 @@ impl Layout {
         ];
         let deciding = cost.iter().position(|it| *it != 0.0)?;
         // Leaders can be spread without copying, so they alone justify no copy.
-        let lowest_reason = if copies { Goal::Replicas } else { Goal::Leaders };
+        let lowest_reason = if copies { BalancingGoal::Replicas } else { BalancingGoal::Leaders };
         let is_justified = deciding <= lowest_reason.min(goal) as usize
-            || goal == Goal::Load && is_uneven && load < -GAIN_MIN;
+            || goal == BalancingGoal::Load && is_uneven && load < -GAIN_MIN;
         (cost[deciding] < 0.0 && is_justified).then_some(cost)
     }
 
-    /// What it costs [`Goal::Load`] if a broker gets this amount of a kind of weight.
-    fn load_cost(&self, node: &Node, kind: usize, amount: f64) -> f64 {
+    /// What it costs [`BalancingGoal::Load`] if a broker gets this amount of a kind of weight.
+    fn load_cost(&self, node: &PlannedBroker, kind: usize, amount: f64) -> f64 {
         amount * (2.0 * node.carried[kind] + amount) * node.scale[kind] * self.scale[kind]
     }
 
     /// Whether the new replicas also fit beside those that are about to leave.
-    fn fits_in_round(&self, exchange: Exchange) -> bool {
-        let fits = |it: &Assignment, at: usize| {
+    fn fits_in_round(&self, exchange: ReplicaSwap) -> bool {
+        let fits = |it: &PlannedAssignment, at: usize| {
             let node = &self.nodes[at];
             node.carried[BYTES] + node.leaving_bytes + it.bytes <= node.bytes_max
                 || it.target.contains(&at)
@@ -527,7 +528,7 @@ impl Layout {
         }
         // What a broker with more leaders has reached in vain is of no use to the later ones.
         let mut is_seen = vec![false; nodes.len()];
-        let mut reached_by: Vec<Option<Exchange>> = vec![None; nodes.len()];
+        let mut reached_by: Vec<Option<ReplicaSwap>> = vec![None; nodes.len()];
         for start in starts {
             let is_new = !std::mem::replace(&mut is_seen[start], true);
             let mut queue = VecDeque::from_iter(is_new.then_some(start));
@@ -543,7 +544,7 @@ impl Layout {
                     for &to in &partitions[partition].target {
                         if nodes[to].may_lead && !is_seen[to] {
                             is_seen[to] = true;
-                            reached_by[to] = Some(Exchange { from, to, partition, partner: None });
+                            reached_by[to] = Some(ReplicaSwap { from, to, partition, partner: None });
                             queue.push_back(to);
                         }
                     }
@@ -564,7 +565,7 @@ impl Layout {
         for (at, node) in self.nodes.iter().enumerate().filter(|(_, it)| it.is_open) {
             open[node.rack].push(at);
         }
-        let is_uneven = |it: &&Assignment| {
+        let is_uneven = |it: &&PlannedAssignment| {
             let count = |rack| it.count_in_rack(&self.nodes, rack);
             let most = it.target.iter().map(|at| count(self.nodes[*at].rack)).fold(0.0, f64::max);
             let has_taker = |rack: usize| open[rack].iter().any(|at| !it.target.contains(at));

@@ -9,7 +9,7 @@
 //!   worsens no higher one. So the search ends.
 //! - The search ends only after its last stage, which tries every kind of change, has found none.
 //!   So a second plan is empty.
-//! - The moves of a [`Round`] fit on the disks in whichever order they end.
+//! - The moves of a [`ReassignmentRound`] fit on the disks in whichever order they end.
 
 mod layout;
 #[cfg(test)]
@@ -18,9 +18,9 @@ mod tests;
 use std::cmp::Reverse;
 use std::fmt;
 
-use ringlog_metadata::cluster::balance::{Disks, Task};
+use ringlog_metadata::cluster::balance::{DiskCapacity, BalancingTask};
 
-use self::layout::{Exchange, Goal, Layout};
+use self::layout::{ReplicaSwap, BalancingGoal, ReplicaLayout};
 
 /// The bytes are no part of the load while all partitions together have fewer than this.
 pub const BYTES_MIN: i64 = 100_000_000;
@@ -30,7 +30,7 @@ const PARTNERS_MAX: usize = 16;
 
 /// A registered broker.
 #[derive(Clone, Debug)]
-pub struct Broker {
+pub struct BrokerModel {
     /// The node id.
     pub id: i32,
     /// The brokers without a rack count as one rack.
@@ -40,23 +40,23 @@ pub struct Broker {
     /// Whether it may have replicas of tiered topics.
     pub has_bucket: bool,
     /// Its disks, if their sizes are known.
-    pub disks: Option<Disks>,
+    pub disks: Option<DiskCapacity>,
 }
 
 /// A topic as it is now.
 #[derive(Clone, Debug, Default)]
-pub struct Topic {
+pub struct TopicModel {
     /// The name.
     pub name: String,
     /// Whether its brokers need a bucket.
     pub is_tiered: bool,
     /// The partitions, by ascending index.
-    pub partitions: Vec<Partition>,
+    pub partitions: Vec<PartitionModel>,
 }
 
 /// A partition as it is now.
 #[derive(Clone, Debug, Default)]
-pub struct Partition {
+pub struct PartitionModel {
     /// The index in its topic.
     pub index: i32,
     /// The brokers that hold it. The first is the preferred leader.
@@ -71,7 +71,7 @@ pub struct Partition {
 
 /// A partition that gets other replicas, or another preferred leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
+pub struct PartitionMove {
     /// The topic's name.
     pub topic: String,
     /// The partition's index.
@@ -82,7 +82,7 @@ pub struct Move {
     pub to: Vec<i32>,
 }
 
-impl Move {
+impl PartitionMove {
     /// The brokers that have to copy the partition.
     pub fn added(&self) -> impl Iterator<Item = i32> {
         self.to.iter().copied().filter(|id| !self.from.contains(id))
@@ -91,9 +91,9 @@ impl Move {
 
 /// Moves that can run at the same time.
 #[derive(Debug)]
-pub struct Round {
+pub struct ReassignmentRound {
     /// The moves, by topic and index.
-    pub moves: Vec<Move>,
+    pub moves: Vec<PartitionMove>,
     /// If this is false, further moves need the space that these set free. Plan again afterwards.
     pub is_last: bool,
     /// How many partitions will still be uneven over the racks of the brokers that take replicas.
@@ -124,39 +124,39 @@ impl fmt::Display for NoBroker {
 
 /// What the search does with each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum PlanningStage {
     /// Gives it the replicas that the task demands.
     Place,
     /// Changes it for this goal.
-    Improve(Goal),
+    Improve(BalancingGoal),
     /// Changes it for any goal, also together with a second partition.
     Finish,
 }
 
-fn stages_of(task: Task) -> &'static [Stage] {
-    use Stage::{Finish, Improve, Place};
+fn stages_of(task: BalancingTask) -> &'static [PlanningStage] {
+    use PlanningStage::{Finish, Improve, Place};
     match task {
-        Task::Relieve => &[Improve(Goal::Room)],
-        Task::Decommission(_) => &[Place, Improve(Goal::Leaders)],
-        Task::Grow | Task::Balance { .. } => &[
+        BalancingTask::Relieve => &[Improve(BalancingGoal::Room)],
+        BalancingTask::Decommission(_) => &[Place, Improve(BalancingGoal::Leaders)],
+        BalancingTask::Grow | BalancingTask::Balance { .. } => &[
             Place,
-            Improve(Goal::Racks),
-            Improve(Goal::Room),
-            Improve(Goal::Replicas),
-            Improve(Goal::Leaders),
-            Improve(Goal::Load),
+            Improve(BalancingGoal::Racks),
+            Improve(BalancingGoal::Room),
+            Improve(BalancingGoal::Replicas),
+            Improve(BalancingGoal::Leaders),
+            Improve(BalancingGoal::Load),
             Finish,
         ],
     }
 }
 
-/// The search for one [`Round`].
-pub struct Plan {
+/// The search for one [`ReassignmentRound`].
+pub struct ReassignmentPlanner {
     /// In the order of the search.
-    topics: Vec<Topic>,
-    layout: Layout,
+    topics: Vec<TopicModel>,
+    layout: ReplicaLayout,
     /// The present stage, and those after it.
-    stages: &'static [Stage],
+    stages: &'static [PlanningStage],
     /// The position of the next partition in `topics`, and in its topic.
     topic: usize,
     partition: usize,
@@ -166,9 +166,9 @@ pub struct Plan {
     has_changed: bool,
 }
 
-impl Plan {
+impl ReassignmentPlanner {
     /// Begins the search.
-    pub fn new(task: Task, brokers: &[Broker], mut topics: Vec<Topic>) -> Plan {
+    pub fn new(task: BalancingTask, brokers: &[BrokerModel], mut topics: Vec<TopicModel>) -> ReassignmentPlanner {
         topics.retain(|topic| !topic.partitions.is_empty());
         if task.leaving().is_some() {
             // The largest partitions are the hardest to fit.
@@ -178,8 +178,8 @@ impl Plan {
             // would reach its share of the bytes too early, and have to pass them on.
             fastrand::Rng::with_seed(0).shuffle(&mut topics);
         }
-        Plan {
-            layout: Layout::new(task, brokers, &topics),
+        ReassignmentPlanner {
+            layout: ReplicaLayout::new(task, brokers, &topics),
             topics,
             stages: stages_of(task),
             topic: 0,
@@ -193,7 +193,7 @@ impl Plan {
     ///
     /// # Errors
     /// The task cannot be done.
-    pub fn complete(mut self) -> Result<Round, NoBroker> {
+    pub fn complete(mut self) -> Result<ReassignmentRound, NoBroker> {
         self.advance(u64::MAX).map(|_| self.round())
     }
 
@@ -216,28 +216,28 @@ impl Plan {
         Ok(self.stages.is_empty())
     }
 
-    fn visit(&mut self, stage: Stage) -> Result<(), NoBroker> {
+    fn visit(&mut self, stage: PlanningStage) -> Result<(), NoBroker> {
         let at = self.partition;
         if at == 0 {
             self.layout.select(self.topic);
         }
         self.layout.work += layout::JUDGING_WORK;
         match stage {
-            Stage::Place if self.layout.place(at) => {}
-            Stage::Place => {
-                let Topic { name, partitions, .. } = &self.topics[self.topic];
+            PlanningStage::Place if self.layout.place(at) => {}
+            PlanningStage::Place => {
+                let TopicModel { name, partitions, .. } = &self.topics[self.topic];
                 return Err(NoBroker { topic: name.clone(), index: partitions[at].index });
             }
-            Stage::Improve(goal) => self.has_topic_changed |= self.improve(at, goal),
-            Stage::Finish => {
-                self.has_topic_changed |= self.improve(at, Goal::Load) || self.trade(at);
+            PlanningStage::Improve(goal) => self.has_topic_changed |= self.improve(at, goal),
+            PlanningStage::Finish => {
+                self.has_topic_changed |= self.improve(at, BalancingGoal::Load) || self.trade(at);
             }
         }
         self.partition += 1;
         Ok(())
     }
 
-    fn improve(&mut self, at: usize, goal: Goal) -> bool {
+    fn improve(&mut self, at: usize, goal: BalancingGoal) -> bool {
         let candidates = self.layout.candidates(at, goal);
         self.layout.make_best(&candidates, goal)
     }
@@ -247,16 +247,16 @@ impl Plan {
     fn trade(&mut self, at: usize) -> bool {
         let count = self.topics[self.topic].partitions.len();
         let partners = (1..count).step_by(count.div_ceil(PARTNERS_MAX)).map(|it| (at + it) % count);
-        let candidates: Vec<Exchange> =
+        let candidates: Vec<ReplicaSwap> =
             partners.flat_map(|partner| self.layout.trades(at, partner)).collect();
-        self.layout.make_best(&candidates, Goal::Load)
+        self.layout.make_best(&candidates, BalancingGoal::Load)
     }
 
-    fn end_topic(&mut self, stage: Stage) {
+    fn end_topic(&mut self, stage: PlanningStage) {
         if std::mem::take(&mut self.has_topic_changed) {
             self.has_changed = true;
             self.partition = 0;
-        } else if matches!(stage, Stage::Improve(Goal::Leaders) | Stage::Finish)
+        } else if matches!(stage, PlanningStage::Improve(BalancingGoal::Leaders) | PlanningStage::Finish)
             && self.layout.pass_leadership_on()
         {
             self.has_changed = true;
@@ -276,18 +276,18 @@ impl Plan {
     }
 
     /// The result, once the search has ended.
-    pub fn round(&self) -> Round {
+    pub fn round(&self) -> ReassignmentRound {
         let mut moves = Vec::new();
         for (at, topic) in self.topics.iter().enumerate() {
             for (it, to) in topic.partitions.iter().zip(self.layout.targets(at)) {
                 if to != it.replicas {
                     let topic = topic.name.clone();
-                    moves.push(Move { topic, index: it.index, from: it.replicas.clone(), to });
+                    moves.push(PartitionMove { topic, index: it.index, from: it.replicas.clone(), to });
                 }
             }
         }
         moves.sort_by(|one, other| one.topic.cmp(&other.topic));
-        Round {
+        ReassignmentRound {
             moves,
             is_last: !self.layout.has_postponed,
             uneven_partitions: self.layout.uneven_partitions(),

@@ -7,19 +7,19 @@ use fastrand::Rng;
 use super::*;
 
 const MB: i64 = 1_000_000;
-const BALANCE: Task = Task::Balance { replicas: 0, min_isr: 0 };
+const BALANCE: BalancingTask = BalancingTask::Balance { replicas: 0, min_isr: 0 };
 
 /// The position of a broker is its id, and the name of a topic is its position.
 #[derive(Clone)]
 struct Cluster {
-    brokers: Vec<Broker>,
-    topics: Vec<Topic>,
+    brokers: Vec<BrokerModel>,
+    topics: Vec<TopicModel>,
 }
 
 impl Cluster {
     /// A broker for each letter, which names its rack.
     fn new(racks: &str) -> Cluster {
-        let broker = |(id, rack): (i32, char)| Broker {
+        let broker = |(id, rack): (i32, char)| BrokerModel {
             id,
             rack: Some(rack.into()),
             is_running: true,
@@ -30,29 +30,29 @@ impl Cluster {
     }
 
     /// Adds a topic whose partitions go round the `first` brokers.
-    fn add(&mut self, count: i32, factor: i32, first: i32) -> &mut [Partition] {
+    fn add(&mut self, count: i32, factor: i32, first: i32) -> &mut [PartitionModel] {
         let start = self.topics.len() as i32 * count;
-        let partition = |index| Partition {
+        let partition = |index| PartitionModel {
             index,
             replicas: (0..factor).map(|it| (start + index + it) % first).collect(),
-            ..Partition::default()
+            ..PartitionModel::default()
         };
         let partitions = (0..count).map(partition).collect();
         let name = self.topics.len().to_string();
-        self.topics.push(Topic { name, is_tiered: false, partitions });
+        self.topics.push(TopicModel { name, is_tiered: false, partitions });
         &mut self.topics.last_mut().unwrap().partitions
     }
 
     fn set_disk(&mut self, id: i32, total_bytes: i64) {
         let free_bytes = total_bytes - self.bytes(id);
-        self.brokers[id as usize].disks = Some(Disks { total_bytes, free_bytes });
+        self.brokers[id as usize].disks = Some(DiskCapacity { total_bytes, free_bytes });
     }
 
     fn ids(&self) -> std::ops::Range<i32> {
         0..self.brokers.len() as i32
     }
 
-    fn partitions(&self) -> impl Iterator<Item = &Partition> {
+    fn partitions(&self) -> impl Iterator<Item = &PartitionModel> {
         self.topics.iter().flat_map(|it| &it.partitions)
     }
 
@@ -61,13 +61,13 @@ impl Cluster {
     }
 
     /// How often each broker is among the `first` replicas of a topic's partitions.
-    fn spread(&self, topic: &Topic, first: usize) -> Vec<usize> {
+    fn spread(&self, topic: &TopicModel, first: usize) -> Vec<usize> {
         let all = || topic.partitions.iter().flat_map(|it| it.replicas.iter().take(first));
         self.ids().map(|id| all().filter(|it| **it == id).count()).collect()
     }
 
     /// How many replicas a partition loses with each of its racks, the worst first.
-    fn losses(&self, partition: &Partition) -> Vec<usize> {
+    fn losses(&self, partition: &PartitionModel) -> Vec<usize> {
         let racks = partition.replicas.iter().map(|id| &self.brokers[*id as usize].rack);
         let count = |rack| racks.clone().filter(|it| *it == rack).count();
         let mut losses = Vec::from_iter(BTreeSet::from_iter(racks.clone()).into_iter().map(count));
@@ -78,7 +78,7 @@ impl Cluster {
     /// For each goal above the load, a figure for each partition, broker or topic. Less is better.
     fn measures(&self) -> [Vec<usize>; 4] {
         let squares = |counts: Vec<usize>| counts.iter().map(|it| it * it).sum();
-        let lack = |it: Disks| (it.total_bytes / 5 - it.free_bytes).max(0) as usize;
+        let lack = |it: DiskCapacity| (it.total_bytes / 5 - it.free_bytes).max(0) as usize;
         [
             self.partitions().map(|it| squares(self.losses(it))).collect(),
             self.brokers.iter().map(|it| it.disks.map_or(0, lack)).collect(),
@@ -87,12 +87,12 @@ impl Cluster {
         ]
     }
 
-    fn plan(&self, task: Task) -> Result<Round, NoBroker> {
-        Plan::new(task, &self.brokers, self.topics.clone()).complete()
+    fn plan(&self, task: BalancingTask) -> Result<ReassignmentRound, NoBroker> {
+        ReassignmentPlanner::new(task, &self.brokers, self.topics.clone()).complete()
     }
 
     /// Makes the moves in the worst order for the disks: all copies end before any replica leaves.
-    fn apply(&mut self, moves: &[Move]) {
+    fn apply(&mut self, moves: &[PartitionMove]) {
         let mut freed = Vec::new();
         for it in moves {
             let topic = &mut self.topics[it.topic.parse::<usize>().unwrap()];
@@ -102,7 +102,7 @@ impl Cluster {
             for id in it.added() {
                 let broker = &mut self.brokers[id as usize];
                 assert!(broker.is_running && (broker.has_bucket || !topic.is_tiered));
-                if let Some(Disks { total_bytes, free_bytes }) = &mut broker.disks {
+                if let Some(DiskCapacity { total_bytes, free_bytes }) = &mut broker.disks {
                     *free_bytes -= partition.bytes;
                     assert!(*total_bytes > 0 && *free_bytes >= *total_bytes / 10, "{id} is full");
                 }
@@ -118,8 +118,8 @@ impl Cluster {
     }
 
     /// Carries out all rounds of a plan, and checks that a second plan is empty.
-    fn run(&mut self, task: Task) -> Vec<Round> {
-        let mut rounds = Vec::<Round>::new();
+    fn run(&mut self, task: BalancingTask) -> Vec<ReassignmentRound> {
+        let mut rounds = Vec::<ReassignmentRound>::new();
         while rounds.last().is_none_or(|it| !it.is_last) {
             assert!(rounds.len() < 10, "the rounds do not end");
             let round = self.plan(task).unwrap();
@@ -131,8 +131,8 @@ impl Cluster {
     }
 }
 
-fn copies(rounds: &[Round]) -> usize {
-    rounds.iter().flat_map(|it| &it.moves).flat_map(Move::added).count()
+fn copies(rounds: &[ReassignmentRound]) -> usize {
+    rounds.iter().flat_map(|it| &it.moves).flat_map(PartitionMove::added).count()
 }
 
 fn range(counts: &[usize]) -> usize {
@@ -172,7 +172,7 @@ fn a_topic_gets_the_rack_that_was_away_or_the_plan_says_that_it_cannot() {
     cluster.run(BALANCE);
     assert!(cluster.partitions().all(|it| cluster.losses(it) == [1, 1, 1]));
 
-    let disks = Some(Disks { total_bytes: 1000 * MB, free_bytes: 0 });
+    let disks = Some(DiskCapacity { total_bytes: 1000 * MB, free_bytes: 0 });
     for it in &mut full.brokers[4..] {
         it.disks = disks;
     }
@@ -181,7 +181,7 @@ fn a_topic_gets_the_rack_that_was_away_or_the_plan_says_that_it_cannot() {
 }
 
 /// Gives partitions sizes that differ a hundredfold, and makes every tenth busy.
-fn make_uneven(partitions: &mut [Partition]) {
+fn make_uneven(partitions: &mut [PartitionModel]) {
     for (at, it) in (0..).zip(partitions) {
         it.bytes = (1 + at * at % 101) * 10 * MB;
         it.bytes_per_second = if at % 10 == 3 { MB } else { MB / 100 };
@@ -228,7 +228,7 @@ fn a_relief_moves_only_what_a_full_disk_has_too_much() {
     for (id, size) in (0..).zip([10, 100, 100]) {
         cluster.set_disk(id, size * MB);
     }
-    cluster.run(Task::Relieve);
+    cluster.run(BalancingTask::Relieve);
     assert_eq!(cluster.spread(&cluster.topics[0], 1), [80, 100, 20]);
 }
 
@@ -236,7 +236,7 @@ fn a_relief_moves_only_what_a_full_disk_has_too_much() {
 fn empty_replicas_leave_a_full_disk() {
     let mut cluster = Cluster::new("aaa");
     cluster.add(6, 2, 3);
-    cluster.brokers[0].disks = Some(Disks { total_bytes: 1000 * MB, free_bytes: 0 });
+    cluster.brokers[0].disks = Some(DiskCapacity { total_bytes: 1000 * MB, free_bytes: 0 });
     cluster.run(BALANCE);
     assert_eq!(cluster.spread(&cluster.topics[0], 2), [0, 6, 6]);
 }
@@ -247,8 +247,8 @@ fn a_broker_is_emptied_only_if_the_others_can_take_its_replicas() {
     cluster.add(6, 3, 3);
     let mut small = cluster.clone();
     small.brokers.truncate(3);
-    assert!(small.plan(Task::Decommission(1)).is_err());
-    cluster.run(Task::Decommission(1));
+    assert!(small.plan(BalancingTask::Decommission(1)).is_err());
+    cluster.run(BalancingTask::Decommission(1));
     assert_eq!(cluster.spread(&cluster.topics[0], 3), [6, 0, 6, 0, 6]);
     assert_eq!(cluster.spread(&cluster.topics[0], 1), [2, 0, 2, 0, 2]);
 }
@@ -257,7 +257,7 @@ fn a_broker_is_emptied_only_if_the_others_can_take_its_replicas() {
 fn a_single_nodes_partitions_get_more_replicas() {
     let mut cluster = Cluster::new("aaa");
     cluster.add(6, 1, 1);
-    cluster.run(Task::Balance { replicas: 5, min_isr: 0 });
+    cluster.run(BalancingTask::Balance { replicas: 5, min_isr: 0 });
     assert_eq!(cluster.spread(&cluster.topics[0], 5), [6; 3]);
 }
 
@@ -290,7 +290,7 @@ fn a_plan_never_worsens_a_higher_goal_and_a_second_plan_is_empty() {
             cluster.set_disk(id, (cluster.bytes(id) / MB + free) * MB);
             let broker = &mut cluster.brokers[id as usize];
             match random.u8(..30) {
-                0 => broker.disks = Some(Disks::default()),
+                0 => broker.disks = Some(DiskCapacity::default()),
                 1 => broker.is_running = false,
                 2 => broker.has_bucket = false,
                 _ => {}
@@ -325,7 +325,7 @@ fn with_enough_room_a_plan_reaches_its_goals() {
         let mut cluster = random_cluster(&mut Rng::with_seed(seed), racks);
         cluster.run(BALANCE);
         let all =
-            cluster.losses(&Partition { replicas: cluster.ids().collect(), ..<_>::default() });
+            cluster.losses(&PartitionModel { replicas: cluster.ids().collect(), ..<_>::default() });
         for it in cluster.partitions() {
             let losses = cluster.losses(it);
             let with_less: usize = all.iter().map(|brokers| (losses[0] - 1).min(*brokers)).sum();
@@ -351,7 +351,7 @@ fn a_plan_for_100_brokers_and_100_000_partitions_takes_bounded_work() {
                 it.bytes_per_second = random.i64(0..300).pow(2);
             }
         }
-        let mut plan = Plan::new(BALANCE, &cluster.brokers, cluster.topics.clone());
+        let mut plan = ReassignmentPlanner::new(BALANCE, &cluster.brokers, cluster.topics.clone());
         assert_eq!(plan.advance(400_000_000), Ok(true), "{topics} topics");
         let copies = copies(&[plan.round()]);
         assert!((27_000..32_000).contains(&copies), "{topics} topics: {copies} copies");

@@ -5,10 +5,10 @@
 //! So each request whose response can name a leader carries a record that several voters have
 //! committed. If the node has been alone since before that record, it stops without a response.
 
-use ringlog_metadata::Position;
+use ringlog_metadata::MetadataPosition;
 use ringlog_wire::api::quorum::SharedCommit;
 
-use super::{CommitMode, Commits, Quorum, rank};
+use super::{CommitMode, CommitState, Quorum, rank};
 
 /// What a node with [`CommitMode::Superseded`] tells its operator.
 pub const SUPERSEDED: &str = "the data directory is an old copy, from the time when this node was \
@@ -19,9 +19,9 @@ pub const SUPERSEDED: &str = "the data directory is an old copy, from the time w
 
 impl Quorum {
     /// What this node knows about commits, including what it knew before its start.
-    pub fn commits(&self) -> Commits {
+    pub fn commits(&self) -> CommitState {
         let last = self.log.last_below(self.high_watermark).max(self.committed_at_start);
-        Commits { last, commit_mode: self.commit_mode }
+        CommitState { last, commit_mode: self.commit_mode }
     }
 
     /// The last record that this node knows to be committed, if it had several voters.
@@ -60,7 +60,7 @@ impl Quorum {
         // Epochs count first, so a survivor of `force-quorum` outranks the lost voters.
         if let CommitMode::AloneAfter(own) = self.commit_mode
             && cluster_id.as_ref() == Some(&self.config.cluster_id)
-            && rank(Position { offset: theirs.offset, epoch: theirs.epoch }) > rank(own)
+            && rank(MetadataPosition { offset: theirs.offset, epoch: theirs.epoch }) > rank(own)
         {
             self.commit_mode = CommitMode::Superseded;
         }

@@ -3,26 +3,26 @@
 
 use std::sync::Arc;
 
-use ringlog_metadata::Position;
+use ringlog_metadata::MetadataPosition;
 use ringlog_metadata::snapshot::SnapshotId;
 
-use super::ids::{CommitMode, Commits, Election};
-use super::log::Entry;
+use super::ids::{CommitMode, CommitState, ElectionState};
+use super::log::LogEntry;
 
 /// One change to the files of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
     /// Replace `quorum-state`.
-    Store(Election),
+    Store(ElectionState),
     /// Append a batch.
-    Append(Entry),
+    Append(LogEntry),
     /// Remove the batches after the record `last`. Before that, durably replace the mark of what
     /// was flushed with `flushed`, so that a restart does not take the truncation for damage.
     Truncate {
         /// The last record that stays.
-        last: Position,
+        last: MetadataPosition,
         /// The new mark.
-        flushed: Position,
+        flushed: MetadataPosition,
     },
     /// Write this snapshot, and then remove all batches.
     Install(SnapshotId, Arc<[u8]>),
@@ -33,16 +33,16 @@ pub enum DiskOp {
 pub struct DiskWork {
     /// The writes, in order.
     pub ops: Vec<DiskOp>,
-    /// The mark to note after the flush, for [`super::Stored::flushed`].
-    pub flushed: Position,
-    /// What to note with that mark, for [`super::Stored::commits`].
-    pub commits: Commits,
+    /// The mark to note after the flush, for [`super::StoredRaftState::flushed`].
+    pub flushed: MetadataPosition,
+    /// What to note with that mark, for [`super::StoredRaftState::commits`].
+    pub commits: CommitState,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct RunningWrites {
     /// The last record that they flush.
-    last: Position,
+    last: MetadataPosition,
     /// Whether they store an election.
     has_election: bool,
 }
@@ -52,13 +52,13 @@ pub(super) struct DiskQueue {
     running: Option<RunningWrites>,
     has_queued_election: bool,
     /// What the last writes have noted, or are about to note.
-    commits: Commits,
+    commits: CommitState,
     /// The last record of the log that is flushed.
-    pub durable: Position,
+    pub durable: MetadataPosition,
 }
 
 impl DiskQueue {
-    pub fn new(durable: Position, commits: Commits) -> DiskQueue {
+    pub fn new(durable: MetadataPosition, commits: CommitState) -> DiskQueue {
         DiskQueue {
             queued: Vec::new(),
             running: None,
@@ -71,7 +71,7 @@ impl DiskQueue {
     pub fn push(&mut self, op: DiskOp) {
         let kept = match op {
             DiskOp::Truncate { last, .. } => Some(last),
-            DiskOp::Install(..) => Some(Position::START),
+            DiskOp::Install(..) => Some(MetadataPosition::START),
             DiskOp::Store(_) | DiskOp::Append(_) => None,
         };
         if let Some(kept) = kept {
@@ -95,9 +95,9 @@ impl DiskQueue {
 
     pub fn take(
         &mut self,
-        last: Position,
-        lost_until: Option<Position>,
-        commits: Commits,
+        last: MetadataPosition,
+        lost_until: Option<MetadataPosition>,
+        commits: CommitState,
     ) -> Option<DiskWork> {
         if self.running.is_some() || self.queued.is_empty() && commits == self.commits {
             return None;

@@ -1,7 +1,7 @@
 //! Elections: campaigns, votes, and the announcements that begin and end an epoch
 //! (`broker/KRAFT.md` E2 to E4).
 
-use ringlog_metadata::Position;
+use ringlog_metadata::MetadataPosition;
 use ringlog_metadata::names::METADATA_TOPIC;
 use ringlog_wire::api::begin_quorum_epoch::{Begin, BeginQuorumEpochRequest, BeginTopic};
 use ringlog_wire::api::end_quorum_epoch::{Candidate, End, EndQuorumEpochRequest, EndTopic};
@@ -11,7 +11,7 @@ use ringlog_wire::api::vote::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{DiskOp, Election, HostPort, Quorum, ReplicaKey, Role, only, rank};
+use super::{DiskOp, ElectionState, HostPort, Quorum, ReplicaKey, RaftRole, only, rank};
 
 /// How soon a request of an election is repeated if it has not succeeded.
 const RETRY_MS: i64 = 50;
@@ -46,7 +46,7 @@ impl Quorum {
         self.config.election_timeout_ms * self.random.i64(1000..2000) / 1000
     }
 
-    pub(super) fn store(&mut self, election: Election) {
+    pub(super) fn store(&mut self, election: ElectionState) {
         self.election = election;
         self.disk.push(DiskOp::Store(election));
     }
@@ -64,12 +64,12 @@ impl Quorum {
             if self.is_leader() {
                 self.deadline_ms = now_ms + self.long_wait_ms();
             }
-            self.store(Election {
+            self.store(ElectionState {
                 epoch,
                 leader,
                 voted: self.election.voted.filter(|_| !is_newer),
             });
-            self.set_role(now_ms, Role::Follower);
+            self.set_role(now_ms, RaftRole::Follower);
             self.following.lose_contact();
             if leader.is_some() {
                 self.deadline_ms = now_ms + self.config.fetch_timeout_ms;
@@ -95,12 +95,12 @@ impl Quorum {
 
     pub(super) fn begin_campaign(&mut self, now_ms: i64) {
         self.following.doubt();
-        let has_failed = matches!(self.role, Role::Candidate { .. });
+        let has_failed = matches!(self.role, RaftRole::Candidate { .. });
         self.uses_configured_addresses = has_failed && !self.uses_configured_addresses;
         if self.may_campaign() {
             return self.ask_for_votes(now_ms, true);
         }
-        self.set_role(now_ms, Role::Follower);
+        self.set_role(now_ms, RaftRole::Follower);
         self.deadline_ms = now_ms + self.long_wait_ms();
     }
 
@@ -108,17 +108,17 @@ impl Quorum {
         if !is_pre_vote {
             let epoch = self.election.epoch + 1;
             let voted = Some(self.config.me);
-            self.store(Election { epoch, leader: None, voted });
+            self.store(ElectionState { epoch, leader: None, voted });
             self.following.lose_contact();
         }
         let granted = self.is_voter().then_some(self.config.me.id).into_iter().collect();
-        self.set_role(now_ms, Role::Candidate { is_pre_vote, granted });
+        self.set_role(now_ms, RaftRole::Candidate { is_pre_vote, granted });
         self.deadline_ms = now_ms + self.long_wait_ms();
         self.count_votes(now_ms);
     }
 
     fn count_votes(&mut self, now_ms: i64) {
-        let Role::Candidate { is_pre_vote, granted } = &self.role else { return };
+        let RaftRole::Candidate { is_pre_vote, granted } = &self.role else { return };
         let votes = self.voters().iter().filter(|voter| granted.contains(&voter.id)).count();
         match (votes > self.voters().len() / 2, is_pre_vote) {
             (false, _) => {}
@@ -148,8 +148,8 @@ impl Quorum {
         let pause_ms = if self.is_leader() { self.config.fetch_timeout_ms / 2 } else { RETRY_MS };
         self.due_ms.insert(voter_id, now_ms + pause_ms);
         Some(match &self.role {
-            Role::Follower => return None,
-            Role::Candidate { is_pre_vote, .. } => {
+            RaftRole::Follower => return None,
+            RaftRole::Candidate { is_pre_vote, .. } => {
                 let partitions = vec![Ballot {
                     partition_index,
                     replica_epoch: self.election.epoch,
@@ -163,7 +163,7 @@ impl Quorum {
                 let topics = vec![BallotTopic { topic_name, partitions }];
                 PeerRequest::Vote(VoteRequest { cluster_id, voter_id, topics, shared_commit })
             }
-            Role::Leader(_) => {
+            RaftRole::Leader(_) => {
                 let begin = Begin { partition_index, voter_directory_id, leader_id, leader_epoch };
                 let topics = vec![BeginTopic { topic_name, partitions: vec![begin] }];
                 let request = BeginQuorumEpochRequest {
@@ -175,7 +175,7 @@ impl Quorum {
                 };
                 PeerRequest::Begin(request)
             }
-            Role::Resigned { successors } => {
+            RaftRole::Resigned { successors } => {
                 let candidate = |it: &ReplicaKey| Candidate {
                     candidate_id: it.id,
                     candidate_directory_id: it.directory,
@@ -202,7 +202,7 @@ impl Quorum {
         let address = address_in(&response.node_endpoints, result.leader_id);
         self.learn(now_ms, result.leader_epoch, result.leader_id, address);
         let ballot = &request.topics[0].partitions[0];
-        let Role::Candidate { is_pre_vote, granted } = &mut self.role else { return };
+        let RaftRole::Candidate { is_pre_vote, granted } = &mut self.role else { return };
         if (ballot.replica_epoch, ballot.pre_vote) != (self.election.epoch, *is_pre_vote) {
             return;
         }
@@ -220,7 +220,7 @@ impl Quorum {
 
     /// Counts a pre-vote for a voter that is too old to be asked for one.
     pub fn assume_pre_vote(&mut self, now_ms: i64, voter: i32) {
-        if let Role::Candidate { is_pre_vote: true, granted } = &mut self.role {
+        if let RaftRole::Candidate { is_pre_vote: true, granted } = &mut self.role {
             granted.insert(voter);
             self.due_ms.remove(&voter);
             self.count_votes(now_ms);
@@ -235,7 +235,7 @@ impl Quorum {
         from: i32,
         it: &EpochResponse,
     ) {
-        if matches!((sent, &self.role), (PeerRequest::End(_), Role::Resigned { .. })) {
+        if matches!((sent, &self.role), (PeerRequest::End(_), RaftRole::Resigned { .. })) {
             self.due_ms.remove(&from);
         }
         // EndQuorumEpoch carries no shared commit, so a superseded node may have answered it.
@@ -294,15 +294,15 @@ impl Quorum {
             return Err(ErrorCode::InvalidVoterKey);
         }
         let own_last = self.lost_until.unwrap_or(self.log.last());
-        if rank(Position { offset: ballot.last_offset - 1, epoch: last_epoch }) < rank(own_last) {
+        if rank(MetadataPosition { offset: ballot.last_offset - 1, epoch: last_epoch }) < rank(own_last) {
             return Ok(false);
         }
         if ballot.pre_vote {
             let has_leader = self.is_leader() || self.following.has_contact();
-            if !has_leader && !matches!(self.role, Role::Candidate { is_pre_vote: false, .. }) {
+            if !has_leader && !matches!(self.role, RaftRole::Candidate { is_pre_vote: false, .. }) {
                 // Give the other candidate time to win, instead of splitting the vote.
-                if matches!(self.role, Role::Candidate { .. }) {
-                    self.set_role(now_ms, Role::Follower);
+                if matches!(self.role, RaftRole::Candidate { .. }) {
+                    self.set_role(now_ms, RaftRole::Follower);
                     self.deadline_ms = now_ms;
                 }
                 self.deadline_ms = self.deadline_ms.max(now_ms + self.short_wait_ms());
@@ -312,8 +312,8 @@ impl Quorum {
         let candidate =
             ReplicaKey { id: ballot.replica_id, directory: ballot.replica_directory_id };
         if self.election.voted.is_none() && self.election.leader.is_none() {
-            self.store(Election { voted: Some(candidate), ..self.election });
-            self.set_role(now_ms, Role::Follower);
+            self.store(ElectionState { voted: Some(candidate), ..self.election });
+            self.set_role(now_ms, RaftRole::Follower);
             self.deadline_ms = now_ms + self.long_wait_ms();
         }
         Ok(self.election.voted == Some(candidate))
@@ -350,7 +350,7 @@ impl Quorum {
             return self.epoch_response(ErrorCode::FencedLeaderEpoch);
         }
         self.learn(now_ms, end.leader_epoch, end.leader_id, None);
-        if self.leader() == Some(end.leader_id) && matches!(self.role, Role::Follower) {
+        if self.leader() == Some(end.leader_id) && matches!(self.role, RaftRole::Follower) {
             let successors = &end.preferred_candidates;
             let turn = successors.iter().take_while(|it| it.candidate_id != self.config.me.id);
             self.deadline_ms = self.deadline_ms.min(now_ms + turn.count() as i64 * STAGGER_MS);

@@ -1,10 +1,10 @@
 //! Following: finding the leader, and copying its log or its snapshot (`broker/KRAFT.md` C3, E5).
 
 use ringlog_metadata::batches::BATCH_BYTES_MAX;
-use ringlog_metadata::download::{Download, Progress, SnapshotTooLarge};
+use ringlog_metadata::download::{SnapshotDownload, DownloadProgress, SnapshotTooLarge};
 use ringlog_metadata::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use ringlog_metadata::snapshot::{SnapshotError, SnapshotId};
-use ringlog_metadata::{FoldError, Position, snapshot};
+use ringlog_metadata::{FoldError, MetadataPosition, snapshot};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{
     self, FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
@@ -12,7 +12,7 @@ use ringlog_wire::api::fetch::{
 use ringlog_wire::api::fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotResponse};
 
 use super::election::STAGGER_MS;
-use super::{CommitMode, DiskOp, Entry, HostPort, MemoryLog, Quorum, Role, only, rank};
+use super::{CommitMode, DiskOp, LogEntry, HostPort, MemoryLog, Quorum, RaftRole, only, rank};
 
 /// The pause after a fetch that did not reach the leader.
 const RETRY_MS: i64 = 25;
@@ -54,7 +54,7 @@ pub enum LogRequest {
 
 /// A follower's view of its leader.
 #[derive(Default)]
-pub(super) struct Following {
+pub(super) struct FollowerState {
     /// Where the next fetch goes. `None` means the next of all known controllers.
     target: Option<HostPort>,
     /// Counts the controllers that were tried, so that each gets its turn.
@@ -64,13 +64,13 @@ pub(super) struct Following {
     /// The last leader that answered, and when.
     last_contact: Option<(i32, i64)>,
     /// The epoch and the log position of the fetch in flight.
-    in_flight: Option<(i32, Position)>,
+    in_flight: Option<(i32, MetadataPosition)>,
     sent_ms: i64,
     not_before_ms: i64,
-    download: Option<Download>,
+    download: Option<SnapshotDownload>,
 }
 
-impl Following {
+impl FollowerState {
     pub fn has_contact(&self) -> bool {
         self.has_contact
     }
@@ -137,7 +137,7 @@ impl Quorum {
     pub fn fetch_due_ms(&self) -> Option<i64> {
         // A fetch acknowledges the log below its offset, so it normally waits for the flush. If the
         // flush is slow, a fetch from the old offset tells the leader that this voter is alive.
-        let Following { sent_ms, not_before_ms, .. } = self.following;
+        let FollowerState { sent_ms, not_before_ms, .. } = self.following;
         let at = if self.disk.durable == self.log.last() {
             not_before_ms
         } else {
@@ -233,7 +233,7 @@ impl Quorum {
     }
 
     fn heard_from_leader(&mut self, now_ms: i64, leader: i32) {
-        self.set_role(now_ms, Role::Follower);
+        self.set_role(now_ms, RaftRole::Follower);
         self.deadline_ms = now_ms + self.config.fetch_timeout_ms;
         self.following.has_contact = true;
         self.following.last_contact = Some((leader, now_ms));
@@ -253,14 +253,14 @@ impl Quorum {
             if end_offset <= committed.offset || epoch < committed.epoch {
                 return Err(self.refuse_leader());
             }
-            self.following.download = Some(Download::new(SnapshotId { end_offset, epoch }));
+            self.following.download = Some(SnapshotDownload::new(SnapshotId { end_offset, epoch }));
             return Ok(());
         }
         // The last batch may be cut off, and the next fetch gets it again.
         let mut bytes = data.records.as_deref().unwrap_or_default();
         let before = self.log.last();
         let has_records = !bytes.is_empty();
-        while let Ok(entry) = Entry::parse(bytes)
+        while let Ok(entry) = LogEntry::parse(bytes)
             && entry.follows(self.log.last())
             && entry.last.epoch <= self.election.epoch
         {
@@ -316,18 +316,18 @@ impl Quorum {
             return Ok(());
         };
         let (id, bytes) = match download.received(response)? {
-            Progress::Failed(code) => {
+            DownloadProgress::Failed(code) => {
                 if code != ErrorCode::SnapshotNotFound {
                     self.following.try_another(now_ms);
                 }
                 return Ok(());
             }
-            Progress::More(download) => {
+            DownloadProgress::More(download) => {
                 self.heard_from_leader(now_ms, leader);
                 self.following.download = Some(download);
                 return Ok(());
             }
-            Progress::Whole(id, bytes) => (id, bytes),
+            DownloadProgress::Whole(id, bytes) => (id, bytes),
         };
         let image = match snapshot::decode(&self.config.cluster_id, id, &bytes) {
             Ok(image) => image,

@@ -4,12 +4,12 @@
 //! quorum's epoch, the epochs of all partitions and the producer ids jump over everything that
 //! those records can have used.
 
-use ringlog_metadata::batches::{Stamp, control_batch, data_batch_at};
+use ringlog_metadata::batches::{BatchStamp, control_batch, data_batch_at};
 use ringlog_metadata::image::Voter;
-use ringlog_metadata::{Fold, FoldError, Image, bootstrap, snapshot};
+use ringlog_metadata::{ImageBuilder, FoldError, MetadataImage, bootstrap, snapshot};
 use ringlog_wire::records::{MetadataRecord, ProducerIdsRecord};
 
-use super::{Commits, DiskOp, DiskWork, Election, Entry, Stored};
+use super::{CommitState, DiskOp, DiskWork, ElectionState, LogEntry, StoredRaftState};
 
 const EPOCHS_SKIPPED: i32 = 1000;
 const RECORDS_PER_BATCH: usize = 1000;
@@ -33,11 +33,11 @@ pub enum ForceError {
 /// The log cannot be replayed, or it does not even have the cluster's first records.
 pub fn sole_voter(
     now_ms: i64,
-    stored: &Stored,
-    start: Image,
+    stored: &StoredRaftState,
+    start: MetadataImage,
     survivor: Voter,
 ) -> Result<DiskWork, ForceError> {
-    let mut fold = Fold::new(start);
+    let mut fold = ImageBuilder::new(start);
     let last = stored.log.last();
     for entry in stored.log.entries_from(0) {
         fold.apply_batches(&entry.bytes)?;
@@ -56,17 +56,17 @@ pub fn sole_voter(
             records.push(MetadataRecord::Partition(it));
         }
     }
-    let stamp = |at: usize| Stamp { base_offset: last.offset + 1 + at as i64, epoch, now_ms };
+    let stamp = |at: usize| BatchStamp { base_offset: last.offset + 1 + at as i64, epoch, now_ms };
     let changes = records.chunks(RECORDS_PER_BATCH).enumerate();
     let changes = changes.map(|(at, it)| data_batch_at(level, stamp(at * RECORDS_PER_BATCH), it));
     // The voters come last. If the write is interrupted, the command can simply be repeated.
     let voters = [bootstrap::kraft_version(), bootstrap::voters(&[survivor])];
     let batches = changes.chain([control_batch(stamp(records.len()), &voters)]);
     let entries: Vec<_> =
-        batches.map(|it| Entry::parse(&it).expect("the batch was just encoded")).collect();
+        batches.map(|it| LogEntry::parse(&it).expect("the batch was just encoded")).collect();
     let flushed = entries[entries.len() - 1].last;
-    let election = Election { epoch, ..Election::default() };
+    let election = ElectionState { epoch, ..ElectionState::default() };
     let entries = entries.into_iter();
     let ops = [DiskOp::Store(election)].into_iter().chain(entries.map(DiskOp::Append)).collect();
-    Ok(DiskWork { ops, flushed, commits: Commits::default() })
+    Ok(DiskWork { ops, flushed, commits: CommitState::default() })
 }

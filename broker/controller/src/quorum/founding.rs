@@ -18,7 +18,7 @@ use super::HostPort;
 
 /// What another controller has said.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Peer {
+pub enum PeerStatus {
     /// Its data directory is empty too.
     Empty(FoundQuorumResponse),
     /// It belongs to a cluster. An Apache controller below `metadata.version` 3.7 does not say to
@@ -28,7 +28,7 @@ pub enum Peer {
 
 /// The decision.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Verdict {
+pub enum FoundingVerdict {
     /// Ask again. The text says what the node is waiting for.
     Wait(String),
     /// Join the cluster with this id.
@@ -45,24 +45,24 @@ pub fn decide(
     own: &FoundQuorumResponse,
     listener: &str,
     voters: &BTreeMap<i32, HostPort>,
-    peers: &BTreeMap<HostPort, Peer>,
-) -> Verdict {
+    peers: &BTreeMap<HostPort, PeerStatus>,
+) -> FoundingVerdict {
     for ((host, port), peer) in peers {
         match (peer, &own.cluster_id) {
-            (Peer::Empty(_), _) => {}
-            (Peer::Member(Some(theirs)), Some(ours)) if theirs != ours => {
-                return Verdict::Refuse(format!(
+            (PeerStatus::Empty(_), _) => {}
+            (PeerStatus::Member(Some(theirs)), Some(ours)) if theirs != ours => {
+                return FoundingVerdict::Refuse(format!(
                     "the controller at {host}:{port} belongs to cluster {theirs}, but --cluster-id \
                      is {ours}"
                 ));
             }
-            (Peer::Member(Some(id)), _) | (Peer::Member(None), Some(id)) => {
-                return Verdict::Join(id.clone());
+            (PeerStatus::Member(Some(id)), _) | (PeerStatus::Member(None), Some(id)) => {
+                return FoundingVerdict::Join(id.clone());
             }
-            (Peer::Member(None), None) => {
+            (PeerStatus::Member(None), None) => {
                 let why =
                     format!("{host}:{port} does not tell its cluster's id. Give --cluster-id");
-                return Verdict::Wait(why);
+                return FoundingVerdict::Wait(why);
             }
         }
     }
@@ -71,9 +71,9 @@ pub fn decide(
     for (&id, address @ (host, port)) in voters {
         let answer = match peers.get(address) {
             _ if id == own.node_id => own,
-            Some(Peer::Empty(answer)) => answer,
+            Some(PeerStatus::Empty(answer)) => answer,
             _ => {
-                return Verdict::Wait(format!(
+                return FoundingVerdict::Wait(format!(
                     "voter {id} at {host}:{port} cannot be reached. A new cluster needs all of its \
                      voters to run once at the same time"
                 ));
@@ -81,14 +81,14 @@ pub fn decide(
         };
         cluster_id = cluster_id.or(answer.cluster_id.clone());
         if let Some(difference) = difference(own, id, &cluster_id, answer) {
-            return Verdict::Wait(format!("the node at {host}:{port} has {difference}"));
+            return FoundingVerdict::Wait(format!("the node at {host}:{port} has {difference}"));
         }
         founders.push(bootstrap::voter(id, answer.directory_id, listener, host, *port));
     }
     match voters.keys().next() {
-        Some(lowest) if *lowest == own.node_id => Verdict::Found(founders, cluster_id),
-        Some(lowest) => Verdict::Wait(format!("voter {lowest} has not founded the cluster yet")),
-        None => Verdict::Wait(
+        Some(lowest) if *lowest == own.node_id => FoundingVerdict::Found(founders, cluster_id),
+        Some(lowest) => FoundingVerdict::Wait(format!("voter {lowest} has not founded the cluster yet")),
+        None => FoundingVerdict::Wait(
             "no controller that belongs to a cluster can be reached. To found a new cluster, give \
              --voters or controller.quorum.voters"
                 .into(),

@@ -1,6 +1,6 @@
 //! The small values with which the parts of the quorum name nodes and elections.
 
-use ringlog_metadata::Position;
+use ringlog_metadata::MetadataPosition;
 pub use ringlog_metadata::image::ReplicaKey;
 
 /// A host and a port.
@@ -8,7 +8,7 @@ pub type HostPort = (String, u16);
 
 /// What a node must remember about elections. The file `quorum-state` stores it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Election {
+pub struct ElectionState {
     /// The newest epoch that the node knows.
     pub epoch: i32,
     /// The leader of that epoch, if the node knows it.
@@ -23,22 +23,22 @@ pub enum CommitMode {
     /// It cannot.
     Shared,
     /// It has been the only voter for all records after this one.
-    AloneAfter(Position),
+    AloneAfter(MetadataPosition),
     /// Its log names it as the only voter, but several voters have committed later records.
     Superseded,
 }
 
 /// What a node must remember about commits. The mark of what was flushed stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Commits {
+pub struct CommitState {
     /// The last record that the node knows to be committed.
-    pub last: Position,
+    pub last: MetadataPosition,
     /// Whether the node commits by itself.
     pub commit_mode: CommitMode,
 }
 
-impl Default for Commits {
-    fn default() -> Commits {
-        Commits { last: Position::START, commit_mode: CommitMode::Shared }
+impl Default for CommitState {
+    fn default() -> CommitState {
+        CommitState { last: MetadataPosition::START, commit_mode: CommitMode::Shared }
     }
 }

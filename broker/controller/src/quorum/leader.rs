@@ -4,10 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::batches::{BATCH_BYTES_MAX, Stamp};
+use ringlog_metadata::batches::{BATCH_BYTES_MAX, BatchStamp};
 use ringlog_metadata::image::Voter;
 use ringlog_metadata::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
-use ringlog_metadata::{MetadataError, Position, batches, bootstrap};
+use ringlog_metadata::{MetadataError, MetadataPosition, batches, bootstrap};
 use ringlog_wire::api::describe_quorum::ReplicaState;
 use ringlog_wire::api::fetch::{
     self, EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse,
@@ -19,7 +19,7 @@ use ringlog_wire::api::fetch_snapshot::{
 use ringlog_wire::api::leader::{LeaderIdAndEpoch, NodeEndpoint};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{Election, Entry, Quorum, ReplicaKey, Role, only};
+use super::{ElectionState, LogEntry, Quorum, ReplicaKey, RaftRole, only};
 
 /// An observer is forgotten after this long without a fetch, as in Kafka.
 const OBSERVER_KEPT_MS: i64 = 300_000;
@@ -30,22 +30,22 @@ const TIMEOUTS_UNTIL_REPLACED: i64 = 2;
 
 /// How far a replica has copied the log.
 #[derive(Clone, Copy)]
-struct Progress {
+struct ReplicaProgress {
     /// The offset below which the replica has flushed the leader's records, or -1.
     end_offset: i64,
     fetched_ms: i64,
     caught_up_ms: i64,
 }
 
-pub(super) struct Leader {
+pub(super) struct LeaderState {
     /// The offset of the epoch's first record.
     pub epoch_start: i64,
     began_ms: i64,
-    replicas: BTreeMap<ReplicaKey, Progress>,
+    replicas: BTreeMap<ReplicaKey, ReplicaProgress>,
 }
 
-impl Leader {
-    fn progress(&self, voter: &Voter) -> Option<Progress> {
+impl LeaderState {
+    fn progress(&self, voter: &Voter) -> Option<ReplicaProgress> {
         let same_id = self.replicas.range(ReplicaKey { id: voter.id, directory: Uuid::ZERO }..);
         let same_id = same_id.take_while(|(key, _)| key.id == voter.id);
         let found = same_id.filter(|(key, _)| voter.is(**key)).map(|(_, progress)| *progress);
@@ -75,21 +75,21 @@ impl Quorum {
     pub(super) fn become_leader(&mut self, now_ms: i64, granted: &BTreeSet<i32>) {
         let me = self.config.me.id;
         let epoch_start = self.log.end_offset();
-        self.store(Election { leader: Some(me), ..self.election });
-        let leader = Leader { epoch_start, began_ms: now_ms, replicas: BTreeMap::new() };
-        self.set_role(now_ms, Role::Leader(leader));
+        self.store(ElectionState { leader: Some(me), ..self.election });
+        let leader = LeaderState { epoch_start, began_ms: now_ms, replicas: BTreeMap::new() };
+        self.set_role(now_ms, RaftRole::Leader(leader));
         let ids: Vec<i32> = self.voters().iter().map(|voter| voter.id).collect();
         let mut records = vec![bootstrap::leader_change(me, &ids, granted.iter().copied())];
         if self.voters.is_unwritten() {
             records.extend([bootstrap::kraft_version(), bootstrap::voters(self.voters())]);
         }
-        let stamp = Stamp { base_offset: epoch_start, epoch: self.election.epoch, now_ms };
+        let stamp = BatchStamp { base_offset: epoch_start, epoch: self.election.epoch, now_ms };
         self.append(now_ms, &batches::control_batch(stamp, &records));
     }
 
     /// Appends a batch of the leader's epoch, whose base offset is the log end offset.
     pub fn append(&mut self, now_ms: i64, batch: &[u8]) {
-        let entry = Entry::parse(batch).expect("the leader has built this batch");
+        let entry = LogEntry::parse(batch).expect("the leader has built this batch");
         assert!(
             self.is_leader() && entry.last.epoch == self.election.epoch,
             "only a leader appends"
@@ -109,7 +109,7 @@ impl Quorum {
     }
 
     pub(super) fn advance_high_watermark(&mut self) {
-        let Role::Leader(leader) = &self.role else { return };
+        let RaftRole::Leader(leader) = &self.role else { return };
         let flushed = |voter: &Voter| leader.progress(voter).map_or(-1, |it| it.end_offset);
         let replicated = self.of_majority(self.disk.durable.offset + 1, flushed);
         // A later leader could still replace records of earlier epochs that a majority has.
@@ -120,7 +120,7 @@ impl Quorum {
 
     /// The last time since which a majority of the voters has fetched, if this node leads.
     pub(crate) fn majority_heard_ms(&self) -> Option<i64> {
-        let Role::Leader(leader) = &self.role else { return None };
+        let RaftRole::Leader(leader) = &self.role else { return None };
         Some(self.of_majority(i64::MAX, |voter| leader.heard_ms(voter)))
     }
 
@@ -138,12 +138,12 @@ impl Quorum {
     }
 
     pub(super) fn resign(&mut self, now_ms: i64) {
-        let Role::Leader(leader) = &self.role else { return };
+        let RaftRole::Leader(leader) = &self.role else { return };
         let mut others: Vec<_> = self.voters().iter().filter(|it| !it.is(self.config.me)).collect();
         let progress = |voter| leader.progress(voter).map(|it| (it.end_offset, it.fetched_ms));
         others.sort_by_key(|voter| Reverse(progress(voter)));
         let successors = others.into_iter().map(Voter::key).collect();
-        self.set_role(now_ms, Role::Resigned { successors });
+        self.set_role(now_ms, RaftRole::Resigned { successors });
         self.deadline_ms = now_ms + self.long_wait_ms();
     }
 
@@ -192,10 +192,10 @@ impl Quorum {
     /// Whether a fetch comes from an empty node that has the id of a running static voter. That
     /// node would take itself for the voter as soon as it had a record, so it gets none.
     fn is_duplicate(&self, now_ms: i64, request: &FetchRequest, asked: &FetchPartition) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+        let RaftRole::Leader(leader) = &self.role else { return false };
         let id = fetcher_of(request);
         let since_ms = now_ms - TIMEOUTS_UNTIL_REPLACED * self.config.fetch_timeout_ms;
-        let is_rival = |(key, it): (&ReplicaKey, &Progress)| {
+        let is_rival = |(key, it): (&ReplicaKey, &ReplicaProgress)| {
             key.id == id && key.directory != asked.replica_directory_id && it.fetched_ms >= since_ms
         };
         asked.fetch_offset == 0
@@ -206,7 +206,7 @@ impl Quorum {
 
     fn note_progress(&mut self, now_ms: i64, key: ReplicaKey, end_offset: i64) {
         let is_voter = self.voters().iter().any(|voter| voter.is(key));
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         if !leader.replicas.contains_key(&key) {
             leader.replicas.retain(|_, it| it.fetched_ms > now_ms - OBSERVER_KEPT_MS);
             if leader.replicas.len() >= REPLICAS_MAX && !is_voter {
@@ -215,7 +215,7 @@ impl Quorum {
         }
         let before = leader.replicas.get(&key).map_or(-1, |it| it.caught_up_ms);
         let caught_up_ms = if end_offset >= self.log.end_offset() { now_ms } else { before };
-        leader.replicas.insert(key, Progress { end_offset, fetched_ms: now_ms, caught_up_ms });
+        leader.replicas.insert(key, ReplicaProgress { end_offset, fetched_ms: now_ms, caught_up_ms });
         if let Some(due_ms) = self.due_ms.get_mut(&key.id).filter(|_| is_voter) {
             // A voter that fetches needs no BeginQuorumEpoch.
             *due_ms = now_ms + self.config.fetch_timeout_ms / 2;
@@ -309,7 +309,7 @@ impl Quorum {
         });
         // A voter that is downloading the snapshot counts as alive.
         if let Some(voter) = self.voters().iter().find(|voter| voter.id == it.replica_id)
-            && let Role::Leader(leader) = &self.role
+            && let RaftRole::Leader(leader) = &self.role
             && leader.progress(voter).is_some_and(|it| it.end_offset < 0)
         {
             self.note_progress(now_ms, voter.key(), -1);
@@ -333,13 +333,13 @@ impl Quorum {
 
     /// The progress of the voters and of the observers, for DescribeQuorum. Only a leader has it.
     pub fn replica_states(&self, now_ms: i64) -> Option<[Vec<ReplicaState>; 2]> {
-        let Role::Leader(leader) = &self.role else { return None };
-        let own = Progress {
+        let RaftRole::Leader(leader) = &self.role else { return None };
+        let own = ReplicaProgress {
             end_offset: self.log.end_offset(),
             fetched_ms: now_ms,
             caught_up_ms: now_ms,
         };
-        let state = |key: ReplicaKey, progress: Option<Progress>| ReplicaState {
+        let state = |key: ReplicaKey, progress: Option<ReplicaProgress>| ReplicaState {
             replica_id: key.id,
             replica_directory_id: key.directory,
             log_end_offset: progress.map_or(-1, |it| it.end_offset),
@@ -386,7 +386,7 @@ impl Quorum {
         change: VoterChange,
     ) -> Result<Vec<Voter>, MetadataError> {
         let refuse = |code, text: &str| Err(MetadataError::new(code, text));
-        let Role::Leader(leader) = &self.role else {
+        let RaftRole::Leader(leader) = &self.role else {
             return refuse(ErrorCode::NotLeaderOrFollower, "This controller is not the leader.");
         };
         if !self.is_dynamic() {
@@ -454,8 +454,8 @@ fn fetcher_of(request: &FetchRequest) -> i32 {
     request.replica_id.max(request.replica_state.replica_id)
 }
 
-fn last_fetched(asked: &FetchPartition) -> Position {
-    Position { offset: asked.fetch_offset - 1, epoch: asked.last_fetched_epoch }
+fn last_fetched(asked: &FetchPartition) -> MetadataPosition {
+    MetadataPosition { offset: asked.fetch_offset - 1, epoch: asked.last_fetched_epoch }
 }
 
 fn within_a_batch(bytes_max: i32) -> usize {

@@ -43,15 +43,15 @@ use std::sync::Arc;
 
 use ringlog_metadata::image::Voter;
 use ringlog_metadata::snapshot::SnapshotId;
-use ringlog_metadata::{Image, Position};
+use ringlog_metadata::{MetadataImage, MetadataPosition};
 
 pub use self::commit_mode::SUPERSEDED;
 pub use self::disk::{DiskOp, DiskWork};
 pub use self::election::PeerRequest;
 pub use self::follower::{FollowerError, LogRequest};
-pub use self::ids::{CommitMode, Commits, Election, HostPort, ReplicaKey};
+pub use self::ids::{CommitMode, CommitState, ElectionState, HostPort, ReplicaKey};
 pub use self::leader::VoterChange;
-pub use self::log::{Entry, MemoryLog};
+pub use self::log::{LogEntry, MemoryLog};
 use self::voters::VoterHistory;
 
 /// What the configuration and the data directory say about a node.
@@ -78,9 +78,9 @@ pub struct QuorumConfig {
 
 /// What a node has found on its disk.
 #[derive(Clone, Debug, Default)]
-pub struct Stored {
+pub struct StoredRaftState {
     /// The content of `quorum-state`, or `None` if the file is missing or damaged.
-    pub election: Option<Election>,
+    pub election: Option<ElectionState>,
     /// The newest snapshot, with its bytes.
     pub snapshot: Option<(SnapshotId, Arc<[u8]>)>,
     /// The voters in that snapshot, or else in the bootstrap snapshot.
@@ -88,16 +88,16 @@ pub struct Stored {
     /// The batches after the snapshot.
     pub log: MemoryLog,
     /// The last record that the node is known to have flushed. The log may have lost it.
-    pub flushed: Option<Position>,
+    pub flushed: Option<MetadataPosition>,
     /// What the node knew about commits.
-    pub commits: Commits,
+    pub commits: CommitState,
     /// Whether `kafka-storage format` has prepared the directory. Only then may a node with an
     /// empty log rely on [`QuorumConfig::static_voters`]: otherwise two nodes with wiped disks
     /// could elect one of themselves.
     pub is_preformatted: bool,
 }
 
-impl Stored {
+impl StoredRaftState {
     /// Whether the node has taken part in the quorum, but has forgotten its epoch and its vote. It
     /// could then vote twice, or follow a deposed leader. So it may run only as the only voter.
     pub fn has_lost_votes(&self) -> bool {
@@ -105,18 +105,18 @@ impl Stored {
     }
 }
 
-enum Role {
+enum RaftRole {
     Follower,
     Candidate { is_pre_vote: bool, granted: BTreeSet<i32> },
-    Leader(leader::Leader),
+    Leader(leader::LeaderState),
     Resigned { successors: Vec<ReplicaKey> },
 }
 
 /// One node's state in the quorum.
 pub struct Quorum {
     config: QuorumConfig,
-    election: Election,
-    role: Role,
+    election: ElectionState,
+    role: RaftRole,
     /// When a node that does not lead begins its next campaign.
     deadline_ms: i64,
     /// When each other voter gets the next request of this node's role.
@@ -125,11 +125,11 @@ pub struct Quorum {
     log: MemoryLog,
     snapshot: Option<(SnapshotId, Arc<[u8]>)>,
     /// The image of a snapshot that came from the leader, until the caller takes it.
-    installed: Option<Image>,
+    installed: Option<MetadataImage>,
     /// All records below this offset are committed.
     high_watermark: i64,
     /// The last record that this node knew to be committed when it started.
-    committed_at_start: Position,
+    committed_at_start: MetadataPosition,
     commit_mode: CommitMode,
     /// Whether a leader has lacked a committed record.
     has_refused_leader: bool,
@@ -137,25 +137,25 @@ pub struct Quorum {
     was_caught_up: bool,
     /// The last record that this node had flushed before its log was damaged, while the log has not
     /// reached it again.
-    lost_until: Option<Position>,
+    lost_until: Option<MetadataPosition>,
     is_stopping: bool,
     /// Whether this campaign, or the leadership that it has won, uses the configured addresses. The
     /// log's addresses cannot be updated without a leader, so failed campaigns try both in turn.
     uses_configured_addresses: bool,
     disk: disk::DiskQueue,
-    following: follower::Following,
+    following: follower::FollowerState,
     random: fastrand::Rng,
 }
 
 /// Orders logs by their last records, as elections do: first by epoch and then by offset.
-fn rank(last: Position) -> (i32, i64) {
+fn rank(last: MetadataPosition) -> (i32, i64) {
     (last.epoch, last.offset)
 }
 
 impl Quorum {
     /// Starts a node as a follower. `seed` drives its random timeouts.
-    pub fn new(now_ms: i64, config: QuorumConfig, stored: Stored, seed: u64) -> Quorum {
-        let Stored { election, snapshot, voters, log, flushed, commits, is_preformatted } = stored;
+    pub fn new(now_ms: i64, config: QuorumConfig, stored: StoredRaftState, seed: u64) -> Quorum {
+        let StoredRaftState { election, snapshot, voters, log, flushed, commits, is_preformatted } = stored;
         let last = log.last();
         let mut history = VoterHistory::new(&config.static_voters, is_preformatted);
         history.reset(log.start().offset, voters);
@@ -164,8 +164,8 @@ impl Quorum {
         }
         let current = election.filter(|it| it.epoch >= last.epoch);
         let mut quorum = Quorum {
-            election: current.unwrap_or(Election { epoch: last.epoch, ..Election::default() }),
-            role: Role::Follower,
+            election: current.unwrap_or(ElectionState { epoch: last.epoch, ..ElectionState::default() }),
+            role: RaftRole::Follower,
             deadline_ms: now_ms,
             due_ms: BTreeMap::new(),
             voters: history,
@@ -183,7 +183,7 @@ impl Quorum {
             is_stopping: false,
             uses_configured_addresses: false,
             disk: disk::DiskQueue::new(last, commits),
-            following: follower::Following::default(),
+            following: follower::FollowerState::default(),
             random: fastrand::Rng::with_seed(seed),
             installed: None,
             config,
@@ -219,19 +219,19 @@ impl Quorum {
 
     /// Whether this node leads.
     pub fn is_leader(&self) -> bool {
-        matches!(self.role, Role::Leader(_))
+        matches!(self.role, RaftRole::Leader(_))
     }
 
     /// Kafka's word for this node's role.
     pub fn state_name(&self) -> &'static str {
         match self.role {
-            Role::Leader(_) => "leader",
-            Role::Resigned { .. } => "resigned",
-            Role::Candidate { is_pre_vote: true, .. } => "prospective",
-            Role::Candidate { .. } => "candidate",
-            Role::Follower if !self.is_voter() => "observer",
-            Role::Follower if self.leader().is_none() => "unattached",
-            Role::Follower => "follower",
+            RaftRole::Leader(_) => "leader",
+            RaftRole::Resigned { .. } => "resigned",
+            RaftRole::Candidate { is_pre_vote: true, .. } => "prospective",
+            RaftRole::Candidate { .. } => "candidate",
+            RaftRole::Follower if !self.is_voter() => "observer",
+            RaftRole::Follower if self.leader().is_none() => "unattached",
+            RaftRole::Follower => "follower",
         }
     }
 
@@ -243,7 +243,7 @@ impl Quorum {
     /// Whether this node leads, and has committed a record of its own epoch. Only then does it know
     /// everything that earlier leaders have committed.
     pub fn is_established(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if self.high_watermark > leader.epoch_start)
+        matches!(&self.role, RaftRole::Leader(leader) if self.high_watermark > leader.epoch_start)
     }
 
     /// The voters according to the end of the log. A change counts before it is committed.
@@ -287,7 +287,7 @@ impl Quorum {
     }
 
     /// The image of a snapshot that has replaced the log since the last call.
-    pub fn take_installed(&mut self) -> Option<Image> {
+    pub fn take_installed(&mut self) -> Option<MetadataImage> {
         self.installed.take()
     }
 
@@ -342,25 +342,25 @@ impl Quorum {
     pub fn stop(&mut self, now_ms: i64) {
         self.is_stopping = true;
         match self.role {
-            Role::Leader(_) => self.resign(now_ms),
-            Role::Candidate { .. } => self.set_role(now_ms, Role::Follower),
-            Role::Follower | Role::Resigned { .. } => {}
+            RaftRole::Leader(_) => self.resign(now_ms),
+            RaftRole::Candidate { .. } => self.set_role(now_ms, RaftRole::Follower),
+            RaftRole::Follower | RaftRole::Resigned { .. } => {}
         }
     }
 
     /// Whether this node has resigned, and some voter has not confirmed that yet.
     pub fn is_handing_over(&self) -> bool {
-        matches!(self.role, Role::Resigned { .. }) && !self.due_ms.is_empty()
+        matches!(self.role, RaftRole::Resigned { .. }) && !self.due_ms.is_empty()
     }
 
-    fn set_role(&mut self, now_ms: i64, role: Role) {
+    fn set_role(&mut self, now_ms: i64, role: RaftRole) {
         let others = self.voters.current().iter().filter(|voter| voter.id != self.config.me.id);
-        let has_requests = !matches!(role, Role::Follower);
+        let has_requests = !matches!(role, RaftRole::Follower);
         self.due_ms = others.filter(|_| has_requests).map(|voter| (voter.id, now_ms)).collect();
         self.role = role;
     }
 
-    fn push(&mut self, entry: Entry) {
+    fn push(&mut self, entry: LogEntry) {
         self.voters.appended(&entry);
         self.disk.push(DiskOp::Append(entry.clone()));
         self.log.push(entry);
@@ -375,7 +375,7 @@ impl Quorum {
         }
         let logged = self.voters().iter().find(|voter| voter.id == id)?;
         let configured = self.config.static_voters.iter().find(|voter| voter.id == id);
-        let is_used = self.uses_configured_addresses && !matches!(self.role, Role::Follower);
+        let is_used = self.uses_configured_addresses && !matches!(self.role, RaftRole::Follower);
         let endpoints = &configured.filter(|_| is_used).unwrap_or(logged).endpoints;
         let named = endpoints.iter().find(|(name, ..)| *name == self.config.listener);
         named.or(endpoints.first()).map(|(_, host, port)| (host.clone(), *port))

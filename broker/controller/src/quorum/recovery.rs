@@ -4,34 +4,34 @@
 //! The log is usable up to its first damaged batch. A voter can fetch the rest again. Until then,
 //! the mark of what it had flushed keeps it from voting for a candidate that lacks those records.
 
-use ringlog_metadata::Position;
+use ringlog_metadata::MetadataPosition;
 
-use super::{CommitMode, Commits, Entry, MemoryLog};
+use super::{CommitMode, CommitState, LogEntry, MemoryLog};
 
-/// The file in the metadata log's directory that holds [`super::Stored::flushed`] and
-/// [`super::Stored::commits`]. Kafka ignores it.
+/// The file in the metadata log's directory that holds [`super::StoredRaftState::flushed`] and
+/// [`super::StoredRaftState::commits`]. Kafka ignores it.
 pub const FLUSHED_FILE: &str = "ringlog.flushed";
 
 /// One line of [`FLUSHED_FILE`]: a label, a position and a checksum.
-fn render_line(label: &str, last: Position) -> String {
+fn render_line(label: &str, last: MetadataPosition) -> String {
     let text = format!("{label}{:020} {:010}", last.offset + 1, last.epoch);
     let checksum = twox_hash::XxHash32::oneshot(0, text.as_bytes());
     format!("{text} {checksum:08x}\n")
 }
 
 /// The position in the intact line that has this label, if there is such a line.
-fn find_line(bytes: &[u8], label: &str) -> Option<Position> {
+fn find_line(bytes: &[u8], label: &str) -> Option<MetadataPosition> {
     String::from_utf8_lossy(bytes).split_inclusive('\n').find_map(|line| {
         let mut words = line.strip_prefix(label)?.split(' ');
         let offset = words.next()?.parse::<i64>().ok()?.checked_sub(1)?;
-        let last = Position { offset, epoch: words.next()?.parse().ok()? };
+        let last = MetadataPosition { offset, epoch: words.next()?.parse().ok()? };
         (render_line(label, last) == line).then_some(last)
     })
 }
 
 /// The content of [`FLUSHED_FILE`]. Its length depends only on the commit mode, so that it can be
 /// overwritten in place.
-pub fn render_flushed(last: Position, commits: Commits) -> Vec<u8> {
+pub fn render_flushed(last: MetadataPosition, commits: CommitState) -> Vec<u8> {
     let commit_mode = match commits.commit_mode {
         CommitMode::Shared => String::new(),
         CommitMode::AloneAfter(record) => render_line("alone ", record),
@@ -43,50 +43,50 @@ pub fn render_flushed(last: Position, commits: Commits) -> Vec<u8> {
 }
 
 /// Reads the last flushed record from [`FLUSHED_FILE`]. Returns `None` if its line is damaged.
-pub fn parse_flushed(bytes: &[u8]) -> Option<Position> {
+pub fn parse_flushed(bytes: &[u8]) -> Option<MetadataPosition> {
     find_line(bytes, "")
 }
 
 /// Reads the other lines of [`FLUSHED_FILE`], which earlier versions did not write.
-pub fn parse_commits(bytes: &[u8]) -> Commits {
+pub fn parse_commits(bytes: &[u8]) -> CommitState {
     let commit_mode = match find_line(bytes, "superseded ") {
         Some(_) => CommitMode::Superseded,
         None => find_line(bytes, "alone ").map_or(CommitMode::Shared, CommitMode::AloneAfter),
     };
-    Commits { last: find_line(bytes, "committed ").unwrap_or(Position::START), commit_mode }
+    CommitState { last: find_line(bytes, "committed ").unwrap_or(MetadataPosition::START), commit_mode }
 }
 
 /// Collects the batches that continue a snapshot, from segments in ascending order.
-pub struct Scan {
+pub struct RecoveryScan {
     /// The batches after the snapshot that were found so far.
     pub log: MemoryLog,
     /// The last record that was read, which may be before the snapshot's end.
-    previous: Option<Position>,
+    previous: Option<MetadataPosition>,
     /// The epoch in `quorum-state`. No batch can have a higher one.
     epoch_max: i32,
     /// The mark of what was flushed. No batch up to its offset can have a higher epoch.
-    flushed: Position,
+    flushed: MetadataPosition,
 }
 
-impl Scan {
+impl RecoveryScan {
     /// Starts after the snapshot whose last record is at `start`.
-    pub fn new(start: Position, epoch_max: Option<i32>, flushed: Option<Position>) -> Scan {
-        Scan {
+    pub fn new(start: MetadataPosition, epoch_max: Option<i32>, flushed: Option<MetadataPosition>) -> RecoveryScan {
+        RecoveryScan {
             log: MemoryLog::after(start),
             previous: None,
             epoch_max: epoch_max.unwrap_or(i32::MAX),
-            flushed: flushed.unwrap_or(Position::START),
+            flushed: flushed.unwrap_or(MetadataPosition::START),
         }
     }
 
     /// Reads a segment, and returns how many of its bytes are intact and continue the log. If that
     /// is not all of them, later segments must not be read.
     pub fn segment(&mut self, base_offset: i64, bytes: &[u8]) -> usize {
-        let mut previous = self.previous.unwrap_or(Position { offset: base_offset - 1, epoch: 0 });
+        let mut previous = self.previous.unwrap_or(MetadataPosition { offset: base_offset - 1, epoch: 0 });
         let start = self.log.start();
         let mut intact = 0;
         // The CRC covers neither a batch's offset nor its epoch, so both are checked here.
-        while let Ok(entry) = Entry::parse(&bytes[intact..])
+        while let Ok(entry) = LogEntry::parse(&bytes[intact..])
             && entry.follows(previous)
             && entry.last.epoch <= self.epoch_max
             && (entry.last.offset > self.flushed.offset || entry.last.epoch <= self.flushed.epoch)
@@ -123,6 +123,6 @@ impl Scan {
 /// intact batch follows in them.
 pub fn may_be_torn(rest: &[u8]) -> bool {
     const MAGIC_AT: usize = 16;
-    let has_batch_at = |at: usize| rest[at + MAGIC_AT] == 2 && Entry::parse(&rest[at..]).is_ok();
+    let has_batch_at = |at: usize| rest[at + MAGIC_AT] == 2 && LogEntry::parse(&rest[at..]).is_ok();
     !(0..rest.len().saturating_sub(MAGIC_AT)).any(has_batch_at)
 }

@@ -8,7 +8,7 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::records::ControlRecord;
 
 use super::ids::ReplicaKey;
-use super::log::Entry;
+use super::log::LogEntry;
 
 pub(super) struct VoterHistory {
     /// Each set with the offset of its record, oldest first. The offset is -1 for the set of the
@@ -54,7 +54,7 @@ impl VoterHistory {
         self.sets = Vec::from_iter((!voters.is_empty()).then_some((offset, voters)));
     }
 
-    pub fn appended(&mut self, entry: &Entry) {
+    pub fn appended(&mut self, entry: &LogEntry) {
         // The first batch of a quorum that is not static names the voters.
         self.trusts_statics = true;
         let Ok((batch, _)) = Batch::parse(&entry.bytes) else { return };

@@ -10,7 +10,7 @@ use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use ringlog_wire::records::{ConfigRecord, FeatureLevelRecord};
 
 use super::*;
-use crate::decisions::alter::{Change, ConfigChanges, Op, ResourceChange};
+use crate::decisions::alter::{Change, ConfigChanges, AlterConfigOp, ResourceChange};
 
 /// A controller with the topics `t1` and `t2`.
 fn with_topics() -> Controller {
@@ -30,14 +30,14 @@ fn with_topics() -> Controller {
 /// Parses a change: `x=5` sets, `-x` deletes, `x+=a` appends, `x-=a` subtracts, `x=~` sets null.
 fn change(text: &str) -> Change {
     if let Some(name) = text.strip_prefix('-') {
-        return (name.into(), Op::Delete, None);
+        return (name.into(), AlterConfigOp::Delete, None);
     }
     let (left, value) = text.split_once('=').expect("name=value");
     let value = (value != "~").then(|| value.to_string());
     match left.chars().last() {
-        Some('+') => (left.trim_end_matches('+').into(), Op::Append, value),
-        Some('-') => (left.trim_end_matches('-').into(), Op::Subtract, value),
-        _ => (left.into(), Op::Set, value),
+        Some('+') => (left.trim_end_matches('+').into(), AlterConfigOp::Append, value),
+        Some('-') => (left.trim_end_matches('-').into(), AlterConfigOp::Subtract, value),
+        _ => (left.into(), AlterConfigOp::Set, value),
     }
 }
 

@@ -55,7 +55,7 @@ fn a_node_starts_on_a_log_that_was_cut_after_any_batch() {
         let log = &whole[..whole.len() - rest.len()];
         let (controller, appended) = start(log, 2);
         assert_eq!(controller.image().cluster_config("min.insync.replicas"), Some("1"));
-        let mut reader = Fold::new(Image::new("cluster"));
+        let mut reader = ImageBuilder::new(MetadataImage::new("cluster"));
         reader.apply_batches(&[log, &appended].concat()).expect("the log folds");
         assert_eq!(reader.published(), controller.image());
         rest = after;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::topic_config::DURABILITY;
-use ringlog_metadata::{Delta, DeltaQueue, no_effect, rules};
+use ringlog_metadata::{MetadataDelta, DeltaQueue, no_effect, rules};
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use ringlog_wire::api::delete_topics::DeleteTopicsRequest;
 
@@ -21,11 +21,11 @@ const RUNS: usize = 300;
 /// A controller, and the metadata of a broker that follows its log.
 struct Cluster {
     controller: Controller,
-    broker: Fold,
+    broker: ImageBuilder,
 }
 
 impl Cluster {
-    fn commit<R>(&mut self, decision: impl FnOnce(&mut Controller, &mut Batches) -> R) -> Delta {
+    fn commit<R>(&mut self, decision: impl FnOnce(&mut Controller, &mut Batches) -> R) -> MetadataDelta {
         let mut out = Batches::new();
         decision(&mut self.controller, &mut out);
         self.broker.apply_batches(&out.concat()).expect("the log folds");
@@ -34,7 +34,7 @@ impl Cluster {
 }
 
 /// Creates a topic that enters every index, because its name can collide and it sets a durability.
-fn create(cluster: &mut Cluster, number: u128, num_partitions: i32) -> Delta {
+fn create(cluster: &mut Cluster, number: u128, num_partitions: i32) -> MetadataDelta {
     let config = CreatableTopicConfig { name: DURABILITY.into(), value: Some("written".into()) };
     let topic = CreatableTopic {
         name: format!("topic.{number}"),
@@ -49,7 +49,7 @@ fn create(cluster: &mut Cluster, number: u128, num_partitions: i32) -> Delta {
 
 fn cluster(topics: u128, partitions_each: i32) -> Cluster {
     let (controller, log) = serving();
-    let mut broker = Fold::new(Image::new("cluster"));
+    let mut broker = ImageBuilder::new(MetadataImage::new("cluster"));
     broker.apply_batches(&log).expect("the log folds");
     let mut cluster = Cluster { controller, broker: broker.with_deltas() };
     for number in 1..=topics {

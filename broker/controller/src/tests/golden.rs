@@ -2,7 +2,7 @@
 //! got three topics of which one was deleted, and was restarted. It then got a fourth topic and an
 //! idempotent producer, and was killed, started and stopped.
 
-use ringlog_metadata::Position;
+use ringlog_metadata::MetadataPosition;
 
 use super::*;
 
@@ -10,11 +10,11 @@ const LOG: &[u8] = include_bytes!("kafka-4.3.1.log");
 
 #[test]
 fn a_log_of_kafka_4_3_1_folds() {
-    let mut fold = Fold::new(Image::new("cluster"));
+    let mut fold = ImageBuilder::new(MetadataImage::new("cluster"));
     fold.apply_batches(LOG).expect("the log folds");
     assert!(!fold.in_transaction());
     let image = fold.published();
-    assert_eq!(image.applied, Position { offset: 126, epoch: 3 });
+    assert_eq!(image.applied, MetadataPosition { offset: 126, epoch: 3 });
     let topics: Vec<(&str, usize)> =
         image.topics_by_name().map(|topic| (&*topic.name, topic.partitions.len())).collect();
     assert_eq!(topics, [("conf", 2), ("first", 3), ("third", 1)]);
@@ -69,7 +69,7 @@ fn records_are_written_as_kafka_writes_them() {
 /// Ringlog's controller can continue a metadata log that Kafka wrote.
 #[test]
 fn a_controller_starts_on_kafkas_log() {
-    let mut fold = Fold::new(Image::new("cluster"));
+    let mut fold = ImageBuilder::new(MetadataImage::new("cluster"));
     fold.apply_batches(LOG).expect("the log folds");
     let mut controller = Controller::new(node(), settings(), fold, 4);
     let mut out = Batches::new();

@@ -13,9 +13,9 @@ mod upgrade;
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::bootstrap::Node;
-use ringlog_metadata::fold::Fold;
-use ringlog_metadata::image::{Endpoint, Image};
+use ringlog_metadata::bootstrap::NodeIdentity;
+use ringlog_metadata::fold::ImageBuilder;
+use ringlog_metadata::image::{Endpoint, MetadataImage};
 use ringlog_metadata::{bootstrap, features};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_heartbeat::BrokerHeartbeatRequest;
@@ -24,7 +24,7 @@ use ringlog_wire::api::controller_registration::ControllerRegistrationRequest;
 use ringlog_wire::batch::Batch;
 use ringlog_wire::records::{ControlRecord, MetadataRecord};
 
-use crate::decisions::{Batches, Controller, Settings};
+use crate::decisions::{Batches, Controller, ControllerSettings};
 
 /// The wall clock of every test.
 pub const NOW_MS: i64 = 1_800_000_000_000;
@@ -45,10 +45,10 @@ pub fn ids(first: u128) -> impl FnMut() -> Uuid {
     }
 }
 
-pub fn node() -> Node {
+pub fn node() -> NodeIdentity {
     let name = "CONTROLLER".into();
     let host = "127.0.0.1".into();
-    Node {
+    NodeIdentity {
         id: 1,
         directory: DIRECTORY,
         incarnation: Uuid([0xb1; 16]),
@@ -57,8 +57,8 @@ pub fn node() -> Node {
     }
 }
 
-pub fn settings() -> Settings {
-    Settings {
+pub fn settings() -> ControllerSettings {
+    ControllerSettings {
         tokens: None,
         num_partitions: 3,
         replication_factor: 1,
@@ -70,11 +70,11 @@ pub fn settings() -> Settings {
 /// Starts a controller on `log`, and registers and unfences the broker of its process, which did
 /// not stop cleanly. Also returns the batches that this has appended.
 pub fn start(log: &[u8], epoch: i32) -> (Controller, Vec<u8>) {
-    let mut fold = Fold::new(Image::new("cluster"));
+    let mut fold = ImageBuilder::new(MetadataImage::new("cluster"));
     let mut out = Batches::new();
     fold.apply_batches(log).expect("the log folds");
     let incarnation = Uuid([0xb0 + epoch as u8; 16]);
-    let mut controller = Controller::new(Node { incarnation, ..node() }, settings(), fold, epoch);
+    let mut controller = Controller::new(NodeIdentity { incarnation, ..node() }, settings(), fold, epoch);
     let quorum = [bootstrap::kraft_version(), bootstrap::voters(&[node().as_voter()])];
     for record in [bootstrap::leader_change(1, &[1], [1].into_iter())].into_iter().chain(quorum) {
         controller.append_control(NOW_MS, record, &mut out);

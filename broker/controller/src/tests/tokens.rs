@@ -18,9 +18,9 @@ fn controller_after(log: &[u8]) -> Controller {
         renewal_ms_max: LIFETIME_MS,
         check_interval_ms: 1,
     });
-    let mut fold = Fold::new(Image::new("cluster"));
+    let mut fold = ImageBuilder::new(MetadataImage::new("cluster"));
     fold.apply_batches(log).expect("the log folds");
-    Controller::new(node(), Settings { tokens, ..settings() }, fold, 2)
+    Controller::new(node(), ControllerSettings { tokens, ..settings() }, fold, 2)
 }
 
 fn caller(principal: &Principal) -> TokenCaller<'_> {

@@ -99,8 +99,8 @@ fn refusals() {
 fn the_metadata_version_is_lowered_unless_a_level_in_between_has_changed_the_records() {
     for (from, lowest) in [(29, 23), (22, 17), (16, 15), (12, 11), (10, 8)] {
         let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: from };
-        let at = ringlog_metadata::batches::Stamp { base_offset: 0, epoch: 1, now_ms: NOW_MS };
-        let mut fold = Fold::new(Image::new("cluster"));
+        let at = ringlog_metadata::batches::BatchStamp { base_offset: 0, epoch: 1, now_ms: NOW_MS };
+        let mut fold = ImageBuilder::new(MetadataImage::new("cluster"));
         fold.apply_batches(&ringlog_metadata::batches::data_batch(at, &[level.into()])).unwrap();
         for direction in [SAFE, UNSAFE] {
             let mut controller = Controller::new(node(), settings(), fold.clone(), 1);
@@ -163,7 +163,7 @@ fn eligible_leaders_need_their_metadata_version_and_a_setting() {
     // The cluster has an older metadata version, and its cluster-level setting was removed.
     let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 20 };
     let records = [MetadataRecord::from(level), setting("", None), setting("1", Some("2"))];
-    let at = ringlog_metadata::batches::Stamp {
+    let at = ringlog_metadata::batches::BatchStamp {
         base_offset: controller.next_offset(),
         epoch: 1,
         now_ms: NOW_MS,

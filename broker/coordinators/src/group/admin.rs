@@ -11,20 +11,20 @@ use ringlog_wire::api::offset_delete::{
     OffsetDeleteResponseTopic,
 };
 
-use super::classic::{ClassicGroup, Member, State};
-use super::event::{Filters, Output, Response};
+use super::classic::{ClassicGroup, ClassicGroupMember, ClassicGroupState};
+use super::event::{GroupFilters, GroupOutput, GroupResponse};
 use super::kind::Group;
 use super::records::{self, GroupRecord};
-use super::{Groups, Now};
-use crate::{Ticket, TopicsView};
+use super::{GroupCoordinator, EventContext};
+use crate::{RequestTicket, TopicsView};
 
 /// From this DescribeGroups version on, an unknown group gives GROUP_ID_NOT_FOUND instead of the
 /// state "Dead".
 const DESCRIBE_VERSION_NOT_FOUND: i16 = 6;
 
-impl Groups {
-    pub(super) fn list(&self, filters: &Filters) -> ListGroupsResponse {
-        let Filters { states, kinds } = filters;
+impl GroupCoordinator {
+    pub(super) fn list(&self, filters: &GroupFilters) -> ListGroupsResponse {
+        let GroupFilters { states, kinds } = filters;
         let wanted = |set: &BTreeSet<String>, name: &str| {
             set.is_empty() || set.contains(&name.to_lowercase())
         };
@@ -49,16 +49,16 @@ impl Groups {
     }
 
     /// Handles one group of a DeleteGroups.
-    pub(super) fn delete_any(&mut self, now: Now<'_>, to: Ticket, id: String, out: &mut Output) {
+    pub(super) fn delete_any(&mut self, now: EventContext<'_>, to: RequestTicket, id: String, out: &mut GroupOutput) {
         if let Some(Group::Share(_)) = self.groups.get(id.as_str()) {
             return self.delete_share_group(now, to, &id, out);
         }
         let response = self.delete(id, out);
-        out.respond(to, Response::Delete(response));
+        out.respond(to, GroupResponse::Delete(response));
     }
 
     /// Deletes an empty group and its offsets.
-    pub(super) fn delete(&mut self, group_id: String, out: &mut Output) -> DeletableGroupResult {
+    pub(super) fn delete(&mut self, group_id: String, out: &mut GroupOutput) -> DeletableGroupResult {
         let told = |error_code| DeletableGroupResult {
             group_id: group_id.clone(),
             error_code,
@@ -96,7 +96,7 @@ impl Groups {
         &mut self,
         request: OffsetDeleteRequest,
         topics: &dyn TopicsView,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) -> OffsetDeleteResponse {
         let group_id = request.group_id.as_str();
         let failed = |error_code| OffsetDeleteResponse { error_code, ..Default::default() };
@@ -159,10 +159,10 @@ fn not_described(version: i16, message: String, group_id: String) -> DescribedGr
 
 fn describe_classic(group_id: String, group: &ClassicGroup) -> DescribedGroup {
     let protocol = match group.state() {
-        State::Stable => group.protocol_name(),
+        ClassicGroupState::Stable => group.protocol_name(),
         _ => None,
     };
-    let tell = |member: &Member| DescribedGroupMember {
+    let tell = |member: &ClassicGroupMember| DescribedGroupMember {
         member_id: member.id.to_string(),
         group_instance_id: member.instance_id.clone(),
         client_id: member.client_id.clone(),

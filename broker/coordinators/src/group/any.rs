@@ -10,7 +10,7 @@ use super::records::GroupRecord;
 
 /// The sender of a request.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Client {
+pub struct ClientInfo {
     /// The header's client id; empty for null.
     pub id: String,
     /// The address as Kafka writes it: a slash and the IP address.
@@ -21,7 +21,7 @@ pub struct Client {
 
 /// The identity that an offset commit claims.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Committer<'a> {
+pub(crate) struct OffsetCommitter<'a> {
     /// The member's id; empty for none.
     pub member_id: &'a str,
     /// The `group.instance.id` of a static member.
@@ -36,7 +36,7 @@ pub(crate) struct Committer<'a> {
 
 /// The time at which an offset's retention period starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Retention {
+pub(crate) enum RetentionStart {
     /// The period starts when the offset is committed.
     SinceCommit,
     /// The period starts at this time, in milliseconds since 1970.
@@ -58,11 +58,11 @@ pub(crate) trait AnyGroup {
     /// Whether any member subscribes to the topic.
     fn reads(&self, topic: &str) -> bool;
     /// Checks that the client may commit to this group.
-    fn check_commit(&self, who: Committer) -> Result<(), ErrorCode>;
+    fn check_commit(&self, who: OffsetCommitter) -> Result<(), ErrorCode>;
     /// Checks that the client may commit this partition of the topic with this name and id.
     fn check_commit_of(
         &self,
-        _who: Committer,
+        _who: OffsetCommitter,
         _topic: &str,
         _topic_id: Uuid,
         _partition: i32,
@@ -81,8 +81,8 @@ pub(crate) trait AnyGroup {
     fn tombstones(&self) -> Vec<GroupRecord>;
     /// When the retention of the group's offsets starts, or `None` if they cannot expire now.
     /// The offsets of subscribed topics never expire.
-    fn retention(&self) -> Option<Retention> {
-        Some(Retention::SinceCommit)
+    fn retention(&self) -> Option<RetentionStart> {
+        Some(RetentionStart::SinceCommit)
     }
     /// The approximate memory use of the group, in bytes.
     fn bytes(&self) -> usize;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringlog_metadata::internal_topics::CommittedOffsets;
 
-use super::Groups;
+use super::GroupCoordinator;
 use super::fetch::is_of_deleted_topic;
 use crate::TopicsView;
 
@@ -15,7 +15,7 @@ const BYTES_PER_OFFSET: usize = 256;
 /// The group and the topic after which the next page begins.
 pub type OffsetsCursor = (Arc<str>, Arc<str>);
 
-impl Groups {
+impl GroupCoordinator {
     /// The offsets of existing topics that follow `after`, without those of open transactions. The
     /// page ends with the topic that brings it to `offsets_max`. Then it comes with a cursor.
     pub fn page_of_offsets(

@@ -12,13 +12,13 @@ use ringlog_wire::api::txn_offset_commit::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::any::Committer;
-use super::event::{Output, Response};
+use super::any::OffsetCommitter;
+use super::event::{GroupOutput, GroupResponse};
 use super::kind::Group;
 use super::records::{self, GroupRecord, OffsetCommitValue};
-use super::{Groups, classic};
-use crate::memory::Claim;
-use crate::{Ticket, TopicsView};
+use super::{GroupCoordinator, classic};
+use crate::memory::MemoryClaim;
+use crate::{RequestTicket, TopicsView};
 
 /// From this OffsetCommit version on, topics are identified by id.
 const COMMIT_VERSION_TOPIC_IDS: i16 = 10;
@@ -64,18 +64,18 @@ struct CommitContext<'a> {
     now_ms: i64,
     group_id: &'a str,
     expire_ms: i64,
-    who: Committer<'a>,
+    who: OffsetCommitter<'a>,
 }
 
-impl Groups {
+impl GroupCoordinator {
     pub(super) fn commit(
         &mut self,
         now_ms: i64,
-        to: Ticket,
+        to: RequestTicket,
         version: i16,
         request: OffsetCommitRequest,
         topics: &dyn TopicsView,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) {
         let by_id = version >= COMMIT_VERSION_TOPIC_IDS;
         let asked = request.topics.into_iter().map(|topic| TopicCommit {
@@ -99,7 +99,7 @@ impl Groups {
             now_ms,
             group_id: &request.group_id,
             expire_ms: if retention_ms == -1 { -1 } else { now_ms.saturating_add(retention_ms) },
-            who: Committer {
+            who: OffsetCommitter {
                 member_id: &request.member_id,
                 instance_id: request.group_instance_id.as_deref(),
                 generation: request.generation_id_or_member_epoch,
@@ -120,17 +120,17 @@ impl Groups {
                 .collect(),
         };
         let topics = responses.into_iter().map(tell).collect();
-        out.respond(to, Response::Commit(OffsetCommitResponse { topics, ..Default::default() }));
+        out.respond(to, GroupResponse::Commit(OffsetCommitResponse { topics, ..Default::default() }));
     }
 
     pub(super) fn txn_commit(
         &mut self,
         now_ms: i64,
-        to: Ticket,
+        to: RequestTicket,
         version: i16,
         request: TxnOffsetCommitRequest,
         topics: &dyn TopicsView,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) {
         let by_id = version >= TXN_VERSION_TOPIC_IDS;
         let asked = request.topics.into_iter().map(|topic| TopicCommit {
@@ -153,7 +153,7 @@ impl Groups {
             now_ms,
             group_id: &request.group_id,
             expire_ms: -1,
-            who: Committer {
+            who: OffsetCommitter {
                 member_id: &request.member_id,
                 instance_id: request.group_instance_id.as_deref(),
                 generation: request.generation_id_or_member_epoch,
@@ -179,7 +179,7 @@ impl Groups {
         };
         let topics = responses.into_iter().map(tell).collect();
         let response = TxnOffsetCommitResponse { topics, ..Default::default() };
-        out.respond(to, Response::TxnCommit(response));
+        out.respond(to, GroupResponse::TxnCommit(response));
     }
 
     /// Commits the valid partitions and returns all results. As in Kafka, topics with an unknown
@@ -189,7 +189,7 @@ impl Groups {
         context: &CommitContext,
         mut asked: Vec<TopicCommit>,
         topics: &dyn TopicsView,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) -> Vec<TopicResult> {
         let mut responses = Vec::new();
         if context.who.transactional && context.group_id.is_empty() {
@@ -244,8 +244,8 @@ impl Groups {
         let Some(group) = self.groups.get(context.group_id) else {
             // A client that is not a member may commit to a group that only stores offsets.
             return match context.who {
-                Committer { generation: ..0, .. } => Ok(()),
-                Committer { transactional: false, version, .. }
+                OffsetCommitter { generation: ..0, .. } => Ok(()),
+                OffsetCommitter { transactional: false, version, .. }
                     if version >= COMMIT_VERSION_GROUP_NOT_FOUND =>
                 {
                     Err(ErrorCode::GroupIdNotFound)
@@ -256,13 +256,13 @@ impl Groups {
         group.any().check_commit(context.who).map_err(|error| error_for_client(context.who, error))
     }
 
-    fn committed_by(&mut self, context: &CommitContext, out: &mut Output) {
+    fn committed_by(&mut self, context: &CommitContext, out: &mut GroupOutput) {
         if context.who.transactional {
             return;
         }
-        let Groups { config, timers, groups, .. } = self;
+        let GroupCoordinator { config, timers, groups, .. } = self;
         if let Some(Group::Classic(group)) = groups.get(context.group_id) {
-            let mut turn = classic::Turn { now_ms: context.now_ms, config, timers, out };
+            let mut turn = classic::ClassicContext { now_ms: context.now_ms, config, timers, out };
             group.committed(&mut turn, context.who.member_id);
         }
     }
@@ -308,9 +308,9 @@ impl Groups {
         };
         if bytes > 0 {
             let claim = if self.groups.contains_key(context.group_id) {
-                Claim::Existing(self.offsets.bytes_of(context.group_id))
+                MemoryClaim::Existing(self.offsets.bytes_of(context.group_id))
             } else {
-                Claim::New
+                MemoryClaim::New
             };
             if !self.meter.admit(context.group_id, claim, *added + bytes) {
                 return Err(ErrorCode::CoordinatorNotAvailable);
@@ -330,7 +330,7 @@ impl Groups {
 }
 
 /// Maps a member-epoch error to the generation error that older transactional clients expect.
-fn error_for_client(who: Committer, error: ErrorCode) -> ErrorCode {
+fn error_for_client(who: OffsetCommitter, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::StaleMemberEpoch if who.transactional && who.version < TXN_VERSION_TOPIC_IDS => {
             ErrorCode::IllegalGeneration

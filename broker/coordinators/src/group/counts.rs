@@ -6,9 +6,9 @@ use crate::memory::release_if_empty;
 
 /// How often each name occurs. No count is 0.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Counts(BTreeMap<String, usize>);
+pub(super) struct NameCounts(BTreeMap<String, usize>);
 
-impl Counts {
+impl NameCounts {
     pub fn add(&mut self, names: impl IntoIterator<Item: AsRef<str>>) {
         for name in names {
             *self.0.entry(name.as_ref().to_owned()).or_default() += 1;

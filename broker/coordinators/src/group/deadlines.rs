@@ -37,24 +37,24 @@ impl TimerKind {
 
 /// At most one timer of each kind for each member.
 #[derive(Debug, Default)]
-pub(super) struct Deadlines {
-    due: BTreeSet<Deadline>,
+pub(super) struct MemberDeadlines {
+    due: BTreeSet<MemberDeadline>,
     of_member: BTreeMap<String, [Option<(i64, TimerKind)>; KINDS]>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Deadline {
+struct MemberDeadline {
     at_ms: i64,
     member: String,
     kind: TimerKind,
 }
 
-impl Deadlines {
+impl MemberDeadlines {
     /// Sets a timer, replacing the member's earlier timer of the same kind.
     pub fn set(&mut self, member: &str, kind: TimerKind, at_ms: i64) {
         self.cancel(member, kind);
         self.of_member.entry(member.to_string()).or_default()[kind.slot()] = Some((at_ms, kind));
-        self.due.insert(Deadline { at_ms, member: member.to_string(), kind });
+        self.due.insert(MemberDeadline { at_ms, member: member.to_string(), kind });
     }
 
     /// Sets a timer unless the member already has a timer of this kind.
@@ -69,7 +69,7 @@ impl Deadlines {
     pub fn cancel(&mut self, member: &str, kind: TimerKind) {
         let Some(slots) = self.of_member.get_mut(member) else { return };
         if let Some((at_ms, kind)) = slots[kind.slot()].take() {
-            let deadline = Deadline { at_ms, member: member.to_string(), kind };
+            let deadline = MemberDeadline { at_ms, member: member.to_string(), kind };
             assert!(self.due.remove(&deadline), "what is set is due");
         }
         if slots.iter().all(Option::is_none) {
@@ -81,7 +81,7 @@ impl Deadlines {
     pub fn cancel_all(&mut self, member: &str) {
         let slots = self.of_member.remove(member).unwrap_or_default();
         for (at_ms, kind) in slots.into_iter().flatten() {
-            let deadline = Deadline { at_ms, member: member.to_string(), kind };
+            let deadline = MemberDeadline { at_ms, member: member.to_string(), kind };
             assert!(self.due.remove(&deadline), "what is set is due");
         }
         release_if_empty(&mut self.due);
@@ -106,7 +106,7 @@ impl Deadlines {
         if self.next_ms()? > now_ms {
             return None;
         }
-        let Deadline { member, kind, .. } = self.due.first().cloned()?;
+        let MemberDeadline { member, kind, .. } = self.due.first().cloned()?;
         self.cancel(&member, kind);
         Some((member, kind))
     }

@@ -23,32 +23,32 @@ use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::api::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use ringlog_wire::api::{consumer_group_describe, streams_group_describe};
 
-use super::any::Client;
+use super::any::ClientInfo;
 use super::records::GroupRecord;
 use super::rules::assignment_bytes;
 use super::{share, streams};
-use crate::Ticket;
+use crate::RequestTicket;
 use crate::memory::heap_bytes;
 
 /// The filters of ListGroups. A listed group must pass both filters. Case is ignored.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Filters {
+pub struct GroupFilters {
     /// Group states in lower case; empty for all.
     pub(super) states: BTreeSet<String>,
     /// Group types in lower case; empty for all.
     pub(super) kinds: BTreeSet<String>,
 }
 
-impl Filters {
+impl GroupFilters {
     /// The filters of a ListGroups request.
-    pub fn of(request: &ListGroupsRequest) -> Filters {
+    pub fn of(request: &ListGroupsRequest) -> GroupFilters {
         let lower = |names: &[String]| -> BTreeSet<String> {
             names.iter().map(|name| name.to_lowercase().trim().to_owned()).collect()
         };
         // Kafka's coordinator spells one state of streams groups differently from its clients.
         let states = lower(&request.states_filter).into_iter();
         let states = states.map(|it| if it == "not_ready" { "notready".to_owned() } else { it });
-        Filters { states: states.collect(), kinds: lower(&request.types_filter) }
+        GroupFilters { states: states.collect(), kinds: lower(&request.types_filter) }
     }
 }
 
@@ -64,22 +64,22 @@ pub struct DeletedTopic {
 /// An input to the group coordinator of one partition.
 #[allow(missing_docs, reason = "a request is described at its type")]
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
-    Join(Ticket, Join),
-    Sync(Ticket, SyncGroup),
-    Heartbeat(Ticket, Heartbeat),
-    Leave(Ticket, Leave),
-    ConsumerHeartbeat(Ticket, ConsumerHeartbeat),
-    ConsumerDescribe(Ticket, ConsumerDescribe),
+pub enum GroupEvent {
+    Join(RequestTicket, JoinGroup),
+    Sync(RequestTicket, SyncGroup),
+    Heartbeat(RequestTicket, ClassicHeartbeat),
+    Leave(RequestTicket, LeaveGroup),
+    ConsumerHeartbeat(RequestTicket, ConsumerHeartbeat),
+    ConsumerDescribe(RequestTicket, ConsumerDescribe),
     /// An event for a streams group.
-    Streams(streams::Event),
-    Commit(Ticket, Commit),
-    TxnCommit(Ticket, TxnCommit),
-    Fetch(Ticket, Fetch),
-    List(Ticket, List),
-    Describe(Ticket, Describe),
-    Delete(Ticket, Delete),
-    DeleteOffsets(Ticket, DeleteOffsets),
+    Streams(streams::StreamsGroupEvent),
+    Commit(RequestTicket, CommitOffsets),
+    TxnCommit(RequestTicket, TxnCommit),
+    Fetch(RequestTicket, FetchOffsets),
+    List(RequestTicket, ListGroups),
+    Describe(RequestTicket, DescribeGroup),
+    Delete(RequestTicket, DeleteGroup),
+    DeleteOffsets(RequestTicket, DeleteOffsets),
     /// A transaction marker is written to the partition's log. This event gets no reply.
     EndTransaction {
         /// The id of the transaction's producer.
@@ -95,26 +95,26 @@ pub enum Event {
     /// proves that no other broker had become the coordinator before this event.
     ConfirmLeadership,
     /// An event for a share group.
-    Share(share::Event),
+    Share(share::ShareGroupEvent),
 }
 
-impl From<streams::Event> for Event {
-    fn from(event: streams::Event) -> Event {
-        Event::Streams(event)
+impl From<streams::StreamsGroupEvent> for GroupEvent {
+    fn from(event: streams::StreamsGroupEvent) -> GroupEvent {
+        GroupEvent::Streams(event)
     }
 }
 
-impl From<share::Event> for Event {
-    fn from(event: share::Event) -> Event {
-        Event::Share(event)
+impl From<share::ShareGroupEvent> for GroupEvent {
+    fn from(event: share::ShareGroupEvent) -> GroupEvent {
+        GroupEvent::Share(event)
     }
 }
 
 /// JoinGroup.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Join {
+pub struct JoinGroup {
     /// The request's sender.
-    pub client: Client,
+    pub client: ClientInfo,
     /// The request's version.
     pub version: i16,
     /// The request.
@@ -130,14 +130,14 @@ pub struct SyncGroup {
 
 /// Heartbeat.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Heartbeat {
+pub struct ClassicHeartbeat {
     /// The request.
     pub request: HeartbeatRequest,
 }
 
 /// LeaveGroup.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Leave {
+pub struct LeaveGroup {
     /// The request's version: up to 2 the request names one member.
     pub version: i16,
     /// The request.
@@ -148,7 +148,7 @@ pub struct Leave {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerHeartbeat {
     /// The request's sender.
-    pub client: Client,
+    pub client: ClientInfo,
     /// The request's version. From version 1 on, members generate their own ids.
     pub version: i16,
     /// The request.
@@ -164,7 +164,7 @@ pub struct ConsumerDescribe {
 
 /// OffsetCommit.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Commit {
+pub struct CommitOffsets {
     /// The request's version.
     pub version: i16,
     /// The request.
@@ -183,7 +183,7 @@ pub struct TxnCommit {
 
 /// One group of an OffsetFetch.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Fetch {
+pub struct FetchOffsets {
     /// The request's version.
     pub version: i16,
     /// Whether to answer UNSTABLE_OFFSET_COMMIT for offsets in open transactions.
@@ -194,14 +194,14 @@ pub struct Fetch {
 
 /// ListGroups.
 #[derive(Clone, Debug, PartialEq)]
-pub struct List {
+pub struct ListGroups {
     /// The request's filters, which all coordinators share.
-    pub filters: Arc<Filters>,
+    pub filters: Arc<GroupFilters>,
 }
 
 /// One group of a DescribeGroups.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Describe {
+pub struct DescribeGroup {
     /// The request's version: from 6 an unknown group is an error.
     pub version: i16,
     /// The group id.
@@ -210,7 +210,7 @@ pub struct Describe {
 
 /// One group of a DeleteGroups.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Delete {
+pub struct DeleteGroup {
     /// The group id.
     pub group_id: String,
 }
@@ -224,7 +224,7 @@ pub struct DeleteOffsets {
 
 /// The group coordinator's response to a request.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Response {
+pub enum GroupResponse {
     /// The response to JoinGroup.
     Join(JoinGroupResponse),
     /// The response to SyncGroup.
@@ -256,20 +256,20 @@ pub enum Response {
     /// The response to OffsetDelete.
     DeleteOffsets(OffsetDeleteResponse),
     /// The response of a share group.
-    Share(share::Response),
+    Share(share::ShareGroupResponse),
 }
 
-impl Response {
+impl GroupResponse {
     /// The approximate memory use in bytes. Contents are counted only for responses that can be
     /// large.
     pub fn bytes(&self) -> usize {
         let more = match self {
-            Response::Fetch(told) => told.topics.iter().map(fetched_bytes).sum(),
-            Response::StreamsDescribe(told) => streams::described_bytes(told),
-            Response::Describe(told) => told.members.iter().map(described_bytes).sum(),
-            Response::ConsumerDescribe(told) => told.members.iter().map(consumer_bytes).sum(),
-            Response::Share(told) => told.bytes(),
-            Response::List(told) => {
+            GroupResponse::Fetch(told) => told.topics.iter().map(fetched_bytes).sum(),
+            GroupResponse::StreamsDescribe(told) => streams::described_bytes(told),
+            GroupResponse::Describe(told) => told.members.iter().map(described_bytes).sum(),
+            GroupResponse::ConsumerDescribe(told) => told.members.iter().map(consumer_bytes).sum(),
+            GroupResponse::Share(told) => told.bytes(),
+            GroupResponse::List(told) => {
                 let texts = told.groups.iter().flat_map(|it| {
                     [&it.group_id, &it.protocol_type, &it.group_state, &it.group_type]
                 });
@@ -277,7 +277,7 @@ impl Response {
             }
             _ => 0,
         };
-        size_of::<Response>() + more
+        size_of::<GroupResponse>() + more
     }
 }
 
@@ -312,15 +312,15 @@ fn consumer_bytes(member: &consumer_group_describe::Member) -> usize {
 
 /// An action for the runtime to take once the step's records and all earlier records are durable.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Command {
+pub enum GroupCommand {
     /// Asks the controller for the internal topics of a streams group.
     CreateTopics(streams::TopicCreation),
     /// Answers a request.
     Respond {
         /// The request to answer.
-        to: Ticket,
+        to: RequestTicket,
         /// The answer.
-        response: Response,
+        response: GroupResponse,
     },
     /// Sends a share group's requests to the share coordinator.
     CallState(share::StateCall),
@@ -328,18 +328,18 @@ pub enum Command {
 
 /// What a step decided.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Output {
+pub struct GroupOutput {
     /// The records to append to the log as one batch. Often empty.
     pub records: Vec<GroupRecord>,
     /// The producer id and epoch, if the records belong to a transaction.
     pub transactional: Option<(i64, i16)>,
     /// Commands to run, in order, once the records are durable.
-    pub commands: Vec<Command>,
+    pub commands: Vec<GroupCommand>,
 }
 
-impl Output {
+impl GroupOutput {
     /// Answers a request.
-    pub(crate) fn respond(&mut self, to: Ticket, response: Response) {
-        self.commands.push(Command::Respond { to, response });
+    pub(crate) fn respond(&mut self, to: RequestTicket, response: GroupResponse) {
+        self.commands.push(GroupCommand::Respond { to, response });
     }
 }

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 
-use super::any::Retention;
-use super::event::{DeletedTopic, Output};
+use super::any::RetentionStart;
+use super::event::{DeletedTopic, GroupOutput};
 use super::kind::Group;
-use super::offsets::Committed;
+use super::offsets::CommittedOffset;
 use super::records::{self, GroupRecord};
-use super::timers::Timer;
-use super::{Groups, Now};
+use super::timers::GroupTimer;
+use super::{GroupCoordinator, EventContext};
 
 /// The most groups that one step of a sweep visits.
 const GROUPS_PER_STEP: usize = 2_000;
@@ -24,7 +24,7 @@ const DELETED_TOPICS_MAX: usize = 10_000;
 
 /// The deleted topics that had the same name.
 #[derive(Debug, Default)]
-struct Deleted {
+struct DeletedTopics {
     /// The ids of the deleted topics.
     ids: Vec<Uuid>,
     /// The log position at the latest of these deletions. A new topic may reuse the name, so an
@@ -32,8 +32,8 @@ struct Deleted {
     position: i64,
 }
 
-impl Deleted {
-    fn has(&self, committed: &Committed) -> bool {
+impl DeletedTopics {
+    fn has(&self, committed: &CommittedOffset) -> bool {
         if committed.topic_id.is_zero() {
             committed.position <= self.position
         } else {
@@ -44,28 +44,28 @@ impl Deleted {
 
 /// The progress of the expiration sweep.
 #[derive(Debug, Default)]
-pub(super) struct Sweep {
+pub(super) struct ExpirationSweep {
     /// Whether a sweep is in progress.
     in_progress: bool,
     /// The sweep resumes after this group.
     after: Option<Arc<str>>,
     /// The deleted topics whose offsets the current sweep removes, by name.
-    topics: HashMap<String, Deleted>,
+    topics: HashMap<String, DeletedTopics>,
     /// The deleted topics for the next sweep, each with the log position of its deletion.
     topics_next: Vec<(i64, DeletedTopic)>,
 }
 
-impl Groups {
-    /// Queues deleted topics for the next sweep, and makes [`Timer::Sweep`] due immediately.
+impl GroupCoordinator {
+    /// Queues deleted topics for the next sweep, and makes [`GroupTimer::Sweep`] due immediately.
     pub(super) fn topics_deleted(&mut self, now_ms: i64, topics: Vec<DeletedTopic>) {
         let room = DELETED_TOPICS_MAX.saturating_sub(self.sweep.topics_next.len());
         let topics = topics.into_iter().map(|topic| (self.position, topic));
         self.sweep.topics_next.extend(topics.take(room));
-        self.timers.set(Timer::Sweep, now_ms);
+        self.timers.set(GroupTimer::Sweep, now_ms);
     }
 
     /// Runs the next step of the sweep.
-    pub(super) fn sweep(&mut self, now: Now<'_>, out: &mut Output) {
+    pub(super) fn sweep(&mut self, now: EventContext<'_>, out: &mut GroupOutput) {
         let now_ms = now.now_ms;
         if !self.sweep.in_progress {
             self.sweep.in_progress = true;
@@ -113,12 +113,12 @@ impl Groups {
         self.decide(tombstones, out);
         if more {
             self.sweep.after = last.or(after);
-            return self.timers.set(Timer::Sweep, now_ms);
+            return self.timers.set(GroupTimer::Sweep, now_ms);
         }
         self.sweep.in_progress = false;
         let again_ms = self.config.offsets_retention_check_ms.max(1);
         let due_ms = if self.sweep.topics_next.is_empty() { now_ms + again_ms } else { now_ms };
-        self.timers.set(Timer::Sweep, due_ms);
+        self.timers.set(GroupTimer::Sweep, due_ms);
     }
 
     /// The tombstones of a group's expired offsets, followed by the group's own if nothing remains.
@@ -153,13 +153,13 @@ impl Groups {
         tombstones
     }
 
-    fn is_expired(&self, now_ms: i64, committed: &Committed, retention: Retention) -> bool {
+    fn is_expired(&self, now_ms: i64, committed: &CommittedOffset, retention: RetentionStart) -> bool {
         if committed.expire_ms != -1 {
             return now_ms >= committed.expire_ms;
         }
         let since_ms = match retention {
-            Retention::SinceCommit => committed.commit_ms,
-            Retention::Since(since_ms) => since_ms,
+            RetentionStart::SinceCommit => committed.commit_ms,
+            RetentionStart::Since(since_ms) => since_ms,
         };
         !self.is_expiration_suspended
             && now_ms.saturating_sub(since_ms) >= self.config.offsets_retention_ms
@@ -167,7 +167,7 @@ impl Groups {
 
     /// Whether all pending transactional offsets of a partition belong to deleted topics. A
     /// tombstone removes all of them, so none is written if any belongs to a live topic.
-    fn is_pending_of(&self, deleted: &Deleted, id: &str, topic: &str, at: i32) -> bool {
+    fn is_pending_of(&self, deleted: &DeletedTopics, id: &str, topic: &str, at: i32) -> bool {
         self.offsets.pending(id, topic, at).all(|committed| deleted.has(committed))
     }
 

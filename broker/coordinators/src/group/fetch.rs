@@ -6,8 +6,8 @@ use ringlog_wire::api::offset_fetch::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::Groups;
-use super::offsets::Committed;
+use super::GroupCoordinator;
+use super::offsets::CommittedOffset;
 use crate::{ANSWER_BYTES_MAX, TopicsView};
 
 /// From this OffsetFetch version on, topics are identified by id.
@@ -26,7 +26,7 @@ fn nothing(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePa
     }
 }
 
-fn something(partition_index: i32, committed: &Committed) -> OffsetFetchResponsePartitions {
+fn something(partition_index: i32, committed: &CommittedOffset) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
         committed_offset: committed.offset,
@@ -43,11 +43,11 @@ fn partition_bytes(told: &OffsetFetchResponsePartitions) -> usize {
 /// Whether an offset's topic was deleted; `current_id` is the id of the topic that has the name
 /// now. Such an offset stays until it expires if the coordinator missed the deletion: it was
 /// loading, or the process died before the tombstones were written.
-pub(super) fn is_of_deleted_topic(committed: &Committed, current_id: Option<Uuid>) -> bool {
+pub(super) fn is_of_deleted_topic(committed: &CommittedOffset, current_id: Option<Uuid>) -> bool {
     !committed.topic_id.is_zero() && Some(committed.topic_id) != current_id
 }
 
-impl Groups {
+impl GroupCoordinator {
     /// Whether the group is known to commit offsets in transactions.
     pub(crate) fn uses_transactions(&self, group_id: &str) -> bool {
         self.offsets.uses_transactions(group_id)
@@ -150,7 +150,7 @@ impl Groups {
             let Some(topic_id) = (if by_id { current_id } else { Some(Uuid::ZERO) }) else {
                 continue;
             };
-            let tell = |(at, committed): (&i32, &Committed)| {
+            let tell = |(at, committed): (&i32, &CommittedOffset)| {
                 if require_stable && self.offsets.is_open(group, name, *at) {
                     return nothing(*at, ErrorCode::UnstableOffsetCommit);
                 }

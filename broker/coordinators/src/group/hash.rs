@@ -17,7 +17,7 @@ use twox_hash::XxHash3_64;
 use crate::TopicsView;
 
 /// The properties of a topic that go into the hash.
-pub(super) struct Topic<'a> {
+pub(super) struct HashedTopic<'a> {
     pub id: Uuid,
     pub name: &'a str,
     pub partitions: i32,
@@ -25,7 +25,7 @@ pub(super) struct Topic<'a> {
     pub view: &'a dyn TopicsView,
 }
 
-impl Topic<'_> {
+impl HashedTopic<'_> {
     fn hash(&self) -> u64 {
         let mut bytes = vec![0u8];
         let (most, least) = self.id.as_bytes().split_at(8);
@@ -53,7 +53,7 @@ fn put_string(bytes: &mut Vec<u8>, text: &str) {
 }
 
 /// The hash of a group's topics. `topics` must be sorted by name.
-pub(super) fn of_group<'a>(topics: impl Iterator<Item = Topic<'a>>) -> i64 {
+pub(super) fn of_group<'a>(topics: impl Iterator<Item = HashedTopic<'a>>) -> i64 {
     let mut bytes = Vec::new();
     for topic in topics {
         bytes.extend(topic.hash().to_le_bytes());
@@ -65,6 +65,6 @@ pub(super) fn of_group<'a>(topics: impl Iterator<Item = Topic<'a>>) -> i64 {
 pub(super) fn of_existing<'a>(names: impl Iterator<Item = &'a str>, view: &dyn TopicsView) -> i64 {
     of_group(names.filter_map(|name| {
         let (id, partitions) = view.named(name)?;
-        Some(Topic { id, name, partitions, view })
+        Some(HashedTopic { id, name, partitions, view })
     }))
 }

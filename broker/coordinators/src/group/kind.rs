@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_groups::ListedGroup;
 
-use super::any::{AnyGroup, Committer, Retention};
-use super::classic::{ClassicGroup, State};
+use super::any::{AnyGroup, OffsetCommitter, RetentionStart};
+use super::classic::{ClassicGroup, ClassicGroupState};
 use super::consumer::ConsumerGroup;
 use super::records::{self, GroupRecord};
 use super::share::ShareGroup;
@@ -78,14 +78,14 @@ impl AnyGroup for ClassicGroup {
     }
 
     fn is_empty(&self) -> bool {
-        self.state() == State::Empty
+        self.state() == ClassicGroupState::Empty
     }
 
     fn reads(&self, topic: &str) -> bool {
         self.reads(topic)
     }
 
-    fn check_commit(&self, who: Committer) -> Result<(), ErrorCode> {
+    fn check_commit(&self, who: OffsetCommitter) -> Result<(), ErrorCode> {
         self.check_commit(who.member_id, who.instance_id, who.generation, who.transactional)
     }
 
@@ -101,16 +101,16 @@ impl AnyGroup for ClassicGroup {
         vec![records::group(&self.id, None)]
     }
 
-    fn retention(&self) -> Option<Retention> {
+    fn retention(&self) -> Option<RetentionStart> {
         if self.protocol_type().is_none() {
-            return Some(Retention::SinceCommit);
+            return Some(RetentionStart::SinceCommit);
         }
         match self.state() {
-            State::Empty => {
-                Some(self.state_since_ms().map_or(Retention::SinceCommit, Retention::Since))
+            ClassicGroupState::Empty => {
+                Some(self.state_since_ms().map_or(RetentionStart::SinceCommit, RetentionStart::Since))
             }
-            State::Stable if self.is_consumers() && self.knows_topics() => {
-                Some(Retention::SinceCommit)
+            ClassicGroupState::Stable if self.is_consumers() && self.knows_topics() => {
+                Some(RetentionStart::SinceCommit)
             }
             _ => None,
         }

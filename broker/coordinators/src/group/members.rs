@@ -10,13 +10,13 @@ use ringlog_wire::api::leave_group::{
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::classic::{self, ClassicGroup, Joining, Turn};
+use super::classic::{self, ClassicGroup, JoiningMember, ClassicContext};
 use super::config::MEMBER_ID_BYTES_MAX;
-use super::consumer::{GroupOutcome, Member};
-use super::event::{Output, Response};
+use super::consumer::{GroupOutcome, ConsumerGroupMember};
+use super::event::{GroupOutput, GroupResponse};
 use super::kind::Group;
-use super::{Groups, Now, records};
-use crate::Ticket;
+use super::{GroupCoordinator, EventContext, records};
+use crate::RequestTicket;
 
 /// Up to this LeaveGroup version, the request names 1 member and the response has no member list.
 const LEAVE_VERSION_ONE_MEMBER: i16 = 2;
@@ -25,19 +25,19 @@ const NEW_MEMBER_BYTES: usize = 5_120;
 /// The memory overhead in bytes of a topic that a member of a consumer group subscribes to.
 const TOPIC_BYTES: usize = 256;
 
-impl Groups {
+impl GroupCoordinator {
     pub(super) fn join(
         &mut self,
-        at: Now<'_>,
-        joining: Joining,
+        at: EventContext<'_>,
+        joining: JoiningMember,
         ids: &mut dyn FnMut() -> Uuid,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) {
         let group_id = joining.request.group_id.clone();
         let id = joining.request.member_id.clone();
         let refuse = |error_code| {
             let member_id = id.clone();
-            Response::Join(JoinGroupResponse { member_id, error_code, ..Default::default() })
+            GroupResponse::Join(JoinGroupResponse { member_id, error_code, ..Default::default() })
         };
         if group_id.is_empty() {
             return out.respond(joining.to, refuse(ErrorCode::InvalidGroupId));
@@ -59,7 +59,7 @@ impl Groups {
         if exists && !is_consumer_group && !matches!(group, Some(Group::Classic(_))) {
             let error_code = ErrorCode::InconsistentGroupProtocol;
             let response = JoinGroupResponse { error_code, ..Default::default() };
-            return out.respond(joining.to, Response::Join(response));
+            return out.respond(joining.to, GroupResponse::Join(response));
         }
         if !exists && !id.is_empty() {
             return out.respond(joining.to, refuse(ErrorCode::UnknownMemberId));
@@ -69,11 +69,11 @@ impl Groups {
         }
         if is_consumer_group && exists {
             // A consumer group answers a classic-protocol member immediately.
-            let Joining { to, client, version, request } = joining;
+            let JoiningMember { to, client, version, request } = joining;
             let joined = self.on_consumer(at, &group_id, out, |group, at| {
                 group.classic_join(at, &client, version, &request, ids)
             });
-            return out.respond(to, joined.map_or_else(|error| refuse(error.code), Response::Join));
+            return out.respond(to, joined.map_or_else(|error| refuse(error.code), GroupResponse::Join));
         }
         if is_replaced && let Some(group) = self.groups.get(group_id.as_str()) {
             let tombstones = group.any().tombstones();
@@ -90,13 +90,13 @@ impl Groups {
     }
 
     /// Whether the join fits into the memory.
-    fn has_room_for(&self, group_id: &str, joining: &Joining) -> bool {
+    fn has_room_for(&self, group_id: &str, joining: &JoiningMember) -> bool {
         let id = joining.request.member_id.as_str();
         let known = self.groups.get(group_id).and_then(|group| match group {
             Group::Classic(group) => {
                 group.member(id).map(|member| classic::protocols_bytes(&member.protocols))
             }
-            Group::Consumer(group) => group.members.get(id).map(Member::classic_bytes),
+            Group::Consumer(group) => group.members.get(id).map(ConsumerGroupMember::classic_bytes),
             _ => None,
         });
         let mut bytes = joining.bytes();
@@ -113,14 +113,14 @@ impl Groups {
 
     pub(super) fn sync(
         &mut self,
-        at: Now<'_>,
-        to: Ticket,
+        at: EventContext<'_>,
+        to: RequestTicket,
         request: SyncGroupRequest,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) {
         let group_id = request.group_id.clone();
         let refuse =
-            |error_code| Response::Sync(SyncGroupResponse { error_code, ..Default::default() });
+            |error_code| GroupResponse::Sync(SyncGroupResponse { error_code, ..Default::default() });
         if group_id.is_empty() {
             return out.respond(to, refuse(ErrorCode::InvalidGroupId));
         }
@@ -130,7 +130,7 @@ impl Groups {
                 let synced = self.on_consumer(at, &group_id, out, |group, at| {
                     group.classic_sync(at, &request).map(GroupOutcome::only)
                 });
-                return out.respond(to, synced.map_or_else(|it| refuse(it.code), Response::Sync));
+                return out.respond(to, synced.map_or_else(|it| refuse(it.code), GroupResponse::Sync));
             }
             _ => return out.respond(to, refuse(ErrorCode::UnknownMemberId)),
         };
@@ -142,17 +142,17 @@ impl Groups {
 
     pub(super) fn heartbeat(
         &mut self,
-        at: Now<'_>,
+        at: EventContext<'_>,
         request: &HeartbeatRequest,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) -> ErrorCode {
         if request.group_id.is_empty() {
             return ErrorCode::InvalidGroupId;
         }
-        let Groups { config, groups, timers, .. } = self;
+        let GroupCoordinator { config, groups, timers, .. } = self;
         match groups.get_mut(request.group_id.as_str()) {
             Some(Group::Classic(group)) => {
-                group.heartbeat(&mut Turn { now_ms: at.now_ms, config, timers, out }, request)
+                group.heartbeat(&mut ClassicContext { now_ms: at.now_ms, config, timers, out }, request)
             }
             Some(Group::Consumer(_)) => {
                 let result = self.on_consumer(at, &request.group_id, out, |group, at| {
@@ -166,10 +166,10 @@ impl Groups {
 
     pub(super) fn leave(
         &mut self,
-        at: Now<'_>,
+        at: EventContext<'_>,
         version: i16,
         request: LeaveGroupRequest,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) -> LeaveGroupResponse {
         let LeaveGroupRequest { group_id, member_id, members } = request;
         if group_id.is_empty() {
@@ -185,7 +185,7 @@ impl Groups {
         let mut response = LeaveGroupResponse::default();
         match self.groups.get(group_id.as_str()) {
             Some(Group::Classic(_)) => {
-                let leave = |group: &mut ClassicGroup, turn: &mut Turn| {
+                let leave = |group: &mut ClassicGroup, turn: &mut ClassicContext| {
                     response = group.leave(turn, members);
                 };
                 self.on_classic(at.now_ms, &group_id, out, leave);

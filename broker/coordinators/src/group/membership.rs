@@ -5,7 +5,7 @@
 //! assignment depends on. The target epoch follows when the assignor has run. A member's epoch
 //! follows when the member has revoked what the target takes from it.
 //!
-//! Each [`Protocol`] has its own records, assignor and reconciliation, because Kafka's differ.
+//! Each [`GroupProtocol`] has its own records, assignor and reconciliation, because Kafka's differ.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -14,9 +14,9 @@ use std::sync::Arc;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::consumer_group_heartbeat::EPOCH_JOIN;
 
-use super::any::Committer;
-use super::deadlines::{Deadlines, TimerKind};
-use super::records::Kind;
+use super::any::OffsetCommitter;
+use super::deadlines::{MemberDeadlines, TimerKind};
+use super::records::ModernGroupKind;
 use super::rules::GroupError;
 use crate::TopicsView;
 use crate::memory::release_if_empty;
@@ -27,8 +27,8 @@ const COMMIT_WITH_EPOCH_VERSION: i16 = 9;
 const TOMBSTONE_BYTES: usize = 48;
 
 /// The state that only one kind of group has, including its indexes of the members.
-pub(super) trait Protocol: Default {
-    const KIND: Kind;
+pub(super) trait GroupProtocol: Default {
+    const KIND: ModernGroupKind;
     type Member: GroupMember + Debug;
     /// One member's part of the target assignment.
     type Target: Debug;
@@ -45,7 +45,7 @@ pub(super) trait Protocol: Default {
 pub(super) trait GroupMember {
     /// A member without metadata or assignment.
     fn new(id: &str) -> Self;
-    fn progress(&self) -> Progress;
+    fn progress(&self) -> ReconciliationProgress;
     /// The approximate memory use in bytes, including the copies in the group's indexes.
     fn bytes(&self, id: &str) -> usize;
     /// Whether the member uses the classic protocol.
@@ -67,7 +67,7 @@ pub(super) trait GroupMember {
 }
 
 /// How far a member has come towards its target.
-pub(super) struct Progress {
+pub(super) struct ReconciliationProgress {
     pub epoch: i32,
     pub previous_epoch: i32,
     /// Whether the member has exactly the assignment of its epoch.
@@ -78,7 +78,7 @@ pub(super) struct Progress {
 
 /// A consumer, share or streams group.
 #[derive(Debug)]
-pub(super) struct Membership<P: Protocol> {
+pub(super) struct ModernGroup<P: GroupProtocol> {
     pub id: Arc<str>,
     pub epoch: i32,
     /// The hash of the group's topics when the group epoch began.
@@ -96,13 +96,13 @@ pub(super) struct Membership<P: Protocol> {
     // State that is not stored in the log.
     /// The version of the topic metadata with which the group was last compared.
     pub compared_version: Option<i64>,
-    pub deadlines: Deadlines,
+    pub deadlines: MemberDeadlines,
 }
 
-impl<P: Protocol> Membership<P> {
+impl<P: GroupProtocol> ModernGroup<P> {
     /// Creates an empty group that has no records in the log yet.
     pub fn new(id: &str) -> Self {
-        Membership {
+        ModernGroup {
             id: id.into(),
             epoch: 1,
             metadata_hash: 0,
@@ -113,7 +113,7 @@ impl<P: Protocol> Membership<P> {
             bytes: 0,
             own: P::default(),
             compared_version: None,
-            deadlines: Deadlines::default(),
+            deadlines: MemberDeadlines::default(),
         }
     }
 
@@ -179,7 +179,7 @@ impl<P: Protocol> Membership<P> {
             return Ok(self.members.get(id));
         }
         let member = self.member(id)?;
-        let Progress { epoch, previous_epoch, .. } = member.progress();
+        let ReconciliationProgress { epoch, previous_epoch, .. } = member.progress();
         let is_previous = received < epoch && received == previous_epoch;
         if received == epoch || (is_previous && lists_only_own(member)) {
             return Ok(Some(member));
@@ -196,8 +196,8 @@ impl<P: Protocol> Membership<P> {
 
     /// Checks who commits offsets. Returns the member if it has sent an older epoch than its own.
     /// No member is needed while the group is empty, or for a transaction that names none.
-    pub fn stale_committer(&self, who: Committer) -> Result<Option<&P::Member>, ErrorCode> {
-        let Committer { member_id, instance_id, generation, transactional, version } = who;
+    pub fn stale_committer(&self, who: OffsetCommitter) -> Result<Option<&P::Member>, ErrorCode> {
+        let OffsetCommitter { member_id, instance_id, generation, transactional, version } = who;
         let is_nameless = generation == -1 && member_id.is_empty() && instance_id.is_none();
         if (generation < 0 && self.members.is_empty()) || (transactional && is_nameless) {
             return Ok(None);
@@ -216,7 +216,7 @@ impl<P: Protocol> Membership<P> {
     /// held the partition since that epoch.
     pub fn check_holder(
         &self,
-        who: Committer,
+        who: OffsetCommitter,
         held_since: impl FnOnce(&P::Member) -> Option<i32>,
     ) -> Result<(), ErrorCode> {
         let Some(member) = self.stale_committer(who)? else { return Ok(()) };
@@ -243,7 +243,7 @@ impl<P: Protocol> Membership<P> {
 
     /// Sets or cancels a member's deadline for revoking partitions or tasks.
     pub fn expect_revocation(&mut self, now_ms: i64, id: &str) {
-        let Progress { epoch, revoke_within_ms, .. } = self.members[id].progress();
+        let ReconciliationProgress { epoch, revoke_within_ms, .. } = self.members[id].progress();
         let kind = TimerKind::Rebalance { epoch };
         match revoke_within_ms {
             Some(timeout_ms) => self.deadlines.set(id, kind, now_ms + i64::from(timeout_ms)),

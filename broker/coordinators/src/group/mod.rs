@@ -21,7 +21,7 @@
 //! - Replaying the log reproduces the state, except for rebalances in progress and pending member
 //!   ids, which Kafka does not store either.
 //! - Every request (`Ticket`) is answered exactly once.
-//! - Memory is bounded by the shard's [`Memory`]; a member has at most one pending
+//! - Memory is bounded by the shard's [`CoordinatorMemory`]; a member has at most one pending
 //!   JoinGroup and one pending SyncGroup.
 
 mod admin;
@@ -56,66 +56,67 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use any::Client;
+pub use any::ClientInfo;
 pub use backup::OffsetsCursor;
-use classic::{ClassicGroup, Joining, Turn};
+use classic::{ClassicGroup, JoiningMember, ClassicContext};
 pub use config::GroupConfig;
 pub use event::{
-    Command, Commit, ConsumerDescribe, ConsumerHeartbeat, Delete, DeleteOffsets, DeletedTopic,
-    Describe, Event, Fetch, Filters, Heartbeat, Join, Leave, List, Output, Response, SyncGroup,
+    GroupCommand, CommitOffsets, ConsumerDescribe, ConsumerHeartbeat, DeleteGroup, DeleteOffsets, DeletedTopic,
+    DescribeGroup, GroupEvent, FetchOffsets, GroupFilters, ClassicHeartbeat, JoinGroup, LeaveGroup, ListGroups, GroupOutput, GroupResponse, SyncGroup,
     TxnCommit,
 };
 use kind::Group;
-use membership::Membership;
-use offsets::{Committed, Offsets};
+use membership::ModernGroup;
+use offsets::{CommittedOffset, OffsetStore};
 pub use records::GroupRecord;
-use records::Kind;
+use records::ModernGroupKind;
 use ringlog_metadata::internal_topics;
 use ringlog_wire::api::heartbeat::HeartbeatResponse;
 use ringlog_wire::{ErrorCode, Uuid};
 pub use rules::GroupError;
 pub use summary::{GroupSummary, TopicOffsets};
-use timers::{Timer, Timers};
+use timers::{GroupTimer, GroupTimers};
 
-use crate::memory::{Claim, Memory, Meter};
-use crate::{Ticket, TopicsView};
+use crate::memory::{MemoryClaim, CoordinatorMemory, MemoryMeter};
+use crate::{RequestTicket, TopicsView};
 
-/// The most timers that one call of [`Groups::timer`] handles. The rest stay due for the next call.
+/// The most timers that one call of [`GroupCoordinator::timer`] handles. The rest stay due for the
+/// next call.
 const TIMERS_PER_CALL: usize = 1_000;
 
 /// The time of an event, and the topics at that time.
 #[derive(Clone, Copy)]
-struct Now<'a> {
+struct EventContext<'a> {
     now_ms: i64,
     topics: &'a dyn TopicsView,
 }
 
 /// All groups and committed offsets of one partition.
 #[derive(Debug)]
-pub struct Groups {
+pub struct GroupCoordinator {
     config: GroupConfig,
     groups: BTreeMap<Arc<str>, Group>,
     /// Counts the groups and their offsets.
-    meter: Meter,
-    offsets: Offsets,
-    timers: Timers,
-    sweep: expire::Sweep,
+    meter: MemoryMeter,
+    offsets: OffsetStore,
+    timers: GroupTimers,
+    sweep: expire::ExpirationSweep,
     /// Whether offsets stay beyond [`GroupConfig::offsets_retention_ms`].
     is_expiration_suspended: bool,
     /// The log position of the last applied record.
     position: i64,
 }
 
-impl Groups {
+impl GroupCoordinator {
     /// Creates a coordinator without groups, ready to replay its log.
-    pub fn new(config: GroupConfig, memory: &Memory) -> Groups {
-        Groups {
+    pub fn new(config: GroupConfig, memory: &CoordinatorMemory) -> GroupCoordinator {
+        GroupCoordinator {
             config,
             groups: BTreeMap::new(),
-            meter: Meter::new(internal_topics::Kind::Groups, memory),
-            offsets: Offsets::default(),
-            timers: Timers::default(),
-            sweep: expire::Sweep::default(),
+            meter: MemoryMeter::new(internal_topics::CoordinatorKind::Groups, memory),
+            offsets: OffsetStore::default(),
+            timers: GroupTimers::default(),
+            sweep: expire::ExpirationSweep::default(),
             is_expiration_suspended: false,
             position: -1,
         }
@@ -136,14 +137,14 @@ impl Groups {
     }
 
     /// Ends the replay and starts the timers.
-    pub fn loaded(&mut self, now_ms: i64, topics: &dyn TopicsView) -> Output {
-        let mut out = Output::default();
-        let Groups { config, groups, timers, .. } = self;
+    pub fn loaded(&mut self, now_ms: i64, topics: &dyn TopicsView) -> GroupOutput {
+        let mut out = GroupOutput::default();
+        let GroupCoordinator { config, groups, timers, .. } = self;
         for (id, group) in groups {
             let before = group.any().bytes();
             match group {
                 Group::Classic(group) => {
-                    group.loaded(&mut Turn { now_ms, config, timers, out: &mut out });
+                    group.loaded(&mut ClassicContext { now_ms, config, timers, out: &mut out });
                 }
                 Group::Streams(group) => {
                     group.loaded(now_ms, topics.streams_settings(id).session_timeout_ms);
@@ -161,7 +162,7 @@ impl Groups {
         self.position += out.records.len() as i64;
         self.meter.loaded();
         let due_ms = now_ms.saturating_add(self.config.offsets_retention_check_ms.max(1));
-        self.timers.set(Timer::Sweep, due_ms);
+        self.timers.set(GroupTimer::Sweep, due_ms);
         out
     }
 
@@ -169,71 +170,71 @@ impl Groups {
     pub fn step(
         &mut self,
         now_ms: i64,
-        event: Event,
+        event: GroupEvent,
         topics: &dyn TopicsView,
         ids: &mut dyn FnMut() -> Uuid,
-    ) -> Output {
-        let mut out = Output::default();
-        let now = Now { now_ms, topics };
+    ) -> GroupOutput {
+        let mut out = GroupOutput::default();
+        let now = EventContext { now_ms, topics };
         match event {
-            Event::Join(to, Join { client, version, request }) => {
-                self.join(now, Joining::new(to, client, version, request), ids, &mut out);
+            GroupEvent::Join(to, JoinGroup { client, version, request }) => {
+                self.join(now, JoiningMember::new(to, client, version, request), ids, &mut out);
             }
-            Event::Sync(to, SyncGroup { request }) => self.sync(now, to, request, &mut out),
-            Event::Heartbeat(to, Heartbeat { request }) => {
+            GroupEvent::Sync(to, SyncGroup { request }) => self.sync(now, to, request, &mut out),
+            GroupEvent::Heartbeat(to, ClassicHeartbeat { request }) => {
                 let error_code = self.heartbeat(now, &request, &mut out);
                 let response = HeartbeatResponse { error_code, ..Default::default() };
-                out.respond(to, Response::Heartbeat(response));
+                out.respond(to, GroupResponse::Heartbeat(response));
             }
-            Event::Leave(to, Leave { version, request }) => {
+            GroupEvent::Leave(to, LeaveGroup { version, request }) => {
                 let response = self.leave(now, version, request, &mut out);
-                out.respond(to, Response::Leave(response));
+                out.respond(to, GroupResponse::Leave(response));
             }
-            Event::ConsumerHeartbeat(to, call) => {
+            GroupEvent::ConsumerHeartbeat(to, call) => {
                 let response = self.consumer_heartbeat(now, &call, ids, &mut out);
                 let response = response.unwrap_or_else(consumer::refused);
-                out.respond(to, Response::ConsumerHeartbeat(response));
+                out.respond(to, GroupResponse::ConsumerHeartbeat(response));
             }
-            Event::ConsumerDescribe(to, ConsumerDescribe { group_id }) => {
+            GroupEvent::ConsumerDescribe(to, ConsumerDescribe { group_id }) => {
                 let response = self.describe_consumers(now, group_id);
-                out.respond(to, Response::ConsumerDescribe(response));
+                out.respond(to, GroupResponse::ConsumerDescribe(response));
             }
-            Event::Streams(event) => self.streams_step(now, event, &mut out),
-            Event::Commit(to, Commit { version, request }) => {
+            GroupEvent::Streams(event) => self.streams_step(now, event, &mut out),
+            GroupEvent::Commit(to, CommitOffsets { version, request }) => {
                 self.commit(now_ms, to, version, request, topics, &mut out);
             }
-            Event::TxnCommit(to, TxnCommit { version, request }) => {
+            GroupEvent::TxnCommit(to, TxnCommit { version, request }) => {
                 self.txn_commit(now_ms, to, version, request, topics, &mut out);
             }
-            Event::Fetch(to, Fetch { version, require_stable, group }) => {
+            GroupEvent::Fetch(to, FetchOffsets { version, require_stable, group }) => {
                 let response = self.fetch(version, require_stable, group, topics);
-                out.respond(to, Response::Fetch(response));
+                out.respond(to, GroupResponse::Fetch(response));
             }
-            Event::List(to, List { filters }) => {
-                out.respond(to, Response::List(self.list(&filters)))
+            GroupEvent::List(to, ListGroups { filters }) => {
+                out.respond(to, GroupResponse::List(self.list(&filters)))
             }
-            Event::Describe(to, Describe { version, group_id }) => {
-                out.respond(to, Response::Describe(self.describe(version, group_id)));
+            GroupEvent::Describe(to, DescribeGroup { version, group_id }) => {
+                out.respond(to, GroupResponse::Describe(self.describe(version, group_id)));
             }
-            Event::Delete(to, Delete { group_id }) => self.delete_any(now, to, group_id, &mut out),
-            Event::DeleteOffsets(to, DeleteOffsets { request }) => {
+            GroupEvent::Delete(to, DeleteGroup { group_id }) => self.delete_any(now, to, group_id, &mut out),
+            GroupEvent::DeleteOffsets(to, DeleteOffsets { request }) => {
                 let response = self.delete_offsets(request, topics, &mut out);
-                out.respond(to, Response::DeleteOffsets(response));
+                out.respond(to, GroupResponse::DeleteOffsets(response));
             }
-            Event::EndTransaction { producer_id, committed, .. } => {
+            GroupEvent::EndTransaction { producer_id, committed, .. } => {
                 self.position += 1;
                 self.offsets.end_transaction(producer_id, committed, &mut self.meter);
             }
-            Event::TopicsDeleted(deleted) => self.topics_deleted(now_ms, deleted),
-            Event::ConfirmLeadership => self.decide(vec![records::no_op()], &mut out),
-            Event::Share(event) => self.share_step(now, event, &mut out),
+            GroupEvent::TopicsDeleted(deleted) => self.topics_deleted(now_ms, deleted),
+            GroupEvent::ConfirmLeadership => self.decide(vec![records::no_op()], &mut out),
+            GroupEvent::Share(event) => self.share_step(now, event, &mut out),
         }
         out
     }
 
     /// Handles a bounded number of expired timers.
-    pub fn timer(&mut self, now_ms: i64, topics: &dyn TopicsView) -> Output {
-        let mut out = Output::default();
+    pub fn timer(&mut self, now_ms: i64, topics: &dyn TopicsView) -> GroupOutput {
+        let mut out = GroupOutput::default();
         let mut bytes = 0;
         let mut counted = 0;
         for _ in 0..TIMERS_PER_CALL {
@@ -245,26 +246,26 @@ impl Groups {
             }
             let Some(timer) = self.timers.pop(now_ms) else { break };
             match timer {
-                Timer::Sweep => {
-                    self.sweep(Now { now_ms, topics }, &mut out);
+                GroupTimer::Sweep => {
+                    self.sweep(EventContext { now_ms, topics }, &mut out);
                     // A sweep can fill a whole batch.
                     break;
                 }
-                Timer::Join(id) => self.on_classic(now_ms, &id, &mut out, ClassicGroup::join_due),
-                Timer::Sync(id) => self.on_classic(now_ms, &id, &mut out, ClassicGroup::sync_due),
-                Timer::Member(id, member) => {
-                    let due = |group: &mut ClassicGroup, turn: &mut Turn| {
+                GroupTimer::Join(id) => self.on_classic(now_ms, &id, &mut out, ClassicGroup::join_due),
+                GroupTimer::Sync(id) => self.on_classic(now_ms, &id, &mut out, ClassicGroup::sync_due),
+                GroupTimer::Member(id, member) => {
+                    let due = |group: &mut ClassicGroup, turn: &mut ClassicContext| {
                         group.member_due(turn, &member);
                     };
                     self.on_classic(now_ms, &id, &mut out, due);
                 }
-                Timer::Group(id) if !out.records.is_empty() => {
+                GroupTimer::Group(id) if !out.records.is_empty() => {
                     // This timer may need a whole batch, so defer it to the next call.
-                    self.timers.set(Timer::Group(id), now_ms);
+                    self.timers.set(GroupTimer::Group(id), now_ms);
                     break;
                 }
-                Timer::Group(id) => {
-                    if self.group_due(Now { now_ms, topics }, &id, &mut out) {
+                GroupTimer::Group(id) => {
+                    if self.group_due(EventContext { now_ms, topics }, &id, &mut out) {
                         break;
                     }
                 }
@@ -273,8 +274,8 @@ impl Groups {
         out
     }
 
-    /// Handles [`Timer::Group`]. Returns true if the step may have been slow.
-    fn group_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) -> bool {
+    /// Handles [`GroupTimer::Group`]. Returns true if the step may have been slow.
+    fn group_due(&mut self, now: EventContext<'_>, id: &str, out: &mut GroupOutput) -> bool {
         let group = self.groups.get(id);
         let is_slow = matches!(group, Some(Group::Consumer(group)) if group.is_resolving());
         match group {
@@ -288,15 +289,15 @@ impl Groups {
         is_slow
     }
 
-    /// When [`Groups::timer`] is to be called next.
+    /// When [`GroupCoordinator::timer`] is to be called next.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         self.timers.next_ms()
     }
 
     /// Drops all groups and returns their pending requests, which the caller must answer.
-    pub fn unload(&mut self) -> Vec<Ticket> {
+    pub fn unload(&mut self) -> Vec<RequestTicket> {
         let groups = std::mem::take(&mut self.groups);
-        self.offsets = Offsets::default();
+        self.offsets = OffsetStore::default();
         self.meter.clear();
         let timers = &mut self.timers;
         groups
@@ -304,7 +305,7 @@ impl Groups {
             .flat_map(|(id, group)| match group {
                 Group::Classic(group) => group.end(timers),
                 group => {
-                    timers.cancel(Timer::Group(id));
+                    timers.cancel(GroupTimer::Group(id));
                     // Apart from an operator's request to a share group, nothing waits in these.
                     let Group::Share(group) = group else { return Vec::new() };
                     Vec::from_iter(group.waiting())
@@ -319,8 +320,8 @@ impl Groups {
     }
 
     /// The claim of a request that adds to the members of group `id`.
-    fn claim(&self, id: &str) -> Claim {
-        self.groups.get(id).map_or(Claim::New, |group| Claim::Existing(group.any().bytes()))
+    fn claim(&self, id: &str) -> MemoryClaim {
+        self.groups.get(id).map_or(MemoryClaim::New, |group| MemoryClaim::Existing(group.any().bytes()))
     }
 
     /// Whether the members of group `id` may take `bytes` more.
@@ -342,7 +343,7 @@ impl Groups {
     }
 
     /// Applies new records to the state and adds them to the output.
-    fn decide(&mut self, records: Vec<GroupRecord>, out: &mut Output) {
+    fn decide(&mut self, records: Vec<GroupRecord>, out: &mut GroupOutput) {
         let producer_id = out.transactional.map(|(producer_id, _)| producer_id);
         for record in &records {
             self.position += 1;
@@ -356,7 +357,7 @@ impl Groups {
             GroupRecord::OffsetCommit { key, value: Some(value) }
             | GroupRecord::LegacyOffsetCommit { key, value: Some(value) } => {
                 let group = self.group_of_commit(&key.group);
-                let value = Committed::read(self.position, value);
+                let value = CommittedOffset::read(self.position, value);
                 self.offsets.commit(
                     &group,
                     &key.topic,
@@ -393,9 +394,9 @@ impl Groups {
             }
             self.remove_group(id);
             let group = match kind {
-                Kind::Consumer => Group::Consumer(Box::new(Membership::new(id))),
-                Kind::Share => Group::Share(Box::new(Membership::new(id))),
-                Kind::Streams => Group::Streams(Box::new(Membership::new(id))),
+                ModernGroupKind::Consumer => Group::Consumer(Box::new(ModernGroup::new(id))),
+                ModernGroupKind::Share => Group::Share(Box::new(ModernGroup::new(id))),
+                ModernGroupKind::Streams => Group::Streams(Box::new(ModernGroup::new(id))),
             };
             self.insert(id.into(), group);
         }
@@ -418,13 +419,13 @@ impl Groups {
     }
 
     /// Adds records to the output that their group has applied already.
-    fn append(&mut self, records: Vec<GroupRecord>, out: &mut Output) {
+    fn append(&mut self, records: Vec<GroupRecord>, out: &mut GroupOutput) {
         self.position += records.len() as i64;
         out.records.extend(records);
     }
 
     /// The GROUP_ID_NOT_FOUND for an id that has no group of this kind.
-    fn no_group(&self, kind: Kind, id: &str) -> GroupError {
+    fn no_group(&self, kind: ModernGroupKind, id: &str) -> GroupError {
         rules::not_found(if self.groups.contains_key(id) {
             format!("Group {id} is not a {} group.", kind.name())
         } else {
@@ -432,8 +433,8 @@ impl Groups {
         })
     }
 
-    /// Like [`Groups::no_group`], for a heartbeat with this member epoch.
-    fn no_group_for_heartbeat(&self, kind: Kind, id: &str, epoch: i32) -> GroupError {
+    /// Like [`GroupCoordinator::no_group`], for a heartbeat with this member epoch.
+    fn no_group_for_heartbeat(&self, kind: ModernGroupKind, id: &str, epoch: i32) -> GroupError {
         if epoch < 0 || self.groups.contains_key(id) {
             self.no_group(kind, id)
         } else {
@@ -441,20 +442,20 @@ impl Groups {
         }
     }
 
-    /// Like [`Groups::no_group`], as the error code and the message of a description.
-    fn no_description(&self, kind: Kind, id: &str) -> (ErrorCode, Option<String>) {
+    /// Like [`GroupCoordinator::no_group`], as the error code and the message of a description.
+    fn no_description(&self, kind: ModernGroupKind, id: &str) -> (ErrorCode, Option<String>) {
         let GroupError { code, message } = self.no_group(kind, id);
         if id.is_empty() { (ErrorCode::InvalidGroupId, None) } else { (code, Some(message)) }
     }
 
     /// Adds a new consumer or streams group. If it replaces a classic group, the waiting members of
     /// that group are told to rejoin.
-    fn install(&mut self, now_ms: i64, id: Arc<str>, group: Group, out: &mut Output) {
-        let Groups { config, groups, timers, .. } = self;
+    fn install(&mut self, now_ms: i64, id: Arc<str>, group: Group, out: &mut GroupOutput) {
+        let GroupCoordinator { config, groups, timers, .. } = self;
         if let Some(old) = groups.remove(&id) {
             let Group::Classic(old) = old else { unreachable!("only a classic group is replaced") };
             self.meter.remove(&id, old.bytes());
-            old.retire(&mut Turn { now_ms, config, timers, out });
+            old.retire(&mut ClassicContext { now_ms, config, timers, out });
         }
         timers.follow(&id, group.next_deadline_ms());
         self.insert(id, group);
@@ -484,7 +485,7 @@ impl Groups {
         let waiting = match &group {
             Group::Classic(group) => group.end(&mut self.timers),
             _ => {
-                self.timers.cancel(Timer::Group(id.into()));
+                self.timers.cancel(GroupTimer::Group(id.into()));
                 Vec::new()
             }
         };
@@ -496,14 +497,14 @@ impl Groups {
         &mut self,
         now_ms: i64,
         id: &str,
-        out: &mut Output,
-        what: impl FnOnce(&mut ClassicGroup, &mut Turn),
+        out: &mut GroupOutput,
+        what: impl FnOnce(&mut ClassicGroup, &mut ClassicContext),
     ) {
-        let Groups { config, groups, timers, .. } = self;
+        let GroupCoordinator { config, groups, timers, .. } = self;
         let Some(Group::Classic(group)) = groups.get_mut(id) else { return };
         let bytes = group.bytes();
         let records = out.records.len();
-        what(group, &mut Turn { now_ms, config, timers, out });
+        what(group, &mut ClassicContext { now_ms, config, timers, out });
         group.shrink();
         self.meter.resize(id, bytes, group.bytes());
         self.position += (out.records.len() - records) as i64;

@@ -14,17 +14,18 @@ use ringlog_wire::Uuid;
 
 use super::records::OffsetCommitValue;
 use super::small_map::SmallMap;
-use crate::memory::{Meter, heap_bytes, name_bytes, tree_entry_bytes};
+use crate::memory::{MemoryMeter, heap_bytes, name_bytes, tree_entry_bytes};
 
-/// The bytes of a group's entries in a [`ByGroup`] and in the [`Tally`]. The group counts its id.
-const GROUP_BYTES: usize = tree_entry_bytes::<(Arc<str>, ByPartition<Committed>)>()
+/// The bytes of a group's entries in a [`ByGroup`] and in the [`OffsetCounts`]. The group counts
+/// its id.
+const GROUP_BYTES: usize = tree_entry_bytes::<(Arc<str>, ByPartition<CommittedOffset>)>()
     + tree_entry_bytes::<(Arc<str>, GroupTally)>();
 /// The bytes of the set of producers that have an open offset for one partition.
 const PRODUCERS_BYTES: usize = 112;
 
 /// A committed offset.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Committed {
+pub(crate) struct CommittedOffset {
     /// The position of the commit's record in the log. During replay this is the record's offset.
     /// Afterwards the coordinator counts its own records.
     pub position: i64,
@@ -42,11 +43,11 @@ pub(crate) struct Committed {
     pub topic_id: Uuid,
 }
 
-impl Committed {
+impl CommittedOffset {
     /// Converts a log record; fields that its version lacks get their defaults.
-    pub fn read(position: i64, value: OffsetCommitValue) -> Committed {
+    pub fn read(position: i64, value: OffsetCommitValue) -> CommittedOffset {
         let expires = value.expire_timestamp != -1;
-        Committed {
+        CommittedOffset {
             position,
             offset: value.offset,
             leader_epoch: if expires { -1 } else { value.leader_epoch },
@@ -64,16 +65,16 @@ type ByGroup<T> = SmallMap<Arc<str>, ByPartition<T>>;
 
 /// The offsets of a partition's groups.
 #[derive(Debug, Default)]
-pub(crate) struct Offsets {
-    committed: ByGroup<Committed>,
-    pending: BTreeMap<i64, ByGroup<Committed>>,
+pub(crate) struct OffsetStore {
+    committed: ByGroup<CommittedOffset>,
+    pending: BTreeMap<i64, ByGroup<CommittedOffset>>,
     open: ByGroup<BTreeSet<i64>>,
-    tally: Tally,
+    tally: OffsetCounts,
 }
 
 /// An entry for each group that has offsets.
 #[derive(Debug, Default)]
-struct Tally(BTreeMap<Arc<str>, GroupTally>);
+struct OffsetCounts(BTreeMap<Arc<str>, GroupTally>);
 
 #[derive(Debug, Default)]
 struct GroupTally {
@@ -83,9 +84,9 @@ struct GroupTally {
     had_transaction: bool,
 }
 
-impl Tally {
+impl OffsetCounts {
     /// Counts the difference between two sizes, here and in the meter.
-    fn resize(&mut self, group: &Arc<str>, before: usize, after: usize, meter: &mut Meter) {
+    fn resize(&mut self, group: &Arc<str>, before: usize, after: usize, meter: &mut MemoryMeter) {
         if before == after {
             return;
         }
@@ -100,24 +101,24 @@ impl Tally {
 
 /// Where an offset belongs.
 #[derive(Clone, Copy)]
-struct Key<'a> {
+struct OffsetKey<'a> {
     group: &'a Arc<str>,
     topic: &'a str,
     partition: i32,
 }
 
 /// The bytes on the heap that a value points to.
-trait Weight {
+trait HeapSize {
     fn bytes(&self) -> usize;
 }
 
-impl Weight for Committed {
+impl HeapSize for CommittedOffset {
     fn bytes(&self) -> usize {
         heap_bytes(self.metadata.len())
     }
 }
 
-impl Weight for BTreeSet<i64> {
+impl HeapSize for BTreeSet<i64> {
     fn bytes(&self) -> usize {
         PRODUCERS_BYTES
     }
@@ -127,24 +128,24 @@ fn get<'a, T>(map: &'a ByGroup<T>, group: &str, topic: &str, partition: i32) -> 
     map.get(group)?.get(topic)?.get(&partition)
 }
 
-fn get_mut<'a, T>(map: &'a mut ByGroup<T>, key: Key<'_>) -> Option<&'a mut T> {
+fn get_mut<'a, T>(map: &'a mut ByGroup<T>, key: OffsetKey<'_>) -> Option<&'a mut T> {
     map.get_mut(key.group)?.get_mut(key.topic)?.get_mut(&key.partition)
 }
 
 /// The bytes of the maps that lead to `key`.
-fn path_bytes<T>(map: &ByGroup<T>, key: Key<'_>) -> usize {
+fn path_bytes<T>(map: &ByGroup<T>, key: OffsetKey<'_>) -> usize {
     let Some(topics) = map.get(key.group) else { return 0 };
     let of_topic = topics.get(key.topic).map_or(0, |it| name_bytes(key.topic) + it.bytes());
     GROUP_BYTES + topics.bytes() + of_topic
 }
 
 /// Inserts a value and adds its size to the memory count.
-fn put<T: Weight>(
+fn put<T: HeapSize>(
     map: &mut ByGroup<T>,
-    key: Key<'_>,
+    key: OffsetKey<'_>,
     value: T,
-    tally: &mut Tally,
-    meter: &mut Meter,
+    tally: &mut OffsetCounts,
+    meter: &mut MemoryMeter,
 ) {
     let bytes = value.bytes();
     if let Some(known) = get_mut(map, key) {
@@ -157,11 +158,11 @@ fn put<T: Weight>(
 }
 
 /// Removes a value and subtracts its size from the memory count.
-fn take<T: Weight>(
+fn take<T: HeapSize>(
     map: &mut ByGroup<T>,
-    key: Key<'_>,
-    tally: &mut Tally,
-    meter: &mut Meter,
+    key: OffsetKey<'_>,
+    tally: &mut OffsetCounts,
+    meter: &mut MemoryMeter,
 ) -> Option<T> {
     let before = path_bytes(map, key);
     let topics = map.get_mut(key.group)?;
@@ -178,7 +179,7 @@ fn take<T: Weight>(
 }
 
 #[cfg(test)]
-fn weigh<T: Weight>(map: &ByGroup<T>) -> usize {
+fn weigh<T: HeapSize>(map: &ByGroup<T>) -> usize {
     let mut bytes = 0;
     for topics in map.values() {
         assert!(!topics.is_empty(), "a group without topics");
@@ -186,20 +187,20 @@ fn weigh<T: Weight>(map: &ByGroup<T>) -> usize {
         for (topic, partitions) in topics {
             assert!(!partitions.is_empty(), "a topic without partitions");
             bytes += name_bytes(topic) + partitions.bytes();
-            bytes += partitions.values().map(Weight::bytes).sum::<usize>();
+            bytes += partitions.values().map(HeapSize::bytes).sum::<usize>();
         }
     }
     bytes
 }
 
-impl Offsets {
+impl OffsetStore {
     /// A committed offset.
-    pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&Committed> {
+    pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         get(&self.committed, group, topic, partition)
     }
 
     /// All committed offsets of a group.
-    pub fn of_group(&self, group: &str) -> Option<&ByPartition<Committed>> {
+    pub fn of_group(&self, group: &str) -> Option<&ByPartition<CommittedOffset>> {
         self.committed.get(group)
     }
 
@@ -207,7 +208,7 @@ impl Offsets {
     pub fn groups_from(
         &self,
         first: &str,
-    ) -> impl Iterator<Item = (&Arc<str>, &ByPartition<Committed>)> + use<'_> {
+    ) -> impl Iterator<Item = (&Arc<str>, &ByPartition<CommittedOffset>)> + use<'_> {
         self.committed.iter_from(Bound::Included(first))
     }
 
@@ -237,7 +238,7 @@ impl Offsets {
         group: &str,
         topic: &str,
         partition: i32,
-    ) -> impl Iterator<Item = &Committed> {
+    ) -> impl Iterator<Item = &CommittedOffset> {
         let producers = get(&self.open, group, topic, partition).into_iter().flatten();
         producers.filter_map(move |producer_id| {
             get(self.pending.get(producer_id)?, group, topic, partition)
@@ -261,11 +262,11 @@ impl Offsets {
         group: &Arc<str>,
         topic: &str,
         partition: i32,
-        value: Committed,
+        value: CommittedOffset,
         producer_id: Option<i64>,
-        meter: &mut Meter,
+        meter: &mut MemoryMeter,
     ) {
-        let key = Key { group, topic, partition };
+        let key = OffsetKey { group, topic, partition };
         let Some(producer_id) = producer_id else {
             return put(&mut self.committed, key, value, &mut self.tally, meter);
         };
@@ -279,8 +280,8 @@ impl Offsets {
     }
 
     /// Deletes a partition's committed offset and its pending offsets in open transactions.
-    pub fn forget(&mut self, group: &str, topic: &str, partition: i32, meter: &mut Meter) {
-        let key = Key { group: &group.into(), topic, partition };
+    pub fn forget(&mut self, group: &str, topic: &str, partition: i32, meter: &mut MemoryMeter) {
+        let key = OffsetKey { group: &group.into(), topic, partition };
         take(&mut self.committed, key, &mut self.tally, meter);
         let producers = take(&mut self.open, key, &mut self.tally, meter);
         for producer_id in producers.into_iter().flatten() {
@@ -293,7 +294,7 @@ impl Offsets {
     }
 
     /// Commits or discards a transaction's pending offsets.
-    pub fn end_transaction(&mut self, producer_id: i64, committed: bool, meter: &mut Meter) {
+    pub fn end_transaction(&mut self, producer_id: i64, committed: bool, meter: &mut MemoryMeter) {
         let Some(mut groups) = self.pending.remove(&producer_id) else { return };
         let mut keys = Vec::new();
         for (group, topics) in &groups {
@@ -302,7 +303,7 @@ impl Offsets {
             }
         }
         for (group, topic, partition) in keys {
-            let key = Key { group: &group, topic: &topic, partition };
+            let key = OffsetKey { group: &group, topic: &topic, partition };
             let Some(value) = take(&mut groups, key, &mut self.tally, meter) else { continue };
             self.close(key, producer_id, meter);
             let before = self.get(&group, &topic, partition).map(|old| old.position);
@@ -315,7 +316,7 @@ impl Offsets {
         }
     }
 
-    fn close(&mut self, key: Key<'_>, producer_id: i64, meter: &mut Meter) {
+    fn close(&mut self, key: OffsetKey<'_>, producer_id: i64, meter: &mut MemoryMeter) {
         let producers = get_mut(&mut self.open, key);
         let Some(producers) = producers else { unreachable!("what is pending is open") };
         producers.remove(&producer_id);
@@ -326,7 +327,7 @@ impl Offsets {
 
     /// All offsets, for comparison in tests.
     #[cfg(test)]
-    pub fn all(&self) -> (ByGroup<Committed>, BTreeMap<i64, ByGroup<Committed>>) {
+    pub fn all(&self) -> (ByGroup<CommittedOffset>, BTreeMap<i64, ByGroup<CommittedOffset>>) {
         (self.committed.clone(), self.pending.clone())
     }
 

@@ -69,30 +69,30 @@ pub(crate) fn fit(records: &[GroupRecord], max: usize) -> bool {
 /// The kinds of group whose assignments the coordinator computes. Error messages contain the names
 /// of the variants.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
+pub(super) enum ModernGroupKind {
     Consumer,
     Share,
     Streams,
 }
 
-impl Kind {
+impl ModernGroupKind {
     /// Kafka's name for the group type.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Consumer => "consumer",
-            Kind::Share => "share",
-            Kind::Streams => "streams",
+            ModernGroupKind::Consumer => "consumer",
+            ModernGroupKind::Share => "share",
+            ModernGroupKind::Streams => "streams",
         }
     }
 }
 
 /// The kind and the id of the group that a record belongs to, and whether the record has a value.
-pub(super) fn group_of(record: &GroupRecord) -> Option<(Kind, &str, bool)> {
+pub(super) fn group_of(record: &GroupRecord) -> Option<(ModernGroupKind, &str, bool)> {
     macro_rules! by_kind {
         ($($kind:ident: $($record:ident),+;)+) => {
             match record {
                 $($(GroupRecord::$record { key, value } => {
-                    Some((Kind::$kind, key.group_id.as_str(), value.is_some()))
+                    Some((ModernGroupKind::$kind, key.group_id.as_str(), value.is_some()))
                 })+)+
                 _ => None,
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_metadata::access::{KeptRights, Operation, Resource};
+use ringlog_metadata::access::{KeptRights, AclOperation, Resource};
 use ringlog_wire::api::consumer_group_describe::{Assignment, TopicPartitions};
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -72,7 +72,7 @@ pub(super) fn check_batch(records: &[GroupRecord], bytes_max: usize) -> Result<(
 
 /// Whether a client with these `rights` may describe the topic.
 pub(super) fn may_see(rights: Option<&KeptRights>, topic: &str) -> bool {
-    rights.is_none_or(|it| it.allows(Operation::Describe, Resource::topic(topic)))
+    rights.is_none_or(|it| it.allows(AclOperation::Describe, Resource::topic(topic)))
 }
 
 /// Checks that a member may be sent an assignment of these topics. Fails with

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringlog_metadata::TopicPartition;
 use ringlog_wire::Uuid;
 
-use super::Groups;
+use super::GroupCoordinator;
 use super::fetch::is_of_deleted_topic;
 use super::kind::Group;
 use crate::TopicsView;
@@ -49,7 +49,7 @@ pub struct TopicOffsets {
     pub offsets: Vec<(i32, i64)>,
 }
 
-impl Groups {
+impl GroupCoordinator {
     /// The groups whose ids come after `after`, in order. Each is copied only when it is taken.
     pub fn summaries<'a>(
         &'a self,

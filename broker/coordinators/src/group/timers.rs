@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// Identifies a timer by the action that is due when it expires.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Timer {
+pub(crate) enum GroupTimer {
     /// The next search for expired offsets, empty groups and offsets of deleted topics.
     Sweep,
     /// The deadline for a group's members to rejoin.
@@ -22,14 +22,14 @@ pub(crate) enum Timer {
 
 /// The timers of a partition's groups.
 #[derive(Debug, Default)]
-pub(crate) struct Timers {
-    due: BTreeSet<(i64, Timer)>,
-    at: HashMap<Timer, i64>,
+pub(crate) struct GroupTimers {
+    due: BTreeSet<(i64, GroupTimer)>,
+    at: HashMap<GroupTimer, i64>,
 }
 
-impl Timers {
+impl GroupTimers {
     /// Sets a timer, replacing its earlier deadline if it has one.
-    pub fn set(&mut self, timer: Timer, at_ms: i64) {
+    pub fn set(&mut self, timer: GroupTimer, at_ms: i64) {
         match self.at.insert(timer.clone(), at_ms) {
             Some(old_ms) if old_ms == at_ms => return,
             Some(old_ms) => {
@@ -44,23 +44,23 @@ impl Timers {
         assert!(self.due.len() == self.at.len(), "a timer is in both maps");
     }
 
-    /// Makes [`Timer::Group`] follow the earliest deadline of a group, if it has one.
+    /// Makes [`GroupTimer::Group`] follow the earliest deadline of a group, if it has one.
     pub fn follow(&mut self, id: &Arc<str>, deadline_ms: Option<i64>) {
         match deadline_ms {
-            Some(at_ms) => self.set(Timer::Group(id.clone()), at_ms),
-            None => self.cancel(Timer::Group(id.clone())),
+            Some(at_ms) => self.set(GroupTimer::Group(id.clone()), at_ms),
+            None => self.cancel(GroupTimer::Group(id.clone())),
         }
     }
 
     /// Cancels a timer if it is set.
-    pub fn cancel(&mut self, timer: Timer) {
+    pub fn cancel(&mut self, timer: GroupTimer) {
         if let Some(at_ms) = self.at.remove(&timer) {
             assert!(self.due.remove(&(at_ms, timer)), "a timer is in both maps");
         }
     }
 
     /// Removes and returns the earliest expired timer.
-    pub fn pop(&mut self, now_ms: i64) -> Option<Timer> {
+    pub fn pop(&mut self, now_ms: i64) -> Option<GroupTimer> {
         if self.next_ms()? > now_ms {
             return None;
         }
@@ -87,14 +87,14 @@ mod tests {
 
     #[test]
     fn a_timer_is_due_once_at_its_last_time() {
-        let mut timers = Timers::default();
-        let join = |group: &str| Timer::Join(Arc::from(group));
+        let mut timers = GroupTimers::default();
+        let join = |group: &str| GroupTimer::Join(Arc::from(group));
         timers.set(join("a"), 10);
         timers.set(join("b"), 20);
         timers.set(join("a"), 30);
-        timers.set(Timer::Sweep, 20);
-        timers.cancel(Timer::Sweep);
-        timers.cancel(Timer::Sweep);
+        timers.set(GroupTimer::Sweep, 20);
+        timers.cancel(GroupTimer::Sweep);
+        timers.cancel(GroupTimer::Sweep);
         assert_eq!((timers.next_ms(), timers.count()), (Some(20), 2));
         assert_eq!(timers.pop(19), None);
         assert_eq!(timers.pop(30), Some(join("b")));

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 
 /// The slots for each kind of state. They bound the tables, whatever names clients choose. Families
 /// in the same slot count as one holder. The number is a prime, so that the whole hash matters.
@@ -12,52 +12,52 @@ const PREFIX_BYTES_MAX: usize = 64;
 
 /// How much of a name decides its family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Grain {
+pub(super) enum PrefixGranularity {
     /// Up to three words, which tell applications with a common prefix apart.
     Fine,
     /// One word, which finds an application that varies the middle of its names.
     Coarse,
 }
 
-impl Grain {
-    pub const ALL: [Grain; 2] = [Grain::Fine, Grain::Coarse];
+impl PrefixGranularity {
+    pub const ALL: [PrefixGranularity; 2] = [PrefixGranularity::Fine, PrefixGranularity::Coarse];
 }
 
 /// A holder's key in the tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Slot {
-    pub grain: Grain,
+pub(super) struct HolderKey {
+    pub grain: PrefixGranularity,
     index: u32,
 }
 
-impl Slot {
-    pub fn of(kind: Kind, name: &str, grain: Grain) -> Slot {
+impl HolderKey {
+    pub fn of(kind: CoordinatorKind, name: &str, grain: PrefixGranularity) -> HolderKey {
         let hash = crate::java_hash(family(name, grain)).unsigned_abs();
-        Slot { grain, index: kind as u32 * SLOTS + hash % SLOTS }
+        HolderKey { grain, index: kind as u32 * SLOTS + hash % SLOTS }
     }
 }
 
 /// The state of one kind whose names begin alike.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct MemoryHolder {
     /// The kind of state.
-    pub kind: Kind,
+    pub kind: CoordinatorKind,
     /// What the names begin with.
     pub family: String,
 }
 
-impl Holder {
-    pub(super) fn of(kind: Kind, name: &str, grain: Grain) -> Holder {
-        Holder { kind, family: family(name, grain).to_owned() }
+impl MemoryHolder {
+    pub(super) fn of(kind: CoordinatorKind, name: &str, grain: PrefixGranularity) -> MemoryHolder {
+        MemoryHolder { kind, family: family(name, grain).to_owned() }
     }
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for MemoryHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.kind {
-            Kind::Groups => "groups",
-            Kind::Transactions => "transactional ids",
-            Kind::Shares => "share partitions of groups",
+            CoordinatorKind::Groups => "groups",
+            CoordinatorKind::Transactions => "transactional ids",
+            CoordinatorKind::Shares => "share partitions of groups",
         };
         match self.family.as_str() {
             "" => write!(f, "{what} whose names begin with a number or a UUID"),
@@ -68,8 +68,8 @@ impl fmt::Display for Holder {
 
 /// The part of a name that its application does not vary. It ends before the first word with a
 /// digit, or else before the last word.
-pub(super) fn family(name: &str, grain: Grain) -> &str {
-    let words_max = if grain == Grain::Fine { 3 } else { 1 };
+pub(super) fn family(name: &str, grain: PrefixGranularity) -> &str {
+    let words_max = if grain == PrefixGranularity::Fine { 3 } else { 1 };
     let name = &name[..name.floor_char_boundary(PREFIX_BYTES_MAX)];
     let fixed = &name[..name.find(|it: char| it.is_ascii_digit()).unwrap_or(name.len())];
     let separators = fixed.match_indices(|it: char| it.is_ascii_punctuation() || it == ' ');

@@ -3,8 +3,8 @@
 //! To tell the operator what fills the memory, the state is also counted by *holder*: a kind of
 //! state and a family of names, such as the transactional ids `flink-job-*`.
 //!
-//! Invariants: a name never decides what is admitted. Counting never fails. Only [`Meter::admit`]
-//! refuses, and a load does not call it.
+//! Invariants: a name never decides what is admitted. Counting never fails. Only
+//! [`MemoryMeter::admit`] refuses, and a load does not call it.
 
 mod holder;
 mod policy;
@@ -15,13 +15,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 
-pub use holder::Holder;
-use holder::{Grain, Slot};
-pub(crate) use policy::Claim;
-use policy::Policy;
-pub use policy::Reason;
+pub use holder::MemoryHolder;
+use holder::{PrefixGranularity, HolderKey};
+pub(crate) use policy::MemoryClaim;
+use policy::MemoryAdmissionPolicy;
+pub use policy::RefusalReason;
 
 /// The bytes that the allocator takes for a block of `bytes`, with its header and its rounding.
 pub(crate) fn heap_bytes(bytes: usize) -> usize {
@@ -56,15 +56,15 @@ pub(crate) fn with_reserve(limit: usize) -> usize {
 
 /// How much state a holder has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct HolderUsage {
     /// The bytes of memory.
     pub bytes: usize,
     /// The number of groups, transactional ids or share partitions.
     pub count: usize,
 }
 
-impl Held {
-    fn replace(&mut self, before: Held, after: Held) {
+impl HolderUsage {
+    fn replace(&mut self, before: HolderUsage, after: HolderUsage) {
         self.bytes = self.bytes + after.bytes - before.bytes;
         self.count = self.count + after.count - before.count;
     }
@@ -72,27 +72,27 @@ impl Held {
 
 /// Growth that was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct MemoryRefusal {
     /// The kind of state that would have grown.
-    pub kind: Kind,
+    pub kind: CoordinatorKind,
     /// Its group id or transactional id.
     pub name: String,
     /// Why it may not.
-    pub reason: Reason,
+    pub reason: RefusalReason,
 }
 
 #[derive(Debug, Default)]
-struct Ledger {
-    policy: Policy,
-    refusal: Option<Refusal>,
-    /// All state is counted once for each [`Grain`].
-    held: BTreeMap<Slot, Held>,
+struct MemoryLedger {
+    policy: MemoryAdmissionPolicy,
+    refusal: Option<MemoryRefusal>,
+    /// All state is counted once for each [`PrefixGranularity`].
+    held: BTreeMap<HolderKey, HolderUsage>,
     /// For each slot in use, the holder that has last added a name to it.
-    holders: BTreeMap<Slot, Holder>,
+    holders: BTreeMap<HolderKey, MemoryHolder>,
 }
 
-impl Ledger {
-    fn largest(&self, grain: Grain) -> Option<(Holder, Held)> {
+impl MemoryLedger {
+    fn largest(&self, grain: PrefixGranularity) -> Option<(MemoryHolder, HolderUsage)> {
         let all = self.held.iter().filter(|(slot, held)| slot.grain == grain && held.bytes > 0);
         let (slot, held) = all.max_by_key(|(_, held)| held.bytes)?;
         Some((self.holders.get(slot)?.clone(), *held))
@@ -102,42 +102,42 @@ impl Ledger {
 /// The memory of all coordinators of one shard. A clone refers to the same memory, and the default
 /// has no limit.
 #[derive(Clone, Debug, Default)]
-pub struct Memory(Rc<RefCell<Ledger>>);
+pub struct CoordinatorMemory(Rc<RefCell<MemoryLedger>>);
 
-impl Memory {
+impl CoordinatorMemory {
     /// Sets the limit in bytes. State that exceeds it is kept.
     pub fn set_limit(&self, bytes: usize) {
         self.0.borrow_mut().policy.set_limit(bytes);
     }
 
     /// Who holds most, and how much. That is a fine family, unless those are mere fragments.
-    pub fn largest(&self) -> Option<(Holder, Held)> {
+    pub fn largest(&self) -> Option<(MemoryHolder, HolderUsage)> {
         let ledger = self.0.borrow();
-        let (coarse, whole) = ledger.largest(Grain::Coarse)?;
-        let fine = ledger.largest(Grain::Fine).filter(|(_, part)| part.bytes >= whole.bytes / 10);
+        let (coarse, whole) = ledger.largest(PrefixGranularity::Coarse)?;
+        let fine = ledger.largest(PrefixGranularity::Fine).filter(|(_, part)| part.bytes >= whole.bytes / 10);
         fine.or(Some((coarse, whole)))
     }
 
     /// The last refusal since the previous call.
-    pub fn take_refusal(&self) -> Option<Refusal> {
+    pub fn take_refusal(&self) -> Option<MemoryRefusal> {
         self.0.borrow_mut().refusal.take()
     }
 }
 
-/// One coordinator's part of a [`Memory`], which it gives back when it is dropped.
+/// One coordinator's part of a [`CoordinatorMemory`], which it gives back when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Meter {
-    pub memory: Memory,
-    kind: Kind,
+pub(crate) struct MemoryMeter {
+    pub memory: CoordinatorMemory,
+    kind: CoordinatorKind,
     bytes: usize,
-    held: BTreeMap<Slot, Held>,
+    held: BTreeMap<HolderKey, HolderUsage>,
     is_loading: bool,
 }
 
-impl Meter {
+impl MemoryMeter {
     /// The meter of a coordinator that begins to load.
-    pub fn new(kind: Kind, memory: &Memory) -> Meter {
-        Meter { memory: memory.clone(), kind, bytes: 0, held: BTreeMap::new(), is_loading: true }
+    pub fn new(kind: CoordinatorKind, memory: &CoordinatorMemory) -> MemoryMeter {
+        MemoryMeter { memory: memory.clone(), kind, bytes: 0, held: BTreeMap::new(), is_loading: true }
     }
 
     /// Ends the load. From now on, growth can use up the reserve.
@@ -150,47 +150,47 @@ impl Meter {
     }
 
     /// Whether the state may grow by `bytes`.
-    pub fn has_room(&self, claim: Claim, bytes: usize) -> bool {
+    pub fn has_room(&self, claim: MemoryClaim, bytes: usize) -> bool {
         self.memory.0.borrow().policy.admit(claim, bytes).is_ok()
     }
 
-    /// Like [`Meter::has_room`], and keeps a refusal for [`Memory::take_refusal`].
-    pub fn admit(&self, name: &str, claim: Claim, bytes: usize) -> bool {
+    /// Like [`MemoryMeter::has_room`], and keeps a refusal for [`CoordinatorMemory::take_refusal`].
+    pub fn admit(&self, name: &str, claim: MemoryClaim, bytes: usize) -> bool {
         let verdict = self.memory.0.borrow().policy.admit(claim, bytes);
         verdict.inspect_err(|reason| self.note_refusal(name, *reason)).is_ok()
     }
 
-    /// Keeps a refusal for [`Memory::take_refusal`].
-    pub fn note_refusal(&self, name: &str, reason: Reason) {
-        let refusal = Refusal { kind: self.kind, name: name.into(), reason };
+    /// Keeps a refusal for [`CoordinatorMemory::take_refusal`].
+    pub fn note_refusal(&self, name: &str, reason: RefusalReason) {
+        let refusal = MemoryRefusal { kind: self.kind, name: name.into(), reason };
         self.memory.0.borrow_mut().refusal = Some(refusal);
     }
 
     /// Counts a new group, transactional id or share partition.
     pub fn insert(&mut self, name: &str, bytes: usize) {
-        let holder = |grain| (Slot::of(self.kind, name, grain), Holder::of(self.kind, name, grain));
-        self.memory.0.borrow_mut().holders.extend(Grain::ALL.map(holder));
-        self.replace(name, Held::default(), Held { bytes, count: 1 });
+        let holder = |grain| (HolderKey::of(self.kind, name, grain), MemoryHolder::of(self.kind, name, grain));
+        self.memory.0.borrow_mut().holders.extend(PrefixGranularity::ALL.map(holder));
+        self.replace(name, HolderUsage::default(), HolderUsage { bytes, count: 1 });
     }
 
-    /// Undoes [`Meter::insert`].
+    /// Undoes [`MemoryMeter::insert`].
     pub fn remove(&mut self, name: &str, bytes: usize) {
-        self.replace(name, Held { bytes, count: 1 }, Held::default());
+        self.replace(name, HolderUsage { bytes, count: 1 }, HolderUsage::default());
     }
 
     /// Counts the difference between two sizes for the state with this name.
     pub fn resize(&mut self, name: &str, before: usize, after: usize) {
         if before != after {
-            let held = |bytes| Held { bytes, count: 0 };
+            let held = |bytes| HolderUsage { bytes, count: 0 };
             self.replace(name, held(before), held(after));
         }
     }
 
-    fn replace(&mut self, name: &str, before: Held, after: Held) {
+    fn replace(&mut self, name: &str, before: HolderUsage, after: HolderUsage) {
         self.bytes = self.bytes + after.bytes - before.bytes;
         let ledger = &mut *self.memory.0.borrow_mut();
         ledger.policy.count(before.bytes, after.bytes, self.is_loading);
-        for slot in Grain::ALL.map(|grain| Slot::of(self.kind, name, grain)) {
+        for slot in PrefixGranularity::ALL.map(|grain| HolderKey::of(self.kind, name, grain)) {
             self.held.entry(slot).or_default().replace(before, after);
             ledger.held.entry(slot).or_default().replace(before, after);
         }
@@ -201,12 +201,12 @@ impl Meter {
         let ledger = &mut *self.memory.0.borrow_mut();
         ledger.policy.count(std::mem::take(&mut self.bytes), 0, self.is_loading);
         for (slot, held) in std::mem::take(&mut self.held) {
-            ledger.held.entry(slot).or_default().replace(held, Held::default());
+            ledger.held.entry(slot).or_default().replace(held, HolderUsage::default());
         }
     }
 }
 
-impl Drop for Meter {
+impl Drop for MemoryMeter {
     fn drop(&mut self) {
         self.clear();
     }

@@ -14,7 +14,7 @@ const GROUP_BYTES_MIN: usize = 8 << 20;
 
 /// What more memory is wanted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum MemoryClaim {
     /// A group, transactional id or share partition that does not exist yet.
     New,
     /// One that exists. The part of it that grows has this many bytes so far.
@@ -23,7 +23,7 @@ pub(crate) enum Claim {
 
 /// Why state may not grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum RefusalReason {
     /// One group would be too large.
     GroupTooLarge,
     /// The record of one transaction would be too large, however much memory is free.
@@ -34,54 +34,54 @@ pub enum Reason {
     ReserveUsedUp,
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for RefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Reason::GroupTooLarge => "it is too large",
-            Reason::TooManyPartitions => "its transaction has too many partitions",
-            Reason::Full => "no new one fits",
-            Reason::ReserveUsedUp => "even existing ones cannot grow",
+            RefusalReason::GroupTooLarge => "it is too large",
+            RefusalReason::TooManyPartitions => "its transaction has too many partitions",
+            RefusalReason::Full => "no new one fits",
+            RefusalReason::ReserveUsedUp => "even existing ones cannot grow",
         })
     }
 }
 
 /// The sizes that admission depends on, in bytes.
 #[derive(Debug)]
-pub(super) struct Policy {
+pub(super) struct MemoryAdmissionPolicy {
     limit: usize,
     used: usize,
     /// By how much the state has grown since `used` has passed the limit.
     drawn: usize,
 }
 
-impl Default for Policy {
-    fn default() -> Policy {
-        Policy { limit: usize::MAX, used: 0, drawn: 0 }
+impl Default for MemoryAdmissionPolicy {
+    fn default() -> MemoryAdmissionPolicy {
+        MemoryAdmissionPolicy { limit: usize::MAX, used: 0, drawn: 0 }
     }
 }
 
-impl Policy {
+impl MemoryAdmissionPolicy {
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
     }
 
     /// Decides whether the state may grow by `bytes`.
-    pub fn admit(&self, claim: Claim, bytes: usize) -> Result<(), Reason> {
+    pub fn admit(&self, claim: MemoryClaim, bytes: usize) -> Result<(), RefusalReason> {
         let size = match claim {
-            Claim::New => bytes,
-            Claim::Existing(size) => size + bytes,
+            MemoryClaim::New => bytes,
+            MemoryClaim::Existing(size) => size + bytes,
         };
         if bytes > 0 && size > (self.limit / 4).max(GROUP_BYTES_MIN) {
-            return Err(Reason::GroupTooLarge);
+            return Err(RefusalReason::GroupTooLarge);
         }
         let beyond_limit = bytes.saturating_sub(self.limit.saturating_sub(self.used));
         let fits_reserve = self.drawn + beyond_limit <= reserve(self.limit)
             && self.used + bytes <= self.limit.saturating_mul(2);
         match claim {
             _ if beyond_limit == 0 => Ok(()),
-            Claim::New => Err(Reason::Full),
-            Claim::Existing(_) if fits_reserve => Ok(()),
-            Claim::Existing(_) => Err(Reason::ReserveUsedUp),
+            MemoryClaim::New => Err(RefusalReason::Full),
+            MemoryClaim::Existing(_) if fits_reserve => Ok(()),
+            MemoryClaim::Existing(_) => Err(RefusalReason::ReserveUsedUp),
         }
     }
 

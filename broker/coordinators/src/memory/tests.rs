@@ -3,11 +3,11 @@
 use super::*;
 
 const LIMIT: usize = 1_000_000;
-const KNOWN: Claim = Claim::Existing(0);
+const KNOWN: MemoryClaim = MemoryClaim::Existing(0);
 
 /// A coordinator that has loaded `bytes` of the family `flood-*`.
-fn loaded(bytes: usize) -> Meter {
-    let mut meter = Meter::new(Kind::Groups, &Memory::default());
+fn loaded(bytes: usize) -> MemoryMeter {
+    let mut meter = MemoryMeter::new(CoordinatorKind::Groups, &CoordinatorMemory::default());
     meter.memory.set_limit(LIMIT);
     meter.insert("flood-0", bytes);
     meter.loaded();
@@ -15,7 +15,7 @@ fn loaded(bytes: usize) -> Meter {
 }
 
 /// Adds state until it is refused. Returns the bytes that were added, and the reason.
-fn fill(meter: &mut Meter, name: &str, claim: Claim) -> (usize, Reason) {
+fn fill(meter: &mut MemoryMeter, name: &str, claim: MemoryClaim) -> (usize, RefusalReason) {
     let before = meter.bytes();
     while meter.admit(name, claim, 100) {
         meter.insert(name, 100);
@@ -36,7 +36,7 @@ fn a_family_ends_where_names_begin_to_vary() {
         ("feed", "feed"),
         (&"€".repeat(100), &"€".repeat(21)),
     ] {
-        assert_eq!(holder::family(name, Grain::Fine), family);
+        assert_eq!(holder::family(name, PrefixGranularity::Fine), family);
     }
 }
 
@@ -46,8 +46,8 @@ fn every_name_gets_the_limit_and_existing_state_also_gets_the_reserve() {
         for name in ["flood-1", "flood-eu1-search", "orders"] {
             let mut meter = loaded(bytes);
             let free = LIMIT.saturating_sub(bytes);
-            assert_eq!(fill(&mut meter, name, Claim::New), (free, Reason::Full));
-            assert_eq!(fill(&mut meter, name, KNOWN), (300_000, Reason::ReserveUsedUp));
+            assert_eq!(fill(&mut meter, name, MemoryClaim::New), (free, RefusalReason::Full));
+            assert_eq!(fill(&mut meter, name, KNOWN), (300_000, RefusalReason::ReserveUsedUp));
             meter.resize(name, 30_000, 0);
             assert!(meter.admit(name, KNOWN, 30_000), "what is freed can be drawn again");
         }
@@ -78,20 +78,20 @@ fn restarts_do_not_let_state_grow_for_ever() {
 fn one_group_is_bounded_while_memory_is_free() {
     let meter = loaded(0);
     meter.memory.set_limit(400 << 20);
-    assert!(meter.admit("g", Claim::Existing(99 << 20), 1 << 20));
-    assert!(meter.admit("g", Claim::Existing(200 << 20), 0));
-    assert!(!meter.admit("g", Claim::Existing(100 << 20), 1));
-    assert_eq!(meter.memory.take_refusal().map(|it| it.reason), Some(Reason::GroupTooLarge));
+    assert!(meter.admit("g", MemoryClaim::Existing(99 << 20), 1 << 20));
+    assert!(meter.admit("g", MemoryClaim::Existing(200 << 20), 0));
+    assert!(!meter.admit("g", MemoryClaim::Existing(100 << 20), 1));
+    assert_eq!(meter.memory.take_refusal().map(|it| it.reason), Some(RefusalReason::GroupTooLarge));
 }
 
 #[test]
 fn a_dropped_coordinator_gives_its_memory_back() {
     let flood = loaded(LIMIT);
-    let mut other = Meter::new(Kind::Transactions, &flood.memory);
+    let mut other = MemoryMeter::new(CoordinatorKind::Transactions, &flood.memory);
     other.insert("flood-1", 10);
     drop(flood);
     let (holder, held) = other.memory.largest().expect("a holder");
     assert_eq!(holder.to_string(), "transactional ids named flood-*");
-    assert_eq!(held, Held { bytes: 10, count: 1 });
-    assert!(other.admit("flood-2", Claim::New, LIMIT / 2));
+    assert_eq!(held, HolderUsage { bytes: 10, count: 1 });
+    assert!(other.admit("flood-2", MemoryClaim::New, LIMIT / 2));
 }

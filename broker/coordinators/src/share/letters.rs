@@ -14,7 +14,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Why a record is not delivered again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum DeadLetterCause {
     /// A member has rejected it.
     Rejected,
     /// It has reached `share.delivery.count.limit`.
@@ -23,18 +23,18 @@ pub enum Cause {
 
 /// A record whose dead letter is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Letter {
+pub struct DeadLetter {
     /// The record's offset.
     pub offset: i64,
     /// How often the record was delivered.
     pub delivery_count: i16,
     /// Why the group has given it up.
-    pub cause: Cause,
+    pub cause: DeadLetterCause,
 }
 
 /// The letters of one share partition, and all that is needed to write them as a batch.
 #[derive(Clone, Debug)]
-pub struct Letters {
+pub struct DeadLetterBatch {
     /// The group id.
     pub group: String,
     /// The name of the records' topic.
@@ -42,14 +42,14 @@ pub struct Letters {
     /// The index of the records' partition.
     pub partition: i32,
     /// The letters in ascending order. There is at least one.
-    pub all: Vec<Letter>,
+    pub all: Vec<DeadLetter>,
     /// Their timestamp, in milliseconds since 1970.
     pub now_ms: i64,
     /// The largest batch that the dead-letter topic takes, in bytes.
     pub batch_bytes_max: usize,
 }
 
-impl Letters {
+impl DeadLetterBatch {
     /// Builds a batch of the first letters, as many as fit, and returns it with their offsets.
     /// `originals` are whole batches of the log, from which keys and values are copied. This can
     /// decompress up to 100 MiB at a time, so it must not run on a shard.
@@ -81,12 +81,12 @@ impl Letters {
     }
 
     /// Adds a letter, and returns whether it had room. The first letter is always added.
-    fn push(&self, batch: &mut BatchBuilder, letter: &Letter, copied: Option<&Record<'_>>) -> bool {
+    fn push(&self, batch: &mut BatchBuilder, letter: &DeadLetter, copied: Option<&Record<'_>>) -> bool {
         let numbers = [self.partition.into(), letter.offset, letter.delivery_count.into()];
         let [partition, offset, delivery_count] = numbers.map(|number| number.to_string());
         let message = match letter.cause {
-            Cause::Rejected => "Offset rejected by client.",
-            Cause::Exhausted => "Offset delivery count exceeded the threshold.",
+            DeadLetterCause::Rejected => "Offset rejected by client.",
+            DeadLetterCause::Exhausted => "Offset delivery count exceeded the threshold.",
         };
         let headers = [
             ("__dlq.errors.topic", self.topic.as_str()),

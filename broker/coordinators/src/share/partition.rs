@@ -36,7 +36,7 @@ use std::sync::Arc;
 use ringlog_metadata::group_config::ShareSettings;
 use ringlog_wire::ErrorCode;
 
-use super::letters::{Cause, Letter};
+use super::letters::{DeadLetterCause, DeadLetter};
 use super::state::{ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE, StateBatch, StoredState};
 
 /// By how many offsets the rest of a batch may exceed the limit on records in flight.
@@ -44,7 +44,7 @@ pub const OVERSHOOT_MAX: i64 = 16_384;
 
 /// A member of the group, and the share session in which it acts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct AcquisitionLockHolder {
     /// The member id.
     pub member: Arc<str>,
     /// A number that is higher for each later session on this broker.
@@ -53,7 +53,7 @@ pub struct Holder {
 
 /// What a member says about a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcknowledgeType {
     /// The offset has no record.
     Gap,
     /// The record was processed.
@@ -67,7 +67,7 @@ pub enum Verdict {
 }
 
 /// The same verdict for a range of offsets.
-pub type Acknowledgement = (Range<i64>, Verdict);
+pub type Acknowledgement = (Range<i64>, AcknowledgeType);
 
 /// Why acknowledgements were refused: Kafka's error code, and a message for the client.
 pub type Refusal = (ErrorCode, &'static str);
@@ -84,18 +84,18 @@ pub struct LogBatch {
 
 /// How many records a fetch still takes. [`SharePartition::acquire`] counts it down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Demand {
+pub struct FetchDemand {
     /// The number of offsets. At 0 or below, the fetch is full.
     pub records: i64,
     /// Whether that number is a strict limit (KIP-1206). Otherwise the last batch is taken whole.
     pub is_exact: bool,
-    /// A range of [`Acquired`] offsets ends with the batch in which it reaches this length.
+    /// A range of [`AcquiredOffsets`] offsets ends with the batch in which it reaches this length.
     pub range_records: i64,
 }
 
 /// Offsets that a member has acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acquired {
+pub struct AcquiredOffsets {
     /// The offsets.
     pub offsets: Range<i64>,
     /// Which delivery this is, from 1.
@@ -104,7 +104,7 @@ pub struct Acquired {
 
 /// How many records have met each fate, for the metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct DeliveryCounts {
     /// Delivered, for the first time or again.
     pub acquired: u64,
     /// Accepted.
@@ -125,48 +125,48 @@ pub struct Tally {
 
 /// What a change of a share partition needs to know, and where it counts the records.
 #[derive(Debug)]
-pub struct Turn<'a> {
+pub struct SharePartitionContext<'a> {
     /// The time on the steady clock, in milliseconds.
     pub now_ms: i64,
     /// The group's settings.
     pub settings: &'a ShareSettings,
     /// The counters to raise.
-    pub tally: &'a mut Tally,
+    pub tally: &'a mut DeliveryCounts,
 }
 
-impl Turn<'_> {
+impl SharePartitionContext<'_> {
     fn lock_end_ms(&self) -> i64 {
         self.now_ms + i64::from(self.settings.record_lock_duration_ms)
     }
 
     /// The status of records that will not be delivered again.
-    fn given_up(&self, cause: Cause) -> Status {
+    fn given_up(&self, cause: DeadLetterCause) -> RecordState {
         if self.settings.has_dead_letters {
-            Status::Archiving(Some(cause))
+            RecordState::Archiving(Some(cause))
         } else {
-            Status::Archived
+            RecordState::Archived
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Status {
+enum RecordState {
     Available,
     Acquired {
-        holder: Holder,
+        holder: AcquisitionLockHolder,
         until_ms: i64,
     },
     Acknowledged,
     /// The cause is not stored, so it is unknown after a load.
-    Archiving(Option<Cause>),
+    Archiving(Option<DeadLetterCause>),
     Archived,
 }
 
 /// Consecutive offsets with the same state. The first offset is the run's key.
 #[derive(Clone, Debug)]
-struct Run {
+struct InFlightRange {
     end: i64,
-    status: Status,
+    status: RecordState,
     delivery_count: i16,
     /// How many records were in the first delivery, together with these.
     first_size: i64,
@@ -174,19 +174,19 @@ struct Run {
     write: u64,
 }
 
-impl Run {
-    fn fresh(offsets: &Range<i64>, status: Status) -> Run {
+impl InFlightRange {
+    fn fresh(offsets: &Range<i64>, status: RecordState) -> InFlightRange {
         let first_size = offsets.end - offsets.start;
-        Run { end: offsets.end, status, delivery_count: 0, first_size, write: 0 }
+        InFlightRange { end: offsets.end, status, delivery_count: 0, first_size, write: 0 }
     }
 
     fn is_done(&self) -> bool {
-        matches!(self.status, Status::Acknowledged | Status::Archived)
+        matches!(self.status, RecordState::Acknowledged | RecordState::Archived)
     }
 
-    fn holder(&self) -> Option<&Holder> {
+    fn holder(&self) -> Option<&AcquisitionLockHolder> {
         match &self.status {
-            Status::Acquired { holder, .. } => Some(holder),
+            RecordState::Acquired { holder, .. } => Some(holder),
             _ => None,
         }
     }
@@ -207,7 +207,7 @@ impl Run {
 
 /// The numbers of the writes to the share coordinator, from 1.
 #[derive(Clone, Copy, Debug, Default)]
-struct Writes {
+struct StateWriteCounters {
     /// The last write that has begun.
     begun: u64,
     /// The last write that has succeeded.
@@ -219,7 +219,7 @@ struct Writes {
     is_open: bool,
 }
 
-impl Writes {
+impl StateWriteCounters {
     /// Notes a change, and returns the number of the write that will store it.
     fn change(&mut self) -> u64 {
         self.needed = self.begun + 1;
@@ -234,20 +234,20 @@ pub struct SharePartition {
     start: i64,
     end: i64,
     /// They cover `start..end` without a gap.
-    runs: BTreeMap<i64, Run>,
+    runs: BTreeMap<i64, InFlightRange>,
     /// No run below this offset is available.
     available_from: i64,
     /// False only if no run is archiving.
     may_have_letters: bool,
     /// No lock runs out before this time.
     expiry_ms: Option<i64>,
-    writes: Writes,
+    writes: StateWriteCounters,
 }
 
 impl SharePartition {
     /// About the bytes of memory that it takes. The nodes of a map may be half empty.
     pub fn bytes(&self) -> usize {
-        size_of::<SharePartition>() + 2 * self.runs.len() * size_of::<(i64, Run)>()
+        size_of::<SharePartition>() + 2 * self.runs.len() * size_of::<(i64, InFlightRange)>()
     }
 
     /// A share partition with the state that the coordinator has stored. Its start offset must not
@@ -262,7 +262,7 @@ impl SharePartition {
             available_from: start,
             may_have_letters: true,
             expiry_ms: None,
-            writes: Writes::default(),
+            writes: StateWriteCounters::default(),
         };
         for batch in &stored.batches {
             let offsets =
@@ -271,16 +271,16 @@ impl SharePartition {
                 continue;
             }
             let status = match batch.delivery_state {
-                ACKNOWLEDGED => Status::Acknowledged,
-                ARCHIVING => Status::Archiving(None),
-                ARCHIVED => Status::Archived,
-                _ => Status::Available,
+                ACKNOWLEDGED => RecordState::Acknowledged,
+                ARCHIVING => RecordState::Archiving(None),
+                ARCHIVED => RecordState::Archived,
+                _ => RecordState::Available,
             };
             partition.extend_to(offsets.start);
             let delivery_count = batch.delivery_count.max(0);
             partition
                 .runs
-                .insert(offsets.start, Run { delivery_count, ..Run::fresh(&offsets, status) });
+                .insert(offsets.start, InFlightRange { delivery_count, ..InFlightRange::fresh(&offsets, status) });
             partition.end = offsets.end;
         }
         partition.advance_start();
@@ -323,7 +323,7 @@ impl SharePartition {
     /// The lowest offset that can be acquired now. The log may not have reached it yet.
     pub fn next_offset(&mut self, settings: &ShareSettings) -> Option<i64> {
         let mut runs = self.runs.range(self.available_from..);
-        let first = runs.find(|(_, run)| run.status == Status::Available);
+        let first = runs.find(|(_, run)| run.status == RecordState::Available);
         self.available_from = first.map_or(self.end, |(first, _)| *first);
         let again =
             self.acquirable(self.available_from..self.end).map(|(offsets, _)| offsets.start);
@@ -337,12 +337,12 @@ impl SharePartition {
     /// [`SharePartition::next_offset`].
     pub fn acquire(
         &mut self,
-        turn: &mut Turn<'_>,
-        holder: &Holder,
-        demand: &mut Demand,
+        turn: &mut SharePartitionContext<'_>,
+        holder: &AcquisitionLockHolder,
+        demand: &mut FetchDemand,
         from: i64,
         batches: impl Iterator<Item = LogBatch>,
-        acquired: &mut Vec<Acquired>,
+        acquired: &mut Vec<AcquiredOffsets>,
     ) {
         let mut next = from;
         // The delivery count of the suspects that this fetch takes. It takes nothing else.
@@ -391,7 +391,7 @@ impl SharePartition {
                     {
                         last.offsets.end = offsets.end;
                     }
-                    _ => acquired.push(Acquired { offsets, delivery_count }),
+                    _ => acquired.push(AcquiredOffsets { offsets, delivery_count }),
                 }
             }
             next = next.max(offsets.end);
@@ -415,14 +415,14 @@ impl SharePartition {
     /// INVALID_REQUEST for offsets beyond those in flight.
     pub fn acknowledge(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut SharePartitionContext<'_>,
         member: &str,
         acknowledgements: &[Acknowledgement],
     ) -> Result<u64, Refusal> {
         let mut checked_to = i64::MIN;
         for (offsets, verdict) in acknowledgements.iter().filter(|it| it.0.end > self.start) {
             let invalid = |why| Err((ErrorCode::InvalidRecordState, why));
-            let is_held = |run: &Run| run.holder().is_some_and(|it| *it.member == *member);
+            let is_held = |run: &InFlightRange| run.holder().is_some_and(|it| *it.member == *member);
             if offsets.end > self.end && !self.runs.is_empty() {
                 return Err((ErrorCode::InvalidRequest, "The offsets were never delivered."));
             } else if offsets.end > self.end
@@ -432,7 +432,7 @@ impl SharePartition {
                 return invalid(
                     "The member does not hold these records. Its lock may have run out.",
                 );
-            } else if *verdict == Verdict::Renew && !turn.settings.renew_acknowledge_enable {
+            } else if *verdict == AcknowledgeType::Renew && !turn.settings.renew_acknowledge_enable {
                 return invalid("The group's setting share.renew.acknowledge.enable is false.");
             }
             checked_to = offsets.end;
@@ -441,12 +441,12 @@ impl SharePartition {
             self.apply(turn, offsets.start.max(self.start)..offsets.end, *verdict);
         }
         self.advance_start();
-        let only_renews = acknowledgements.iter().all(|it| it.1 == Verdict::Renew);
+        let only_renews = acknowledgements.iter().all(|it| it.1 == AcknowledgeType::Renew);
         Ok(if only_renews { 0 } else { self.writes.needed })
     }
 
     /// Releases the records that a member has acquired in this session or in an earlier one.
-    pub fn release_session(&mut self, turn: &mut Turn<'_>, ended: &Holder) {
+    pub fn release_session(&mut self, turn: &mut SharePartitionContext<'_>, ended: &AcquisitionLockHolder) {
         let released = self.release_where(turn, |holder, _| {
             holder.member == ended.member && holder.session <= ended.session
         });
@@ -459,12 +459,12 @@ impl SharePartition {
     }
 
     /// Releases the records whose locks have run out.
-    pub fn expire(&mut self, turn: &mut Turn<'_>) {
+    pub fn expire(&mut self, turn: &mut SharePartitionContext<'_>) {
         let now_ms = turn.now_ms;
         let expired = self.release_where(turn, |_, until_ms| until_ms <= now_ms);
         turn.tally.expired += expired;
         let ends = self.runs.values().filter_map(|run| match run.status {
-            Status::Acquired { until_ms, .. } => Some(until_ms),
+            RecordState::Acquired { until_ms, .. } => Some(until_ms),
             _ => None,
         });
         self.expiry_ms = ends.min();
@@ -472,25 +472,25 @@ impl SharePartition {
 
     /// The first `count` dead letters that can be written now (S7), in ascending order. A stored
     /// state can name any offsets, so those from `log_end` on wait until they have records.
-    pub fn letters(&mut self, settings: &ShareSettings, count: usize, log_end: i64) -> Vec<Letter> {
+    pub fn letters(&mut self, settings: &ShareSettings, count: usize, log_end: i64) -> Vec<DeadLetter> {
         let mut letters = Vec::new();
         if !std::mem::take(&mut self.may_have_letters) {
             return letters;
         }
         for (&first, run) in &self.runs {
-            let Status::Archiving(cause) = run.status else { continue };
+            let RecordState::Archiving(cause) = run.status else { continue };
             self.may_have_letters = true;
             if letters.len() == count || !self.is_stored(run.write) {
                 break;
             }
             let delivery_count = run.delivery_count;
             let cause = cause.unwrap_or(if delivery_count < settings.delivery_count_limit {
-                Cause::Rejected
+                DeadLetterCause::Rejected
             } else {
-                Cause::Exhausted
+                DeadLetterCause::Exhausted
             });
             let offsets = (first..run.end.min(log_end)).take(count - letters.len());
-            letters.extend(offsets.map(|offset| Letter { offset, delivery_count, cause }));
+            letters.extend(offsets.map(|offset| DeadLetter { offset, delivery_count, cause }));
         }
         letters
     }
@@ -535,10 +535,10 @@ impl SharePartition {
             first_offset: *first,
             last_offset: run.end - 1,
             delivery_state: match run.status {
-                Status::Acknowledged => ACKNOWLEDGED,
-                Status::Archiving(_) => ARCHIVING,
-                Status::Archived => ARCHIVED,
-                Status::Available | Status::Acquired { .. } => AVAILABLE,
+                RecordState::Acknowledged => ACKNOWLEDGED,
+                RecordState::Archiving(_) => ARCHIVING,
+                RecordState::Archived => ARCHIVED,
+                RecordState::Available | RecordState::Acquired { .. } => AVAILABLE,
             },
             delivery_count: run.delivery_count,
         });
@@ -574,20 +574,20 @@ impl SharePartition {
     }
 
     /// The runs that have offsets in this range, with their first offsets.
-    fn overlapping(&self, offsets: Range<i64>) -> impl Iterator<Item = (&i64, &Run)> {
+    fn overlapping(&self, offsets: Range<i64>) -> impl Iterator<Item = (&i64, &InFlightRange)> {
         let before = self.runs.range(..offsets.start).next_back();
         let before = before.filter(|(_, run)| run.end > offsets.start && !offsets.is_empty());
         before.into_iter().chain(self.runs.range(offsets.start..offsets.end.max(offsets.start)))
     }
 
     /// The first offsets in flight within this range that can be acquired (S3), with their run.
-    fn acquirable(&self, offsets: Range<i64>) -> Option<(Range<i64>, &Run)> {
+    fn acquirable(&self, offsets: Range<i64>) -> Option<(Range<i64>, &InFlightRange)> {
         if offsets.start >= self.end {
             return None;
         }
         let (first, run) = self
             .overlapping(offsets.clone())
-            .find(|(_, run)| run.status == Status::Available && self.is_stored(run.write))?;
+            .find(|(_, run)| run.status == RecordState::Available && self.is_stored(run.write))?;
         Some((offsets.start.max(*first)..offsets.end.min(run.end), run))
     }
 
@@ -605,17 +605,17 @@ impl SharePartition {
     /// Adds the offsets up to `end` to those in flight, as available.
     fn extend_to(&mut self, end: i64) {
         if end > self.end {
-            self.runs.insert(self.end, Run::fresh(&(self.end..end), Status::Available));
+            self.runs.insert(self.end, InFlightRange::fresh(&(self.end..end), RecordState::Available));
             self.end = end;
         }
     }
 
     /// Locks offsets that are new, or that lie within one available run. Returns their delivery
     /// count.
-    fn lock(&mut self, turn: &mut Turn<'_>, holder: &Holder, offsets: Range<i64>) -> i16 {
+    fn lock(&mut self, turn: &mut SharePartitionContext<'_>, holder: &AcquisitionLockHolder, offsets: Range<i64>) -> i16 {
         let until_ms = turn.lock_end_ms();
         let count = offsets.end - offsets.start;
-        let status = Status::Acquired { holder: holder.clone(), until_ms };
+        let status = RecordState::Acquired { holder: holder.clone(), until_ms };
         self.expiry_ms = Some(self.expiry_ms.map_or(until_ms, |at| at.min(until_ms)));
         turn.tally.acquired += count as u64;
         match self.runs.values_mut().next_back() {
@@ -650,8 +650,8 @@ impl SharePartition {
         self.split_at(offsets.start);
         self.split_at(offsets.end);
         for (_, run) in self.runs.range_mut(offsets.clone()) {
-            if run.status == Status::Available {
-                run.status = Status::Archived;
+            if run.status == RecordState::Available {
+                run.status = RecordState::Archived;
                 run.write = self.writes.change();
             }
         }
@@ -664,8 +664,8 @@ impl SharePartition {
         self.split_at(offsets.start);
         self.split_at(offsets.end);
         for (_, run) in self.runs.range_mut(offsets.clone()) {
-            if let Status::Archiving(_) = run.status {
-                run.status = Status::Archived;
+            if let RecordState::Archiving(_) = run.status {
+                run.status = RecordState::Archived;
                 run.write = self.writes.change();
             }
         }
@@ -673,7 +673,7 @@ impl SharePartition {
     }
 
     /// Applies a verdict to offsets that are all locked.
-    fn apply(&mut self, turn: &mut Turn<'_>, offsets: Range<i64>, verdict: Verdict) {
+    fn apply(&mut self, turn: &mut SharePartitionContext<'_>, offsets: Range<i64>, verdict: AcknowledgeType) {
         if offsets.is_empty() {
             return;
         }
@@ -683,27 +683,27 @@ impl SharePartition {
         for (first, run) in self.runs.range_mut(offsets.clone()) {
             let count = (run.end - first) as u64;
             run.status = match (verdict, &mut run.status) {
-                (Verdict::Renew, Status::Acquired { until_ms, .. }) => {
+                (AcknowledgeType::Renew, RecordState::Acquired { until_ms, .. }) => {
                     *until_ms = lock_end_ms;
                     self.expiry_ms = self.expiry_ms.min(Some(lock_end_ms));
                     continue;
                 }
-                (Verdict::Renew, _) => unreachable!("the offsets are locked"),
-                (Verdict::Accept, _) => Status::Acknowledged,
-                (Verdict::Gap, _) => Status::Archived,
-                (Verdict::Reject, _) => turn.given_up(Cause::Rejected),
-                (Verdict::Release, _) => released(turn, run.delivery_count, count),
+                (AcknowledgeType::Renew, _) => unreachable!("the offsets are locked"),
+                (AcknowledgeType::Accept, _) => RecordState::Acknowledged,
+                (AcknowledgeType::Gap, _) => RecordState::Archived,
+                (AcknowledgeType::Reject, _) => turn.given_up(DeadLetterCause::Rejected),
+                (AcknowledgeType::Release, _) => released(turn, run.delivery_count, count),
             };
             run.write = self.writes.change();
-            self.may_have_letters |= matches!(run.status, Status::Archiving(_));
+            self.may_have_letters |= matches!(run.status, RecordState::Archiving(_));
         }
         let count = (offsets.end - offsets.start) as u64;
         match verdict {
-            Verdict::Gap => {}
-            Verdict::Accept => turn.tally.accepted += count,
-            Verdict::Release => turn.tally.released += count,
-            Verdict::Reject => turn.tally.rejected += count,
-            Verdict::Renew => turn.tally.renewed += count,
+            AcknowledgeType::Gap => {}
+            AcknowledgeType::Accept => turn.tally.accepted += count,
+            AcknowledgeType::Release => turn.tally.released += count,
+            AcknowledgeType::Reject => turn.tally.rejected += count,
+            AcknowledgeType::Renew => turn.tally.renewed += count,
         }
         self.available_from = self.available_from.min(offsets.start);
         self.merge_done(offsets);
@@ -713,18 +713,18 @@ impl SharePartition {
     /// these are.
     fn release_where(
         &mut self,
-        turn: &mut Turn<'_>,
-        is_over: impl Fn(&Holder, i64) -> bool,
+        turn: &mut SharePartitionContext<'_>,
+        is_over: impl Fn(&AcquisitionLockHolder, i64) -> bool,
     ) -> u64 {
         let mut total = 0;
         for (first, run) in &mut self.runs {
-            if let Status::Acquired { holder, until_ms } = &run.status
+            if let RecordState::Acquired { holder, until_ms } = &run.status
                 && is_over(holder, *until_ms)
             {
                 let count = (run.end - first) as u64;
                 run.status = released(turn, run.delivery_count, count);
                 run.write = self.writes.change();
-                self.may_have_letters |= matches!(run.status, Status::Archiving(_));
+                self.may_have_letters |= matches!(run.status, RecordState::Archiving(_));
                 self.available_from = self.available_from.min(*first);
                 total += count;
             }
@@ -739,14 +739,14 @@ impl SharePartition {
         let mut first = before.map_or(offsets.start, |(first, _)| *first);
         while let Some(run) = self.runs.get(&first).filter(|run| run.end <= offsets.end) {
             let border = run.end;
-            let is_equal = |next: &&Run| {
+            let is_equal = |next: &&InFlightRange| {
                 run.is_done()
                     && next.status == run.status
                     && next.delivery_count == run.delivery_count
             };
             match self.runs.get(&border).filter(is_equal) {
                 Some(next) => {
-                    let joined = Run { write: run.write.max(next.write), ..next.clone() };
+                    let joined = InFlightRange { write: run.write.max(next.write), ..next.clone() };
                     self.runs.remove(&border);
                     self.runs.insert(first, joined);
                 }
@@ -766,10 +766,10 @@ impl SharePartition {
 }
 
 /// The status of `count` records that were released after their delivery number `delivery_count`.
-fn released(turn: &mut Turn<'_>, delivery_count: i16, count: u64) -> Status {
+fn released(turn: &mut SharePartitionContext<'_>, delivery_count: i16, count: u64) -> RecordState {
     if delivery_count < turn.settings.delivery_count_limit {
-        return Status::Available;
+        return RecordState::Available;
     }
     turn.tally.exhausted += count;
-    turn.given_up(Cause::Exhausted)
+    turn.given_up(DeadLetterCause::Exhausted)
 }

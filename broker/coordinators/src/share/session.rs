@@ -12,43 +12,43 @@ use ringlog_metadata::TopicPartition;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_acknowledge::SESSION_OPEN;
 
-use super::partition::Holder;
+use super::partition::AcquisitionLockHolder;
 
 /// The memory of an empty session without its group's id, and of each partition in it, in bytes.
 const SESSION_BYTES: usize = 1 << 10;
 const PARTITION_BYTES: usize = 48;
 
 /// Counts the memory of one session until it is dropped.
-pub trait Memory: std::fmt::Debug + Send {
+pub trait SessionMemory: std::fmt::Debug + Send {
     /// Changes the counted bytes. Returns false, and changes nothing, if they may not grow so far.
     fn try_set(&mut self, bytes: usize) -> bool;
 }
 
 /// One share session.
 #[derive(Debug)]
-pub struct Session {
+pub struct ShareSession {
     /// The group id.
     pub group: Arc<str>,
     /// The member, and the number of this session.
-    pub holder: Holder,
+    pub holder: AcquisitionLockHolder,
     /// The client that has opened the session, and to which its memory is charged.
     pub client: Arc<str>,
     /// `None` once the session is closed.
-    state: Mutex<Option<State>>,
+    state: Mutex<Option<ShareSessionState>>,
 }
 
 #[derive(Debug)]
-struct State {
+struct ShareSessionState {
     /// The epoch that the next request must have.
     epoch: i32,
     partitions: BTreeSet<TopicPartition>,
-    fetches: Fetches,
-    memory: Box<dyn Memory>,
+    fetches: SessionFetches,
+    memory: Box<dyn SessionMemory>,
 }
 
 /// The requests of a session that have asked for records.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Fetches {
+pub struct SessionFetches {
     /// How many there were.
     pub count: u64,
     /// When the last one began, on the steady clock, in milliseconds.
@@ -57,7 +57,7 @@ pub struct Fetches {
 
 /// How a request changes the partitions of its session.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Update<'a> {
+pub struct SessionUpdate<'a> {
     /// The partitions that the request names.
     pub named: &'a [TopicPartition],
     /// The partitions that leave the session, even if they are named too.
@@ -66,9 +66,9 @@ pub struct Update<'a> {
     pub partitions_max: usize,
 }
 
-/// The partitions of a session after an [`Update`].
+/// The partitions of a session after an [`SessionUpdate`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Updated {
+pub struct UpdatedPartitions {
     /// All of them, in ascending order.
     pub all: Vec<TopicPartition>,
     /// Those that the update has added.
@@ -79,7 +79,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Session {
+impl ShareSession {
     /// Whether this is the open session of that member.
     pub fn is_of(&self, group: &str, member: &str) -> bool {
         *self.holder.member == *member && *self.group == *group && self.is_open()
@@ -91,9 +91,9 @@ impl Session {
     }
 
     /// Notes a request for records, and returns what is known of the earlier ones.
-    pub fn note_fetch(&self, now_ms: i64) -> Fetches {
-        lock(&self.state).as_mut().map_or_else(Fetches::default, |State { fetches, .. }| {
-            let next = Fetches { count: fetches.count + 1, last_ms: Some(now_ms) };
+    pub fn note_fetch(&self, now_ms: i64) -> SessionFetches {
+        lock(&self.state).as_mut().map_or_else(SessionFetches::default, |ShareSessionState { fetches, .. }| {
+            let next = SessionFetches { count: fetches.count + 1, last_ms: Some(now_ms) };
             std::mem::replace(fetches, next)
         })
     }
@@ -103,14 +103,14 @@ impl Session {
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND if the session is closed, INVALID_SHARE_SESSION_EPOCH for another
     /// epoch than the next, and SHARE_SESSION_LIMIT_REACHED for too many partitions or bytes.
-    pub fn advance(&self, epoch: i32, update: Option<Update<'_>>) -> Result<Updated, ErrorCode> {
+    pub fn advance(&self, epoch: i32, update: Option<SessionUpdate<'_>>) -> Result<UpdatedPartitions, ErrorCode> {
         let mut state = lock(&self.state);
         let state = state.as_mut().ok_or(ErrorCode::ShareSessionNotFound)?;
         if epoch != state.epoch {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
-        let mut updated = Updated::default();
-        if let Some(Update { named, forgotten, partitions_max }) = update {
+        let mut updated = UpdatedPartitions::default();
+        if let Some(SessionUpdate { named, forgotten, partitions_max }) = update {
             let is_new =
                 |topic_partition: &&TopicPartition| !state.partitions.contains(topic_partition);
             updated.added = named.iter().filter(is_new).copied().collect();
@@ -134,16 +134,16 @@ impl Session {
 
 /// The share sessions of a broker.
 #[derive(Debug, Default)]
-pub struct Sessions(Mutex<Table>);
+pub struct ShareSessions(Mutex<SessionTable>);
 
 #[derive(Debug, Default)]
-struct Table {
-    by_member: BTreeMap<(Arc<str>, Arc<str>), Arc<Session>>,
+struct SessionTable {
+    by_member: BTreeMap<(Arc<str>, Arc<str>), Arc<ShareSession>>,
     /// How many sessions were ever opened.
     opened: u64,
 }
 
-impl Sessions {
+impl ShareSessions {
     /// Opens a session that expects [`SESSION_OPEN`]. It replaces the member's earlier session,
     /// whose records stay locked.
     ///
@@ -155,8 +155,8 @@ impl Sessions {
         member: &str,
         sessions_max: usize,
         client: Arc<str>,
-        memory: Box<dyn Memory>,
-    ) -> Result<Arc<Session>, ErrorCode> {
+        memory: Box<dyn SessionMemory>,
+    ) -> Result<Arc<ShareSession>, ErrorCode> {
         let mut table = lock(&self.0);
         let key = (Arc::from(group), Arc::from(member));
         if let Some(earlier) = table.by_member.remove(&key) {
@@ -166,14 +166,14 @@ impl Sessions {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         table.opened += 1;
-        let session = Arc::new(Session {
+        let session = Arc::new(ShareSession {
             group: Arc::clone(&key.0),
-            holder: Holder { member: Arc::clone(&key.1), session: table.opened },
+            holder: AcquisitionLockHolder { member: Arc::clone(&key.1), session: table.opened },
             client,
-            state: Mutex::new(Some(State {
+            state: Mutex::new(Some(ShareSessionState {
                 epoch: SESSION_OPEN,
                 partitions: BTreeSet::new(),
-                fetches: Fetches::default(),
+                fetches: SessionFetches::default(),
                 memory,
             })),
         });
@@ -182,12 +182,12 @@ impl Sessions {
     }
 
     /// The open session of a member.
-    pub fn find(&self, group: &str, member: &str) -> Option<Arc<Session>> {
+    pub fn find(&self, group: &str, member: &str) -> Option<Arc<ShareSession>> {
         lock(&self.0).by_member.get(&(group.into(), member.into())).cloned()
     }
 
     /// Closes a session, and returns its partitions. A session that is closed already has none.
-    pub fn close(&self, session: &Session) -> BTreeSet<TopicPartition> {
+    pub fn close(&self, session: &ShareSession) -> BTreeSet<TopicPartition> {
         let mut table = lock(&self.0);
         let Some(state) = lock(&session.state).take() else { return BTreeSet::new() };
         table.by_member.remove(&(Arc::clone(&session.group), Arc::clone(&session.holder.member)));
@@ -209,13 +209,13 @@ mod tests {
     #[derive(Debug)]
     struct Unlimited;
 
-    impl Memory for Unlimited {
+    impl SessionMemory for Unlimited {
         fn try_set(&mut self, _: usize) -> bool {
             true
         }
     }
 
-    fn open(sessions: &Sessions, member: &str) -> Result<Arc<Session>, ErrorCode> {
+    fn open(sessions: &ShareSessions, member: &str) -> Result<Arc<ShareSession>, ErrorCode> {
         sessions.open("g", member, 1, "client".into(), Box::new(Unlimited))
     }
 
@@ -225,8 +225,8 @@ mod tests {
 
     #[test]
     fn a_session_takes_its_requests_in_order() {
-        let session = open(&Sessions::default(), "m").unwrap();
-        let update = |named, forgotten| Some(Update { named, forgotten, partitions_max: 3 });
+        let session = open(&ShareSessions::default(), "m").unwrap();
+        let update = |named, forgotten| Some(SessionUpdate { named, forgotten, partitions_max: 3 });
         let first = [of(1), of(0)];
         let second = [of(1), of(2)];
         assert_eq!(session.advance(0, update(&first, &[])).unwrap().all, [of(0), of(1)]);
@@ -236,12 +236,12 @@ mod tests {
         let too_many = [of(7), of(8)];
         let refused = session.advance(2, update(&too_many, &[]));
         assert_eq!(refused, Err(ErrorCode::ShareSessionLimitReached));
-        assert_eq!(session.advance(2, None), Ok(Updated::default()));
+        assert_eq!(session.advance(2, None), Ok(UpdatedPartitions::default()));
     }
 
     #[test]
     fn closing_a_replaced_session_leaves_its_successor_alone() {
-        let sessions = Sessions::default();
+        let sessions = ShareSessions::default();
         let [old, new] = [(); 2].map(|()| open(&sessions, "m").unwrap());
         assert!(old.holder.session < new.holder.session);
         assert_eq!(old.advance(0, None), Err(ErrorCode::ShareSessionNotFound));

@@ -13,14 +13,14 @@ use ringlog_wire::api::add_partitions_to_txn::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::command::{Output, Response};
+use super::command::{TxnOutput, TxnResponse};
 use super::config::{PARTITIONS_PER_TRANSACTION_MAX, RECORD_BYTES_MAX};
-use super::event::{Refused, Verify};
+use super::event::{Refused, VerifyPartitions};
 use super::fenced_since;
-use super::machine::{Transactions, state_bytes};
-use super::markers::Parked;
-use super::state::{State, TopicPartitions, Transaction, by_topic};
-use crate::{Ticket, memory};
+use super::machine::{TransactionCoordinator, state_bytes};
+use super::markers::DelayedAddPartitions;
+use super::state::{TxnState, TopicPartitions, Transaction, by_topic};
+use crate::{RequestTicket, memory};
 
 /// The topic that a group's offsets are in.
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
@@ -29,23 +29,23 @@ const RECORD_OVERHEAD: usize = 128;
 
 /// The producer identity that a request claims for a transactional id.
 #[derive(Clone, Copy)]
-pub(super) struct Claim<'a> {
+pub(super) struct ClaimedProducer<'a> {
     pub(super) transactional_id: &'a str,
     pub(super) producer_id: i64,
     pub(super) producer_epoch: i16,
 }
 
-impl Transactions {
+impl TransactionCoordinator {
     pub(super) fn add_partitions(
         &mut self,
         now_ms: i64,
-        to: Ticket,
+        to: RequestTicket,
         version: i16,
         transaction: AddPartitionsToTxnTransaction,
         refused: Refused,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) {
-        let claim = Claim {
+        let claim = ClaimedProducer {
             transactional_id: &transaction.transactional_id,
             producer_id: transaction.producer_id,
             producer_epoch: transaction.producer_epoch,
@@ -71,19 +71,19 @@ impl Transactions {
         };
         let transactional_id = transaction.transactional_id;
         let result = AddPartitionsToTxnResult { transactional_id, topic_results };
-        out.respond(to, Response::AddPartitions(result));
+        out.respond(to, TxnResponse::AddPartitions(result));
     }
 
     pub(super) fn add_offsets(
         &mut self,
         now_ms: i64,
-        to: Ticket,
+        to: RequestTicket,
         version: i16,
         request: AddOffsetsToTxnRequest,
         offsets_partition: i32,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) {
-        let claim = Claim {
+        let claim = ClaimedProducer {
             transactional_id: &request.transactional_id,
             producer_id: request.producer_id,
             producer_epoch: request.producer_epoch,
@@ -93,12 +93,12 @@ impl Transactions {
         let added = self.add(now_ms, claim, &wanted, 0, out);
         let error_code = fenced_since(2, version, added.err().unwrap_or(ErrorCode::None));
         let response = AddOffsetsToTxnResponse { throttle_time_ms: 0, error_code };
-        out.respond(to, Response::AddOffsets(response));
+        out.respond(to, TxnResponse::AddOffsets(response));
     }
 
-    pub(super) fn verify(&mut self, now_ms: i64, to: Ticket, request: Verify, out: &mut Output) {
-        let Verify { transactional_id, producer_id, producer_epoch, partitions, add } = request;
-        let claim = Claim { transactional_id: &transactional_id, producer_id, producer_epoch };
+    pub(super) fn verify(&mut self, now_ms: i64, to: RequestTicket, request: VerifyPartitions, out: &mut TxnOutput) {
+        let VerifyPartitions { transactional_id, producer_id, producer_epoch, partitions, add } = request;
+        let claim = ClaimedProducer { transactional_id: &transactional_id, producer_id, producer_epoch };
         if !add {
             let added = self.added(claim);
             let code = |(topic, index): (String, i32)| {
@@ -106,12 +106,12 @@ impl Transactions {
                 (topic, index, code)
             };
             let verified = partitions.into_iter().map(code).collect();
-            return out.respond(to, Response::Verify(verified));
+            return out.respond(to, TxnResponse::Verify(verified));
         }
         let config = &self.config;
         let wait_ms = config.add_partitions_to_txn_retry_backoff_max_ms;
         let until_ms = now_ms.saturating_add(wait_ms);
-        let parked = Parked { to, producer_id, producer_epoch, partitions, until_ms };
+        let parked = DelayedAddPartitions { to, producer_id, producer_epoch, partitions, until_ms };
         match self.claimed(claim) {
             Err(ErrorCode::ConcurrentTransactions) => {
                 self.park(now_ms, &transactional_id, parked, out);
@@ -121,19 +121,19 @@ impl Transactions {
     }
 
     /// Adds the partitions that a partition leader requested, and answers the leader.
-    pub(super) fn add_for(&mut self, now_ms: i64, id: &str, parked: Parked, out: &mut Output) {
-        let Parked { to, producer_id, producer_epoch, partitions, .. } = parked;
-        let claim = Claim { transactional_id: id, producer_id, producer_epoch };
+    pub(super) fn add_for(&mut self, now_ms: i64, id: &str, parked: DelayedAddPartitions, out: &mut TxnOutput) {
+        let DelayedAddPartitions { to, producer_id, producer_epoch, partitions, .. } = parked;
+        let claim = ClaimedProducer { transactional_id: id, producer_id, producer_epoch };
         let wanted = by_topic(partitions.iter().cloned());
         let added = self.add(now_ms, claim, &wanted, 2, out);
         let code = added.err().unwrap_or(ErrorCode::None);
         let told = partitions.into_iter().map(|(topic, index)| (topic, index, code)).collect();
-        out.respond(to, Response::Verify(told));
+        out.respond(to, TxnResponse::Verify(told));
     }
 
     /// The transactional id's state, if the claimed producer is current and the previous
     /// transaction has completed.
-    fn claimed(&self, claim: Claim<'_>) -> Result<(Arc<str>, Cow<'_, Transaction>), ErrorCode> {
+    fn claimed(&self, claim: ClaimedProducer<'_>) -> Result<(Arc<str>, Cow<'_, Transaction>), ErrorCode> {
         if claim.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -156,7 +156,7 @@ impl Transactions {
         Ok((id, transaction))
     }
 
-    fn added(&self, claim: Claim<'_>) -> Result<Cow<'_, Transaction>, ErrorCode> {
+    fn added(&self, claim: ClaimedProducer<'_>) -> Result<Cow<'_, Transaction>, ErrorCode> {
         self.claimed(claim).map(|(_, transaction)| transaction)
     }
 
@@ -164,24 +164,24 @@ impl Transactions {
     fn add(
         &mut self,
         now_ms: i64,
-        claim: Claim<'_>,
+        claim: ClaimedProducer<'_>,
         wanted: &TopicPartitions,
         version: i16,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) -> Result<(), ErrorCode> {
         let (id, before) = self.claimed(claim)?;
         let there = |topic: &String, index: &i32| {
             before.partitions.get(topic).is_some_and(|indexes| indexes.contains(index))
         };
         let mut pairs = wanted.iter().flat_map(|(topic, all)| all.iter().map(move |i| (topic, i)));
-        if before.state == State::Ongoing && pairs.all(|(topic, index)| there(topic, index)) {
+        if before.state == TxnState::Ongoing && pairs.all(|(topic, index)| there(topic, index)) {
             return Ok(());
         }
         let after = before.with_partitions(wanted, version, now_ms);
         if after.partition_count() > PARTITIONS_PER_TRANSACTION_MAX
             || record_bytes(&id, &after.partitions) > RECORD_BYTES_MAX
         {
-            self.meter.note_refusal(&id, memory::Reason::TooManyPartitions);
+            self.meter.note_refusal(&id, memory::RefusalReason::TooManyPartitions);
             // The record would be too large. Clients of transaction version 1 get Kafka's error for
             // that; those of version 2 can abort and continue.
             return Err(match version {
@@ -190,7 +190,7 @@ impl Transactions {
             });
         }
         let size = state_bytes(&id, &before);
-        if !self.meter.admit(&id, memory::Claim::Existing(size), state_bytes(&id, &after) - size) {
+        if !self.meter.admit(&id, memory::MemoryClaim::Existing(size), state_bytes(&id, &after) - size) {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         self.change(now_ms, &id, after, out);

@@ -9,44 +9,44 @@ use ringlog_wire::api::list_transactions::ListTransactionsResponse;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::TransactionRecord;
 
-use super::settle::Finding;
-use crate::Ticket;
+use super::settle::OpenTxnFinding;
+use crate::RequestTicket;
 use crate::memory::heap_bytes;
 
 /// The records and commands that one step produces.
 #[derive(Debug, Default)]
-pub struct Output {
+pub struct TxnOutput {
     /// The records to append to the log as one batch.
     pub records: Vec<TransactionRecord>,
     /// The commands to execute once these records and all earlier records are durable.
-    pub commands: Vec<Command>,
+    pub commands: Vec<TxnCommand>,
 }
 
-impl Output {
-    pub(super) fn respond(&mut self, to: Ticket, response: Response) {
-        self.commands.push(Command::Respond { to, response });
+impl TxnOutput {
+    pub(super) fn respond(&mut self, to: RequestTicket, response: TxnResponse) {
+        self.commands.push(TxnCommand::Respond { to, response });
     }
 }
 
 /// An action for the runtime.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Command {
+pub enum TxnCommand {
     /// Answer a request.
     Respond {
         /// The request to answer.
-        to: Ticket,
+        to: RequestTicket,
         /// The response.
-        response: Response,
+        response: TxnResponse,
     },
     /// Write a transaction's markers. The runtime must report each partition's outcome, good or
-    /// bad, with one [`super::Event::MarkerWritten`]. It may do so only when this command can no
+    /// bad, with one [`super::TxnEvent::MarkerWritten`]. It may do so only when this command can no
     /// longer write to the partition, because a late marker would end the next transaction.
-    WriteMarkers(Markers),
+    WriteMarkers(TxnMarkers),
 }
 
 /// A transaction's markers.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Markers {
+pub struct TxnMarkers {
     /// The transactional id.
     pub transactional_id: String,
     /// The producer's id.
@@ -66,36 +66,37 @@ pub struct Markers {
 
 /// The transaction coordinator's response to a request.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Response {
-    /// The response to [`super::Event::InitProducerId`].
+pub enum TxnResponse {
+    /// The response to [`super::TxnEvent::InitProducerId`].
     InitProducerId(InitProducerIdResponse),
-    /// The result for one transaction of an [`super::Event::AddPartitions`].
+    /// The result for one transaction of an [`super::TxnEvent::AddPartitions`].
     AddPartitions(AddPartitionsToTxnResult),
-    /// The response to [`super::Event::AddOffsets`].
+    /// The response to [`super::TxnEvent::AddOffsets`].
     AddOffsets(AddOffsetsToTxnResponse),
-    /// The response to [`super::Event::EndTxn`].
+    /// The response to [`super::TxnEvent::EndTxn`].
     EndTxn(EndTxnResponse),
-    /// The response to [`super::Event::Verify`]: the coordinator's error code for each partition,
-    /// in request order. `node/requests/produce/verify.rs` translates the codes for the producer.
+    /// The response to [`super::TxnEvent::Verify`]: the coordinator's error code for each
+    /// partition, in request order. `node/requests/produce/verify.rs` translates the codes for the
+    /// producer.
     Verify(Vec<(String, i32, ErrorCode)>),
-    /// The response to [`super::Event::Describe`].
+    /// The response to [`super::TxnEvent::Describe`].
     Describe(TransactionState),
-    /// The response to [`super::Event::List`], with the transactions of this partition only.
+    /// The response to [`super::TxnEvent::List`], with the transactions of this partition only.
     List(ListTransactionsResponse),
-    /// The response to [`super::Event::Inquire`], in the order of the questions.
-    Findings(Vec<Finding>),
+    /// The response to [`super::TxnEvent::Inquire`], in the order of the questions.
+    Findings(Vec<OpenTxnFinding>),
 }
 
-impl Response {
+impl TxnResponse {
     /// The approximate memory use in bytes. Contents are counted only for `Describe`, which can be
     /// large.
     pub fn bytes(&self) -> usize {
         let more = match self {
-            Response::Describe(told) => {
+            TxnResponse::Describe(told) => {
                 let topics = told.topics.iter();
                 topics.map(|t| size_of_val(t) + t.topic.len() + 4 * t.partitions.len()).sum()
             }
-            Response::List(told) => {
+            TxnResponse::List(told) => {
                 let all = told.transaction_states.iter();
                 let texts = all.flat_map(|it| [&it.transactional_id, &it.transaction_state]);
                 size_of_val(&*told.transaction_states)
@@ -103,6 +104,6 @@ impl Response {
             }
             _ => 0,
         };
-        size_of::<Response>() + more
+        size_of::<TxnResponse>() + more
     }
 }

@@ -26,33 +26,33 @@ use std::sync::Arc;
 use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse, VERSION_OF_EPOCHS_MIN};
 use ringlog_wire::error::ErrorCode;
 
-use super::command::{Output, Response};
-use super::machine::Transactions;
+use super::command::{TxnOutput, TxnResponse};
+use super::machine::TransactionCoordinator;
 use super::state::{
-    EPOCH_BUMP_SINCE, EPOCH_EXHAUSTED, Ending, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State,
+    EPOCH_BUMP_SINCE, EPOCH_EXHAUSTED, TxnEnding, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, TxnState,
     Transaction,
 };
 use super::{NO_PRODUCER_ID_AVAILABLE, ProducerIds, fenced_since};
-use crate::Ticket;
+use crate::RequestTicket;
 
 /// The outcome of a valid EndTxn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Decision {
+enum EndTxnDecision {
     /// A retry: the transaction has already ended.
     Done,
     /// The transaction ends now.
     End,
 }
 
-impl Transactions {
+impl TransactionCoordinator {
     pub(super) fn end_txn(
         &mut self,
         now_ms: i64,
-        to: Ticket,
+        to: RequestTicket,
         version: i16,
         request: EndTxnRequest,
         ids: ProducerIds<'_>,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) {
         let ended = self.try_end_txn(now_ms, version, &request, ids, out);
         let error_code = ended.err().unwrap_or(ErrorCode::None);
@@ -61,7 +61,7 @@ impl Transactions {
         let (producer_id, producer_epoch) = ended.ok().filter(|_| bumps).unwrap_or(nothing);
         out.respond(
             to,
-            Response::EndTxn(EndTxnResponse {
+            TxnResponse::EndTxn(EndTxnResponse {
                 throttle_time_ms: 0,
                 error_code: fenced_since(2, version, error_code),
                 producer_id,
@@ -77,7 +77,7 @@ impl Transactions {
         version: i16,
         request: &EndTxnRequest,
         ids: ProducerIds<'_>,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) -> Result<(i64, i16), ErrorCode> {
         if request.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
@@ -90,11 +90,11 @@ impl Transactions {
         } else {
             decide_v1(&transaction, request)?
         };
-        if decision == Decision::Done {
+        if decision == EndTxnDecision::Done {
             return Ok(transaction.identity());
         }
         let version = if second { EPOCH_BUMP_SINCE } else { 0 };
-        let end = Ending { committed: request.committed, version, fence: false };
+        let end = TxnEnding { committed: request.committed, version, fence: false };
         self.end(now_ms, &id, end, ids, out)
     }
 
@@ -108,9 +108,9 @@ impl Transactions {
         &mut self,
         now_ms: i64,
         id: &Arc<str>,
-        end: Ending,
+        end: TxnEnding,
         ids: ProducerIds<'_>,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) -> Result<(i64, i16), ErrorCode> {
         let (_, before) = self.find(id).expect("the id was looked up");
         let next_producer_id = if end.version >= EPOCH_BUMP_SINCE && before.is_exhausted() {
@@ -132,7 +132,7 @@ impl Transactions {
 }
 
 /// Validates an EndTxn of transaction version 1.
-fn decide_v1(transaction: &Transaction, request: &EndTxnRequest) -> Result<Decision, ErrorCode> {
+fn decide_v1(transaction: &Transaction, request: &EndTxnRequest) -> Result<EndTxnDecision, ErrorCode> {
     if transaction.producer_id != request.producer_id {
         return Err(ErrorCode::InvalidProducerIdMapping);
     }
@@ -140,15 +140,15 @@ fn decide_v1(transaction: &Transaction, request: &EndTxnRequest) -> Result<Decis
         return Err(ErrorCode::ProducerFenced);
     }
     match (transaction.state, request.committed) {
-        (State::Ongoing, _) => Ok(Decision::End),
-        (State::CompleteCommit, true) | (State::CompleteAbort, false) => Ok(Decision::Done),
-        (State::PrepareCommit | State::PrepareAbort, _) => Err(ErrorCode::ConcurrentTransactions),
+        (TxnState::Ongoing, _) => Ok(EndTxnDecision::End),
+        (TxnState::CompleteCommit, true) | (TxnState::CompleteAbort, false) => Ok(EndTxnDecision::Done),
+        (TxnState::PrepareCommit | TxnState::PrepareAbort, _) => Err(ErrorCode::ConcurrentTransactions),
         _ => Err(ErrorCode::InvalidTxnState),
     }
 }
 
 /// Validates an EndTxn of transaction version 2.
-fn decide_v2(transaction: &Transaction, request: &EndTxnRequest) -> Result<Decision, ErrorCode> {
+fn decide_v2(transaction: &Transaction, request: &EndTxnRequest) -> Result<EndTxnDecision, ErrorCode> {
     if transaction.state.is_prepared() {
         return Err(ErrorCode::ConcurrentTransactions);
     }
@@ -166,21 +166,21 @@ fn decide_v2(transaction: &Transaction, request: &EndTxnRequest) -> Result<Decis
         return Err(ErrorCode::InvalidProducerIdMapping);
     }
     match transaction.state {
-        State::Ongoing if current => Ok(Decision::End),
-        State::Empty if current && !request.committed => Ok(Decision::End),
-        State::Empty if current => Err(ErrorCode::InvalidTxnState),
-        State::CompleteCommit | State::CompleteAbort if bumped || overflowed => {
-            if (transaction.state == State::CompleteCommit) == request.committed {
-                Ok(Decision::Done)
+        TxnState::Ongoing if current => Ok(EndTxnDecision::End),
+        TxnState::Empty if current && !request.committed => Ok(EndTxnDecision::End),
+        TxnState::Empty if current => Err(ErrorCode::InvalidTxnState),
+        TxnState::CompleteCommit | TxnState::CompleteAbort if bumped || overflowed => {
+            if (transaction.state == TxnState::CompleteCommit) == request.committed {
+                Ok(EndTxnDecision::Done)
             } else {
                 Err(ErrorCode::InvalidTxnState)
             }
         }
-        State::CompleteCommit | State::CompleteAbort if current => {
+        TxnState::CompleteCommit | TxnState::CompleteAbort if current => {
             if request.committed {
                 Err(ErrorCode::InvalidTxnState)
             } else {
-                Ok(Decision::End)
+                Ok(EndTxnDecision::End)
             }
         }
         _ => Err(ErrorCode::ProducerFenced),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use ringlog_wire::api::add_partitions_to_txn::AddPartitionsToTxnTransaction;
 use ringlog_wire::api::end_txn::EndTxnRequest;
@@ -12,8 +12,8 @@ use ringlog_wire::api::list_transactions::Question;
 use ringlog_wire::error::ErrorCode;
 
 use super::settle::Fingerprint;
-use super::state::State;
-use crate::Ticket;
+use super::state::TxnState;
+use crate::RequestTicket;
 
 /// The error code of each partition that cannot be added to a transaction, by topic and index.
 pub type Refused = BTreeMap<String, BTreeMap<i32, ErrorCode>>;
@@ -21,16 +21,16 @@ pub type Refused = BTreeMap<String, BTreeMap<i32, ErrorCode>>;
 /// An input to the transaction coordinator.
 #[allow(missing_docs, reason = "a request is described at its type")]
 #[derive(Clone, Debug)]
-pub enum Event {
-    InitProducerId(Ticket, InitProducerId),
-    AddPartitions(Ticket, AddPartitions),
-    AddOffsets(Ticket, AddOffsets),
-    EndTxn(Ticket, EndTxn),
-    Verify(Ticket, Verify),
+pub enum TxnEvent {
+    InitProducerId(RequestTicket, InitProducerId),
+    AddPartitions(RequestTicket, AddPartitions),
+    AddOffsets(RequestTicket, AddOffsets),
+    EndTxn(RequestTicket, EndTxn),
+    Verify(RequestTicket, VerifyPartitions),
     MarkerWritten(MarkerWritten),
-    Describe(Ticket, Describe),
-    List(Ticket, List),
-    Inquire(Ticket, Inquire),
+    Describe(RequestTicket, DescribeTransaction),
+    List(RequestTicket, ListTransactions),
+    Inquire(RequestTicket, QueryTxnOutcomes),
     /// Topics were deleted, so their partitions need no marker.
     TopicsDeleted {
         /// The names of the deleted topics.
@@ -82,7 +82,7 @@ pub struct EndTxn {
 /// A request to verify that partitions are part of a transaction. A partition's leader sends it
 /// for a Produce, and a group coordinator for a TxnOffsetCommit.
 #[derive(Clone, Debug)]
-pub struct Verify {
+pub struct VerifyPartitions {
     /// The transactional id.
     pub transactional_id: String,
     /// The producer's id.
@@ -105,7 +105,7 @@ pub struct MarkerWritten {
     pub producer_id: i64,
     /// The marker's epoch.
     pub producer_epoch: i16,
-    /// The coordinator epoch of the [`super::Command::WriteMarkers`] that this answers. Results
+    /// The coordinator epoch of the [`super::TxnCommand::WriteMarkers`] that this answers. Results
     /// from earlier epochs are ignored: this coordinator's own marker is still in flight and
     /// must not arrive during the next transaction.
     pub coordinator_epoch: i32,
@@ -123,35 +123,35 @@ pub struct MarkerWritten {
 
 /// One id of a DescribeTransactions request.
 #[derive(Clone, Debug)]
-pub struct Describe {
+pub struct DescribeTransaction {
     /// The transactional id.
     pub transactional_id: String,
 }
 
 /// A ListTransactions request.
 #[derive(Clone, Debug)]
-pub struct List {
+pub struct ListTransactions {
     /// The request's filters, which all coordinators share.
-    pub filters: Arc<Filters>,
+    pub filters: Arc<TxnFilters>,
 }
 
 /// A partition's leader asks about transactions that it may have to settle.
 #[derive(Clone, Debug)]
-pub struct Inquire {
+pub struct QueryTxnOutcomes {
     /// The transactions, of any coordinator.
     pub questions: Vec<Question>,
     /// The leader epoch of each question's partition, according to the coordinator's metadata.
     pub(super) leader_epochs: Vec<Option<i32>>,
 }
 
-impl Inquire {
+impl QueryTxnOutcomes {
     /// The request with these questions.
-    pub fn new(questions: Vec<Question>) -> Inquire {
-        Inquire { leader_epochs: vec![None; questions.len()], questions }
+    pub fn new(questions: Vec<Question>) -> QueryTxnOutcomes {
+        QueryTxnOutcomes { leader_epochs: vec![None; questions.len()], questions }
     }
 
     /// Takes the leader epochs from the metadata by which the coordinator sends its markers.
-    pub(crate) fn look_up_leaders(&mut self, image: &Image) {
+    pub(crate) fn look_up_leaders(&mut self, image: &MetadataImage) {
         let epoch = |it: &Question| Some(image.partition(it.topic_id, it.partition)?.leader_epoch);
         self.leader_epochs = self.questions.iter().map(epoch).collect();
     }
@@ -159,9 +159,9 @@ impl Inquire {
 
 /// The filters of ListTransactions. A listed transaction must pass all of them.
 #[derive(Clone, Debug, Default)]
-pub struct Filters {
+pub struct TxnFilters {
     /// The states to list. `None` means all states.
-    pub states: Option<HashSet<State>>,
+    pub states: Option<HashSet<TxnState>>,
     /// Producer ids; empty for all.
     pub producer_ids: HashSet<i64>,
     /// Only transactions running longer than this many milliseconds; negative for all.
@@ -170,15 +170,16 @@ pub struct Filters {
     pub id: Option<IdFilter>,
 }
 
-/// Parses state names for [`Filters::states`]. Also returns the unknown names, without duplicates.
-pub fn states_named(names: Vec<String>) -> (Option<HashSet<State>>, Vec<String>) {
+/// Parses state names for [`TxnFilters::states`]. Also returns the unknown names, without
+/// duplicates.
+pub fn states_named(names: Vec<String>) -> (Option<HashSet<TxnState>>, Vec<String>) {
     if names.is_empty() {
         return (None, Vec::new());
     }
     let mut states = HashSet::new();
     let mut unknown = BTreeSet::new();
     for name in names {
-        match State::from_name(&name) {
+        match TxnState::from_name(&name) {
             Some(state) => drop(states.insert(state)),
             None => drop(unknown.insert(name)),
         }

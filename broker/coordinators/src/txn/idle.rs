@@ -7,20 +7,20 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::config::{TIMER_BYTES_MAX, TIMER_IDS_MAX};
-use super::state::{State, TopicPartitions, Transaction};
+use super::state::{TxnState, TopicPartitions, Transaction};
 use crate::memory::{heap_bytes, tree_entry_bytes};
 
-/// The bytes of a [`Packed`] before the id.
+/// The bytes of a [`PackedTransaction`] before the id.
 const FIELDS_BYTES: usize = 51;
 /// The most ids that one step of a sweep visits.
 const VISITS_PER_STEP: usize = 8 * TIMER_IDS_MAX;
 
 /// The fields of a [`Transaction`] without partitions, followed by its id. It compares as its id.
 #[derive(Debug, Eq)]
-struct Packed(Box<[u8]>);
+struct PackedTransaction(Box<[u8]>);
 
-impl Packed {
-    fn new(id: &str, transaction: &Transaction) -> Packed {
+impl PackedTransaction {
+    fn new(id: &str, transaction: &Transaction) -> PackedTransaction {
         let fields: [&[u8]; _] = [
             &(transaction.state as i8).to_ne_bytes(),
             &transaction.producer_id.to_ne_bytes(),
@@ -34,7 +34,7 @@ impl Packed {
             &transaction.client_version.to_ne_bytes(),
             id.as_bytes(),
         ];
-        Packed(fields.concat().into())
+        PackedTransaction(fields.concat().into())
     }
 
     fn transaction(&self) -> Transaction {
@@ -45,7 +45,7 @@ impl Packed {
         }
         let rest = &mut &self.0[..FIELDS_BYTES];
         Transaction {
-            state: State::from_id(i8::from_ne_bytes(next(rest))).expect("a state was packed"),
+            state: TxnState::from_id(i8::from_ne_bytes(next(rest))).expect("a state was packed"),
             producer_id: i64::from_ne_bytes(next(rest)),
             previous_producer_id: i64::from_ne_bytes(next(rest)),
             next_producer_id: i64::from_ne_bytes(next(rest)),
@@ -68,26 +68,26 @@ impl Packed {
     }
 }
 
-impl Borrow<[u8]> for Packed {
+impl Borrow<[u8]> for PackedTransaction {
     fn borrow(&self) -> &[u8] {
         self.key()
     }
 }
 
-impl Ord for Packed {
-    fn cmp(&self, other: &Packed) -> Ordering {
+impl Ord for PackedTransaction {
+    fn cmp(&self, other: &PackedTransaction) -> Ordering {
         self.key().cmp(other.key())
     }
 }
 
-impl PartialOrd for Packed {
-    fn partial_cmp(&self, other: &Packed) -> Option<Ordering> {
+impl PartialOrd for PackedTransaction {
+    fn partial_cmp(&self, other: &PackedTransaction) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Packed {
-    fn eq(&self, other: &Packed) -> bool {
+impl PartialEq for PackedTransaction {
+    fn eq(&self, other: &PackedTransaction) -> bool {
         self.key() == other.key()
     }
 }
@@ -95,7 +95,7 @@ impl PartialEq for Packed {
 /// The idle ids of one coordinator.
 #[derive(Debug, Default)]
 pub(super) struct IdleIds {
-    ids: BTreeSet<Packed>,
+    ids: BTreeSet<PackedTransaction>,
     /// No id was last updated before this time, apart from those that a sweep has yet to visit.
     oldest_ms: Option<i64>,
     /// The id at which the sweep in progress goes on.
@@ -104,7 +104,7 @@ pub(super) struct IdleIds {
 
 /// The memory of an idle id in bytes. Its tombstone is smaller than this.
 pub(super) fn idle_bytes(id: &str) -> usize {
-    tree_entry_bytes::<Packed>() + heap_bytes(FIELDS_BYTES + id.len())
+    tree_entry_bytes::<PackedTransaction>() + heap_bytes(FIELDS_BYTES + id.len())
 }
 
 fn lower(oldest_ms: &mut Option<i64>, update_ms: i64) {
@@ -117,7 +117,7 @@ impl IdleIds {
     }
 
     pub fn get(&self, id: &str) -> Option<Transaction> {
-        self.ids.get(id.as_bytes()).map(Packed::transaction)
+        self.ids.get(id.as_bytes()).map(PackedTransaction::transaction)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, Transaction)> {
@@ -126,7 +126,7 @@ impl IdleIds {
 
     pub fn insert(&mut self, id: &str, transaction: &Transaction) {
         lower(&mut self.oldest_ms, transaction.update_ms);
-        self.ids.replace(Packed::new(id, transaction));
+        self.ids.replace(PackedTransaction::new(id, transaction));
     }
 
     /// Removes an id. Returns whether it was there.

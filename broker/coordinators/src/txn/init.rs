@@ -8,35 +8,35 @@ use std::sync::Arc;
 use ringlog_wire::api::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::command::{Output, Response};
+use super::command::{TxnOutput, TxnResponse};
 use super::idle::idle_bytes;
-use super::machine::Transactions;
+use super::machine::TransactionCoordinator;
 use super::state::{
-    EPOCH_EXHAUSTED, Ending, Given, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State, Transaction,
+    EPOCH_EXHAUSTED, TxnEnding, AssignedProducerId, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, TxnState, Transaction,
 };
 use super::{NO_PRODUCER_ID_AVAILABLE, ProducerIds, fenced_since};
-use crate::Ticket;
-use crate::memory::Claim;
+use crate::RequestTicket;
+use crate::memory::MemoryClaim;
 
 /// The current producer id and epoch that a producer claims to have, if it sent any.
 type Expected = Option<(i64, i16)>;
 
-impl Transactions {
+impl TransactionCoordinator {
     pub(super) fn init_producer_id(
         &mut self,
         now_ms: i64,
-        to: Ticket,
+        to: RequestTicket,
         version: i16,
         request: InitProducerIdRequest,
         ids: ProducerIds<'_>,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) {
         let given = self.initialize(now_ms, &request, ids, out);
         let error_code = given.err().unwrap_or(ErrorCode::None);
         let (producer_id, producer_epoch) = given.unwrap_or((NO_PRODUCER_ID, NO_PRODUCER_EPOCH));
         out.respond(
             to,
-            Response::InitProducerId(InitProducerIdResponse {
+            TxnResponse::InitProducerId(InitProducerIdResponse {
                 throttle_time_ms: 0,
                 error_code: fenced_since(4, version, error_code),
                 producer_id,
@@ -50,7 +50,7 @@ impl Transactions {
         now_ms: i64,
         request: &InitProducerIdRequest,
         ids: ProducerIds<'_>,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) -> Result<(i64, i16), ErrorCode> {
         let expected = match (request.producer_id, request.producer_epoch) {
             (NO_PRODUCER_ID, NO_PRODUCER_EPOCH) => None,
@@ -80,14 +80,14 @@ impl Transactions {
         }
         match before.state {
             // Kafka would abort the transaction of the instance that fenced this one.
-            State::Ongoing if expected.is_some_and(|expected| expected != before.identity()) => {
+            TxnState::Ongoing if expected.is_some_and(|expected| expected != before.identity()) => {
                 Err(ErrorCode::ProducerFenced)
             }
-            State::Ongoing => {
+            TxnState::Ongoing => {
                 // No producer gets the epoch of this abort. The client retries, and then gets the
                 // following epoch.
                 let version = self.config.transaction_version;
-                let end = Ending { committed: false, version, fence: true };
+                let end = TxnEnding { committed: false, version, fence: true };
                 self.end(now_ms, &id, end, ids, out)?;
                 Err(ErrorCode::ConcurrentTransactions)
             }
@@ -106,7 +106,7 @@ impl Transactions {
         timeout_ms: i32,
         ids: ProducerIds<'_>,
     ) -> Result<(Arc<str>, Transaction), ErrorCode> {
-        if !self.meter.admit(id, Claim::New, idle_bytes(id)) {
+        if !self.meter.admit(id, MemoryClaim::New, idle_bytes(id)) {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         let producer_id = ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?;
@@ -127,13 +127,13 @@ fn next(
     before: &Transaction,
     expected: Expected,
     ids: ProducerIds<'_>,
-) -> Result<Given, ErrorCode> {
+) -> Result<AssignedProducerId, ErrorCode> {
     let epoch = before.producer_epoch;
     let keeps = expected.is_none_or(|(_, expected)| expected == epoch);
     if before.is_exhausted() && keeps {
         let producer_id = ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?;
         let last_producer_epoch = expected.map_or(NO_PRODUCER_EPOCH, |_| epoch);
-        return Ok(Given { producer_id, producer_epoch: 0, last_producer_epoch });
+        return Ok(AssignedProducerId { producer_id, producer_epoch: 0, last_producer_epoch });
     }
     let (producer_epoch, last_producer_epoch) = match expected {
         None => (epoch + 1, NO_PRODUCER_EPOCH),
@@ -142,5 +142,5 @@ fn next(
         Some((_, expected)) if expected == before.last_producer_epoch => (epoch, expected),
         Some(_) => return Err(ErrorCode::ProducerFenced),
     };
-    Ok(Given { producer_id: before.producer_id, producer_epoch, last_producer_epoch })
+    Ok(AssignedProducerId { producer_id: before.producer_id, producer_epoch, last_producer_epoch })
 }

@@ -13,17 +13,17 @@ use ringlog_wire::api::list_transactions::Question;
 use twox_hash::XxHash3_64;
 
 use super::ProducerIds;
-use super::command::Output;
+use super::command::TxnOutput;
 use super::config::DECISIONS_BYTES_MAX;
-use super::event::Inquire;
-use super::machine::{Entry, Transactions};
+use super::event::QueryTxnOutcomes;
+use super::machine::{ActiveTransaction, TransactionCoordinator};
 use super::record::tombstone;
-use super::settle::Finding;
-use super::state::{EPOCH_EXHAUSTED, Ending, State, Transaction};
+use super::settle::OpenTxnFinding;
+use super::state::{EPOCH_EXHAUSTED, TxnEnding, TxnState, Transaction};
 use crate::memory::heap_bytes;
 
 #[derive(Debug)]
-enum Decision {
+enum TxnDecision {
     /// A commit of version 2, with the [`hash`] of each partition.
     ByEpoch {
         producer_id: i64,
@@ -36,13 +36,13 @@ enum Decision {
     },
 }
 
-impl Decision {
+impl TxnDecision {
     fn bytes(&self) -> usize {
         let list_bytes = match self {
-            Decision::ByEpoch { partitions, .. } => size_of_val(&**partitions),
-            Decision::ByFingerprint { fingerprints, .. } => size_of_val(&**fingerprints),
+            TxnDecision::ByEpoch { partitions, .. } => size_of_val(&**partitions),
+            TxnDecision::ByFingerprint { fingerprints, .. } => size_of_val(&**fingerprints),
         };
-        size_of::<Decision>() + heap_bytes(list_bytes)
+        size_of::<TxnDecision>() + heap_bytes(list_bytes)
     }
 }
 
@@ -57,12 +57,12 @@ fn lead(epoch: i16, question: &Question) -> i32 {
 
 /// The latest decisions of one coordinator, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Decisions {
-    latest: VecDeque<Decision>,
+pub(super) struct RecentTxnDecisions {
+    latest: VecDeque<TxnDecision>,
     bytes: usize,
 }
 
-impl Decisions {
+impl RecentTxnDecisions {
     /// Remembers a transaction that is in progress, if it is a commit of version 2.
     pub fn prepared(&mut self, transaction: &Transaction) {
         if !transaction.is_commit_of_version_2() {
@@ -70,7 +70,7 @@ impl Decisions {
         }
         let topics = transaction.partitions.iter();
         let hashes = topics.flat_map(|(topic, all)| all.iter().map(|index| hash(topic, *index)));
-        self.push(Decision::ByEpoch {
+        self.push(TxnDecision::ByEpoch {
             producer_id: transaction.producer_id,
             marker_epoch: transaction.producer_epoch,
             partitions: hashes.collect(),
@@ -80,12 +80,12 @@ impl Decisions {
     /// Remembers a completed transaction, if it has fingerprints.
     pub fn completed(&mut self, transaction: &Transaction, fingerprints: &[i64]) {
         if !fingerprints.is_empty() {
-            let committed = transaction.state == State::CompleteCommit;
-            self.push(Decision::ByFingerprint { committed, fingerprints: fingerprints.into() });
+            let committed = transaction.state == TxnState::CompleteCommit;
+            self.push(TxnDecision::ByFingerprint { committed, fingerprints: fingerprints.into() });
         }
     }
 
-    fn push(&mut self, decision: Decision) {
+    fn push(&mut self, decision: TxnDecision) {
         while self.bytes > DECISIONS_BYTES_MAX
             && let Some(oldest) = self.latest.pop_front()
         {
@@ -99,12 +99,12 @@ impl Decisions {
     fn outcome(&self, question: &Question, current: Option<&Transaction>) -> Option<bool> {
         for decision in &self.latest {
             match decision {
-                Decision::ByFingerprint { committed, fingerprints } => {
+                TxnDecision::ByFingerprint { committed, fingerprints } => {
                     if fingerprints.contains(&question.fingerprint) {
                         return Some(*committed);
                     }
                 }
-                Decision::ByEpoch { producer_id, marker_epoch, partitions } => {
+                TxnDecision::ByEpoch { producer_id, marker_epoch, partitions } => {
                     if *producer_id == question.producer_id && lead(*marker_epoch, question) == 1 {
                         // A coordinator that has lost records can give an epoch out twice.
                         let partition = hash(&question.topic, question.partition);
@@ -118,11 +118,11 @@ impl Decisions {
     }
 }
 
-impl Entry {
+impl ActiveTransaction {
     /// Whether the transaction is committed, if it is the one whose markers are being written.
     fn outcome(&self, question: &Question) -> Option<bool> {
         let is_own = self.markers.as_ref()?.fingerprints.contains(&question.fingerprint);
-        is_own.then_some(self.transaction.state == State::PrepareCommit)
+        is_own.then_some(self.transaction.state == TxnState::PrepareCommit)
     }
 
     /// Whether a marker is still to come for the producer's open transaction.
@@ -136,14 +136,14 @@ impl Entry {
     }
 }
 
-impl Transactions {
+impl TransactionCoordinator {
     pub(super) fn inquire(
         &mut self,
         now_ms: i64,
-        Inquire { questions, leader_epochs }: &Inquire,
+        QueryTxnOutcomes { questions, leader_epochs }: &QueryTxnOutcomes,
         ids: ProducerIds<'_>,
-        out: &mut Output,
-    ) -> Vec<Finding> {
+        out: &mut TxnOutput,
+    ) -> Vec<OpenTxnFinding> {
         let is_final = questions.iter().any(|it| it.is_abandoned);
         if is_final {
             // The answer waits until this record is committed. No producer has the empty id.
@@ -157,7 +157,7 @@ impl Transactions {
         let findings = questions.iter().zip(leader_epochs).map(|(question, leader_epoch)| {
             if *leader_epoch != Some(question.leader_epoch) {
                 // The marker may have gone to another leader.
-                return Finding::NoAnswer;
+                return OpenTxnFinding::NoAnswer;
             }
             self.judge(now_ms, question, owners.get(&question.producer_id), ids, out)
         });
@@ -170,40 +170,40 @@ impl Transactions {
         question: &Question,
         id: Option<&Arc<str>>,
         ids: ProducerIds<'_>,
-        out: &mut Output,
-    ) -> Finding {
+        out: &mut TxnOutput,
+    ) -> OpenTxnFinding {
         let entry = id.and_then(|id| self.entries.get(id));
         if entry.is_some_and(|it| it.runs(question)) {
-            return Finding::Running;
+            return OpenTxnFinding::Running;
         }
         if !question.is_abandoned {
-            return Finding::Unknown;
+            return OpenTxnFinding::Unknown;
         }
         let current = id.and_then(|id| self.find(id)).map(|(_, it)| it.into_owned());
         // The answer to an earlier question may have used up the producer id.
         let current = current.filter(|it| it.producer_id == question.producer_id);
         let remembered = self.decisions.outcome(question, current.as_ref());
         if let Some(committed) = remembered.or_else(|| entry?.outcome(question)) {
-            return if committed { Finding::Committed } else { Finding::Aborted };
+            return if committed { OpenTxnFinding::Committed } else { OpenTxnFinding::Aborted };
         }
-        let Some((id, current)) = id.zip(current) else { return Finding::Unknown };
+        let Some((id, current)) = id.zip(current) else { return OpenTxnFinding::Unknown };
         let producer_epoch = question.producer_epoch.min(EPOCH_EXHAUSTED);
         if current.producer_epoch > producer_epoch {
-            return Finding::Forgotten;
+            return OpenTxnFinding::Forgotten;
         }
         if current.state.is_prepared() {
-            return Finding::NoAnswer;
+            return OpenTxnFinding::NoAnswer;
         }
         if !question.may_fence {
-            return Finding::Unfenced;
+            return OpenTxnFinding::Unfenced;
         }
         // The producer may believe that the transaction is still running, and must not commit the
         // rest of it. Nor may its epoch be given out again, if this log has lost that too.
         self.change(now_ms, id, Transaction { producer_epoch, ..current }, out);
         let version = self.config.transaction_version;
-        match self.end(now_ms, id, Ending { committed: false, version, fence: true }, ids, out) {
-            Ok(_) => Finding::Forgotten,
-            Err(_) => Finding::NoAnswer,
+        match self.end(now_ms, id, TxnEnding { committed: false, version, fence: true }, ids, out) {
+            Ok(_) => OpenTxnFinding::Forgotten,
+            Err(_) => OpenTxnFinding::NoAnswer,
         }
     }
 }

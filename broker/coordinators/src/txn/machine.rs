@@ -8,46 +8,46 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_metadata::features::TRANSACTION_VERSION;
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::records::TransactionRecord;
 
 use super::ProducerIds;
-use super::command::{Output, Response};
+use super::command::{TxnOutput, TxnResponse};
 use super::config::{
     ENTRY_BYTES, PARTITION_BYTES, PRODUCER_ID_RETRY_MS, TIMER_BYTES_MAX, TIMER_IDS_MAX,
     TOPIC_BYTES, TxnConfig,
 };
-use super::event::{AddOffsets, AddPartitions, Describe, EndTxn, Event, InitProducerId, List};
+use super::event::{AddOffsets, AddPartitions, DescribeTransaction, EndTxn, TxnEvent, InitProducerId, ListTransactions};
 use super::idle::{IdleIds, idle_bytes};
-use super::inquiry::Decisions;
+use super::inquiry::RecentTxnDecisions;
 use super::markers::PendingMarkers;
 use super::record::{ReplayError, record_of, tombstone, transaction_of};
-use super::state::{Ending, Transaction};
-use crate::Ticket;
-use crate::memory::{Memory, Meter};
+use super::state::{TxnEnding, Transaction};
+use crate::RequestTicket;
+use crate::memory::{CoordinatorMemory, MemoryMeter};
 
 /// The coordinator of one partition of `__transaction_state`.
 #[derive(Debug)]
-pub struct Transactions {
+pub struct TransactionCoordinator {
     pub(super) config: TxnConfig,
     /// The partition's leader epoch, which fences the markers of earlier coordinators.
     pub(super) coordinator_epoch: i32,
-    pub(super) entries: BTreeMap<Arc<str>, Entry>,
+    pub(super) entries: BTreeMap<Arc<str>, ActiveTransaction>,
     deadlines: BTreeSet<(i64, Arc<str>)>,
     idle: IdleIds,
-    pub(super) decisions: Decisions,
+    pub(super) decisions: RecentTxnDecisions,
     /// The sweep of idle ids does not go on before this time.
     sweep_from_ms: i64,
-    pub(super) meter: Meter,
+    pub(super) meter: MemoryMeter,
     /// Whether idle ids stay beyond [`TxnConfig::transactional_id_expiration_ms`].
     is_expiration_suspended: bool,
 }
 
 /// A transactional id with a transaction in progress.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct ActiveTransaction {
     pub(super) transaction: Transaction,
     /// In PREPARE_*, the outstanding markers and the requests waiting for them.
     pub(super) markers: Option<PendingMarkers>,
@@ -55,18 +55,18 @@ pub(super) struct Entry {
     bytes: usize,
 }
 
-impl Transactions {
+impl TransactionCoordinator {
     /// Creates an empty coordinator, ready to replay its log.
-    pub fn new(config: TxnConfig, memory: &Memory) -> Transactions {
-        Transactions {
+    pub fn new(config: TxnConfig, memory: &CoordinatorMemory) -> TransactionCoordinator {
+        TransactionCoordinator {
             config,
             coordinator_epoch: 0,
             entries: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             idle: IdleIds::default(),
-            decisions: Decisions::default(),
+            decisions: RecentTxnDecisions::default(),
             sweep_from_ms: i64::MIN,
-            meter: Meter::new(Kind::Transactions, memory),
+            meter: MemoryMeter::new(CoordinatorKind::Transactions, memory),
             is_expiration_suspended: false,
         }
     }
@@ -94,10 +94,10 @@ impl Transactions {
 
     /// Ends the replay: sets the deadlines, and sends the markers of decided transactions again.
     /// `coordinator_epoch` is the leader epoch of the partition.
-    pub fn loaded(&mut self, now_ms: i64, coordinator_epoch: i32) -> Output {
+    pub fn loaded(&mut self, now_ms: i64, coordinator_epoch: i32) -> TxnOutput {
         self.coordinator_epoch = coordinator_epoch;
         self.meter.loaded();
-        let mut out = Output::default();
+        let mut out = TxnOutput::default();
         let ids: Vec<Arc<str>> = self.entries.keys().cloned().collect();
         for id in ids {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
@@ -111,40 +111,40 @@ impl Transactions {
     }
 
     /// Handles one event.
-    pub fn step(&mut self, now_ms: i64, event: Event, ids: ProducerIds<'_>) -> Output {
-        let mut out = Output::default();
+    pub fn step(&mut self, now_ms: i64, event: TxnEvent, ids: ProducerIds<'_>) -> TxnOutput {
+        let mut out = TxnOutput::default();
         match event {
-            Event::InitProducerId(to, InitProducerId { version, request }) => {
+            TxnEvent::InitProducerId(to, InitProducerId { version, request }) => {
                 self.init_producer_id(now_ms, to, version, request, ids, &mut out);
             }
-            Event::AddPartitions(to, AddPartitions { version, transaction, refused }) => {
+            TxnEvent::AddPartitions(to, AddPartitions { version, transaction, refused }) => {
                 self.add_partitions(now_ms, to, version, transaction, refused, &mut out);
             }
-            Event::AddOffsets(to, AddOffsets { version, request, offsets_partition }) => {
+            TxnEvent::AddOffsets(to, AddOffsets { version, request, offsets_partition }) => {
                 self.add_offsets(now_ms, to, version, request, offsets_partition, &mut out);
             }
-            Event::EndTxn(to, EndTxn { version, request }) => {
+            TxnEvent::EndTxn(to, EndTxn { version, request }) => {
                 self.end_txn(now_ms, to, version, request, ids, &mut out);
             }
-            Event::Verify(to, request) => self.verify(now_ms, to, request, &mut out),
-            Event::MarkerWritten(written) => self.marker_written(now_ms, written, &mut out),
-            Event::Describe(to, Describe { transactional_id }) => {
+            TxnEvent::Verify(to, request) => self.verify(now_ms, to, request, &mut out),
+            TxnEvent::MarkerWritten(written) => self.marker_written(now_ms, written, &mut out),
+            TxnEvent::Describe(to, DescribeTransaction { transactional_id }) => {
                 self.describe(to, transactional_id, &mut out);
             }
-            Event::List(to, List { filters }) => self.list(now_ms, to, &filters, &mut out),
-            Event::Inquire(to, request) => {
+            TxnEvent::List(to, ListTransactions { filters }) => self.list(now_ms, to, &filters, &mut out),
+            TxnEvent::Inquire(to, request) => {
                 let findings = self.inquire(now_ms, &request, ids, &mut out);
-                out.respond(to, Response::Findings(findings));
+                out.respond(to, TxnResponse::Findings(findings));
             }
-            Event::TopicsDeleted { topics } => self.topics_deleted(now_ms, &topics, &mut out),
+            TxnEvent::TopicsDeleted { topics } => self.topics_deleted(now_ms, &topics, &mut out),
         }
         out
     }
 
     /// Handles a bounded number of expired deadlines. If more remain,
-    /// [`Transactions::next_deadline_ms`] is in the past.
-    pub fn timer(&mut self, now_ms: i64, producer_ids: ProducerIds<'_>) -> Output {
-        let mut out = Output::default();
+    /// [`TransactionCoordinator::next_deadline_ms`] is in the past.
+    pub fn timer(&mut self, now_ms: i64, producer_ids: ProducerIds<'_>) -> TxnOutput {
+        let mut out = TxnOutput::default();
         let mut bytes = 0;
         for _ in 0..TIMER_IDS_MAX {
             let Some((due_ms, id)) = self.deadlines.first().cloned() else { break };
@@ -171,7 +171,7 @@ impl Transactions {
     }
 
     /// Deletes a bounded number of expired ids.
-    fn sweep(&mut self, now_ms: i64, out: &mut Output) {
+    fn sweep(&mut self, now_ms: i64, out: &mut TxnOutput) {
         if self.is_expiration_suspended {
             let pass = self.config.transaction_remove_expired_transaction_cleanup_interval_ms;
             self.sweep_from_ms = next_pass(now_ms.saturating_add(1), pass);
@@ -185,18 +185,19 @@ impl Transactions {
         }
     }
 
-    fn due(&mut self, now_ms: i64, id: &Arc<str>, ids: ProducerIds<'_>, out: &mut Output) {
+    fn due(&mut self, now_ms: i64, id: &Arc<str>, ids: ProducerIds<'_>, out: &mut TxnOutput) {
         if self.entries[id].transaction.state.is_prepared() {
             return self.markers_due(now_ms, id, out);
         }
         let version = self.config.transaction_version;
-        let end = Ending { committed: false, version, fence: true };
+        let end = TxnEnding { committed: false, version, fence: true };
         if self.end(now_ms, id, end, ids, out).is_err() {
             self.move_deadline(id, Some(now_ms.saturating_add(PRODUCER_ID_RETRY_MS)));
         }
     }
 
-    /// When [`Transactions::timer`] must be called next, on the same clock as the events' `now_ms`.
+    /// When [`TransactionCoordinator::timer`] must be called next, on the same clock as the events'
+    /// `now_ms`.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         let first_ms = self.deadlines.first().map(|(due_ms, _)| *due_ms);
         first_ms.into_iter().chain(self.sweep_due_ms()).min()
@@ -204,14 +205,14 @@ impl Transactions {
 
     /// Drops all state. Returns the pending requests, which the caller must answer with
     /// NOT_COORDINATOR.
-    pub fn unload(&mut self) -> Vec<Ticket> {
+    pub fn unload(&mut self) -> Vec<RequestTicket> {
         let entries = std::mem::take(&mut self.entries);
         self.deadlines.clear();
         self.idle = IdleIds::default();
-        self.decisions = Decisions::default();
+        self.decisions = RecentTxnDecisions::default();
         self.meter.clear();
         let waiting =
-            |entry: Entry| entry.markers.into_iter().flat_map(PendingMarkers::into_tickets);
+            |entry: ActiveTransaction| entry.markers.into_iter().flat_map(PendingMarkers::into_tickets);
         entries.into_values().flat_map(waiting).collect()
     }
 
@@ -243,7 +244,7 @@ impl Transactions {
 
     /// Takes [`TxnConfig::transaction_version`] from the metadata. At level 0, Apache Kafka could
     /// not write the state that an abort of level 2 leaves.
-    pub fn follow_features(&mut self, image: &Image) {
+    pub fn follow_features(&mut self, image: &MetadataImage) {
         self.config.transaction_version = image.feature_level(TRANSACTION_VERSION);
     }
 
@@ -261,7 +262,7 @@ impl Transactions {
         now_ms: i64,
         id: &Arc<str>,
         transaction: Transaction,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) {
         out.records.push(record_of(id, &transaction));
         let markers = transaction.state.is_prepared().then(|| PendingMarkers::of(&transaction));
@@ -284,7 +285,7 @@ impl Transactions {
             return self.idle.insert(id, &transaction);
         }
         self.decisions.prepared(&transaction);
-        self.entries.insert(id.clone(), Entry { transaction, markers, deadline_ms: None, bytes });
+        self.entries.insert(id.clone(), ActiveTransaction { transaction, markers, deadline_ms: None, bytes });
     }
 
     fn forget(&mut self, id: &str) {
@@ -306,7 +307,7 @@ impl Transactions {
 
     /// Sets the next deadline of an id's transaction, if one is in progress.
     pub(super) fn set_deadline(&mut self, id: &Arc<str>, now_ms: i64) {
-        let Some(Entry { transaction, markers, .. }) = self.entries.get(id) else { return };
+        let Some(ActiveTransaction { transaction, markers, .. }) = self.entries.get(id) else { return };
         let due_ms = if transaction.state.is_prepared() {
             markers.as_ref().and_then(|markers| markers.deadline_ms(now_ms))
         } else {

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use ringlog_wire::error::ErrorCode;
 
-use super::command::{Command, Markers, Output, Response};
+use super::command::{TxnCommand, TxnMarkers, TxnOutput, TxnResponse};
 use super::config::{MARKER_RETRY_MS, PARKED_PER_TRANSACTION_MAX};
 use super::event::MarkerWritten;
-use super::machine::Transactions;
+use super::machine::TransactionCoordinator;
 use super::record::record_with_fingerprints;
-use super::state::{State, TopicPartitions, Transaction, pairs, take};
-use crate::Ticket;
+use super::state::{TxnState, TopicPartitions, Transaction, pairs, take};
+use crate::RequestTicket;
 
 /// What is left to do for a decided transaction.
 #[derive(Debug, Default)]
@@ -30,14 +30,14 @@ pub(super) struct PendingMarkers {
     unknown: TopicPartitions,
     retry_at_ms: Option<i64>,
     /// The requests waiting for the transaction to complete, oldest first.
-    parked: VecDeque<Parked>,
+    parked: VecDeque<DelayedAddPartitions>,
 }
 
 /// A partition leader's request to add partitions to the next transaction. It waits until the
 /// current transaction's markers are written.
 #[derive(Debug)]
-pub(super) struct Parked {
-    pub(super) to: Ticket,
+pub(super) struct DelayedAddPartitions {
+    pub(super) to: RequestTicket,
     pub(super) producer_id: i64,
     pub(super) producer_epoch: i16,
     pub(super) partitions: Vec<(String, i32)>,
@@ -49,7 +49,7 @@ impl PendingMarkers {
         PendingMarkers { left: transaction.partitions.clone(), ..PendingMarkers::default() }
     }
 
-    pub(super) fn into_tickets(self) -> impl Iterator<Item = Ticket> {
+    pub(super) fn into_tickets(self) -> impl Iterator<Item = RequestTicket> {
         self.parked.into_iter().map(|parked| parked.to)
     }
 
@@ -72,13 +72,13 @@ fn insert(partitions: &mut TopicPartitions, topic: &str, partition: i32) -> bool
     partitions.entry(topic.to_owned()).or_default().insert(partition)
 }
 
-impl Transactions {
+impl TransactionCoordinator {
     /// Sends markers to the partitions in `only`, or else to all partitions that still need one.
     pub(super) fn send_markers(
         &mut self,
         id: &Arc<str>,
         only: Option<&TopicPartitions>,
-        out: &mut Output,
+        out: &mut TxnOutput,
     ) {
         let Some(entry) = self.entries.get(id) else { return };
         let Some(markers) = &entry.markers else { return };
@@ -86,18 +86,18 @@ impl Transactions {
         if partitions.is_empty() {
             return;
         }
-        out.commands.push(Command::WriteMarkers(Markers {
+        out.commands.push(TxnCommand::WriteMarkers(TxnMarkers {
             transactional_id: id.to_string(),
             producer_id: entry.transaction.producer_id,
             producer_epoch: entry.transaction.producer_epoch,
             coordinator_epoch: self.coordinator_epoch,
-            committed: entry.transaction.state == State::PrepareCommit,
+            committed: entry.transaction.state == TxnState::PrepareCommit,
             transaction_version: entry.transaction.client_version as i8,
             partitions,
         }));
     }
 
-    pub(super) fn marker_written(&mut self, now_ms: i64, written: MarkerWritten, out: &mut Output) {
+    pub(super) fn marker_written(&mut self, now_ms: i64, written: MarkerWritten, out: &mut TxnOutput) {
         let MarkerWritten {
             transactional_id,
             producer_id,
@@ -148,7 +148,7 @@ impl Transactions {
         self.after_markers(now_ms, &id, out);
     }
 
-    pub(super) fn topics_deleted(&mut self, now_ms: i64, topics: &[String], out: &mut Output) {
+    pub(super) fn topics_deleted(&mut self, now_ms: i64, topics: &[String], out: &mut TxnOutput) {
         let mut touched = Vec::new();
         for (id, entry) in &mut self.entries {
             let Some(markers) = &mut entry.markers else { continue };
@@ -167,7 +167,7 @@ impl Transactions {
         }
     }
 
-    fn after_markers(&mut self, now_ms: i64, id: &Arc<str>, out: &mut Output) {
+    fn after_markers(&mut self, now_ms: i64, id: &Arc<str>, out: &mut TxnOutput) {
         let markers = self.entries.get(id).and_then(|entry| entry.markers.as_ref());
         if markers.is_some_and(|markers| markers.left.is_empty()) {
             self.complete(now_ms, id, out)
@@ -178,7 +178,7 @@ impl Transactions {
 
     /// Handles the deadline of a PREPARE_* transaction: times out waiting requests and retries
     /// markers.
-    pub(super) fn markers_due(&mut self, now_ms: i64, id: &Arc<str>, out: &mut Output) {
+    pub(super) fn markers_due(&mut self, now_ms: i64, id: &Arc<str>, out: &mut TxnOutput) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(markers) = &mut entry.markers else { return };
         if markers.left.is_empty() {
@@ -197,7 +197,7 @@ impl Transactions {
     }
 
     /// Moves to COMPLETE_* once all markers are written, and resumes the waiting requests.
-    pub(super) fn complete(&mut self, now_ms: i64, id: &Arc<str>, out: &mut Output) {
+    pub(super) fn complete(&mut self, now_ms: i64, id: &Arc<str>, out: &mut TxnOutput) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let PendingMarkers { parked, fingerprints, .. } = entry.markers.take().unwrap_or_default();
         let completed = entry.transaction.completed(now_ms);
@@ -210,7 +210,7 @@ impl Transactions {
     }
 
     /// Queues a partition leader's request until the markers are written.
-    pub(super) fn park(&mut self, now_ms: i64, id: &str, parked: Parked, out: &mut Output) {
+    pub(super) fn park(&mut self, now_ms: i64, id: &str, parked: DelayedAddPartitions, out: &mut TxnOutput) {
         let entry = self.entries.get_key_value(id).map(|(id, _)| id.clone());
         let id = entry.expect("only who waits for a transaction is parked");
         let markers = self.entries.get_mut(&id).and_then(|entry| entry.markers.as_mut());
@@ -224,9 +224,9 @@ impl Transactions {
 }
 
 /// Fails a waiting request with a retriable error, after a timeout or when too many wait.
-fn refuse(parked: Option<Parked>, out: &mut Output) {
-    let Some(Parked { to, partitions, .. }) = parked else { return };
+fn refuse(parked: Option<DelayedAddPartitions>, out: &mut TxnOutput) {
+    let Some(DelayedAddPartitions { to, partitions, .. }) = parked else { return };
     let code = ErrorCode::ConcurrentTransactions;
     let told = partitions.into_iter().map(|(topic, index)| (topic, index, code)).collect();
-    out.respond(to, Response::Verify(told));
+    out.respond(to, TxnResponse::Verify(told));
 }

@@ -11,8 +11,8 @@
 //! ```
 //!
 //! The coordinator is a pure state machine: it takes events and the time, and returns records and
-//! commands. It applies each decision at once. The commands of an [`Output`] are executed when its
-//! records and all earlier records are durable. If the append fails, the machine is dropped and
+//! commands. It applies each decision at once. The commands of an [`TxnOutput`] are executed when
+//! its records and all earlier records are durable. If the append fails, the machine is dropped and
 //! rebuilt from the log.
 //!
 //! Guarantees: all partitions of a transaction get the decision in its PREPARE_* record. A producer
@@ -45,15 +45,15 @@ mod sim;
 #[cfg(test)]
 mod tests;
 
-pub use command::{Command, Markers, Output, Response};
+pub use command::{TxnCommand, TxnMarkers, TxnOutput, TxnResponse};
 pub use config::TxnConfig;
 pub use event::{
-    AddOffsets, AddPartitions, Describe, EndTxn, Event, Filters, IdFilter, InitProducerId, Inquire,
-    List, MarkerWritten, Refused, Verify, states_named,
+    AddOffsets, AddPartitions, DescribeTransaction, EndTxn, TxnEvent, TxnFilters, IdFilter, InitProducerId, QueryTxnOutcomes,
+    ListTransactions, MarkerWritten, Refused, VerifyPartitions, states_named,
 };
-pub use machine::Transactions;
+pub use machine::TransactionCoordinator;
 pub use record::ReplayError;
-pub use state::{State, Transaction};
+pub use state::{TxnState, Transaction};
 
 use ringlog_wire::error::ErrorCode;
 pub use ringlog_wire::records::TransactionRecord;

@@ -6,15 +6,15 @@ use ringlog_wire::api::list_transactions;
 use ringlog_wire::api::list_transactions::ListTransactionsResponse;
 use ringlog_wire::error::ErrorCode;
 
-use super::command::{Output, Response};
-use super::event::Filters;
-use super::machine::Transactions;
+use super::command::{TxnOutput, TxnResponse};
+use super::event::TxnFilters;
+use super::machine::TransactionCoordinator;
 use super::markers::PendingMarkers;
 use super::state::Transaction;
-use crate::Ticket;
+use crate::RequestTicket;
 
-impl Transactions {
-    pub(super) fn describe(&self, to: Ticket, transactional_id: String, out: &mut Output) {
+impl TransactionCoordinator {
+    pub(super) fn describe(&self, to: RequestTicket, transactional_id: String, out: &mut TxnOutput) {
         let failed = |error_code, transactional_id| TransactionState {
             error_code,
             transactional_id,
@@ -28,10 +28,10 @@ impl Transactions {
                 described(transactional_id, &transaction, markers)
             }
         };
-        out.respond(to, Response::Describe(described));
+        out.respond(to, TxnResponse::Describe(described));
     }
 
-    pub(super) fn list(&self, now_ms: i64, to: Ticket, filters: &Filters, out: &mut Output) {
+    pub(super) fn list(&self, now_ms: i64, to: RequestTicket, filters: &TxnFilters, out: &mut TxnOutput) {
         let passes = |id: &str, transaction: &Transaction| {
             let age_ms = now_ms.saturating_sub(transaction.start_ms);
             (filters.producer_ids.is_empty()
@@ -54,7 +54,7 @@ impl Transactions {
             transaction_states: shown.collect(),
             findings: Vec::new(),
         };
-        out.respond(to, Response::List(response));
+        out.respond(to, TxnResponse::List(response));
     }
 }
 

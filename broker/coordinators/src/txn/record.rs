@@ -7,7 +7,7 @@
 use ringlog_wire::records::TransactionRecord;
 use ringlog_wire::records::txn::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
 
-use super::state::{NO_PRODUCER_EPOCH, State, TopicPartitions, Transaction};
+use super::state::{NO_PRODUCER_EPOCH, TxnState, TopicPartitions, Transaction};
 
 /// Why a replayed record is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,12 +50,12 @@ pub(super) fn transaction_of(
     value: &TransactionLogValue,
 ) -> Result<Transaction, ReplayError> {
     let id = value.transaction_status;
-    let Some(state) = State::from_id(id) else {
+    let Some(state) = TxnState::from_id(id) else {
         let transactional_id = transactional_id.to_owned();
         return Err(ReplayError::UnknownState { transactional_id, id });
     };
     let mut partitions = TopicPartitions::new();
-    if state != State::Empty {
+    if state != TxnState::Empty {
         for schema in value.transaction_partitions.iter().flatten() {
             let topic = partitions.entry(schema.topic.clone()).or_default();
             topic.extend(&schema.partition_ids);
@@ -90,7 +90,7 @@ fn value_of(transaction: &Transaction) -> TransactionLogValue {
         producer_epoch: transaction.producer_epoch,
         transaction_timeout_ms: transaction.timeout_ms,
         transaction_status: transaction.state as i8,
-        transaction_partitions: (transaction.state != State::Empty).then_some(partitions),
+        transaction_partitions: (transaction.state != TxnState::Empty).then_some(partitions),
         transaction_last_update_timestamp_ms: transaction.update_ms,
         transaction_start_timestamp_ms: transaction.start_ms,
         client_transaction_version: transaction.client_version,

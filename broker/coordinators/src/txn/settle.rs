@@ -24,14 +24,14 @@ use std::num::NonZeroI64;
 use ringlog_metadata::TopicPartition;
 use ringlog_storage::epochs::EpochCache;
 use ringlog_storage::producer::{ProducerEntry, ProducerTable};
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_transactions::TransactionState;
 use ringlog_wire::api::list_transactions::Question;
 use twox_hash::XxHash3_64;
 
 use super::config::TxnConfig;
-use super::state::State;
+use super::state::TxnState;
 
 /// The milliseconds until the first question about an open transaction, and between later ones.
 const ASK_INTERVAL_MS: i64 = 10_000;
@@ -85,7 +85,7 @@ impl LeaderLog<'_> {
 /// counts. The numbers go over the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
-pub enum Finding {
+pub enum OpenTxnFinding {
     /// It does not run the transaction. For the second question, it does not know the producer.
     Unknown = 0,
     /// It does not seem to run the transaction, but that is not certain.
@@ -104,41 +104,42 @@ pub enum Finding {
     Running = 7,
 }
 
-impl Finding {
+impl OpenTxnFinding {
     /// The finding with this number. A number of a later version counts as no answer.
-    pub fn from_id(id: i8) -> Finding {
-        use Finding::*;
+    pub fn from_id(id: i8) -> OpenTxnFinding {
+        use OpenTxnFinding::*;
         let all = [Unknown, Unproven, Unfenced, Forgotten, Aborted, Committed, Running];
         all.into_iter().find(|it| *it as i8 == id).unwrap_or(NoAnswer)
     }
 
-    /// What the answer to an [`Inquire`](super::Inquire) says about the question at this position.
-    pub fn in_answer(answer: &Result<Vec<Finding>, ErrorCode>, at: usize) -> Finding {
-        answer.as_ref().ok().and_then(|all| all.get(at)).copied().unwrap_or(Finding::NoAnswer)
+    /// What the answer to an [`QueryTxnOutcomes`](super::QueryTxnOutcomes) says about the question
+    /// at this position.
+    pub fn in_answer(answer: &Result<Vec<OpenTxnFinding>, ErrorCode>, at: usize) -> OpenTxnFinding {
+        answer.as_ref().ok().and_then(|all| all.get(at)).copied().unwrap_or(OpenTxnFinding::NoAnswer)
     }
 
     /// What follows from an Apache coordinator's description of the producer's transactional id.
-    pub fn of_description(question: &Question, described: &TransactionState) -> Finding {
-        let state = State::from_name(&described.transaction_state);
+    pub fn of_description(question: &Question, described: &TransactionState) -> OpenTxnFinding {
+        let state = TxnState::from_name(&described.transaction_state);
         let Some(state) = state.filter(|_| described.producer_id == question.producer_id) else {
-            return Finding::NoAnswer;
+            return OpenTxnFinding::NoAnswer;
         };
         let mut topics = described.topics.iter().filter(|it| it.topic == question.topic);
         let has_partition = topics.any(|it| it.partitions.contains(&question.partition));
         match (i32::from(described.producer_epoch) - i32::from(question.producer_epoch), state) {
-            (0, _) if has_partition => Finding::Running,
-            (1, State::PrepareCommit | State::PrepareAbort) => Finding::Running,
+            (0, _) if has_partition => OpenTxnFinding::Running,
+            (1, TxnState::PrepareCommit | TxnState::PrepareAbort) => OpenTxnFinding::Running,
             // Kafka shows the next epoch already while it tries to fence a producer.
-            (..=0, _) | (1, State::Ongoing | State::PrepareEpochFence) => Finding::Unproven,
+            (..=0, _) | (1, TxnState::Ongoing | TxnState::PrepareEpochFence) => OpenTxnFinding::Unproven,
             // A commit in the next epoch may be that of a restarted producer of version 1.
-            _ => Finding::Forgotten,
+            _ => OpenTxnFinding::Forgotten,
         }
     }
 }
 
 /// A leader's knowledge of one open transaction. It is valid within one leader epoch.
 #[derive(Clone, Debug)]
-pub struct Case {
+pub struct HangingTxnCandidate {
     producer_id: i64,
     producer_epoch: i16,
     /// The transaction's first offset.
@@ -151,7 +152,7 @@ pub struct Case {
     claimed_ms: i64,
     /// Since when no coordinator has claimed the transaction, although all have answered.
     abandoned_ms: Option<i64>,
-    /// Whether the last finding was [`Finding::Unfenced`].
+    /// Whether the last finding was [`OpenTxnFinding::Unfenced`].
     may_fence: bool,
     /// The producer's last offset when the question in flight was asked.
     asked_at: Option<i64>,
@@ -164,11 +165,11 @@ fn lifetime_ms(config: &TxnConfig) -> i64 {
         + MARKERS_MS
 }
 
-impl Case {
+impl HangingTxnCandidate {
     /// The case of the producer's open transaction, if it has one.
-    pub fn open(now_ms: i64, producers: &ProducerTable, producer_id: i64) -> Option<Case> {
+    pub fn open(now_ms: i64, producers: &ProducerTable, producer_id: i64) -> Option<HangingTxnCandidate> {
         let entry = producers.get(producer_id)?;
-        Some(Case {
+        Some(HangingTxnCandidate {
             producer_id,
             producer_epoch: entry.epoch,
             first_offset: entry.transaction_first_offset?,
@@ -218,38 +219,38 @@ impl Case {
         &mut self,
         now_ms: i64,
         producers: &ProducerTable,
-        finding: Finding,
+        finding: OpenTxnFinding,
         config: &TxnConfig,
-    ) -> Option<Marker> {
+    ) -> Option<TxnMarker> {
         let entry = self.entry(producers)?;
         // In transaction version 1, newer records may belong to the producer's next transaction.
         let has_written = self.asked_at.take()? != entry.heard_at;
         self.due_ms = now_ms + RETRY_MS;
-        self.may_fence = finding == Finding::Unfenced;
+        self.may_fence = finding == OpenTxnFinding::Unfenced;
         let is_settled = match (finding, self.abandoned_ms.take()) {
-            (Finding::Running, _) => {
+            (OpenTxnFinding::Running, _) => {
                 self.claimed_ms = now_ms;
                 self.due_ms = now_ms + ASK_INTERVAL_MS;
                 false
             }
-            (Finding::NoAnswer, _) => false,
-            (Finding::Unknown | Finding::Unproven, None) | (Finding::Unfenced, _) => {
+            (OpenTxnFinding::NoAnswer, _) => false,
+            (OpenTxnFinding::Unknown | OpenTxnFinding::Unproven, None) | (OpenTxnFinding::Unfenced, _) => {
                 self.abandoned_ms = Some(now_ms);
                 self.due_ms = now_ms;
                 false
             }
-            (Finding::Unproven, Some(since_ms)) => {
+            (OpenTxnFinding::Unproven, Some(since_ms)) => {
                 self.abandoned_ms = Some(since_ms);
                 self.due_ms = now_ms + ASK_INTERVAL_MS;
                 self.is_superseded || !has_written && now_ms - since_ms > lifetime_ms(config)
             }
-            (Finding::Unknown, Some(_)) | (Finding::Forgotten, _) => true,
-            (Finding::Aborted | Finding::Committed, _) => !has_written,
+            (OpenTxnFinding::Unknown, Some(_)) | (OpenTxnFinding::Forgotten, _) => true,
+            (OpenTxnFinding::Aborted | OpenTxnFinding::Committed, _) => !has_written,
         };
-        is_settled.then_some(Marker {
+        is_settled.then_some(TxnMarker {
             producer_id: self.producer_id,
             producer_epoch: self.producer_epoch,
-            committed: finding == Finding::Committed,
+            committed: finding == OpenTxnFinding::Committed,
             coordinator_epoch: entry.coordinator_epoch.max(0),
         })
     }

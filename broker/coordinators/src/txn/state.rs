@@ -28,7 +28,7 @@ pub type TopicPartitions = BTreeMap<String, BTreeSet<i32>>;
 /// A transaction's state. The numbers are those of Kafka's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
-pub enum State {
+pub enum TxnState {
     /// The producer has not begun a transaction yet.
     Empty = 0,
     /// The transaction is open.
@@ -47,51 +47,51 @@ pub enum State {
     PrepareEpochFence = 7,
 }
 
-impl State {
+impl TxnState {
     /// Every state.
-    pub const ALL: [State; 8] = [
-        State::Empty,
-        State::Ongoing,
-        State::PrepareCommit,
-        State::PrepareAbort,
-        State::CompleteCommit,
-        State::CompleteAbort,
-        State::Dead,
-        State::PrepareEpochFence,
+    pub const ALL: [TxnState; 8] = [
+        TxnState::Empty,
+        TxnState::Ongoing,
+        TxnState::PrepareCommit,
+        TxnState::PrepareAbort,
+        TxnState::CompleteCommit,
+        TxnState::CompleteAbort,
+        TxnState::Dead,
+        TxnState::PrepareEpochFence,
     ];
 
     /// The state that this number represents in Kafka's records.
-    pub fn from_id(id: i8) -> Option<State> {
-        State::ALL.into_iter().find(|&state| state as i8 == id)
+    pub fn from_id(id: i8) -> Option<TxnState> {
+        TxnState::ALL.into_iter().find(|&state| state as i8 == id)
     }
 
     /// The state with this name, as Kafka's tools spell it.
-    pub fn from_name(name: &str) -> Option<State> {
-        State::ALL.into_iter().find(|state| state.name() == name)
+    pub fn from_name(name: &str) -> Option<TxnState> {
+        TxnState::ALL.into_iter().find(|state| state.name() == name)
     }
 
     /// The name that tools show.
     pub const fn name(self) -> &'static str {
         match self {
-            State::Empty => "Empty",
-            State::Ongoing => "Ongoing",
-            State::PrepareCommit => "PrepareCommit",
-            State::PrepareAbort => "PrepareAbort",
-            State::CompleteCommit => "CompleteCommit",
-            State::CompleteAbort => "CompleteAbort",
-            State::Dead => "Dead",
-            State::PrepareEpochFence => "PrepareEpochFence",
+            TxnState::Empty => "Empty",
+            TxnState::Ongoing => "Ongoing",
+            TxnState::PrepareCommit => "PrepareCommit",
+            TxnState::PrepareAbort => "PrepareAbort",
+            TxnState::CompleteCommit => "CompleteCommit",
+            TxnState::CompleteAbort => "CompleteAbort",
+            TxnState::Dead => "Dead",
+            TxnState::PrepareEpochFence => "PrepareEpochFence",
         }
     }
 
     /// True while no transaction is in progress.
     pub const fn is_idle(self) -> bool {
-        !matches!(self, State::Ongoing) && !self.is_prepared()
+        !matches!(self, TxnState::Ongoing) && !self.is_prepared()
     }
 
     /// True while markers are being written.
     pub const fn is_prepared(self) -> bool {
-        matches!(self, State::PrepareCommit | State::PrepareAbort)
+        matches!(self, TxnState::PrepareCommit | TxnState::PrepareAbort)
     }
 }
 
@@ -99,7 +99,7 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     /// The transaction's state.
-    pub state: State,
+    pub state: TxnState,
     /// The producer's id.
     pub producer_id: i64,
     /// The producer id before the last transition. It usually equals `producer_id`, and is -1 at
@@ -130,7 +130,7 @@ impl Transaction {
     /// The initial state of a new transactional id.
     pub fn new(producer_id: i64, timeout_ms: i32, now_ms: i64) -> Transaction {
         Transaction {
-            state: State::Empty,
+            state: TxnState::Empty,
             producer_id,
             previous_producer_id: NO_PRODUCER_ID,
             next_producer_id: NO_PRODUCER_ID,
@@ -152,7 +152,7 @@ impl Transaction {
     /// Whether this is a commit that its epoch identifies. No abort is, because the coordinator's
     /// own aborts begin a new epoch for producers of any version.
     pub(super) fn is_commit_of_version_2(&self) -> bool {
-        matches!(self.state, State::PrepareCommit | State::CompleteCommit)
+        matches!(self.state, TxnState::PrepareCommit | TxnState::CompleteCommit)
             && self.client_version >= EPOCH_BUMP_SINCE
     }
 
@@ -161,13 +161,13 @@ impl Transaction {
         self.partitions.values().map(BTreeSet::len).sum()
     }
 
-    fn moved(&self, state: State, now_ms: i64) -> Transaction {
+    fn moved(&self, state: TxnState, now_ms: i64) -> Transaction {
         let previous_producer_id = self.producer_id;
         Transaction { state, previous_producer_id, update_ms: now_ms, ..self.clone() }
     }
 
     /// The state after InitProducerId has assigned a producer id and epoch.
-    pub(super) fn initialized(&self, given: Given, timeout_ms: i32, now_ms: i64) -> Transaction {
+    pub(super) fn initialized(&self, given: AssignedProducerId, timeout_ms: i32, now_ms: i64) -> Transaction {
         Transaction {
             producer_id: given.producer_id,
             producer_epoch: given.producer_epoch,
@@ -175,7 +175,7 @@ impl Transaction {
             timeout_ms,
             partitions: TopicPartitions::new(),
             start_ms: -1,
-            ..self.moved(State::Empty, now_ms)
+            ..self.moved(TxnState::Empty, now_ms)
         }
     }
 
@@ -186,8 +186,8 @@ impl Transaction {
         version: i16,
         now_ms: i64,
     ) -> Transaction {
-        let mut new = self.moved(State::Ongoing, now_ms);
-        if self.state != State::Ongoing {
+        let mut new = self.moved(TxnState::Ongoing, now_ms);
+        if self.state != TxnState::Ongoing {
             new.start_ms = now_ms;
         }
         new.client_version = version;
@@ -198,8 +198,8 @@ impl Transaction {
     }
 
     /// The PREPARE_* state for `end`. `next_producer_id` is -1 unless the epochs are used up.
-    pub(super) fn prepared(&self, end: Ending, next_producer_id: i64, now_ms: i64) -> Transaction {
-        let state = if end.committed { State::PrepareCommit } else { State::PrepareAbort };
+    pub(super) fn prepared(&self, end: TxnEnding, next_producer_id: i64, now_ms: i64) -> Transaction {
+        let state = if end.committed { TxnState::PrepareCommit } else { TxnState::PrepareAbort };
         let mut new = self.moved(state, now_ms);
         if end.version >= EPOCH_BUMP_SINCE {
             new.last_producer_epoch = self.producer_epoch;
@@ -208,7 +208,7 @@ impl Transaction {
             new.last_producer_epoch = NO_PRODUCER_EPOCH;
             new.producer_epoch = self.producer_epoch.saturating_add(1);
         }
-        if self.state != State::Ongoing {
+        if self.state != TxnState::Ongoing {
             // Aborting an empty transaction still needs a start time.
             new.start_ms = now_ms;
         }
@@ -221,8 +221,8 @@ impl Transaction {
     pub(super) fn completed(&self, now_ms: i64) -> Transaction {
         assert!(self.state.is_prepared(), "only a decided transaction completes");
         let state = match self.state {
-            State::PrepareCommit => State::CompleteCommit,
-            _ => State::CompleteAbort,
+            TxnState::PrepareCommit => TxnState::CompleteCommit,
+            _ => TxnState::CompleteAbort,
         };
         let mut new = self.moved(state, now_ms);
         (new.producer_id, new.producer_epoch) = self.identity_after();
@@ -248,7 +248,7 @@ impl Transaction {
 
 /// The producer id and epochs that InitProducerId assigns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Given {
+pub(super) struct AssignedProducerId {
     pub(super) producer_id: i64,
     pub(super) producer_epoch: i16,
     pub(super) last_producer_epoch: i16,
@@ -256,7 +256,7 @@ pub(super) struct Given {
 
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ending {
+pub(super) struct TxnEnding {
     pub(super) committed: bool,
     /// The transaction version: from 2 on, each transaction has an epoch of its own.
     pub(super) version: i16,

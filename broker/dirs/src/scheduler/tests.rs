@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::Class::{Background, Behind, CatchUp, Commit, Load, Read};
+use super::IoClass::{Background, Behind, CatchUp, Commit, Load, Read};
 use super::*;
 
 const MIB: usize = 1 << 20;
@@ -11,33 +11,33 @@ const MS: Duration = Duration::from_millis(1);
 
 /// A scheduler whose requests are their classes.
 struct Bench {
-    queue: Scheduler<Class>,
+    queue: IoScheduler<IoClass>,
     now: Instant,
 }
 
 impl Bench {
     fn new() -> Bench {
-        Bench { queue: Scheduler::new(DirIndex::FIRST, Arc::default()), now: Instant::now() }
+        Bench { queue: IoScheduler::new(DirIndex::FIRST, Arc::default()), now: Instant::now() }
     }
 
-    fn push(&mut self, class: Class) {
+    fn push(&mut self, class: IoClass) {
         self.queue.push(self.now, class, class);
     }
 
-    fn pop(&mut self) -> Option<Class> {
+    fn pop(&mut self) -> Option<IoClass> {
         self.queue.pop(self.now)
     }
 
-    fn begin(&mut self, class: Class) -> Ticket {
+    fn begin(&mut self, class: IoClass) -> IoTicket {
         self.queue.begin(self.now, class, if matches!(class, Load | Read) { MIB } else { 1 })
     }
 
-    fn end(&mut self, ticket: Ticket, bytes: usize) {
+    fn end(&mut self, ticket: IoTicket, bytes: usize) {
         self.queue.end(self.now, ticket, bytes as u64);
     }
 
     /// Moves 1 MiB for `class` while `other` moves `bytes`; both take as long.
-    fn run_beside(&mut self, class: Class, other: Class, bytes: usize, took: Duration) {
+    fn run_beside(&mut self, class: IoClass, other: IoClass, bytes: usize, took: Duration) {
         let ours = self.begin(class);
         let theirs = self.begin(other);
         self.now += took;
@@ -46,7 +46,7 @@ impl Bench {
     }
 
     /// How long a new request of the class waits if nothing else happens.
-    fn wait_of(&mut self, class: Class) -> Duration {
+    fn wait_of(&mut self, class: IoClass) -> Duration {
         let since = self.now;
         self.push(class);
         while self.pop().is_none() {
@@ -123,7 +123,7 @@ fn a_request_that_has_waited_long_skips_the_pause() {
 #[test]
 fn busy_classes_are_served_by_their_shares_however_long_one_was_alone() {
     let mut bench = Bench::new();
-    let mut serve = |classes: &[Class], count| {
+    let mut serve = |classes: &[IoClass], count| {
         let mut served = [0; CLASSES.len()];
         for class in classes {
             bench.push(*class);
@@ -155,7 +155,7 @@ fn a_background_job_that_hangs_holds_up_only_the_next_one() {
 
 #[test]
 fn the_latency_estimate_rises_at_once_and_falls_slowly() {
-    let Bench { queue: Scheduler { volume, .. }, now } = Bench::new();
+    let Bench { queue: IoScheduler { volume, .. }, now } = Bench::new();
     volume.observe(now, 100 * MS);
     volume.observe(now, MS);
     assert_eq!(volume.latency(now), 100 * MS);
@@ -182,15 +182,15 @@ struct Served {
 }
 
 /// Lets shards, each with endless requests of one class, share a device.
-fn share_volume(classes: &[Class], mib_per_second: u32, latency: Duration) -> Served {
+fn share_volume(classes: &[IoClass], mib_per_second: u32, latency: Duration) -> Served {
     let volume = Arc::<VolumeLoad>::default();
     let start = Instant::now();
     let mut shards = Vec::new();
     for class in classes {
-        shards.push(Scheduler::new(DirIndex::FIRST, Arc::clone(&volume)));
+        shards.push(IoScheduler::new(DirIndex::FIRST, Arc::clone(&volume)));
         shards.last_mut().unwrap().push(start, *class, *class);
     }
-    let mut device = VecDeque::<(Instant, usize, Ticket)>::new();
+    let mut device = VecDeque::<(Instant, usize, IoTicket)>::new();
     let mut free_at = start;
     let mut requests = vec![0; classes.len()];
     let mut slowest = Duration::ZERO;
@@ -250,7 +250,7 @@ fn a_shard_that_is_stuck_with_the_whole_window_does_not_stop_the_others() {
 #[test]
 fn a_shard_that_stops_during_its_reads_leaves_the_window_to_the_others() {
     let mut bench = Bench::new();
-    let mut other = Scheduler::new(DirIndex::FIRST, bench.queue.volume.clone());
+    let mut other = IoScheduler::new(DirIndex::FIRST, bench.queue.volume.clone());
     bench.begin(Read);
     bench.push(Read);
     assert_eq!(bench.pop(), None);

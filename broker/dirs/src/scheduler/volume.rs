@@ -35,7 +35,7 @@ const LATENCY_DECAY: u32 = 1000;
 
 /// A shard's place in the queue.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Claim {
+pub(super) struct BandwidthClaim {
     position: u64,
     pub bytes: u64,
 }
@@ -100,13 +100,13 @@ impl VolumeLoad {
         Duration::from_micros(self.goal_micros.load(Relaxed))
     }
 
-    pub(super) fn claim(&self, bytes: u64) -> Claim {
-        Claim { position: self.claimed.fetch_add(bytes, Relaxed), bytes }
+    pub(super) fn claim(&self, bytes: u64) -> BandwidthClaim {
+        BandwidthClaim { position: self.claimed.fetch_add(bytes, Relaxed), bytes }
     }
 
     /// Claims a portion, or two for records of more than the usual `age`. So a busier shard gets
     /// more of the volume, and its journal does not fill up long before the others.
-    pub(super) fn claim_portions(&self, age: Option<Duration>) -> Claim {
+    pub(super) fn claim_portions(&self, age: Option<Duration>) -> BandwidthClaim {
         let is_older = age.is_some_and(|age| {
             let (age, usual) = (age.as_micros() as u64, self.usual_age_micros.load(Relaxed));
             self.usual_age_micros.store((15 * usual + age) / 16, Relaxed);
@@ -115,7 +115,7 @@ impl VolumeLoad {
         self.claim(self.portion_bytes() * if is_older { 2 } else { 1 })
     }
 
-    pub(super) fn admits(&self, claim: Claim) -> bool {
+    pub(super) fn admits(&self, claim: BandwidthClaim) -> bool {
         claim.position < self.released() + self.window_bytes()
     }
 

@@ -16,7 +16,7 @@ use rpds::HashTrieMapSync;
 use rustc_hash::FxHasher;
 
 use super::principal::Principal;
-use super::resource::{Operation, Resource, ResourceKind};
+use super::resource::{AclOperation, Resource, ResourceKind};
 use crate::map::PersistentMap;
 
 /// One ACL, as the metadata log stores it.
@@ -41,11 +41,11 @@ pub const WILDCARD: &str = "*";
 type Table<V> = HashTrieMapSync<Box<str>, V, BuildHasherDefault<FxHasher>>;
 
 /// The ACLs of one resource pattern, by the name of their principal.
-type Pattern = Table<Vec<Rule>>;
+type Pattern = Table<Vec<AclRule>>;
 
 /// The client addresses to which an ACL applies.
 #[derive(Clone, Copy, Debug)]
-enum Hosts {
+enum AclHosts {
     Any,
     /// The addresses that share this number of leading bits with this one.
     Range(IpAddr, u32),
@@ -61,26 +61,26 @@ pub fn host_text(host: IpAddr) -> String {
     }
 }
 
-impl Hosts {
-    fn parse(text: &str, has_ranges: bool) -> Hosts {
+impl AclHosts {
+    fn parse(text: &str, has_ranges: bool) -> AclHosts {
         let range = || {
             let (address, bits) = text.split_once('/').filter(|_| has_ranges)?;
-            Some(Hosts::Range(address.parse().ok()?, bits.parse().ok()?))
+            Some(AclHosts::Range(address.parse().ok()?, bits.parse().ok()?))
         };
         match text.parse() {
-            _ if text == WILDCARD => Hosts::Any,
-            Ok(address) if host_text(address) == text => Hosts::Range(address, u128::BITS),
-            _ => range().unwrap_or(Hosts::None),
+            _ if text == WILDCARD => AclHosts::Any,
+            Ok(address) if host_text(address) == text => AclHosts::Range(address, u128::BITS),
+            _ => range().unwrap_or(AclHosts::None),
         }
     }
 
     fn contains(self, host: IpAddr) -> bool {
         match (self, host) {
-            (Hosts::Any, _) => true,
-            (Hosts::Range(IpAddr::V4(own), bits), IpAddr::V4(host)) => {
+            (AclHosts::Any, _) => true,
+            (AclHosts::Range(IpAddr::V4(own), bits), IpAddr::V4(host)) => {
                 (own.to_bits() ^ host.to_bits()).leading_zeros() >= bits.min(u32::BITS)
             }
-            (Hosts::Range(IpAddr::V6(own), bits), IpAddr::V6(host)) => {
+            (AclHosts::Range(IpAddr::V6(own), bits), IpAddr::V6(host)) => {
                 (own.to_bits() ^ host.to_bits()).leading_zeros() >= bits.min(u128::BITS)
             }
             _ => false,
@@ -90,9 +90,9 @@ impl Hosts {
 
 /// An ACL, prepared for checks.
 #[derive(Clone, Debug)]
-struct Rule {
+struct AclRule {
     acl: Arc<Acl>,
-    hosts: Hosts,
+    hosts: AclHosts,
 }
 
 /// The type and the name of an ACL's principal.
@@ -100,7 +100,7 @@ fn principal_of(acl: &Acl) -> (&str, &str) {
     acl.principal.split_once(':').unwrap_or(("", &acl.principal))
 }
 
-impl Rule {
+impl AclRule {
     fn applies_to(&self, principal: &Principal, host: IpAddr) -> bool {
         let named = principal_of(&self.acl);
         (named == (&*principal.kind, &*principal.name) || named == ("User", WILDCARD))
@@ -109,23 +109,23 @@ impl Rule {
 
     /// The operations that the ACL names, one bit each.
     fn operations(&self) -> i32 {
-        match Operation::from_code(self.acl.operation) {
-            Some(Operation::All) => !0,
-            operation => operation.map_or(0, Operation::bit),
+        match AclOperation::from_code(self.acl.operation) {
+            Some(AclOperation::All) => !0,
+            operation => operation.map_or(0, AclOperation::bit),
         }
     }
 }
 
 /// What the ACLs of a resource say about one client. Each operation has one bit.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Found {
+pub(super) struct AclMatches {
     /// Whether any ACL covers the resource, whoever it applies to.
     pub is_protected: bool,
     pub allowed: i32,
     pub denied: i32,
 }
 
-impl Found {
+impl AclMatches {
     fn add(&mut self, pattern: Option<&Pattern>, principal: &Principal, host: IpAddr) {
         let Some(pattern) = pattern else { return };
         self.is_protected = true;
@@ -141,19 +141,19 @@ impl Found {
 
 /// The patterns of one resource type.
 #[derive(Clone, Debug, Default)]
-struct Patterns {
+struct ResourcePatterns {
     literal: Table<Pattern>,
     prefixed: Table<Pattern>,
     /// Each length in bytes that a prefix has, ascending, with the number of its ACLs.
     prefix_lengths: Vec<(usize, usize)>,
 }
 
-impl Patterns {
+impl ResourcePatterns {
     fn table_of(&mut self, acl: &Acl) -> &mut Table<Pattern> {
         if acl.pattern_type == LITERAL { &mut self.literal } else { &mut self.prefixed }
     }
 
-    fn add(&mut self, rule: Rule) {
+    fn add(&mut self, rule: AclRule) {
         let acl = Arc::clone(&rule.acl);
         let pattern = entry(self.table_of(&acl), &acl.resource_name);
         entry(pattern, principal_of(&acl).1).push(rule);
@@ -200,7 +200,7 @@ fn entry<'a, V: Clone + Default>(table: &'a mut Table<V>, key: &str) -> &'a mut 
 pub struct Acls {
     by_id: PersistentMap<Uuid, Arc<Acl>>,
     /// In the order of [`ResourceKind::EACH`].
-    index: [Patterns; ResourceKind::EACH.len()],
+    index: [ResourcePatterns; ResourceKind::EACH.len()],
     /// How many ACLs apply only to some addresses.
     with_hosts: usize,
 }
@@ -248,7 +248,7 @@ impl Acls {
         let table =
             if acl.pattern_type == LITERAL { &patterns.literal } else { &patterns.prefixed };
         let rules = table.get(&*acl.resource_name).and_then(|it| it.get(principal_of(acl).1));
-        rules.into_iter().flatten().any(|Rule { acl: other, .. }| {
+        rules.into_iter().flatten().any(|AclRule { acl: other, .. }| {
             (other.operation, other.permission_type) == (acl.operation, acl.permission_type)
                 && (&other.principal, &other.host) == (&acl.principal, &acl.host)
         })
@@ -258,12 +258,12 @@ impl Acls {
     /// version lets a host be a range of addresses, such as `10.0.0.0/8`.
     pub fn add(&mut self, acl: Acl, has_ranges: bool) {
         self.remove(&acl.id);
-        let hosts = Hosts::parse(&acl.host, has_ranges);
+        let hosts = AclHosts::parse(&acl.host, has_ranges);
         let acl = Arc::new(acl);
         self.by_id.insert(acl.id, Arc::clone(&acl));
         self.with_hosts += usize::from(acl.host != WILDCARD);
         if let Some(at) = position_of(&acl) {
-            self.index[at].add(Rule { acl, hosts });
+            self.index[at].add(AclRule { acl, hosts });
         }
     }
 
@@ -278,16 +278,16 @@ impl Acls {
     }
 
     /// What the ACLs that cover `resource` say about a client.
-    pub(super) fn find(&self, resource: Resource<'_>, who: &Principal, host: IpAddr) -> Found {
+    pub(super) fn find(&self, resource: Resource<'_>, who: &Principal, host: IpAddr) -> AclMatches {
         let mut found = self.find_for_prefix(resource, who, host);
         found.add(self.index[position(resource.kind)].literal.get(resource.name), who, host);
         found
     }
 
     /// Like [`Acls::find`], for the ACLs that cover all names which begin with `prefix`.
-    fn find_for_prefix(&self, prefix: Resource<'_>, who: &Principal, host: IpAddr) -> Found {
+    fn find_for_prefix(&self, prefix: Resource<'_>, who: &Principal, host: IpAddr) -> AclMatches {
         let patterns = &self.index[position(prefix.kind)];
-        let mut found = Found::default();
+        let mut found = AclMatches::default();
         found.add(patterns.literal.get(WILDCARD), who, host);
         let lengths = patterns.prefix_lengths.iter().map(|(length, _)| *length);
         for length in lengths.take_while(|length| *length <= prefix.name.len()) {
@@ -299,10 +299,10 @@ impl Acls {
 
     /// Whether an ACL allows a client to write to some topic pattern that no denial covers.
     pub(super) fn allows_some_write(&self, who: &Principal, host: IpAddr) -> bool {
-        let Patterns { literal, prefixed, .. } = &self.index[position(ResourceKind::Topic)];
-        let write = Operation::Write.bit();
+        let ResourcePatterns { literal, prefixed, .. } = &self.index[position(ResourceKind::Topic)];
+        let write = AclOperation::Write.bit();
         let is_allowed = |pattern| {
-            let mut found = Found::default();
+            let mut found = AclMatches::default();
             found.add(Some(pattern), who, host);
             found.allowed & write != 0
         };

@@ -9,9 +9,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::acls::{Acls, Found};
+use super::acls::{Acls, AclMatches};
 use super::principal::Principal;
-use super::resource::{Operation, Resource, ResourceKind};
+use super::resource::{AclOperation, Resource, ResourceKind};
 use crate::InvalidSetting;
 use crate::defaults::BrokerDefaults;
 
@@ -62,7 +62,7 @@ impl Authorizer {
 
 /// The identity and the address against which ACLs are matched.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Subject {
+pub struct AclSubject {
     /// Who the client is.
     pub principal: Principal,
     /// The client's address.
@@ -71,7 +71,7 @@ pub struct Subject {
 
 /// The rights of one client under one set of ACLs.
 #[derive(Clone, Copy, Debug)]
-pub struct Rights<'a> {
+pub struct ClientRights<'a> {
     /// The node's settings.
     pub authorizer: &'a Authorizer,
     /// The cluster's ACLs.
@@ -82,19 +82,19 @@ pub struct Rights<'a> {
     pub host: IpAddr,
 }
 
-impl Rights<'_> {
+impl ClientRights<'_> {
     /// Whether the client may do `operation` on `resource`.
-    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn allows(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
         self.operations(resource) & operation.bit() != 0
     }
 
-    /// The [`Operation::bit`] of all that the client may do on `resource`.
+    /// The [`AclOperation::bit`] of all that the client may do on `resource`.
     pub fn operations(&self, resource: Resource<'_>) -> i32 {
-        use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+        use AclOperation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         if self.authorizer.is_super_user(self.principal) || *self.principal == Principal::OWN_NODE {
             return !0;
         }
-        let Found { is_protected, mut allowed, denied } =
+        let AclMatches { is_protected, mut allowed, denied } =
             self.acls.find(resource, self.principal, self.host);
         // Unlike in Kafka, no default lets a client make or read a token of another user.
         let is_identity =
@@ -113,12 +113,12 @@ impl Rights<'_> {
 
     /// Whether the client may write to any topic at all. That lets it have a producer id (KIP-679).
     pub fn allows_some_write(&self) -> bool {
-        self.allows(Operation::Write, Resource::topic(ANY_TOPIC))
+        self.allows(AclOperation::Write, Resource::topic(ANY_TOPIC))
             || self.acls.allows_some_write(self.principal, self.host)
     }
 }
 
-/// A client's [`Rights`] at one moment, in a form that can go to another shard.
+/// A client's [`ClientRights`] at one moment, in a form that can go to another shard.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeptRights {
     /// The node's settings.
@@ -126,13 +126,13 @@ pub struct KeptRights {
     /// The cluster's ACLs at that moment.
     pub acls: Arc<Acls>,
     /// The client.
-    pub subject: Subject,
+    pub subject: AclSubject,
 }
 
 impl KeptRights {
-    /// As [`Rights::allows`].
-    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let KeptRights { authorizer, acls, subject: Subject { principal, host } } = self;
-        Rights { authorizer, acls, principal, host: *host }.allows(operation, resource)
+    /// As [`ClientRights::allows`].
+    pub fn allows(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
+        let KeptRights { authorizer, acls, subject: AclSubject { principal, host } } = self;
+        ClientRights { authorizer, acls, principal, host: *host }.allows(operation, resource)
     }
 }

@@ -7,7 +7,7 @@ use ringlog_wire::api::delete_acls::DeleteAclsFilter;
 
 use super::acls::{ALLOW, ANY, Acl, Acls, DENY, LITERAL, MATCH, PREFIXED, host_text};
 use super::{
-    Authorizer, Operation, Principal, Resource, ResourceKind, Rights, filter, super_users,
+    Authorizer, AclOperation, Principal, Resource, ResourceKind, ClientRights, filter, super_users,
 };
 
 const NAMES: [&str; 12] =
@@ -31,15 +31,15 @@ fn covers(acl: &Acl, name: &str) -> bool {
 }
 
 impl Model<'_> {
-    fn says(&self, acl: &Acl, permission: i8, operations: &[Operation]) -> bool {
+    fn says(&self, acl: &Acl, permission: i8, operations: &[AclOperation]) -> bool {
         [self.principal.to_string(), "User:*".into()].contains(&acl.principal)
             && [host_text(self.host), "*".into()].contains(&acl.host)
             && acl.permission_type == permission
-            && operations.iter().chain(&[Operation::All]).any(|it| *it as i8 == acl.operation)
+            && operations.iter().chain(&[AclOperation::All]).any(|it| *it as i8 == acl.operation)
     }
 
-    fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        use Operation::*;
+    fn allows(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
+        use AclOperation::*;
         let of_kind = self.acls.iter().filter(|acl| acl.resource_type == resource.kind as i8);
         let covering: Vec<_> = of_kind.filter(|acl| covers(acl, resource.name)).collect();
         let sufficient = match operation {
@@ -59,7 +59,7 @@ impl Model<'_> {
         let with = |permission| {
             let topics =
                 self.acls.iter().filter(|it| it.resource_type == ResourceKind::Topic as i8);
-            topics.filter(move |acl| self.says(acl, permission, &[Operation::Write]))
+            topics.filter(move |acl| self.says(acl, permission, &[AclOperation::Write]))
         };
         let is_wildcard = |acl: &Acl| acl.pattern_type == LITERAL && acl.resource_name == "*";
         let hides = |denial: &Acl, grant: &Acl| {
@@ -68,7 +68,7 @@ impl Model<'_> {
                     && (denial.pattern_type == PREFIXED || grant.pattern_type == LITERAL)
                     && covers(denial, &grant.resource_name))
         };
-        self.allows(Operation::Write, Resource::topic("hardcode"))
+        self.allows(AclOperation::Write, Resource::topic("hardcode"))
             || with(ALLOW).any(|grant| !with(DENY).any(|denial| hides(denial, grant)))
     }
 }
@@ -78,7 +78,7 @@ fn pick<T: Copy>(random: &mut fastrand::Rng, from: &[T]) -> T {
 }
 
 fn random_acl(random: &mut fastrand::Rng) -> Acl {
-    let common = [Operation::All, Operation::Write, pick(random, &Operation::EACH)];
+    let common = [AclOperation::All, AclOperation::Write, pick(random, &AclOperation::EACH)];
     Acl {
         // Few ids, so that some ACLs replace others.
         id: Uuid([random.u8(1..40); 16]),
@@ -117,7 +117,7 @@ fn the_index_decides_as_the_model_does_while_acls_come_and_go() {
             }
             let principal = &principals[random.usize(..principals.len())];
             let host = pick(random, &["10.0.0.1", "10.0.0.2", "::1"]).parse().unwrap();
-            let rights = Rights { authorizer, acls: &acls, principal, host };
+            let rights = ClientRights { authorizer, acls: &acls, principal, host };
             let model = Model { acls: &list, authorizer, principal, host };
             assert_eq!(rights.allows_some_write(), model.allows_some_write(), "seed {seed}");
             for name in NAMES.into_iter().chain(["", "abcd"]) {
@@ -142,7 +142,7 @@ fn reader_of(name: &str, pattern_type: i8, host: &str) -> Acl {
         pattern_type,
         principal: "User:*".into(),
         host: host.into(),
-        operation: Operation::Read as i8,
+        operation: AclOperation::Read as i8,
         permission_type: ALLOW,
     }
 }
@@ -161,9 +161,9 @@ fn a_host_is_a_range_only_from_the_metadata_version_that_has_ranges() {
         acls.add(reader_of("t", LITERAL, range), has_ranges);
         let authorizer = &Authorizer::default();
         let principal = &Principal::ANONYMOUS;
-        let rights = Rights { authorizer, acls: &acls, principal, host: host.parse().unwrap() };
+        let rights = ClientRights { authorizer, acls: &acls, principal, host: host.parse().unwrap() };
         assert_eq!(
-            rights.allows(Operation::Read, Resource::topic("t")),
+            rights.allows(AclOperation::Read, Resource::topic("t")),
             expected,
             "{range} {host}"
         );
@@ -210,7 +210,7 @@ fn no_user_and_no_token_has_the_rights_of_the_own_node() {
     let token = Principal { is_token: true, ..Principal::OWN_NODE };
     let principals = [Principal::OWN_NODE, Principal::user("node"), token];
     let allowed = principals.each_ref().map(|principal| {
-        Rights { authorizer, acls, principal, host }.allows(Operation::Read, Resource::topic("a"))
+        ClientRights { authorizer, acls, principal, host }.allows(AclOperation::Read, Resource::topic("a"))
     });
     assert_eq!(allowed, [true, false, false]);
 }

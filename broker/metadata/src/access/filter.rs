@@ -4,7 +4,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_acls::DeleteAclsFilter;
 
 use super::acls::{ALLOW, ANY, Acl, LITERAL, MATCH, PREFIXED, WILDCARD};
-use super::resource::{Operation, ResourceKind};
+use super::resource::{AclOperation, ResourceKind};
 use crate::MetadataError;
 
 /// Checks that a filter has only numbers that Kafka defines.
@@ -14,7 +14,7 @@ use crate::MetadataError;
 pub fn check(filter: &DeleteAclsFilter) -> Result<(), MetadataError> {
     let is_known = (filter.resource_type_filter == ANY
         || ResourceKind::from_code(filter.resource_type_filter).is_some())
-        && (filter.operation == ANY || Operation::from_code(filter.operation).is_some())
+        && (filter.operation == ANY || AclOperation::from_code(filter.operation).is_some())
         && (ANY..=PREFIXED).contains(&filter.pattern_type_filter)
         && (ANY..=ALLOW).contains(&filter.permission_type);
     let text = "The filter has an unknown resource type, pattern type, operation or permission.";

@@ -24,21 +24,21 @@ const KEYS_TRIED_MAX: usize = 4;
 const SUBJECT_BYTES_MAX: usize = 4096;
 
 #[derive(Debug)]
-struct Key {
+struct JwtKey {
     id: Option<String>,
     /// The only algorithm for which the key may be used, if the provider has named one.
     algorithm: Option<String>,
     key: DecodingKey,
 }
 
-impl Key {
+impl JwtKey {
     /// Returns `None` for a key that is not a public key for signatures.
-    fn parse(json: &Value) -> Option<Key> {
+    fn parse(json: &Value) -> Option<JwtKey> {
         let key = DecodingKey::from_jwk(&serde_json::from_value::<Jwk>(json.clone()).ok()?).ok()?;
         let text = |name: &str| json[name].as_str().map(str::to_string);
         let signs =
             text("use").is_none_or(|it| it == "sig") && key.family() != AlgorithmFamily::Hmac;
-        signs.then(|| Key { id: text("kid"), algorithm: text("alg"), key })
+        signs.then(|| JwtKey { id: text("kid"), algorithm: text("alg"), key })
     }
 }
 
@@ -46,7 +46,7 @@ impl Key {
 #[derive(Debug, Default)]
 pub struct SigningKeys {
     /// The lock is held only to copy or replace the pointer.
-    keys: Mutex<Arc<[Key]>>,
+    keys: Mutex<Arc<[JwtKey]>>,
     is_key_missing: AtomicBool,
 }
 
@@ -58,7 +58,7 @@ impl SigningKeys {
     pub fn replace(&self, json: &[u8]) -> Result<usize, &'static str> {
         let set: Value = serde_json::from_slice(json).map_err(|_| "the content is not JSON")?;
         let listed = set["keys"].as_array().ok_or("the content is not a JSON Web Key Set")?;
-        let keys: Arc<[Key]> = listed.iter().filter_map(Key::parse).collect();
+        let keys: Arc<[JwtKey]> = listed.iter().filter_map(JwtKey::parse).collect();
         let count = keys.len();
         if count == 0 {
             return Err("the key set has no RSA, EC or Ed25519 key for signatures");
@@ -95,11 +95,11 @@ impl SigningKeys {
             self.is_key_missing.store(true, Ordering::Relaxed);
             return Err("the token's key is not among the identity provider's keys");
         }
-        let fits = |it: &&Key| {
+        let fits = |it: &&JwtKey| {
             it.key.family() == algorithm.family()
                 && it.algorithm.as_ref().is_none_or(|it| it == name)
         };
-        let has_signed = |it: &Key| {
+        let has_signed = |it: &JwtKey| {
             crypto::verify(signature, signed.as_bytes(), &it.key, algorithm).unwrap_or(false)
         };
         if !named.filter(fits).take(KEYS_TRIED_MAX).any(has_signed) {

@@ -12,7 +12,7 @@ mod resource;
 pub mod tokens;
 
 pub use self::authorizer::{
-    Authorizer, KeptRights, Rights, STANDARD_AUTHORIZER, Subject, super_users,
+    Authorizer, KeptRights, ClientRights, STANDARD_AUTHORIZER, AclSubject, super_users,
 };
 pub use self::principal::Principal;
-pub use self::resource::{Operation, Resource, ResourceKind};
+pub use self::resource::{AclOperation, Resource, ResourceKind};

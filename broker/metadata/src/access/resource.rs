@@ -7,7 +7,7 @@ use ringlog_wire::ErrorCode;
 /// Kafka's `AclOperation`, without the values that only filters use.
 #[allow(missing_docs, reason = "these are Kafka's names, and the guide to ACLs explains them")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum AclOperation {
     All = 2,
     Read = 3,
     Write = 4,
@@ -24,10 +24,10 @@ pub enum Operation {
     TwoPhaseCommit = 15,
 }
 
-impl Operation {
+impl AclOperation {
     /// Every operation, ascending by its number.
-    pub const EACH: [Operation; 14] = {
-        use Operation::*;
+    pub const EACH: [AclOperation; 14] = {
+        use AclOperation::*;
         [
             All,
             Read,
@@ -47,8 +47,8 @@ impl Operation {
     };
 
     /// The operation with this number.
-    pub fn from_code(code: i8) -> Option<Operation> {
-        Operation::EACH.into_iter().find(|it| *it as i8 == code)
+    pub fn from_code(code: i8) -> Option<AclOperation> {
+        AclOperation::EACH.into_iter().find(|it| *it as i8 == code)
     }
 
     /// The operation's bit in a response's field of authorized operations (KIP-430).
@@ -82,8 +82,8 @@ impl ResourceKind {
     }
 
     /// The operations that apply to resources of this kind.
-    pub fn operations(self) -> &'static [Operation] {
-        use Operation::*;
+    pub fn operations(self) -> &'static [AclOperation] {
+        use AclOperation::*;
         match self {
             ResourceKind::Topic => {
                 &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use ringlog_wire::api::create_delegation_token::CreateDelegationTokenRequest;
 use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::sasl::Secret;
-use ringlog_wire::sasl::scram::{self, Hash, Keys};
+use ringlog_wire::sasl::scram::{self, ScramHash, ScramKeys};
 
 use super::Principal;
 
@@ -32,7 +32,7 @@ pub struct TokenSettings {
 
 /// The secret of the token `id`. In base64 it is the password of a login with that token.
 pub fn hmac(key: &Secret, id: &str) -> Vec<u8> {
-    Hash::Sha512.hmac(key.expose().as_bytes(), id.as_bytes())
+    ScramHash::Sha512.hmac(key.expose().as_bytes(), id.as_bytes())
 }
 
 /// Reads a principal as a token's record has it: `KIND:NAME`.
@@ -68,28 +68,28 @@ pub struct TokenIds(BTreeMap<Vec<u8>, String>);
 impl TokenIds {
     /// Adds the token `id`.
     pub fn insert(&mut self, key: &Secret, id: &str) {
-        self.0.insert(Hash::Sha256.digest(&hmac(key, id)), id.into());
+        self.0.insert(ScramHash::Sha256.digest(&hmac(key, id)), id.into());
     }
 
     /// Removes the token `id`.
     pub fn remove(&mut self, key: &Secret, id: &str) {
-        self.0.remove(&Hash::Sha256.digest(&hmac(key, id)));
+        self.0.remove(&ScramHash::Sha256.digest(&hmac(key, id)));
     }
 
     /// The id of the token with this secret.
     pub fn find(&self, secret: &[u8]) -> Option<&str> {
-        self.0.get(&Hash::Sha256.digest(secret)).map(String::as_str)
+        self.0.get(&ScramHash::Sha256.digest(secret)).map(String::as_str)
     }
 }
 
 /// Caches the SCRAM keys of tokens. Deriving them takes 1 to 3 ms, and an attacker who has seen a
 /// token's id must not be able to cause that work with each attempt.
 #[derive(Default)]
-pub struct TokenKeys(BTreeMap<(String, Hash), Keys>);
+pub struct TokenKeys(BTreeMap<(String, ScramHash), ScramKeys>);
 
 impl TokenKeys {
     /// The keys of the token `id`, whose salt is that id. `key` must be the same in all calls.
-    pub(super) fn get(&mut self, key: &Secret, id: &str, hash: Hash) -> Keys {
+    pub(super) fn get(&mut self, key: &Secret, id: &str, hash: ScramHash) -> ScramKeys {
         let entry = (id.to_string(), hash);
         if self.0.len() >= CACHED_KEYS_MAX && !self.0.contains_key(&entry) {
             self.0.pop_first();

@@ -12,14 +12,14 @@ use ringlog_wire::security::SecurityProtocol;
 
 use super::directories::METADATA_VERSION_MIN;
 use crate::access::STANDARD_AUTHORIZER;
-use crate::{BrokerImage, Delta, Image, features, no_effect, tiering};
+use crate::{BrokerImage, MetadataDelta, MetadataImage, features, no_effect, tiering};
 
 /// How many partitions or topics a message names.
 const NAMED_MAX: usize = 5;
 
 /// What the rules need to know about the broker that wants to join.
 #[derive(Clone, Debug, Default)]
-pub struct Applicant {
+pub struct JoiningBroker {
     /// The broker's `node.id`.
     pub node_id: i32,
     /// The ids of the log directories that it could open.
@@ -52,7 +52,7 @@ pub struct NotAdmitted {
 ///
 /// # Errors
 /// It may not.
-pub fn check(image: &Image, applicant: &Applicant) -> Result<(), NotAdmitted> {
+pub fn check(image: &MetadataImage, applicant: &JoiningBroker) -> Result<(), NotAdmitted> {
     let reasons = [
         features::unsupported(image),
         zookeeper_migration(image),
@@ -70,7 +70,7 @@ pub fn check(image: &Image, applicant: &Applicant) -> Result<(), NotAdmitted> {
 
 /// Warns of a cluster that has ACLs while this node has no authorizer. `is_decided` says that the
 /// operator has set `authorizer.class.name`, either to the authorizer or to nothing.
-pub fn unenforced_acls(image: &Image, is_decided: bool) -> Option<String> {
+pub fn unenforced_acls(image: &MetadataImage, is_decided: bool) -> Option<String> {
     (image.acls.count() > 0 && !is_decided).then(|| {
         format!(
             "the cluster has ACLs, but this node has no authorizer: every client that reaches it \
@@ -80,7 +80,7 @@ pub fn unenforced_acls(image: &Image, is_decided: bool) -> Option<String> {
     })
 }
 
-fn zookeeper_migration(image: &Image) -> Option<String> {
+fn zookeeper_migration(image: &MetadataImage) -> Option<String> {
     let broker = image.brokers.values().find(|it| it.is_migrating_zk_broker && !it.fenced)?;
     Some(format!(
         "broker {} still runs with ZooKeeper. Finish the migration to KRaft first",
@@ -90,7 +90,7 @@ fn zookeeper_migration(image: &Image) -> Option<String> {
 
 /// Brokers look each other up by the name of their listener, so without a common one nothing is
 /// replicated.
-fn no_common_listener(image: &Image, applicant: &Applicant) -> Option<String> {
+fn no_common_listener(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
     let is_peer = |broker: &&BrokerImage| broker.id != applicant.node_id && !broker.fenced;
     let mut endpoints = image.brokers.values().filter(is_peer).flat_map(|it| &it.endpoints);
     let names: BTreeSet<&str> = endpoints.clone().map(|it| it.name.as_str()).collect();
@@ -112,7 +112,7 @@ fn no_common_listener(image: &Image, applicant: &Applicant) -> Option<String> {
 
 /// The quorum would lack a vote that it counts on. Static voters, which the log does not name,
 /// cannot be removed.
-fn remaining_voter(image: &Image, applicant: &Applicant) -> Option<String> {
+fn remaining_voter(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
     let id = applicant.node_id;
     let voters = &image.quorum.voters;
     let is_voter = voters.is_empty() || voters.iter().any(|voter| voter.id == id);
@@ -124,7 +124,7 @@ fn remaining_voter(image: &Image, applicant: &Applicant) -> Option<String> {
     })
 }
 
-fn copied_directory(image: &Image, applicant: &Applicant) -> Option<String> {
+fn copied_directory(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
     let mut others = image.brokers.values().filter(|it| it.id != applicant.node_id);
     let owner =
         others.find(|it| applicant.directories.iter().any(|id| it.directories.contains(id)))?;
@@ -136,8 +136,8 @@ fn copied_directory(image: &Image, applicant: &Applicant) -> Option<String> {
 
 /// A start would set all replicas aside. A broker without a metadata log cannot tell whether it was
 /// removed, or whether the controllers have forgotten it.
-fn unknown_broker(image: &Image, applicant: &Applicant) -> Option<String> {
-    let Applicant { node_id, partitions, .. } = applicant;
+fn unknown_broker(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
+    let JoiningBroker { node_id, partitions, .. } = applicant;
     let is_assigned = |(topic, number): &(String, i32)| {
         let partition = image.topic_named(topic).and_then(|it| it.partitions.get(number));
         partition.is_some_and(|it| it.replicas.contains(node_id))
@@ -156,7 +156,7 @@ fn unknown_broker(image: &Image, applicant: &Applicant) -> Option<String> {
 /// does not start with two copies of a partition.
 ///
 /// Without directories in the metadata, the controller could elect a replica whose disk is absent.
-fn too_old_for_directories(image: &Image, applicant: &Applicant) -> Option<String> {
+fn too_old_for_directories(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
     let has_several = applicant.directories.len() > 1 || applicant.unavailable.is_some();
     let is_too_old = image.metadata_version().is_some_and(|it| it < METADATA_VERSION_MIN);
     let why = "several log directories need metadata.version 3.7-IV2. Raise it with kafka-features";
@@ -165,8 +165,8 @@ fn too_old_for_directories(image: &Image, applicant: &Applicant) -> Option<Strin
 
 /// A missing replica is harmless if the controller has recorded it in this directory: its topic was
 /// created while the broker was down. A directory that no broker has used is a new disk.
-fn replicas_in_other_directories(image: &Image, applicant: &Applicant) -> Option<String> {
-    let Applicant { node_id, ref directories, ref unavailable, .. } = *applicant;
+fn replicas_in_other_directories(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
+    let JoiningBroker { node_id, ref directories, ref unavailable, .. } = *applicant;
     let registered = image.brokers.get(&node_id).map_or(&[][..], |it| &it.directories);
     let is_one_of_several =
         registered.len() > 1 && directories.iter().any(|id| registered.contains(id));
@@ -201,8 +201,8 @@ fn replicas_in_other_directories(image: &Image, applicant: &Applicant) -> Option
 }
 
 /// What the cluster has that does not keep broker `node_id` out, but does not work on it either.
-pub fn warnings(image: &Arc<Image>, node_id: i32, has_bucket: bool) -> Vec<String> {
-    let mut lines = no_effect::warnings(&Delta::between(Arc::new(Image::new("")), image.clone()));
+pub fn warnings(image: &Arc<MetadataImage>, node_id: i32, has_bucket: bool) -> Vec<String> {
+    let mut lines = no_effect::warnings(&MetadataDelta::between(Arc::new(MetadataImage::new("")), image.clone()));
     let tiered = image.topics_by_name().filter(|topic| {
         tiering::is_withheld(image, &topic.name, has_bucket)
             && topic.partitions.values().any(|it| it.replicas.contains(&node_id))

@@ -45,7 +45,7 @@ impl fmt::Display for PartitionList {
 
 /// Partitions that lack replicas, and the brokers that they wait for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shortage {
+pub struct ReplicaShortage {
     /// The partitions.
     pub partitions: PartitionList,
     /// The brokers whose return would help at least one of the partitions.
@@ -54,20 +54,20 @@ pub struct Shortage {
 
 /// The partitions that refuse clients, according to one broker's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Unavailable {
+pub struct UnavailablePartitions {
     /// The partitions of the whole cluster that have no leader.
-    pub leaderless: Shortage,
+    pub leaderless: ReplicaShortage,
     /// The partitions that this broker leads with fewer in-sync replicas than their minimum.
-    pub under_min_isr: Shortage,
+    pub under_min_isr: ReplicaShortage,
     /// The partitions that have a leader, and whose replica on this broker is not in sync. Replicas
     /// that a reassignment is adding do not count.
     pub behind: PartitionList,
 }
 
-impl Unavailable {
+impl UnavailablePartitions {
     /// Looks at every partition of the cluster.
-    pub fn find(sources: ConfigSources<'_>) -> Unavailable {
-        let mut found = Unavailable::default();
+    pub fn find(sources: ConfigSources<'_>) -> UnavailablePartitions {
+        let mut found = UnavailablePartitions::default();
         for topic in sources.image.topics_by_name() {
             for (index, partition) in &topic.partitions {
                 let name = format_args!("{}-{index}", topic.name);

@@ -11,18 +11,18 @@ use std::fmt;
 use ringlog_ids::ShardId;
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 
-use crate::Image;
+use crate::MetadataImage;
 use crate::config_value::trim;
-use crate::internal_topics::Kind;
+use crate::internal_topics::CoordinatorKind;
 use crate::topic_config::ConfigSources;
 
 /// The operator's setting: the bytes per second at which each broker copies for the plans that the
 /// controller begins by itself, or 0 for never.
 pub const RATE: &str = "ringlog.auto.balance.bytes.per.second";
-/// Holds a [`Job`] until it is done. Removing it cancels the moves that have not begun.
+/// Holds a [`BalancingJob`] until it is done. Removing it cancels the moves that have not begun.
 pub const PLAN: &str = "ringlog.auto.balance.plan";
 /// Is true from the first registration of a broker until the cluster is balanced. It stands for
-/// [`Task::Grow`], which has to wait while there is a [`PLAN`].
+/// [`BalancingTask::Grow`], which has to wait while there is a [`PLAN`].
 pub const PENDING: &str = "ringlog.auto.balance.pending";
 /// Is set during the moves. It limits what each broker sends, and what it receives, for the
 /// replicas that are being added, in bytes per second.
@@ -31,7 +31,7 @@ pub const THROTTLE: &str = "ringlog.auto.balance.throttled.rate";
 pub const STATE: [&str; 3] = [PLAN, PENDING, THROTTLE];
 
 /// The internal topics that are created with their own `min.insync.replicas`.
-pub const OWN_MIN_ISR: [&str; 2] = [Kind::Transactions.topic(), Kind::Shares.topic()];
+pub const OWN_MIN_ISR: [&str; 2] = [CoordinatorKind::Transactions.topic(), CoordinatorKind::Shares.topic()];
 /// A disk is *nearly full* if less than this part of it is free. No plan fills it further.
 pub const FREE_SHARE_MIN: f64 = 0.1;
 /// A disk *lacks room* if less than this part of it is free.
@@ -44,7 +44,7 @@ const PARTITIONS_MAX: usize = 100_000;
 
 /// What a plan is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Task {
+pub enum BalancingTask {
     /// `ringlog cluster balance`.
     Balance {
         /// Each partition gets at least this many replicas.
@@ -60,21 +60,21 @@ pub enum Task {
     Relieve,
 }
 
-impl Task {
+impl BalancingTask {
     /// Whether the controller begins this task by itself.
     pub fn is_automatic(self) -> bool {
-        matches!(self, Task::Grow | Task::Relieve)
+        matches!(self, BalancingTask::Grow | BalancingTask::Relieve)
     }
 
     /// The broker that has to give up all its replicas.
     pub fn leaving(self) -> Option<i32> {
-        if let Task::Decommission(id) = self { Some(id) } else { None }
+        if let BalancingTask::Decommission(id) = self { Some(id) } else { None }
     }
 
     /// How many replicas the partitions of a topic must get, as far as there are brokers.
     pub fn replicas_min(self, topic: &str) -> usize {
-        let Task::Balance { replicas, .. } = self else { return 0 };
-        Kind::of_topic(topic).map_or(0, |_| INTERNAL_REPLICAS).max(replicas.into())
+        let BalancingTask::Balance { replicas, .. } = self else { return 0 };
+        CoordinatorKind::of_topic(topic).map_or(0, |_| INTERNAL_REPLICAS).max(replicas.into())
     }
 
     /// Whether the task cannot be done without copying a partition that has these replicas.
@@ -84,47 +84,47 @@ impl Task {
     }
 }
 
-impl fmt::Display for Task {
+impl fmt::Display for BalancingTask {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Task::Balance { replicas: 0, min_isr: 0 } => write!(out, "balance"),
-            Task::Balance { replicas, min_isr } => {
+            BalancingTask::Balance { replicas: 0, min_isr: 0 } => write!(out, "balance"),
+            BalancingTask::Balance { replicas, min_isr } => {
                 write!(out, "balance replicas {replicas} min-isr {min_isr}")
             }
-            Task::Decommission(id) => write!(out, "decommission {id}"),
-            Task::Grow => write!(out, "grow"),
-            Task::Relieve => write!(out, "relieve"),
+            BalancingTask::Decommission(id) => write!(out, "decommission {id}"),
+            BalancingTask::Grow => write!(out, "grow"),
+            BalancingTask::Relieve => write!(out, "relieve"),
         }
     }
 }
 
 /// A task and its speed. Its text, such as `decommission 3 at 50000000`, is the value of [`PLAN`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Job {
+pub struct BalancingJob {
     /// What has to be done.
-    pub task: Task,
+    pub task: BalancingTask,
     /// The bytes per second at which each broker copies, besides the new records.
     pub rate: i64,
 }
 
-impl Job {
+impl BalancingJob {
     /// Reads a value of [`PLAN`].
-    pub fn parse(text: &str) -> Option<Job> {
+    pub fn parse(text: &str) -> Option<BalancingJob> {
         let (task, rate) = trim(text).split_once(" at ")?;
         let task = match Vec::from_iter(task.split(' '))[..] {
-            ["balance"] => Task::Balance { replicas: 0, min_isr: 0 },
+            ["balance"] => BalancingTask::Balance { replicas: 0, min_isr: 0 },
             ["balance", "replicas", replicas, "min-isr", min_isr] => {
-                Task::Balance { replicas: replicas.parse().ok()?, min_isr: min_isr.parse().ok()? }
+                BalancingTask::Balance { replicas: replicas.parse().ok()?, min_isr: min_isr.parse().ok()? }
             }
-            ["decommission", id] => Task::Decommission(id.parse().ok()?),
-            ["relieve"] => Task::Relieve,
+            ["decommission", id] => BalancingTask::Decommission(id.parse().ok()?),
+            ["relieve"] => BalancingTask::Relieve,
             _ => return None,
         };
-        Some(Job { task, rate: rate.parse().ok().filter(|rate| *rate > 0)? })
+        Some(BalancingJob { task, rate: rate.parse().ok().filter(|rate| *rate > 0)? })
     }
 }
 
-impl fmt::Display for Job {
+impl fmt::Display for BalancingJob {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} at {}", self.task, self.rate)
     }
@@ -138,38 +138,38 @@ pub fn rate(sources: ConfigSources<'_>) -> Option<i64> {
 }
 
 /// The value of [`PLAN`], if it is set.
-pub fn planned(image: &Image) -> Option<Job> {
-    Job::parse(image.cluster_config(PLAN)?)
+pub fn planned(image: &MetadataImage) -> Option<BalancingJob> {
+    BalancingJob::parse(image.cluster_config(PLAN)?)
 }
 
 /// The value of [`PENDING`].
-pub fn is_pending(image: &Image) -> bool {
+pub fn is_pending(image: &MetadataImage) -> bool {
     image.cluster_config(PENDING).is_some_and(|it| trim(it).eq_ignore_ascii_case("true"))
 }
 
 /// The value of [`THROTTLE`], if it is set.
-pub fn throttle(image: &Image) -> Option<i64> {
+pub fn throttle(image: &MetadataImage) -> Option<i64> {
     trim(image.cluster_config(THROTTLE)?).parse().ok()
 }
 
 /// Whether the controller has a plan or its moves, and so needs the brokers' reports.
-pub fn is_active(image: &Image) -> bool {
+pub fn is_active(image: &MetadataImage) -> bool {
     planned(image).is_some() || is_pending(image) || throttle(image).is_some()
 }
 
 /// One or all of a broker's log directories that take new replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Disks {
+pub struct DiskCapacity {
     /// The size of their volumes. It is 0 if the broker takes no new replicas.
     pub total_bytes: i64,
     /// The free space of their volumes.
     pub free_bytes: i64,
 }
 
-impl Disks {
+impl DiskCapacity {
     /// All directories of a broker, or `None` if the size of one is unknown. A plan does not choose
     /// among them, so together they count as full as the fullest.
-    pub fn together(dirs: impl Iterator<Item = Disks>) -> Option<Disks> {
+    pub fn together(dirs: impl Iterator<Item = DiskCapacity>) -> Option<DiskCapacity> {
         let mut total_bytes = 0i64;
         let mut free_share = 1f64;
         for dir in dirs {
@@ -179,7 +179,7 @@ impl Disks {
             total_bytes = total_bytes.saturating_add(dir.total_bytes);
             free_share = free_share.min(dir.free_bytes as f64 / dir.total_bytes as f64);
         }
-        Some(Disks { total_bytes, free_bytes: (free_share * total_bytes as f64) as i64 })
+        Some(DiskCapacity { total_bytes, free_bytes: (free_share * total_bytes as f64) as i64 })
     }
 
     /// Whether less than [`FREE_SHARE_MIN`] is free.
@@ -190,18 +190,18 @@ impl Disks {
 
 /// Puts a broker's report together from those of its shards.
 #[derive(Debug, Default)]
-pub struct Collector {
+pub struct LoadReportCollector {
     by_shard: BTreeMap<ShardId, Vec<PartitionUsage>>,
 }
 
-impl Collector {
+impl LoadReportCollector {
     /// Notes the partitions of a shard. Once all `shards` have reported, it returns the report.
     pub fn add(
         &mut self,
         shard: ShardId,
         shards: usize,
         partitions: Vec<PartitionUsage>,
-        disks: Option<Disks>,
+        disks: Option<DiskCapacity>,
     ) -> Option<BrokerUsage> {
         self.by_shard.insert(shard, partitions);
         if self.by_shard.len() < shards {
@@ -216,7 +216,7 @@ impl Collector {
             total_bytes: disks.map_or(-1, |it| it.total_bytes),
             free_bytes: disks.map_or(-1, |it| it.free_bytes),
             partitions,
-            is_nearly_full: disks.is_some_and(Disks::is_nearly_full),
+            is_nearly_full: disks.is_some_and(DiskCapacity::is_nearly_full),
         })
     }
 }
@@ -227,8 +227,8 @@ mod tests {
 
     #[test]
     fn an_empty_disk_does_not_hide_a_full_one() {
-        let disk = |free_bytes| Disks { total_bytes: 1000, free_bytes };
-        let both = Disks::together([disk(1000), disk(50)].into_iter());
-        assert_eq!(both, Some(Disks { total_bytes: 2000, free_bytes: 100 }));
+        let disk = |free_bytes| DiskCapacity { total_bytes: 1000, free_bytes };
+        let both = DiskCapacity::together([disk(1000), disk(50)].into_iter());
+        assert_eq!(both, Some(DiskCapacity { total_bytes: 2000, free_bytes: 100 }));
     }
 }

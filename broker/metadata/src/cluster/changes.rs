@@ -10,11 +10,11 @@ use ringlog_wire::Uuid;
 use super::availability::{PartitionList, is_under_min_isr};
 use crate::image::NO_LEADER;
 use crate::topic_config::ConfigSources;
-use crate::{Delta, PartitionImage};
+use crate::{MetadataDelta, PartitionImage};
 
 /// Something that has happened to a partition. The most urgent kinds sort first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Change {
+pub enum PartitionEvent {
     /// The partition has no leader any more.
     LeaderLost {
         /// The last leader.
@@ -50,7 +50,7 @@ pub enum Change {
 
 /// Groups the partitions that have a replica on this broker by what `delta` does to them. Created
 /// and deleted partitions are left out. `sources` has the delta's new image.
-pub fn summarize(delta: &Delta, sources: ConfigSources<'_>) -> BTreeMap<Change, PartitionList> {
+pub fn summarize(delta: &MetadataDelta, sources: ConfigSources<'_>) -> BTreeMap<PartitionEvent, PartitionList> {
     let mut touched = BTreeMap::<Uuid, BTreeSet<i32>>::new();
     touched.extend(delta.changed_topics().map(|(topic, indexes)| (topic.id, indexes.clone())));
     // A new `min.insync.replicas` can put a partition below its minimum without changing it.
@@ -59,7 +59,7 @@ pub fn summarize(delta: &Delta, sources: ConfigSources<'_>) -> BTreeMap<Change, 
         touched.insert(topic.id, topic.partitions.keys().copied().collect());
     }
     let before = ConfigSources { image: &delta.old, ..sources };
-    let mut summary = BTreeMap::<Change, PartitionList>::new();
+    let mut summary = BTreeMap::<PartitionEvent, PartitionList>::new();
     for (id, indexes) in touched {
         let Some((old_topic, topic)) = delta.old.topic(id).zip(delta.new.topic(id)) else {
             continue;
@@ -87,20 +87,20 @@ fn changes(
     was_under: bool,
     new: &PartitionImage,
     is_under: bool,
-) -> impl Iterator<Item = Change> {
+) -> impl Iterator<Item = PartitionEvent> {
     let leader = match (old.leader, new.leader) {
         (from, to) if from == to => None,
-        (from, NO_LEADER) => Some(Change::LeaderLost { from }),
-        (NO_LEADER, to) => Some(Change::LeaderFound { to }),
-        (from, to) => Some(Change::LeaderMoved { from, to }),
+        (from, NO_LEADER) => Some(PartitionEvent::LeaderLost { from }),
+        (NO_LEADER, to) => Some(PartitionEvent::LeaderFound { to }),
+        (from, to) => Some(PartitionEvent::LeaderMoved { from, to }),
     };
     let minimum = match (was_under, is_under) {
-        (false, true) => Some(Change::UnderMinIsr),
-        (true, false) => Some(Change::MinIsrReached),
+        (false, true) => Some(PartitionEvent::UnderMinIsr),
+        (true, false) => Some(PartitionEvent::MinIsrReached),
         _ => None,
     };
-    let shrunk = only_in(&old.isr, &new.isr).map(|left| Change::IsrShrunk { left });
-    let expanded = only_in(&new.isr, &old.isr).map(|joined| Change::IsrExpanded { joined });
+    let shrunk = only_in(&old.isr, &new.isr).map(|left| PartitionEvent::IsrShrunk { left });
+    let expanded = only_in(&new.isr, &old.isr).map(|joined| PartitionEvent::IsrExpanded { joined });
     [leader, minimum, shrunk, expanded].into_iter().flatten()
 }
 

@@ -21,7 +21,7 @@ use super::write_health::WriteHealth;
 use crate::broker_config::MOVE_RATE;
 use crate::image::NO_LEADER;
 use crate::topic_config::ConfigSources;
-use crate::{Image, InvalidSetting, PartitionImage, TopicPartition, by_topic, names, tiering};
+use crate::{MetadataImage, InvalidSetting, PartitionImage, TopicPartition, by_topic, names, tiering};
 
 /// Kafka's id for the directory of a replica that cannot be used.
 pub const DIRECTORY_LOST: Uuid = Uuid(2u128.to_be_bytes());
@@ -96,7 +96,7 @@ pub fn move_rate(sources: ConfigSources<'_>) -> Option<i64> {
 
 /// Why a replica is watched.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Watch {
+enum WatchReason {
     /// The replica's metadata has changed.
     #[default]
     Changed,
@@ -111,23 +111,23 @@ pub type FitBrokers = BTreeMap<i32, Vec<Uuid>>;
 
 /// How well one log directory works.
 #[derive(Clone, Copy, Default)]
-struct Condition {
+struct LogDirCondition {
     write_health: WriteHealth,
     /// Since when the directory has had this write health, in milliseconds.
     since_ms: i64,
 }
 
-impl Condition {
+impl LogDirCondition {
     /// Whether a partition becomes more available if its replica in this directory leaves the ISR.
     /// `successors` counts the other in-sync replicas that can write.
-    fn is_worth_leaving(self, now_ms: i64, duty: Duty, successors: usize, min_isr: usize) -> bool {
+    fn is_worth_leaving(self, now_ms: i64, duty: ReplicaDuty, successors: usize, min_isr: usize) -> bool {
         let needed = match (self.write_health, duty) {
             // The replica is broken, so any other one serves at least the consumers better.
             (WriteHealth::Fit | WriteHealth::Doubtful | WriteHealth::Failed, _)
-            | (_, Duty::OfflineLeader) => 1,
-            (_, Duty::Leader) if now_ms - self.since_ms >= LASTING_MS => 1,
+            | (_, ReplicaDuty::OfflineLeader) => 1,
+            (_, ReplicaDuty::Leader) if now_ms - self.since_ms >= LASTING_MS => 1,
             // With too small an ISR, the writes that now wait for the disk would be refused.
-            (WriteHealth::Full | WriteHealth::Stalled, Duty::Leader | Duty::Follower) => min_isr,
+            (WriteHealth::Full | WriteHealth::Stalled, ReplicaDuty::Leader | ReplicaDuty::Follower) => min_isr,
         };
         successors >= needed
     }
@@ -135,7 +135,7 @@ impl Condition {
 
 /// What an in-sync replica does for its partition.
 #[derive(Clone, Copy)]
-enum Duty {
+enum ReplicaDuty {
     Follower,
     Leader,
     /// It leads, but its log has failed.
@@ -143,24 +143,24 @@ enum Duty {
 }
 
 /// The replicas whose recorded directory may have to change.
-pub struct Directories {
+pub struct DirAssignmentTracker {
     node_id: i32,
     ids: Vec<Uuid>,
     has_bucket: bool,
-    watched: BTreeMap<TopicPartition, Watch>,
+    watched: BTreeMap<TopicPartition, WatchReason>,
     /// For each of `ids`.
-    conditions: Vec<Condition>,
+    conditions: Vec<LogDirCondition>,
     /// They are known only while this broker cannot write.
     fit_brokers: FitBrokers,
 }
 
-impl Directories {
+impl DirAssignmentTracker {
     /// For the broker `node_id`, whose log directories have these `ids`. `has_bucket` says whether
     /// it has `--remote-storage`.
-    pub fn new(node_id: i32, ids: Vec<Uuid>, has_bucket: bool) -> Directories {
-        Directories {
+    pub fn new(node_id: i32, ids: Vec<Uuid>, has_bucket: bool) -> DirAssignmentTracker {
+        DirAssignmentTracker {
             node_id,
-            conditions: vec![Condition::default(); ids.len()],
+            conditions: vec![LogDirCondition::default(); ids.len()],
             ids,
             has_bucket,
             watched: BTreeMap::new(),
@@ -172,7 +172,7 @@ impl Directories {
     pub fn set_write_health(
         &mut self,
         now_ms: i64,
-        image: &Image,
+        image: &MetadataImage,
         of_dirs: impl Iterator<Item = WriteHealth>,
         fit_brokers: FitBrokers,
     ) {
@@ -182,7 +182,7 @@ impl Directories {
             if write_health == before {
                 continue;
             }
-            self.conditions[dir] = Condition { write_health, since_ms: now_ms };
+            self.conditions[dir] = LogDirCondition { write_health, since_ms: now_ms };
             if write_health.problem().is_some() {
                 for topic in image.topics.values() {
                     for &index in topic.partitions.keys() {
@@ -192,7 +192,7 @@ impl Directories {
             } else if before == WriteHealth::Failed {
                 // The logs get time to reopen on the disk that works again.
                 for watch in self.watched.values_mut() {
-                    if let Watch::OfflineSince(since_ms) = watch {
+                    if let WatchReason::OfflineSince(since_ms) = watch {
                         *since_ms = now_ms;
                     }
                 }
@@ -236,11 +236,11 @@ impl Directories {
             };
             let should_leave = || {
                 let duty = if partition.leader != self.node_id {
-                    Duty::Follower
+                    ReplicaDuty::Follower
                 } else if is_offline(topic_partition) {
-                    Duty::OfflineLeader
+                    ReplicaDuty::OfflineLeader
                 } else {
-                    Duty::Leader
+                    ReplicaDuty::Leader
                 };
                 let replicas = partition.replicas.iter().zip(&partition.directories);
                 let successors = replicas.filter(is_successor).count();
@@ -259,13 +259,13 @@ impl Directories {
                         lost.push(topic_partition);
                     }
                 }
-                (true, Watch::OfflineSince(since_ms)) => {
+                (true, WatchReason::OfflineSince(since_ms)) => {
                     let is_overdue = now_ms - since_ms >= RESIGN_AFTER_MS;
                     if is_overdue && should_leave() {
                         lost.push(topic_partition);
                     }
                 }
-                (true, _) => *watch = Watch::OfflineSince(now_ms),
+                (true, _) => *watch = WatchReason::OfflineSince(now_ms),
                 // An Apache leader takes a lost replica back while its partition is idle. To report
                 // it again would change the ISR every second.
                 (false, _) if stands_back => {
@@ -276,12 +276,12 @@ impl Directories {
                 // Its shard has yet to create it.
                 (false, _) if dir.is_none() => {}
                 (false, _) if dir.is_some_and(|dir| recorded != self.ids[dir]) => {
-                    *watch = Watch::Reported;
+                    *watch = WatchReason::Reported;
                     here.extend(dir.map(|dir| (dir, topic_partition)));
                 }
                 // Kafka's controller elects by the directory that it had before the request, so
                 // only a repeated report makes this replica the leader.
-                (false, Watch::Reported) if partition.leader == NO_LEADER => {
+                (false, WatchReason::Reported) if partition.leader == NO_LEADER => {
                     again.extend(dir.map(|dir| (dir, topic_partition)))
                 }
                 (false, _) => return false,

@@ -15,13 +15,13 @@ use std::collections::BTreeMap;
 use ringlog_storage::LogConfig;
 
 use crate::config_value::{is_true, trim};
-use crate::internal_topics::Kind;
+use crate::internal_topics::CoordinatorKind;
 use crate::topic_config::ConfigSources;
 use crate::{broker_config, topic_config};
 
 /// A broker setting whose default may keep less than another broker's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Guarded {
+pub enum GuardedRetentionSetting {
     /// `log.retention.ms` and its synonyms.
     RetentionTime,
     /// `log.cleanup.policy`.
@@ -44,34 +44,34 @@ pub enum Guarded {
     MinIsr,
 }
 
-impl Guarded {
+impl GuardedRetentionSetting {
     /// Every guarded setting.
-    pub const ALL: [Guarded; 10] = [
-        Guarded::RetentionTime,
-        Guarded::CleanupPolicy,
-        Guarded::Cleaner,
-        Guarded::Tombstones,
-        Guarded::CompactionLag,
-        Guarded::Offsets,
-        Guarded::TransactionalIds,
-        Guarded::ProducerIds,
-        Guarded::TimestampType,
-        Guarded::MinIsr,
+    pub const ALL: [GuardedRetentionSetting; 10] = [
+        GuardedRetentionSetting::RetentionTime,
+        GuardedRetentionSetting::CleanupPolicy,
+        GuardedRetentionSetting::Cleaner,
+        GuardedRetentionSetting::Tombstones,
+        GuardedRetentionSetting::CompactionLag,
+        GuardedRetentionSetting::Offsets,
+        GuardedRetentionSetting::TransactionalIds,
+        GuardedRetentionSetting::ProducerIds,
+        GuardedRetentionSetting::TimestampType,
+        GuardedRetentionSetting::MinIsr,
     ];
 
     /// Kafka's names for the setting. The first one that has a value applies.
     pub fn names(self) -> Vec<&'static str> {
         broker_config::synonyms_of(match self {
-            Guarded::RetentionTime => "log.retention.ms",
-            Guarded::CleanupPolicy => "log.cleanup.policy",
-            Guarded::Cleaner => "log.cleaner.enable",
-            Guarded::Tombstones => "log.cleaner.delete.retention.ms",
-            Guarded::CompactionLag => "log.cleaner.min.compaction.lag.ms",
-            Guarded::Offsets => "offsets.retention.minutes",
-            Guarded::TransactionalIds => "transactional.id.expiration.ms",
-            Guarded::ProducerIds => "producer.id.expiration.ms",
-            Guarded::TimestampType => "log.message.timestamp.type",
-            Guarded::MinIsr => "min.insync.replicas",
+            GuardedRetentionSetting::RetentionTime => "log.retention.ms",
+            GuardedRetentionSetting::CleanupPolicy => "log.cleanup.policy",
+            GuardedRetentionSetting::Cleaner => "log.cleaner.enable",
+            GuardedRetentionSetting::Tombstones => "log.cleaner.delete.retention.ms",
+            GuardedRetentionSetting::CompactionLag => "log.cleaner.min.compaction.lag.ms",
+            GuardedRetentionSetting::Offsets => "offsets.retention.minutes",
+            GuardedRetentionSetting::TransactionalIds => "transactional.id.expiration.ms",
+            GuardedRetentionSetting::ProducerIds => "producer.id.expiration.ms",
+            GuardedRetentionSetting::TimestampType => "log.message.timestamp.type",
+            GuardedRetentionSetting::MinIsr => "min.insync.replicas",
         })
     }
 
@@ -79,9 +79,9 @@ impl Guarded {
     /// cannot be read counts as more.
     pub(super) fn keeps_more(self, name: &str, value: &str) -> bool {
         match self {
-            Guarded::CleanupPolicy => !value.split(',').any(|word| trim(word) == "delete"),
-            Guarded::Cleaner => !is_true(value),
-            Guarded::TimestampType => trim(value) == "LogAppendTime",
+            GuardedRetentionSetting::CleanupPolicy => !value.split(',').any(|word| trim(word) == "delete"),
+            GuardedRetentionSetting::Cleaner => !is_true(value),
+            GuardedRetentionSetting::TimestampType => trim(value) == "LogAppendTime",
             _ => {
                 let (default, unit) = default_and_unit(name);
                 let number = trim(value).parse::<i64>();
@@ -93,18 +93,18 @@ impl Guarded {
     /// What this broker does while it lacks the setting.
     fn consequence(self) -> &'static str {
         match self {
-            Guarded::RetentionTime => "it expires records only in topics that set retention.ms",
-            Guarded::CleanupPolicy => "it expires records only in topics that set cleanup.policy",
-            Guarded::Cleaner => "it compacts nothing",
-            Guarded::Tombstones => "it compacts only topics that set delete.retention.ms",
-            Guarded::CompactionLag => "it compacts only topics that set min.compaction.lag.ms",
-            Guarded::Offsets => "it expires no committed offsets",
-            Guarded::TransactionalIds => "it expires no transactional ids",
-            Guarded::ProducerIds => "it expires no producer ids",
-            Guarded::TimestampType => {
+            GuardedRetentionSetting::RetentionTime => "it expires records only in topics that set retention.ms",
+            GuardedRetentionSetting::CleanupPolicy => "it expires records only in topics that set cleanup.policy",
+            GuardedRetentionSetting::Cleaner => "it compacts nothing",
+            GuardedRetentionSetting::Tombstones => "it compacts only topics that set delete.retention.ms",
+            GuardedRetentionSetting::CompactionLag => "it compacts only topics that set min.compaction.lag.ms",
+            GuardedRetentionSetting::Offsets => "it expires no committed offsets",
+            GuardedRetentionSetting::TransactionalIds => "it expires no transactional ids",
+            GuardedRetentionSetting::ProducerIds => "it expires no producer ids",
+            GuardedRetentionSetting::TimestampType => {
                 "it keeps the producers' timestamps, so records with old timestamps expire early"
             }
-            Guarded::MinIsr => "it acknowledges writes that only one replica has",
+            GuardedRetentionSetting::MinIsr => "it acknowledges writes that only one replica has",
         }
     }
 
@@ -128,7 +128,7 @@ fn default_and_unit(name: &str) -> (i64, i64) {
 
 /// Another broker's setting that keeps more than the built-in default.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct RetentionMismatch {
     /// The broker that has reported it.
     pub broker: i32,
     /// The name under which that broker has it.
@@ -139,22 +139,22 @@ pub struct Finding {
 
 /// What a broker knows about the settings of the others. The default value holds nothing back.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Holds {
+pub struct RetentionHolds {
     /// The settings in which another broker keeps more.
-    pub findings: BTreeMap<Guarded, Finding>,
+    pub findings: BTreeMap<GuardedRetentionSetting, RetentionMismatch>,
     /// Whether some broker has not told its settings yet. All defaults are then held.
     pub is_incomplete: bool,
     /// The brokers whose answer is so late that the operator has to know.
     pub overdue: Vec<i32>,
 }
 
-impl Holds {
+impl RetentionHolds {
     /// The holds of a member of a cluster that has not heard from its survey yet.
-    pub fn before_survey() -> Holds {
-        Holds { is_incomplete: true, ..Holds::default() }
+    pub fn before_survey() -> RetentionHolds {
+        RetentionHolds { is_incomplete: true, ..RetentionHolds::default() }
     }
 
-    fn applies(&self, guarded: Guarded, sources: ConfigSources<'_>) -> bool {
+    fn applies(&self, guarded: GuardedRetentionSetting, sources: ConfigSources<'_>) -> bool {
         (self.is_incomplete || self.findings.contains_key(&guarded)) && guarded.is_default(sources)
     }
 
@@ -164,31 +164,31 @@ impl Holds {
         let is_held = |guarded, name| {
             self.applies(guarded, sources) && sources.image.topic_config(topic, name).is_none()
         };
-        if is_held(Guarded::RetentionTime, "retention.ms") {
+        if is_held(GuardedRetentionSetting::RetentionTime, "retention.ms") {
             config.retention.ms = None;
         }
-        if is_held(Guarded::CleanupPolicy, "cleanup.policy") {
+        if is_held(GuardedRetentionSetting::CleanupPolicy, "cleanup.policy") {
             config.cleanup.delete = false;
         }
         // Compaction waits as a whole, because a round writes the time at which a tombstone may go
         // into its batch.
-        if self.applies(Guarded::Cleaner, sources)
-            || is_held(Guarded::Tombstones, "delete.retention.ms")
-            || is_held(Guarded::CompactionLag, "min.compaction.lag.ms")
+        if self.applies(GuardedRetentionSetting::Cleaner, sources)
+            || is_held(GuardedRetentionSetting::Tombstones, "delete.retention.ms")
+            || is_held(GuardedRetentionSetting::CompactionLag, "min.compaction.lag.ms")
         {
             config.compaction.lag_ms_min = i64::MAX;
         }
-        if self.applies(Guarded::ProducerIds, sources) {
+        if self.applies(GuardedRetentionSetting::ProducerIds, sources) {
             config.producer_expiration_ms = i64::MAX;
         }
     }
 
     /// Whether coordinators of this kind must keep what has been idle for long.
-    pub fn suspends_expiration(&self, sources: ConfigSources<'_>, kind: Kind) -> bool {
+    pub fn suspends_expiration(&self, sources: ConfigSources<'_>, kind: CoordinatorKind) -> bool {
         match kind {
-            Kind::Groups => self.applies(Guarded::Offsets, sources),
-            Kind::Transactions => self.applies(Guarded::TransactionalIds, sources),
-            Kind::Shares => false,
+            CoordinatorKind::Groups => self.applies(GuardedRetentionSetting::Offsets, sources),
+            CoordinatorKind::Transactions => self.applies(GuardedRetentionSetting::TransactionalIds, sources),
+            CoordinatorKind::Shares => false,
         }
     }
 
@@ -196,14 +196,14 @@ impl Holds {
     pub fn unresolved<'a>(
         &'a self,
         sources: ConfigSources<'a>,
-    ) -> impl Iterator<Item = (Guarded, &'a Finding)> {
+    ) -> impl Iterator<Item = (GuardedRetentionSetting, &'a RetentionMismatch)> {
         let findings = self.findings.iter().map(|(guarded, finding)| (*guarded, finding));
         findings.filter(move |(guarded, _)| guarded.is_default(sources))
     }
 
     /// What the operator has to do, for the log and for `/health`.
     pub fn problems(&self, sources: ConfigSources<'_>) -> Vec<String> {
-        let describe = |(guarded, Finding { broker, name, value }): (Guarded, &Finding)| {
+        let describe = |(guarded, RetentionMismatch { broker, name, value }): (GuardedRetentionSetting, &RetentionMismatch)| {
             format!(
                 "Broker {broker} has {name}={value}, which keeps more than this broker's built-in \
                  default. Give this broker a value for {name}; until then, {}.",

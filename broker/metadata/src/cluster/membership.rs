@@ -24,7 +24,7 @@ use ringlog_wire::api::broker_registration::{
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::outage;
-use crate::{BrokerImage, Image, features, ids};
+use crate::{BrokerImage, MetadataImage, features, ids};
 
 /// The interval between requests, in milliseconds, while this or another broker waits for a state
 /// change.
@@ -49,7 +49,7 @@ const DUPLICATE_WAIT_MS: i64 = 60_000;
 
 /// The phase of a broker's lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
+pub enum BrokerPhase {
     /// The broker registers and catches up with the metadata.
     Starting,
     /// The broker opens its logs.
@@ -62,7 +62,7 @@ pub enum Phase {
 
 /// A request for the active controller.
 #[derive(Debug, PartialEq)]
-pub enum Request {
+pub enum LifecycleRequest {
     /// BrokerRegistration.
     Register(BrokerRegistrationRequest),
     /// BrokerHeartbeat.
@@ -89,10 +89,10 @@ pub enum RegistrationError {
 }
 
 /// The state of a broker's registration and heartbeats.
-pub struct Membership {
+pub struct BrokerLifecycle {
     registration: BrokerRegistrationRequest,
     interval_ms: i64,
-    phase: Phase,
+    phase: BrokerPhase,
     epoch: Option<i64>,
     /// The metadata version at the last registration. The broker registers again when the version
     /// changes, because a newer version may store more fields.
@@ -102,7 +102,7 @@ pub struct Membership {
     sent_ms: i64,
     was_refused: bool,
     /// The phase in which the last heartbeat was sent.
-    reported_phase: Phase,
+    reported_phase: BrokerPhase,
     /// How many heartbeats that asked for the shutdown were accepted.
     shutdown_heartbeats: u32,
     duplicate_since_ms: Option<i64>,
@@ -122,20 +122,20 @@ pub struct Membership {
     pub usage: Option<BrokerUsage>,
 }
 
-impl Membership {
+impl BrokerLifecycle {
     /// A broker that is not registered yet. `interval_ms` is `broker.heartbeat.interval.ms`.
-    pub fn new(registration: BrokerRegistrationRequest, interval_ms: i64) -> Membership {
-        Membership {
+    pub fn new(registration: BrokerRegistrationRequest, interval_ms: i64) -> BrokerLifecycle {
+        BrokerLifecycle {
             registration,
             interval_ms,
-            phase: Phase::Starting,
+            phase: BrokerPhase::Starting,
             epoch: None,
             registered_at_version: None,
             last_heartbeat: BrokerHeartbeatResponse::default(),
             reported_offset: -1,
             sent_ms: 0,
             was_refused: false,
-            reported_phase: Phase::Starting,
+            reported_phase: BrokerPhase::Starting,
             shutdown_heartbeats: 0,
             duplicate_since_ms: None,
             log_ends: BTreeMap::new(),
@@ -149,7 +149,7 @@ impl Membership {
     }
 
     /// The phase.
-    pub fn phase(&self) -> Phase {
+    pub fn phase(&self) -> BrokerPhase {
         self.phase
     }
 
@@ -164,40 +164,40 @@ impl Membership {
     }
 
     /// This process's registration, once the image has it.
-    fn own<'a>(&self, image: &'a Image) -> Option<&'a BrokerImage> {
+    fn own<'a>(&self, image: &'a MetadataImage) -> Option<&'a BrokerImage> {
         image.brokers.get(&self.registration.broker_id).filter(|it| Some(it.epoch) == self.epoch)
     }
 
     /// Whether `image` shows this process as an unfenced broker.
-    pub fn is_unfenced(&self, image: &Image) -> bool {
+    pub fn is_unfenced(&self, image: &MetadataImage) -> bool {
         self.own(image).is_some_and(|it| !it.fenced)
     }
 
     fn wants_fence(&self) -> bool {
-        self.phase < Phase::Running || self.stands_aside || self.awaits_dns
+        self.phase < BrokerPhase::Running || self.stands_aside || self.awaits_dns
     }
 
     /// When the next request is due. `applied` is the last metadata offset on all shards.
-    pub fn due_ms(&self, image: &Image, applied: i64) -> i64 {
+    pub fn due_ms(&self, image: &MetadataImage, applied: i64) -> i64 {
         // Another broker's controlled shutdown ends only when all brokers have reported its offset.
         let is_leaving = |it: &BrokerImage| it.in_controlled_shutdown && !it.fenced;
         let is_awaited = applied > self.reported_offset && image.brokers.values().any(is_leaving);
         let is_awaited = is_awaited || self.changed_cordons(image).is_some();
         let is_settled = match self.phase {
-            Phase::Starting => false,
+            BrokerPhase::Starting => false,
             // The first heartbeat moves the leaderships and the second fences the broker. In
             // between, it redirects its clients: librdkafka can hang in a transaction if its group
             // coordinator vanishes from the metadata without having answered NOT_COORDINATOR.
             // Each heartbeat after the grant writes a record, which the stop has to wait for.
-            Phase::ShuttingDown => {
+            BrokerPhase::ShuttingDown => {
                 self.shutdown_heartbeats == 1 && self.has_successor(image)
                     || self.last_heartbeat.should_shut_down
             }
-            Phase::Loading => true,
-            Phase::Running => self.last_heartbeat.is_fenced == self.wants_fence() && !is_awaited,
+            BrokerPhase::Loading => true,
+            BrokerPhase::Running => self.last_heartbeat.is_fenced == self.wants_fence() && !is_awaited,
         };
         let has_caught_up = self.epoch.is_some_and(|it| self.reported_offset < it && it <= applied);
-        let has_news = has_caught_up || self.phase > self.reported_phase.max(Phase::Loading);
+        let has_news = has_caught_up || self.phase > self.reported_phase.max(BrokerPhase::Loading);
         self.sent_ms
             + match (self.was_refused, is_settled) {
                 (true, _) => RETRY_MS,
@@ -209,47 +209,47 @@ impl Membership {
     }
 
     /// Whether another broker is there to take over this one's partitions and clients.
-    pub fn has_successor(&self, image: &Image) -> bool {
+    pub fn has_successor(&self, image: &MetadataImage) -> bool {
         image.brokers.values().any(|it| it.id != self.registration.broker_id && !it.fenced)
     }
 
     /// Whether a controller may expect frequent heartbeats. During a shutdown none does, and the
     /// controller of this broker's own process never does.
-    fn is_fast(&self, image: &Image) -> bool {
+    fn is_fast(&self, image: &MetadataImage) -> bool {
         let mut others =
             image.controllers.values().filter(|it| it.id != self.registration.broker_id);
-        self.phase != Phase::ShuttingDown
+        self.phase != BrokerPhase::ShuttingDown
             && self.registration.features.iter().any(|it| it.name == features::FAST_HEARTBEATS)
             && others.any(|it| features::has_fast_heartbeats(&it.features))
     }
 
     /// How long the response to the next request may take.
-    pub fn timeout(&self, image: &Image) -> Duration {
+    pub fn timeout(&self, image: &MetadataImage) -> Duration {
         let is_fast = self.is_fast(image) && self.is_unfenced(image);
         Duration::from_millis(if is_fast { FAST_TIMEOUT_MS } else { TIMEOUT_MS })
     }
 
     /// Makes the request that is due. One is in flight at a time.
-    pub fn request(&mut self, now_ms: i64, image: &Image, applied: i64) -> Request {
+    pub fn request(&mut self, now_ms: i64, image: &MetadataImage, applied: i64) -> LifecycleRequest {
         // A request that gets no response is retried after the same pause as a refused request.
         self.sent_ms = now_ms;
         self.was_refused = true;
         let epoch = self.epoch.filter(|_| self.registered_at_version == image.metadata_version());
         let Some(broker_epoch) = epoch else {
             let cluster_id = image.cluster_id.to_string();
-            return Request::Register(BrokerRegistrationRequest {
+            return LifecycleRequest::Register(BrokerRegistrationRequest {
                 cluster_id,
                 ..self.registration.clone()
             });
         };
         self.reported_offset = applied;
         self.reported_phase = self.phase;
-        Request::Heartbeat(BrokerHeartbeatRequest {
+        LifecycleRequest::Heartbeat(BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
             broker_epoch,
             current_metadata_offset: applied,
             want_fence: self.wants_fence(),
-            want_shut_down: self.phase == Phase::ShuttingDown,
+            want_shut_down: self.phase == BrokerPhase::ShuttingDown,
             log_ends: self.wanted_log_ends(image),
             scram_user: self.scram_user.clone().unwrap_or_default(),
             offline_log_dirs: self.offline_dirs.clone(),
@@ -259,7 +259,7 @@ impl Membership {
     }
 
     /// The cordoned directories, if the controller has recorded others.
-    pub fn changed_cordons(&self, image: &Image) -> Option<Vec<Uuid>> {
+    pub fn changed_cordons(&self, image: &MetadataImage) -> Option<Vec<Uuid>> {
         let own = image.brokers.get(&self.registration.broker_id)?;
         let recorded = own.cordoned_directories.as_deref().unwrap_or_default();
         let is_supported = image.metadata_version() >= Some(crate::features::CORDONS_FROM);
@@ -276,7 +276,7 @@ impl Membership {
     }
 
     /// The log ends that the controller needs for an election. Outdated ones are forgotten.
-    fn wanted_log_ends(&mut self, image: &Image) -> Vec<LogEnd> {
+    fn wanted_log_ends(&mut self, image: &MetadataImage) -> Vec<LogEnd> {
         let partition = |end: &LogEnd| image.partition(end.topic_id, end.partition_index);
         self.log_ends
             .retain(|_, end| partition(end).is_some_and(|it| it.leader_epoch == end.leader_epoch));
@@ -289,7 +289,7 @@ impl Membership {
     /// Before the first registration, returns this node's last broker epoch if the data directory
     /// shows no clean shutdown in that epoch. The controllers then treat the shutdown as unclean
     /// (KIP-966).
-    pub fn unvouched_epoch(&self, image: &Image) -> Option<i64> {
+    pub fn unvouched_epoch(&self, image: &MetadataImage) -> Option<i64> {
         let last = image.brokers.get(&self.registration.broker_id)?;
         let is_earlier = self.epoch.is_none() && last.incarnation != self.incarnation();
         (is_earlier && last.epoch != self.registration.previous_broker_epoch).then_some(last.epoch)
@@ -302,7 +302,7 @@ impl Membership {
     pub fn registered(
         &mut self,
         now_ms: i64,
-        image: &Image,
+        image: &MetadataImage,
         response: &BrokerRegistrationResponse,
     ) -> Result<(), RegistrationError> {
         let refusal = match response.error_code {
@@ -327,7 +327,7 @@ impl Membership {
     }
 
     /// Another incarnation has a session under this broker's id.
-    fn duplicate(&mut self, now_ms: i64, image: &Image) -> Result<(), RegistrationError> {
+    fn duplicate(&mut self, now_ms: i64, image: &MetadataImage) -> Result<(), RegistrationError> {
         let holder = image.brokers.get(&self.registration.broker_id);
         match now_ms - *self.duplicate_since_ms.get_or_insert(now_ms) {
             ..DUPLICATE_WAIT_MS => Ok(()),
@@ -348,7 +348,7 @@ impl Membership {
             ErrorCode::None => {
                 self.last_heartbeat = response;
                 self.was_refused = false;
-                self.shutdown_heartbeats += u32::from(self.reported_phase == Phase::ShuttingDown);
+                self.shutdown_heartbeats += u32::from(self.reported_phase == BrokerPhase::ShuttingDown);
             }
             ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered => {
                 self.register_again(self.incarnation(), None);
@@ -368,11 +368,11 @@ impl Membership {
     ///
     /// # Errors
     /// Another process has taken this broker's id.
-    pub fn observe(&mut self, image: &Image) -> Result<(), RegistrationError> {
+    pub fn observe(&mut self, image: &MetadataImage) -> Result<(), RegistrationError> {
         let holder = image.brokers.get(&self.registration.broker_id);
         let is_newer = |it: &BrokerImage| self.epoch.is_some_and(|epoch| it.epoch > epoch);
         if holder.is_some_and(|it| is_newer(it) && it.incarnation != self.incarnation()) {
-            if self.phase != Phase::Starting {
+            if self.phase != BrokerPhase::Starting {
                 return Err(self.id_in_use(holder));
             }
             // There is no session before the first heartbeat, so the controller accepts a late
@@ -381,11 +381,11 @@ impl Membership {
             self.register_again(self.incarnation(), None);
         }
         let Some(own) = self.own(image) else { return Ok(()) };
-        if own.in_controlled_shutdown && self.phase != Phase::ShuttingDown {
+        if own.in_controlled_shutdown && self.phase != BrokerPhase::ShuttingDown {
             // The predecessor's request to shut down has arrived late.
             self.register_again(ids::next_incarnation(self.incarnation()), self.epoch);
-        } else if self.phase == Phase::Starting && own.fenced && self.last_heartbeat.is_caught_up {
-            self.phase = Phase::Loading;
+        } else if self.phase == BrokerPhase::Starting && own.fenced && self.last_heartbeat.is_caught_up {
+            self.phase = BrokerPhase::Loading;
         }
         Ok(())
     }
@@ -394,7 +394,7 @@ impl Membership {
     /// known to have. Returns whether the registration was withdrawn, in which case the request in
     /// flight must be abandoned.
     pub fn loaded(&mut self, is_intact: bool) -> bool {
-        self.phase = self.phase.max(Phase::Running);
+        self.phase = self.phase.max(BrokerPhase::Running);
         let withdraws = !is_intact && self.registration.previous_broker_epoch >= 0;
         if withdraws {
             self.register_again(ids::next_incarnation(self.incarnation()), None);
@@ -404,13 +404,13 @@ impl Membership {
 
     /// Begins a controlled shutdown.
     pub fn shut_down(&mut self) {
-        self.phase = Phase::ShuttingDown;
+        self.phase = BrokerPhase::ShuttingDown;
     }
 
     /// Whether the controlled shutdown is over, and `image` has the new leaders.
-    pub fn may_stop(&self, image: &Image) -> bool {
+    pub fn may_stop(&self, image: &MetadataImage) -> bool {
         let is_granted = self.epoch.is_none() || self.last_heartbeat.should_shut_down;
-        self.phase == Phase::ShuttingDown
+        self.phase == BrokerPhase::ShuttingDown
             && is_granted
             && self.own(image).is_none_or(|it| it.fenced)
     }

@@ -19,10 +19,10 @@ use ringlog_wire::batch::{Batch, BatchError};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::batches::BATCH_BYTES_MAX;
-use crate::download::{Download, Progress, SnapshotTooLarge};
+use crate::download::{SnapshotDownload, DownloadProgress, SnapshotTooLarge};
 use crate::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use crate::snapshot::{SnapshotError, SnapshotId};
-use crate::{Delta, Fold, FoldError, Image, Position, snapshot};
+use crate::{MetadataDelta, ImageBuilder, FoldError, MetadataImage, MetadataPosition, snapshot};
 
 /// How many milliseconds the leader may hold a fetch that finds no new records. Kafka's brokers use
 /// the same value.
@@ -33,10 +33,10 @@ const HELD_BYTES_MAX: usize = 1 << 30;
 
 /// The result of handling a controller's response.
 #[derive(Debug, PartialEq)]
-pub enum Observed {
+pub enum ObserverOutcome {
     /// The response came from the active controller. The delta has the newly committed changes, if
     /// any.
-    Leader(Option<Delta>),
+    Leader(Option<MetadataDelta>),
     /// Send the next request to the same controller, for example after a newer epoch or a failed
     /// snapshot download.
     Again,
@@ -95,28 +95,28 @@ pub enum ObserverError {
 }
 
 /// The metadata log as far as this broker has fetched it.
-pub struct Observer {
+pub struct MetadataObserver {
     node_id: i32,
     id_check: IdCheck,
     directory: Uuid,
-    fold: Fold,
+    fold: ImageBuilder,
     /// The newest epoch of the quorum that any controller has named.
     epoch: i32,
     /// The leader's high watermark, or -1 until the leader has reported one.
     high_watermark: i64,
     /// Batches above the high watermark, each with the position of its last record.
-    uncommitted: VecDeque<(Position, Vec<u8>)>,
-    download: Option<Download>,
+    uncommitted: VecDeque<(MetadataPosition, Vec<u8>)>,
+    download: Option<SnapshotDownload>,
 }
 
-impl Observer {
+impl MetadataObserver {
     /// An observer that has fetched nothing yet.
-    pub fn new(cluster_id: &str, node_id: i32, directory: Uuid) -> Observer {
-        Observer {
+    pub fn new(cluster_id: &str, node_id: i32, directory: Uuid) -> MetadataObserver {
+        MetadataObserver {
             node_id,
             id_check: IdCheck::FindingLeader,
             directory,
-            fold: Fold::new(Image::new(cluster_id)).with_deltas(),
+            fold: ImageBuilder::new(MetadataImage::new(cluster_id)).with_deltas(),
             epoch: 0,
             high_watermark: -1,
             uncommitted: VecDeque::new(),
@@ -125,8 +125,8 @@ impl Observer {
     }
 
     /// For a broker that is also a controller, and so shares its id with one.
-    pub fn beside_controller(self) -> Observer {
-        Observer { id_check: IdCheck::Shared, ..self }
+    pub fn beside_controller(self) -> MetadataObserver {
+        MetadataObserver { id_check: IdCheck::Shared, ..self }
     }
 
     /// Whether the image has everything that the leader last reported as committed, and the
@@ -138,7 +138,7 @@ impl Observer {
             && (0..=image.applied.offset + 1).contains(&self.high_watermark)
     }
 
-    fn last_fetched(&self) -> Position {
+    fn last_fetched(&self) -> MetadataPosition {
         self.uncommitted.back().map_or(self.fold.staged().applied, |(last, _)| *last)
     }
 
@@ -163,23 +163,23 @@ impl Observer {
         Some(DescribeQuorumRequest { topics })
     }
 
-    /// Takes the response to [`Observer::voters_request`].
+    /// Takes the response to [`MetadataObserver::voters_request`].
     ///
     /// # Errors
     /// A controller has this broker's id.
     pub fn voters_described(
         &mut self,
         response: &DescribeQuorumResponse,
-    ) -> Result<Observed, ObserverError> {
+    ) -> Result<ObserverOutcome, ObserverError> {
         let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
         let voters = quorum.into_iter().flat_map(|it| &it.current_voters);
         self.check_id(voters.map(|voter| voter.replica_id))?;
         match quorum.map_or(response.error_code, |it| it.error_code) {
-            code @ ErrorCode::NotLeaderOrFollower => Ok(Observed::Refused(code)),
+            code @ ErrorCode::NotLeaderOrFollower => Ok(ObserverOutcome::Refused(code)),
             // A broker may lack the permission to describe the quorum, and has to work without it.
             _ => {
                 self.id_check = IdCheck::Passed;
-                Ok(Observed::Again)
+                Ok(ObserverOutcome::Again)
             }
         }
     }
@@ -194,7 +194,7 @@ impl Observer {
         }
     }
 
-    /// The next Fetch request, unless [`Observer::snapshot_request`] has one.
+    /// The next Fetch request, unless [`MetadataObserver::snapshot_request`] has one.
     pub fn fetch_request(&self, version: i16) -> FetchRequest {
         let last = self.last_fetched();
         let partition = FetchPartition {
@@ -223,22 +223,22 @@ impl Observer {
         Some(self.download.as_ref()?.request(self.cluster_id(), self.replica_id(), self.epoch))
     }
 
-    /// Takes the response to [`Observer::fetch_request`].
+    /// Takes the response to [`MetadataObserver::fetch_request`].
     ///
     /// # Errors
     /// Why the broker cannot be a member of this cluster, for the operator.
-    pub fn fetched(&mut self, response: &FetchResponse) -> Result<Observed, ObserverError> {
+    pub fn fetched(&mut self, response: &FetchResponse) -> Result<ObserverOutcome, ObserverError> {
         // Once the right cluster is known to exist, an address of another cluster is only skipped.
         let knows_cluster = self.epoch > 0 || self.id_check == IdCheck::Shared;
         if response.error_code == ErrorCode::InconsistentClusterId && !knows_cluster {
             return Err(ObserverError::OtherCluster(self.cluster_id()));
         }
         let Some(data) = response.responses.first().and_then(|it| it.partitions.first()) else {
-            return Ok(Observed::Refused(response.error_code));
+            return Ok(ObserverOutcome::Refused(response.error_code));
         };
         let leader = &data.current_leader;
         if (0..self.epoch).contains(&leader.leader_epoch) {
-            return Ok(Observed::Refused(ErrorCode::UnknownLeaderEpoch));
+            return Ok(ObserverOutcome::Refused(ErrorCode::UnknownLeaderEpoch));
         }
         self.check_id([leader.leader_id])?;
         let is_news = leader.leader_epoch > self.epoch;
@@ -246,9 +246,9 @@ impl Observer {
         if !data.error_code.is_none() {
             let named = response.node_endpoints.iter().find(|it| it.node_id == leader.leader_id);
             return Ok(match named.and_then(|it| Some((it, u16::try_from(it.port).ok()?))) {
-                _ if is_news => Observed::Again,
-                Some((endpoint, port)) => Observed::Redirect(endpoint.host.clone(), port),
-                None => Observed::Refused(data.error_code),
+                _ if is_news => ObserverOutcome::Again,
+                Some((endpoint, port)) => ObserverOutcome::Redirect(endpoint.host.clone(), port),
+                None => ObserverOutcome::Refused(data.error_code),
             });
         }
         if self.id_check == IdCheck::FindingLeader {
@@ -263,28 +263,28 @@ impl Observer {
             if end_offset <= self.fold.staged().applied.offset + 1 {
                 return self.diverged();
             }
-            self.download = Some(Download::new(SnapshotId { end_offset, epoch }));
-            return Ok(Observed::Leader(None));
+            self.download = Some(SnapshotDownload::new(SnapshotId { end_offset, epoch }));
+            return Ok(ObserverOutcome::Leader(None));
         }
         if self.append(data.records.as_deref().unwrap_or_default()).is_none() {
             self.uncommitted.clear();
-            return Ok(Observed::Refused(ErrorCode::CorruptMessage));
+            return Ok(ObserverOutcome::Refused(ErrorCode::CorruptMessage));
         }
         self.high_watermark = self.high_watermark.max(data.high_watermark);
         while self.uncommitted.front().is_some_and(|(last, _)| last.offset < data.high_watermark) {
             let (_, batch) = self.uncommitted.pop_front().expect("just seen");
             self.fold.apply_batches(&batch)?;
         }
-        Ok(Observed::Leader(self.fold.take_delta()))
+        Ok(ObserverOutcome::Leader(self.fold.take_delta()))
     }
 
     /// Drops the uncommitted batches after a divergence. Those that the leader has are fetched
     /// again.
-    fn diverged(&mut self) -> Result<Observed, ObserverError> {
+    fn diverged(&mut self) -> Result<ObserverOutcome, ObserverError> {
         if std::mem::take(&mut self.uncommitted).is_empty() {
             return Err(ObserverError::LostRecord(self.last_fetched().offset));
         }
-        Ok(Observed::Leader(None))
+        Ok(ObserverOutcome::Leader(None))
     }
 
     /// Keeps the whole batches in `bytes`. `None` if they are damaged or do not continue the log.
@@ -301,36 +301,36 @@ impl Observer {
                 return None;
             }
             let last =
-                Position { offset: header.last_offset(), epoch: header.partition_leader_epoch };
+                MetadataPosition { offset: header.last_offset(), epoch: header.partition_leader_epoch };
             self.uncommitted.push_back((last, bytes[..header.size()].to_vec()));
             bytes = rest;
         }
     }
 
-    /// Takes the response to [`Observer::snapshot_request`]. After an error the download is given
-    /// up, and the next fetch names the leader and its newest snapshot.
+    /// Takes the response to [`MetadataObserver::snapshot_request`]. After an error the download is
+    /// given up, and the next fetch names the leader and its newest snapshot.
     ///
     /// # Errors
-    /// As [`Observer::fetched`].
+    /// As [`MetadataObserver::fetched`].
     pub fn snapshot_fetched(
         &mut self,
         response: &FetchSnapshotResponse,
-    ) -> Result<Observed, ObserverError> {
-        let Some(download) = self.download.take() else { return Ok(Observed::Again) };
+    ) -> Result<ObserverOutcome, ObserverError> {
+        let Some(download) = self.download.take() else { return Ok(ObserverOutcome::Again) };
         let (id, bytes) = match download.received(response)? {
-            Progress::Failed(code) if response.topics.is_empty() => {
-                return Ok(Observed::Refused(code));
+            DownloadProgress::Failed(code) if response.topics.is_empty() => {
+                return Ok(ObserverOutcome::Refused(code));
             }
-            Progress::Failed(_) => return Ok(Observed::Again),
-            Progress::More(download) => {
+            DownloadProgress::Failed(_) => return Ok(ObserverOutcome::Again),
+            DownloadProgress::More(download) => {
                 self.download = Some(download);
-                return Ok(Observed::Leader(None));
+                return Ok(ObserverOutcome::Leader(None));
             }
-            Progress::Whole(id, bytes) => (id, bytes),
+            DownloadProgress::Whole(id, bytes) => (id, bytes),
         };
         let snapshot =
             snapshot::decode(&self.cluster_id(), id, &bytes).map_err(ObserverError::Snapshot)?;
         self.uncommitted.clear();
-        Ok(Observed::Leader(self.fold.skip_to(snapshot)))
+        Ok(ObserverOutcome::Leader(self.fold.skip_to(snapshot)))
     }
 }

@@ -1,5 +1,5 @@
 //! Asks the other brokers of a cluster for the settings that decide how long data is kept, and
-//! turns their answers into [`Holds`].
+//! turns their answers into [`RetentionHolds`].
 //!
 //! Invariant: a finding is never forgotten. It is saved in the data directory, because the broker
 //! that has reported it may be the next one to be replaced.
@@ -10,10 +10,10 @@ use ringlog_wire::api::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
 
-use super::holds::{Finding, Guarded, Holds};
+use super::holds::{RetentionMismatch, GuardedRetentionSetting, RetentionHolds};
 use crate::image::RESOURCE_BROKER;
-use crate::topic_config::Source;
-use crate::{BrokerImage, Image};
+use crate::topic_config::ConfigSource;
+use crate::{BrokerImage, MetadataImage};
 
 /// The file of [`RetentionReports`] at the root of the data directory.
 pub const SURVEY_FILE: &str = "ringlog.survey";
@@ -34,7 +34,7 @@ pub struct UnreadableLine(String);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionReports {
     brokers: BTreeSet<i32>,
-    findings: BTreeMap<Guarded, Finding>,
+    findings: BTreeMap<GuardedRetentionSetting, RetentionMismatch>,
 }
 
 impl RetentionReports {
@@ -56,10 +56,10 @@ impl RetentionReports {
         self.brokers.insert(broker);
         if setting != "answered" {
             let (given, value) = setting.split_once('=')?;
-            let (guarded, name) = Guarded::ALL.into_iter().find_map(|guarded| {
+            let (guarded, name) = GuardedRetentionSetting::ALL.into_iter().find_map(|guarded| {
                 Some((guarded, guarded.names().into_iter().find(|name| *name == given)?))
             })?;
-            self.findings.insert(guarded, Finding { broker, name, value: value.into() });
+            self.findings.insert(guarded, RetentionMismatch { broker, name, value: value.into() });
         }
         Some(())
     }
@@ -69,7 +69,7 @@ impl RetentionReports {
         let head = "# Written by Ringlog: the settings by which other brokers keep more than its \
                     defaults.\n";
         let brokers = self.brokers.iter().map(|broker| format!("{broker} answered\n"));
-        let finding = |it: &Finding| format!("{} {}={}\n", it.broker, it.name, it.value);
+        let finding = |it: &RetentionMismatch| format!("{} {}={}\n", it.broker, it.name, it.value);
         let lines = brokers.chain(self.findings.values().map(finding));
         std::iter::once(head.to_string()).chain(lines).collect()
     }
@@ -107,7 +107,7 @@ impl RetentionCheck {
     }
 
     /// Chooses the next broker to ask: a running one that has not answered since it started.
-    pub fn choose<'a>(&mut self, now_ms: i64, image: &'a Image) -> Option<&'a BrokerImage> {
+    pub fn choose<'a>(&mut self, now_ms: i64, image: &'a MetadataImage) -> Option<&'a BrokerImage> {
         if now_ms - self.round_began_ms >= REPEAT_MS {
             self.round_began_ms = now_ms;
             self.answered_epochs.clear();
@@ -124,7 +124,7 @@ impl RetentionCheck {
 
     /// The request for `broker`.
     pub fn request(broker: i32) -> DescribeConfigsRequest {
-        let names = Guarded::ALL.into_iter().flat_map(Guarded::names).map(String::from);
+        let names = GuardedRetentionSetting::ALL.into_iter().flat_map(GuardedRetentionSetting::names).map(String::from);
         let resource = DescribeConfigsResource {
             resource_type: RESOURCE_BROKER,
             resource_name: broker.to_string(),
@@ -148,21 +148,21 @@ impl RetentionCheck {
         };
         let value_of = |name: &'static str| {
             let config = result.configs.iter().find(|config| config.name == name)?;
-            if config.config_source != Source::Cluster as i8 {
+            if config.config_source != ConfigSource::Cluster as i8 {
                 return Some((name, config.value.as_deref()?));
             }
             // This broker knows a cluster-wide value from the metadata, and also when it is
             // removed. What counts here is the broker's own value behind it.
-            let mut own = config.synonyms.iter().filter(|it| it.source != Source::Cluster as i8);
+            let mut own = config.synonyms.iter().filter(|it| it.source != ConfigSource::Cluster as i8);
             Some((name, own.find(|it| it.name == name)?.value.as_deref()?))
         };
-        for guarded in Guarded::ALL {
+        for guarded in GuardedRetentionSetting::ALL {
             if let Some((name, value)) = guarded.names().into_iter().find_map(value_of)
                 && guarded.keeps_more(name, value)
                 && self.answers.findings.get(&guarded).is_none_or(|it| it.broker == broker)
             {
                 let value = value.replace(char::is_control, "");
-                self.answers.findings.insert(guarded, Finding { broker, name, value });
+                self.answers.findings.insert(guarded, RetentionMismatch { broker, name, value });
             }
         }
         self.answers.brokers.insert(broker);
@@ -172,7 +172,7 @@ impl RetentionCheck {
 
     /// The holds that follow from the answers so far. A broker that has never answered is waited
     /// for, unless it is fenced and has no replicas: such a broker has left the cluster.
-    pub fn holds(&mut self, now_ms: i64, image: &Image) -> Holds {
+    pub fn holds(&mut self, now_ms: i64, image: &MetadataImage) -> RetentionHolds {
         let has_replicas = |id: i32| {
             let mut partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
             partitions.any(|partition| partition.replicas.contains(&id))
@@ -185,7 +185,7 @@ impl RetentionCheck {
         let since_ms = |id| self.awaited_since_ms.get(&id).copied().unwrap_or(now_ms);
         self.awaited_since_ms = awaited.map(|it| (it.id, since_ms(it.id))).collect();
         let overdue = self.awaited_since_ms.iter().filter(|(_, at)| now_ms - **at >= OVERDUE_MS);
-        Holds {
+        RetentionHolds {
             findings: self.answers.findings.clone(),
             is_incomplete: !self.awaited_since_ms.is_empty(),
             overdue: overdue.map(|(id, _)| *id).collect(),

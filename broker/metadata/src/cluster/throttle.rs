@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use super::balance;
-use crate::Image;
+use crate::MetadataImage;
 
 /// The token bucket's size: unused rate accumulates for at most this many microseconds. This must
 /// cover the wait of one fetch.
@@ -16,7 +16,7 @@ const DEBT_MICROS_MAX: i64 = 11_000_000;
 
 /// Which side of replication a throttle applies to.
 #[derive(Clone, Copy, Debug)]
-pub enum Side {
+pub enum ThrottleSide {
     /// `leader.replication.throttled.*`
     Leader,
     /// `follower.replication.throttled.*`
@@ -27,18 +27,18 @@ pub enum Side {
 /// in sync. The limit applies if the operator has listed the replica, or if the controller
 /// [balances](balance) the cluster and adds the follower.
 pub fn rate(
-    image: &Image,
-    side: Side,
+    image: &MetadataImage,
+    side: ThrottleSide,
     node_id: i32,
     topic: &str,
     index: i32,
     follower: i32,
 ) -> Option<i64> {
     let (replicas, rate) = match side {
-        Side::Leader => {
+        ThrottleSide::Leader => {
             ("leader.replication.throttled.replicas", "leader.replication.throttled.rate")
         }
-        Side::Follower => {
+        ThrottleSide::Follower => {
             ("follower.replication.throttled.replicas", "follower.replication.throttled.rate")
         }
     };
@@ -59,14 +59,14 @@ pub fn rate(
 
 /// A token bucket that all shards share.
 #[derive(Debug, Default)]
-pub struct Throttle {
+pub struct ReplicationThrottle {
     /// The time at which the bytes transferred so far no longer exceed the rate, in microseconds.
     free_at_micros: AtomicI64,
     /// The rate with which `free_at_micros` was computed, in bytes per second.
     rate: AtomicI64,
 }
 
-impl Throttle {
+impl ReplicationThrottle {
     /// Whether throttled replicas have to wait. A higher `rate` than before ends the wait.
     pub fn is_exceeded(&self, now_ms: i64, rate: i64) -> bool {
         rate <= self.rate.load(Ordering::Relaxed)

@@ -26,7 +26,7 @@ const FULL_RECOVERY_TICKS: u32 = RECOVERY_TICKS + 3;
 
 /// What has become of a source's writes between two of its pulses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writes {
+pub enum WriteProgress {
     /// The disk has completed some of them.
     Completed,
     /// The disk has completed none of them, and records wait for that.
@@ -36,7 +36,7 @@ pub enum Writes {
 }
 
 /// Counts for how long each symptom has lasted.
-pub struct Symptoms {
+pub struct SymptomTimers {
     /// For each source of pulses, the ticks since its last one.
     silent_ticks: Vec<u32>,
     /// The ticks since the disk has last completed a write.
@@ -48,10 +48,10 @@ pub struct Symptoms {
     recovery_ticks: u32,
 }
 
-impl Symptoms {
+impl SymptomTimers {
     /// A fit broker with this many sources of pulses.
-    pub fn new(sources: usize) -> Symptoms {
-        Symptoms {
+    pub fn new(sources: usize) -> SymptomTimers {
+        SymptomTimers {
             silent_ticks: vec![0; sources],
             ticks_since_write: 0,
             failing: None,
@@ -61,11 +61,11 @@ impl Symptoms {
     }
 
     /// Takes a pulse.
-    pub fn pulse(&mut self, source: usize, writes: Writes) {
+    pub fn pulse(&mut self, source: usize, writes: WriteProgress) {
         match writes {
-            Writes::Completed => self.written(),
-            Writes::Waiting => return self.waiting(source),
-            Writes::Idle => {}
+            WriteProgress::Completed => self.written(),
+            WriteProgress::Waiting => return self.waiting(source),
+            WriteProgress::Idle => {}
         }
         self.silent_ticks[source] = 0;
         self.failing.take_if(|it| *it == source);

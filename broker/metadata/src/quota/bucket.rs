@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use super::entity::Quota;
+use super::entity::QuotaType;
 use crate::broker_config;
 use crate::config_value::trim;
 
@@ -22,26 +22,26 @@ const DEBT_USES_MAX: i64 = 100;
 
 /// How much of a quota a client may save up, derived from Kafka's settings for sampled windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Window {
+pub struct QuotaWindow {
     /// The length of one sample, in milliseconds.
     pub sample_ms: i64,
     /// How many milliseconds' worth of the quota pass at once.
     pub burst_ms: i64,
 }
 
-impl Window {
+impl QuotaWindow {
     /// The window of a broker's quotas, from its static settings. Kafka measures over all samples
     /// but the current one, so the default is 10 s.
-    pub fn of_broker(statics: &BTreeMap<String, String>) -> Window {
+    pub fn of_broker(statics: &BTreeMap<String, String>) -> QuotaWindow {
         let (samples, sample_ms) = samples(statics, "quota.window");
-        Window { sample_ms, burst_ms: (samples - 1).saturating_mul(sample_ms) }
+        QuotaWindow { sample_ms, burst_ms: (samples - 1).saturating_mul(sample_ms) }
     }
 
     /// The window of `controller_mutation_rate`. Kafka uses a token bucket of all samples there, so
     /// the default is 11 s.
-    pub fn of_controller(statics: &BTreeMap<String, String>) -> Window {
+    pub fn of_controller(statics: &BTreeMap<String, String>) -> QuotaWindow {
         let (samples, sample_ms) = samples(statics, "controller.quota.window");
-        Window { sample_ms, burst_ms: samples.saturating_mul(sample_ms) }
+        QuotaWindow { sample_ms, burst_ms: samples.saturating_mul(sample_ms) }
     }
 }
 
@@ -57,34 +57,34 @@ fn samples(statics: &BTreeMap<String, String>, prefix: &str) -> (i64, i64) {
 
 /// The use of one quota by the clients that share it. Times are milliseconds of the steady clock.
 #[derive(Debug)]
-pub struct Bucket {
+pub struct TokenBucket {
     /// When the bucket will be full again, in nanoseconds.
     full_at_ns: AtomicI64,
     /// The nanoseconds in which the quota grants one unit.
     unit_ns: f64,
-    window: Window,
+    window: QuotaWindow,
     /// The most nanoseconds by which `full_at_ns` may be ahead of the clock.
     ahead_ns_max: i64,
 }
 
-impl Bucket {
+impl TokenBucket {
     /// A full bucket for a quota of `value`, which is greater than 0. The units of use are bytes,
     /// nanoseconds of request time, partitions or connections.
-    pub fn new(quota: Quota, value: f64, window: Window) -> Bucket {
+    pub fn new(quota: QuotaType, value: f64, window: QuotaWindow) -> TokenBucket {
         let (unit_ns, ahead_ns_max) = match quota {
             // Throttling for request time is short, so it cannot hold back every client. The
             // excess is forgotten after one window, as in Kafka, or it could grow for ever.
-            Quota::Request => {
+            QuotaType::Request => {
                 let ahead_ms = window.burst_ms.saturating_mul(2).saturating_add(window.sample_ms);
                 (100.0 / value, ahead_ms.saturating_mul(NS_PER_MS))
             }
             _ => (1e9 / value, i64::MAX),
         };
-        Bucket { full_at_ns: AtomicI64::new(0), unit_ns, window, ahead_ns_max }
+        TokenBucket { full_at_ns: AtomicI64::new(0), unit_ns, window, ahead_ns_max }
     }
 
     /// The window with which the bucket was made.
-    pub fn window(&self) -> Window {
+    pub fn window(&self) -> QuotaWindow {
         self.window
     }
 
@@ -93,8 +93,8 @@ impl Bucket {
         self.record_within(now_ms, units, i64::MAX).unwrap_or(i64::MAX)
     }
 
-    /// Like [`Bucket::record`], but records nothing and returns `None` if the client would have to
-    /// wait for more than `wait_ms_max`.
+    /// Like [`TokenBucket::record`], but records nothing and returns `None` if the client would
+    /// have to wait for more than `wait_ms_max`.
     pub fn record_within(&self, now_ms: i64, units: u64, wait_ms_max: i64) -> Option<i64> {
         let now_ns = now_ms.saturating_mul(NS_PER_MS);
         let cost_ns = (units as f64 * self.unit_ns) as i64;

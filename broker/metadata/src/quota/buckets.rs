@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use twox_hash::XxHash3_64;
 
-use super::bucket::{Bucket, Window};
-use super::entity::{Entity, Quota};
+use super::bucket::{TokenBucket, QuotaWindow};
+use super::entity::{QuotaEntity, QuotaType};
 
 /// The most client ids or addresses that get their own bucket under one default quota and user.
 /// It keeps one user from taking all of [`MEMBERS_MAX`].
@@ -21,7 +21,7 @@ pub(super) const MEMBERS_MAX: usize = 100_000;
 
 /// A quota as it applies to one client. Equal limits share a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limit {
+pub struct QuotaLimit {
     group: GroupKey,
     /// The hash of the client id or address, if the quota holds for each of them separately. A
     /// collision gives a client nothing that it could not get by using the other client's id.
@@ -30,8 +30,8 @@ pub struct Limit {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct GroupKey {
-    quota: Quota,
-    entity: Entity,
+    quota: QuotaType,
+    entity: QuotaEntity,
     /// The bits of the quota's value. A new value begins with a new bucket, so that a client does
     /// not go on waiting for a quota that has been raised.
     value_bits: u64,
@@ -39,16 +39,16 @@ struct GroupKey {
     user: Option<String>,
 }
 
-impl Limit {
+impl QuotaLimit {
     /// A quota of `value`, greater than 0, that all clients of `entity` share.
-    pub fn new(quota: Quota, entity: Entity, value: f64) -> Limit {
+    pub fn new(quota: QuotaType, entity: QuotaEntity, value: f64) -> QuotaLimit {
         let group = GroupKey { quota, entity, value_bits: value.to_bits(), user: None };
-        Limit { group, member: None }
+        QuotaLimit { group, member: None }
     }
 
     /// Narrows the limit to one user, and to one client id or address, where those are given.
-    pub(super) fn for_each(self, user: Option<&str>, member: Option<&str>) -> Limit {
-        Limit {
+    pub(super) fn for_each(self, user: Option<&str>, member: Option<&str>) -> QuotaLimit {
+        QuotaLimit {
             group: GroupKey { user: user.map(String::from), ..self.group },
             member: member.map(|name| XxHash3_64::oneshot(name.as_bytes())),
         }
@@ -61,24 +61,24 @@ impl Limit {
 }
 
 /// The buckets of one quota and user. The key `None` is the bucket that is shared.
-type Group = BTreeMap<Option<u64>, Arc<Bucket>>;
+type Group = BTreeMap<Option<u64>, Arc<TokenBucket>>;
 
 /// All buckets that are in use.
 #[derive(Debug)]
-pub struct Buckets {
-    window: Window,
+pub struct QuotaBuckets {
+    window: QuotaWindow,
     groups: BTreeMap<GroupKey, Group>,
     count: usize,
 }
 
-impl Buckets {
+impl QuotaBuckets {
     /// No buckets so far. New ones get this window.
-    pub fn new(window: Window) -> Buckets {
-        Buckets { window, groups: BTreeMap::new(), count: 0 }
+    pub fn new(window: QuotaWindow) -> QuotaBuckets {
+        QuotaBuckets { window, groups: BTreeMap::new(), count: 0 }
     }
 
     /// The bucket of `limit`.
-    pub fn get(&mut self, limit: Limit) -> Arc<Bucket> {
+    pub fn get(&mut self, limit: QuotaLimit) -> Arc<TokenBucket> {
         let quota = limit.group.quota;
         let value = limit.value();
         let group = self.groups.entry(limit.group).or_default();
@@ -86,7 +86,7 @@ impl Buckets {
         let member = limit.member.filter(|_| has_room || group.contains_key(&limit.member));
         Arc::clone(group.entry(member).or_insert_with(|| {
             self.count += 1;
-            Arc::new(Bucket::new(quota, value, self.window))
+            Arc::new(TokenBucket::new(quota, value, self.window))
         }))
     }
 

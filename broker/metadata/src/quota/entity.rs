@@ -13,7 +13,7 @@ pub const IP: &str = "ip";
 
 /// What a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Quota {
+pub enum QuotaType {
     /// Bytes of Produce requests per second.
     Produce,
     /// Bytes of Fetch responses per second.
@@ -26,19 +26,19 @@ pub enum Quota {
     Connections,
 }
 
-impl Quota {
+impl QuotaType {
     /// All kinds, in the order of their declaration.
-    pub const ALL: [Quota; 5] =
-        [Quota::Produce, Quota::Fetch, Quota::Request, Quota::Mutations, Quota::Connections];
+    pub const ALL: [QuotaType; 5] =
+        [QuotaType::Produce, QuotaType::Fetch, QuotaType::Request, QuotaType::Mutations, QuotaType::Connections];
 
     /// Kafka's name for the quota.
     pub fn name(self) -> &'static str {
         match self {
-            Quota::Produce => "producer_byte_rate",
-            Quota::Fetch => "consumer_byte_rate",
-            Quota::Request => "request_percentage",
-            Quota::Mutations => "controller_mutation_rate",
-            Quota::Connections => "connection_creation_rate",
+            QuotaType::Produce => "producer_byte_rate",
+            QuotaType::Fetch => "consumer_byte_rate",
+            QuotaType::Request => "request_percentage",
+            QuotaType::Mutations => "controller_mutation_rate",
+            QuotaType::Connections => "connection_creation_rate",
         }
     }
 
@@ -46,12 +46,12 @@ impl Quota {
     ///
     /// # Errors
     /// A message for the user.
-    pub fn check(entity: &Entity, name: &str, value: f64) -> Result<(), InvalidSetting> {
+    pub fn check(entity: &QuotaEntity, name: &str, value: f64) -> Result<(), InvalidSetting> {
         let is_for_address = entity.name_of(IP).is_some();
-        let suits = |quota: &Quota| (*quota == Quota::Connections) == is_for_address;
-        let quotas = Quota::ALL.into_iter().filter(suits);
+        let suits = |quota: &QuotaType| (*quota == QuotaType::Connections) == is_for_address;
+        let quotas = QuotaType::ALL.into_iter().filter(suits);
         let Some(quota) = quotas.clone().find(|quota| quota.name() == name) else {
-            let names = quotas.map(Quota::name).collect::<Vec<_>>().join(", ");
+            let names = quotas.map(QuotaType::name).collect::<Vec<_>>().join(", ");
             return Err(InvalidSetting(format!(
                 "Invalid configuration key {name}. This entity takes {names}."
             )));
@@ -60,9 +60,9 @@ impl Quota {
             return Err(InvalidSetting(format!("The quota {name} must be greater than 0.")));
         }
         let largest = match quota {
-            Quota::Request | Quota::Mutations => return Ok(()),
-            Quota::Produce | Quota::Fetch => i64::MAX,
-            Quota::Connections => i32::MAX.into(),
+            QuotaType::Request | QuotaType::Mutations => return Ok(()),
+            QuotaType::Produce | QuotaType::Fetch => i64::MAX,
+            QuotaType::Connections => i32::MAX.into(),
         };
         if value > largest as f64 {
             return Err(InvalidSetting(format!("The quota {name} must be at most {largest}.")));
@@ -78,15 +78,15 @@ impl Quota {
 /// The clients for which a quota is set, as pairs of entity type and name that are sorted by type.
 /// The name `None` stands for the default of its type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Entity(Vec<(String, Option<String>)>);
+pub struct QuotaEntity(Vec<(String, Option<String>)>);
 
-impl Entity {
+impl QuotaEntity {
     /// The entity with these pairs of type and name, in any order. It may be invalid.
-    pub fn new<'a>(parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Entity {
+    pub fn new<'a>(parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> QuotaEntity {
         let parts = parts.into_iter().map(|(kind, name)| (kind.into(), name.map(String::from)));
         let mut parts: Vec<_> = parts.collect();
         parts.sort();
-        Entity(parts)
+        QuotaEntity(parts)
     }
 
     /// The pairs of type and name.

@@ -6,51 +6,51 @@
 
 use std::sync::Arc;
 
-use super::bucket::Bucket;
-use super::buckets::Limit;
-use super::entity::Quota;
-use super::table::Quotas;
+use super::bucket::TokenBucket;
+use super::buckets::QuotaLimit;
+use super::entity::QuotaType;
+use super::table::ClientQuotas;
 
 /// A time for which a connection is not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Throttle {
+pub struct ThrottleTime {
     /// Milliseconds, at least 1.
     pub ms: i32,
     /// The quota that was exceeded.
-    pub quota: Quota,
+    pub quota: QuotaType,
 }
 
-impl Throttle {
+impl ThrottleTime {
     /// The throttle for a wait of `wait_ms`, or `None` if there is nothing to wait for.
-    pub fn of(quota: Quota, wait_ms: i64) -> Option<Throttle> {
-        (wait_ms > 0).then(|| Throttle { ms: wait_ms.try_into().unwrap_or(i32::MAX), quota })
+    pub fn of(quota: QuotaType, wait_ms: i64) -> Option<ThrottleTime> {
+        (wait_ms > 0).then(|| ThrottleTime { ms: wait_ms.try_into().unwrap_or(i32::MAX), quota })
     }
 }
 
 /// The buckets that apply to one user and client id, on one connection.
 #[derive(Debug)]
-pub struct Meter {
-    produce: Option<Arc<Bucket>>,
-    fetch: Option<Arc<Bucket>>,
-    request: Option<Arc<Bucket>>,
+pub struct QuotaMeter {
+    produce: Option<Arc<TokenBucket>>,
+    fetch: Option<Arc<TokenBucket>>,
+    request: Option<Arc<TokenBucket>>,
     /// Whether the last fetch was throttled. The next one is then served even if other connections
     /// have emptied the bucket again, so that no consumer starves.
     has_waited: bool,
 }
 
-impl Meter {
+impl QuotaMeter {
     /// Looks up a client's quotas. `bucket` returns the bucket of a limit.
     pub fn new(
-        quotas: &Quotas,
+        quotas: &ClientQuotas,
         user: &str,
         client_id: &str,
-        mut bucket: impl FnMut(Limit) -> Arc<Bucket>,
-    ) -> Meter {
+        mut bucket: impl FnMut(QuotaLimit) -> Arc<TokenBucket>,
+    ) -> QuotaMeter {
         let mut of = |quota| quotas.of_client(quota, user, client_id).map(&mut bucket);
-        Meter {
-            produce: of(Quota::Produce),
-            fetch: of(Quota::Fetch),
-            request: of(Quota::Request),
+        QuotaMeter {
+            produce: of(QuotaType::Produce),
+            fetch: of(QuotaType::Fetch),
+            request: of(QuotaType::Request),
             has_waited: false,
         }
     }
@@ -61,11 +61,11 @@ impl Meter {
     }
 
     /// Whether both meters have the same quotas.
-    pub fn has_same_quotas(&self, other: &Meter) -> bool {
+    pub fn has_same_quotas(&self, other: &QuotaMeter) -> bool {
         self.buckets() == other.buckets()
     }
 
-    fn buckets(&self) -> [Option<*const Bucket>; 3] {
+    fn buckets(&self) -> [Option<*const TokenBucket>; 3] {
         [&self.produce, &self.fetch, &self.request].map(|it| it.as_ref().map(Arc::as_ptr))
     }
 
@@ -75,12 +75,12 @@ impl Meter {
     }
 
     /// Records a Produce request of `bytes`.
-    pub fn produced(&self, now_ms: i64, bytes: usize) -> Option<Throttle> {
-        Throttle::of(Quota::Produce, self.produce.as_ref()?.record(now_ms, bytes as u64))
+    pub fn produced(&self, now_ms: i64, bytes: usize) -> Option<ThrottleTime> {
+        ThrottleTime::of(QuotaType::Produce, self.produce.as_ref()?.record(now_ms, bytes as u64))
     }
 
     /// Records that a request took `nanoseconds`.
-    pub fn worked(&self, now_ms: i64, nanoseconds: u64) -> Option<Throttle> {
+    pub fn worked(&self, now_ms: i64, nanoseconds: u64) -> Option<ThrottleTime> {
         let bucket = self.request.as_ref()?;
         for_time(bucket, bucket.record(now_ms, nanoseconds))
     }
@@ -90,9 +90,9 @@ impl Meter {
     ///
     /// # Errors
     /// The client is over a quota, and the fetch gets an empty response.
-    pub fn admit_fetch(&mut self, now_ms: i64) -> Result<usize, Throttle> {
+    pub fn admit_fetch(&mut self, now_ms: i64) -> Result<usize, ThrottleTime> {
         let bytes =
-            self.fetch.as_ref().and_then(|it| Throttle::of(Quota::Fetch, it.wait_ms(now_ms)));
+            self.fetch.as_ref().and_then(|it| ThrottleTime::of(QuotaType::Fetch, it.wait_ms(now_ms)));
         let time = self.request.as_ref().and_then(|it| for_time(it, it.wait_ms(now_ms)));
         let throttle = bytes.max(time).filter(|_| !self.has_waited);
         self.has_waited = throttle.is_some();
@@ -110,6 +110,6 @@ impl Meter {
 
 /// As in Kafka, request time throttles for at most one sample. A pause of the broker would
 /// otherwise lock a client out for long.
-fn for_time(bucket: &Bucket, wait_ms: i64) -> Option<Throttle> {
-    Throttle::of(Quota::Request, wait_ms.min(bucket.window().sample_ms))
+fn for_time(bucket: &TokenBucket, wait_ms: i64) -> Option<ThrottleTime> {
+    ThrottleTime::of(QuotaType::Request, wait_ms.min(bucket.window().sample_ms))
 }

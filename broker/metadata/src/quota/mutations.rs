@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlog_wire::ErrorCode;
 
-use super::bucket::{Bucket, Window};
-use super::buckets::{Buckets, Limit};
+use super::bucket::{TokenBucket, QuotaWindow};
+use super::buckets::{QuotaBuckets, QuotaLimit};
 use crate::MetadataError;
 
 /// The least time between two sweeps of the buckets, in milliseconds.
@@ -14,8 +14,8 @@ const SWEEP_INTERVAL_MS: i64 = 1000;
 
 /// The request that the controller is deciding.
 #[derive(Debug)]
-struct Current {
-    bucket: Arc<Bucket>,
+struct CurrentMutation {
+    bucket: Arc<TokenBucket>,
     now_ms: i64,
     may_refuse: bool,
     has_refused: AtomicBool,
@@ -23,27 +23,27 @@ struct Current {
 
 /// The use of `controller_mutation_rate` by all clients.
 #[derive(Debug)]
-pub struct Mutations {
-    buckets: Buckets,
+pub struct MutationQuotas {
+    buckets: QuotaBuckets,
     swept_ms: i64,
-    current: Option<Current>,
+    current: Option<CurrentMutation>,
 }
 
-impl Mutations {
+impl MutationQuotas {
     /// Starts without any recorded mutations. Rates are measured over `window`.
-    pub fn new(window: Window) -> Mutations {
-        Mutations { buckets: Buckets::new(window), swept_ms: 0, current: None }
+    pub fn new(window: QuotaWindow) -> MutationQuotas {
+        MutationQuotas { buckets: QuotaBuckets::new(window), swept_ms: 0, current: None }
     }
 
-    /// Counts mutations against `limit` until [`Mutations::end`], and returns its bucket.
-    pub fn begin(&mut self, now_ms: i64, limit: Limit, may_refuse: bool) -> Arc<Bucket> {
+    /// Counts mutations against `limit` until [`MutationQuotas::end`], and returns its bucket.
+    pub fn begin(&mut self, now_ms: i64, limit: QuotaLimit, may_refuse: bool) -> Arc<TokenBucket> {
         if now_ms >= self.swept_ms + SWEEP_INTERVAL_MS {
             self.swept_ms = now_ms;
             self.buckets.sweep(now_ms);
         }
         let bucket = self.buckets.get(limit);
         let has_refused = AtomicBool::new(false);
-        self.current = Some(Current { bucket: bucket.clone(), now_ms, may_refuse, has_refused });
+        self.current = Some(CurrentMutation { bucket: bucket.clone(), now_ms, may_refuse, has_refused });
         bucket
     }
 

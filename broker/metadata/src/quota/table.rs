@@ -5,37 +5,37 @@ use std::net::IpAddr;
 
 use ringlog_wire::records::{ClientQuotaRecord, EntityData};
 
-use super::buckets::Limit;
-use super::entity::{CLIENT_ID, Entity, IP, Quota, USER};
+use super::buckets::QuotaLimit;
+use super::entity::{CLIENT_ID, QuotaEntity, IP, QuotaType, USER};
 use crate::map::PersistentMap;
 
 /// The quotas that are set. Entities and names that Ringlog does not know are kept too.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Quotas {
+pub struct ClientQuotas {
     /// The values by quota name. An entity without quotas has no entry.
-    entities: PersistentMap<Entity, BTreeMap<String, f64>>,
+    entities: PersistentMap<QuotaEntity, BTreeMap<String, f64>>,
     /// The entities that name an address. One address can be written in several ways.
-    addresses: PersistentMap<(IpAddr, Entity), ()>,
+    addresses: PersistentMap<(IpAddr, QuotaEntity), ()>,
 }
 
-impl Quotas {
+impl ClientQuotas {
     /// Whether no quota is set.
     pub fn is_empty(&self) -> bool {
         self.entities.is_empty()
     }
 
     /// Each entity with its quotas by name.
-    pub fn entities(&self) -> impl Iterator<Item = (&Entity, &BTreeMap<String, f64>)> {
+    pub fn entities(&self) -> impl Iterator<Item = (&QuotaEntity, &BTreeMap<String, f64>)> {
         self.entities.iter()
     }
 
     /// The value that is set for exactly this entity.
-    pub fn value(&self, entity: &Entity, name: &str) -> Option<f64> {
+    pub fn value(&self, entity: &QuotaEntity, name: &str) -> Option<f64> {
         self.entities.get(entity)?.get(name).copied()
     }
 
     /// The record that sets a quota, or removes it if `value` is `None`.
-    pub fn record(entity: &Entity, name: &str, value: Option<f64>) -> ClientQuotaRecord {
+    pub fn record(entity: &QuotaEntity, name: &str, value: Option<f64>) -> ClientQuotaRecord {
         let part = |(kind, name): (&str, Option<&str>)| EntityData {
             entity_type: kind.into(),
             entity_name: name.map(String::from),
@@ -51,14 +51,14 @@ impl Quotas {
     /// The records that rebuild this table.
     pub fn records(&self) -> impl Iterator<Item = ClientQuotaRecord> {
         self.entities().flat_map(|(entity, values)| {
-            values.iter().map(move |(name, value)| Quotas::record(entity, name, Some(*value)))
+            values.iter().map(move |(name, value)| ClientQuotas::record(entity, name, Some(*value)))
         })
     }
 
     /// Applies a record of the metadata log.
     pub fn apply(&mut self, record: &ClientQuotaRecord) {
         let parts = record.entity.iter();
-        let entity = Entity::new(parts.map(|it| (&*it.entity_type, it.entity_name.as_deref())));
+        let entity = QuotaEntity::new(parts.map(|it| (&*it.entity_type, it.entity_name.as_deref())));
         let mut values = self.entities.get(&entity).cloned().unwrap_or_default();
         if record.remove {
             values.remove(&record.key);
@@ -82,31 +82,31 @@ impl Quotas {
     /// The limit of this kind for a client, if it has one. The most specific entity that has such a
     /// quota wins, and the user counts for more than the client id. A default holds for each user
     /// or client id separately.
-    pub fn of_client(&self, quota: Quota, user: &str, client_id: &str) -> Option<Limit> {
+    pub fn of_client(&self, quota: QuotaType, user: &str, client_id: &str) -> Option<QuotaLimit> {
         let choices = |name| [Some(Some(name)), Some(None), None];
         let pairs = choices(user).into_iter().flat_map(|it| choices(client_id).map(|id| (it, id)));
         pairs.into_iter().find_map(|(by_user, by_id)| {
             let parts = [by_user.map(|it| (USER, it)), by_id.map(|it| (CLIENT_ID, it))];
-            let limit = self.limit(quota, Entity::new(parts.into_iter().flatten()))?;
+            let limit = self.limit(quota, QuotaEntity::new(parts.into_iter().flatten()))?;
             let if_default = |by: Option<Option<&str>>, name| (by == Some(None)).then_some(name);
             Some(limit.for_each(if_default(by_user, user), if_default(by_id, client_id)))
         })
     }
 
     /// The limit on new connections from `address`, if it has one.
-    pub fn of_address(&self, address: IpAddr) -> Option<Limit> {
-        let quota = Quota::Connections;
+    pub fn of_address(&self, address: IpAddr) -> Option<QuotaLimit> {
+        let quota = QuotaType::Connections;
         let address = address.to_canonical();
-        let from_here = self.addresses.range((address, Entity::default())..).map(|(key, ())| key);
+        let from_here = self.addresses.range((address, QuotaEntity::default())..).map(|(key, ())| key);
         let mut own = from_here.take_while(|(found, _)| *found == address);
         own.find_map(|(_, entity)| self.limit(quota, entity.clone())).or_else(|| {
-            let default = self.limit(quota, Entity::new([(IP, None)]))?;
+            let default = self.limit(quota, QuotaEntity::new([(IP, None)]))?;
             Some(default.for_each(None, Some(&address.to_string())))
         })
     }
 
-    fn limit(&self, quota: Quota, entity: Entity) -> Option<Limit> {
+    fn limit(&self, quota: QuotaType, entity: QuotaEntity) -> Option<QuotaLimit> {
         let value = self.value(&entity, quota.name()).filter(|value| *value > 0.0)?;
-        Some(Limit::new(quota, entity, value))
+        Some(QuotaLimit::new(quota, entity, value))
     }
 }

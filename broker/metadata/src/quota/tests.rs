@@ -7,24 +7,24 @@ use super::buckets::{MEMBERS_MAX, MEMBERS_PER_GROUP_MAX};
 use super::*;
 
 const NOW: i64 = 1_800_000_000_000;
-const WINDOW: Window = Window { sample_ms: 1000, burst_ms: 10_000 };
+const WINDOW: QuotaWindow = QuotaWindow { sample_ms: 1000, burst_ms: 10_000 };
 
 /// Reads an entity such as `user=alice,client-id`. A type without a name is its default.
-fn entity(text: &str) -> Entity {
+fn entity(text: &str) -> QuotaEntity {
     let parts = text.split(',').filter(|part| !part.is_empty());
-    Entity::new(parts.map(|it| it.split_once('=').map_or((it, None), |(a, b)| (a, Some(b)))))
+    QuotaEntity::new(parts.map(|it| it.split_once('=').map_or((it, None), |(a, b)| (a, Some(b)))))
 }
 
-fn quotas(quota: Quota, values: &[(&str, f64)]) -> Quotas {
-    let mut quotas = Quotas::default();
+fn quotas(quota: QuotaType, values: &[(&str, f64)]) -> ClientQuotas {
+    let mut quotas = ClientQuotas::default();
     for (text, value) in values {
-        quotas.apply(&Quotas::record(&entity(text), quota.name(), Some(*value)));
+        quotas.apply(&ClientQuotas::record(&entity(text), quota.name(), Some(*value)));
     }
     quotas
 }
 
-fn meter(quotas: &Quotas, buckets: &mut Buckets, user: &str, client_id: &str) -> Meter {
-    Meter::new(quotas, user, client_id, |limit| buckets.get(limit))
+fn meter(quotas: &ClientQuotas, buckets: &mut QuotaBuckets, user: &str, client_id: &str) -> QuotaMeter {
+    QuotaMeter::new(quotas, user, client_id, |limit| buckets.get(limit))
 }
 
 #[test]
@@ -40,14 +40,14 @@ fn the_most_specific_quota_wins_in_kafkas_order() {
         "client-id",
     ];
     let values: Vec<_> = order.into_iter().zip((1..).map(f64::from)).collect();
-    let mut quotas = quotas(Quota::Produce, &values);
+    let mut quotas = quotas(QuotaType::Produce, &values);
     for (text, value) in values {
-        let found = quotas.of_client(Quota::Produce, "u", "c");
+        let found = quotas.of_client(QuotaType::Produce, "u", "c");
         assert_eq!(found.map(|limit| limit.value()), Some(value), "{text}");
-        assert_eq!(quotas.of_client(Quota::Fetch, "u", "c"), None);
-        quotas.apply(&Quotas::record(&entity(text), Quota::Produce.name(), None));
+        assert_eq!(quotas.of_client(QuotaType::Fetch, "u", "c"), None);
+        quotas.apply(&ClientQuotas::record(&entity(text), QuotaType::Produce.name(), None));
     }
-    assert_eq!(quotas, Quotas::default());
+    assert_eq!(quotas, ClientQuotas::default());
 }
 
 #[test]
@@ -60,19 +60,19 @@ fn a_default_holds_for_each_name_and_a_missing_type_is_shared() {
         ("client-id=c", true, false),
         ("client-id", true, false),
     ] {
-        let quotas = quotas(Quota::Fetch, &[(text, 1.0)]);
-        let limit = |user, id| quotas.of_client(Quota::Fetch, user, id);
+        let quotas = quotas(QuotaType::Fetch, &[(text, 1.0)]);
+        let limit = |user, id| quotas.of_client(QuotaType::Fetch, user, id);
         assert_eq!(limit("u", "c") == limit("v", "c"), users_share, "{text}");
         assert_eq!(limit("u", "c") == limit("u", "d"), ids_share, "{text}");
     }
-    let by_default = quotas(Quota::Fetch, &[("client-id", 1.0)]);
-    assert!(by_default.of_client(Quota::Fetch, "u", "").is_some(), "no id is no way out");
+    let by_default = quotas(QuotaType::Fetch, &[("client-id", 1.0)]);
+    assert!(by_default.of_client(QuotaType::Fetch, "u", "").is_some(), "no id is no way out");
 }
 
 #[test]
 fn an_address_is_found_however_it_is_written() {
     let values = [("ip=0:0:0:0:0:0:0:1", 1.0), ("ip=10.0.0.1", 2.0), ("ip", 3.0)];
-    let quotas = quotas(Quota::Connections, &values);
+    let quotas = quotas(QuotaType::Connections, &values);
     let limit = |text: &str| quotas.of_address(text.parse().unwrap()).unwrap();
     let found = ["::1", "::ffff:10.0.0.1", "10.0.0.0"].map(|text| limit(text).value());
     assert_eq!(found, [1.0, 2.0, 3.0]);
@@ -81,16 +81,16 @@ fn an_address_is_found_however_it_is_written() {
 
 #[test]
 fn windows_follow_kafkas_settings() {
-    assert_eq!(Window::of_broker(&BTreeMap::new()), WINDOW);
-    assert_eq!(Window::of_controller(&BTreeMap::new()).burst_ms, 11_000);
+    assert_eq!(QuotaWindow::of_broker(&BTreeMap::new()), WINDOW);
+    assert_eq!(QuotaWindow::of_controller(&BTreeMap::new()).burst_ms, 11_000);
     let set = [("quota.window.num", "4"), ("quota.window.size.seconds", " 2")];
     let set = set.map(|(name, value)| (name.to_string(), value.to_string())).into();
-    assert_eq!(Window::of_broker(&set), Window { sample_ms: 2000, burst_ms: 6000 });
+    assert_eq!(QuotaWindow::of_broker(&set), QuotaWindow { sample_ms: 2000, burst_ms: 6000 });
 }
 
 #[test]
 fn ten_seconds_pass_at_once_and_the_rest_is_throttled() {
-    let bucket = Bucket::new(Quota::Produce, 10_000.0, WINDOW);
+    let bucket = TokenBucket::new(QuotaType::Produce, 10_000.0, WINDOW);
     assert_eq!(bucket.record(NOW, 100_000), 0);
     assert_eq!(bucket.record(NOW, 300_000), 30_000);
     assert_eq!(bucket.wait_ms(NOW + 29_999), 1);
@@ -100,34 +100,34 @@ fn ten_seconds_pass_at_once_and_the_rest_is_throttled() {
 
 #[test]
 fn a_client_that_never_waits_runs_up_at_most_five_minutes_for_the_others() {
-    let bucket = Bucket::new(Quota::Produce, 1000.0, WINDOW);
+    let bucket = TokenBucket::new(QuotaType::Produce, 1000.0, WINDOW);
     (0..10_000).for_each(|_| _ = bucket.record(NOW, 1000));
     assert_eq!(bucket.wait_ms(NOW), 301_000);
 }
 
 #[test]
 fn extreme_values_do_not_overflow() {
-    let window = Window { sample_ms: i64::from(i32::MAX) * 1000, burst_ms: i64::MAX };
-    for (quota, window) in [(Quota::Request, window), (Quota::Mutations, WINDOW)] {
+    let window = QuotaWindow { sample_ms: i64::from(i32::MAX) * 1000, burst_ms: i64::MAX };
+    for (quota, window) in [(QuotaType::Request, window), (QuotaType::Mutations, WINDOW)] {
         for value in [f64::MIN_POSITIVE, f64::MAX, f64::INFINITY] {
-            let bucket = Bucket::new(quota, value, window);
+            let bucket = TokenBucket::new(quota, value, window);
             assert!(bucket.record(NOW, u64::MAX) <= bucket.record(NOW, u64::MAX));
             assert_eq!(bucket.grant(NOW) == 0, value < 1.0);
         }
     }
-    assert_eq!(Throttle::of(Quota::Produce, i64::MAX).map(|it| it.ms), Some(i32::MAX));
+    assert_eq!(ThrottleTime::of(QuotaType::Produce, i64::MAX).map(|it| it.ms), Some(i32::MAX));
 }
 
 #[test]
 fn a_refused_connection_is_not_counted() {
-    let bucket = Bucket::new(Quota::Connections, 2.0, WINDOW);
+    let bucket = TokenBucket::new(QuotaType::Connections, 2.0, WINDOW);
     let admitted = |now| (0..100).filter(|_| bucket.record_within(now, 1, 0).is_some()).count();
     assert_eq!([admitted(NOW), admitted(NOW + 1000)], [20, 2]);
 }
 
 #[test]
 fn threads_lose_none_of_each_others_use() {
-    let bucket = Bucket::new(Quota::Produce, 1000.0, WINDOW);
+    let bucket = TokenBucket::new(QuotaType::Produce, 1000.0, WINDOW);
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| (0..25_000).for_each(|_| _ = bucket.record(NOW, 1)));
@@ -138,8 +138,8 @@ fn threads_lose_none_of_each_others_use() {
 
 #[test]
 fn request_time_throttles_briefly_and_is_forgotten() {
-    let quotas = quotas(Quota::Request, &[("user", 1.0)]);
-    let meter = meter(&quotas, &mut Buckets::new(WINDOW), "u", "c");
+    let quotas = quotas(QuotaType::Request, &[("user", 1.0)]);
+    let meter = meter(&quotas, &mut QuotaBuckets::new(WINDOW), "u", "c");
     let worked = |now, ms: u64| meter.worked(now, ms * 1_000_000).map(|it| it.ms);
     assert_eq!(worked(NOW, 100), None, "1 % of 10 s");
     assert_eq!(worked(NOW, 2), Some(200));
@@ -149,8 +149,8 @@ fn request_time_throttles_briefly_and_is_forgotten() {
 
 #[test]
 fn consumers_that_share_a_quota_get_its_rate_and_none_starves() {
-    let quotas = quotas(Quota::Fetch, &[("user", 1e6)]);
-    let mut buckets = Buckets::new(WINDOW);
+    let quotas = quotas(QuotaType::Fetch, &[("user", 1e6)]);
+    let mut buckets = QuotaBuckets::new(WINDOW);
     let mut consumers = ["a", "b", "c"].map(|id| (meter(&quotas, &mut buckets, "u", id), NOW, 0));
     for now in NOW..NOW + 315_000 {
         for (meter, next, got) in consumers.iter_mut().filter(|it| it.1 <= now) {
@@ -169,13 +169,13 @@ fn consumers_that_share_a_quota_get_its_rate_and_none_starves() {
 
 #[test]
 fn a_million_client_ids_neither_fill_memory_nor_reset_a_users_quota() {
-    let quotas = quotas(Quota::Produce, &[("user=u", 1000.0), ("client-id", 1000.0)]);
-    let mut buckets = Buckets::new(WINDOW);
-    let user = |buckets: &mut Buckets, id| {
-        buckets.get(quotas.of_client(Quota::Produce, "u", id).unwrap()).record(NOW, 20_000)
+    let quotas = quotas(QuotaType::Produce, &[("user=u", 1000.0), ("client-id", 1000.0)]);
+    let mut buckets = QuotaBuckets::new(WINDOW);
+    let user = |buckets: &mut QuotaBuckets, id| {
+        buckets.get(quotas.of_client(QuotaType::Produce, "u", id).unwrap()).record(NOW, 20_000)
     };
     assert_eq!(user(&mut buckets, "first"), 10_000);
-    let default = quotas.of_client(Quota::Produce, "v", "").unwrap();
+    let default = quotas.of_client(QuotaType::Produce, "v", "").unwrap();
     let mut record = |id: u32| {
         buckets.get(default.clone().for_each(None, Some(&id.to_string()))).record(NOW, 1000)
     };
@@ -189,8 +189,8 @@ fn a_million_client_ids_neither_fill_memory_nor_reset_a_users_quota() {
 
 #[test]
 fn many_users_with_many_client_ids_are_bounded_too() {
-    let default = Limit::new(Quota::Produce, entity("user,client-id"), 1.0);
-    let mut buckets = Buckets::new(WINDOW);
+    let default = QuotaLimit::new(QuotaType::Produce, entity("user,client-id"), 1.0);
+    let mut buckets = QuotaBuckets::new(WINDOW);
     for number in 0..2 * MEMBERS_MAX {
         let user = (number % 50).to_string();
         let id = number.to_string();
@@ -224,6 +224,6 @@ fn entities_and_values_are_checked() {
         ("user", "controller_mutation_rate", 0.0, false),
         ("user", "request_percentage", f64::NAN, false),
     ] {
-        assert_eq!(Quota::check(&entity(text), name, value).is_ok(), is_good, "{name}={value}");
+        assert_eq!(QuotaType::check(&entity(text), name, value).is_ok(), is_good, "{name}={value}");
     }
 }

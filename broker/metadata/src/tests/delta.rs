@@ -8,7 +8,7 @@ use ringlog_wire::records::{
 
 use super::*;
 use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::{Delta, DeltaQueue, Position};
+use crate::{MetadataDelta, DeltaQueue, MetadataPosition};
 
 const A: Uuid = id(1);
 const B: Uuid = id(2);
@@ -37,21 +37,21 @@ fn retention(topic: &str, value: Option<&str>) -> MetadataRecord {
     config(RESOURCE_TOPIC, topic, "retention.ms", value)
 }
 
-fn append(fold: &mut Fold, records: &[MetadataRecord]) {
+fn append(fold: &mut ImageBuilder, records: &[MetadataRecord]) {
     for record in records {
-        let at = Position { offset: fold.staged().applied.offset + 1, epoch: 1 };
+        let at = MetadataPosition { offset: fold.staged().applied.offset + 1, epoch: 1 };
         fold.apply(record, at).expect("a valid record");
     }
 }
 
-fn commit(fold: &mut Fold, records: &[MetadataRecord]) -> Delta {
+fn commit(fold: &mut ImageBuilder, records: &[MetadataRecord]) -> MetadataDelta {
     append(fold, records);
     fold.take_delta().expect("a delta")
 }
 
 /// Topic `a` with two partitions and a config, and topic `b` with one partition.
-fn two_topics() -> Fold {
-    let mut fold = Fold::new(Image::new("cluster"));
+fn two_topics() -> ImageBuilder {
+    let mut fold = ImageBuilder::new(MetadataImage::new("cluster"));
     append(
         &mut fold,
         &[topic("a", A), retention("a", Some("1")), partition(A, 0), partition(A, 1)],
@@ -60,7 +60,7 @@ fn two_topics() -> Fold {
     fold.with_deltas()
 }
 
-fn summary(delta: &Delta) -> Vec<String> {
+fn summary(delta: &MetadataDelta) -> Vec<String> {
     let deleted = delta.deleted_topics().map(|topic| format!("deleted {}", topic.name));
     let changed =
         delta.changed_topics().map(|(topic, indexes)| format!("{} {indexes:?}", topic.name));

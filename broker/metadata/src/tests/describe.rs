@@ -3,9 +3,9 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
-use crate::broker_config::Mode;
-use crate::config_value::{Kind, LONG_MAX_TEXT};
-use crate::describe::{Entry, Wanted};
+use crate::broker_config::ConfigUpdateMode;
+use crate::config_value::{ConfigType, LONG_MAX_TEXT};
+use crate::describe::{ConfigEntry, RequestedConfigs};
 use crate::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::topic_config::ConfigSources;
 use crate::{broker_config, unused_config};
@@ -13,8 +13,8 @@ use crate::{broker_config, unused_config};
 /// Kind, resource, name and value of Config records.
 type Configs<'a> = &'a [(i8, &'a str, &'a str, &'a str)];
 
-pub(super) fn image(configs: Configs<'_>) -> Image {
-    let mut image = Image::new("cluster");
+pub(super) fn image(configs: Configs<'_>) -> MetadataImage {
+    let mut image = MetadataImage::new("cluster");
     for (kind, resource, name, value) in configs {
         image.set_config(*kind, resource, name, Some(value));
     }
@@ -22,7 +22,7 @@ pub(super) fn image(configs: Configs<'_>) -> Image {
 }
 
 /// Formats an entry as `value source [source:name=value;…]`, like the output recorded from Kafka.
-fn line(entry: &Entry) -> String {
+fn line(entry: &ConfigEntry) -> String {
     let synonyms = entry.synonyms.iter().map(|synonym| {
         let value = synonym.value.as_deref().unwrap_or("null");
         format!("{}:{}={value};", synonym.source as i8, synonym.name)
@@ -38,7 +38,7 @@ fn told(configs: Configs<'_>, statics: &[(&str, &str)], topic: bool, name: &str)
     let statics = statics.collect();
     let around = ConfigSources { image: &image, statics: &statics, node_id: 1 };
     let names = [name.to_string()];
-    let wanted = Wanted::new(Some(&names));
+    let wanted = RequestedConfigs::new(Some(&names));
     let entries =
         if topic { around.describe_topic("t", &wanted) } else { around.describe_broker(&wanted) };
     entries.first().map_or("none".into(), line)
@@ -94,7 +94,7 @@ fn all_brokers_at_once_have_only_what_was_set() {
     let image = image(&configs);
     let statics = BTreeMap::new();
     let around = ConfigSources { image: &image, statics: &statics, node_id: 1 };
-    let entries = around.describe_brokers(&Wanted::new(None));
+    let entries = around.describe_brokers(&RequestedConfigs::new(None));
     let lines: Vec<_> = entries.iter().map(line).collect();
     assert_eq!(lines, ["6000 3 [3:log.retention.ms=6000;]", "null 3 [3:nope=null;]"]);
     let flags: Vec<_> = entries.iter().map(|entry| (entry.read_only, entry.is_sensitive)).collect();
@@ -104,17 +104,17 @@ fn all_brokers_at_once_have_only_what_was_set() {
 #[test]
 fn values_are_shown_as_kafka_shows_them() {
     for (kind, value, shown) in [
-        (Kind::Boolean, "TRUE", "true"),
-        (Kind::Long(0, 9999), " 5000 ", "5000"),
-        (Kind::Int(0, 9999), "+5", "5"),
-        (Kind::Ratio, ".25", "0.25"),
-        (Kind::Ratio, "1", "1.0"),
-        (Kind::Ratio, "0.0001", "1.0E-4"),
-        (Kind::Double, "12500000", "1.25E7"),
-        (Kind::List, "delete, compact, delete", "delete,compact"),
-        (Kind::List, "", ""),
-        (Kind::Text, " x ", "x"),
-        (Kind::Int(0, 1), "what cannot be read", "what cannot be read"),
+        (ConfigType::Boolean, "TRUE", "true"),
+        (ConfigType::Long(0, 9999), " 5000 ", "5000"),
+        (ConfigType::Int(0, 9999), "+5", "5"),
+        (ConfigType::Ratio, ".25", "0.25"),
+        (ConfigType::Ratio, "1", "1.0"),
+        (ConfigType::Ratio, "0.0001", "1.0E-4"),
+        (ConfigType::Double, "12500000", "1.25E7"),
+        (ConfigType::List, "delete, compact, delete", "delete,compact"),
+        (ConfigType::List, "", ""),
+        (ConfigType::Text, " x ", "x"),
+        (ConfigType::Int(0, 1), "what cannot be read", "what cannot be read"),
     ] {
         assert_eq!(kind.normal(value), shown, "{value}");
     }
@@ -126,7 +126,7 @@ fn the_tables_of_broker_settings_are_sound() {
     assert!(unused_config::SETTINGS.is_sorted_by(|left, right| left.name < right.name));
     for setting in broker_config::SETTINGS {
         assert_eq!(broker_config::find(setting.name), Some(setting));
-        assert_eq!(broker_config::is_static(setting.name), setting.mode == Mode::Static);
+        assert_eq!(broker_config::is_static(setting.name), setting.mode == ConfigUpdateMode::Static);
         assert!(!unused_config::is_static(setting.name), "{}", setting.name);
         assert!(unused_config::dynamic(setting.name).is_none(), "{}", setting.name);
         if let Some(default) = setting.default

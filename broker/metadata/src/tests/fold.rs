@@ -9,12 +9,12 @@ use ringlog_wire::records::{
 
 use super::*;
 use crate::fold::FoldError;
-use crate::image::{PartitionImage, Position};
+use crate::image::{PartitionImage, MetadataPosition};
 
 /// Applies `records` at the next offsets of the log.
-fn apply(fold: &mut Fold, records: Vec<MetadataRecord>) -> Result<(), FoldError> {
+fn apply(fold: &mut ImageBuilder, records: Vec<MetadataRecord>) -> Result<(), FoldError> {
     let first = fold.staged().applied.offset + 1;
-    let mut at = (first..).map(|offset| Position { offset, epoch: 1 });
+    let mut at = (first..).map(|offset| MetadataPosition { offset, epoch: 1 });
     records.iter().try_for_each(|record| fold.apply(record, at.next().expect("offsets go on")))
 }
 
@@ -36,8 +36,8 @@ fn partition(replicas: &[i32]) -> MetadataRecord {
     .into()
 }
 
-fn with_partition() -> Fold {
-    let mut fold = Fold::new(Image::new("cluster"));
+fn with_partition() -> ImageBuilder {
+    let mut fold = ImageBuilder::new(MetadataImage::new("cluster"));
     apply(&mut fold, vec![topic("t", 1), partition(&[1, 2, 3])]).expect("they fold");
     fold
 }
@@ -92,7 +92,7 @@ fn what_cannot_be_true_is_an_error() {
     check(AbortTransactionRecord::default().into(), FoldError::Transaction { offset: 2 });
     let ids = ProducerIdsRecord { next_producer_id: -1, ..Default::default() };
     check(ids.into(), FoldError::ProducerIds { offset: 2, next: 0, found: -1 });
-    let again = with_partition().apply(&NoOpRecord {}.into(), Position { offset: 1, epoch: 1 });
+    let again = with_partition().apply(&NoOpRecord {}.into(), MetadataPosition { offset: 1, epoch: 1 });
     assert_eq!(again, Err(FoldError::Order { offset: 1, applied: 1 }));
 }
 
@@ -102,7 +102,7 @@ fn a_record_that_nobody_knows_is_told_with_its_place() {
     let mut batch =
         BatchBuilder::new(BatchOptions { partition_leader_epoch: 1, ..Default::default() });
     batch.push(NOW_MS, None, Some(&[1, 99, 3, 0]), &[]);
-    let error = Fold::new(Image::new("cluster")).apply_batches(&batch.finish()).unwrap_err();
+    let error = ImageBuilder::new(MetadataImage::new("cluster")).apply_batches(&batch.finish()).unwrap_err();
     let unknown = DecodeError::Unknown { key: 99, version: 3 };
     assert_eq!(error, FoldError::Record { offset: 0, error: unknown });
 }

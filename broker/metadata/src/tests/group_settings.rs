@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::describe::image;
-use crate::Isolation;
+use crate::IsolationLevel;
 use crate::group_config::{
     OffsetReset, ShareSettings, StreamsSettings, share_settings, streams_settings,
 };
@@ -33,7 +33,7 @@ fn a_groups_own_value_wins_within_the_brokers_bounds() {
         delivery_count_limit: 10,
         session_timeout_ms: 45_000,
         heartbeat_interval_ms: 5000,
-        isolation_level: Isolation::Committed,
+        isolation_level: IsolationLevel::Committed,
         auto_offset_reset: OffsetReset::ByDuration(60_000),
         renew_acknowledge_enable: false,
         ..share

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use ringlog_wire::Uuid;
 use ringlog_wire::records::MetadataRecord;
 
-use crate::{Fold, Image};
+use crate::{ImageBuilder, MetadataImage};
 
 /// The wall clock of every test.
 const NOW_MS: i64 = 1_800_000_000_000;

@@ -2,10 +2,10 @@
 
 use super::describe::image;
 use crate::image::{RESOURCE_BROKER as BROKER, RESOURCE_GROUP as GROUP, RESOURCE_TOPIC as TOPIC};
-use crate::{Delta, Image, no_effect};
+use crate::{MetadataDelta, MetadataImage, no_effect};
 
-fn warnings(old: &Image, new: &Image) -> Vec<String> {
-    no_effect::warnings(&Delta::between(old.clone().into(), new.clone().into()))
+fn warnings(old: &MetadataImage, new: &MetadataImage) -> Vec<String> {
+    no_effect::warnings(&MetadataDelta::between(old.clone().into(), new.clone().into()))
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Compares Ringlog's tables of settings with the full lists of Apache Kafka 4.4.0.
 
-use crate::config_value::Kind;
-use crate::describe::Wanted;
+use crate::config_value::ConfigType;
+use crate::describe::RequestedConfigs;
 use crate::topic_config::ConfigSources;
 use crate::{broker_config, group_config, topic_config, unused_config};
 
@@ -18,8 +18,8 @@ fn kafka(scope: &str) -> Vec<(&'static str, &'static str)> {
     found
 }
 
-fn type_of(kind: Option<Kind>) -> &'static str {
-    TYPES[kind.map_or(0, Kind::config_type) as usize]
+fn type_of(kind: Option<ConfigType>) -> &'static str {
+    TYPES[kind.map_or(0, ConfigType::config_type) as usize]
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn every_dynamic_broker_setting_but_the_listeners_can_be_changed_in_kafkas_scope
 fn every_broker_setting_but_the_throttles_is_described_and_every_password_is_hidden() {
     let image = &super::describe::image(&[]);
     let sources = ConfigSources { image, statics: &Default::default(), node_id: 1 };
-    let entries = sources.describe_broker(&Wanted::new(None));
+    let entries = sources.describe_broker(&RequestedConfigs::new(None));
     for (name, kind) in ["static", "cluster", "broker", "listener"].into_iter().flat_map(kafka) {
         let entry = entries.iter().find(|entry| entry.name == name);
         let is_throttle = name.ends_with(".throttled.rate") || name == broker_config::MOVE_RATE;

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::image::Image;
+use crate::image::MetadataImage;
 use crate::topic_config::{ConfigSources, SETTINGS, find};
 use crate::{InvalidSetting, tiering, topic_config};
 
 fn check(configs: &BTreeMap<&str, &str>) -> Result<(), InvalidSetting> {
-    let image = Image::new("cluster");
+    let image = MetadataImage::new("cluster");
     let statics = BTreeMap::new();
     topic_config::check(ConfigSources { image: &image, statics: &statics, node_id: 1 }, configs)
 }
@@ -111,7 +111,7 @@ fn settings_that_depend_on_each_other() {
 
 #[test]
 fn the_settings_of_a_tiered_topic() {
-    let image = Image::new("cluster");
+    let image = MetadataImage::new("cluster");
     let statics = [(tiering::SYSTEM_ENABLE.to_string(), "true".to_string())].into();
     let sources = ConfigSources { image: &image, statics: &statics, node_id: 1 };
     for (settings, refusal) in [

@@ -6,13 +6,13 @@ use ringlog_wire::records::*;
 use super::{NOW_MS, id};
 use crate::snapshot::SnapshotId;
 use crate::snapshot_schedule::{SnapshotFile, SnapshotSchedule, SnapshotSettings};
-use crate::{Fold, Image, Position, snapshot};
+use crate::{ImageBuilder, MetadataImage, MetadataPosition, snapshot};
 
 /// The snapshot that Kafka 4.3.1 wrote for three topics that Ringlog had created.
 const KAFKAS: &[u8] = include_bytes!("data/kafka-4.3.1.checkpoint");
 const ID: SnapshotId = SnapshotId { end_offset: 4712, epoch: 2 };
 
-fn kafkas_image() -> Image {
+fn kafkas_image() -> MetadataImage {
     snapshot::decode("cluster", ID, KAFKAS).expect("it decodes")
 }
 
@@ -61,11 +61,11 @@ fn what_ringlog_does_not_serve_survives_a_snapshot_unless_it_was_removed() {
         RemoveUserScramCredentialRecord { mechanism: 2, ..Default::default() }.into(),
         RemoveDelegationTokenRecord { token_id: "2".into() }.into(),
     ];
-    let mut fold = Fold::new(kafkas_image());
+    let mut fold = ImageBuilder::new(kafkas_image());
     for (offset, record) in
         (ID.end_offset..).zip([one_of_each(1), one_of_each(2), removals].concat())
     {
-        fold.apply(&record, Position { offset, epoch: 3 }).expect("it applies");
+        fold.apply(&record, MetadataPosition { offset, epoch: 3 }).expect("it applies");
     }
     let image = fold.published();
     let quotas = image.quotas.records().map(MetadataRecord::from);

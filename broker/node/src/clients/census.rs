@@ -21,7 +21,7 @@ pub type Software = (String, String);
 
 /// The counts of each listener, by its id.
 #[derive(Default)]
-pub struct Census(Vec<ListenerMetrics>);
+pub struct ListenerCounters(Vec<ListenerMetrics>);
 
 /// The software that the body of an ApiVersions request names (KIP-511).
 pub fn software_in(version: i16, body: &[u8]) -> Option<Box<Software>> {
@@ -32,7 +32,7 @@ pub fn software_in(version: i16, body: &[u8]) -> Option<Box<Software>> {
     (is_plain(&software.0) && is_plain(&software.1)).then(|| Box::new(software))
 }
 
-impl Census {
+impl ListenerCounters {
     pub fn of(&mut self, ListenerId(id): ListenerId) -> &mut ListenerMetrics {
         self.0.resize(self.0.len().max(usize::from(id) + 1), ListenerMetrics::default());
         &mut self.0[usize::from(id)]

@@ -7,13 +7,13 @@
 //! ([`ringlog_net::fair`]) waits until the others have had their shares.
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_api::fetch::Grant;
-use ringlog_api::table::{ListenerKind, Row};
+use ringlog_api::fetch::FetchQuotaGrant;
+use ringlog_api::table::{ListenerKind, ApiSpec};
 use ringlog_api::{EncodedResponse, Request, table};
-use ringlog_metrics::Refused;
+use ringlog_metrics::DisconnectReason;
 use ringlog_metrics::outcomes::may_be_fixed_limit;
-use ringlog_metrics::refusals::{Fault};
-use ringlog_net::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall};
+use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_net::session::{INFLIGHT_PER_CONNECTION_MAX, ClientSession, StallReason};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
@@ -21,24 +21,24 @@ use ringlog_wire::frame::{SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 
 use crate::clients::output::OUTPUT_SMALL;
-use crate::clients::{Clients, input, output, pacing, waiting};
+use crate::clients::{ClientConnections, input, output, pacing, waiting};
 use crate::components::Components;
-use crate::context::turn_budget::Task;
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
 use crate::replication::links::windows_bytes_max;
-use crate::requests::produce::Landed;
+use crate::requests::produce::PooledProduceData;
 
 /// What became of a frame.
-pub(super) enum Frame {
+pub(super) enum FrameOutcome {
     Handled,
     /// The frame was not handled and must be retried later.
-    Held(Stall),
+    Held(StallReason),
     /// The connection is finished.
     Closed,
 }
 
-impl Clients {
+impl ClientConnections {
     /// Bytes arrived on `conn`.
     pub fn on_bytes(
         &mut self,
@@ -127,12 +127,12 @@ impl Clients {
                 }
             };
             match self.guard_frame(cx, components, conn, &rest[SIZE_BYTES..size]) {
-                Frame::Handled => {
+                FrameOutcome::Handled => {
                     used += size;
                     self.input_handled(conn);
                 }
-                Frame::Closed => return bytes.len(),
-                Frame::Held(why) => {
+                FrameOutcome::Closed => return bytes.len(),
+                FrameOutcome::Held(why) => {
                     self.stall(cx, conn, why);
                     return used;
                 }
@@ -147,19 +147,19 @@ impl Clients {
         components: &mut Components,
         conn: ConnId,
         frame: &[u8],
-    ) -> Frame {
+    ) -> FrameOutcome {
         let prefix = match header::parse_prefix(frame) {
             Ok(prefix) => prefix,
             Err(_) => return self.reject_frame(cx, conn, "the request is too short for a header"),
         };
         if self.sessions.get(&conn).is_none_or(|session| session.closing) {
-            return Frame::Closed;
+            return FrameOutcome::Closed;
         }
         let row = table::find(ListenerKind::Broker, prefix.key);
         if let Err(why) = self.try_admit(cx, components, conn, row, frame) {
-            return Frame::Held(why);
+            return FrameOutcome::Held(why);
         }
-        let Some(row @ &Row { api, .. }) = row else {
+        let Some(row @ &ApiSpec { api, .. }) = row else {
             let why = format!("unknown API key {}", prefix.key);
             return self.reject_frame(cx, conn, &why);
         };
@@ -173,7 +173,7 @@ impl Clients {
                 return self.reject_frame(cx, conn, &why);
             }
         };
-        let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
+        let Some(session) = self.sessions.get_mut(&conn) else { return FrameOutcome::Closed };
         let sequence =
             session.begin(session.started(api.key, frame, cx.core.now(), cx.core.steady_ms()));
         cx.counters.request(api.key, header.version);
@@ -205,10 +205,10 @@ impl Clients {
         &mut self,
         cx: &mut Context<'_>,
         components: &mut Components,
-        row: &Row,
+        row: &ApiSpec,
         request: &Request<'_>,
         frame_bytes: usize,
-    ) -> Frame {
+    ) -> FrameOutcome {
         let conn = request.conn;
         if pacing::applies(row, frame_bytes) {
             match pacing::charge(cx.turn, row, request) {
@@ -224,13 +224,13 @@ impl Clients {
         }
         let (landed, landed_bytes) = self.take_landed(cx, conn).unzip();
         // A body that has landed is not in the frame, so it replaces the frame's body.
-        let body = if let Some(Landed::Body(body)) = &landed { Some(body.clone()) } else { None };
+        let body = if let Some(PooledProduceData::Body(body)) = &landed { Some(body.clone()) } else { None };
         let request = &Request { body: body.as_deref().unwrap_or(request.body), ..*request };
         let bytes = SIZE_BYTES + frame_bytes + landed_bytes.unwrap_or(0);
         let measured = self.throttles.begin(cx, request, bytes);
-        let grant = match measured.map_or(Grant::ALL, |measured| measured.grant) {
-            Grant::Bytes(bytes) if row.reads_records() => {
-                Grant::Bytes(bytes.min(self.begin_reading(cx, conn)))
+        let grant = match measured.map_or(FetchQuotaGrant::ALL, |measured| measured.grant) {
+            FetchQuotaGrant::Bytes(bytes) if row.reads_records() => {
+                FetchQuotaGrant::Bytes(bytes.min(self.begin_reading(cx, conn)))
             }
             grant => grant,
         };
@@ -238,7 +238,7 @@ impl Clients {
         if let Some(measured) = measured {
             let is_throttled = self.throttles.end(cx, request, measured);
             if is_throttled {
-                self.stall(cx, conn, Stall::Throttle);
+                self.stall(cx, conn, StallReason::Throttle);
             }
         }
         if decompressed > 0
@@ -247,7 +247,7 @@ impl Clients {
             session.share.charge(decompressed);
         }
         self.send_responses(cx);
-        Frame::Handled
+        FrameOutcome::Handled
     }
 
     /// Rules 1 and 8 of `wire/PROTOCOL.md`: ApiVersions of any version is answered, anything else
@@ -257,19 +257,19 @@ impl Clients {
         cx: &mut Context<'_>,
         conn: ConnId,
         prefix: RequestPrefix,
-        row: &Row,
-    ) -> Frame {
+        row: &ApiSpec,
+    ) -> FrameOutcome {
         let Some(make_reply) = row.unsupported_version else {
             let why = format!("{} v{} is not served", row.api.name, prefix.version);
             return self.reject_frame(cx, conn, &why);
         };
-        let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
+        let Some(session) = self.sessions.get_mut(&conn) else { return FrameOutcome::Closed };
         let sequence =
             session.begin(session.started(prefix.key, &[], cx.core.now(), cx.core.steady_ms()));
         cx.counters.request(prefix.key, prefix.version);
         let reply = make_reply(prefix.correlation_id);
         self.respond(cx, conn, sequence, Some(reply.into()));
-        Frame::Handled
+        FrameOutcome::Handled
     }
 
     /// Admits the next request of `conn`, which is in `frame`, or says what it has to wait for.
@@ -279,27 +279,27 @@ impl Clients {
         cx: &mut Context<'_>,
         components: &mut Components,
         conn: ConnId,
-        row: Option<&Row>,
+        row: Option<&ApiSpec>,
         frame: &[u8],
-    ) -> Result<(), Stall> {
+    ) -> Result<(), StallReason> {
         if self.throttles.is_throttled(conn) {
-            return Err(Stall::Throttle);
+            return Err(StallReason::Throttle);
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return Ok(()) };
         let bytes = frame.len() + session.landed_bytes();
         // A follower's confirmations must not wait for the pushes that are queued for it.
-        let pushes_max = if row.is_some_and(Row::is_link) { windows_bytes_max(cx) } else { 0 };
+        let pushes_max = if row.is_some_and(ApiSpec::is_link) { windows_bytes_max(cx) } else { 0 };
         if session.is_saturated()
             || session.is_held()
             || cx.core.queued_bytes(conn) + session.ready_bytes()
                 >= OUTPUT_PER_CONNECTION_MAX + pushes_max
             // A consumer gets more records only when the kernel has taken its earlier ones.
-            || (row.is_some_and(Row::reads_records) && cx.core.queued_bytes(conn) > OUTPUT_SMALL)
+            || (row.is_some_and(ApiSpec::reads_records) && cx.core.queued_bytes(conn) > OUTPUT_SMALL)
         {
-            return Err(Stall::Replies);
+            return Err(StallReason::Replies);
         }
         if !session.share.take(self.turn, bytes) {
-            return Err(Stall::Turn);
+            return Err(StallReason::Turn);
         }
         let Some(row) = row else { return Ok(()) };
         if let Some(need) = waiting::need_of(cx, session, row, frame)
@@ -309,32 +309,32 @@ impl Clients {
         }
         if pacing::applies(row, bytes) {
             if self.heavy.hold(conn, session, bytes) {
-                return Err(Stall::HeavyRequest);
+                return Err(StallReason::HeavyRequest);
             }
-            if self.lines.must_wait(cx, components, conn, Stall::TurnBudget) {
-                return Err(Stall::TurnBudget);
+            if self.lines.must_wait(cx, components, conn, StallReason::TurnBudget) {
+                return Err(StallReason::TurnBudget);
             }
         }
         Ok(())
     }
 
     /// Holds `conn` back: nothing more is received until its turn comes.
-    pub fn stall(&mut self, cx: &mut Context<'_>, conn: ConnId, why: Stall) {
+    pub fn stall(&mut self, cx: &mut Context<'_>, conn: ConnId, why: StallReason) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if session.stalled.replace(why).is_none() {
             cx.core.pause(conn);
             match why {
-                Stall::Replies
-                | Stall::HeavyRequest
-                | Stall::Throttle
-                | Stall::Admission
-                | Stall::Start => {}
-                Stall::Resource(_) | Stall::Topic(_) | Stall::TurnBudget => {
+                StallReason::Replies
+                | StallReason::HeavyRequest
+                | StallReason::Throttle
+                | StallReason::Admission
+                | StallReason::Start => {}
+                StallReason::Resource(_) | StallReason::Topic(_) | StallReason::TurnBudget => {
                     let line = self.lines.by_cause.entry(why).or_default();
                     line.push(cx.core.now(), session.client(), conn);
                 }
-                Stall::Turn => self.rotation.push(conn),
-                Stall::Input => self.input.queue(cx.core.now(), conn, session, input::budget(cx)),
+                StallReason::Turn => self.rotation.push(conn),
+                StallReason::Input => self.input.queue(cx.core.now(), conn, session, input::budget(cx)),
             }
         }
     }
@@ -345,7 +345,7 @@ impl Clients {
             return;
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        if session.stalled.take_if(|why| *why != Stall::Admission).is_none() {
+        if session.stalled.take_if(|why| *why != StallReason::Admission).is_none() {
             return;
         }
         let before = self.input_of(conn);
@@ -402,7 +402,7 @@ impl Clients {
         if cx.readers.holds_memory(conn) {
             cx.readers.settle(conn, output::unsent(cx, conn, session));
         }
-        session.stalled == Some(Stall::Replies)
+        session.stalled == Some(StallReason::Replies)
     }
 
     /// Hands what the other parts have for clients to their connections.
@@ -437,8 +437,8 @@ impl Clients {
         let unsent = output::unsent(cx, conn, session);
         session.encoded.add(encoded, unsent);
         // Responses alone never use a turn up, or those to producers could stop all paced requests.
-        if cx.turn.has_spent(Task::Requests) {
-            cx.turn.spend(Task::Requests, encoded);
+        if cx.turn.has_spent(TurnTask::Requests) {
+            cx.turn.spend(TurnTask::Requests, encoded);
         }
         for waiting in self.heavy.end(conn, session, sequence) {
             self.rotation.push(waiting);
@@ -458,29 +458,29 @@ impl Clients {
         let is_all_answered = session.inflight() == 0;
         if session.closing && is_all_answered {
             cx.core.close(conn);
-        } else if session.stalled == Some(Stall::Replies)
+        } else if session.stalled == Some(StallReason::Replies)
             && has_few_in_flight
             && !session.is_held()
             && cx.core.queued_bytes(conn) + session.ready_bytes() < OUTPUT_PER_CONNECTION_MAX
         {
             // Resume later, because this may be called while another frame is being handled.
-            session.stalled = Some(Stall::Turn);
+            session.stalled = Some(StallReason::Turn);
             self.rotation.push(conn);
         }
         self.output_grew(cx, encoded);
     }
 
-    fn reject_frame(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) -> Frame {
+    fn reject_frame(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) -> FrameOutcome {
         self.abort_connection(cx, conn, why);
-        Frame::Closed
+        FrameOutcome::Closed
     }
 
     /// Closes a connection whose client broke the protocol, with one line that says how.
     pub fn abort_connection(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) {
-        self.abort_for(cx, conn, Refused::Protocol, why);
+        self.abort_for(cx, conn, DisconnectReason::Protocol, why);
     }
 
-    fn abort_for(&mut self, cx: &mut Context<'_>, conn: ConnId, reason: Refused, why: &str) {
+    fn abort_for(&mut self, cx: &mut Context<'_>, conn: ConnId, reason: DisconnectReason, why: &str) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if session.closing {
             return;
@@ -504,7 +504,7 @@ impl Clients {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if !session.closing {
             session.closing = true;
-            cx.refused(resource, Fault::Client, &format_args!("{}, which {why}", session.client()));
+            cx.refused(resource, ResponsibleParty::Client, &format_args!("{}, which {why}", session.client()));
             cx.core.abort(conn);
         }
     }
@@ -522,7 +522,7 @@ impl Clients {
             return;
         }
         let now_ms = cx.core.steady_ms();
-        let is_idle = |session: &Session<Slice>| {
+        let is_idle = |session: &ClientSession<Slice>| {
             session.silent_ms(now_ms) > idle_ms && session.inflight() == 0
         };
         let idle: Vec<ConnId> =
@@ -554,10 +554,10 @@ fn send(cx: &mut Context<'_>, conn: ConnId, reply: EncodedResponse<Slice>) {
 
 /// Tells the operator of a response with an error that a fixed limit may have caused.
 #[cold]
-fn report_limit(cx: &mut Context<'_>, session: &Session<Slice>, key: i16, errors: &[ErrorCode]) {
-    let Some(Row { api, .. }) = table::find(ListenerKind::Broker, key) else { return };
+fn report_limit(cx: &mut Context<'_>, session: &ClientSession<Slice>, key: i16, errors: &[ErrorCode]) {
+    let Some(ApiSpec { api, .. }) = table::find(ListenerKind::Broker, key) else { return };
     if let Some(code) = errors.iter().find(|code| may_be_fixed_limit(api, **code)) {
         let what = format_args!("{} of {} with {}", api.name, session.client(), code.name());
-        cx.refused(ExhaustedResource::FixedLimit, Fault::Client, &what);
+        cx.refused(ExhaustedResource::FixedLimit, ResponsibleParty::Client, &what);
     }
 }

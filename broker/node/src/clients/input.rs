@@ -2,21 +2,21 @@
 
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_net::input::INPUT_SMALL;
-use ringlog_net::session::{Session, Stall};
+use ringlog_net::session::{ClientSession, StallReason};
 use ringlog_shard::ConnId;
 
-use crate::clients::Clients;
+use crate::clients::ClientConnections;
 use crate::components::Components;
 use crate::context::Context;
-use crate::memory::account::Use;
+use crate::memory::account::MemoryCategory;
 
 /// The bytes of input that a shard's connections may hold before some are paused. The rest of the
 /// memory for requests is for completing them, and for an oversized one.
 pub fn budget(cx: &Context<'_>) -> usize {
-    cx.account.limit(Use::Requests) / 4
+    cx.account.limit(MemoryCategory::Requests) / 4
 }
 
-impl Clients {
+impl ClientConnections {
     /// The bytes of input that all connections hold, including bytes that arrived after a pause.
     pub fn input_held(&self, cx: &Context<'_>) -> usize {
         self.input.bytes + cx.core.stashed_bytes()
@@ -24,7 +24,7 @@ impl Clients {
 
     /// Bytes that `conn` holds.
     pub fn input_of(&self, conn: ConnId) -> usize {
-        self.sessions.get(&conn).map_or(0, Session::input_bytes)
+        self.sessions.get(&conn).map_or(0, ClientSession::input_bytes)
     }
 
     /// Accounts for a change of `conn`'s buffered input from `before` bytes, and enforces the
@@ -38,7 +38,7 @@ impl Clients {
             && self.input.must_wait(&self.sessions, conn, cx.core.stashed_bytes(), budget(cx))
         {
             self.close_unauthenticated_with_input(cx);
-            self.stall(cx, conn, Stall::Input);
+            self.stall(cx, conn, StallReason::Input);
         }
     }
 
@@ -60,7 +60,7 @@ impl Clients {
         }
     }
 
-    /// See [`ringlog_net::input::Input::throttle`].
+    /// See [`ringlog_net::input::RequestMemory::throttle`].
     pub fn throttle_inputs(&self, cx: &mut Context<'_>) {
         let budget = budget(cx);
         self.input.throttle(cx.core, &self.sessions, budget);
@@ -81,7 +81,7 @@ impl Clients {
         }
     }
 
-    /// Closes the [`ringlog_net::input::Input::slow_writers`]. To be called every second.
+    /// Closes the [`ringlog_net::input::RequestMemory::slow_writers`]. To be called every second.
     pub fn close_slow_writers(&mut self, cx: &mut Context<'_>) {
         for conn in self.input.slow_writers(cx.core.now(), &mut self.sessions, budget(cx)) {
             self.evict(cx, conn, ExhaustedResource::RequestMemory, "sends its request too slowly");

@@ -5,26 +5,26 @@
 //! whole body, of which other shards can hold slices.
 //!
 //! The request's first bytes stay in the session, rewritten as a request without the landed part.
-//! [`Clients::take_landed`] supplies that part when the request is handled.
+//! [`ClientConnections::take_landed`] supplies that part when the request is handled.
 //!
 //! Invariants: these chunks use at most 1/16 of the pool, however slow the clients are. A request
 //! that gets no chunk is received normally. Only a client that may write to its first topic gets
 //! one.
 
-use ringlog_metadata::access::{Operation, Resource};
-use ringlog_net::session::LandedPart;
+use ringlog_metadata::access::{AclOperation, Resource};
+use ringlog_net::session::PooledRequestPart;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
-use ringlog_shard::buf::{CHUNK_BYTES_MAX, CHUNK_SIZES, Landing};
+use ringlog_shard::buf::{CHUNK_BYTES_MAX, CHUNK_SIZES, ReceiveChunk};
 use ringlog_wire::api::produce::{self, Opening};
 use ringlog_wire::frame::{self, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
 
-use crate::clients::Clients;
+use crate::clients::ClientConnections;
 use crate::components::Components;
 use crate::context::{Context, MEMORY_RESERVE};
-use crate::requests::produce::Landed;
+use crate::requests::produce::PooledProduceData;
 
 /// A request with fewer missing bytes is received normally.
 const MISSING_BYTES_MIN: usize = 64 << 10;
@@ -33,7 +33,7 @@ const MISSING_BYTES_MIN: usize = 64 << 10;
 const AROUND_BYTES_MAX: usize = 4 << 10;
 
 /// Where the part of a request that lands is in its frame.
-struct Plan<'a> {
+struct DirectReceivePlan<'a> {
     /// The frame up to the part, without the length of the records.
     head: &'a [u8],
     /// What takes the part's place in the frame.
@@ -46,7 +46,7 @@ struct Plan<'a> {
     log_key: Option<LogKey>,
 }
 
-impl Clients {
+impl ClientConnections {
     /// Receives the rest of the frame that begins with `bytes` directly into pool memory, if that
     /// is worthwhile. Returns true if so; `bytes` is then consumed.
     pub fn land(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) -> bool {
@@ -63,7 +63,7 @@ impl Clients {
         session.copied += plan.begun.len();
         let is_body = plan.log_key.is_none();
         let bytes = plan.part_bytes;
-        session.landed = Some(LandedPart { is_body, bytes, landing: None });
+        session.landed = Some(PooledRequestPart { is_body, bytes, landing: None });
         self.input.landings += 1;
         cx.core.land(conn, landing);
         true
@@ -74,7 +74,7 @@ impl Clients {
         cx: &Context<'_>,
         conn: ConnId,
         bytes: &'a [u8],
-    ) -> Option<Plan<'a>> {
+    ) -> Option<DirectReceivePlan<'a>> {
         let size = frame_size(bytes, self.frame_bytes_max(cx, conn)).ok()??;
         if size < bytes.len() + MISSING_BYTES_MIN {
             return None;
@@ -94,14 +94,14 @@ impl Clients {
         let session = self.sessions.get(&conn)?;
         let guard =
             cx.metadata.policy().guard_of(&produce::API, &session.principal, session.peer.ip());
-        if !guard.allows(Operation::Write, Resource::topic(&topic.name.name)) {
+        if !guard.allows(AclOperation::Write, Resource::topic(&topic.name.name)) {
             return None;
         }
         let body_at = bytes.len() - body.len();
         let (PartitionLocation::Leader(log_key), true) = (topic.location(index)?, is_only) else {
             let head = &bytes[..body_at];
             let part_bytes = size - body_at;
-            return Some(Plan {
+            return Some(DirectReceivePlan {
                 head,
                 stub: &[],
                 begun: body,
@@ -111,7 +111,7 @@ impl Clients {
             });
         };
         let records_at = body_at + length.end;
-        Some(Plan {
+        Some(DirectReceivePlan {
             head: &bytes[..body_at + length.start],
             stub: Opening::no_records(prefix.version),
             begun: &bytes[records_at..],
@@ -123,7 +123,7 @@ impl Clients {
 
     /// Allocates memory for the part. Records are aligned as their log will need them, unless
     /// another append comes first.
-    fn landing_for(&mut self, cx: &mut Context<'_>, plan: &Plan<'_>) -> Option<Landing> {
+    fn landing_for(&mut self, cx: &mut Context<'_>, plan: &DirectReceivePlan<'_>) -> Option<ReceiveChunk> {
         let start = match plan.log_key {
             Some(log_key) => cx.logs.get(log_key)?.partition.log.last_block_bytes(),
             None => 0,
@@ -151,7 +151,7 @@ impl Clients {
         cx: &mut Context<'_>,
         components: &mut Components,
         conn: ConnId,
-        mut landing: Landing,
+        mut landing: ReceiveChunk,
     ) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         let Some(part) = session.landed.as_mut().filter(|it| it.landing.is_none()) else { return };
@@ -167,13 +167,13 @@ impl Clients {
 
     /// The part of the request that is being handled that was received into pool memory, with its
     /// size.
-    pub fn take_landed(&mut self, cx: &Context<'_>, conn: ConnId) -> Option<(Landed, usize)> {
+    pub fn take_landed(&mut self, cx: &Context<'_>, conn: ConnId) -> Option<(PooledProduceData, usize)> {
         if self.input.landings == 0 {
             return None; // as for most requests: without a look for the session
         }
-        let LandedPart { is_body, bytes, landing } = self.sessions.get_mut(&conn)?.landed.take()?;
+        let PooledRequestPart { is_body, bytes, landing } = self.sessions.get_mut(&conn)?.landed.take()?;
         self.input.landings -= 1;
-        let landed = if is_body { Landed::body(cx, landing?) } else { Landed::Records(landing?) };
+        let landed = if is_body { PooledProduceData::body(cx, landing?) } else { PooledProduceData::Records(landing?) };
         Some((landed, bytes))
     }
 }

@@ -1,7 +1,8 @@
-//! Runs the [`Login`] of each connection whose listener has SASL.
+//! Runs the [`ServerLogin`] of each connection whose listener has SASL.
 //!
-//! Invariants: such a connection's frames reach an API only through [`Clients::guard_frame`]. The
-//! replies of a login keep their place among the connection's other replies.
+//! Invariants: such a connection's frames reach an API only through
+//! [`ClientConnections::guard_frame`]. The replies of a login keep their place among the
+//! connection's other replies.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_config::{ListenerId, random_uuid};
-use ringlog_metadata::access::login::{Event, Login, LoginContext, LoginOutcome};
+use ringlog_metadata::access::login::{LoginEvent, ServerLogin, LoginContext, LoginOutcome};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metrics::login_events::record_login;
 use ringlog_shard::ConnId;
@@ -19,13 +20,13 @@ use ringlog_wire::frame::FrameError;
 use ringlog_wire::header;
 use rustc_hash::FxHashMap;
 
-use super::frames::Frame;
-use crate::clients::Clients;
+use super::frames::FrameOutcome;
+use crate::clients::ClientConnections;
 use crate::components::Components;
 use crate::context::Context;
 
 /// The last reply of a connection whose login has failed.
-struct Delayed {
+struct DelayedLoginFailure {
     due: Instant,
     delay: Duration,
     conn: ConnId,
@@ -35,19 +36,19 @@ struct Delayed {
 
 /// The logins of a shard's connections.
 #[derive(Default)]
-pub struct Logins {
+pub struct ClientLogins {
     /// This map is empty without SASL, and a lookup then ends before it computes a hash.
-    by_connection: FxHashMap<ConnId, (Login, SocketAddr)>,
+    by_connection: FxHashMap<ConnId, (ServerLogin, SocketAddr)>,
     /// Ascending by time, because the delay is always the same.
-    delayed: VecDeque<Delayed>,
+    delayed: VecDeque<DelayedLoginFailure>,
     token_keys: TokenKeys,
 }
 
-impl Logins {
+impl ClientLogins {
     /// Demands a login of a new connection if its listener has SASL.
     pub fn accepted(&mut self, cx: &Context<'_>, conn: ConnId, on: ListenerId, peer: SocketAddr) {
         if let Some(settings) = cx.shared.config.logins.of(on) {
-            self.by_connection.insert(conn, (Login::new(Arc::clone(settings)), peer));
+            self.by_connection.insert(conn, (ServerLogin::new(Arc::clone(settings)), peer));
         }
     }
 
@@ -84,11 +85,11 @@ impl Logins {
     }
 }
 
-fn record(cx: &mut Context<'_>, login: &Login, peer: SocketAddr, event: &Event) {
+fn record(cx: &mut Context<'_>, login: &ServerLogin, peer: SocketAddr, event: &LoginEvent) {
     record_login(event, &login.settings().listener, peer.ip(), &cx.shared.status, cx.log_limiter);
 }
 
-impl Clients {
+impl ClientConnections {
     /// Gives a frame to its API if the connection's login admits it, and otherwise to the login.
     #[inline]
     pub(super) fn guard_frame(
@@ -97,18 +98,18 @@ impl Clients {
         components: &mut Components,
         conn: ConnId,
         frame: &[u8],
-    ) -> Frame {
+    ) -> FrameOutcome {
         let login = self.logins.by_connection.get(&conn).map(|(login, _)| login);
         if login.is_some_and(|login| !login.admits(cx.core.steady_ms(), frame)) {
             return match self.try_admit(cx, components, conn, None, frame) {
-                Err(why) => Frame::Held(why),
+                Err(why) => FrameOutcome::Held(why),
                 Ok(()) => self.advance_login(cx, conn, frame),
             };
         }
         let is_unauthenticated = login.is_some_and(|login| !login.is_complete());
         let result = self.handle_frame(cx, components, conn, frame);
         if is_unauthenticated
-            && matches!(result, Frame::Handled)
+            && matches!(result, FrameOutcome::Handled)
             && let Some((login, _)) = self.logins.by_connection.get_mut(&conn)
         {
             login.served(frame);
@@ -116,11 +117,11 @@ impl Clients {
         result
     }
 
-    fn advance_login(&mut self, cx: &mut Context<'_>, conn: ConnId, frame: &[u8]) -> Frame {
+    fn advance_login(&mut self, cx: &mut Context<'_>, conn: ConnId, frame: &[u8]) -> FrameOutcome {
         let session = self.sessions.get_mut(&conn).filter(|session| !session.closing);
         let Some((session, (login, peer))) = session.zip(self.logins.by_connection.get_mut(&conn))
         else {
-            return Frame::Closed;
+            return FrameOutcome::Closed;
         };
         let mut context = LoginContext {
             now_ms: cx.core.steady_ms(),
@@ -143,18 +144,18 @@ impl Clients {
         if let Some(event) = &event {
             record(cx, login, *peer, event);
         }
-        if let Some(Event::LoggedIn(principal)) = event {
+        if let Some(LoginEvent::LoggedIn(principal)) = event {
             session.principal = Rc::new(principal);
         }
         if !closes {
             self.respond(cx, conn, sequence, Some(reply.into()));
-            return Frame::Handled;
+            return FrameOutcome::Handled;
         }
         session.closing = true;
         let delay = Duration::from_millis(login.settings().failure_delay_ms as u64);
         let due = cx.core.now() + delay;
-        self.logins.delayed.push_back(Delayed { due, delay, conn, sequence, reply });
-        Frame::Closed
+        self.logins.delayed.push_back(DelayedLoginFailure { due, delay, conn, sequence, reply });
+        FrameOutcome::Closed
     }
 
     /// Sends the delayed replies that are due, and closes their connections after the same delay
@@ -188,7 +189,7 @@ impl Clients {
         }
     }
 
-    /// When [`Clients::end_failed_logins`] has something to do.
+    /// When [`ClientConnections::end_failed_logins`] has something to do.
     pub fn login_deadline(&self) -> Option<Instant> {
         self.logins.deadline()
     }

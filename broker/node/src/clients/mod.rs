@@ -21,50 +21,50 @@ use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_config::{Config, ListenerId};
 use ringlog_ids::ShardId;
 use ringlog_metadata::access::Principal;
-use ringlog_metrics::Refused;
-use ringlog_metrics::refusals::{Fault};
+use ringlog_metrics::DisconnectReason;
+use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_metrics::snapshot::ConnectionMetrics;
-use ringlog_metrics::waits::Waiting;
-use ringlog_net::fair::Rotation;
-use ringlog_net::input::Input;
-use ringlog_net::session::{Session, Stall};
-use ringlog_shard::buf::{Landing, Slice};
+use ringlog_metrics::waits::WaitingRequests;
+use ringlog_net::fair::RoundRobin;
+use ringlog_net::input::RequestMemory;
+use ringlog_net::session::{ClientSession, StallReason};
+use ringlog_shard::buf::{ReceiveChunk, Slice};
 use ringlog_shard::{CloseReason, ConnId, Pipe};
 use rustc_hash::FxHashMap;
 
-use self::census::Census;
-use self::logins::Logins;
-use self::observer::Observer;
-use self::output::Output;
+use self::census::ListenerCounters;
+use self::logins::ClientLogins;
+use self::observer::RequestObserver;
+use self::output::UnreadResponses;
 use self::pacing::HeavyRequests;
-use self::throttles::Throttles;
-use self::waiting::Lines;
+use self::throttles::QuotaThrottles;
+use self::waiting::WaitQueues;
 use crate::components::Components;
 use crate::context::Context;
 
 /// The connections of one shard.
 #[derive(Default)]
-pub struct Clients {
-    sessions: FxHashMap<ConnId, Session<Slice>>,
-    lines: Lines,
+pub struct ClientConnections {
+    sessions: FxHashMap<ConnId, ClientSession<Slice>>,
+    lines: WaitQueues,
     /// Connections that have more to handle than their share of a turn.
-    rotation: Rotation<ConnId>,
+    rotation: RoundRobin<ConnId>,
     /// The number of the shard's turn.
     turn: u64,
-    input: Input,
-    logins: Logins,
+    input: RequestMemory,
+    logins: ClientLogins,
     heavy: HeavyRequests,
-    census: Census,
-    output: Output,
+    census: ListenerCounters,
+    output: UnreadResponses,
     /// Measures what the clients get.
-    pub observer: Observer,
+    pub observer: RequestObserver,
     /// The quotas of the connections.
-    pub throttles: Throttles,
+    pub throttles: QuotaThrottles,
     /// Whether requests are read. Until then, new connections wait.
     is_ready: bool,
 }
 
-impl Clients {
+impl ClientConnections {
     /// The metrics of the connections. This visits all of them.
     pub fn metrics(&self, config: &Config) -> ConnectionMetrics {
         self.census.metrics(config, self.sessions.values().map(|it| it.software.as_deref()))
@@ -81,7 +81,7 @@ impl Clients {
         // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let entered = if cx.metadata.stopping {
-            Err(Refused::Stopping)
+            Err(DisconnectReason::Stopping)
         } else {
             cx.shared.connections.enter(peer.ip())
         };
@@ -94,9 +94,9 @@ impl Clients {
             return false;
         }
         self.census.of(listener).opened += 1;
-        self.sessions.insert(conn, Session::new(peer, listener, cx.core.steady_ms()));
+        self.sessions.insert(conn, ClientSession::new(peer, listener, cx.core.steady_ms()));
         if self.throttles.is_throttled(conn) {
-            self.stall(cx, conn, Stall::Admission);
+            self.stall(cx, conn, StallReason::Admission);
         } else {
             self.open(cx, conn);
         }
@@ -111,7 +111,7 @@ impl Clients {
         }
         let listener = ListenerId(0);
         let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let mut session = Session::new(peer, listener, cx.core.steady_ms());
+        let mut session = ClientSession::new(peer, listener, cx.core.steady_ms());
         session.principal = Rc::new(Principal::OWN_NODE);
         self.census.of(listener).opened += 1;
         self.sessions.insert(cx.core.adopt(pipe), session);
@@ -127,7 +127,7 @@ impl Clients {
         self.logins.accepted(cx, conn, session.listener, session.peer);
         let has_waited = session.stalled.take().is_some();
         if !self.is_ready {
-            self.stall(cx, conn, Stall::Start);
+            self.stall(cx, conn, StallReason::Start);
         } else if has_waited && !cx.metadata.stopping {
             cx.core.resume(conn);
         }
@@ -157,22 +157,22 @@ impl Clients {
     pub fn end_throttles(&mut self, cx: &mut Context<'_>, components: &mut Components) {
         while let Some(conn) = self.throttles.pop_ended(cx.core.now()) {
             match self.sessions.get(&conn).and_then(|session| session.stalled) {
-                Some(Stall::Throttle) => self.unstall(cx, components, conn),
-                Some(Stall::Admission) => self.open(cx, conn),
+                Some(StallReason::Throttle) => self.unstall(cx, components, conn),
+                Some(StallReason::Admission) => self.open(cx, conn),
                 _ => {}
             }
         }
     }
 
     /// Counts and logs a rejected connection.
-    fn count_rejected(&mut self, cx: &mut Context<'_>, peer: SocketAddr, why: Refused) {
+    fn count_rejected(&mut self, cx: &mut Context<'_>, peer: SocketAddr, why: DisconnectReason) {
         cx.counters.refused(why);
         let (resource, fault) = match why {
-            Refused::Connections => (cx.shared.connections.limit().1, Fault::Broker),
-            Refused::Address => (ExhaustedResource::AddressConnections, Fault::Client),
-            Refused::Rate => (ExhaustedResource::ConnectionRate, Fault::Broker),
-            Refused::AddressRate => (ExhaustedResource::ConnectionRate, Fault::Client),
-            Refused::Stopping | Refused::Protocol | Refused::UnackedFailed => {
+            DisconnectReason::Connections => (cx.shared.connections.limit().1, ResponsibleParty::Broker),
+            DisconnectReason::Address => (ExhaustedResource::AddressConnections, ResponsibleParty::Client),
+            DisconnectReason::Rate => (ExhaustedResource::ConnectionRate, ResponsibleParty::Broker),
+            DisconnectReason::AddressRate => (ExhaustedResource::ConnectionRate, ResponsibleParty::Client),
+            DisconnectReason::Stopping | DisconnectReason::Protocol | DisconnectReason::UnackedFailed => {
                 return tracing::debug!(%peer, why = why.name(), "connection refused");
             }
         };
@@ -198,7 +198,7 @@ impl Clients {
         cx: &mut Context<'_>,
         components: &mut Components,
         conn: ConnId,
-        landing: Landing,
+        landing: ReceiveChunk,
     ) {
         let before = self.input_of(conn);
         self.on_landed(cx, components, conn, landing);
@@ -217,7 +217,7 @@ impl Clients {
             cx.readers.closed(conn);
             if why.is_unsupported_certificate() {
                 let whom = format_args!("{} ({why})", session.peer.ip());
-                cx.refused(ExhaustedResource::FixedLimit, Fault::Client, &whom);
+                cx.refused(ExhaustedResource::FixedLimit, ResponsibleParty::Client, &whom);
             }
             if matches!(why, CloseReason::Tls(_)) && cx.log_limiter.allow() {
                 tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");
@@ -248,7 +248,7 @@ impl Clients {
     }
 
     /// What the connections wait for.
-    pub fn waits(&self, cx: &Context<'_>) -> Vec<Waiting> {
+    pub fn waits(&self, cx: &Context<'_>) -> Vec<WaitingRequests> {
         let now = cx.core.now();
         self.lines.waits(now).chain(self.input.waits(now)).chain(cx.readers.waits(now)).collect()
     }
@@ -260,7 +260,7 @@ impl Clients {
 
     /// Once a tick: reports the requests that fail or are late.
     pub fn observe(&mut self, cx: &mut Context<'_>, components: &Components) {
-        let unanswered = self.sessions.values().flat_map(Session::unanswered);
+        let unanswered = self.sessions.values().flat_map(ClientSession::unanswered);
         self.observer.tick(cx, unanswered, components.fetches.oldest_deadline());
     }
 
@@ -271,13 +271,13 @@ impl Clients {
 
     /// How many connections are held back by backpressure.
     pub fn stalled_count(&self) -> usize {
-        use Stall::{Admission, HeavyRequest, Throttle, Turn, TurnBudget};
+        use StallReason::{Admission, HeavyRequest, Throttle, Turn, TurnBudget};
         let stalls = self.sessions.values().filter_map(|session| session.stalled);
         stalls.filter(|it| !matches!(it, Turn | TurnBudget | HeavyRequest | Throttle | Admission)).count()
     }
 
     /// How many requests wait for their replies.
     pub fn requests_in_flight(&self) -> usize {
-        self.sessions.values().map(Session::inflight).sum()
+        self.sessions.values().map(ClientSession::inflight).sum()
     }
 }

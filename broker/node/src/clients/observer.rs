@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Instant;
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_metadata::internal_topics::Kind;
-use ringlog_metrics::outcomes::{Failing, LATE, Symptom, Watched};
-use ringlog_metrics::refusals::{Fault};
-use ringlog_net::session::Started;
+use ringlog_metadata::internal_topics::CoordinatorKind;
+use ringlog_metrics::outcomes::{FailingRequests, LATE, FailureSymptom, WatchedApi};
+use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_net::session::InFlightRequest;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{fetch, produce};
 
@@ -16,16 +16,16 @@ use crate::context::Context;
 
 /// The observations of one shard that are not reported yet.
 #[derive(Default)]
-pub struct Observer {
+pub struct RequestObserver {
     /// The requests whose responses leave at the end of this turn.
-    pub leaving: Vec<Started>,
+    pub leaving: Vec<InFlightRequest>,
     /// The counters of errors at the last tick.
     errors: HashMap<(i16, ErrorCode), u64>,
     /// How often the kernel had failed to accept a connection at the last tick.
     failed_accepts: u64,
 }
 
-impl Observer {
+impl RequestObserver {
     /// Records the latencies of this turn's responses. The turn may have blocked, as in a write to
     /// the journal, so this reads the clock again.
     pub fn end_turn(&mut self, cx: &mut Context<'_>) {
@@ -43,12 +43,12 @@ impl Observer {
     pub fn tick(
         &mut self,
         cx: &mut Context<'_>,
-        unanswered: impl Iterator<Item = Started>,
+        unanswered: impl Iterator<Item = InFlightRequest>,
         fetch_deadline: Option<Instant>,
     ) {
         let now = cx.core.now();
         let late = unanswered.filter(|it| now >= it.at + LATE);
-        let late = late.filter_map(|it| Watched::find(it.key)).filter(|it| it.is_prompt);
+        let late = late.filter_map(|it| WatchedApi::find(it.key)).filter(|it| it.is_prompt);
         let mut late = BTreeSet::from_iter(late.map(|it| it.api.name));
         if fetch_deadline.is_some_and(|at| now >= at + LATE) {
             late.insert(fetch::API.name);
@@ -59,24 +59,24 @@ impl Observer {
         if is_saturated || cx.shared.outcomes().are_producers_excused(now) {
             late.remove(produce::API.name);
         }
-        let late = late.into_iter().map(|api| Failing { api, symptom: Symptom::Late });
+        let late = late.into_iter().map(|api| FailingRequests { api, symptom: FailureSymptom::Late });
         for failing in late.chain(self.new_errors(cx)) {
             cx.shared.outcomes().note(now, failing);
         }
         let failed_accepts = cx.core.stats().connections_refused;
         for _ in std::mem::replace(&mut self.failed_accepts, failed_accepts)..failed_accepts {
-            cx.refused(ExhaustedResource::Descriptors, Fault::Broker, &"new connections");
+            cx.refused(ExhaustedResource::Descriptors, ResponsibleParty::Broker, &"new connections");
         }
     }
 
     /// The errors since the last call that are the broker's fault, in any order.
-    fn new_errors(&mut self, cx: &Context<'_>) -> Vec<Failing> {
+    fn new_errors(&mut self, cx: &Context<'_>) -> Vec<FailingRequests> {
         let before = std::mem::replace(&mut self.errors, cx.counters.errors.clone());
-        let has_topic = |kind: Kind| cx.metadata.topics.named(kind.topic()).is_some();
+        let has_topic = |kind: CoordinatorKind| cx.metadata.topics.named(kind.topic()).is_some();
         let risen = self.errors.iter().filter(|(error, count)| before.get(error) != Some(count));
         let failing = risen.filter_map(|(&(key, code), _)| {
-            let watched = Watched::find(key).filter(|it| it.is_brokers_fault(code, has_topic))?;
-            Some(Failing { api: watched.api.name, symptom: Symptom::Error(code) })
+            let watched = WatchedApi::find(key).filter(|it| it.is_brokers_fault(code, has_topic))?;
+            Some(FailingRequests { api: watched.api.name, symptom: FailureSymptom::Error(code) })
         });
         failing.collect()
     }

@@ -13,20 +13,20 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_net::session::Session;
+use ringlog_net::session::ClientSession;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 
-use crate::clients::Clients;
+use crate::clients::ClientConnections;
 use crate::context::{Context, MEMORY_RESERVE};
-use crate::memory::account::Use;
+use crate::memory::account::MemoryCategory;
 
 /// A connection that holds at most this many bytes is never closed for the budget.
 pub const OUTPUT_SMALL: usize = 64 << 10;
 
 /// What a shard knows about its unread responses.
 #[derive(Default)]
-pub struct Output {
+pub struct UnreadResponses {
     /// Their bytes at the last count.
     held: usize,
     /// The bytes of the replies since then.
@@ -47,15 +47,15 @@ fn set_counted(is_counted: &mut bool, should_be: bool, count: &AtomicUsize) {
 }
 
 /// The bytes of a connection's replies that are not sent yet, with their records.
-pub(super) fn unsent(cx: &Context<'_>, conn: ConnId, session: &Session<Slice>) -> usize {
+pub(super) fn unsent(cx: &Context<'_>, conn: ConnId, session: &ClientSession<Slice>) -> usize {
     cx.core.queued_bytes(conn) + cx.core.lent_bytes(conn) + session.ready_bytes()
 }
 
-fn held(cx: &Context<'_>, conn: ConnId, session: &Session<Slice>) -> usize {
+fn held(cx: &Context<'_>, conn: ConnId, session: &ClientSession<Slice>) -> usize {
     if session.closing { 0 } else { session.encoded.held(unsent(cx, conn, session)) }
 }
 
-impl Clients {
+impl ClientConnections {
     /// The bytes of the unread responses at their last count.
     pub fn output_held(&self) -> usize {
         self.output.held
@@ -136,7 +136,7 @@ impl Clients {
         for (_, it, bytes) in counted {
             share.add(&it.client(), *bytes);
         }
-        if share.total() <= cx.account.limit(Use::Responses) {
+        if share.total() <= cx.account.limit(MemoryCategory::Responses) {
             return None;
         }
         let worst = counted.iter().max_by_key(|(_, it, _)| {

@@ -10,17 +10,17 @@
 use std::collections::BTreeMap;
 
 use ringlog_api::cost::SMALL_BYTES;
-use ringlog_api::table::Row;
+use ringlog_api::table::ApiSpec;
 use ringlog_api::{BadRequest, Request};
-use ringlog_metrics::waits::Client;
-use ringlog_net::session::Session;
+use ringlog_metrics::waits::ClientIdentity;
+use ringlog_net::session::ClientSession;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 
-use crate::context::turn_budget::{Task, TurnBudget};
+use crate::context::turn_budget::{TurnTask, TurnBudget};
 
 /// The cost of a heavy request. It stands for 16,000 elements.
-const HEAVY_COST: usize = Task::Requests.units_per_turn();
+const HEAVY_COST: usize = TurnTask::Requests.units_per_turn();
 /// The least cost of a request whose response can be large, which is not known in advance.
 const LARGE_RESPONSE_COST: usize = HEAVY_COST / 4;
 /// A fetch of up to this many bytes, or about 2,000 partitions, is not paced.
@@ -28,7 +28,7 @@ const FETCH_BYTES: usize = 64 << 10;
 
 /// Whether a request whose frame has `bytes` is checked and paced.
 #[inline]
-pub fn applies(row: &Row, bytes: usize) -> bool {
+pub fn applies(row: &ApiSpec, bytes: usize) -> bool {
     !row.waits_for_memory() && !row.is_link() && (!row.reads_records() || bytes > FETCH_BYTES)
 }
 
@@ -36,15 +36,15 @@ pub fn applies(row: &Row, bytes: usize) -> bool {
 ///
 /// # Errors
 /// The request exceeds a limit of its API, so its connection has to be closed.
-pub fn charge(turn: &mut TurnBudget, row: &Row, request: &Request<'_>) -> Result<bool, BadRequest> {
+pub fn charge(turn: &mut TurnBudget, row: &ApiSpec, request: &Request<'_>) -> Result<bool, BadRequest> {
     if row.long_list(request).is_some() {
         // This turn only copies the request. Its pieces have their own checks and turns.
-        turn.spend(Task::Requests, request.body.len());
+        turn.spend(TurnTask::Requests, request.body.len());
         return Ok(false);
     }
-    let cost = row.limit.check(request).inspect_err(|_| turn.spend(Task::Requests, HEAVY_COST))?;
+    let cost = row.limit.check(request).inspect_err(|_| turn.spend(TurnTask::Requests, HEAVY_COST))?;
     let least = if row.has_large_response { LARGE_RESPONSE_COST } else { 0 };
-    turn.spend(Task::Requests, cost.max(least));
+    turn.spend(TurnTask::Requests, cost.max(least));
     Ok(cost >= HEAVY_COST && !row.reads_records())
 }
 
@@ -57,17 +57,17 @@ struct HeavyRequest {
 
 /// The heavy requests of one shard that are not answered yet.
 #[derive(Default)]
-pub struct HeavyRequests(BTreeMap<Client, HeavyRequest>);
+pub struct HeavyRequests(BTreeMap<ClientIdentity, HeavyRequest>);
 
 impl HeavyRequests {
     /// Notes a heavy request of `client`.
-    pub fn begin(&mut self, client: Client, request: &Request<'_>) {
+    pub fn begin(&mut self, client: ClientIdentity, request: &Request<'_>) {
         let Request { conn, sequence, .. } = *request;
         self.0.entry(client).or_insert(HeavyRequest { conn, sequence, waiting: Vec::new() });
     }
 
     /// Whether a request of `bytes` has to wait for a heavy one. If so, this remembers `conn`.
-    pub fn hold(&mut self, conn: ConnId, session: &Session<Slice>, bytes: usize) -> bool {
+    pub fn hold(&mut self, conn: ConnId, session: &ClientSession<Slice>, bytes: usize) -> bool {
         if bytes > SMALL_BYTES
             && let Some(heavy) = self.0.get_mut(&session.client())
         {
@@ -79,7 +79,7 @@ impl HeavyRequests {
 
     /// Notes the response to any request. Returns the connections that have waited for it.
     #[inline]
-    pub fn end(&mut self, conn: ConnId, session: &Session<Slice>, sequence: u64) -> Vec<ConnId> {
+    pub fn end(&mut self, conn: ConnId, session: &ClientSession<Slice>, sequence: u64) -> Vec<ConnId> {
         let is_it = |it: &HeavyRequest| it.conn == conn && it.sequence == sequence;
         if self.0.is_empty() || !self.0.get(&session.client()).is_some_and(is_it) {
             return Vec::new();

@@ -10,14 +10,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_api::fetch::Grant;
-use ringlog_api::table::{Forwarding, ListenerKind};
+use ringlog_api::fetch::FetchQuotaGrant;
+use ringlog_api::table::{ForwardingMode, ListenerKind};
 use ringlog_api::{EncodedResponse, MetadataCache, Request, table};
 use ringlog_config::ListenerId;
-use ringlog_metadata::access::{Operation, Principal, Resource};
+use ringlog_metadata::access::{AclOperation, Principal, Resource};
 use ringlog_metadata::broker_config::CREATION_RATE;
-use ringlog_metadata::quota::{Entity, Limit, Meter, Quota, Quotas, Throttle};
-use ringlog_metrics::Refused;
+use ringlog_metadata::quota::{QuotaEntity, QuotaLimit, QuotaMeter, QuotaType, ClientQuotas, ThrottleTime};
+use ringlog_metrics::DisconnectReason;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::{self, Api};
@@ -32,33 +32,33 @@ const ADMISSION_WAIT_MS_MAX: i64 = 10_000;
 
 /// A request whose response has to be counted or changed.
 #[derive(Clone, Copy, Debug)]
-struct Pending {
+struct MeteredRequest {
     sequence: u64,
     api: &'static Api,
     version: i16,
-    throttle: Option<Throttle>,
+    throttle: Option<ThrottleTime>,
 }
 
 /// The quotas of one connection.
 #[derive(Debug)]
-struct Metered {
+struct MeteredConnection {
     /// The table, the user and the client id for which `meter` was made.
-    quotas: Arc<Quotas>,
+    quotas: Arc<ClientQuotas>,
     user: String,
     client_id: String,
-    meter: Meter,
+    meter: QuotaMeter,
     /// These are among the connection's requests in flight, which bounds their number.
-    pending: Vec<Pending>,
+    pending: Vec<MeteredRequest>,
     /// Whether the log has said that this connection is throttled.
     is_logged: bool,
 }
 
-impl Metered {
+impl MeteredConnection {
     /// Makes the meter fit `quotas` and the client. Returns whether its quotas have changed.
     fn update(
         &mut self,
         cx: &Context<'_>,
-        quotas: &Arc<Quotas>,
+        quotas: &Arc<ClientQuotas>,
         user: &str,
         client_id: &str,
     ) -> bool {
@@ -68,7 +68,7 @@ impl Metered {
         self.quotas = Arc::clone(quotas);
         self.user = user.into();
         self.client_id = client_id.into();
-        let meter = Meter::new(quotas, user, client_id, |limit| cx.shared.buckets().get(limit));
+        let meter = QuotaMeter::new(quotas, user, client_id, |limit| cx.shared.buckets().get(limit));
         let has_changed = !meter.has_same_quotas(&self.meter);
         if has_changed {
             self.meter = meter;
@@ -77,28 +77,28 @@ impl Metered {
     }
 }
 
-/// A request that counts against quotas, from [`Throttles::begin`] to [`Throttles::end`].
+/// A request that counts against quotas, from [`QuotaThrottles::begin`] to [`QuotaThrottles::end`].
 #[derive(Clone, Copy, Debug)]
-pub struct Measurement {
+pub struct QuotaMeasurement {
     /// What the request may read, if it is a fetch.
-    pub grant: Grant,
-    throttle: Option<Throttle>,
+    pub grant: FetchQuotaGrant,
+    throttle: Option<ThrottleTime>,
     /// When the shard began to work on the request, if the client's time is limited.
     begun: Option<Instant>,
 }
 
 /// The meters of a shard's connections, and the connections that are throttled.
 #[derive(Debug, Default)]
-pub struct Throttles {
+pub struct QuotaThrottles {
     /// The cluster's quotas, or `None` if it has none.
-    quotas: Option<Arc<Quotas>>,
-    connections: FxHashMap<ConnId, Metered>,
+    quotas: Option<Arc<ClientQuotas>>,
+    connections: FxHashMap<ConnId, MeteredConnection>,
     /// When each throttled connection may go on. `by_time` has the same entries.
     until: FxHashMap<ConnId, Instant>,
     by_time: BTreeSet<(Instant, ConnId)>,
 }
 
-impl Throttles {
+impl QuotaThrottles {
     /// Takes the quotas of the shard's metadata. A throttled connection whose own quotas have
     /// changed goes on at once.
     pub fn follow_metadata(&mut self, cx: &Context<'_>) {
@@ -134,19 +134,19 @@ impl Throttles {
         conn: ConnId,
         listener: ListenerId,
         address: IpAddr,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), DisconnectReason> {
         let now_ms = cx.core.steady_ms();
         let record = |limit, wait_ms_max| {
             cx.shared.buckets().get(limit).record_within(now_ms, 1, wait_ms_max)
         };
         if let Some(limit) = self.quotas.as_ref().and_then(|quotas| quotas.of_address(address)) {
-            record(limit, 0).ok_or(Refused::AddressRate)?;
+            record(limit, 0).ok_or(DisconnectReason::AddressRate)?;
         }
         let mut wait_ms = 0;
         for limit in creation_limits(cx.metadata, listener) {
-            wait_ms = record(limit, ADMISSION_WAIT_MS_MAX).ok_or(Refused::Rate)?.max(wait_ms);
+            wait_ms = record(limit, ADMISSION_WAIT_MS_MAX).ok_or(DisconnectReason::Rate)?.max(wait_ms);
         }
-        if let Some(throttle) = Throttle::of(Quota::Connections, wait_ms) {
+        if let Some(throttle) = ThrottleTime::of(QuotaType::Connections, wait_ms) {
             cx.counters.throttled(throttle);
             self.hold(cx, conn, throttle);
         }
@@ -160,15 +160,15 @@ impl Throttles {
         cx: &Context<'_>,
         request: &Request<'_>,
         bytes: usize,
-    ) -> Option<Measurement> {
+    ) -> Option<QuotaMeasurement> {
         let quotas = self.quotas.as_ref()?;
         let user = &*request.principal.name;
         let client_id = request.client_id.unwrap_or_default();
-        let metered = self.connections.entry(request.conn).or_insert_with(|| Metered {
+        let metered = self.connections.entry(request.conn).or_insert_with(|| MeteredConnection {
             quotas: Arc::clone(quotas),
             user: user.into(),
             client_id: client_id.into(),
-            meter: Meter::new(quotas, user, client_id, |limit| cx.shared.buckets().get(limit)),
+            meter: QuotaMeter::new(quotas, user, client_id, |limit| cx.shared.buckets().get(limit)),
             pending: Vec::new(),
             is_logged: false,
         });
@@ -180,20 +180,20 @@ impl Throttles {
             return None;
         }
         let (throttle, grant) = match *request.api {
-            api::produce::API => (meter.produced(now_ms, bytes), Grant::ALL),
+            api::produce::API => (meter.produced(now_ms, bytes), FetchQuotaGrant::ALL),
             api::fetch::API | api::share_fetch::API => {
                 let admitted = meter.admit_fetch(now_ms);
-                (admitted.err(), admitted.map_or(Grant::Throttled, Grant::Bytes))
+                (admitted.err(), admitted.map_or(FetchQuotaGrant::Throttled, FetchQuotaGrant::Bytes))
             }
-            _ => (None, Grant::ALL),
+            _ => (None, FetchQuotaGrant::ALL),
         };
         let is_timed = meter.limits_time() && !is_unacknowledged(request);
         let begun = is_timed.then(|| cx.core.read_clock());
-        Some(Measurement { grant, throttle, begun })
+        Some(QuotaMeasurement { grant, throttle, begun })
     }
 
     /// Counts the time that the request took. Returns whether its connection is throttled now.
-    pub fn end(&mut self, cx: &Context<'_>, request: &Request<'_>, measured: Measurement) -> bool {
+    pub fn end(&mut self, cx: &Context<'_>, request: &Request<'_>, measured: QuotaMeasurement) -> bool {
         let &Request { conn, sequence, api, version, .. } = request;
         let Some(metered) = self.connections.get_mut(&conn) else { return false };
         let took = measured.begun.map(|begun| cx.core.read_clock().duration_since(begun));
@@ -206,7 +206,7 @@ impl Throttles {
             }
         }
         if throttle.is_some() || is_fetch(api) || is_forwarded(api) {
-            metered.pending.push(Pending { sequence, api, version, throttle });
+            metered.pending.push(MeteredRequest { sequence, api, version, throttle });
         }
         if let Some(throttle) = throttle {
             self.hold(cx, conn, throttle);
@@ -228,7 +228,7 @@ impl Throttles {
         let Some(at) = metered.pending.iter().position(|it| it.sequence == sequence) else {
             return;
         };
-        let Pending { api, version, mut throttle, .. } = metered.pending.swap_remove(at);
+        let MeteredRequest { api, version, mut throttle, .. } = metered.pending.swap_remove(at);
         if let Some(reply) = reply {
             if is_fetch(api) && throttle.is_none() {
                 return metered.meter.fetched(cx.core.steady_ms(), reply.size());
@@ -236,7 +236,7 @@ impl Throttles {
             if let Some(field) = throttle::field(api, version, &mut reply.bytes) {
                 // Only a controller's response has a throttle time already.
                 let by_controller = i32::from_be_bytes(*field).into();
-                throttle = throttle.max(Throttle::of(Quota::Mutations, by_controller));
+                throttle = throttle.max(ThrottleTime::of(QuotaType::Mutations, by_controller));
                 *field = throttle.map_or(0, |throttle| throttle.ms).to_be_bytes();
             }
         }
@@ -256,7 +256,7 @@ impl Throttles {
     }
 
     /// Throttles `conn` from now on, unless it is already throttled for longer.
-    fn hold(&mut self, cx: &Context<'_>, conn: ConnId, throttle: Throttle) {
+    fn hold(&mut self, cx: &Context<'_>, conn: ConnId, throttle: ThrottleTime) {
         let until = cx.core.now() + Duration::from_millis(throttle.ms.unsigned_abs().into());
         if self.until.get(&conn).is_none_or(|before| *before < until) {
             self.set_deadline(conn, until);
@@ -307,15 +307,15 @@ impl Throttles {
 
 /// The limits that [`CREATION_RATE`] puts on a listener: its own, and the broker's. As in Kafka,
 /// the broker's limit spares the inter-broker listener, unless that is the only one.
-fn creation_limits(metadata: &MetadataCache, listener: ListenerId) -> impl Iterator<Item = Limit> {
+fn creation_limits(metadata: &MetadataCache, listener: ListenerId) -> impl Iterator<Item = QuotaLimit> {
     let name = metadata.config.listener(listener).name.to_lowercase();
     let own = format!("listener.name.{name}.{CREATION_RATE}");
     let is_spared = is_inter_broker(metadata, listener) && metadata.config.listeners.len() > 1;
     let limit = |setting: &str| {
         let rate: i32 = metadata.config_sources().broker_value(setting)?.trim().parse().ok()?;
         // With a rate of 0, Kafka still accepts one connection per second.
-        let entity = Entity::new([(setting, None)]);
-        (rate < i32::MAX).then(|| Limit::new(Quota::Connections, entity, rate.max(1).into()))
+        let entity = QuotaEntity::new([(setting, None)]);
+        (rate < i32::MAX).then(|| QuotaLimit::new(QuotaType::Connections, entity, rate.max(1).into()))
     };
     [limit(&own), limit(CREATION_RATE).filter(|_| !is_spared)].into_iter().flatten()
 }
@@ -331,7 +331,7 @@ fn is_fetch(api: &Api) -> bool {
 
 /// Whether the controller may answer the request, and so may throttle it.
 fn is_forwarded(api: &Api) -> bool {
-    table::find(ListenerKind::Broker, api.key).is_some_and(|it| it.forwarding == Forwarding::Always)
+    table::find(ListenerKind::Broker, api.key).is_some_and(|it| it.forwarding == ForwardingMode::Always)
 }
 
 /// Whether a request is a Produce with acks = 0, whose time Kafka does not count.
@@ -378,5 +378,5 @@ fn is_exempt(metadata: &MetadataCache, request: &Request<'_>) -> bool {
         _ => false,
     };
     claims_to_be_broker
-        && metadata.policy().guard(request).allows(Operation::ClusterAction, Resource::CLUSTER)
+        && metadata.policy().guard(request).allows(AclOperation::ClusterAction, Resource::CLUSTER)
 }

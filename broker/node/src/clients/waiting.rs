@@ -1,23 +1,23 @@
 //! Holds a complete request on its connection until it has the memory and the time that it needs.
 //!
-//! Invariant: there is one [`Line`] for each need, and no request with that need passes it. So
+//! Invariant: there is one [`WaitQueue`] for each need, and no request with that need passes it. So
 //! small requests cannot starve a large one.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_api::table::Row;
-use ringlog_metrics::waits::{Line, Waiting};
-use ringlog_net::session::{Session, Stall};
+use ringlog_api::table::ApiSpec;
+use ringlog_metrics::waits::{WaitQueue, WaitingRequests};
+use ringlog_net::session::{ClientSession, StallReason};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
 use ringlog_wire::api::{add_partitions_to_txn, join_group, metadata, write_txn_markers};
 
 use crate::components::Components;
-use crate::context::turn_budget::Task;
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
-use crate::memory::account::Use;
+use crate::memory::account::MemoryCategory;
 use crate::requests::long_requests;
 use crate::requests::produce::congested_topic;
 
@@ -26,32 +26,32 @@ const CALL_BYTES_SMALL: usize = 1 << 10;
 
 /// The connections of a shard whose requests lack something.
 #[derive(Default)]
-pub struct Lines {
+pub struct WaitQueues {
     /// No line in here is empty.
-    pub by_cause: BTreeMap<Stall, Line<ConnId>>,
+    pub by_cause: BTreeMap<StallReason, WaitQueue<ConnId>>,
     /// The connection that is having its turn.
     pub resumed: Option<ConnId>,
 }
 
 /// Whether a request holds little memory while it is being answered.
-fn is_modest(row: &Row, frame: &[u8]) -> bool {
+fn is_modest(row: &ApiSpec, frame: &[u8]) -> bool {
     // These two responses are not gathered from parts, however large they are.
     let is_sent_at_once = [metadata::API.key, join_group::API.key].contains(&row.api.key);
     frame.len() <= CALL_BYTES_SMALL && (!row.has_large_response || is_sent_at_once)
 }
 
 /// Whether other calls wait for requests of this API, so that it must not wait for them.
-fn completes_calls(row: &Row) -> bool {
+fn completes_calls(row: &ApiSpec) -> bool {
     [add_partitions_to_txn::API.key, write_txn_markers::API.key].contains(&row.api.key)
 }
 
 /// The memory that the request in `frame` needs, or the congested topic that it has to wait for.
-pub fn need_of(cx: &mut Context<'_>, session: &Session<Slice>, row: &Row, frame: &[u8]) -> Option<Stall> {
+pub fn need_of(cx: &mut Context<'_>, session: &ClientSession<Slice>, row: &ApiSpec, frame: &[u8]) -> Option<StallReason> {
     let resource = if row.waits_for_memory() {
         if cx.shared.pressure.congestion.exists()
             && let Some(id) = congested_topic(cx, frame, session.landed_body())
         {
-            return Some(Stall::Topic(id));
+            return Some(StallReason::Topic(id));
         }
         ExhaustedResource::RecordMemory
     } else if row.reads_records()
@@ -65,42 +65,42 @@ pub fn need_of(cx: &mut Context<'_>, session: &Session<Slice>, row: &Row, frame:
     } else {
         ExhaustedResource::CallMemory
     };
-    Some(Stall::Resource(resource))
+    Some(StallReason::Resource(resource))
 }
 
 /// Whether the next request in the line for `need` can begin.
-pub fn is_available(cx: &mut Context<'_>, components: &Components, need: Stall) -> bool {
+pub fn is_available(cx: &mut Context<'_>, components: &Components, need: StallReason) -> bool {
     use ExhaustedResource::{CallMemory, OversizedRequest, RecordMemory};
     match need {
-        Stall::Resource(RecordMemory) => components.produces.admits(cx, CHUNK_BYTES_MAX),
-        Stall::Resource(CallMemory) => cx.account.has_room(Use::Calls, 0),
-        Stall::Resource(OversizedRequest) => long_requests::has_room(cx),
-        Stall::Topic(topic) => cx.shared.pressure.congestion.first_of([topic]).is_none(),
-        Stall::TurnBudget => cx.turn.has_time(Task::Requests),
+        StallReason::Resource(RecordMemory) => components.produces.admits(cx, CHUNK_BYTES_MAX),
+        StallReason::Resource(CallMemory) => cx.account.has_room(MemoryCategory::Calls, 0),
+        StallReason::Resource(OversizedRequest) => long_requests::has_room(cx),
+        StallReason::Topic(topic) => cx.shared.pressure.congestion.first_of([topic]).is_none(),
+        StallReason::TurnBudget => cx.turn.has_time(TurnTask::Requests),
         _ => unreachable!("{need:?} has no line"),
     }
 }
 
-impl Lines {
+impl WaitQueues {
     /// Whether a request of `conn` has to join the line for `need`.
     pub fn must_wait(
         &self,
         cx: &mut Context<'_>,
         components: &Components,
         conn: ConnId,
-        need: Stall,
+        need: StallReason,
     ) -> bool {
         let has_others_ahead = self.by_cause.contains_key(&need) && self.resumed != Some(conn);
         // A request that waits for its topic has not asked for memory yet.
-        has_others_ahead || matches!(need, Stall::Topic(_)) || !is_available(cx, components, need)
+        has_others_ahead || matches!(need, StallReason::Topic(_)) || !is_available(cx, components, need)
     }
 
     /// What the connections wait for.
-    pub fn waits(&self, now: Instant) -> impl Iterator<Item = Waiting> {
+    pub fn waits(&self, now: Instant) -> impl Iterator<Item = WaitingRequests> {
         self.by_cause.iter().filter_map(move |(need, line)| {
             let reason = match need {
-                Stall::Resource(resource) => *resource,
-                Stall::Topic(_) => ExhaustedResource::TopicBacklog,
+                StallReason::Resource(resource) => *resource,
+                StallReason::Topic(_) => ExhaustedResource::TopicBacklog,
                 _ => return None,
             };
             line.describe(now, reason)

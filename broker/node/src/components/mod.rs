@@ -10,31 +10,31 @@ use std::time::Instant;
 
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api as api;
-use ringlog_api::fetch::Grant;
+use ringlog_api::fetch::FetchQuotaGrant;
 use ringlog_api::forward::AutoCreation;
-use ringlog_api::outcome::{AfterForward, Failure, Wrapped};
-use ringlog_api::right::Screened;
-use ringlog_api::table::{Handler, ListenerKind, Row};
-use ringlog_api::{Outcome, Request, ResponseTarget, right, table};
-use ringlog_cluster::membership::handle::{Forward, MembershipMessage};
+use ringlog_api::outcome::{AfterForward, ForwardFailure, EnvelopedRequest};
+use ringlog_api::right::AuthorizedPart;
+use ringlog_api::table::{ApiHandler, ListenerKind, ApiSpec};
+use ringlog_api::{HandlerOutcome, Request, ResponseTarget, right, table};
+use ringlog_cluster::membership::handle::{ForwardedRequest, MembershipMessage};
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::StateResult;
-use ringlog_dirs::scheduler::Class;
+use ringlog_dirs::scheduler::IoClass;
 use ringlog_ids::{DirIndex, ShardId};
-use ringlog_metadata::Delta;
-use ringlog_metrics::offline::Cause;
-use ringlog_metrics::refusals::{Fault};
-use ringlog_partition::replica::{Advanced, WaitsFor};
+use ringlog_metadata::MetadataDelta;
+use ringlog_metrics::offline::OfflineCause;
+use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_partition::replica::{PartitionProgress, WaitsFor};
 use ringlog_partition::slab::{DiskWorkKey, ForwardKey, LogKey, Slab};
-use ringlog_shard::Queue;
+use ringlog_shard::JobQueue;
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_storage::journal;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::envelope::EnvelopeRequest;
 
-use crate::components::publish::Publisher;
+use crate::components::publish::MetadataPublisher;
 use crate::context::Context;
-use crate::context::disk::{DiskWork, Queued};
+use crate::context::disk::{DiskWork, QueuedIo};
 use crate::context::outbox::Responder;
 use crate::coordinators::Coordinators;
 use crate::coordinators::calls::CoordinatorCalls;
@@ -44,26 +44,26 @@ use crate::disk::reader::DiskReader;
 use crate::disk::space_monitor::SpaceMonitor;
 use crate::disk::writer::{DiskWriter, note_end};
 use crate::files::read::{ColdRead, FetchEntry, ReadFor};
-use crate::logs::checkpoints::Checkpoints;
+use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::logs::cleaner::LogCleaner;
 use crate::logs::flushes::FlushTimers;
 use crate::logs::gaps;
-use crate::logs::lifecycle::Lifecycle;
+use crate::logs::lifecycle::LogManager;
 use crate::logs::producers::ProducerUpkeep;
-use crate::logs::pulse::Pulse;
+use crate::logs::pulse::WriteProgressMonitor;
 use crate::logs::retention::RetentionChecks;
 use crate::logs::usage::UsageMeter;
-use crate::memory::account::{Charge, Use};
-use crate::message::event::{Event, ShareEvent, StateCaller};
-use crate::message::{Completion, CoordinatorCaller, LinkMessage, Message};
-use crate::peers::Peers;
-use crate::replication::{Replication, upkeep};
-use crate::requests::fetch::Fetches;
+use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::message::event::{ShardEvent, ShareEvent, StateCaller};
+use crate::message::{JobCompletion, CoordinatorCaller, LinkMessage, BusMessage};
+use crate::peers::PeerBrokers;
+use crate::replication::{ReplicationState, upkeep};
+use crate::requests::fetch::PendingFetches;
 use crate::requests::long_requests::LongRequests;
 use crate::requests::offsets::OffsetLookups;
 use crate::requests::partition_calls::PartitionCalls;
-use crate::requests::produce::{Landed, Produces, fail_unacked};
-use crate::shares::Shares;
+use crate::requests::produce::{PooledProduceData, PendingProduces, fail_unacked};
+use crate::shares::SharePartitionManager;
 use crate::tier::{TierComponents, downloads};
 
 /// The components that use the disk for all others.
@@ -74,7 +74,7 @@ pub struct DiskComponents {
     pub reader: DiskReader,
     /// One for each log directory.
     pub spaces: Vec<SpaceMonitor>,
-    pub pulse: Pulse,
+    pub pulse: WriteProgressMonitor,
     pub usage: UsageMeter,
 }
 
@@ -90,11 +90,11 @@ impl DiskComponents {
 const AUTO_CREATIONS_MAX: usize = 10_000;
 
 /// Who waits for the controller's response to a forwarded request.
-pub enum Forwarder {
+pub enum ForwardOrigin {
     /// A client, with the function that decides what it gets.
-    Client { to: ResponseTarget, after: AfterForward, _charge: Charge },
+    Client { to: ResponseTarget, after: AfterForward, _charge: MemoryCharge },
     /// Nobody, because these topics are created automatically.
-    AutoCreation { names: Vec<String>, _charge: Charge },
+    AutoCreation { names: Vec<String>, _charge: MemoryCharge },
     /// A streams group that needs its internal topics.
     Group(AskedTopics),
     /// The share partitions that need the dead-letter topic with this name.
@@ -106,31 +106,31 @@ pub enum Forwarder {
 /// All components of a shard except its client connections.
 #[derive(Default)]
 pub struct Components {
-    pub produces: Produces,
-    pub fetches: Fetches,
-    pub shares: Shares,
+    pub produces: PendingProduces,
+    pub fetches: PendingFetches,
+    pub shares: SharePartitionManager,
     pub offsets: OffsetLookups,
     pub partition_calls: PartitionCalls,
     pub coordinators: Coordinators,
     pub coordinator_calls: CoordinatorCalls,
     pub long_requests: LongRequests,
     /// The requests that wait for the controller.
-    pub forwarded: Slab<ForwardKey, Forwarder>,
-    /// The topics of all [`Forwarder::AutoCreation`]s.
+    pub forwarded: Slab<ForwardKey, ForwardOrigin>,
+    /// The topics of all [`ForwardOrigin::AutoCreation`]s.
     pub auto_creations: BTreeSet<String>,
-    pub publisher: Publisher,
-    pub peers: Peers,
-    pub replication: Replication,
-    pub lifecycle: Lifecycle,
+    pub publisher: MetadataPublisher,
+    pub peers: PeerBrokers,
+    pub replication: ReplicationState,
+    pub lifecycle: LogManager,
     pub retention: RetentionChecks,
     pub tier: TierComponents,
     pub cleaner: LogCleaner,
     pub flushes: FlushTimers,
-    pub checkpoints: Checkpoints,
+    pub checkpoints: OffsetCheckpoints,
     pub producers: ProducerUpkeep,
     pub disk: DiskComponents,
     /// A buffer for one log's commit; only its capacity is kept.
-    pub advanced: Advanced,
+    pub advanced: PartitionProgress,
 }
 
 impl Components {
@@ -140,10 +140,10 @@ impl Components {
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
-        row: &Row,
+        row: &ApiSpec,
         request: &Request<'_>,
-        landed: Option<Landed>,
-        grant: Grant,
+        landed: Option<PooledProduceData>,
+        grant: FetchQuotaGrant,
     ) -> usize {
         if let Some(list) = row.long_list(request) {
             self.long_requests.begin(cx, list, request);
@@ -155,24 +155,24 @@ impl Components {
             row.right.admit(&cx.metadata.policy().guard(request), &cx.metadata.image, request);
         match (admitted, row.handler()) {
             (Err(refusal), _) => self.carry_out(cx, to, refusal),
-            (Ok(Some(Screened { body, complete })), Handler::Function(handler)) => {
+            (Ok(Some(AuthorizedPart { body, complete })), ApiHandler::Function(handler)) => {
                 let outcome = handler.run(cx.metadata, &Request { body: &body, ..*request });
                 self.carry_out(cx, to, right::completed(outcome, complete));
             }
-            (Ok(_), Handler::Produce) => match api::produce::parse(request) {
+            (Ok(_), ApiHandler::Produce) => match api::produce::parse(request) {
                 Ok(view) => decompressed = self.produces.begin(cx, request, &view, landed),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            (Ok(_), Handler::Fetch) => match api::fetch::parse(request) {
+            (Ok(_), ApiHandler::Fetch) => match api::fetch::parse(request) {
                 Ok(view) => self.fetches.begin(cx, request, &view, grant),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            (Ok(_), Handler::Share) => match api::share_fetch::parse(cx.metadata, request) {
+            (Ok(_), ApiHandler::Share) => match api::share_fetch::parse(cx.metadata, request) {
                 Ok(parsed) => self.shares.begin(cx, request, parsed, grant),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            (Ok(_), Handler::Link) => self.replication.links.report(cx, request),
-            (Ok(None), Handler::Function(handler)) => {
+            (Ok(_), ApiHandler::Link) => self.replication.links.report(cx, request),
+            (Ok(None), ApiHandler::Function(handler)) => {
                 self.carry_out(cx, to, handler.run(cx.metadata, request))
             }
         }
@@ -180,42 +180,42 @@ impl Components {
         decompressed
     }
 
-    fn carry_out(&mut self, cx: &mut Context<'_>, to: ResponseTarget, outcome: Outcome) {
+    fn carry_out(&mut self, cx: &mut Context<'_>, to: ResponseTarget, outcome: HandlerOutcome) {
         match outcome {
-            Outcome::Respond(reply) => cx.respond(to, reply),
-            Outcome::RespondAndCreate(reply, creation) => {
+            HandlerOutcome::Respond(reply) => cx.respond(to, reply),
+            HandlerOutcome::RespondAndCreate(reply, creation) => {
                 cx.respond(to, reply);
                 self.auto_create(cx, *creation);
             }
-            Outcome::Close(why) => cx.close(to.conn, why),
-            Outcome::TooLarge(why) => {
+            HandlerOutcome::Close(why) => cx.close(to.conn, why),
+            HandlerOutcome::TooLarge(why) => {
                 cx.report_too_large(&why);
                 cx.close(to.conn, why);
             }
-            Outcome::CallCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
-            Outcome::CallPartitions(call) => {
+            HandlerOutcome::CallCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
+            HandlerOutcome::CallPartitions(call) => {
                 self.partition_calls.begin(cx, &mut self.coordinators, to, call)
             }
-            Outcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
-            Outcome::ReadShareOffsets(call) => {
+            HandlerOutcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
+            HandlerOutcome::ReadShareOffsets(call) => {
                 self.coordinator_calls.share_offsets.begin(cx, to, call)
             }
-            Outcome::Forward(wrapped, after) => {
+            HandlerOutcome::Forward(wrapped, after) => {
                 let mut wrapped = *wrapped;
-                let key = self.forwarded.insert(Forwarder::Client {
+                let key = self.forwarded.insert(ForwardOrigin::Client {
                     to,
                     after,
-                    _charge: cx.account.charge(Use::Calls, wrapped.bytes),
+                    _charge: cx.account.charge(MemoryCategory::Calls, wrapped.bytes),
                 });
                 match wrapped.check.take() {
                     Some(check) => {
-                        cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()))
+                        cx.spawn_unordered(move || JobCompletion::Checked(key, wrapped, check()))
                     }
                     None => send_to_controller(cx, key, wrapped),
                 }
             }
-            Outcome::Diagnose(respond) => cx.outbox.undiagnosed.push(Responder { to, respond }),
-            Outcome::TakeProducerId(respond) => {
+            HandlerOutcome::Diagnose(respond) => cx.outbox.undiagnosed.push(Responder { to, respond }),
+            HandlerOutcome::TakeProducerId(respond) => {
                 self.coordinators.producer_ids.serve(cx, Responder { to, respond })
             }
         }
@@ -231,8 +231,8 @@ impl Components {
         let names = Vec::from_iter(creation.topics.iter().map(|topic| topic.name.clone()));
         self.auto_creations.extend(names.iter().cloned());
         let wrapped = api::forward::for_client(creation);
-        let _charge = cx.account.charge(Use::Calls, wrapped.bytes);
-        self.forward(cx, Forwarder::AutoCreation { names, _charge }, wrapped);
+        let _charge = cx.account.charge(MemoryCategory::Calls, wrapped.bytes);
+        self.forward(cx, ForwardOrigin::AutoCreation { names, _charge }, wrapped);
     }
 
     /// Runs one piece of a long request.
@@ -241,18 +241,18 @@ impl Components {
         let request = piece.request();
         let row = table::find(ListenerKind::Broker, request.api.key).expect("it was found before");
         match row.limit.check(&request) {
-            Ok(_) => _ = self.request(cx, row, &request, None, Grant::ALL),
+            Ok(_) => _ = self.request(cx, row, &request, None, FetchQuotaGrant::ALL),
             Err(why) => self.carry_out(cx, request.response_target(), why.into()),
         }
     }
 
     /// Forwards the request of the coordinator `log_key` for a streams group's internal topics.
     fn create_topics(&mut self, cx: &mut Context<'_>, log_key: LogKey, creation: TopicCreation) {
-        let asker = Forwarder::Group(AskedTopics::new(log_key, &creation));
+        let asker = ForwardOrigin::Group(AskedTopics::new(log_key, &creation));
         self.forward(cx, asker, api::forward::for_streams_group(creation));
     }
 
-    fn forward(&mut self, cx: &mut Context<'_>, asker: Forwarder, wrapped: Wrapped) {
+    fn forward(&mut self, cx: &mut Context<'_>, asker: ForwardOrigin, wrapped: EnvelopedRequest) {
         let key = self.forwarded.insert(asker);
         send_to_controller(cx, key, wrapped);
     }
@@ -295,16 +295,16 @@ impl Components {
     }
 
     /// Starts what the scheduler of a log directory has chosen.
-    fn start_queued(&mut self, cx: &mut Context<'_>, dir: DirIndex, request: Queued) {
+    fn start_queued(&mut self, cx: &mut Context<'_>, dir: DirIndex, request: QueuedIo) {
         match request {
-            Queued::Commit(log_key, class) => self.disk.writer.start_commit(cx, log_key, class),
-            Queued::Read(read) if self.is_wanted(&read.purpose) => {
+            QueuedIo::Commit(log_key, class) => self.disk.writer.start_commit(cx, log_key, class),
+            QueuedIo::Read(read) if self.is_wanted(&read.purpose) => {
                 self.disk.reader.resume(cx, read)
             }
-            Queued::Read(_) => {}
-            Queued::Background(bytes, job) => {
-                let ticket = cx.disk.dirs[dir].scheduler.begin(cx.core.now(), Class::Background, 1);
-                cx.spawn(dir, Queue::Background, move || Completion::Background {
+            QueuedIo::Read(_) => {}
+            QueuedIo::Background(bytes, job) => {
+                let ticket = cx.disk.dirs[dir].scheduler.begin(cx.core.now(), IoClass::Background, 1);
+                cx.spawn(dir, JobQueue::Background, move || JobCompletion::Background {
                     ticket,
                     bytes,
                     result: Box::new(job()),
@@ -331,7 +331,7 @@ impl Components {
         self.producers.count_producers(cx, log_key);
         self.producers.note_encoding(cx, log_key);
         self.lifecycle.after_commit(cx, log_key);
-        let Replication { pushing, links, .. } = &mut self.replication;
+        let ReplicationState { pushing, links, .. } = &mut self.replication;
         pushing.partition_changed(cx, links, topic_partition);
         if let Some(leader) = leader {
             self.peers.log_changed(cx, topic_partition, leader);
@@ -339,7 +339,7 @@ impl Components {
     }
 
     /// Notifies the fetches, produce requests and markers that wait for the partition `log_key`.
-    fn notify(&mut self, cx: &mut Context<'_>, log_key: LogKey, advanced: &mut Advanced) {
+    fn notify(&mut self, cx: &mut Context<'_>, log_key: LogKey, advanced: &mut PartitionProgress) {
         // Wake consumers first, so that an acknowledged record can be read on any connection.
         self.fetches.notify(cx, advanced);
         self.shares.partitions.log_changed(cx, log_key);
@@ -357,52 +357,52 @@ impl Components {
     }
 
     /// A message from shard `from`, which may be this shard.
-    pub fn message(&mut self, cx: &mut Context<'_>, from: ShardId, message: Message) {
+    pub fn message(&mut self, cx: &mut Context<'_>, from: ShardId, message: BusMessage) {
         let Components { produces, fetches, offsets, partition_calls, coordinators, .. } = self;
         match message {
-            Message::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
-            Message::Produced(results) => {
+            BusMessage::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
+            BusMessage::Produced(results) => {
                 results.into_iter().for_each(|(key, result)| produces.produced(cx, key, result))
             }
-            Message::UnackedFailed { conn, error } => fail_unacked(cx, conn, error),
-            Message::Fetch(part) => fetches.serve_shard(cx, from, part),
-            Message::Fetched { request, pass, results, lacks_memory } => {
+            BusMessage::UnackedFailed { conn, error } => fail_unacked(cx, conn, error),
+            BusMessage::Fetch(part) => fetches.serve_shard(cx, from, part),
+            BusMessage::Fetched { request, pass, results, lacks_memory } => {
                 fetches.fetched(cx, request, pass, results, lacks_memory);
             }
-            Message::Wake { request } => fetches.wake_fetch(cx, request),
-            Message::Moved(moved) => {
+            BusMessage::Wake { request } => fetches.wake_fetch(cx, request),
+            BusMessage::Moved(moved) => {
                 moved.into_iter().for_each(|(key, index)| fetches.session_moved(cx, key, index))
             }
-            Message::Handover(message) => fetches.hand_over(cx, from, *message),
-            Message::Share(message) => self.shares.message(cx, fetches, from, *message),
-            Message::Link(link, LinkMessage::Report(report, _)) => {
+            BusMessage::Handover(message) => fetches.hand_over(cx, from, *message),
+            BusMessage::Share(message) => self.shares.message(cx, fetches, from, *message),
+            BusMessage::Link(link, LinkMessage::Report(report, _)) => {
                 self.replication.pushing.report(cx, link, report)
             }
-            Message::Link(link, LinkMessage::Pushes(pushes)) => {
+            BusMessage::Link(link, LinkMessage::Pushes(pushes)) => {
                 for (push, records) in pushes {
                     self.replication.links.push(cx, link, push, records);
                 }
             }
-            Message::Link(link, LinkMessage::Closed) => self.replication.pushing.link_closed(link),
-            Message::Offsets { request, lookups, wanted } => {
+            BusMessage::Link(link, LinkMessage::Closed) => self.replication.pushing.link_closed(link),
+            BusMessage::Offsets { request, lookups, wanted } => {
                 offsets.serve_shard(cx, from, request, wanted, lookups);
             }
-            Message::OffsetsFound { request, results } => {
+            BusMessage::OffsetsFound { request, results } => {
                 offsets.offsets_found(cx, request, results);
             }
-            Message::EndsFound { request, ends } => {
+            BusMessage::EndsFound { request, ends } => {
                 self.coordinator_calls.share_offsets.ends_found(cx, request, ends);
             }
-            Message::Subrequests { request, entries } => {
+            BusMessage::Subrequests { request, entries } => {
                 partition_calls.serve_shard(cx, coordinators, from, request, &entries);
             }
-            Message::PartitionResponses { request, answers } => {
+            BusMessage::PartitionResponses { request, answers } => {
                 partition_calls.answered(cx, coordinators, request, answers);
             }
-            Message::Coordinate { caller, topic_partition, subrequest } => {
+            BusMessage::Coordinate { caller, topic_partition, subrequest } => {
                 coordinators.asked(cx, from, caller, topic_partition, subrequest);
             }
-            Message::Coordinated { caller, answer } => match caller {
+            BusMessage::Coordinated { caller, answer } => match caller {
                 CoordinatorCaller::Client(key, entry) => {
                     self.coordinator_calls.answered(cx, key, entry, answer);
                 }
@@ -421,15 +421,15 @@ impl Components {
                     self.coordinator_calls.share_offsets.listed(cx, key, at, answer);
                 }
             },
-            Message::CheckpointsSaved(dir, topic_partition, is_saved) => {
+            BusMessage::CheckpointsSaved(dir, topic_partition, is_saved) => {
                 self.lifecycle.checkpoints_saved(cx, dir, topic_partition, is_saved)
             }
-            Message::MovePrepared(log_key, is_saved) => {
+            BusMessage::MovePrepared(log_key, is_saved) => {
                 self.lifecycle.move_prepared(cx, log_key, is_saved)
             }
-            Message::LogStartsSaved(starts) => self.peers.log_starts_saved(cx, starts),
-            Message::RecoveryPoints(ends) => self.checkpoints.reported(cx, ends),
-            Message::SaveCheckpoints(dir, topic_partition) => {
+            BusMessage::LogStartsSaved(starts) => self.peers.log_starts_saved(cx, starts),
+            BusMessage::RecoveryPoints(ends) => self.checkpoints.reported(cx, ends),
+            BusMessage::SaveCheckpoints(dir, topic_partition) => {
                 self.checkpoints.save(cx, from, dir, topic_partition)
             }
         }
@@ -441,21 +441,21 @@ impl Components {
         cx: &mut Context<'_>,
         key: ForwardKey,
         envelope: &EnvelopeRequest,
-        result: Result<Vec<u8>, Failure>,
+        result: Result<Vec<u8>, ForwardFailure>,
     ) {
         match self.forwarded.remove(key) {
-            Some(Forwarder::Client { to, after, .. }) => {
-                if result == Err(Failure::Backlog) {
+            Some(ForwardOrigin::Client { to, after, .. }) => {
+                if result == Err(ForwardFailure::Backlog) {
                     let whom = format_args!("a client's {} request", to.api.name);
-                    cx.refused(ExhaustedResource::ControllerQueue, Fault::Client, &whom);
+                    cx.refused(ExhaustedResource::ControllerQueue, ResponsibleParty::Client, &whom);
                 }
                 self.carry_out(cx, to, after(cx.metadata, envelope, result));
             }
-            Some(Forwarder::AutoCreation { names, .. }) => {
-                if result == Err(Failure::Backlog) {
+            Some(ForwardOrigin::AutoCreation { names, .. }) => {
+                if result == Err(ForwardFailure::Backlog) {
                     cx.refused(
                         ExhaustedResource::ControllerQueue,
-                        Fault::Client,
+                        ResponsibleParty::Client,
                         &"a client's new topic",
                     );
                 }
@@ -468,17 +468,17 @@ impl Components {
                     tracing::warn!(topic, why, "a topic cannot be created automatically");
                 }
             }
-            Some(Forwarder::Group(asked)) => self.coordinators.topics_created(cx, asked, result),
-            Some(Forwarder::ShareState) => {
+            Some(ForwardOrigin::Group(asked)) => self.coordinators.topics_created(cx, asked, result),
+            Some(ForwardOrigin::ShareState) => {
                 self.coordinator_calls.share_state.creation_ended(cx, result)
             }
-            Some(Forwarder::DeadLetters(topic)) => self.shares.post.created(topic, result),
+            Some(ForwardOrigin::DeadLetters(topic)) => self.shares.post.created(topic, result),
             None => {}
         }
     }
 
     /// Applies a change of the cluster's metadata.
-    pub fn apply_delta(&mut self, cx: &mut Context<'_>, delta: &Delta) {
+    pub fn apply_delta(&mut self, cx: &mut Context<'_>, delta: &MetadataDelta) {
         self.publisher.apply(
             cx,
             delta,
@@ -502,60 +502,60 @@ impl Components {
     }
 
     /// A job on a helper thread has ended.
-    pub fn completed(&mut self, cx: &mut Context<'_>, completion: Completion) {
+    pub fn completed(&mut self, cx: &mut Context<'_>, completion: JobCompletion) {
         match completion {
-            Completion::LogOp { dir, token, job, result } => {
+            JobCompletion::LogOp { dir, token, job, result } => {
                 self.disk.writer.blocking_done(cx, dir, token, job, result);
             }
-            Completion::Checked(key, wrapped, Ok(())) => {
+            JobCompletion::Checked(key, wrapped, Ok(())) => {
                 send_to_controller(cx, key, wrapped);
             }
-            Completion::Checked(key, wrapped, Err(why)) => {
-                let failure = Failure::Invalid(why.to_string());
+            JobCompletion::Checked(key, wrapped, Err(why)) => {
+                let failure = ForwardFailure::Invalid(why.to_string());
                 self.forwarding_ended(cx, key, &wrapped.envelope, Err(failure));
             }
-            Completion::HeapTrimmed => {}
-            Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
-            Completion::DeadLetters(key, batch, offsets) => {
+            JobCompletion::HeapTrimmed => {}
+            JobCompletion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
+            JobCompletion::DeadLetters(key, batch, offsets) => {
                 self.shares.post.built(cx, key, batch, offsets)
             }
-            Completion::Rescued(log_key, result) => {
+            JobCompletion::Rescued(log_key, result) => {
                 self.lifecycle.rescued(cx, log_key, result.ok())
             }
-            Completion::Background { ticket, bytes, result } => {
+            JobCompletion::Background { ticket, bytes, result } => {
                 cx.end_ticket(ticket, bytes);
                 self.completed(cx, *result);
             }
-            Completion::Read(read, result) => {
+            JobCompletion::Read(read, result) => {
                 self.disk.reader.blocking_read_done(cx, read, result);
                 while let Some(read) = self.disk.reader.next_search() {
                     self.search(cx, read);
                 }
             }
-            Completion::AbortedIndex { entry_ref, log_key, search, plan, bytes } => {
+            JobCompletion::AbortedIndex { entry_ref, log_key, search, plan, bytes } => {
                 self.fetches.on_index_read(cx, entry_ref, log_key, search, plan, bytes);
             }
-            Completion::Bucket(job) => self.tier.upkeep.job_done(cx, job),
-            Completion::Backup(job) => self.tier.backups.job_done(cx, &self.coordinators, job),
-            Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
-            Completion::Tier(log_key, job) => self.tier.replicas.job_done(cx, log_key, job),
-            Completion::Download(download, result) => downloads::answered(cx, download, result),
-            Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
-            Completion::LogOpened(dir, topic_partition, it) => {
+            JobCompletion::Bucket(job) => self.tier.upkeep.job_done(cx, job),
+            JobCompletion::Backup(job) => self.tier.backups.job_done(cx, &self.coordinators, job),
+            JobCompletion::Cleaner(job) => self.cleaner.job_done(cx, job),
+            JobCompletion::Tier(log_key, job) => self.tier.replicas.job_done(cx, log_key, job),
+            JobCompletion::Download(download, result) => downloads::answered(cx, download, result),
+            JobCompletion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
+            JobCompletion::LogOpened(dir, topic_partition, it) => {
                 self.lifecycle.log_opened(cx, dir, topic_partition, *it)
             }
-            Completion::FilesRemoved(dir, paths, it) => self.retention.removed(cx, dir, paths, it),
-            Completion::LogRemoved(dir) => self.lifecycle.log_removed(dir),
-            Completion::Move(job) => self.lifecycle.move_job_done(cx, *job),
-            Completion::LogClosed(dir, topic_partition, it) => {
+            JobCompletion::FilesRemoved(dir, paths, it) => self.retention.removed(cx, dir, paths, it),
+            JobCompletion::LogRemoved(dir) => self.lifecycle.log_removed(dir),
+            JobCompletion::Move(job) => self.lifecycle.move_job_done(cx, *job),
+            JobCompletion::LogClosed(dir, topic_partition, it) => {
                 self.lifecycle.log_closed(dir, topic_partition, it.is_ok())
             }
-            Completion::JournalFile(dir, kind, job, it) => {
+            JobCompletion::JournalFile(dir, kind, job, it) => {
                 self.disk.journals.file_job_done(cx, dir, kind, job, it)
             }
-            Completion::JournalWrittenBack(dir, kind) => self.disk.journals.written_back(dir, kind),
-            Completion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
-            Completion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
+            JobCompletion::JournalWrittenBack(dir, kind) => self.disk.journals.written_back(dir, kind),
+            JobCompletion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
+            JobCompletion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
         }
     }
 
@@ -572,7 +572,7 @@ impl Components {
             Some(DiskWork::Journal(kind, begun, ticket)) => {
                 note_end(cx, begun, Some(ticket), &result);
                 cx.disk.dirs[ticket.dir].has_written |=
-                    result.is_ok() && kind == journal::Kind::Flushed;
+                    result.is_ok() && kind == journal::JournalKind::Flushed;
                 self.disk.journals.disk_done(cx, ticket.dir, kind, result.map(drop));
             }
             Some(DiskWork::Read { by, ticket, begun }) => {
@@ -588,71 +588,71 @@ impl Components {
     pub fn deliver_events(&mut self, cx: &mut Context<'_>) {
         while let Some(event) = cx.outbox.events.pop_front() {
             match event {
-                Event::Advanced(log_key, mut advanced) => {
+                ShardEvent::Advanced(log_key, mut advanced) => {
                     self.notify(cx, log_key, &mut advanced);
                     self.offsets.resume_searches(cx, log_key);
                 }
-                Event::PieceAnswered(conn, reply) => self.long_requests.answered(cx, conn, *reply),
-                Event::Elected(log_key) => {
+                ShardEvent::PieceAnswered(conn, reply) => self.long_requests.answered(cx, conn, *reply),
+                ShardEvent::Elected(log_key) => {
                     self.fetches.logs_changed(cx);
                     self.coordinators.schedule_load(log_key);
                     self.partition_calls.settlements.elected(cx, log_key);
                 }
-                Event::Resigned(log_key) => {
+                ShardEvent::Resigned(log_key) => {
                     self.coordinators.unload(cx, log_key);
                     self.shares.partitions.resigned(cx, log_key);
                 }
-                Event::Follow(topic_partition, leader) => {
+                ShardEvent::Follow(topic_partition, leader) => {
                     self.peers.follow(cx, topic_partition, leader)
                 }
-                Event::TierRole(log_key) => self.tier.replicas.role_applied(cx, log_key),
-                Event::Reconciled(topic_partition) => {
+                ShardEvent::TierRole(log_key) => self.tier.replicas.role_applied(cx, log_key),
+                ShardEvent::Reconciled(topic_partition) => {
                     self.lifecycle.apply_role(cx, topic_partition)
                 }
-                Event::NoSpaceToFollow(topic_partition) => {
+                ShardEvent::NoSpaceToFollow(topic_partition) => {
                     let why = "there is no disk space to replicate the leader's records";
-                    self.lifecycle.outages.went_offline(cx, topic_partition, Cause::DiskFull, &why);
+                    self.lifecycle.outages.went_offline(cx, topic_partition, OfflineCause::DiskFull, &why);
                 }
-                Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
-                Event::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
-                Event::SendInquiry(inquiry) => self.peers.inquire(cx, inquiry),
-                Event::DescribeListed(listed) => self.peers.describe_listed(cx, listed),
-                Event::Superseded { log_key, producer_id, epoch } => {
+                ShardEvent::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
+                ShardEvent::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
+                ShardEvent::SendInquiry(inquiry) => self.peers.inquire(cx, inquiry),
+                ShardEvent::DescribeListed(listed) => self.peers.describe_listed(cx, listed),
+                ShardEvent::Superseded { log_key, producer_id, epoch } => {
                     self.partition_calls.settlements.superseded(cx, log_key, producer_id, epoch)
                 }
-                Event::AskShareState(caller, key, request) => {
+                ShardEvent::AskShareState(caller, key, request) => {
                     self.coordinator_calls.share_state.ask(cx, caller, key, request)
                 }
-                Event::ShareStateAnswered(to, result) => self.share_state_answered(cx, to, result),
-                Event::CreateShareStateTopic(request) => {
-                    self.forward(cx, Forwarder::ShareState, *request)
+                ShardEvent::ShareStateAnswered(to, result) => self.share_state_answered(cx, to, result),
+                ShardEvent::CreateShareStateTopic(request) => {
+                    self.forward(cx, ForwardOrigin::ShareState, *request)
                 }
-                Event::SendShareState(broker, call) => self.peers.ask_share_state(cx, broker, call),
-                Event::FindEnds(leader, lookup) if leader == cx.metadata.config.node_id => {
+                ShardEvent::SendShareState(broker, call) => self.peers.ask_share_state(cx, broker, call),
+                ShardEvent::FindEnds(leader, lookup) if leader == cx.metadata.config.node_id => {
                     self.offsets.find_ends(cx, lookup)
                 }
-                Event::FindEnds(leader, lookup) => self.peers.find_ends(cx, leader, lookup),
-                Event::LogFailed(log_key) => self.produces.log_failed(cx, log_key),
-                Event::Read(read) => self.disk.reader.start_read(cx, read),
-                Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
-                Event::Share(event) => self.share_event(cx, event),
-                Event::Damaged(log_key, offset, purpose) => {
+                ShardEvent::FindEnds(leader, lookup) => self.peers.find_ends(cx, leader, lookup),
+                ShardEvent::LogFailed(log_key) => self.produces.log_failed(cx, log_key),
+                ShardEvent::Read(read) => self.disk.reader.start_read(cx, read),
+                ShardEvent::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
+                ShardEvent::Share(event) => self.share_event(cx, event),
+                ShardEvent::Damaged(log_key, offset, purpose) => {
                     let waits = self.replication.repairs.found(cx, log_key, offset);
                     let slices =
                         if waits { Ok(Vec::new()) } else { Err(ErrorCode::CorruptMessage) };
                     self.read_done(cx, purpose, slices);
                 }
-                Event::Gap(read, end) => self.gap_found(cx, read, end),
-                Event::Verify(log_key) => self.replication.repairs.verify(cx, log_key),
-                Event::Repaired(log_key) => self.cleaner.repaired(log_key),
-                Event::Search(read) => self.search(cx, read),
-                Event::SearchDone { request, at, found } => {
+                ShardEvent::Gap(read, end) => self.gap_found(cx, read, end),
+                ShardEvent::Verify(log_key) => self.replication.repairs.verify(cx, log_key),
+                ShardEvent::Repaired(log_key) => self.cleaner.repaired(log_key),
+                ShardEvent::Search(read) => self.search(cx, read),
+                ShardEvent::SearchDone { request, at, found } => {
                     self.offsets.offset_search_done(cx, request, at, Ok(found));
                 }
-                Event::CreateTopics(log_key, creation) => {
+                ShardEvent::CreateTopics(log_key, creation) => {
                     self.create_topics(cx, log_key, *creation)
                 }
-                Event::WriteMarkers(coordinator, markers) => {
+                ShardEvent::WriteMarkers(coordinator, markers) => {
                     self.partition_calls.write_markers(
                         cx,
                         &mut self.coordinators,
@@ -666,7 +666,7 @@ impl Components {
 
     /// The events of share partitions.
     fn share_event(&mut self, cx: &mut Context<'_>, event: ShareEvent) {
-        let Shares { partitions, post, .. } = &mut self.shares;
+        let SharePartitionManager { partitions, post, .. } = &mut self.shares;
         match event {
             ShareEvent::Read(key, from, read) => partitions.read_done(cx, key, from, read),
             ShareEvent::StartFound(key, found) => partitions.start_found(cx, key, found),
@@ -677,7 +677,7 @@ impl Components {
             },
             ShareEvent::DeadLettersWritten(key, error) => post.written(cx, partitions, key, error),
             ShareEvent::CreateDeadLetterTopic(topic) => {
-                let asker = Forwarder::DeadLetters(topic.name.clone());
+                let asker = ForwardOrigin::DeadLetters(topic.name.clone());
                 self.forward(cx, asker, api::forward::for_broker(topic));
             }
         }
@@ -690,7 +690,7 @@ impl Components {
             && !self.fetches.is_for_repair(read.purpose)
             && gaps::must_fill(cx, read.log_key, from..end)
         {
-            cx.emit(Event::Damaged(read.log_key, end - 1, read.purpose));
+            cx.emit(ShardEvent::Damaged(read.log_key, end - 1, read.purpose));
         } else {
             self.disk.reader.skip_to(cx, read, end);
         }
@@ -758,7 +758,7 @@ impl Components {
 }
 
 /// Hands a request to the membership thread. [`Components::forwarding_ended`] gets the response.
-fn send_to_controller(cx: &Context<'_>, key: ForwardKey, wrapped: Wrapped) {
-    let forward = Forward { shard: cx.metadata.shard, key, wrapped };
+fn send_to_controller(cx: &Context<'_>, key: ForwardKey, wrapped: EnvelopedRequest) {
+    let forward = ForwardedRequest { shard: cx.metadata.shard, key, wrapped };
     cx.shared.cluster.post(MembershipMessage::Forward(forward));
 }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::{DirIndex, ShardId};
-use ringlog_metadata::cluster::holds::Holds;
-use ringlog_metadata::internal_topics::Kind;
-use ringlog_metadata::{Delta, TopicImage, TopicPartition, no_effect};
+use ringlog_metadata::cluster::holds::RetentionHolds;
+use ringlog_metadata::internal_topics::CoordinatorKind;
+use ringlog_metadata::{MetadataDelta, TopicImage, TopicPartition, no_effect};
 use ringlog_metrics::change_log::{ChangeLog, record_elections};
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::slab::LogKey;
@@ -21,13 +21,13 @@ use ringlog_wire::Uuid;
 
 use crate::context::Context;
 use crate::coordinators::Coordinators;
-use crate::logs::checkpoints::Checkpoints;
-use crate::logs::lifecycle::Lifecycle;
+use crate::logs::checkpoints::OffsetCheckpoints;
+use crate::logs::lifecycle::LogManager;
 use crate::requests::saturation::is_saturated;
 
 /// The shard's progress in applying the latest metadata delta.
 #[derive(Default)]
-pub struct Publisher {
+pub struct MetadataPublisher {
     /// Whether a delta has arrived that is not yet reported as applied.
     is_applying: bool,
     /// The log directories that were not waited for, and have not caught up.
@@ -36,7 +36,7 @@ pub struct Publisher {
     pub change_log: ChangeLog,
 }
 
-impl Publisher {
+impl MetadataPublisher {
     /// At startup, records which shard owns each partition of every topic.
     pub fn start(cx: &mut Context<'_>) {
         if cx.metadata.shard == ShardId::FIRST {
@@ -51,9 +51,9 @@ impl Publisher {
     pub fn apply(
         &mut self,
         cx: &mut Context<'_>,
-        delta: &Delta,
-        lifecycle: &mut Lifecycle,
-        checkpoints: &mut Checkpoints,
+        delta: &MetadataDelta,
+        lifecycle: &mut LogManager,
+        checkpoints: &mut OffsetCheckpoints,
         coordinators: &mut Coordinators,
     ) {
         assert!(!self.is_applying, "one delta is in flight at a time");
@@ -101,7 +101,7 @@ impl Publisher {
     }
 
     /// Reconfigures all logs for new holds.
-    pub fn apply_holds(cx: &mut Context<'_>, holds: Arc<Holds>) {
+    pub fn apply_holds(cx: &mut Context<'_>, holds: Arc<RetentionHolds>) {
         let problems = problems_to_log(cx);
         cx.metadata.holds = holds;
         log_new_problems(cx, &problems);
@@ -114,8 +114,8 @@ impl Publisher {
     pub fn report(
         &mut self,
         cx: &mut Context<'_>,
-        lifecycle: &Lifecycle,
-        checkpoints: &Checkpoints,
+        lifecycle: &LogManager,
+        checkpoints: &OffsetCheckpoints,
     ) {
         if !self.is_applying && self.lagging.is_empty() {
             return;
@@ -182,11 +182,11 @@ fn add_topic(cx: &mut Context<'_>, topic: &TopicImage, changed: &BTreeSet<i32>) 
 }
 
 /// Updates the open partitions whose configs the delta changes.
-fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
+fn refresh_partitions(cx: &mut Context<'_>, delta: &MetadataDelta) {
     let mut reconfigured = delta.reconfigured_topics(cx.shared.config.node_id);
     if !delta.changed_configs().is_empty() {
         // The coordinators' logs are as durable as the most durable topic.
-        let coordinators = Kind::ALL.map(Kind::topic);
+        let coordinators = CoordinatorKind::ALL.map(CoordinatorKind::topic);
         reconfigured.extend(coordinators.iter().filter_map(|name| delta.new.topic_ids.get(*name)));
     }
     for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {

@@ -14,7 +14,7 @@ use ringlog_partition::slab::LogKey;
 use crate::context::Context;
 use crate::context::logs::LocalReplica;
 use crate::files::read::{READ_BYTES_MAX, READING_SHARE};
-use crate::memory::account::Use;
+use crate::memory::account::MemoryCategory;
 
 /// A pool of at most this many bytes is always claimed as it is used. Its page faults add up to a
 /// fraction of a second, and small brokers often share their machine.
@@ -81,7 +81,7 @@ pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
 pub fn limit_indexes(cx: &mut Context<'_>) {
     evict_indexes(cx, None);
     // Active segments leave a quarter of the budget to the closed ones that consumers read.
-    let allowed = cx.account.limit(Use::Indexes) / 4 * 3;
+    let allowed = cx.account.limit(MemoryCategory::Indexes) / 4 * 3;
     if cx.logs.index_bytes <= allowed || cx.metadata.stopping {
         return;
     }
@@ -103,7 +103,7 @@ pub fn limit_indexes(cx: &mut Context<'_>) {
 /// Counts all indexes. Beyond the budget, drops those of closed segments, beginning with the log
 /// that was least recently read from the disk.
 pub fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
-    let budget = cx.account.limit(Use::Indexes);
+    let budget = cx.account.limit(MemoryCategory::Indexes);
     cx.logs.review();
     let mut total = cx.logs.index_bytes;
     if total > budget {

@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ringlog_dirs::log_dirs::LogDir;
-use ringlog_dirs::scheduler::{Class, Scheduler, Ticket};
+use ringlog_dirs::scheduler::{IoClass, IoScheduler, IoTicket};
 use ringlog_dirs::space::SpaceAccount;
 use ringlog_ids::DirIndex;
 use ringlog_metrics::DiskBegun;
 use ringlog_partition::slab::{DiskWorkKey, LogKey, Slab};
 use ringlog_storage::FileId;
-use ringlog_storage::journal::{self, DeviceCache, Fences};
+use ringlog_storage::journal::{self, DeviceCache, JournalFences};
 
 use crate::files::deleted_files::DeletedFiles;
-use crate::files::handles::Handles;
+use crate::files::handles::FileHandles;
 use crate::files::read::{ColdRead, ReadOwner};
 use crate::files::read_cache::ReadCache;
-use crate::message::Completion;
+use crate::message::JobCompletion;
 
 /// An operation of a log, in flight.
 #[derive(Clone, Copy, Debug)]
@@ -27,18 +27,18 @@ pub struct LogOp {
     pub file: FileId,
     pub begun: DiskBegun,
     /// Present for a write.
-    pub ticket: Option<Ticket>,
+    pub ticket: Option<IoTicket>,
 }
 
 /// A request that waits in the scheduler.
-pub enum Queued {
+pub enum QueuedIo {
     /// The pending writes of the log with this key, as they are when the scheduler starts the
     /// commit.
-    Commit(LogKey, Class),
+    Commit(LogKey, IoClass),
     /// A read whose next step is a range of a segment.
     Read(ColdRead),
     /// A background job, with an estimate of the bytes that it reads and writes.
-    Background(u64, Box<dyn FnOnce() -> Completion + Send>),
+    Background(u64, Box<dyn FnOnce() -> JobCompletion + Send>),
 }
 
 /// The owner of a disk operation in flight.
@@ -47,16 +47,16 @@ pub enum DiskWork {
     /// An operation of a log.
     Log(LogOp),
     /// A read of records.
-    Read { by: ReadOwner, ticket: Ticket, begun: DiskBegun },
+    Read { by: ReadOwner, ticket: IoTicket, begun: DiskBegun },
     /// A write or a flush of a journal. The ticket names its directory.
-    Journal(journal::Kind, DiskBegun, Ticket),
+    Journal(journal::JournalKind, DiskBegun, IoTicket),
 }
 
 /// One log directory as one shard sees it.
 pub struct DirState {
-    pub scheduler: Scheduler<Queued>,
+    pub scheduler: IoScheduler<QueuedIo>,
     pub space: SpaceAccount,
-    pub fences: Fences,
+    pub fences: JournalFences,
     /// Files of deleted segments that wait for their removal.
     pub deleted_files: DeletedFiles,
     pub device_cache: DeviceCache,
@@ -70,7 +70,7 @@ pub struct DirState {
 pub struct DiskState {
     /// Operations by the token that their completion carries.
     pub in_flight: Slab<DiskWorkKey, DiskWork>,
-    pub handles: Handles,
+    pub handles: FileHandles,
     pub dirs: Vec<DirState>,
     /// Since the last commit, memory was needed and no cache had any to give.
     pub is_short_of_memory: bool,
@@ -87,9 +87,9 @@ impl DiskState {
     /// The state for these log directories.
     pub fn new(dirs: &[LogDir]) -> DiskState {
         let state = |(index, dir): (DirIndex, &LogDir)| DirState {
-            scheduler: Scheduler::new(index, Arc::clone(&dir.condition.load)),
+            scheduler: IoScheduler::new(index, Arc::clone(&dir.condition.load)),
             space: SpaceAccount::default(),
-            fences: Fences::default(),
+            fences: JournalFences::default(),
             deleted_files: DeletedFiles::default(),
             device_cache: DeviceCache::default(),
             has_written: false,
@@ -98,7 +98,7 @@ impl DiskState {
     }
 
     /// Takes a request that is to start now, with its directory.
-    pub fn pop_queued(&mut self, now: Instant) -> Option<(DirIndex, Queued)> {
+    pub fn pop_queued(&mut self, now: Instant) -> Option<(DirIndex, QueuedIo)> {
         let mut dirs = DirIndex::enumerate(&mut self.dirs);
         dirs.find_map(|(dir, state)| Some((dir, state.scheduler.pop(now)?)))
     }

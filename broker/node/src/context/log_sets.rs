@@ -2,7 +2,8 @@
 //! would hold up the shard for milliseconds.
 //!
 //! Invariant: whether a log is in a set depends only on the log itself, and not on the time. So
-//! [`Logs::review`](super::logs::Logs::review) keeps the sets right by looking at the changed logs.
+//! [`OpenLogs::review`](super::logs::OpenLogs::review) keeps the sets right by looking at the
+//! changed logs.
 
 use crate::context::logs::LocalReplica;
 

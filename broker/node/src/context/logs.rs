@@ -16,11 +16,11 @@ use ringlog_partition::replica::Partition;
 use ringlog_partition::slab::{LogKey, Slab};
 use ringlog_shard::buf::prefetch;
 use ringlog_shard::fs::File;
-use ringlog_storage::journal::{Kind, LogMut, LogTable, Usage};
-use ringlog_storage::{FileId, Log, Prefetch};
+use ringlog_storage::journal::{JournalKind, LogMut, LogTable, JournalUsage};
+use ringlog_storage::{FileId, Log, PrefetchStage};
 
 use crate::context::log_sets::LogSet;
-use crate::files::read_cache::Segment;
+use crate::files::read_cache::SegmentKey;
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
 
@@ -29,24 +29,24 @@ const UNREVIEWED_MAX: usize = 2048;
 
 /// The offsets of a log that the checkpoint files have, or will get.
 #[derive(Default)]
-pub struct Reported {
+pub struct CheckpointedOffsets {
     pub recovery_point: i64,
     pub log_start: i64,
     pub high_watermark: i64,
 }
 
-/// What [`Logs::review`] has last found in a log.
+/// What [`OpenLogs::review`] has last found in a log.
 #[derive(Clone, Copy, Default)]
-struct Reviewed {
+struct ReviewedLogState {
     is_in_set: [bool; LogSet::ALL.len()],
     index_bytes: usize,
     unwritten_bytes: u64,
 }
 
-impl Reviewed {
-    fn of(replica: &LocalReplica) -> Reviewed {
+impl ReviewedLogState {
+    fn of(replica: &LocalReplica) -> ReviewedLogState {
         let log = &replica.partition.log;
-        Reviewed {
+        ReviewedLogState {
             is_in_set: LogSet::ALL.map(|set| set.includes(replica)),
             index_bytes: if replica.deleted { 0 } else { log.index_bytes() },
             unwritten_bytes: log.unwritten_bytes(),
@@ -74,9 +74,9 @@ pub struct LocalReplica {
     pub files: Vec<(FileId, SegmentFile)>,
     /// Whether the log is marked for the commit at the end of the turn.
     is_dirty: bool,
-    /// Whether the log waits for the next [`Logs::review`].
+    /// Whether the log waits for the next [`OpenLogs::review`].
     is_changed: bool,
-    reviewed: Reviewed,
+    reviewed: ReviewedLogState,
     /// The log's key in the eviction queue, if it is queued.
     eviction_key: Option<u64>,
     /// When the log was last read from the disk.
@@ -97,19 +97,19 @@ pub struct LocalReplica {
     /// The traffic counters since the log was opened.
     pub counts: TopicCounters,
     /// The log's place in each kind of journal.
-    pub journals: [Usage; 2],
+    pub journals: [JournalUsage; 2],
     /// Whether a helper thread writes the records that this failed log has only in a journal.
     pub is_being_rescued: bool,
     /// Present during the last steps of a move. Clients' batches wait meanwhile.
     pub move_step: Option<MoveStep>,
-    /// The log's part of [`Logs::held_bytes`].
+    /// The log's part of [`OpenLogs::held_bytes`].
     shard_held_bytes: u64,
     /// The log's part of [`DirSums::held_bytes`], which is 0 if the log has failed.
     dir_held_bytes: u64,
     /// The number of producers in the log's producer state at the last count.
     pub producers_counted: usize,
     /// The offsets that were last reported to shard 0.
-    pub reported: Reported,
+    pub reported: CheckpointedOffsets,
 }
 
 impl LocalReplica {
@@ -125,7 +125,7 @@ impl LocalReplica {
             files: Vec::new(),
             is_dirty: false,
             is_changed: true,
-            reviewed: Reviewed::default(),
+            reviewed: ReviewedLogState::default(),
             eviction_key: None,
             read_at: None,
             waits_to_write: [false; 3],
@@ -141,7 +141,7 @@ impl LocalReplica {
             shard_held_bytes: 0,
             dir_held_bytes: 0,
             producers_counted: 0,
-            reported: Reported::default(),
+            reported: CheckpointedOffsets::default(),
         }
     }
 
@@ -204,22 +204,22 @@ pub struct DirSums {
     pub held_bytes: u64,
     /// For each kind of journal, the bytes that depend on it.
     pub dependent_bytes: [u64; 2],
-    /// The bytes that the segments lacked at the last [`Logs::review`].
+    /// The bytes that the segments lacked at the last [`OpenLogs::review`].
     pub unwritten_bytes: u64,
 }
 
 /// The table of open logs.
 #[derive(Default)]
-pub struct Logs {
+pub struct OpenLogs {
     replicas: Slab<LogKey, LocalReplica>,
     /// Logs with something to write or to acknowledge at the end of the turn.
     dirty: Vec<LogKey>,
-    /// The logs that were added, or borrowed for a change, since the last [`Logs::review`].
+    /// The logs that were added, or borrowed for a change, since the last [`OpenLogs::review`].
     changed: Vec<LogKey>,
     sets: [BTreeSet<LogKey>; LogSet::ALL.len()],
     /// The sum of [`LocalReplica::producers_counted`].
     pub producers_count: usize,
-    /// The bytes that indexes took at the last [`Logs::review`].
+    /// The bytes that indexes took at the last [`OpenLogs::review`].
     pub index_bytes: usize,
     /// The bytes of chunks that cannot be evicted until they are written.
     pub held_bytes: u64,
@@ -229,10 +229,10 @@ pub struct Logs {
     by_age: BTreeMap<u64, LogKey>,
 }
 
-impl Logs {
+impl OpenLogs {
     /// An empty table for this many log directories.
-    pub fn new(dirs: usize) -> Logs {
-        Logs { by_dir: vec![DirSums::default(); dirs], ..Logs::default() }
+    pub fn new(dirs: usize) -> OpenLogs {
+        OpenLogs { by_dir: vec![DirSums::default(); dirs], ..OpenLogs::default() }
     }
 
     /// The directory of the log `log_key`. For a log that has left, any directory will do.
@@ -257,7 +257,7 @@ impl Logs {
     pub fn review(&mut self) {
         while let Some(log_key) = self.changed.pop() {
             self.prefetch_ahead(self.changed.iter().rev());
-            if let Some(reviewed) = self.get(log_key).map(Reviewed::of) {
+            if let Some(reviewed) = self.get(log_key).map(ReviewedLogState::of) {
                 self.note_review(log_key, reviewed);
             }
         }
@@ -270,7 +270,7 @@ impl Logs {
         }
     }
 
-    fn note_review(&mut self, log_key: LogKey, new: Reviewed) {
+    fn note_review(&mut self, log_key: LogKey, new: ReviewedLogState) {
         let Some(replica) = self.replicas.get_mut(log_key) else { return };
         replica.is_changed = false;
         let old = std::mem::replace(&mut replica.reviewed, new);
@@ -299,7 +299,7 @@ impl Logs {
     }
 
     /// Whether a segment was deleted or compacted, or its log has left the table.
-    pub fn is_retired(&self, Segment { log_key, file }: Segment) -> bool {
+    pub fn is_retired(&self, SegmentKey { log_key, file }: SegmentKey) -> bool {
         self.get(log_key).is_none_or(|replica| replica.partition.log.is_retired(file))
     }
 
@@ -318,7 +318,7 @@ impl Logs {
     }
 
     pub fn remove(&mut self, log_key: LogKey) -> Option<LocalReplica> {
-        self.note_review(log_key, Reviewed::default());
+        self.note_review(log_key, ReviewedLogState::default());
         let replica = self.replicas.remove(log_key)?;
         let sums = &mut self.by_dir[replica.dir];
         self.held_bytes -= replica.shard_held_bytes;
@@ -338,7 +338,7 @@ impl Logs {
     /// the active segment 4 logs ahead, and its tail 2 logs ahead.
     pub fn prefetch_ahead<'a>(&self, next: impl Iterator<Item = &'a LogKey>) {
         let mut ahead = next.step_by(2).skip(1).map(|log_key| self.get(*log_key));
-        for step in [Prefetch::Tail, Prefetch::Segment] {
+        for step in [PrefetchStage::Tail, PrefetchStage::Segment] {
             if let Some(replica) = ahead.next().flatten() {
                 replica.partition.log.prefetch(step);
             }
@@ -374,7 +374,7 @@ impl Logs {
             let held_in_dir = if log.is_failed() { 0 } else { held };
             recount(&mut self.held_bytes, &mut replica.shard_held_bytes, held);
             recount(&mut sums.held_bytes, &mut replica.dir_held_bytes, held_in_dir);
-            for (kind, usage) in Kind::ALL.into_iter().zip(&mut replica.journals) {
+            for (kind, usage) in JournalKind::ALL.into_iter().zip(&mut replica.journals) {
                 let now = if log.is_failed() { 0 } else { log.dependent_bytes(kind) };
                 recount(&mut sums.dependent_bytes[kind as usize], &mut usage.dependent_bytes, now);
             }
@@ -422,18 +422,18 @@ impl Logs {
     }
 }
 
-impl LogTable for Logs {
+impl LogTable for OpenLogs {
     type Key = LogKey;
     type Dir = DirIndex;
     type Memory = LogMemory;
 
     #[inline]
-    fn log(&self, log_key: LogKey, kind: Kind) -> Option<(&Log<LogMemory>, &Usage)> {
+    fn log(&self, log_key: LogKey, kind: JournalKind) -> Option<(&Log<LogMemory>, &JournalUsage)> {
         self.get(log_key).map(|replica| (&replica.partition.log, &replica.journals[kind as usize]))
     }
 
     #[inline]
-    fn log_mut(&mut self, log_key: LogKey, kind: Kind) -> Option<LogMut<'_, LogMemory>> {
+    fn log_mut(&mut self, log_key: LogKey, kind: JournalKind) -> Option<LogMut<'_, LogMemory>> {
         let LocalReplica { topic_partition, partition, journals, .. } = self.get_mut(log_key)?;
         Some(LogMut {
             topic_partition,
@@ -451,7 +451,7 @@ impl LogTable for Logs {
     }
 
     #[inline]
-    fn dependent_bytes(&self, dir: DirIndex, kind: Kind) -> u64 {
+    fn dependent_bytes(&self, dir: DirIndex, kind: JournalKind) -> u64 {
         self.by_dir[dir].dependent_bytes[kind as usize]
     }
 

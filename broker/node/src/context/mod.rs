@@ -20,33 +20,33 @@ use ringlog_api::pieces::PIECE;
 use ringlog_api::{EncodedResponse, MetadataCache, ResponseTarget};
 use ringlog_coordinators::{CoordinatorRequest, TypedRequest, txn};
 use ringlog_dirs::log_dirs::LogDir;
-use ringlog_dirs::scheduler::{Class, Ticket};
+use ringlog_dirs::scheduler::{IoClass, IoTicket};
 use ringlog_ids::{DirIndex, ShardId};
-use ringlog_metadata::cluster::holds::Holds;
-use ringlog_metadata::internal_topics::Kind;
-use ringlog_metadata::{Image, TopicPartition};
-use ringlog_metrics::bucket::Asked;
+use ringlog_metadata::cluster::holds::RetentionHolds;
+use ringlog_metadata::internal_topics::CoordinatorKind;
+use ringlog_metadata::{MetadataImage, TopicPartition};
+use ringlog_metrics::bucket::BucketRequestInfo;
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_metrics::refusals::{Fault};
-use ringlog_metrics::{Counters, Refused, TopicCounters};
+use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::{ShardCounters, DisconnectReason, TopicCounters};
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::tier::bucket::{BucketResult, Request};
-use ringlog_partition::tier::read_cache::{Cache, Limits};
+use ringlog_partition::tier::bucket::{BucketResult, BucketRequest};
+use ringlog_partition::tier::read_cache::{RemoteReadCache, CacheLimits};
 use ringlog_partition::topics::{PartitionLocation, Topics};
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
-use ringlog_shard::{ConnId, Queue};
+use ringlog_shard::{ConnId, JobQueue};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::context::disk::{DiskState, Queued};
-use crate::context::logs::Logs;
+use crate::context::disk::{DiskState, QueuedIo};
+use crate::context::logs::OpenLogs;
 use crate::context::outbox::{Outbox, Responder, ToClient};
-use crate::context::shared::Shared;
+use crate::context::shared::ProcessState;
 use crate::context::turn_budget::TurnBudget;
-use crate::memory::account::Account;
+use crate::memory::account::MemoryAccount;
 use crate::memory::pool::piece_sizes;
-use crate::memory::readers::{Payload, Readers};
-use crate::message::event::{Event, Verification};
-use crate::message::{Completion, CoordinatorCaller, Message, ShardCore, ShardMessage};
+use crate::memory::readers::{RecordsSize, UnreadRecords};
+use crate::message::event::{ShardEvent, TxnVerification};
+use crate::message::{JobCompletion, CoordinatorCaller, BusMessage, ShardCore, ShardMessage};
 
 /// Bytes of memory that a request may need beyond its own size: a new chunk of the largest size for
 /// each of a few partitions.
@@ -60,36 +60,36 @@ const PINNED_SHARE: usize = 8;
 pub const TICK: Duration = Duration::from_secs(1);
 
 /// Owns the state that a [`Context`] borrows.
-pub struct Common {
-    shared: Arc<Shared>,
-    account: Account,
+pub struct ContextState {
+    shared: Arc<ProcessState>,
+    account: MemoryAccount,
     turn: TurnBudget,
     metadata: MetadataCache,
-    logs: Logs,
+    logs: OpenLogs,
     disk: DiskState,
-    downloads: Cache<Slice>,
-    readers: Readers,
+    downloads: RemoteReadCache<Slice>,
+    readers: UnreadRecords,
     outbox: Outbox,
-    counters: Counters,
+    counters: ShardCounters,
     log_limiter: LogLimiter,
 }
 
-impl Common {
+impl ContextState {
     /// The state of a shard that knows `image` and has no log yet.
-    pub fn new(shared: Arc<Shared>, account: Account, shard: ShardId, image: Arc<Image>) -> Common {
+    pub fn new(shared: Arc<ProcessState>, account: MemoryAccount, shard: ShardId, image: Arc<MetadataImage>) -> ContextState {
         let config = shared.config.clone();
         let offline = Arc::clone(&shared.offline);
-        let limits = Limits {
+        let limits = CacheLimits {
             chunk_bytes: config.download_cache_bytes(),
             index_bytes: config.download_index_bytes(),
             in_flight_bytes: config.download_in_flight_bytes(),
             weight: |bytes| piece_sizes(bytes).sum(),
         };
-        Common {
-            readers: Readers::new(&account),
+        ContextState {
+            readers: UnreadRecords::new(&account),
             account,
             turn: TurnBudget::default(),
-            downloads: Cache::new(limits),
+            downloads: RemoteReadCache::new(limits),
             outbox: Outbox::new(config.shards),
             metadata: MetadataCache {
                 config,
@@ -98,14 +98,14 @@ impl Common {
                 topics: Topics::default(),
                 offline,
                 dirs: Arc::clone(&shared.dirs),
-                holds: Arc::new(Holds::before_survey()),
+                holds: Arc::new(RetentionHolds::before_survey()),
                 stopping: false,
                 audit: Default::default(),
             },
-            logs: Logs::new(shared.dirs.open.len()),
+            logs: OpenLogs::new(shared.dirs.open.len()),
             disk: DiskState::new(&shared.dirs.open),
             shared,
-            counters: Counters::default(),
+            counters: ShardCounters::default(),
             log_limiter: LogLimiter::default(),
         }
     }
@@ -134,25 +134,25 @@ pub struct Context<'a> {
     /// The ring, the clocks and the memory pool.
     pub core: &'a mut ShardCore,
     /// The state of the process.
-    pub shared: &'a Shared,
+    pub shared: &'a ProcessState,
     /// The account of this shard's memory.
-    pub account: &'a Account,
+    pub account: &'a MemoryAccount,
     /// The time that long tasks may still take in this turn.
     pub turn: &'a mut TurnBudget,
     /// Metadata, and where partitions are.
     pub metadata: &'a mut MetadataCache,
     /// This shard's open logs.
-    pub logs: &'a mut Logs,
+    pub logs: &'a mut OpenLogs,
     /// The disk scheduler, open files and disk operations in flight.
     pub disk: &'a mut DiskState,
     /// What this shard has read from the bucket.
-    pub downloads: &'a mut Cache<Slice>,
+    pub downloads: &'a mut RemoteReadCache<Slice>,
     /// The records that this shard's consumers have not read.
-    pub readers: &'a mut Readers,
+    pub readers: &'a mut UnreadRecords,
     /// Replies, messages and events on their way.
     pub outbox: &'a mut Outbox,
     /// Metrics.
-    pub counters: &'a mut Counters,
+    pub counters: &'a mut ShardCounters,
     /// Limits the log lines that clients can cause.
     pub log_limiter: &'a mut LogLimiter,
 }
@@ -164,22 +164,22 @@ impl<'a> Context<'a> {
     }
 
     /// Sends a message to a shard, which may be this one.
-    pub fn post(&mut self, to: ShardId, message: Message) {
+    pub fn post(&mut self, to: ShardId, message: BusMessage) {
         self.outbox.post(self.core, to, message);
     }
 
     /// Queues an event for another component of this shard.
-    pub fn emit(&mut self, event: impl Into<Event>) {
+    pub fn emit(&mut self, event: impl Into<ShardEvent>) {
         self.outbox.events.push_back(event.into());
     }
 
     /// Answers a client's request.
     pub fn respond(&mut self, to: ResponseTarget, reply: EncodedResponse<Slice>) {
         if to.sequence == PIECE {
-            return self.emit(Event::PieceAnswered(to.conn, Box::new(reply)));
+            return self.emit(ShardEvent::PieceAnswered(to.conn, Box::new(reply)));
         }
         if !reply.splices.is_empty() {
-            let records = Payload::of(reply.splices.iter().map(|(_, slice)| slice));
+            let records = RecordsSize::of(reply.splices.iter().map(|(_, slice)| slice));
             let pinnable = self.pinnable_bytes();
             self.readers.add(to.conn, records, pinnable);
         }
@@ -193,14 +193,14 @@ impl<'a> Context<'a> {
 
     /// Closes the connection of a client that broke the protocol or a limit, and logs why.
     pub fn close(&mut self, conn: ConnId, why: String) {
-        self.outbox.to_clients.push_back((conn, ToClient::Close(Refused::Protocol, why)));
+        self.outbox.to_clients.push_back((conn, ToClient::Close(DisconnectReason::Protocol, why)));
     }
 
     /// Reports that `whom` was refused for lack of a resource.
     pub fn refused(
         &mut self,
         resource: ExhaustedResource,
-        fault: Fault,
+        fault: ResponsibleParty,
         whom: &dyn std::fmt::Display,
     ) {
         self.counters.refusals.note(self.core.steady_ms(), resource, fault, whom);
@@ -211,7 +211,7 @@ impl<'a> Context<'a> {
     pub fn report_too_large(&mut self, why: &dyn std::fmt::Display) {
         self.refused(
             ExhaustedResource::FixedLimit,
-            Fault::Client,
+            ResponsibleParty::Client,
             &format_args!("a request ({why})"),
         );
     }
@@ -225,15 +225,15 @@ impl<'a> Context<'a> {
     pub fn spawn(
         &mut self,
         dir: DirIndex,
-        queue: Queue,
-        job: impl FnOnce() -> Completion + Send + 'static,
+        queue: JobQueue,
+        job: impl FnOnce() -> JobCompletion + Send + 'static,
     ) {
         let job = Box::new(|| ShardMessage::Completed(Box::new(job())));
         self.core.blocking_on_disk(self.shared.dirs.open[dir].disk, queue, job);
     }
 
     /// Runs a `job` that needs no log directory on any of the process's helper threads.
-    pub fn spawn_unordered(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
+    pub fn spawn_unordered(&mut self, job: impl FnOnce() -> JobCompletion + Send + 'static) {
         self.core.blocking_unordered(Box::new(|| ShardMessage::Completed(Box::new(job()))));
     }
 
@@ -244,14 +244,14 @@ impl<'a> Context<'a> {
         &mut self,
         dir: DirIndex,
         bytes: u64,
-        job: impl FnOnce() -> Completion + Send + 'static,
+        job: impl FnOnce() -> JobCompletion + Send + 'static,
     ) {
-        let job = Queued::Background(bytes, Box::new(job));
-        self.disk.dirs[dir].scheduler.push(self.core.now(), Class::Background, job);
+        let job = QueuedIo::Background(bytes, Box::new(job));
+        self.disk.dirs[dir].scheduler.push(self.core.now(), IoClass::Background, job);
     }
 
     /// Tells a directory's scheduler that a request has ended after it has moved `bytes`.
-    pub fn end_ticket(&mut self, ticket: Ticket, bytes: u64) {
+    pub fn end_ticket(&mut self, ticket: IoTicket, bytes: u64) {
         self.disk.dirs[ticket.dir].scheduler.end(self.core.now(), ticket, bytes);
     }
 
@@ -259,13 +259,13 @@ impl<'a> Context<'a> {
     /// and must not block.
     pub fn ask_bucket(
         &mut self,
-        request: Request,
-        then: impl FnOnce(BucketResult) -> Completion + Send + 'static,
+        request: BucketRequest,
+        then: impl FnOnce(BucketResult) -> JobCompletion + Send + 'static,
     ) {
         let store = self.shared.config.tier.store.as_ref().expect("the broker has a bucket");
         let post = self.core.return_address();
         let traffic = Arc::clone(&self.shared.tier.traffic);
-        let asked = Asked::of(&request);
+        let asked = BucketRequestInfo::of(&request);
         let done = move |answer: BucketResult| {
             traffic.count(asked, &answer);
             post(ShardMessage::Completed(Box::new(then(answer))))
@@ -274,16 +274,16 @@ impl<'a> Context<'a> {
     }
 
     /// Sends a verification to the transaction's coordinator, on this broker or another.
-    pub fn verify_transaction(&mut self, verification: Verification) {
+    pub fn verify_transaction(&mut self, verification: TxnVerification) {
         let topic_partition =
-            self.metadata.coordinator_of(Kind::Transactions, &verification.transactional_id);
+            self.metadata.coordinator_of(CoordinatorKind::Transactions, &verification.transactional_id);
         if let Some(broker) = topic_partition.ok().and_then(|it| self.metadata.remote_leader(it)) {
-            return self.emit(Event::SendVerification(broker, verification));
+            return self.emit(ShardEvent::SendVerification(broker, verification));
         }
-        let Verification { caller, transactional_id, producer, partitions, add } = verification;
+        let TxnVerification { caller, transactional_id, producer, partitions, add } = verification;
         let (producer_id, producer_epoch) = producer;
         let request =
-            txn::Verify { transactional_id, producer_id, producer_epoch, partitions, add };
+            txn::VerifyPartitions { transactional_id, producer_id, producer_epoch, partitions, add };
         self.call_coordinator(caller, topic_partition, request.untyped());
     }
 
@@ -294,7 +294,7 @@ impl<'a> Context<'a> {
         let producers = self.logs.get(log_key).map(|it| it.partition.log.producers());
         let is_open = producers.is_some_and(|it| it.is_open_before(producer_id, epoch));
         if is_open {
-            self.emit(Event::Superseded { log_key, producer_id, epoch });
+            self.emit(ShardEvent::Superseded { log_key, producer_id, epoch });
         }
         is_open
     }
@@ -312,8 +312,8 @@ impl<'a> Context<'a> {
             _ => self.metadata.shard,
         };
         let message = match topic_partition {
-            Ok(topic_partition) => Message::Coordinate { caller, topic_partition, subrequest },
-            Err(code) => Message::Coordinated { caller, answer: Err(code) },
+            Ok(topic_partition) => BusMessage::Coordinate { caller, topic_partition, subrequest },
+            Err(code) => BusMessage::Coordinated { caller, answer: Err(code) },
         };
         self.post(shard, message);
     }

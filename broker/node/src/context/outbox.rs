@@ -5,15 +5,15 @@ use std::collections::VecDeque;
 
 use ringlog_api::outcome::Respond;
 use ringlog_api::{EncodedResponse, ResponseTarget};
-use ringlog_metrics::Refused;
-use ringlog_metrics::status::Findings;
+use ringlog_metrics::DisconnectReason;
+use ringlog_metrics::status::HealthFindings;
 use ringlog_partition::gather::ByShard;
 use ringlog_partition::slab::{ProduceKey, SessionKey};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, ShardId};
 
-use crate::message::event::Event;
-use crate::message::{Message, Produced, ShardCore, ShardMessage};
+use crate::message::event::ShardEvent;
+use crate::message::{BusMessage, ProducedPartition, ShardCore, ShardMessage};
 
 /// A connection's next request is not processed while more than this many bytes of replies are
 /// queued for sending or wait for an earlier reply.
@@ -30,7 +30,7 @@ pub enum ToClient {
     /// The reply to the request of that sequence; `None` for Produce with acks = 0.
     Respond(u64, Option<EncodedResponse<Slice>>),
     /// Close it, count the reason, and log the text.
-    Close(Refused, String),
+    Close(DisconnectReason, String),
 }
 
 /// The outgoing queues of one shard.
@@ -38,15 +38,15 @@ pub struct Outbox {
     /// For this shard's connections.
     pub to_clients: VecDeque<(ConnId, ToClient)>,
     /// For other parts of this shard.
-    pub events: VecDeque<Event>,
+    pub events: VecDeque<ShardEvent>,
     /// Messages of this shard to itself, delivered at the end of the turn.
-    pub local: VecDeque<Message>,
-    /// The entries of this turn's [`Message::Moved`] for each other shard.
+    pub local: VecDeque<BusMessage>,
+    /// The entries of this turn's [`BusMessage::Moved`] for each other shard.
     pub moved: ByShard<(SessionKey, u32)>,
-    /// The entries of this turn's [`Message::Produced`] for each other shard.
-    pub produced: ByShard<(ProduceKey, Produced)>,
+    /// The entries of this turn's [`BusMessage::Produced`] for each other shard.
+    pub produced: ByShard<(ProduceKey, ProducedPartition)>,
     /// The requests that wait for the broker's health.
-    pub undiagnosed: Vec<Responder<Findings>>,
+    pub undiagnosed: Vec<Responder<HealthFindings>>,
     /// Messages that found their lane of the bus full, by shard.
     overflow: Vec<VecDeque<ShardMessage>>,
 }
@@ -66,7 +66,7 @@ impl Outbox {
     }
 
     /// Sends `message` to shard `to`, in order: at once, or as soon as its lane has room.
-    pub fn post(&mut self, core: &mut ShardCore, to: ShardId, message: Message) {
+    pub fn post(&mut self, core: &mut ShardCore, to: ShardId, message: BusMessage) {
         if to == core.shard() {
             self.local.push_back(message);
         } else {
@@ -88,10 +88,10 @@ impl Outbox {
     pub fn flush(&mut self, core: &mut ShardCore) {
         // Consumers are woken first, so that an acknowledged record can be read on any connection.
         for (to, locations) in std::mem::take(&mut self.moved).into_groups() {
-            self.post(core, to, Message::Moved(locations));
+            self.post(core, to, BusMessage::Moved(locations));
         }
         for (to, results) in std::mem::take(&mut self.produced).into_groups() {
-            self.post(core, to, Message::Produced(results));
+            self.post(core, to, BusMessage::Produced(results));
         }
         for (to, queue) in ShardId::enumerate(&mut self.overflow) {
             while let Some(message) = queue.pop_front() {

@@ -1,12 +1,12 @@
-//! Prefetches the logs that are about to get records; see [`Prefetch`].
+//! Prefetches the logs that are about to get records; see [`PrefetchStage`].
 
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::prefetch;
-use ringlog_storage::Prefetch;
+use ringlog_storage::PrefetchStage;
 use ringlog_wire::batch::BatchHeader;
 use smallvec::SmallVec;
 
-use super::logs::Logs;
+use super::logs::OpenLogs;
 
 /// The most logs that are prefetched at a time. Together they fit into a core's own cache.
 pub const APPENDS_MAX: usize = 64;
@@ -19,21 +19,21 @@ const BATCHES_MAX: usize = 16;
 pub type Appends<'a> = SmallVec<[(LogKey, &'a [u8]); APPENDS_MAX]>;
 
 /// Prefetches all that these appends will touch.
-pub fn for_appends(logs: &Logs, appends: &Appends<'_>) {
+pub fn for_appends(logs: &OpenLogs, appends: &Appends<'_>) {
     let replica = || appends.iter().filter_map(|(key, records)| Some((logs.get(*key)?, *records)));
     for (replica, _) in replica() {
         prefetch(replica);
     }
-    for step in [Prefetch::Segment, Prefetch::Tail, Prefetch::Entries] {
+    for step in [PrefetchStage::Segment, PrefetchStage::Tail, PrefetchStage::Entries] {
         for (replica, _) in replica() {
             replica.partition.log.prefetch(step);
         }
     }
     for (replica, records) in replica() {
         let log = &replica.partition.log;
-        log.prefetch(Prefetch::Room(records.len().min(BYTES_MAX)));
+        log.prefetch(PrefetchStage::Room(records.len().min(BYTES_MAX)));
         for producer_id in producer_ids(records).take(BATCHES_MAX) {
-            log.prefetch(Prefetch::Producer(producer_id));
+            log.prefetch(PrefetchStage::Producer(producer_id));
         }
     }
 }

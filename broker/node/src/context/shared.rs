@@ -4,49 +4,49 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ringlog_cluster::membership::handle::Cluster;
+use ringlog_cluster::membership::handle::ClusterHandle;
 use ringlog_config::Config;
-use ringlog_coordinators::share::session::Sessions;
+use ringlog_coordinators::share::session::ShareSessions;
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::cluster::throttle::Throttle;
-use ringlog_metadata::quota::Buckets;
-use ringlog_metrics::Snapshot;
+use ringlog_metadata::cluster::throttle::ReplicationThrottle;
+use ringlog_metadata::quota::QuotaBuckets;
+use ringlog_metrics::ShardSnapshot;
 use ringlog_metrics::bucket::BucketTraffic;
-use ringlog_metrics::offline::Offline;
-use ringlog_metrics::outcomes::Outcomes;
-use ringlog_metrics::status::{Findings, ProcessStatus, SharedStatus};
-use ringlog_net::connections::Connections;
+use ringlog_metrics::offline::OfflinePartitions;
+use ringlog_metrics::outcomes::RequestFailures;
+use ringlog_metrics::status::{HealthFindings, ProcessStatus, SharedStatus};
+use ringlog_net::connections::ConnectionQuotas;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_storage::producer::ProducerHistory;
 
 use crate::context::logs::LocalReplica;
-use crate::memory::congestion::Congestion;
+use crate::memory::congestion::CongestedTopics;
 
 /// The state of the process.
-pub struct Shared {
+pub struct ProcessState {
     /// The configuration.
     pub config: Config,
     /// What the shards share with the membership thread.
-    pub cluster: Arc<Cluster>,
+    pub cluster: Arc<ClusterHandle>,
     /// What `/health` and `/metrics` show beside the shards' own figures.
     pub status: Arc<SharedStatus>,
     /// Judges this many shards as `/health` does, from the snapshots of those that have answered.
-    pub diagnose: fn(usize, Vec<Snapshot>, ProcessStatus) -> Findings,
+    pub diagnose: fn(usize, Vec<ShardSnapshot>, ProcessStatus) -> HealthFindings,
     /// The requests that keep failing. A shard adds to them once a second.
-    pub outcomes: Mutex<Outcomes>,
+    pub outcomes: Mutex<RequestFailures>,
     /// The log directories.
     pub dirs: Arc<LogDirs>,
     /// The connections of all shards, and their limits.
-    pub connections: Connections,
+    pub connections: ConnectionQuotas,
     /// The use of quotas. A connection keeps its buckets, and records its use without this lock.
-    pub quota_buckets: Mutex<Buckets>,
+    pub quota_buckets: Mutex<QuotaBuckets>,
     /// What the shards are short of.
-    pub pressure: Pressure,
+    pub pressure: ResourcePressure,
     /// How many shards are in a round of compaction.
     pub cleaning_shards: AtomicUsize,
     /// The partitions that take no writes.
-    pub offline: Arc<Offline>,
+    pub offline: Arc<OfflinePartitions>,
     /// How many shards may still forward records to other shards. A shutdown waits for this to
     /// reach 0.
     pub answering: AtomicUsize,
@@ -56,19 +56,19 @@ pub struct Shared {
     /// out. There are such ids after the metadata was restored from a backup.
     pub taken_producer_ids: BTreeSet<i64>,
     /// The share sessions. A connection keeps its session, and uses it without the table's lock.
-    pub share_sessions: Sessions,
+    pub share_sessions: ShareSessions,
     /// The logs that each shard hands over when it stops.
     pub stopped: Mutex<Vec<StoppedShard>>,
 }
 
-impl Shared {
+impl ProcessState {
     /// Locks the outcomes of requests.
-    pub fn outcomes(&self) -> MutexGuard<'_, Outcomes> {
+    pub fn outcomes(&self) -> MutexGuard<'_, RequestFailures> {
         self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks the table of quota buckets.
-    pub fn buckets(&self) -> MutexGuard<'_, Buckets> {
+    pub fn buckets(&self) -> MutexGuard<'_, QuotaBuckets> {
         self.quota_buckets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -76,9 +76,9 @@ impl Shared {
 /// What the shards tell each other about their shortages, because one shard's clients use the
 /// memory of the others.
 #[derive(Debug, Default)]
-pub struct Pressure {
+pub struct ResourcePressure {
     /// The topics whose producers have to wait.
-    pub congestion: Congestion,
+    pub congestion: CongestedTopics,
     /// How many batches are being checked on helper threads.
     pub checks: AtomicUsize,
     /// How many shards had too little free memory in their pool in the last tick.
@@ -95,9 +95,9 @@ pub struct SharedTier {
     /// Counts the requests to the bucket.
     pub traffic: Arc<BucketTraffic>,
     /// Enforces `remote.log.manager.copy.max.bytes.per.second`.
-    pub upload_throttle: Throttle,
+    pub upload_throttle: ReplicationThrottle,
     /// Enforces `remote.log.manager.fetch.max.bytes.per.second`.
-    pub download_throttle: Throttle,
+    pub download_throttle: ReplicationThrottle,
 }
 
 impl SharedTier {

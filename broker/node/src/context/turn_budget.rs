@@ -1,6 +1,6 @@
 //! The one budget for the work that a shard spreads over several turns.
 //!
-//! A [`Task`] works in steps. It begins a step only while it has time left, and then spends the
+//! A [`TurnTask`] works in steps. It begins a step only while it has time left, and then spends the
 //! step's estimated cost. No clock is read, so a simulation can replay the turns.
 //!
 //! The tasks that clients wait for share [`TURN_NANOS`] equally, as far as they have worked in this
@@ -13,9 +13,10 @@ const TURN_NANOS: u64 = 8_000_000;
 /// The time of one housekeeping task in one turn.
 const HOUSEKEEPING_NANOS: u64 = TURN_NANOS / 64;
 
-/// A kind of work that has no bound of its own. Each counts its work in the unit that is named here.
+/// A kind of work that has no bound of its own. Each counts its work in the unit that is named
+/// here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Task {
+pub enum TurnTask {
     /// The [cost](ringlog_api::cost) of requests other than Produce and ordinary fetches.
     Requests,
     /// The bytes that are decompressed or compressed for this shard's clients.
@@ -44,23 +45,23 @@ pub enum Task {
     TierPolls,
 }
 
-const TASKS: usize = Task::TierPolls as usize + 1;
+const TASKS: usize = TurnTask::TierPolls as usize + 1;
 /// The tasks from this one on are housekeeping.
-const FIRST_HOUSEKEEPING: usize = Task::AppendRetries as usize;
+const FIRST_HOUSEKEEPING: usize = TurnTask::AppendRetries as usize;
 
-impl Task {
+impl TurnTask {
     /// The estimated time of one unit, in a bad case.
     const fn unit_nanos(self) -> u64 {
         match self {
-            Task::ClientBatches | Task::ForwardedBatches | Task::QueuedBatches => 1,
-            Task::Requests => 2,
-            Task::CoordinatorLists => 8,
-            Task::ProducerExpiry => 125,
-            Task::TierPolls => 500,
-            Task::AppendRetries => 1_000,
-            Task::HandleEvictions | Task::Retention => 2_000,
-            Task::Markers | Task::CoordinatorCalls => 4_000,
-            Task::CoordinatorTimers => TURN_NANOS / 2,
+            TurnTask::ClientBatches | TurnTask::ForwardedBatches | TurnTask::QueuedBatches => 1,
+            TurnTask::Requests => 2,
+            TurnTask::CoordinatorLists => 8,
+            TurnTask::ProducerExpiry => 125,
+            TurnTask::TierPolls => 500,
+            TurnTask::AppendRetries => 1_000,
+            TurnTask::HandleEvictions | TurnTask::Retention => 2_000,
+            TurnTask::Markers | TurnTask::CoordinatorCalls => 4_000,
+            TurnTask::CoordinatorTimers => TURN_NANOS / 2,
         }
     }
 
@@ -90,26 +91,26 @@ impl TurnBudget {
     }
 
     /// How many more units `task` may do in this turn.
-    pub fn units_left(&self, task: Task) -> usize {
+    pub fn units_left(&self, task: TurnTask) -> usize {
         let nanos = self.part_nanos(task as usize).saturating_sub(self.spent_nanos[task as usize]);
         nanos.div_ceil(task.unit_nanos()) as usize
     }
 
     /// Whether `task` has worked in this turn.
     #[inline]
-    pub fn has_spent(&self, task: Task) -> bool {
+    pub fn has_spent(&self, task: TurnTask) -> bool {
         self.spent_nanos[task as usize] > 0
     }
 
     /// Whether `task` may begin another step.
     #[inline]
-    pub fn has_time(&self, task: Task) -> bool {
+    pub fn has_time(&self, task: TurnTask) -> bool {
         !self.has_spent(task) || self.units_left(task) > 0
     }
 
     /// Counts a step of `units`, which may overdraw the budget.
     #[inline]
-    pub fn spend(&mut self, task: Task, units: usize) {
+    pub fn spend(&mut self, task: TurnTask, units: usize) {
         self.spent_nanos[task as usize] += units as u64 * task.unit_nanos();
         if units > 0 && (task as usize) < FIRST_HOUSEKEEPING {
             self.busy |= 1 << task as usize;
@@ -117,7 +118,7 @@ impl TurnBudget {
     }
 
     /// Counts a step of one unit if `task` has time for it, and returns whether it has.
-    pub fn try_spend(&mut self, task: Task) -> bool {
+    pub fn try_spend(&mut self, task: TurnTask) -> bool {
         let has_time = self.has_time(task);
         self.spend(task, usize::from(has_time));
         has_time
@@ -142,7 +143,7 @@ mod tests {
     use super::*;
 
     /// Lets the tasks work for as long as they may. Returns their steps.
-    fn turn<const N: usize>(budget: &mut TurnBudget, tasks: [Task; N]) -> [usize; N] {
+    fn turn<const N: usize>(budget: &mut TurnBudget, tasks: [TurnTask; N]) -> [usize; N] {
         let steps = tasks.map(|task| (0..).take_while(|_| budget.try_spend(task)).count());
         budget.end_turn();
         steps
@@ -151,26 +152,26 @@ mod tests {
     #[test]
     fn busy_tasks_share_a_turn_and_a_single_one_gets_all_of_it() {
         let mut budget = TurnBudget::default();
-        let both = [Task::Markers, Task::CoordinatorCalls];
+        let both = [TurnTask::Markers, TurnTask::CoordinatorCalls];
         assert_eq!(turn(&mut budget, both), [2000, 1000]);
         assert_eq!(turn(&mut budget, both), [1000, 1000]);
-        assert_eq!(turn(&mut budget, [Task::Markers]), [1000]);
-        assert_eq!(turn(&mut budget, [Task::Markers]), [2000]);
+        assert_eq!(turn(&mut budget, [TurnTask::Markers]), [1000]);
+        assert_eq!(turn(&mut budget, [TurnTask::Markers]), [2000]);
     }
 
     #[test]
     fn a_task_that_overdraws_the_budget_starves_no_other() {
         let mut budget = TurnBudget::default();
-        budget.spend(Task::Requests, 10 * Task::Requests.units_per_turn());
-        let tasks = [Task::Requests, Task::Markers, Task::CoordinatorTimers];
+        budget.spend(TurnTask::Requests, 10 * TurnTask::Requests.units_per_turn());
+        let tasks = [TurnTask::Requests, TurnTask::Markers, TurnTask::CoordinatorTimers];
         assert_eq!(turn(&mut budget, tasks), [0, 1000, 1]);
-        assert!(budget.was_exhausted() && budget.has_time(Task::Requests));
+        assert!(budget.was_exhausted() && budget.has_time(TurnTask::Requests));
     }
 
     #[test]
     fn housekeeping_gets_little_and_does_not_keep_the_shard_awake() {
         let mut budget = TurnBudget::default();
-        assert_eq!(turn(&mut budget, [Task::AppendRetries]), [125]);
+        assert_eq!(turn(&mut budget, [TurnTask::AppendRetries]), [125]);
         assert!(!budget.was_exhausted());
     }
 }

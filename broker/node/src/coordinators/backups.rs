@@ -2,12 +2,12 @@
 
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::internal_topics::{CommittedOffsets, Kind};
+use ringlog_metadata::internal_topics::{CommittedOffsets, CoordinatorKind};
 use ringlog_shard::panics::contain;
 
 use super::{Coordinators, panics};
 use crate::context::Context;
-use crate::files::read::Incarnation;
+use crate::files::read::CoordinatorIncarnation;
 
 /// A page ends with the topic that brings it to this many offsets. That bounds how long one page
 /// keeps the shard from its clients.
@@ -16,9 +16,9 @@ const PAGE_OFFSETS: usize = 2000;
 impl Coordinators {
     /// The key, the incarnation and the partition of each group coordinator that has read its
     /// whole log.
-    pub fn serving_groups(&self) -> impl Iterator<Item = (Incarnation, TopicPartition)> {
+    pub fn serving_groups(&self) -> impl Iterator<Item = (CoordinatorIncarnation, TopicPartition)> {
         let serving = self.by_log.iter().filter(|(_, it)| it.is_serving());
-        let of_groups = serving.filter(|(_, it)| it.machine.kind() == Kind::Groups);
+        let of_groups = serving.filter(|(_, it)| it.machine.kind() == CoordinatorKind::Groups);
         of_groups.map(|(_, it)| (it.incarnation, it.topic_partition))
     }
 
@@ -27,7 +27,7 @@ impl Coordinators {
     pub fn page_of_offsets(
         &self,
         cx: &mut Context<'_>,
-        incarnation: Incarnation,
+        incarnation: CoordinatorIncarnation,
         after: Option<&OffsetsCursor>,
     ) -> Option<(Vec<CommittedOffsets>, Option<OffsetsCursor>)> {
         let coordinator =

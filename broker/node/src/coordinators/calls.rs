@@ -14,19 +14,19 @@ use std::collections::VecDeque;
 
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::ResponseTarget;
-use ringlog_api::outcome::{CoordinatorCall, CoordinatorResponses, Weight};
+use ringlog_api::outcome::{CoordinatorCall, CoordinatorResponses, CallWeight};
 use ringlog_coordinators::{ANSWER_BYTES_MAX, CoordinatorRequest, CoordinatorResponse};
 use ringlog_metadata::TopicPartition;
-use ringlog_metrics::refusals::{Fault};
+use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_partition::slab::{CoordinatorCallKey, Slab};
 use ringlog_wire::error::ErrorCode;
 
 use super::share_calls::ShareStateCalls;
 use super::share_offsets::ShareOffsetCalls;
-use crate::context::turn_budget::Task;
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::outbox::Responder;
-use crate::memory::account::{Charge, Use};
+use crate::memory::account::{MemoryCharge, MemoryCategory};
 use crate::message::CoordinatorCaller;
 
 /// Bytes of memory that the responses for one request may take. The response that crosses this
@@ -39,7 +39,7 @@ const LARGE_AT_ONCE: usize = 4;
 /// The same for slow entries, so that they cannot pile up on the coordinator's shard.
 const SLOW_AT_ONCE: usize = 16;
 /// A slow entry counts as this many others in the turn's budget.
-const SLOW_UNITS: usize = Task::CoordinatorCalls.units_per_turn() / SLOW_AT_ONCE;
+const SLOW_UNITS: usize = TurnTask::CoordinatorCalls.units_per_turn() / SLOW_AT_ONCE;
 /// A request that begins or resumes sends this many entries even if the turn has no time left. So
 /// an ordinary request never pauses, and no later one of its connection overtakes it.
 const STEP_ENTRIES: usize = 16;
@@ -51,7 +51,7 @@ pub(super) const QUEUED_MAX: usize = 1024;
 type RoutedRequest = (Result<TopicPartition, ErrorCode>, CoordinatorRequest);
 
 /// The entries of one client request and the responses gathered so far.
-struct Gathering {
+struct ResponseCollector {
     subrequests: VecDeque<RoutedRequest>,
     answers: Vec<Result<CoordinatorResponse, ErrorCode>>,
     /// The number of entries that were sent and are not answered yet.
@@ -63,10 +63,10 @@ struct Gathering {
     is_cut: bool,
 }
 
-impl Gathering {
+impl ResponseCollector {
     fn new(subrequests: VecDeque<RoutedRequest>, at_once: usize, room: usize) -> Self {
         let answers = vec![Err(ErrorCode::UnknownServerError); subrequests.len()];
-        Gathering { subrequests, answers, outstanding: 0, at_once, room, is_cut: false }
+        ResponseCollector { subrequests, answers, outstanding: 0, at_once, room, is_cut: false }
     }
 
     /// The next entry to send, with its position. Returns `None` if nothing may be sent now.
@@ -94,7 +94,7 @@ impl Gathering {
     }
 
     /// Whether the responses so far exceed [`SMALL_BYTES_MAX`]. Only requests of
-    /// [`Weight::LargeAnswers`] can be large.
+    /// [`CallWeight::LargeAnswers`] can be large.
     fn is_large(&self) -> bool {
         self.room < GATHERED_BYTES_MAX - SMALL_BYTES_MAX
     }
@@ -104,8 +104,8 @@ impl Gathering {
     }
 }
 
-struct Call {
-    gathering: Gathering,
+struct PendingCall {
+    gathering: ResponseCollector,
     /// The entries that were sent since the request began or was last paused.
     sent: usize,
     /// What each entry takes of the turn's budget.
@@ -113,14 +113,14 @@ struct Call {
     is_paused: bool,
     is_listing: bool,
     /// The memory of the request and of the answers so far.
-    charge: Charge,
+    charge: MemoryCharge,
     client: Responder<CoordinatorResponses>,
 }
 
 /// The requests of one shard that wait for coordinators.
 #[derive(Default)]
 pub struct CoordinatorCalls {
-    calls: Slab<CoordinatorCallKey, Call>,
+    calls: Slab<CoordinatorCallKey, PendingCall>,
     /// The requests that go on in a later turn. They have sent all entries that one turn allows, or
     /// have waited for another large request.
     paused: VecDeque<CoordinatorCallKey>,
@@ -139,29 +139,29 @@ impl CoordinatorCalls {
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ResponseTarget, call: CoordinatorCall) {
         let all = usize::MAX;
         let (at_once, entry_units, room, bytes) = match call.weight {
-            Weight::Light => (all, 1, all, 0),
-            Weight::LargeAnswers => (LARGE_AT_ONCE, 1, GATHERED_BYTES_MAX, 0),
-            Weight::Commit(bytes) => (all, 1, all, bytes),
-            Weight::Listing(bytes) | Weight::SlowCommit(bytes) => (SLOW_AT_ONCE, SLOW_UNITS, all, bytes),
+            CallWeight::Light => (all, 1, all, 0),
+            CallWeight::LargeAnswers => (LARGE_AT_ONCE, 1, GATHERED_BYTES_MAX, 0),
+            CallWeight::Commit(bytes) => (all, 1, all, bytes),
+            CallWeight::Listing(bytes) | CallWeight::SlowCommit(bytes) => (SLOW_AT_ONCE, SLOW_UNITS, all, bytes),
         };
-        let is_listing = matches!(call.weight, Weight::Listing(_));
+        let is_listing = matches!(call.weight, CallWeight::Listing(_));
         if is_listing && self.listings.len() >= QUEUED_MAX {
             cx.refused(
                 ExhaustedResource::CallMemory,
-                Fault::Broker,
+                ResponsibleParty::Broker,
                 &"a list of groups or transactions",
             );
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.subrequests.len()];
             return cx.build_and_respond(Responder { to, respond: call.respond }, refused);
         }
-        let gathering = Gathering::new(call.subrequests.into(), at_once, room);
-        let key = self.calls.insert(Call {
+        let gathering = ResponseCollector::new(call.subrequests.into(), at_once, room);
+        let key = self.calls.insert(PendingCall {
             gathering,
             sent: 0,
             entry_units,
             is_paused: false,
             is_listing,
-            charge: cx.account.charge(Use::Calls, bytes),
+            charge: cx.account.charge(MemoryCategory::Calls, bytes),
             client: Responder { to, respond: call.respond },
         });
         if is_listing {
@@ -215,9 +215,9 @@ impl CoordinatorCalls {
             && let Some((entry, (topic_partition, subrequest))) = call.gathering.next()
         {
             call.sent += 1;
-            cx.turn.spend(Task::CoordinatorCalls, call.entry_units);
+            cx.turn.spend(TurnTask::CoordinatorCalls, call.entry_units);
             // Each entry of a listing carries the request's filters, which can be large.
-            if call.is_listing || (call.sent >= STEP_ENTRIES && !cx.turn.has_time(Task::CoordinatorCalls)) {
+            if call.is_listing || (call.sent >= STEP_ENTRIES && !cx.turn.has_time(TurnTask::CoordinatorCalls)) {
                 call.is_paused = true;
                 self.paused.push_back(key);
             }
@@ -234,7 +234,7 @@ impl CoordinatorCalls {
             }
             if call.gathering.is_cut {
                 let whom = "a request that describes too many groups or transactions at once";
-                cx.refused(ExhaustedResource::ResponseMemory, Fault::Client, &whom);
+                cx.refused(ExhaustedResource::ResponseMemory, ResponsibleParty::Client, &whom);
             }
             cx.build_and_respond(call.client, call.gathering.answers);
         }
@@ -244,18 +244,18 @@ impl CoordinatorCalls {
 #[cfg(test)]
 mod tests {
     use ringlog_coordinators::TypedRequest;
-    use ringlog_coordinators::group::{Describe, Response};
+    use ringlog_coordinators::group::{DescribeGroup, GroupResponse};
     use ringlog_wire::api::offset_fetch::{
         OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
     };
 
     use super::*;
 
-    fn gathering(count: usize, room: usize) -> Gathering {
-        let request = Describe { version: 0, group_id: String::new() };
+    fn gathering(count: usize, room: usize) -> ResponseCollector {
+        let request = DescribeGroup { version: 0, group_id: String::new() };
         let subrequest = || (Err(ErrorCode::NotCoordinator), request.clone().untyped());
         let subrequests = (0..count).map(|_| subrequest()).collect();
-        Gathering::new(subrequests, 4, room)
+        ResponseCollector::new(subrequests, 4, room)
     }
 
     fn of_bytes(bytes: usize) -> Result<CoordinatorResponse, ErrorCode> {
@@ -263,7 +263,7 @@ mod tests {
         let partition = OffsetFetchResponsePartitions { metadata, ..Default::default() };
         let topic = OffsetFetchResponseTopics { partitions: vec![partition], ..Default::default() };
         let group = OffsetFetchResponseGroup { topics: vec![topic], ..Default::default() };
-        Ok(CoordinatorResponse::Group(Response::Fetch(group)))
+        Ok(CoordinatorResponse::Group(GroupResponse::Fetch(group)))
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! Tells a streams group what has become of its request for internal topics.
 
 use ringlog_api::forward;
-use ringlog_api::forward::Failure;
+use ringlog_api::forward::ForwardFailure;
 use ringlog_coordinators::group::streams;
 use ringlog_coordinators::group::streams::TopicCreation;
-use ringlog_coordinators::{Event, group};
+use ringlog_coordinators::{CoordinatorEvent, group};
 use ringlog_partition::slab::LogKey;
 
 use super::Coordinators;
@@ -31,7 +31,7 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         AskedTopics { log_key, group_id, names }: AskedTopics,
-        result: Result<Vec<u8>, Failure>,
+        result: Result<Vec<u8>, ForwardFailure>,
     ) {
         let failures = forward::not_created(names, result);
         if let Some((topic, reason)) = failures.first()
@@ -45,7 +45,7 @@ impl Coordinators {
                 "internal topics of a streams group cannot be created, so it gets no tasks"
             );
         }
-        let event = group::Event::Streams(streams::Event::TopicsCreated { group_id, failures });
-        self.decide(cx, log_key, |machine, context| machine.step(Event::Group(event), context));
+        let event = group::GroupEvent::Streams(streams::StreamsGroupEvent::TopicsCreated { group_id, failures });
+        self.decide(cx, log_key, |machine, context| machine.step(CoordinatorEvent::Group(event), context));
     }
 }

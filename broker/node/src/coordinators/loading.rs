@@ -9,19 +9,19 @@
 
 use std::collections::VecDeque;
 
-use ringlog_coordinators::{Machine, Replay, Ticket};
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_coordinators::{CoordinatorMachine, ReplaySummary, RequestTicket};
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::panics::contain;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Coordinator, Coordinators, Reader};
+use super::{Coordinator, Coordinators, CoordinatorLoader};
 use crate::context::Context;
-use crate::files::read::{ColdRead, Incarnation, ReadFor, within_a_read};
-use crate::memory::account::Use;
-use crate::message::event::Event;
+use crate::files::read::{ColdRead, CoordinatorIncarnation, ReadFor, within_a_read};
+use crate::memory::account::MemoryCategory;
+use crate::message::event::ShardEvent;
 
 /// The bytes that the loads of a shard replay in one turn. Their reads share this size too, because
 /// all of them can end in the same turn.
@@ -72,7 +72,7 @@ impl Coordinators {
     /// Begins to load the coordinator of a log, if it has one and this node leads it.
     pub(super) fn load(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(replica) = cx.logs.get(log_key) else { return };
-        let Some(kind) = Kind::of_topic(&replica.partition.topic.name) else { return };
+        let Some(kind) = CoordinatorKind::of_topic(&replica.partition.topic.name) else { return };
         if replica.deleted || !replica.partition.is_leader() || replica.partition.log.is_failed() {
             return;
         }
@@ -80,18 +80,18 @@ impl Coordinators {
         let next = replica.partition.log.log_start_offset();
         let defaults = &cx.shared.config.defaults;
         let loaded_at = super::clock(cx);
-        let machine = match contain(|| Machine::new(kind, defaults, loaded_at, &self.memory)) {
+        let machine = match contain(|| CoordinatorMachine::new(kind, defaults, loaded_at, &self.memory)) {
             Ok(machine) => machine,
             Err(why) => return self.panicked(cx, log_key, None, &why),
         };
         self.incarnations += 1;
         let coordinator = Coordinator {
             topic_partition,
-            incarnation: Incarnation { log_key, number: self.incarnations },
+            incarnation: CoordinatorIncarnation { log_key, number: self.incarnations },
             machine,
             loaded_at,
-            charge: cx.account.charge(Use::Coordinators, 0),
-            reader: Some(Reader { next, ..Reader::default() }),
+            charge: cx.account.charge(MemoryCategory::Coordinators, 0),
+            reader: Some(CoordinatorLoader { next, ..CoordinatorLoader::default() }),
             held: VecDeque::new(),
             deadline_ms: None,
             unreplicated: None,
@@ -144,7 +144,7 @@ impl Coordinators {
                     self.reads.insert(incarnation, cx.core.steady_ms());
                     let purpose = ReadFor::Load { incarnation, from, upto, bytes_max };
                     let plan = within_a_read(plan);
-                    return cx.emit(Event::Read(ColdRead { log_key, purpose, plan }));
+                    return cx.emit(ShardEvent::Read(ColdRead { log_key, purpose, plan }));
                 }
                 Err(error) => return self.loading_failed(cx, log_key, &format!("{error:?}")),
             }
@@ -157,7 +157,7 @@ impl Coordinators {
     pub fn load_read_done(
         &mut self,
         cx: &mut Context<'_>,
-        incarnation: Incarnation,
+        incarnation: CoordinatorIncarnation,
         from: i64,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
@@ -223,8 +223,8 @@ impl Coordinators {
     }
 
     /// Logs the records that the replay skipped.
-    fn log_skipped(&self, cx: &Context<'_>, log_key: LogKey, replayed: &Replay) {
-        let Replay { unknown, unreadable, why, .. } = replayed;
+    fn log_skipped(&self, cx: &Context<'_>, log_key: LogKey, replayed: &ReplaySummary) {
+        let ReplaySummary { unknown, unreadable, why, .. } = replayed;
         if *unknown == 0 && *unreadable == 0 {
             return;
         }
@@ -294,11 +294,11 @@ impl Coordinators {
     }
 
     /// The requests that wait for the coordinator of a log.
-    pub(super) fn waiting_for(&self, log_key: LogKey) -> Vec<Ticket> {
+    pub(super) fn waiting_for(&self, log_key: LogKey) -> Vec<RequestTicket> {
         let callers = &self.callers;
         let waiting =
             callers.keys().filter(|key| callers.get(*key).is_some_and(|a| a.log_key == log_key));
-        waiting.map(|key| Ticket(key.to_u64())).collect()
+        waiting.map(|key| RequestTicket(key.to_u64())).collect()
     }
 
     /// Unloads all coordinators, at shutdown.

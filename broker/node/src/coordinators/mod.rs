@@ -28,14 +28,14 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::partitions::{PartitionOperation, PartitionResponses, WriteMarker};
 use ringlog_config::random_uuid;
-use ringlog_coordinators::memory::Memory;
+use ringlog_coordinators::memory::CoordinatorMemory;
 use ringlog_coordinators::{
-    Clock, Command, CoordinatorRequest, CoordinatorResponse, Decision, Event, ImageView, Machine,
-    Markers, StepContext, Ticket, group, txn,
+    ClockReadings, CoordinatorCommand, CoordinatorRequest, CoordinatorResponse, CoordinatorResult, CoordinatorEvent, ImageView, CoordinatorMachine,
+    TxnMarkers, StepContext, RequestTicket, group, txn,
 };
 use ringlog_ids::ShardId;
-use ringlog_metadata::internal_topics::Kind;
-use ringlog_metadata::{Delta, TopicPartition};
+use ringlog_metadata::internal_topics::CoordinatorKind;
+use ringlog_metadata::{MetadataDelta, TopicPartition};
 use ringlog_metrics::groups::ProgressCall;
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::slab::{
@@ -43,17 +43,17 @@ use ringlog_partition::slab::{
 };
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::panics::contain;
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 use ringlog_wire::error::ErrorCode;
 
 use self::producer_ids::ProducerIdPool;
-use crate::context::turn_budget::Task;
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
-use crate::files::read::Incarnation;
-use crate::memory::account::{Charge, Use};
+use crate::files::read::CoordinatorIncarnation;
+use crate::memory::account::{MemoryCharge, MemoryCategory};
 use crate::memory::pool::PoolMemory;
-use crate::message::{CoordinatorCaller, Message, event};
+use crate::message::{CoordinatorCaller, BusMessage, event};
 
 /// Bytes of the pool that are freed before a coordinator handles a request: enough for a full
 /// batch (`max.message.bytes`) plus a margin.
@@ -66,28 +66,28 @@ const BATCH_BYTES_MAX: usize = 64 << 20;
 struct Coordinator {
     topic_partition: TopicPartition,
     /// Distinguishes this coordinator from earlier ones of the same log.
-    incarnation: Incarnation,
-    machine: Machine,
+    incarnation: CoordinatorIncarnation,
+    machine: CoordinatorMachine,
     /// The clock readings with which the log's timestamps were converted during the load.
-    loaded_at: Clock,
+    loaded_at: ClockReadings,
     /// The state machine's memory use, as last measured.
-    charge: Charge,
+    charge: MemoryCharge,
     /// Present until the log has been replayed.
-    reader: Option<Reader>,
+    reader: Option<CoordinatorLoader>,
     /// Commands that run once everything below their offset is durable, in ascending order of
     /// offset.
-    held: VecDeque<(i64, Vec<Command>)>,
+    held: VecDeque<(i64, Vec<CoordinatorCommand>)>,
     /// The coordinator's next deadline as stored in `deadlines`, in steady-clock milliseconds.
     deadline_ms: Option<i64>,
     /// The oldest records that wait for other replicas, as of the last tick.
-    unreplicated: Option<stalls::Unreplicated>,
+    unreplicated: Option<stalls::UnreplicatedRecords>,
     /// The next log start offset of a share coordinator, while it waits for a flush.
-    pruning: Option<pruning::Pruning>,
+    pruning: Option<pruning::PendingLogStart>,
 }
 
 /// The progress of loading a coordinator's log.
 #[derive(Default)]
-struct Reader {
+struct CoordinatorLoader {
     next: i64,
     /// A read is under way.
     reading: bool,
@@ -110,14 +110,14 @@ struct PendingCaller {
     /// The coordinator's log.
     log_key: LogKey,
     /// A copy of the request, if it is a query whose answer waits for replicas.
-    query: Option<Box<Event>>,
+    query: Option<Box<CoordinatorEvent>>,
 }
 
 /// A share group's call that waits for results.
 struct GroupCall {
     /// The log and the incarnation of the group's coordinator.
     log_key: LogKey,
-    incarnation: Incarnation,
+    incarnation: CoordinatorIncarnation,
     group_id: Arc<str>,
     outstanding: usize,
     results: group::share::StateResults,
@@ -128,13 +128,13 @@ struct GroupCall {
 pub struct Coordinators {
     by_log: BTreeMap<LogKey, Coordinator>,
     /// Who holds the coordinators' memory, and who may take more.
-    memory: Memory,
+    memory: CoordinatorMemory,
     /// Whether the log has said that this memory is filling up.
     has_warned: bool,
     deadlines: BTreeSet<(i64, LogKey)>,
     callers: Slab<CallerKey, PendingCaller>,
     /// Transactional commits that wait for their transaction's coordinator.
-    verifying: Slab<OffsetCommitKey, offsets::Verification>,
+    verifying: Slab<OffsetCommitKey, offsets::UnverifiedCommit>,
     /// The calls of share groups that wait for share coordinators.
     group_calls: Slab<GroupCallKey, GroupCall>,
     /// The calls to share coordinators that the metrics wait for.
@@ -142,9 +142,9 @@ pub struct Coordinators {
     /// Producer ids for transactional and idempotent producers.
     pub producer_ids: ProducerIdPool,
     /// The transactional InitProducerId requests that wait for the next block of ids.
-    initialising: Vec<(Ticket, Event)>,
+    initialising: Vec<(RequestTicket, CoordinatorEvent)>,
     /// The lists that wait for their turn, and other requests that visit the whole state.
-    lists: VecDeque<(Ticket, Event)>,
+    lists: VecDeque<(RequestTicket, CoordinatorEvent)>,
     /// The metadata offset of the last change to any topic.
     topics_version: i64,
     /// The metadata offset at which a topic was last created.
@@ -157,7 +157,7 @@ pub struct Coordinators {
     /// Logs whose loads wait for the next turn, or for the reads of other loads.
     paused: BTreeSet<LogKey>,
     /// When each disk read of a load began, in steady-clock milliseconds.
-    reads: BTreeMap<Incarnation, i64>,
+    reads: BTreeMap<CoordinatorIncarnation, i64>,
     /// The bytes that loads have replayed in this turn.
     replayed_bytes: usize,
     /// Logs that could not be read or whose coordinators have panicked, and when they are loaded
@@ -183,7 +183,7 @@ impl Coordinators {
     }
 
     /// Advances the versions by which consumer groups notice that topics have changed.
-    pub fn note_topics_version(&mut self, delta: &Delta) {
+    pub fn note_topics_version(&mut self, delta: &MetadataDelta) {
         // A deletion that is sent ahead of its name's reuse does not advance the image's offset.
         let version = delta.new.applied.offset.max(self.topics_version + 1);
         if delta.creates_topics() {
@@ -198,17 +198,17 @@ impl Coordinators {
 
     /// A number that distinguishes the log's current coordinator from earlier ones. Returns `None`
     /// if the log has no coordinator.
-    pub fn incarnation_of(&self, log_key: LogKey) -> Option<Incarnation> {
+    pub fn incarnation_of(&self, log_key: LogKey) -> Option<CoordinatorIncarnation> {
         self.by_log.get(&log_key).map(|coordinator| coordinator.incarnation)
     }
 
     /// Whether this coordinator has not been unloaded.
-    pub fn is_running(&self, incarnation: Incarnation) -> bool {
+    pub fn is_running(&self, incarnation: CoordinatorIncarnation) -> bool {
         self.incarnation_of(incarnation.log_key) == Some(incarnation)
     }
 
     /// The kind of the log's coordinator. Returns `None` if the log has no coordinator.
-    fn kind_of(&self, log_key: LogKey) -> Option<Kind> {
+    fn kind_of(&self, log_key: LogKey) -> Option<CoordinatorKind> {
         self.by_log.get(&log_key).map(|coordinator| coordinator.machine.kind())
     }
 
@@ -249,8 +249,8 @@ fn may_append(cx: &mut Context<'_>, log_key: LogKey) -> bool {
             .is_some_and(|it| it.partition.log.held_bytes() < 2 * ROOM_BYTES as u64)
 }
 
-fn clock(cx: &Context<'_>) -> Clock {
-    Clock { now_ms: cx.core.steady_ms(), wall_ms: cx.core.wall_ms() }
+fn clock(cx: &Context<'_>) -> ClockReadings {
+    ClockReadings { now_ms: cx.core.steady_ms(), wall_ms: cx.core.wall_ms() }
 }
 
 impl Coordinators {
@@ -265,11 +265,11 @@ impl Coordinators {
     ) {
         let log_key = match self.find(cx, topic_partition) {
             Ok(log_key) => log_key,
-            Err(code) => return cx.post(from, Message::Coordinated { caller, answer: Err(code) }),
+            Err(code) => return cx.post(from, BusMessage::Coordinated { caller, answer: Err(code) }),
         };
         self.reload_if_stalled(cx, log_key);
         let pending = PendingCaller { shard: from, caller, log_key, query: None };
-        let ticket = Ticket(self.callers.insert(pending).to_u64());
+        let ticket = RequestTicket(self.callers.insert(pending).to_u64());
         match subrequest.event(ticket) {
             event if event.visits_everything() => self.lists.push_back((ticket, event)),
             event => self.dispatch(cx, log_key, ticket, event),
@@ -278,14 +278,14 @@ impl Coordinators {
 
     /// Once a turn: answers the next requests for lists.
     pub fn continue_lists(&mut self, cx: &mut Context<'_>) {
-        while cx.turn.has_time(Task::CoordinatorLists)
+        while cx.turn.has_time(TurnTask::CoordinatorLists)
             && let Some((ticket, event)) = self.lists.pop_front()
         {
             if let Some(&PendingCaller { log_key, .. }) =
                 self.callers.get(CallerKey::from_u64(ticket.0))
             {
                 let bytes = self.by_log.get(&log_key).map_or(0, |it| it.machine.bytes());
-                cx.turn.spend(Task::CoordinatorLists, bytes);
+                cx.turn.spend(TurnTask::CoordinatorLists, bytes);
                 self.dispatch(cx, log_key, ticket, event);
             }
         }
@@ -306,7 +306,7 @@ impl Coordinators {
         }
     }
 
-    fn dispatch(&mut self, cx: &mut Context<'_>, log_key: LogKey, ticket: Ticket, event: Event) {
+    fn dispatch(&mut self, cx: &mut Context<'_>, log_key: LogKey, ticket: RequestTicket, event: CoordinatorEvent) {
         let Some(coordinator) = self.by_log.get(&log_key).filter(|it| it.is_serving()) else {
             return self.answer_while_loading(cx, log_key, ticket, event);
         };
@@ -320,7 +320,7 @@ impl Coordinators {
         let is_replicated = partition.is_some_and(|it| !it.followers().is_empty());
         match event {
             // The records of these would stall the log, and so the heartbeats of all its groups.
-            Event::Group(group::Event::Commit(..) | group::Event::TxnCommit(..))
+            CoordinatorEvent::Group(group::GroupEvent::Commit(..) | group::GroupEvent::TxnCommit(..))
                 if is_under_min_isr =>
             {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
@@ -330,19 +330,19 @@ impl Coordinators {
             }
             // A replaced coordinator's offsets would make a consumer repeat committed transactions.
             _ if needs_confirmation && is_replicated => {
-                let confirmation = Event::Group(group::Event::ConfirmLeadership);
+                let confirmation = CoordinatorEvent::Group(group::GroupEvent::ConfirmLeadership);
                 self.decide(cx, log_key, |it, at| it.step(confirmation, at));
                 self.decide_for(cx, log_key, Some(ticket), |it, at| it.step(event, at));
             }
-            Event::Share(..) if is_under_min_isr && event.query().is_none() => {
+            CoordinatorEvent::Share(..) if is_under_min_isr && event.query().is_none() => {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
-            Event::Transaction(txn::Event::InitProducerId(..))
+            CoordinatorEvent::Transaction(txn::TxnEvent::InitProducerId(..))
                 if self.producer_ids.awaits_block(cx) =>
             {
                 self.initialising.push((ticket, event))
             }
-            Event::Group(group::Event::TxnCommit(_, commit)) => {
+            CoordinatorEvent::Group(group::GroupEvent::TxnCommit(_, commit)) => {
                 self.verify_offsets(cx, log_key, ticket, commit);
             }
             event => self.decide_for(cx, log_key, Some(ticket), |it, at| it.step(event, at)),
@@ -382,7 +382,7 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
-        event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
+        event: impl FnOnce(&mut CoordinatorMachine, StepContext<'_>) -> CoordinatorResult,
     ) {
         self.decide_for(cx, log_key, None, event);
     }
@@ -392,8 +392,8 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
-        cause: Option<Ticket>,
-        event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
+        cause: Option<RequestTicket>,
+        event: impl FnOnce(&mut CoordinatorMachine, StepContext<'_>) -> CoordinatorResult,
     ) {
         let topics = self.topics(cx);
         let coordinator = self.by_log.get_mut(&log_key);
@@ -407,8 +407,8 @@ impl Coordinators {
             new_uuid: &mut random_uuid,
             next_producer_id: &mut || producer_ids.take(),
         };
-        let is_of_transactions = coordinator.machine.kind() == Kind::Transactions;
-        self.memory.set_limit(cx.account.limit(Use::Coordinators));
+        let is_of_transactions = coordinator.machine.kind() == CoordinatorKind::Transactions;
+        self.memory.set_limit(cx.account.limit(MemoryCategory::Coordinators));
         let batch_bytes = cx.logs.get(log_key).map_or(0, |it| {
             it.partition
                 .rules
@@ -438,8 +438,8 @@ impl Coordinators {
         self.carry_out(cx, log_key, decision);
     }
 
-    fn carry_out(&mut self, cx: &mut Context<'_>, log_key: LogKey, decision: Decision) {
-        let Decision { records, transactional, commands } = decision;
+    fn carry_out(&mut self, cx: &mut Context<'_>, log_key: LogKey, decision: CoordinatorResult) {
+        let CoordinatorResult { records, transactional, commands } = decision;
         let end = if records.is_empty() {
             cx.logs.get(log_key).map(|replica| replica.partition.log.end_offset())
         } else {
@@ -519,40 +519,40 @@ impl Coordinators {
         }
     }
 
-    fn run_command(&mut self, cx: &mut Context<'_>, log_key: LogKey, command: Command) {
+    fn run_command(&mut self, cx: &mut Context<'_>, log_key: LogKey, command: CoordinatorCommand) {
         match command {
-            Command::CreateTopics(it) => cx.emit(event::Event::CreateTopics(log_key, Box::new(it))),
-            Command::Respond { to, answer } => self.answer_caller(cx, to, Ok(answer)),
-            Command::WriteMarkers(markers) => {
+            CoordinatorCommand::CreateTopics(it) => cx.emit(event::ShardEvent::CreateTopics(log_key, Box::new(it))),
+            CoordinatorCommand::Respond { to, answer } => self.answer_caller(cx, to, Ok(answer)),
+            CoordinatorCommand::WriteMarkers(markers) => {
                 let Some(incarnation) = self.incarnation_of(log_key) else { return };
-                cx.emit(event::Event::WriteMarkers(incarnation, markers));
+                cx.emit(event::ShardEvent::WriteMarkers(incarnation, markers));
             }
-            Command::CallState(call) => self.call_state(cx, log_key, call),
-            Command::Prune(before) => self.begin_pruning(cx, log_key, before),
+            CoordinatorCommand::CallState(call) => self.call_state(cx, log_key, call),
+            CoordinatorCommand::Prune(before) => self.begin_pruning(cx, log_key, before),
         }
     }
 
     fn answer_caller(
         &mut self,
         cx: &mut Context<'_>,
-        to: Ticket,
+        to: RequestTicket,
         answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let pending = self.callers.remove(CallerKey::from_u64(to.0));
         let Some(PendingCaller { shard, caller, .. }) = pending else {
             return tracing::error!(?to, "internal error: a coordinator answered a request twice");
         };
-        cx.post(shard, Message::Coordinated { caller, answer });
+        cx.post(shard, BusMessage::Coordinated { caller, answer });
     }
 
     /// Tells a group coordinator that a marker in its log has committed or aborted a transaction's
     /// offsets.
-    pub fn marker_appended(&mut self, cx: &mut Context<'_>, log_key: LogKey, marker: &Marker) {
+    pub fn marker_appended(&mut self, cx: &mut Context<'_>, log_key: LogKey, marker: &TxnMarker) {
         let Some(kind) = self.kind_of(log_key) else { return };
-        if kind == Kind::Groups {
-            let Marker { producer_id, producer_epoch, committed, .. } = *marker;
-            let event = group::Event::EndTransaction { producer_id, producer_epoch, committed };
-            let event = Event::Group(event);
+        if kind == CoordinatorKind::Groups {
+            let TxnMarker { producer_id, producer_epoch, committed, .. } = *marker;
+            let event = group::GroupEvent::EndTransaction { producer_id, producer_epoch, committed };
+            let event = CoordinatorEvent::Group(event);
             self.decide(cx, log_key, |machine, context| machine.step(event, context));
         }
     }
@@ -561,19 +561,19 @@ impl Coordinators {
     pub fn markers_written(
         &mut self,
         cx: &mut Context<'_>,
-        incarnation: Incarnation,
-        markers: Markers,
+        incarnation: CoordinatorIncarnation,
+        markers: TxnMarkers,
         answers: PartitionResponses,
     ) {
         let log_key = incarnation.log_key;
-        let Markers { producer_id, producer_epoch, coordinator_epoch, .. } = markers;
+        let TxnMarkers { producer_id, producer_epoch, coordinator_epoch, .. } = markers;
         if !self.is_running(incarnation) {
             // The coordinator was reloaded meanwhile, and its successor sends the markers again.
             return;
         }
         for ((topic, partition), answer) in markers.partitions.into_iter().zip(answers) {
             let fingerprint = answer.map(WriteMarker::response);
-            let event = txn::Event::MarkerWritten(txn::MarkerWritten {
+            let event = txn::TxnEvent::MarkerWritten(txn::MarkerWritten {
                 transactional_id: markers.transactional_id.clone(),
                 producer_id,
                 producer_epoch,
@@ -583,7 +583,7 @@ impl Coordinators {
                 result: fingerprint.err().unwrap_or(ErrorCode::None),
                 fingerprint: fingerprint.ok().flatten(),
             });
-            let event = Event::Transaction(event);
+            let event = CoordinatorEvent::Transaction(event);
             self.decide(cx, log_key, |machine, context| machine.step(event, context));
         }
     }
@@ -593,7 +593,7 @@ impl Coordinators {
         let now_ms = cx.core.steady_ms();
         while let Some(&(due_ms, log_key)) = self.deadlines.first()
             && due_ms <= now_ms
-            && cx.turn.try_spend(Task::CoordinatorTimers)
+            && cx.turn.try_spend(TurnTask::CoordinatorTimers)
         {
             if !may_append(cx, log_key) {
                 self.set_deadline(log_key, Some(now_ms + 100));
@@ -617,13 +617,13 @@ impl Coordinators {
         for (log_key, kind) in log_keys {
             let names = topics.iter().map(|topic| (topic.name.to_string(), topic.id));
             let event = match kind {
-                Kind::Groups => Event::Group(group::Event::TopicsDeleted(
+                CoordinatorKind::Groups => CoordinatorEvent::Group(group::GroupEvent::TopicsDeleted(
                     names.map(|(name, id)| group::DeletedTopic { name, id }).collect(),
                 )),
-                Kind::Transactions => Event::Transaction(txn::Event::TopicsDeleted {
+                CoordinatorKind::Transactions => CoordinatorEvent::Transaction(txn::TxnEvent::TopicsDeleted {
                     topics: names.map(|(name, _)| name).collect(),
                 }),
-                Kind::Shares => Event::SharedTopicsDeleted(topics.iter().map(|it| it.id).collect()),
+                CoordinatorKind::Shares => CoordinatorEvent::SharedTopicsDeleted(topics.iter().map(|it| it.id).collect()),
             };
             self.decide(cx, log_key, |machine, context| machine.step(event, context));
         }

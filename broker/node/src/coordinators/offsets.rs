@@ -5,10 +5,10 @@
 //! Invariant: the offsets are appended in the same turn in which the confirmation is rechecked.
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_coordinators::{CoordinatorResponse, Event, Ticket, TypedRequest, group, txn};
-use ringlog_metadata::internal_topics::Kind;
-use ringlog_metrics::refusals::{Fault};
-use ringlog_partition::replica::Guard;
+use ringlog_coordinators::{CoordinatorResponse, CoordinatorEvent, RequestTicket, TypedRequest, group, txn};
+use ringlog_metadata::internal_topics::CoordinatorKind;
+use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_partition::replica::VerificationGuard;
 use ringlog_partition::slab::{CallerKey, LogKey, OffsetCommitKey};
 use ringlog_wire::error::ErrorCode;
 
@@ -23,12 +23,12 @@ const ADDS_SINCE: i16 = 5;
 const ABORTABLE_SINCE: i16 = 4;
 
 /// A commit that waits for its transaction's coordinator.
-pub(super) struct Verification {
+pub(super) struct UnverifiedCommit {
     log_key: LogKey,
-    ticket: Ticket,
+    ticket: RequestTicket,
     commit: group::TxnCommit,
     producer: (i64, i16),
-    guard: Guard,
+    guard: VerificationGuard,
 }
 
 impl Coordinators {
@@ -38,7 +38,7 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
-        ticket: Ticket,
+        ticket: RequestTicket,
         commit: group::TxnCommit,
     ) {
         let group::TxnCommit { ref request, version } = commit;
@@ -54,18 +54,18 @@ impl Coordinators {
             Err(code) => {
                 if code == ErrorCode::CoordinatorLoadInProgress {
                     let whom = format_args!("the transactions of the group {}", request.group_id);
-                    cx.refused(ExhaustedResource::Transactions, Fault::Broker, &whom);
+                    cx.refused(ExhaustedResource::Transactions, ResponsibleParty::Broker, &whom);
                 }
                 return self.answer_caller(cx, ticket, Err(code));
             }
         };
         let transactional_id = request.transactional_id.clone();
         let partition = cx.metadata.offsets_partition_of(&request.group_id);
-        let partitions = vec![(Kind::Groups.topic().to_string(), partition)];
-        let waiting = Verification { log_key, ticket, commit, producer, guard };
+        let partitions = vec![(CoordinatorKind::Groups.topic().to_string(), partition)];
+        let waiting = UnverifiedCommit { log_key, ticket, commit, producer, guard };
         let caller = CoordinatorCaller::OffsetCommit(self.verifying.insert(waiting));
         let add = version >= ADDS_SINCE;
-        cx.verify_transaction(event::Verification {
+        cx.verify_transaction(event::TxnVerification {
             caller,
             transactional_id,
             producer,
@@ -82,7 +82,7 @@ impl Coordinators {
         answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let Some(waiting) = self.verifying.remove(key) else { return };
-        let Verification { log_key, ticket, commit, producer: (producer_id, epoch), guard } =
+        let UnverifiedCommit { log_key, ticket, commit, producer: (producer_id, epoch), guard } =
             waiting;
         if self.callers.get(CallerKey::from_u64(ticket.0)).is_none() {
             // The coordinator was unloaded meanwhile, and the client has already got an error.
@@ -100,10 +100,10 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
-        ticket: Ticket,
+        ticket: RequestTicket,
         commit: group::TxnCommit,
     ) {
-        let event = Event::Group(group::Event::TxnCommit(ticket, commit));
+        let event = CoordinatorEvent::Group(group::GroupEvent::TxnCommit(ticket, commit));
         self.decide_for(cx, log_key, Some(ticket), |machine, context| machine.step(event, context));
     }
 
@@ -113,7 +113,7 @@ impl Coordinators {
         log_key: LogKey,
         producer_id: i64,
         epoch: i16,
-        guard: Guard,
+        guard: VerificationGuard,
     ) -> Result<(), ErrorCode> {
         if cx.must_settle_first(log_key, producer_id, epoch) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
@@ -128,7 +128,7 @@ impl Coordinators {
 
 /// Translates the transaction coordinator's response into error codes that group clients know.
 fn verified(answer: Result<CoordinatorResponse, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
-    let code = match answer.map(txn::Verify::response) {
+    let code = match answer.map(txn::VerifyPartitions::response) {
         Ok(partitions) => partitions.first().map_or(ErrorCode::None, |(_, _, code)| *code),
         Err(code) => code,
     };
@@ -161,7 +161,7 @@ mod tests {
             (ConcurrentTransactions, 5, ConcurrentTransactions),
         ];
         for (said, version, told) in cases {
-            let answer = txn::Response::Verify(vec![(String::new(), 0, said)]);
+            let answer = txn::TxnResponse::Verify(vec![(String::new(), 0, said)]);
             assert_eq!(
                 verified(Ok(CoordinatorResponse::Transaction(answer)), version),
                 Err(told),

@@ -3,9 +3,9 @@
 //! A step that panics has appended nothing, but it may have left the state half changed. So the
 //! coordinator is dropped, and loaded again from its log after a pause.
 
-use ringlog_coordinators::Ticket;
+use ringlog_coordinators::RequestTicket;
 use ringlog_partition::slab::LogKey;
-use ringlog_shard::panics::Panic;
+use ringlog_shard::panics::CaughtPanic;
 use ringlog_wire::error::ErrorCode;
 
 use super::Coordinators;
@@ -17,7 +17,7 @@ use crate::context::Context;
 const AFTER_REQUEST_MS: i64 = 1000;
 
 /// Logs and counts a panic in the coordinator of a log.
-pub(super) fn report(cx: &mut Context<'_>, log_key: LogKey, panic: &Panic) {
+pub(super) fn report(cx: &mut Context<'_>, log_key: LogKey, panic: &CaughtPanic) {
     cx.counters.internal_errors.add(cx.core.steady_ms());
     let dir = cx.logs.get(log_key).map(|it| it.partition.log.dir().display().to_string());
     let why = &panic.message;
@@ -31,8 +31,8 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
-        cause: Option<Ticket>,
-        panic: &Panic,
+        cause: Option<RequestTicket>,
+        panic: &CaughtPanic,
     ) {
         report(cx, log_key, panic);
         if let Some(ticket) = cause {

@@ -1,13 +1,13 @@
 //! Tells the operator that the coordinators' memory is filling up, and who has been refused.
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_coordinators::memory::{Reason, Refusal};
-use ringlog_metadata::internal_topics::Kind;
-use ringlog_metrics::refusals::{Fault};
+use ringlog_coordinators::memory::{RefusalReason, MemoryRefusal};
+use ringlog_metadata::internal_topics::CoordinatorKind;
+use ringlog_metrics::refusals::{ResponsibleParty};
 
 use super::Coordinators;
 use crate::context::Context;
-use crate::memory::account::Use;
+use crate::memory::account::MemoryCategory;
 
 /// The percentage of the limit from which `/health` and the log warn.
 const WARNING_PERCENT: usize = 80;
@@ -15,7 +15,7 @@ const WARNING_PERCENT: usize = 80;
 const RELIEVED_PERCENT: usize = 75;
 
 fn used_percent(cx: &Context<'_>) -> usize {
-    (100 * cx.account.used(Use::Coordinators)).div_ceil(cx.account.limit(Use::Coordinators))
+    (100 * cx.account.used(MemoryCategory::Coordinators)).div_ceil(cx.account.limit(MemoryCategory::Coordinators))
 }
 
 impl Coordinators {
@@ -27,16 +27,16 @@ impl Coordinators {
         }
         let (largest, held) = self.memory.largest()?;
         let remedy = match largest.kind {
-            Kind::Groups => "Delete unused groups, lower offsets.retention.minutes",
-            Kind::Transactions => "Lower transactional.id.expiration.ms",
-            Kind::Shares => "Delete unused share groups",
+            CoordinatorKind::Groups => "Delete unused groups, lower offsets.retention.minutes",
+            CoordinatorKind::Transactions => "Lower transactional.id.expiration.ms",
+            CoordinatorKind::Shares => "Delete unused share groups",
         };
         Some(format!(
             "The coordinators of shard {} use {percent} % of their {} MiB of memory. The largest \
              part, {} MiB, belongs to {} {largest}. At 100 %, all new groups and ids are \
              refused. {remedy}, or raise --memory.",
             cx.metadata.shard,
-            cx.account.limit(Use::Coordinators) >> 20,
+            cx.account.limit(MemoryCategory::Coordinators) >> 20,
             held.bytes.div_ceil(1 << 20),
             held.count,
         ))
@@ -54,18 +54,18 @@ impl Coordinators {
 
     /// Reports the refusal of the last step, if it had one.
     pub(super) fn report_refusal(&self, cx: &mut Context<'_>) {
-        let Some(Refusal { kind, name, reason }) = self.memory.take_refusal() else { return };
+        let Some(MemoryRefusal { kind, name, reason }) = self.memory.take_refusal() else { return };
         let (resource, fault) = match reason {
-            Reason::GroupTooLarge => (ExhaustedResource::CoordinatorMemory, Fault::Client),
-            Reason::TooManyPartitions => (ExhaustedResource::FixedLimit, Fault::Client),
-            Reason::Full | Reason::ReserveUsedUp => {
-                (ExhaustedResource::CoordinatorMemory, Fault::Broker)
+            RefusalReason::GroupTooLarge => (ExhaustedResource::CoordinatorMemory, ResponsibleParty::Client),
+            RefusalReason::TooManyPartitions => (ExhaustedResource::FixedLimit, ResponsibleParty::Client),
+            RefusalReason::Full | RefusalReason::ReserveUsedUp => {
+                (ExhaustedResource::CoordinatorMemory, ResponsibleParty::Broker)
             }
         };
         let what = match kind {
-            Kind::Groups => "the group",
-            Kind::Transactions => "the transactional id",
-            Kind::Shares => "a share partition of the group",
+            CoordinatorKind::Groups => "the group",
+            CoordinatorKind::Transactions => "the transactional id",
+            CoordinatorKind::Shares => "a share partition of the group",
         };
         cx.refused(resource, fault, &format_args!("{what} {name} ({reason})"));
     }

@@ -13,17 +13,17 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::find_coordinator::topic_of;
 use ringlog_api::forward;
-use ringlog_api::outcome::Failure;
+use ringlog_api::outcome::ForwardFailure;
 use ringlog_coordinators::CoordinatorRequest;
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateRequest, StateResult};
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_net::link::backoff;
 use ringlog_partition::slab::{Slab, StateCallKey};
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
 use crate::message::CoordinatorCaller;
-use crate::message::event::{Event, RemoteStateCall, StateCaller};
+use crate::message::event::{ShardEvent, RemoteStateCall, StateCaller};
 
 /// For how long a call is retried. It covers the failover of a broker and the load of its logs.
 const RETRY_SPAN: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ const ORDERED_WAIT: Duration = Duration::from_millis(250);
 /// The pause after an attempt to create the topic.
 const CREATION_PAUSE: Duration = Duration::from_secs(1);
 
-struct Call {
+struct PendingStateCall {
     caller: StateCaller,
     key: ShareKey,
     request: StateRequest,
@@ -43,7 +43,7 @@ struct Call {
 
 /// How far the creation of `__share_group_state` has come.
 #[derive(Default)]
-enum Creation {
+enum StateTopicCreation {
     #[default]
     NotTried,
     InFlight,
@@ -53,12 +53,12 @@ enum Creation {
 /// This shard's calls to share coordinators. Their callers bound their number.
 #[derive(Default)]
 pub struct ShareStateCalls {
-    calls: Slab<StateCallKey, Call>,
+    calls: Slab<StateCallKey, PendingStateCall>,
     /// The calls that are to be sent again, by time.
     retries: BTreeSet<(Instant, StateCallKey)>,
     /// The share partitions that are being initialized or deleted, with the calls that come next.
     ordered: BTreeMap<ShareKey, VecDeque<StateCallKey>>,
-    creation: Creation,
+    creation: StateTopicCreation,
 }
 
 fn is_ordered(request: &StateRequest) -> bool {
@@ -79,7 +79,7 @@ fn is_retriable(cx: &Context<'_>, key: &ShareKey, code: ErrorCode) -> bool {
 }
 
 impl ShareStateCalls {
-    /// Starts a call, which ends with [`Event::ShareStateAnswered`].
+    /// Starts a call, which ends with [`ShardEvent::ShareStateAnswered`].
     pub fn ask(
         &mut self,
         cx: &mut Context<'_>,
@@ -89,7 +89,7 @@ impl ShareStateCalls {
     ) {
         let ordered = is_ordered(&request).then(|| key.clone());
         let expires_at = cx.core.now() + RETRY_SPAN;
-        let call = self.calls.insert(Call { caller, key, request, expires_at, failures: 0 });
+        let call = self.calls.insert(PendingStateCall { caller, key, request, expires_at, failures: 0 });
         match ordered.map(|key| self.ordered.entry(key)) {
             Some(Entry::Occupied(waiting)) => return waiting.into_mut().push_back(call),
             Some(Entry::Vacant(free)) => drop(free.insert_entry(VecDeque::new())),
@@ -99,11 +99,11 @@ impl ShareStateCalls {
     }
 
     fn send(&mut self, cx: &mut Context<'_>, call: StateCallKey) {
-        let Some(Call { key, request, expires_at, .. }) = self.calls.get(call) else { return };
+        let Some(PendingStateCall { key, request, expires_at, .. }) = self.calls.get(call) else { return };
         let key = key.clone();
         let request = request.clone();
         let expires_at = *expires_at;
-        let topic_partition = cx.metadata.coordinator_of(Kind::Shares, &key);
+        let topic_partition = cx.metadata.coordinator_of(CoordinatorKind::Shares, &key);
         if topic_partition.is_err() {
             self.create_topic(cx);
         }
@@ -115,7 +115,7 @@ impl ShareStateCalls {
                     expires_at
                 };
                 let remote = RemoteStateCall { call, key, request, expires_at };
-                cx.emit(Event::SendShareState(broker, remote));
+                cx.emit(ShardEvent::SendShareState(broker, remote));
             }
             None => {
                 let caller = CoordinatorCaller::ShareState(call);
@@ -153,9 +153,9 @@ impl ShareStateCalls {
     }
 
     fn finish(&mut self, cx: &mut Context<'_>, call: StateCallKey, result: StateResult) {
-        let Some(Call { caller, key, request, .. }) = self.calls.remove(call) else { return };
+        let Some(PendingStateCall { caller, key, request, .. }) = self.calls.remove(call) else { return };
         cx.counters.share_state.calls += 1;
-        cx.emit(Event::ShareStateAnswered(caller, result));
+        cx.emit(ShardEvent::ShareStateAnswered(caller, result));
         if is_ordered(&request) {
             match self.ordered.get_mut(&key).and_then(VecDeque::pop_front) {
                 Some(next) => _ = self.retries.insert((cx.core.now(), next)),
@@ -186,18 +186,18 @@ impl ShareStateCalls {
     /// Asks the controller for the topic, under the broker's own principal.
     fn create_topic(&mut self, cx: &mut Context<'_>) {
         match self.creation {
-            Creation::InFlight => return,
-            Creation::PausedUntil(until) if cx.core.now() < until => return,
-            _ => self.creation = Creation::InFlight,
+            StateTopicCreation::InFlight => return,
+            StateTopicCreation::PausedUntil(until) if cx.core.now() < until => return,
+            _ => self.creation = StateTopicCreation::InFlight,
         }
-        let wrapped = forward::for_broker(topic_of(&cx.metadata.config, Kind::Shares));
-        cx.emit(Event::CreateShareStateTopic(Box::new(wrapped)));
+        let wrapped = forward::for_broker(topic_of(&cx.metadata.config, CoordinatorKind::Shares));
+        cx.emit(ShardEvent::CreateShareStateTopic(Box::new(wrapped)));
     }
 
     /// The attempt to create the topic has ended. The calls find the topic by their retries.
-    pub fn creation_ended(&mut self, cx: &mut Context<'_>, result: Result<Vec<u8>, Failure>) {
-        self.creation = Creation::PausedUntil(cx.core.now() + CREATION_PAUSE);
-        let failure = forward::not_created(vec![Kind::Shares.topic().into()], result).pop();
+    pub fn creation_ended(&mut self, cx: &mut Context<'_>, result: Result<Vec<u8>, ForwardFailure>) {
+        self.creation = StateTopicCreation::PausedUntil(cx.core.now() + CREATION_PAUSE);
+        let failure = forward::not_created(vec![CoordinatorKind::Shares.topic().into()], result).pop();
         if let Some((_, why)) = failure
             && cx.log_limiter.allow()
         {

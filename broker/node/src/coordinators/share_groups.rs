@@ -4,7 +4,7 @@
 use ringlog_coordinators::group::share;
 use ringlog_coordinators::group::share::{StateCall, StateResults};
 use ringlog_coordinators::share::state::{ShareKey, StateResult};
-use ringlog_coordinators::{Event, group};
+use ringlog_coordinators::{CoordinatorEvent, group};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::slab::{GroupCallKey, LogKey};
 
@@ -26,7 +26,7 @@ impl Coordinators {
         });
         for (id, request) in requests {
             let key = ShareKey { group: group.clone(), topic: id.topic, partition: id.index };
-            cx.emit(event::Event::AskShareState(StateCaller::Group(call, id), key, request));
+            cx.emit(event::ShardEvent::AskShareState(StateCaller::Group(call, id), key, request));
         }
     }
 
@@ -67,7 +67,7 @@ impl Coordinators {
                 "the state of a share group's partitions cannot be initialized or deleted"
             );
         }
-        let event = group::Event::Share(share::Event::StateAnswered { group_id, results });
-        self.decide(cx, log_key, |machine, context| machine.step(Event::Group(event), context));
+        let event = group::GroupEvent::Share(share::ShareGroupEvent::StateAnswered { group_id, results });
+        self.decide(cx, log_key, |machine, context| machine.step(CoordinatorEvent::Group(event), context));
     }
 }

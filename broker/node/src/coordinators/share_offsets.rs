@@ -12,22 +12,22 @@ use std::sync::Arc;
 
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::describe_share_group_offsets::{
-    ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
+    ShareOffset, ShareOffsets, ShareOffsetsCall, RequestedShareOffsets,
 };
 use ringlog_api::{PARTITIONS_MAX, ResponseTarget};
 use ringlog_coordinators::group::share;
 use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest};
 use ringlog_metadata::TopicPartition;
-use ringlog_metrics::refusals::{Fault};
+use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_partition::slab::{ShareOffsetsKey, Slab};
 use ringlog_wire::ErrorCode;
 
 use super::calls::QUEUED_MAX;
 use crate::context::Context;
 use crate::context::outbox::Responder;
-use crate::memory::account::{Charge, Use};
-use crate::message::event::{EndLookup, Event, StateCaller};
+use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::message::event::{EndLookup, ShardEvent, StateCaller};
 use crate::message::{CoordinatorCaller, Ends};
 
 /// The most requests of a shard that run at a time. The others wait in order.
@@ -40,7 +40,7 @@ const ENTRIES_MAX: usize = 2 * PARTITIONS_MAX;
 /// partition's share coordinator.
 const ID_BYTES_PER_ENTRY: usize = 128;
 
-struct Progress {
+struct GroupProgress {
     /// The group's position in the call.
     at: usize,
     /// The partition's position in the group.
@@ -49,15 +49,15 @@ struct Progress {
     done: i64,
 }
 
-struct Call {
+struct PendingOffsetsCall {
     client: Responder<ShareOffsets>,
     ids: Vec<Arc<str>>,
     offsets: ShareOffsets,
     /// What the partitions in `offsets` count towards [`ENTRIES_MAX`].
     entries: usize,
-    charge: Charge,
+    charge: MemoryCharge,
     /// The offsets whose lag can be computed.
-    done: Vec<Progress>,
+    done: Vec<GroupProgress>,
     /// The ends of the logs. `None` until the leaders are asked.
     ends: Option<BTreeMap<TopicPartition, Result<i64, ErrorCode>>>,
     /// The number of questions that are not answered yet.
@@ -67,15 +67,15 @@ struct Call {
 /// The DescribeShareGroupOffsets requests of one shard's clients.
 #[derive(Default)]
 pub struct ShareOffsetCalls {
-    calls: Slab<ShareOffsetsKey, Call>,
-    queued: VecDeque<Queued>,
+    calls: Slab<ShareOffsetsKey, PendingOffsetsCall>,
+    queued: VecDeque<QueuedRequest>,
 }
 
 /// A request that waits for its turn.
-struct Queued {
+struct QueuedRequest {
     to: ResponseTarget,
     call: ShareOffsetsCall,
-    charge: Charge,
+    charge: MemoryCharge,
 }
 
 impl ShareOffsetCalls {
@@ -84,19 +84,19 @@ impl ShareOffsetCalls {
         if self.queued.len() >= QUEUED_MAX {
             cx.refused(
                 ExhaustedResource::CallMemory,
-                Fault::Broker,
+                ResponsibleParty::Broker,
                 &"a request for share groups' offsets",
             );
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.groups.len()];
             return cx.build_and_respond(Responder { to, respond: call.respond }, refused);
         }
         let named = call.groups.iter().map(|(id, wanted)| match wanted {
-            Ok(Wanted::These(partitions)) => id.len() + size_of_val(&**partitions),
-            Ok(Wanted::All(_)) | Err(_) => id.len(),
+            Ok(RequestedShareOffsets::These(partitions)) => id.len() + size_of_val(&**partitions),
+            Ok(RequestedShareOffsets::All(_)) | Err(_) => id.len(),
         });
         let charge =
-            cx.account.charge(Use::Calls, size_of_val(&*call.groups) + named.sum::<usize>());
-        self.queued.push_back(Queued { to, call, charge });
+            cx.account.charge(MemoryCategory::Calls, size_of_val(&*call.groups) + named.sum::<usize>());
+        self.queued.push_back(QueuedRequest { to, call, charge });
         self.start_next(cx);
     }
 
@@ -110,9 +110,9 @@ impl ShareOffsetCalls {
         if !self.may_start() {
             return;
         }
-        let Some(Queued { to, call, charge }) = self.queued.pop_front() else { return };
+        let Some(QueuedRequest { to, call, charge }) = self.queued.pop_front() else { return };
         let ShareOffsetsCall { groups, respond } = call;
-        let key = self.calls.insert(Call {
+        let key = self.calls.insert(PendingOffsetsCall {
             client: Responder { to, respond },
             ids: groups.iter().map(|(id, _)| id.clone()).collect(),
             offsets: vec![Ok(Vec::new()); groups.len()],
@@ -124,12 +124,12 @@ impl ShareOffsetCalls {
         });
         for (at, (group_id, wanted)) in groups.into_iter().enumerate() {
             match wanted {
-                Ok(Wanted::All(topic_partition)) => {
-                    let request = share::Initialized { group_id };
+                Ok(RequestedShareOffsets::All(topic_partition)) => {
+                    let request = share::ListInitializedPartitions { group_id };
                     let caller = CoordinatorCaller::ShareOffsets(key, at);
                     cx.call_coordinator(caller, Ok(topic_partition), request.untyped());
                 }
-                Ok(Wanted::These(partitions)) => self.read_states(cx, key, at, Ok(partitions)),
+                Ok(RequestedShareOffsets::These(partitions)) => self.read_states(cx, key, at, Ok(partitions)),
                 Err(code) => self.read_states(cx, key, at, Err(code)),
             }
         }
@@ -144,7 +144,7 @@ impl ShareOffsetCalls {
         at: usize,
         answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
-        self.read_states(cx, key, at, answer.map(share::Initialized::response));
+        self.read_states(cx, key, at, answer.map(share::ListInitializedPartitions::response));
     }
 
     fn read_states(
@@ -162,7 +162,7 @@ impl ShareOffsetCalls {
             Ok(_) if call.entries + entries > ENTRIES_MAX => {
                 cx.refused(
                     ExhaustedResource::CallMemory,
-                    Fault::Client,
+                    ResponsibleParty::Client,
                     &"a request for too many share partitions",
                 );
                 // Clients do not retry this error.
@@ -178,7 +178,7 @@ impl ShareOffsetCalls {
                     call.outstanding += 1;
                     let share = ShareKey { group: call.ids[at].clone(), topic, partition };
                     let caller = StateCaller::Offsets(key, at, entry);
-                    cx.emit(Event::AskShareState(caller, share, StateRequest::Summary));
+                    cx.emit(ShardEvent::AskShareState(caller, share, StateRequest::Summary));
                 }
                 let start_offset = NO_START_OFFSET;
                 let lag = Ok(-1);
@@ -206,7 +206,7 @@ impl ShareOffsetCalls {
             offset.leader_epoch = state.leader_epoch;
             if state.start_offset != NO_START_OFFSET && state.delivery_complete_count >= 0 {
                 let done = state.start_offset.saturating_add(state.delivery_complete_count.into());
-                call.done.push(Progress { at, entry, done });
+                call.done.push(GroupProgress { at, entry, done });
                 offset.lag = Err(ErrorCode::LeaderNotAvailable);
             }
         }
@@ -229,10 +229,10 @@ impl ShareOffsetCalls {
             call.ask_leaders(cx, key);
         }
         if call.outstanding == 0
-            && let Some(Call { client, mut offsets, done, ends, .. }) = self.calls.remove(key)
+            && let Some(PendingOffsetsCall { client, mut offsets, done, ends, .. }) = self.calls.remove(key)
         {
             let ends = ends.unwrap_or_default();
-            for Progress { at, entry, done } in done {
+            for GroupProgress { at, entry, done } in done {
                 if let Ok(offsets) = &mut offsets[at]
                     && let Some(end) = ends.get(&offsets[entry].partition)
                 {
@@ -244,7 +244,7 @@ impl ShareOffsetCalls {
     }
 }
 
-impl Call {
+impl PendingOffsetsCall {
     fn ask_leaders(&mut self, cx: &mut Context<'_>, call: ShareOffsetsKey) {
         let offsets = self.offsets.iter().flatten().flatten();
         let wanted: BTreeSet<TopicPartition> =
@@ -262,7 +262,7 @@ impl Call {
         self.ends = Some(BTreeMap::new());
         self.outstanding = by_leader.len();
         for (leader, partitions) in by_leader {
-            cx.emit(Event::FindEnds(leader, EndLookup { call, partitions }));
+            cx.emit(ShardEvent::FindEnds(leader, EndLookup { call, partitions }));
         }
     }
 }

@@ -12,10 +12,10 @@
 //! and transactions of all other partitions too. As in Kafka, a leader that has not learned of its
 //! successor still answers queries from its own committed state. The stable offsets of a group
 //! with transactions are the exception: they need a
-//! [replicated write](group::Event::ConfirmLeadership), so a stalled log has none.
+//! [replicated write](group::GroupEvent::ConfirmLeadership), so a stalled log has none.
 
-use ringlog_coordinators::{CoordinatorResponse, Event, QueryKind, Ticket, group};
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_coordinators::{CoordinatorResponse, CoordinatorEvent, QueryKind, RequestTicket, group};
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_partition::slab::{CallerKey, LogKey};
 use ringlog_shard::panics::contain;
 use ringlog_wire::error::ErrorCode;
@@ -30,7 +30,7 @@ const TRANSACTIONS_WAIT_MS: i64 = 15_000;
 
 /// Records that are durable on this broker and wait for the other replicas.
 #[derive(Clone, Copy)]
-pub(super) struct Unreplicated {
+pub(super) struct UnreplicatedRecords {
     /// The offset after the last of these records.
     end: i64,
     /// When the log counts as stalled, in milliseconds of the steady clock.
@@ -46,7 +46,7 @@ impl Coordinators {
         };
         let committed = replica.partition.high_watermark();
         let is_late =
-            |it: Unreplicated| committed < it.end && it.deadline_ms <= cx.core.steady_ms();
+            |it: UnreplicatedRecords| committed < it.end && it.deadline_ms <= cx.core.steady_ms();
         committed < replica.partition.log.end_offset()
             && (replica.partition.is_under_min_isr()
                 || coordinator.unreplicated.is_some_and(is_late))
@@ -65,12 +65,12 @@ impl Coordinators {
         if committed < end && coordinator.unreplicated.is_none() {
             let defaults = &cx.shared.config.defaults;
             let wait_ms = match coordinator.machine.kind() {
-                Kind::Groups => defaults.number("offsets.commit.timeout.ms"),
-                Kind::Transactions => TRANSACTIONS_WAIT_MS,
-                Kind::Shares => defaults.number("share.coordinator.write.timeout.ms"),
+                CoordinatorKind::Groups => defaults.number("offsets.commit.timeout.ms"),
+                CoordinatorKind::Transactions => TRANSACTIONS_WAIT_MS,
+                CoordinatorKind::Shares => defaults.number("share.coordinator.write.timeout.ms"),
             };
             let deadline_ms = cx.core.steady_ms() + wait_ms;
-            coordinator.unreplicated = Some(Unreplicated { end, deadline_ms });
+            coordinator.unreplicated = Some(UnreplicatedRecords { end, deadline_ms });
         }
     }
 
@@ -103,7 +103,7 @@ impl Coordinators {
 
     /// Keeps a copy of a query whose answer has to wait for replicas, so that the committed state
     /// can answer it if the log stalls.
-    pub(super) fn keep_query(&mut self, cx: &Context<'_>, ticket: Ticket, event: &Event) {
+    pub(super) fn keep_query(&mut self, cx: &Context<'_>, ticket: RequestTicket, event: &CoordinatorEvent) {
         if event.query().is_some()
             && let Some(pending) = self.callers.get_mut(CallerKey::from_u64(ticket.0))
             && let Some(replica) = cx.logs.get(pending.log_key)
@@ -119,8 +119,8 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
-        ticket: Ticket,
-        event: Event,
+        ticket: RequestTicket,
+        event: CoordinatorEvent,
     ) {
         match contain(|| self.ask_committed_state(cx, log_key, event)) {
             Ok(answer) => self.answer_caller(cx, ticket, answer),
@@ -132,7 +132,7 @@ impl Coordinators {
         &mut self,
         cx: &Context<'_>,
         log_key: LogKey,
-        event: Event,
+        event: CoordinatorEvent,
     ) -> Result<CoordinatorResponse, ErrorCode> {
         let is_stalled = self.is_stalled(cx, log_key);
         let topics = self.topics(cx);
@@ -157,7 +157,7 @@ impl Coordinators {
             }
             (Some(_), _) => Ok(coordinator.machine.query(event, clock(cx), topics)),
             // The Heartbeat handler turns this code into success, so members keep consuming.
-            (None, Event::Group(group::Event::Heartbeat(..))) if !may_be_replaced => {
+            (None, CoordinatorEvent::Group(group::GroupEvent::Heartbeat(..))) if !may_be_replaced => {
                 Err(ErrorCode::CoordinatorLoadInProgress)
             }
             (None, _) => Err(ErrorCode::CoordinatorNotAvailable),

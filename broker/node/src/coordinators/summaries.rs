@@ -10,7 +10,7 @@ use ringlog_shard::panics::contain;
 
 use super::{Coordinators, panics};
 use crate::context::Context;
-use crate::message::event::{Event, StateCaller};
+use crate::message::event::{ShardEvent, StateCaller};
 
 /// A page ends with the group that brings it to this many groups, members and offsets. That bounds
 /// how long one page keeps the shard from its clients.
@@ -27,7 +27,7 @@ impl Coordinators {
         for key in keys {
             let caller =
                 StateCaller::Metrics(self.progress_calls.insert((key.clone(), to.clone())));
-            cx.emit(Event::AskShareState(caller, key, StateRequest::Summary));
+            cx.emit(ShardEvent::AskShareState(caller, key, StateRequest::Summary));
         }
     }
 

@@ -13,9 +13,9 @@ const PLACES_MAX: usize = 1024;
 
 /// The places that were logged: log, base offset of the segment, position.
 #[derive(Debug, Default)]
-pub struct Corruptions(BTreeSet<(LogKey, i64, u64)>);
+pub struct LoggedCorruptions(BTreeSet<(LogKey, i64, u64)>);
 
-impl Corruptions {
+impl LoggedCorruptions {
     /// A read of the log `log_key` has failed with `error`, which need not mean damage.
     pub fn report(&mut self, cx: &mut Context<'_>, log_key: LogKey, error: &ReadError) {
         let (base_offset, position, bytes, what) = match *error {

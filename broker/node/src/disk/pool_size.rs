@@ -9,8 +9,8 @@ use ringlog_shard::buf::trim_heap;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
 use crate::context::Context;
-use crate::memory::account::{Account, Charge, Use};
-use crate::message::Completion;
+use crate::memory::account::{MemoryAccount, MemoryCharge, MemoryCategory};
+use crate::message::JobCompletion;
 
 /// How long memory must have been unused before the pool takes it back.
 const GROWTH_PAUSE: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ const SLACK_BYTES: usize = 4 << 20;
 const PARTITION_BYTES: usize = 7 << 10;
 
 /// The bytes of the parts that keep their own sum, because it changes with nearly every request.
-pub struct Levels {
+pub struct MemoryLevels {
     /// Incomplete and waiting requests.
     pub requests: usize,
     /// Unread responses.
@@ -36,12 +36,12 @@ pub struct Levels {
 
 /// The size of one shard's pool.
 pub struct PoolSize {
-    requests: Charge,
-    responses: Charge,
-    producers: Charge,
-    partitions: Charge,
-    indexes: Charge,
-    bucket: Charge,
+    requests: MemoryCharge,
+    responses: MemoryCharge,
+    producers: MemoryCharge,
+    partitions: MemoryCharge,
+    indexes: MemoryCharge,
+    bucket: MemoryCharge,
     /// The least that the account has left since the pool could last grow.
     least_left: usize,
     grows_at: Option<Instant>,
@@ -51,14 +51,14 @@ pub struct PoolSize {
 
 impl PoolSize {
     /// The state for a shard with this account.
-    pub fn new(account: &Account) -> PoolSize {
+    pub fn new(account: &MemoryAccount) -> PoolSize {
         PoolSize {
-            requests: account.charge(Use::Requests, 0),
-            responses: account.charge(Use::Responses, 0),
-            producers: account.charge(Use::Producers, 0),
-            partitions: account.charge(Use::Partitions, 0),
-            indexes: account.charge(Use::Indexes, 0),
-            bucket: account.charge(Use::Background, 0),
+            requests: account.charge(MemoryCategory::Requests, 0),
+            responses: account.charge(MemoryCategory::Responses, 0),
+            producers: account.charge(MemoryCategory::Producers, 0),
+            partitions: account.charge(MemoryCategory::Partitions, 0),
+            indexes: account.charge(MemoryCategory::Indexes, 0),
+            bucket: account.charge(MemoryCategory::Background, 0),
             least_left: usize::MAX,
             grows_at: None,
             shrinks_at: None,
@@ -71,7 +71,7 @@ impl PoolSize {
     }
 
     /// At the end of a turn: brings the account up to date, and lets the pool follow it.
-    pub fn adjust(&mut self, cx: &mut Context<'_>, levels: Levels) {
+    pub fn adjust(&mut self, cx: &mut Context<'_>, levels: MemoryLevels) {
         self.requests.set(levels.requests);
         self.responses.set(levels.responses);
         self.producers.set(cx.logs.producers_count * PRODUCER_BYTES);
@@ -93,7 +93,7 @@ impl PoolSize {
             if unused > budget + cx.account.total() / 16 {
                 cx.spawn_unordered(|| {
                     trim_heap();
-                    Completion::HeapTrimmed
+                    JobCompletion::HeapTrimmed
                 });
             }
         }

@@ -9,28 +9,28 @@ mod search;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
-use ringlog_dirs::scheduler::Class;
+use ringlog_dirs::scheduler::IoClass;
 use ringlog_metrics::DiskKindOf;
 use ringlog_partition::replica::read_error;
 use ringlog_partition::slab::LogKey;
-use ringlog_shard::Queue;
+use ringlog_shard::JobQueue;
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_shard::fs::{self, File, OpenMode};
 use ringlog_storage::{DiskPlan, FileId, IndexPlan, ReadError, ReadPlan};
 use ringlog_wire::error::ErrorCode;
 
 use self::cached::{SharedRead, sequential_plan};
-use crate::context::disk::{DiskWork, Queued};
+use crate::context::disk::{DiskWork, QueuedIo};
 use crate::context::{Context, caches};
-use crate::disk::corruption::Corruptions;
+use crate::disk::corruption::LoggedCorruptions;
 use crate::files::read::{
     BlockingRead, ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read,
 };
-use crate::files::read_cache::{Segment, SegmentOffset};
+use crate::files::read_cache::{SegmentKey, SegmentOffset};
 use crate::files::segment_file::open_segment;
-use crate::memory::account::Use;
-use crate::message::Completion;
-use crate::message::event::Event;
+use crate::memory::account::MemoryCategory;
+use crate::message::JobCompletion;
+use crate::message::event::ShardEvent;
 
 /// The read path of one shard.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub struct DiskReader {
     searches_running: usize,
     /// Searches that wait for their turn. Bounded by the partitions of the requests in flight.
     searches_waiting: VecDeque<ColdRead>,
-    corruptions: Corruptions,
+    corruptions: LoggedCorruptions,
     /// The reads of records on the ring, by the offset at which they begin.
     in_flight: BTreeMap<SegmentOffset, SharedRead>,
 }
@@ -66,10 +66,10 @@ impl DiskReader {
                 self.read_large(cx, read, plan);
             }
             ReadPlan::Disk(_) => {
-                let is_free = class_of(&read) == Class::Read
+                let is_free = class_of(&read) == IoClass::Read
                     && cx.disk.dirs[cx.logs.dir_of(read.log_key)]
                         .scheduler
-                        .is_free(cx.core.now(), Class::Read);
+                        .is_free(cx.core.now(), IoClass::Read);
                 self.read_on_ring(cx, read, is_free);
             }
             ReadPlan::Index(plan) => {
@@ -102,7 +102,7 @@ impl DiskReader {
             return cx.disk.dirs[replica.dir].scheduler.push(
                 cx.core.now(),
                 class_of(&read),
-                Queued::Read(read),
+                QueuedIo::Read(read),
             );
         }
         if let Some(start) = read.start() {
@@ -127,7 +127,7 @@ impl DiskReader {
         buffer: ReadBuf,
     ) {
         let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.read_clock());
-        let class = if let ReadOwner::Request(read) = &by { class_of(read) } else { Class::Read };
+        let class = if let ReadOwner::Request(read) = &by { class_of(read) } else { IoClass::Read };
         let ticket = cx.disk.dirs[cx.logs.dir_of(by.log_key())].scheduler.begin(
             cx.core.now(),
             class,
@@ -162,7 +162,7 @@ impl DiskReader {
 
     /// A batch larger than a read buffer: rare enough for the helper thread.
     fn read_large(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskPlan) {
-        if !cx.account.has_room(Use::LargeReads, plan.bytes) || !caches::may_read(cx, plan.bytes) {
+        if !cx.account.has_room(MemoryCategory::LargeReads, plan.bytes) || !caches::may_read(cx, plan.bytes) {
             return end_read(cx, read.purpose, Ok(Vec::new()));
         }
         let Some(replica) = cx.logs.get(read.log_key) else {
@@ -170,7 +170,7 @@ impl DiskReader {
         };
         let path = replica.partition.log.dir().join(&plan.path);
         let data = cx.log_dir(read.log_key).data.clone();
-        let charge = cx.account.charge(Use::LargeReads, plan.bytes);
+        let charge = cx.account.charge(MemoryCategory::LargeReads, plan.bytes);
         let job = move || {
             let mut bytes = vec![0; plan.bytes];
             let result = data.read_at(&path, plan.at, &mut bytes).map(|count| {
@@ -210,7 +210,7 @@ impl DiskReader {
             BlockingRead::File(id, Ok(file)) => {
                 cx.disk.handles.keep_reader(
                     cx.core.now(),
-                    Segment { log_key: read.log_key, file: id },
+                    SegmentKey { log_key: read.log_key, file: id },
                     file,
                 );
                 self.start_read(cx, read);
@@ -232,7 +232,7 @@ impl DiskReader {
     pub fn read_failed(&mut self, cx: &mut Context<'_>, read: &ColdRead, error: &io::Error) {
         let is_retired = read
             .file()
-            .is_some_and(|file| cx.logs.is_retired(Segment { log_key: read.log_key, file }));
+            .is_some_and(|file| cx.logs.is_retired(SegmentKey { log_key: read.log_key, file }));
         if error.kind() == io::ErrorKind::NotFound && is_retired {
             // The segment was deleted after the read was planned, so ask the log for a new plan.
             return self.read_again(cx, read.clone());
@@ -269,13 +269,13 @@ impl DiskReader {
                 read.plan = ReadPlan::Disk(plan);
                 self.start_read(cx, read);
             }
-            ReadError::Continue { from } => cx.emit(Event::Gap(read, from)),
+            ReadError::Continue { from } => cx.emit(ShardEvent::Gap(read, from)),
             ReadError::Stale => self.read_again(cx, read),
             error => {
                 self.corruptions.report(cx, read.log_key, &error);
                 match (read_error(error), read.purpose.range()) {
                     (ErrorCode::CorruptMessage, Some((from, ..))) => {
-                        cx.emit(Event::Damaged(read.log_key, from, read.purpose))
+                        cx.emit(ShardEvent::Damaged(read.log_key, from, read.purpose))
                     }
                     (code, _) => end_read(cx, read.purpose, Err(code)),
                 }
@@ -313,7 +313,7 @@ impl DiskReader {
     /// Asks the log for a new plan.
     pub fn read_again(&mut self, cx: &mut Context<'_>, mut read: ColdRead) {
         let Some((from, upto, bytes_max)) = read.purpose.range() else {
-            return cx.emit(Event::Search(read));
+            return cx.emit(ShardEvent::Search(read));
         };
         let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
@@ -337,14 +337,14 @@ impl DiskReader {
     }
 }
 
-fn class_of(read: &ColdRead) -> Class {
-    if matches!(read.purpose, ReadFor::Load { .. }) { Class::Load } else { Class::Read }
+fn class_of(read: &ColdRead) -> IoClass {
+    if matches!(read.purpose, ReadFor::Load { .. }) { IoClass::Load } else { IoClass::Read }
 }
 
 /// A handle to read that segment with, if one is open.
 fn read_handle(cx: &Context<'_>, log_key: LogKey, id: FileId) -> Option<File> {
     let writing = cx.logs.get(log_key)?.file(id);
-    writing.or(cx.disk.handles.reader(Segment { log_key, file: id })).cloned()
+    writing.or(cx.disk.handles.reader(SegmentKey { log_key, file: id })).cloned()
 }
 
 fn read_blocking(
@@ -352,9 +352,9 @@ fn read_blocking(
     read: ColdRead,
     job: impl FnOnce() -> BlockingRead + Send + 'static,
 ) {
-    cx.spawn(cx.logs.dir_of(read.log_key), Queue::Ordered, move || Completion::Read(read, job()));
+    cx.spawn(cx.logs.dir_of(read.log_key), JobQueue::Ordered, move || JobCompletion::Read(read, job()));
 }
 
 fn end_read(cx: &mut Context<'_>, purpose: ReadFor, slices: Result<Vec<Slice>, ErrorCode>) {
-    cx.emit(Event::ReadDone(purpose, slices));
+    cx.emit(ShardEvent::ReadDone(purpose, slices));
 }

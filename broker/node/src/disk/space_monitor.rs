@@ -6,14 +6,14 @@ use std::sync::Arc;
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::space::Preallocation;
 use ringlog_ids::{DirIndex, ShardId};
-use ringlog_metrics::offline::Cause;
+use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::slab::LogKey;
-use ringlog_shard::Queue;
+use ringlog_shard::JobQueue;
 use ringlog_storage::{DiskKind, DiskOp};
 
 use crate::context::Context;
 use crate::memory::pool::LogWrite;
-use crate::message::Completion;
+use crate::message::JobCompletion;
 
 /// A segment is preallocated only if this many bytes remain for producers. On a fuller volume, one
 /// partition could hold unused space while other partitions are refused.
@@ -74,21 +74,21 @@ impl SpaceMonitor {
         self.is_measuring = true;
         let dirs = Arc::clone(&cx.shared.dirs);
         let dir = self.dir;
-        cx.spawn(dir, Queue::Unordered, move || {
+        cx.spawn(dir, JobQueue::Unordered, move || {
             let log_dir = &dirs.open[dir];
             // The reserve must not be created where a disk was unmounted.
             if !dirs.are_several() || log_dir.check_mounted().is_ok() {
                 log_dir.deleted.retry();
                 log_dir.space.measure(may_resume);
             }
-            Completion::SpaceMeasured(dir)
+            JobCompletion::SpaceMeasured(dir)
         });
     }
 
     fn report(&mut self, cx: &Context<'_>, is_full: bool) {
         let LogDir { path: dir, space, .. } = &cx.shared.dirs.open[self.dir];
         let free_bytes = space.metrics().free_bytes;
-        let advice = Cause::DiskFull.advice();
+        let advice = OfflineCause::DiskFull.advice();
         match (is_full, self.shortage_ticks) {
             (true, 0) => tracing::error!(free_bytes, dir, "producers are refused: {advice}"),
             (false, 1) => {

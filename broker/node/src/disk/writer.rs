@@ -10,29 +10,29 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_config::Io;
+use ringlog_config::IoMode;
 use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
-use ringlog_dirs::log_dirs::Growth;
-use ringlog_dirs::scheduler::{Class, Ticket};
+use ringlog_dirs::log_dirs::FileGrowth;
+use ringlog_dirs::scheduler::{IoClass, IoTicket};
 use ringlog_ids::DirIndex;
 use ringlog_metrics::log_dirs::saturation_warning;
-use ringlog_metrics::refusals::{Fault};
+use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_metrics::{DiskBegun, DiskKindOf};
 use ringlog_partition::slab::{DiskWorkKey, LogKey};
-use ringlog_shard::Queue;
+use ringlog_shard::JobQueue;
 use ringlog_shard::fs::{DataDir, OpenMode};
-use ringlog_storage::journal::Kind;
+use ringlog_storage::journal::JournalKind;
 use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
 
-use crate::context::turn_budget::Task;
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
-use crate::context::disk::{DiskWork, LogOp, Queued};
+use crate::context::disk::{DiskWork, LogOp, QueuedIo};
 use crate::context::logs::LocalReplica;
 use crate::disk::space_monitor::may_preallocate;
 use crate::files::handles::FileJob;
 use crate::files::segment_file::{Lease, SegmentFile, open_segment};
 use crate::memory::pool::LogWrite;
-use crate::message::Completion;
+use crate::message::JobCompletion;
 
 /// Records count as at most this old, which is more than a backlog usually lasts.
 const AGE_MS_MAX: i64 = 20_000;
@@ -64,38 +64,38 @@ impl DiskWriter {
         }
         // Producers wait for a new segment's file, and for a busy log that has no journal.
         let class = write_class(replica);
-        if class == Class::Commit && (log.awaits_file() || log.ops_in_flight() > 0) {
+        if class == IoClass::Commit && (log.awaits_file() || log.ops_in_flight() > 0) {
             self.submit(cx, log_key, None, u64::MAX);
             return;
         }
         // A log that has become urgent is queued once more. Its earlier turn does no harm.
-        let moves_ahead = class == Class::Behind && !replica.is_queued_ahead && is_urgent(replica);
+        let moves_ahead = class == IoClass::Behind && !replica.is_queued_ahead && is_urgent(replica);
         replica.is_queued_ahead |= moves_ahead;
         if !std::mem::replace(&mut replica.waits_to_write[class as usize], true) || moves_ahead {
-            let age = if class == Class::Behind {
+            let age = if class == IoClass::Behind {
                 age_of(replica, cx.core.wall_ms())
             } else {
                 Duration::ZERO
             };
             let since = cx.core.now().checked_sub(age).unwrap_or(cx.core.now());
-            cx.disk.dirs[replica.dir].scheduler.push(since, class, Queued::Commit(log_key, class));
+            cx.disk.dirs[replica.dir].scheduler.push(since, class, QueuedIo::Commit(log_key, class));
         }
-        if class != Class::Commit {
+        if class != IoClass::Commit {
             // The wait can take seconds, so only the writes wait.
             self.submit(cx, log_key, None, 0);
         }
     }
 
     /// Submits the operations of a log that has waited in the scheduler's queue.
-    pub fn start_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey, class: Class) {
+    pub fn start_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey, class: IoClass) {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
         replica.waits_to_write[class as usize] = false;
-        replica.is_queued_ahead &= class != Class::Behind;
+        replica.is_queued_ahead &= class != IoClass::Behind;
         let write_bytes = match class {
-            Class::Commit => u64::MAX,
+            IoClass::Commit => u64::MAX,
             _ => cx.shared.dirs.open[replica.dir].condition.load.portion_bytes(),
         };
-        if self.submit(cx, log_key, Some(class), write_bytes) && class != Class::Commit {
+        if self.submit(cx, log_key, Some(class), write_bytes) && class != IoClass::Commit {
             // The log may have more than its portion.
             self.commit(cx, log_key);
         }
@@ -107,7 +107,7 @@ impl DiskWriter {
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
-        queue: Option<Class>,
+        queue: Option<IoClass>,
         write_bytes: u64,
     ) -> bool {
         let Some(replica) = cx.logs.get_mut(log_key) else { return false };
@@ -140,11 +140,11 @@ impl DiskWriter {
         cx: &mut Context<'_>,
         log_key: LogKey,
         mut op: DiskOp<LogWrite>,
-        queue: Option<Class>,
+        queue: Option<IoClass>,
     ) {
         let dir = cx.logs.dir_of(log_key);
         let growth = cx.log_dir(log_key).growth;
-        let preallocates = growth != Growth::ByWrites && may_preallocate(cx, log_key, &op);
+        let preallocates = growth != FileGrowth::ByWrites && may_preallocate(cx, log_key, &op);
         if !preallocates {
             match &mut op.kind {
                 DiskKind::Create { size, .. } => *size = 0,
@@ -156,11 +156,11 @@ impl DiskWriter {
         let begun = cx.counters.disk_begun(kind_of(&op.kind), now);
         // Only writes count in the scheduler. Its `begin` explains the units.
         let charge = match (&op.kind, queue) {
-            (DiskKind::Write { data, .. }, Some(class @ (Class::Behind | Class::CatchUp))) => {
+            (DiskKind::Write { data, .. }, Some(class @ (IoClass::Behind | IoClass::CatchUp))) => {
                 drain_device(cx, log_key, data.0.len());
                 Some((class, data.0.len()))
             }
-            (DiskKind::Write { .. }, _) => Some((Class::Commit, usize::from(queue.is_some()))),
+            (DiskKind::Write { .. }, _) => Some((IoClass::Commit, usize::from(queue.is_some()))),
             _ => None,
         };
         let state = &mut cx.disk.dirs[dir];
@@ -198,7 +198,7 @@ impl DiskWriter {
                 spawn_job(cx, dir_index, token, Box::new(move || flush().map(|()| None)));
             }
             (DiskKind::Allocate { from, to }, Some(file))
-                if log_dir.growth == Growth::Allocated =>
+                if log_dir.growth == FileGrowth::Allocated =>
             {
                 cx.core.allocate(file, from, to, token);
             }
@@ -235,7 +235,7 @@ impl DiskWriter {
                 let job = move || run_blocking(&data, &dir, lease.clone(), &kind);
                 // Acknowledgements wait for a new segment. When many logs roll at once, the other
                 // helpers are all flushing their indexes.
-                let queue = if opens { Queue::Urgent } else { Queue::Unordered };
+                let queue = if opens { JobQueue::Urgent } else { JobQueue::Unordered };
                 spawn_job_on(cx, dir_index, queue, token, Box::new(job));
             }
         }
@@ -286,7 +286,7 @@ impl DiskWriter {
         if error == Some(DiskErrorKind::NoDescriptors) && !cx.metadata.stopping {
             cx.refused(
                 ExhaustedResource::Descriptors,
-                Fault::Broker,
+                ResponsibleParty::Broker,
                 &"the files of its partitions",
             );
             self.retries.push((dir, token, job));
@@ -338,7 +338,7 @@ impl DiskWriter {
             if cx.disk.handles.has_room() {
                 let (log_key, op) = self.opens.pop_front().expect("the queue is not empty");
                 self.submit_op(cx, log_key, op, None);
-            } else if cx.turn.try_spend(Task::HandleEvictions) {
+            } else if cx.turn.try_spend(TurnTask::HandleEvictions) {
                 self.evict_write_handle(cx);
             } else {
                 return;
@@ -393,16 +393,16 @@ impl DiskWriter {
 
 /// The class of a log's next writes. A backlog waits for its turn even if producers wait for it,
 /// because it would otherwise fill the disk's own queue.
-fn write_class(replica: &LocalReplica) -> Class {
+fn write_class(replica: &LocalReplica) -> IoClass {
     let log = &replica.partition.log;
-    let usage = &replica.journals[Kind::Cached as usize];
+    let usage = &replica.journals[JournalKind::Cached as usize];
     let has_backlog = usage.is_throttled || usage.dependent_bytes > log.config().gather_bytes;
     if log.is_write_behind() || has_backlog {
-        Class::Behind
+        IoClass::Behind
     } else if replica.is_far_behind() && !replica.is_leaving() {
-        Class::CatchUp
+        IoClass::CatchUp
     } else {
-        Class::Commit
+        IoClass::Commit
     }
 }
 
@@ -410,7 +410,7 @@ fn write_class(replica: &LocalReplica) -> Class {
 fn is_urgent(replica: &LocalReplica) -> bool {
     let log = &replica.partition.log;
     replica.is_leaving()
-        || log.journal_kind() == Kind::Flushed
+        || log.journal_kind() == JournalKind::Flushed
         || log.has_promised_flush()
         || log.awaits_file()
 }
@@ -441,7 +441,7 @@ fn drain_device(cx: &mut Context<'_>, log_key: LogKey, written: usize) {
 pub fn note_end(
     cx: &mut Context<'_>,
     begun: DiskBegun,
-    ticket: Option<Ticket>,
+    ticket: Option<IoTicket>,
     result: &io::Result<u32>,
 ) {
     let now = cx.core.now();
@@ -463,13 +463,13 @@ fn kind_of(kind: &DiskKind<LogWrite>) -> DiskKindOf {
 /// Runs an operation that io_uring lacks on a helper thread. Order does not matter: the operations
 /// that a log issues together may complete in any order, which the log's simulator tests.
 fn spawn_job(cx: &mut Context<'_>, dir: DirIndex, token: u64, job: FileJob) {
-    spawn_job_on(cx, dir, Queue::Unordered, token, job);
+    spawn_job_on(cx, dir, JobQueue::Unordered, token, job);
 }
 
-fn spawn_job_on(cx: &mut Context<'_>, dir: DirIndex, queue: Queue, token: u64, job: FileJob) {
+fn spawn_job_on(cx: &mut Context<'_>, dir: DirIndex, queue: JobQueue, token: u64, job: FileJob) {
     cx.spawn(dir, queue, move || {
         let result = job().map_err(|error| disk_error(&error));
-        Completion::LogOp { dir, token, job, result }
+        JobCompletion::LogOp { dir, token, job, result }
     });
 }
 
@@ -477,7 +477,7 @@ fn spawn_job_on(cx: &mut Context<'_>, dir: DirIndex, queue: Queue, token: u64, j
 fn run_blocking(
     data: &DataDir,
     dir: &Path,
-    lease: Option<(Io, Lease)>,
+    lease: Option<(IoMode, Lease)>,
     kind: &DiskKind<LogWrite>,
 ) -> io::Result<Option<SegmentFile>> {
     let path = |name: &PathBuf| dir.join(name);

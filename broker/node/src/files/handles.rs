@@ -12,12 +12,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_net::connections::Connections;
+use ringlog_net::connections::ConnectionQuotas;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
 use ringlog_storage::FileId;
 
-use crate::files::read_cache::Segment;
+use crate::files::read_cache::SegmentKey;
 use crate::files::segment_file::{Lease, SegmentFile};
 
 /// Descriptors that a log may need: two to write while it rolls, and one to read.
@@ -32,18 +32,18 @@ pub type FileJob = Box<dyn Fn() -> io::Result<Option<SegmentFile>> + Send>;
 
 /// The open segment files of one shard.
 #[derive(Default)]
-pub struct Handles {
+pub struct FileHandles {
     /// Descriptors that the shard has reserved.
     budget: usize,
     /// Its clones count the descriptors that are open for writing, or being opened.
     pub writing: Lease,
 
-    reading: BTreeMap<Segment, File>,
+    reading: BTreeMap<SegmentKey, File>,
     /// When each read handle was opened, oldest first. Some may be closed already.
-    opened: VecDeque<(Instant, Segment)>,
+    opened: VecDeque<(Instant, SegmentKey)>,
 }
 
-impl Handles {
+impl FileHandles {
     /// Whether another segment may be opened for writing.
     pub fn has_room(&self) -> bool {
         // Writers get 2 of each log's descriptors. The count includes `self.writing` itself, which
@@ -52,7 +52,7 @@ impl Handles {
     }
 
     /// Keeps a handle for reading; the oldest makes room for it.
-    pub fn keep_reader(&mut self, now: Instant, segment: Segment, file: File) {
+    pub fn keep_reader(&mut self, now: Instant, segment: SegmentKey, file: File) {
         while self.opened.len() >= self.budget / PER_LOG && !self.opened.is_empty() {
             self.close_oldest_reader();
         }
@@ -64,17 +64,17 @@ impl Handles {
     /// Closes the read handles of a log: deleted files take space until then.
     pub fn close_readers(&mut self, log_key: LogKey) {
         let of_log =
-            Segment { log_key, file: FileId(0) }..=Segment { log_key, file: FileId(u32::MAX) };
+            SegmentKey { log_key, file: FileId(0) }..=SegmentKey { log_key, file: FileId(u32::MAX) };
         self.reading.extract_if(of_log, |_, _| true).for_each(drop);
     }
 
     /// An open handle for reading that segment, if there is one.
-    pub fn reader(&self, segment: Segment) -> Option<&File> {
+    pub fn reader(&self, segment: SegmentKey) -> Option<&File> {
         self.reading.get(&segment)
     }
 
     /// Reserves descriptors for a shard that has `logs` logs and is one of `shards`.
-    pub fn reserve(&mut self, connections: &Connections, shards: usize, logs: usize) {
+    pub fn reserve(&mut self, connections: &ConnectionQuotas, shards: usize, logs: usize) {
         let wanted = (logs + SPARE_LOGS) * PER_LOG;
         if wanted != self.budget {
             self.budget = connections.reserve_descriptors(self.budget, wanted, shards);

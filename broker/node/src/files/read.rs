@@ -10,8 +10,8 @@ use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimestampAndOffset};
 use ringlog_wire::batch::BatchError;
 use ringlog_wire::link::StreamId;
 
-use crate::files::read_cache::{Segment, SegmentOffset};
-use crate::memory::account::Charge;
+use crate::files::read_cache::{SegmentKey, SegmentOffset};
+use crate::memory::account::MemoryCharge;
 
 /// Read buffers, including those of the read cache, may use 1/2 of the pool. So clients that fetch
 /// a lot and never read their responses cannot block producers, and the records that were written
@@ -34,7 +34,7 @@ pub struct FetchEntry {
 /// A coordinator, from the start of its load until it is unloaded. A late result for an earlier
 /// coordinator of the same log does not match it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Incarnation {
+pub struct CoordinatorIncarnation {
     /// The coordinator's log.
     pub log_key: LogKey,
     /// Counts the loads of the shard.
@@ -47,7 +47,7 @@ pub enum ReadFor {
     /// One partition of a fetch.
     Fetch { entry_ref: FetchEntry, from: i64, upto: i64, bytes_max: usize },
     /// The load of a coordinator.
-    Load { incarnation: Incarnation, from: i64, upto: i64, bytes_max: usize },
+    Load { incarnation: CoordinatorIncarnation, from: i64, upto: i64, bytes_max: usize },
     /// The next push of a stream on a peer link.
     Push {
         link: LinkId,
@@ -90,7 +90,7 @@ impl ColdRead {
     /// Where the wanted records begin. Returns `None` for a timestamp search, and if the plan needs
     /// no file.
     pub fn start(&self) -> Option<SegmentOffset> {
-        let segment = Segment { log_key: self.log_key, file: self.file()? };
+        let segment = SegmentKey { log_key: self.log_key, file: self.file()? };
         Some(SegmentOffset { segment, offset: self.purpose.range()?.0 })
     }
 
@@ -139,7 +139,7 @@ pub enum BlockingRead {
     /// The two index files of a segment.
     Index(FileId, io::Result<(Vec<u8>, Vec<u8>)>),
     /// More bytes than a read buffer holds, with the charge for them.
-    Large(DiskPlan, io::Result<Vec<u8>>, Charge),
+    Large(DiskPlan, io::Result<Vec<u8>>, MemoryCharge),
     /// The result of a timestamp search in a compressed batch: a match, or the offset at which to
     /// continue.
     Searched(Result<Result<TimestampAndOffset, i64>, BatchError>),

@@ -9,8 +9,8 @@
 //! memory.
 //!
 //! Invariants:
-//! - A run is found only through its [`Segment`], and only for a read that the log has planned. A
-//!   log gets a new key when it is truncated or reopened, and a compacted segment gets a new
+//! - A run is found only through its [`SegmentKey`], and only for a read that the log has planned.
+//!   A log gets a new key when it is truncated or reopened, and a compacted segment gets a new
 //!   [`FileId`]. So no plan leads to an outdated run, even before that run is freed.
 //! - No run lies within another. So only the last run that starts at or before an offset can be the
 //!   one to serve it.
@@ -32,12 +32,12 @@ const AHEAD_SHARE: usize = 8;
 
 /// A segment of an open log: the log's key and the segment's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Segment {
+pub struct SegmentKey {
     pub log_key: LogKey,
     pub file: FileId,
 }
 
-impl Segment {
+impl SegmentKey {
     pub fn at(self, offset: i64) -> SegmentOffset {
         SegmentOffset { segment: self, offset }
     }
@@ -46,7 +46,7 @@ impl Segment {
 /// An offset in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentOffset {
-    pub segment: Segment,
+    pub segment: SegmentKey,
     pub offset: i64,
 }
 
@@ -61,7 +61,7 @@ pub struct RunEnd {
 
 /// The batches that the cache has for a read.
 #[derive(Debug)]
-pub struct Hit {
+pub struct CacheHit {
     /// Whole batches. The only slice is empty if the first batch lies beyond the read's end offset.
     pub slices: Vec<Slice>,
     /// The offset after the last run that was used, where a sequential reader will need more.
@@ -71,7 +71,7 @@ pub struct Hit {
 }
 
 #[derive(Debug)]
-struct Run {
+struct CachedBatches {
     batches: Slice,
     end: RunEnd,
     /// The capacity of the read buffer.
@@ -84,7 +84,7 @@ struct Run {
     used_at: u64,
 }
 
-impl Run {
+impl CachedBatches {
     /// The range of the batches from offset `from` on that lie below `upto` and fit `bytes_max`,
     /// and the offset after them. With `min_one`, the first batch may have any size.
     fn select(&self, from: i64, upto: i64, bytes_max: usize, min_one: bool) -> (Range<usize>, i64) {
@@ -113,18 +113,19 @@ impl Run {
 
 /// Runs in the order of their eviction.
 #[derive(Debug, Default)]
-struct Queue {
+struct EvictionQueue {
     by_age: BTreeSet<(u64, SegmentOffset)>,
     memory_bytes: usize,
 }
 
-/// The runs of one shard. Every `now` is [`Pool::clock`](ringlog_shard::buf::Pool::clock).
+/// The runs of one shard. Every `now` is
+/// [`BufferPool::clock`](ringlog_shard::buf::BufferPool::clock).
 #[derive(Debug, Default)]
 pub struct ReadCache {
     /// The runs, by the first offset that they can serve.
-    runs: BTreeMap<SegmentOffset, Run>,
-    used_once: Queue,
-    reused: Queue,
+    runs: BTreeMap<SegmentOffset, CachedBatches>,
+    used_once: EvictionQueue,
+    reused: EvictionQueue,
     /// The memory of the runs whose last batch has not been served yet.
     unread_bytes: usize,
 }
@@ -150,7 +151,7 @@ impl ReadCache {
         self.last_run(at).map(|(_, run)| run.end).filter(|end| end.offset == at.offset)
     }
 
-    fn last_run(&self, at: SegmentOffset) -> Option<(&SegmentOffset, &Run)> {
+    fn last_run(&self, at: SegmentOffset) -> Option<(&SegmentOffset, &CachedBatches)> {
         self.runs.range(at.segment.at(i64::MIN)..=at).next_back()
     }
 
@@ -172,7 +173,7 @@ impl ReadCache {
         {
             self.take(key);
         }
-        let run = Run {
+        let run = CachedBatches {
             batches,
             end,
             memory_bytes,
@@ -191,10 +192,10 @@ impl ReadCache {
         upto: i64,
         bytes_max: usize,
         now: u64,
-    ) -> Option<Hit> {
+    ) -> Option<CacheHit> {
         let segment = start.segment;
         let mut from = start.offset;
-        let mut hit = Hit { slices: Vec::new(), ahead: from, next: from };
+        let mut hit = CacheHit { slices: Vec::new(), ahead: from, next: from };
         let mut left = bytes_max;
         while let Some(key) = self.find(segment.at(from)) {
             let is_first = hit.slices.is_empty();
@@ -234,7 +235,7 @@ impl ReadCache {
     }
 
     /// Frees the runs of the segments that `is_gone` selects.
-    pub fn free_segments(&mut self, is_gone: impl Fn(Segment) -> bool) {
+    pub fn free_segments(&mut self, is_gone: impl Fn(SegmentKey) -> bool) {
         let mut after = Bound::Unbounded;
         while let Some((&key, _)) = self.runs.range((after, Bound::Unbounded)).next() {
             if is_gone(key.segment) {
@@ -245,11 +246,11 @@ impl ReadCache {
         }
     }
 
-    fn queue_of(&mut self, run: &Run) -> &mut Queue {
+    fn queue_of(&mut self, run: &CachedBatches) -> &mut EvictionQueue {
         if run.is_reused { &mut self.reused } else { &mut self.used_once }
     }
 
-    fn put(&mut self, key: SegmentOffset, run: Run) {
+    fn put(&mut self, key: SegmentOffset, run: CachedBatches) {
         self.unread_bytes += run.unread_bytes();
         let queue = self.queue_of(&run);
         queue.memory_bytes += run.memory_bytes;
@@ -257,7 +258,7 @@ impl ReadCache {
         assert!(self.runs.insert(key, run).is_none(), "no run lies within another");
     }
 
-    fn take(&mut self, key: SegmentOffset) -> Run {
+    fn take(&mut self, key: SegmentOffset) -> CachedBatches {
         let run = self.runs.remove(&key).expect("the run was just found");
         self.unread_bytes -= run.unread_bytes();
         let queue = self.queue_of(&run);

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringlog_config::Io;
+use ringlog_config::IoMode;
 use ringlog_shard::fs::{DataDir, File, OpenMode};
 
 /// A shard counts one file descriptor as open for each clone of its lease.
@@ -18,9 +18,9 @@ pub struct SegmentFile {
 }
 
 /// Opens a segment as the configuration says.
-pub fn open_segment(data: &DataDir, path: &Path, io: Io, mode: OpenMode) -> io::Result<File> {
+pub fn open_segment(data: &DataDir, path: &Path, io: IoMode, mode: OpenMode) -> io::Result<File> {
     match io {
-        Io::Auto => data.open_direct(path, mode),
-        Io::Buffered => data.open_buffered(path, mode),
+        IoMode::Auto => data.open_direct(path, mode),
+        IoMode::Buffered => data.open_buffered(path, mode),
     }
 }

@@ -21,14 +21,14 @@ use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{FileOperation, PartitionEnd};
-use ringlog_partition::replica::Role;
+use ringlog_partition::replica::ReplicaRole;
 use ringlog_partition::slab::LogKey;
-use ringlog_shard::Queue;
+use ringlog_shard::JobQueue;
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
-use crate::message::{AfterCheckpoint, Completion, Message, RoutedPartitionResponse};
+use crate::message::{AfterCheckpoint, JobCompletion, BusMessage, RoutedPartitionResponse};
 
 /// A broker in a cluster stops if failing checkpoint writes keep it from applying metadata for this
 /// many milliseconds. The value is Kafka's `log.dir.failure.timeout.ms`.
@@ -39,9 +39,9 @@ const PARTITIONS_PER_TICK: usize = 5000;
 
 /// What shard 0 knows of every partition's recovery point.
 #[derive(Debug, Default)]
-pub struct Checkpoints {
+pub struct OffsetCheckpoints {
     ends: Ends,
-    dirs: Vec<Files>,
+    dirs: Vec<CheckpointFiles>,
     ticks_since_write: usize,
 }
 
@@ -50,7 +50,7 @@ type Ends = BTreeMap<TopicPartition, Arc<PartitionEnd>>;
 
 /// The checkpoint files of one log directory.
 #[derive(Debug, Default)]
-struct Files {
+struct CheckpointFiles {
     dir: DirIndex,
     dirty: bool,
     writing: bool,
@@ -66,13 +66,13 @@ struct Files {
     in_write: Vec<(ShardId, AfterCheckpoint)>,
 }
 
-impl Checkpoints {
+impl OffsetCheckpoints {
     /// Starts from the files' current contents. Every write must include them, or a log that has
     /// not reported yet would lose its start offset in a crash.
     pub fn begin(&mut self, cx: &Context<'_>, ends: Vec<(TopicPartition, PartitionEnd)>) {
         let assignments = cx.shared.dirs.assignments();
         // A new directory has no files yet. It gets them while there are inodes for them.
-        let files = |dir| Files { dir, dirty: assignments.count(dir) == 0, ..Files::default() };
+        let files = |dir| CheckpointFiles { dir, dirty: assignments.count(dir) == 0, ..CheckpointFiles::default() };
         self.dirs = DirIndex::all(cx.disk.dirs.len()).map(files).collect();
         self.store(ends);
     }
@@ -99,12 +99,12 @@ impl Checkpoints {
         }
 
         if !ends.is_empty() {
-            cx.post(ShardId::FIRST, Message::RecoveryPoints(ends));
+            cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(ends));
         }
         for (dir, starts) in unsaved {
             cx.post(
                 ShardId::FIRST,
-                Message::SaveCheckpoints(dir, AfterCheckpoint::LogStarts(starts)),
+                BusMessage::SaveCheckpoints(dir, AfterCheckpoint::LogStarts(starts)),
             );
         }
     }
@@ -120,7 +120,7 @@ impl Checkpoints {
             }
         }
         if !ends.is_empty() {
-            cx.post(ShardId::FIRST, Message::RecoveryPoints(ends));
+            cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(ends));
         }
     }
 
@@ -201,7 +201,7 @@ impl Checkpoints {
     }
 }
 
-impl Files {
+impl CheckpointFiles {
     fn write(&mut self, cx: &mut Context<'_>, ends: &mut Ends) {
         if self.writing || !self.dirty {
             return;
@@ -211,7 +211,7 @@ impl Files {
         self.writing = true;
         self.in_write = std::mem::take(&mut self.waiting);
         // A shard may have reported a topic before it learned of its deletion.
-        ends.retain(|topic_partition, _| cx.metadata.role(*topic_partition) != Role::NoReplica);
+        ends.retain(|topic_partition, _| cx.metadata.role(*topic_partition) != ReplicaRole::NoReplica);
         let dirs = Arc::clone(&cx.shared.dirs);
         let dir = self.dir;
         let ends: Vec<_> = {
@@ -225,7 +225,7 @@ impl Files {
         let is_trusted = self.failing_since_ms.is_none();
         // Deleting topics and records must work on a full disk.
         let frees_space = self.writes_deletions || !self.in_write.is_empty();
-        cx.spawn(dir, Queue::Ordered, move || {
+        cx.spawn(dir, JobQueue::Ordered, move || {
             let log_dir @ LogDir { data, space, .. } = &dirs.open[dir];
             let is_current = |step: &FileOperation| match step {
                 FileOperation::Replace(path, bytes) if is_trusted => {
@@ -244,7 +244,7 @@ impl Files {
                 }
             };
             let result = log_dir.check_mounted().and_then(|()| steps.try_for_each(write));
-            Completion::CheckpointsWritten(dir, result)
+            JobCompletion::CheckpointsWritten(dir, result)
         });
     }
 
@@ -259,18 +259,18 @@ impl Files {
             let message = match waiter {
                 AfterCheckpoint::Deletions { request, entries, starts } => {
                     if is_saved {
-                        cx.post(shard, Message::LogStartsSaved(starts));
+                        cx.post(shard, BusMessage::LogStartsSaved(starts));
                     }
                     let refused = entries.into_iter().filter(|_| !is_saved);
-                    Message::PartitionResponses { request, answers: refused.map(refusal).collect() }
+                    BusMessage::PartitionResponses { request, answers: refused.map(refusal).collect() }
                 }
                 AfterCheckpoint::Truncation(dir, topic_partition) => {
-                    Message::CheckpointsSaved(dir, topic_partition, is_saved)
+                    BusMessage::CheckpointsSaved(dir, topic_partition, is_saved)
                 }
-                AfterCheckpoint::Move(log_key) => Message::MovePrepared(log_key, is_saved),
+                AfterCheckpoint::Move(log_key) => BusMessage::MovePrepared(log_key, is_saved),
                 // The shard asks again at its next tick.
                 AfterCheckpoint::LogStarts(_) if !is_saved => continue,
-                AfterCheckpoint::LogStarts(starts) => Message::LogStartsSaved(starts),
+                AfterCheckpoint::LogStarts(starts) => BusMessage::LogStartsSaved(starts),
             };
             cx.post(shard, message);
         }

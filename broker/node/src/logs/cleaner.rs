@@ -5,7 +5,7 @@
 //! such a read either opens the old file, or completes after the log has declared its plan stale.
 //!
 //! Steps yield to clients: they wait in the disk scheduler, and pause while the shard writes. The
-//! steps that [`Pace`] calls urgent do neither, but keep their low CPU priority.
+//! steps that [`CleanerPace`] calls urgent do neither, but keep their low CPU priority.
 //!
 //! Invariant: a log is not removed, reopened or closed during its round. The round is cancelled
 //! after the step in flight.
@@ -24,17 +24,17 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::rules::CleanerSettings;
 use ringlog_partition::slab::LogKey;
-use ringlog_shard::Queue;
-use ringlog_storage::cleaner::{Backlog, CleanError, Cleaner, Pace, Progress};
-use ringlog_storage::cleaner::{STEP_READ_BYTES_MAX, Swap, Traffic};
+use ringlog_shard::JobQueue;
+use ringlog_storage::cleaner::{CleanerBacklog, CleanError, Cleaner, CleanerPace, CleanerProgress};
+use ringlog_storage::cleaner::{STEP_READ_BYTES_MAX, SegmentSwap, CleanerTraffic};
 use ringlog_storage::{DiskError, DiskErrorKind};
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
 use crate::context::logs::LocalReplica;
-use crate::memory::account::{Charge, Use};
-use crate::message::event::Event;
-use crate::message::{CleanerJob, Completion, Message};
+use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::message::event::ShardEvent;
+use crate::message::{CleanerJob, JobCompletion, BusMessage};
 
 /// How often a pending swap checks whether its log has been flushed. This is about the duration of
 /// one flush.
@@ -47,7 +47,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The compaction of one shard's logs.
 #[derive(Default)]
 pub struct LogCleaner {
-    round: Option<Round>,
+    round: Option<CleaningRound>,
     /// When the cleaner last looked for a log to compact, in steady-clock milliseconds.
     idle_since_ms: Option<i64>,
     /// Logs with a corrupt file. They are skipped until they are repaired or opened again.
@@ -62,18 +62,18 @@ pub struct LogCleaner {
     reported_map_size: Option<String>,
 }
 
-struct Round {
+struct CleaningRound {
     log_key: LogKey,
     began: Instant,
-    traffic: Traffic,
+    traffic: CleanerTraffic,
     /// The cleaner and its pending swap, if any. This is `None` while a job is running with them.
-    paused: Option<(Box<Cleaner>, Option<Swap>)>,
+    paused: Option<(Box<Cleaner>, Option<SegmentSwap>)>,
     /// When the next job may begin; while one runs, when it began.
     resumes_at: Instant,
     /// The memory that the cleaner had before its last job.
-    memory: Charge,
+    memory: MemoryCharge,
     /// A round that directly follows this one takes it over.
-    pace: Pace,
+    pace: CleanerPace,
 }
 
 impl LogCleaner {
@@ -116,9 +116,9 @@ impl LogCleaner {
         log_keys.filter_map(|log_key| cx.logs.get(*log_key))
     }
 
-    fn backlog(&self, cx: &Context<'_>) -> Backlog {
+    fn backlog(&self, cx: &Context<'_>) -> CleanerBacklog {
         let bytes = self.cleanable_logs(cx).map(|it| it.partition.log.dirty_bytes()).sum();
-        Backlog { at_ms: cx.core.steady_ms(), bytes }
+        CleanerBacklog { at_ms: cx.core.steady_ms(), bytes }
     }
 
     fn check_pace(&mut self, cx: &mut Context<'_>) {
@@ -153,7 +153,7 @@ impl LogCleaner {
         Some(if is_compacted(cx, round.log_key) { round.resumes_at } else { cx.core.now() })
     }
 
-    fn begin_round(&mut self, cx: &mut Context<'_>, may_retry: bool, pace: Option<Pace>) {
+    fn begin_round(&mut self, cx: &mut Context<'_>, may_retry: bool, pace: Option<CleanerPace>) {
         self.idle_since_ms = Some(cx.core.steady_ms());
         let now_ms = cx.core.wall_ms();
         let retried_ms =
@@ -193,18 +193,18 @@ impl LogCleaner {
         cx.shared.cleaning_shards.fetch_add(1, Relaxed);
         let mut limits = settings(cx).limits;
         // If the keys do not fit, compaction needs more rounds. The other half is for batches.
-        limits.map_bytes = limits.map_bytes.min(cx.account.limit(Use::Background) / 2);
+        limits.map_bytes = limits.map_bytes.min(cx.account.limit(MemoryCategory::Background) / 2);
         let cleaner = Cleaner::new(plan, limits, &random_uuid().0);
         self.report_smaller_map(cx, limits.map_bytes);
         let now = cx.core.now();
         let paused = Some((Box::new(cleaner), None));
-        let traffic = Traffic::default();
-        let memory = cx.account.charge(Use::Background, 0);
+        let traffic = CleanerTraffic::default();
+        let memory = cx.account.charge(MemoryCategory::Background, 0);
         let backlog = self.backlog(cx);
-        let mut pace = pace.unwrap_or_else(|| Pace::new(backlog));
+        let mut pace = pace.unwrap_or_else(|| CleanerPace::new(backlog));
         pace.begin_round(backlog);
         self.round =
-            Some(Round { log_key, began: now, traffic, paused, resumes_at: now, memory, pace });
+            Some(CleaningRound { log_key, began: now, traffic, paused, resumes_at: now, memory, pace });
         self.resume(cx);
     }
 
@@ -236,19 +236,19 @@ impl LogCleaner {
         let mut disk = log_dir.blocking();
         let space = Arc::clone(&log_dir.space);
         let may_wait = cx.disk.dirs[dir].deleted_files.hold_space();
-        let step = move |cleaner, disk| Completion::Cleaner(step(cleaner, disk, &space, may_wait));
+        let step = move |cleaner, disk| JobCompletion::Cleaner(step(cleaner, disk, &space, may_wait));
         let log =
             &mut cx.logs.get_mut(round.log_key).expect("it stays for its round").partition.log;
         match swap {
-            _ if is_cancelled => cx.spawn(dir, Queue::Unordered, move || {
+            _ if is_cancelled => cx.spawn(dir, JobQueue::Unordered, move || {
                 // Files that cannot be removed now are removed by the next round or when the log is
                 // opened.
                 let _ = cleaner.remove_unfinished(&mut disk);
-                Completion::Cleaner(CleanerJob::Ended(Ok(None)))
+                JobCompletion::Cleaner(CleanerJob::Ended(Ok(None)))
             }),
-            Some(swap) if log.begin_swap(&swap) => cx.spawn(dir, Queue::Ordered, move || {
+            Some(swap) if log.begin_swap(&swap) => cx.spawn(dir, JobQueue::Ordered, move || {
                 let deleted = swap.run(&mut disk);
-                Completion::Cleaner(CleanerJob::Swapped(cleaner, swap, deleted))
+                JobCompletion::Cleaner(CleanerJob::Swapped(cleaner, swap, deleted))
             }),
             Some(swap) => {
                 round.paused = Some((cleaner, Some(swap)));
@@ -256,10 +256,10 @@ impl LogCleaner {
                 cx.logs.touch(round.log_key);
             }
             None if cleaner.is_segment_complete() => {
-                cx.spawn(dir, Queue::Ordered, move || step(cleaner, disk))
+                cx.spawn(dir, JobQueue::Ordered, move || step(cleaner, disk))
             }
             None if round.pace.is_urgent() => {
-                cx.spawn(dir, Queue::Background, move || step(cleaner, disk))
+                cx.spawn(dir, JobQueue::Background, move || step(cleaner, disk))
             }
             None => {
                 let bytes = settings(cx).limits.step_bytes.min(STEP_READ_BYTES_MAX) as u64;
@@ -273,7 +273,7 @@ impl LogCleaner {
         let round = self.round.as_mut().expect("a job belongs to a round");
         let dir = cx.logs.dir_of(round.log_key);
         match job {
-            CleanerJob::Stepped(cleaner, Traffic { read, written }, swap) => {
+            CleanerJob::Stepped(cleaner, CleanerTraffic { read, written }, swap) => {
                 for total in [&mut round.traffic, &mut cx.counters.cleanup.traffic] {
                     total.read += read;
                     total.written += written;
@@ -310,7 +310,7 @@ impl LogCleaner {
     }
 
     fn end_round(&mut self, cx: &mut Context<'_>, result: Result<Option<i64>, CleanError>) {
-        let Round { log_key, began, traffic, pace, .. } =
+        let CleaningRound { log_key, began, traffic, pace, .. } =
             self.round.take().expect("a round ends once");
         cx.shared.cleaning_shards.fetch_sub(1, Relaxed);
         let replica = cx.logs.get_mut(log_key).expect("it stays for its round");
@@ -324,11 +324,11 @@ impl LogCleaner {
             Ok(None) => {}
             Ok(Some(offset)) => {
                 cx.counters.cleanup.rounds += 1;
-                let Traffic { read, written } = traffic;
+                let CleanerTraffic { read, written } = traffic;
                 let took = cx.core.now() - began;
                 tracing::debug!(%partition, offset, read, written, ?took, "compacted");
                 let offsets = replica.report_offsets();
-                cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![offsets]));
+                cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(vec![offsets]));
             }
             Err(CleanError::Disk(error)) => {
                 self.postponed.insert(log_key, cx.core.steady_ms());
@@ -344,7 +344,7 @@ impl LogCleaner {
                     "compaction failed: this partition is not compacted again until it is \
                      repaired from another replica, or the broker restarts"
                 );
-                cx.emit(Event::Verify(log_key));
+                cx.emit(ShardEvent::Verify(log_key));
             }
         }
         cx.logs.touch(log_key);
@@ -399,9 +399,9 @@ fn step(
         progress = Err(DiskError::new(DiskErrorKind::NoSpace).into());
     }
     match progress {
-        Ok(Progress::More) => CleanerJob::Stepped(cleaner, traffic, None),
-        Ok(Progress::Swap(swap)) => CleanerJob::Stepped(cleaner, traffic, Some(swap)),
-        Ok(Progress::Done(offset)) => CleanerJob::Ended(Ok(Some(offset))),
+        Ok(CleanerProgress::More) => CleanerJob::Stepped(cleaner, traffic, None),
+        Ok(CleanerProgress::Swap(swap)) => CleanerJob::Stepped(cleaner, traffic, Some(swap)),
+        Ok(CleanerProgress::Done(offset)) => CleanerJob::Ended(Ok(Some(offset))),
         Err(error) => {
             // The first error is the one to report.
             let _ = cleaner.remove_unfinished(&mut disk);
@@ -413,7 +413,7 @@ fn step(
 fn finish_swap(
     cx: &mut Context<'_>,
     log_key: LogKey,
-    swap: &Swap,
+    swap: &SegmentSwap,
     deleted: Result<Vec<PathBuf>, DiskError>,
 ) -> Result<(), DiskError> {
     let log = &mut cx.logs.get_mut(log_key).expect("it stays for its round").partition.log;

@@ -178,7 +178,7 @@ impl Disk for ClosingDisk {
 }
 
 /// A log on its way through the steps.
-struct Closing {
+struct ClosingLog {
     disk: ClosingDisk,
     /// The log as it is reported if all steps succeed, except for its need of a journal.
     log: ClosedLog,
@@ -186,9 +186,9 @@ struct Closing {
     result: Result<(), DiskError>,
 }
 
-impl Closing {
+impl ClosingLog {
     /// Takes the first step.
-    fn begin(mut replica: LocalReplica, volume: &Volume, mut disk: ClosingDisk) -> Closing {
+    fn begin(mut replica: LocalReplica, volume: &Volume, mut disk: ClosingDisk) -> ClosingLog {
         let (topic_partition, end) = replica.report_offsets();
         let open = replica.partition.log;
         let old_recovery_point = open.recovery_point();
@@ -204,11 +204,11 @@ impl Closing {
         } else {
             open.close(&mut disk.disk)
         };
-        Closing { disk, log, old_recovery_point, result }
+        ClosingLog { disk, log, old_recovery_point, result }
     }
 
     fn end(self) -> ClosedLog {
-        let Closing { mut log, old_recovery_point, result, .. } = self;
+        let ClosingLog { mut log, old_recovery_point, result, .. } = self;
         let Err(error) = result else { return ClosedLog { needs_journal: false, ..log } };
         let partition = partition_dir(&log.end.topic, log.end.partition);
         tracing::error!(partition, %error, "the log could not be closed cleanly");
@@ -238,18 +238,18 @@ fn close_dir(dir: &LogDir, logs: Vec<LocalReplica>) -> Vec<ClosedLog> {
     dir.space.release_if_short();
     let trusts_volume = dir.volume.is_sync_reliable();
     let begin = |replica| {
-        Closing::begin(replica, &dir.volume, ClosingDisk::new(dir.data.clone(), trusts_volume))
+        ClosingLog::begin(replica, &dir.volume, ClosingDisk::new(dir.data.clone(), trusts_volume))
     };
     let mut logs = threads::map(THREADS, logs, begin);
     if logs.iter().any(|log| log.disk.needs_flush) {
         for step in STEPS {
             let flushed = dir.volume.sync().map_err(|error| disk_error(&error));
-            threads::map(THREADS, logs.iter_mut().collect(), |log: &mut Closing| {
+            threads::map(THREADS, logs.iter_mut().collect(), |log: &mut ClosingLog| {
                 log.result = log.result.and(flushed).and_then(|()| step(&mut log.disk));
             });
         }
     }
-    logs.into_iter().map(Closing::end).collect()
+    logs.into_iter().map(ClosingLog::end).collect()
 }
 
 #[cfg(test)]

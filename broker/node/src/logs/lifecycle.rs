@@ -17,14 +17,14 @@ use ringlog_dirs::log_dirs::LogDir;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::image::NO_LEADER;
-use ringlog_metrics::offline::Cause;
+use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::PartitionEnd;
-use ringlog_partition::replica::lifecycle::{Attempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
-use ringlog_partition::replica::{Advanced, Partition, Role, TopicName};
+use ringlog_partition::replica::lifecycle::{LogOpenAttempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
+use ringlog_partition::replica::{PartitionProgress, Partition, ReplicaRole, TopicName};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
-use ringlog_shard::Queue;
+use ringlog_shard::JobQueue;
 use ringlog_storage::{
     AppendError, Disk, DiskError, Durability, Log, LogConfig, LookBack, OpenError, RecoveryHint,
     RecoveryReport, Truncation, journal,
@@ -32,15 +32,15 @@ use ringlog_storage::{
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
-use self::moves::Moves;
+use self::moves::LogDirMoves;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
 use crate::context::logs::LocalReplica;
 use crate::context::shared::ClosedLog;
-use crate::logs::outages::Outages;
+use crate::logs::outages::DiskOutages;
 use crate::memory::pool::{LogMemory, PoolMemory};
-use crate::message::event::Event;
-use crate::message::{AfterCheckpoint, Completion, Message, Opened};
+use crate::message::event::ShardEvent;
+use crate::message::{AfterCheckpoint, JobCompletion, BusMessage, Opened};
 
 /// A log that was opened before its shard started.
 pub struct OpenedLog {
@@ -53,37 +53,37 @@ pub struct OpenedLog {
     /// The log, or why there is none. `None`: it was not opened, because it is tiered.
     pub opened: Option<Opened>,
     /// The records that have to be written before a stranded log is opened.
-    pub leftover: Option<Arc<journal::Leftover>>,
+    pub leftover: Option<Arc<journal::LeftoverEntries>>,
     /// Whether the log may have lost records, because a journal was damaged.
     pub is_suspect: bool,
 }
 
 /// Tracks the logs of a shard that are being opened or removed.
 #[derive(Default)]
-pub struct Lifecycle {
+pub struct LogManager {
     /// By log directory.
     closed: Vec<ClosedLogs<LogMemory>>,
     /// The new replicas that wait for a directory which takes logs.
     unplaced: BTreeSet<TopicPartition>,
-    moves: Moves,
+    moves: LogDirMoves,
     /// The logs with [`OpenedLog::is_suspect`] that have not been opened yet.
     suspects: BTreeSet<TopicPartition>,
     /// The partitions that take no writes.
-    pub outages: Outages,
+    pub outages: DiskOutages,
 }
 
-impl Lifecycle {
+impl LogManager {
     /// No logs yet, for this many log directories.
-    pub fn new(dirs: usize) -> Lifecycle {
+    pub fn new(dirs: usize) -> LogManager {
         let closed = (0..dirs).map(|_| ClosedLogs::default()).collect();
-        Lifecycle { closed, ..Lifecycle::default() }
+        LogManager { closed, ..LogManager::default() }
     }
 
     /// Takes in a log that was opened before the shard started.
     pub fn adopt(&mut self, cx: &mut Context<'_>, log: OpenedLog) {
         let OpenedLog { topic_partition, dir, hint, opened, leftover, is_suspect } = log;
         let Some(dir) = dir else {
-            return self.leave_homeless(cx, topic_partition, Cause::DirectoryAbsent);
+            return self.leave_homeless(cx, topic_partition, OfflineCause::DirectoryAbsent);
         };
         if is_suspect {
             self.suspects.insert(topic_partition);
@@ -99,7 +99,7 @@ impl Lifecycle {
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
-        cause: Cause,
+        cause: OfflineCause,
     ) {
         self.outages.went_offline(cx, topic_partition, cause, &"the replica has no log directory");
         cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
@@ -111,7 +111,7 @@ impl Lifecycle {
             cx.shared.dirs.choose(topic_partition, cx.metadata.shard, cx.metadata.config_sources())
         else {
             self.unplaced.insert(topic_partition);
-            return self.leave_homeless(cx, topic_partition, Cause::NoDirectory);
+            return self.leave_homeless(cx, topic_partition, OfflineCause::NoDirectory);
         };
         cx.metadata.set_location(topic_partition, PartitionLocation::Opening);
         self.closed[dir].create(topic_partition);
@@ -124,11 +124,11 @@ impl Lifecycle {
     pub fn apply_role(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
         match cx.metadata.location(topic_partition) {
             Some(PartitionLocation::NoReplica)
-                if cx.metadata.role(topic_partition) != Role::NoReplica =>
+                if cx.metadata.role(topic_partition) != ReplicaRole::NoReplica =>
             {
                 self.create(cx, topic_partition)
             }
-            Some(location) if cx.metadata.role(topic_partition) == Role::NoReplica => {
+            Some(location) if cx.metadata.role(topic_partition) == ReplicaRole::NoReplica => {
                 self.drop_replica(cx, topic_partition, location)
             }
             Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
@@ -185,7 +185,7 @@ impl Lifecycle {
         cx.reserve_descriptors(cx.logs.len());
         lead_or_follow(cx, log_key);
         if report.may_lack_segment {
-            cx.emit(Event::Verify(log_key));
+            cx.emit(ShardEvent::Verify(log_key));
         }
         Ok(())
     }
@@ -211,14 +211,14 @@ impl Lifecycle {
                 let replica =
                     self.host(cx, dir, topic_partition, log, report, name, hint.high_watermark);
                 let Err(error) = replica else { return };
-                self.outages.went_offline(cx, topic_partition, Cause::Io, &error);
+                self.outages.went_offline(cx, topic_partition, OfflineCause::Io, &error);
                 Some(now_ms + REOPEN_AFTER_MS)
             }
             Err(error) => {
                 self.outages.went_offline(
                     cx,
                     topic_partition,
-                    Cause::of_open_error(&error),
+                    OfflineCause::of_open_error(&error),
                     &error,
                 );
                 retry_time(now_ms, &error)
@@ -248,13 +248,13 @@ impl Lifecycle {
             }
             let open: Box<dyn FnOnce(&LogDir) -> Opened + Send> =
                 match closed.begin_attempt(topic_partition) {
-                    Some(Attempt::Truncate(it)) => {
+                    Some(LogOpenAttempt::Truncate(it)) => {
                         Box::new(move |log_dir| it.0.truncate(&mut log_dir.blocking(), it.1))
                     }
-                    Some(Attempt::Open { hint, promised_offset }) => {
+                    Some(LogOpenAttempt::Open { hint, promised_offset }) => {
                         Box::new(opening(cx, &name, topic_partition, hint, promised_offset))
                     }
-                    Some(Attempt::Switch(log)) => {
+                    Some(LogOpenAttempt::Switch(log)) => {
                         self.moves.switch(cx, topic_partition, *log);
                         continue;
                     }
@@ -269,7 +269,7 @@ impl Lifecycle {
             );
             let dirs = Arc::clone(&cx.shared.dirs);
             let moved = self.moves.decided(topic_partition);
-            cx.spawn(dir, Queue::Unordered, move || {
+            cx.spawn(dir, JobQueue::Unordered, move || {
                 let log_dir = &dirs.open[dir];
                 let prepared = log_dir.check_mounted();
                 let prepared = prepared.and_then(|()| moved.map_or(Ok(()), |it| it.promote(&dirs)));
@@ -278,7 +278,7 @@ impl Lifecycle {
                     error: disk_error(&error),
                 });
                 let opened = prepared.and_then(|()| fence()).and_then(|()| open(log_dir));
-                Completion::LogOpened(dir, topic_partition, Box::new(opened))
+                JobCompletion::LogOpened(dir, topic_partition, Box::new(opened))
             });
         }
     }
@@ -326,9 +326,9 @@ impl Lifecycle {
         if let (Some(&failure), None) = (replica.partition.log.failure(), replica.failed_ms) {
             replica.failed_ms = Some(now_ms);
             let topic_partition = replica.topic_partition;
-            self.outages.went_offline(cx, topic_partition, Cause::of_failure(&failure), &failure);
-            cx.emit(Event::LogFailed(log_key));
-            cx.emit(Event::Resigned(log_key));
+            self.outages.went_offline(cx, topic_partition, OfflineCause::of_failure(&failure), &failure);
+            cx.emit(ShardEvent::LogFailed(log_key));
+            cx.emit(ShardEvent::Resigned(log_key));
         }
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
         let log = &replica.partition.log;
@@ -378,10 +378,10 @@ impl Lifecycle {
             false => {}
         }
         self.closed[dir].truncate(topic_partition, log, truncation, &mut end);
-        cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(topic_partition, end)]));
+        cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(vec![(topic_partition, end)]));
         cx.post(
             ShardId::FIRST,
-            Message::SaveCheckpoints(dir, AfterCheckpoint::Truncation(dir, topic_partition)),
+            BusMessage::SaveCheckpoints(dir, AfterCheckpoint::Truncation(dir, topic_partition)),
         );
     }
 
@@ -427,8 +427,8 @@ impl Lifecycle {
                 let rescue = replica.partition.log.rescue();
                 let dir = replica.dir;
                 let mut disk = cx.shared.dirs.open[dir].blocking();
-                let job = move || Completion::Rescued(log_key, rescue.run(&mut disk));
-                cx.spawn(dir, Queue::Unordered, job);
+                let job = move || JobCompletion::Rescued(log_key, rescue.run(&mut disk));
+                cx.spawn(dir, JobQueue::Unordered, job);
             }
         }
         for dir in DirIndex::all(self.closed.len()) {
@@ -549,10 +549,10 @@ impl Lifecycle {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
         replica.deleted = true;
         self.closed[dir].begin_removal(topic_partition, topic);
-        let mut advanced = Advanced::default();
+        let mut advanced = PartitionProgress::default();
         replica.partition.fail(code, &mut advanced);
-        cx.emit(Event::Advanced(log_key, advanced));
-        cx.emit(Event::Resigned(log_key));
+        cx.emit(ShardEvent::Advanced(log_key, advanced));
+        cx.emit(ShardEvent::Resigned(log_key));
         cx.logs.touch(log_key);
     }
 
@@ -563,7 +563,7 @@ impl Lifecycle {
         cx.disk.handles.close_readers(log_key);
         cx.counters.gone.add(&replica.counts);
         if self.closed[replica.dir].is_withheld(replica.topic_partition) {
-            Lifecycle::close_withheld(cx, replica)
+            LogManager::close_withheld(cx, replica)
         } else {
             remove_dir(cx, replica.dir, &replica.partition.topic, replica.topic_partition)
         }
@@ -627,12 +627,12 @@ fn remove_dir(
         .fences
         .for_removal(topic_partition)
         .filter(|_| cx.shared.dirs.are_several());
-    cx.spawn(dir, Queue::Ordered, move || {
+    cx.spawn(dir, JobQueue::Ordered, move || {
         if let Some(Err(error)) = fence.map(|(fence, previous)| fence.write(&mut disk, previous)) {
             tracing::warn!(partition = name, %error, "a removed log's records stay in the journal");
         }
         deleted.remove(&name, marked);
-        Completion::LogRemoved(dir)
+        JobCompletion::LogRemoved(dir)
     });
 }
 
@@ -692,11 +692,11 @@ fn fence(
 /// `code`.
 fn take_out(cx: &mut Context<'_>, log_key: LogKey, code: ErrorCode) -> Option<LocalReplica> {
     let mut replica = cx.logs.remove(log_key)?;
-    let mut advanced = Advanced::default();
+    let mut advanced = PartitionProgress::default();
     replica.partition.fail(code, &mut advanced);
     cx.disk.handles.close_readers(log_key);
     cx.counters.apart.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
-    cx.emit(Event::Advanced(log_key, advanced));
+    cx.emit(ShardEvent::Advanced(log_key, advanced));
     cx.shared.dirs.assignments().set_closed(replica.topic_partition, replica.partition.extent());
     cx.metadata.set_location(replica.topic_partition, PartitionLocation::Opening);
     Some(replica)
@@ -714,7 +714,7 @@ fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
     };
     replica.partition_epoch = metadata.partition_epoch;
     let led = partition.is_leader();
-    let mut advanced = Advanced::default();
+    let mut advanced = PartitionProgress::default();
     let in_sync_before = 1 + partition.followers().iter().filter(|it| it.is_in_sync).count();
     let has_changed = partition.apply_metadata(cx.shared.config.node_id, metadata, &mut advanced);
     let leads = partition.is_leader();
@@ -740,18 +740,18 @@ fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
         },
     );
     if is_tiered {
-        cx.emit(Event::TierRole(log_key));
+        cx.emit(ShardEvent::TierRole(log_key));
     }
     if has_changed && led {
-        cx.emit(Event::Resigned(log_key));
+        cx.emit(ShardEvent::Resigned(log_key));
     }
     if let Some(leader) = followed.filter(|_| has_changed) {
-        cx.emit(Event::Follow(topic_partition, leader));
+        cx.emit(ShardEvent::Follow(topic_partition, leader));
     }
     if is_new && leads {
-        cx.emit(Event::Elected(log_key));
+        cx.emit(ShardEvent::Elected(log_key));
     }
-    cx.emit(Event::Advanced(log_key, advanced));
+    cx.emit(ShardEvent::Advanced(log_key, advanced));
     cx.logs.touch(log_key);
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ringlog_dirs::blocking::partition_dir;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
-use ringlog_metrics::offline::Cause;
+use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::topics::PartitionLocation;
 
 use crate::context::Context;
@@ -23,16 +23,16 @@ const SLOW_OPERATION: Duration = Duration::from_secs(1);
 
 /// The outages of one shard.
 #[derive(Debug, Default)]
-pub struct Outages {
+pub struct DiskOutages {
     /// When each offline partition last failed.
     partitions: BTreeMap<TopicPartition, Instant>,
     /// When each cause was last seen.
-    causes: BTreeMap<Cause, Instant>,
+    causes: BTreeMap<OfflineCause, Instant>,
 }
 
-impl Outages {
+impl DiskOutages {
     /// Notes that `cause` is seen now; true if it was not seen lately.
-    fn is_news(&mut self, cause: Cause, now: Instant) -> bool {
+    fn is_news(&mut self, cause: OfflineCause, now: Instant) -> bool {
         self.causes.insert(cause, now).is_none_or(|last| now > last + QUIET_PERIOD)
     }
 
@@ -59,7 +59,7 @@ impl Outages {
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
-        cause: Cause,
+        cause: OfflineCause,
         error: &dyn Display,
     ) {
         let Some(partition) = self.dir_of(cx, topic_partition) else { return };
@@ -71,13 +71,13 @@ impl Outages {
         cx.metadata.offline.set(topic_partition, Some(cause));
         cx.counters.faults.failures += 1;
         // A cause that affects the whole volume is logged for the first partition only.
-        if is_news || cause.may_be_loss() || cause == Cause::BadDirectory {
+        if is_news || cause.may_be_loss() || cause == OfflineCause::BadDirectory {
             tracing::error!(partition, %error, "{}", cause.advice());
         }
     }
 
     /// The directories of this shard's offline partitions, with the causes.
-    pub fn offline_partitions(&self, cx: &Context<'_>) -> Vec<(Cause, String)> {
+    pub fn offline_partitions(&self, cx: &Context<'_>) -> Vec<(OfflineCause, String)> {
         let named = |topic_partition: &TopicPartition| {
             cx.metadata
                 .offline
@@ -108,7 +108,7 @@ impl Outages {
                         self.went_offline(
                             cx,
                             topic_partition,
-                            Cause::of_failure(&failure),
+                            OfflineCause::of_failure(&failure),
                             &failure,
                         );
                         continue;

@@ -8,15 +8,15 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_metrics::refusals::{Fault};
+use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_partition::slab::LogKey;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
-use crate::context::turn_budget::Task;
+use crate::context::turn_budget::TurnTask;
 use crate::context::{Context, TICK};
 use crate::logs::checkpoint_choice::CheckpointChoice;
-use crate::logs::checkpoints::Checkpoints;
-use crate::memory::account::Use;
+use crate::logs::checkpoints::OffsetCheckpoints;
+use crate::memory::account::MemoryCategory;
 
 /// The most producer snapshots in progress at once. Each holds a copy of its log's producer state.
 const SNAPSHOTS_MAX: usize = 4;
@@ -69,7 +69,7 @@ impl ProducerUpkeep {
             cx.counters.refusals.note(
                 now_ms,
                 ExhaustedResource::ProducerMemory,
-                Fault::Client,
+                ResponsibleParty::Client,
                 &whom,
             );
         }
@@ -91,7 +91,7 @@ impl ProducerUpkeep {
     /// Evicts the longest-idle producers from the largest producer tables until the shard is within
     /// its budget.
     pub fn evict_producers(&mut self, cx: &mut Context<'_>) {
-        let budget = cx.account.limit(Use::Producers) / PRODUCER_BYTES;
+        let budget = cx.account.limit(MemoryCategory::Producers) / PRODUCER_BYTES;
         let mut before_round = usize::MAX;
         while cx.logs.producers_count > budget {
             let Some(log_key) = self.to_evict.pop_front() else {
@@ -141,7 +141,7 @@ impl ProducerUpkeep {
             self.next_at = Some(cx.core.now());
         }
         let left = self.unreported.len().saturating_sub(REPORTS_PER_TICK);
-        Checkpoints::report_high_watermarks(cx, self.unreported.split_off(left));
+        OffsetCheckpoints::report_high_watermarks(cx, self.unreported.split_off(left));
     }
 
     /// Once a turn, continues the snapshots, producer expiry and checkpoints that are spread over
@@ -156,15 +156,15 @@ impl ProducerUpkeep {
             cx.logs.touch(self.encoding[at]);
         }
         let now_ms = cx.core.wall_ms();
-        while cx.turn.has_time(Task::ProducerExpiry)
+        while cx.turn.has_time(TurnTask::ProducerExpiry)
             && let Some(at) = self.next_at.filter(|at| *at <= cx.core.now())
             && self.encoding.len() < SNAPSHOTS_MAX
             && let Some(log_key) = self.due.pop_front()
         {
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
             let log = &mut replica.partition.log;
-            let is_through = log.expire_producers(now_ms, cx.turn.units_left(Task::ProducerExpiry));
-            cx.turn.spend(Task::ProducerExpiry, 1 + log.producers().count());
+            let is_through = log.expire_producers(now_ms, cx.turn.units_left(TurnTask::ProducerExpiry));
+            cx.turn.spend(TurnTask::ProducerExpiry, 1 + log.producers().count());
             if !is_through {
                 self.due.push_front(log_key);
                 break;

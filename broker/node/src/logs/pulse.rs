@@ -5,25 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::DirIndex;
-use ringlog_metadata::cluster::write_health::Writes;
-use ringlog_partition::replica::Advanced;
+use ringlog_metadata::cluster::write_health::WriteProgress;
+use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
-use ringlog_shard::process::Thread;
+use ringlog_shard::process::ThreadInfo;
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
-use crate::message::event::Event;
+use crate::message::event::ShardEvent;
 
 /// Watches whether a shard's logs get their records onto the disk.
 #[derive(Default)]
-pub struct Pulse {
+pub struct WriteProgressMonitor {
     /// The durable offsets of the logs that had further records at the last tick.
     waiting: BTreeMap<LogKey, i64>,
 }
 
-impl Pulse {
+impl WriteProgressMonitor {
     /// Sends the membership thread a pulse.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let waiting = cx.logs.in_set(LogSet::NotDurable).into_iter().filter_map(|log_key| {
@@ -38,16 +38,16 @@ impl Pulse {
         let stuck: BTreeSet<_> = stuck.map(|(log_key, _)| cx.logs.dir_of(*log_key)).collect();
         let writes = DirIndex::enumerate(&mut cx.disk.dirs).map(|(dir, state)| {
             if std::mem::take(&mut state.has_written) {
-                Writes::Completed
+                WriteProgress::Completed
             } else if stuck.contains(&dir) {
-                Writes::Waiting
+                WriteProgress::Waiting
             } else {
-                Writes::Idle
+                WriteProgress::Idle
             }
         });
         cx.shared.cluster.post(MembershipMessage::Pulse {
             shard: cx.metadata.shard,
-            thread: Thread::current(),
+            thread: ThreadInfo::current(),
             writes: writes.collect(),
         });
         resign_where_replaced(cx);
@@ -69,11 +69,11 @@ fn resign_where_replaced(cx: &mut Context<'_>) {
         if is_replaced
             && cx.metadata.location(topic_partition) == Some(PartitionLocation::Leader(log_key))
         {
-            let mut advanced = Advanced::default();
+            let mut advanced = PartitionProgress::default();
             partition.fail(ErrorCode::NotLeaderOrFollower, &mut advanced);
             cx.metadata.set_location(topic_partition, PartitionLocation::Follower(log_key));
-            cx.emit(Event::Resigned(log_key));
-            cx.emit(Event::Advanced(log_key, advanced));
+            cx.emit(ShardEvent::Resigned(log_key));
+            cx.emit(ShardEvent::Advanced(log_key, advanced));
         }
     }
 }

@@ -8,15 +8,15 @@ use std::io;
 use std::path::PathBuf;
 
 use ringlog_ids::DirIndex;
-use ringlog_partition::replica::Advanced;
+use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
-use ringlog_shard::Queue;
-use ringlog_storage::Expired;
+use ringlog_shard::JobQueue;
+use ringlog_storage::ExpiredSegments;
 
-use crate::context::turn_budget::Task;
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
-use crate::message::Completion;
-use crate::message::event::Event;
+use crate::message::JobCompletion;
+use crate::message::event::ShardEvent;
 
 /// The pause for each expired segment, milliseconds. Rolling and renaming take a few flushes, and
 /// requests would wait for the disk and the core while thousands of segments expire together.
@@ -70,7 +70,7 @@ impl RetentionChecks {
             self.schedule_check(cx, "log.retention.check.interval.ms");
         }
         while self.paused_until_ms <= now_ms
-            && cx.turn.try_spend(Task::Retention)
+            && cx.turn.try_spend(TurnTask::Retention)
             && let Some(log_key) = self.unchecked.pop()
         {
             let pause_ms = (check_log(cx, log_key) * PAUSE_MS).min(PAUSE_MS_MAX);
@@ -107,16 +107,16 @@ impl RetentionChecks {
                 match is_gone {
                     Ok(false) => break,
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        return Completion::FilesRemoved(dir, paths, Err(error));
+                        return JobCompletion::FilesRemoved(dir, paths, Err(error));
                     }
                     _ => paths.pop(),
                 };
             }
-            Completion::FilesRemoved(dir, paths, Ok(()))
+            JobCompletion::FilesRemoved(dir, paths, Ok(()))
         };
         cx.disk.dirs[dir].deleted_files.is_removing = true;
         if is_urgent {
-            cx.spawn(dir, Queue::Unordered, step)
+            cx.spawn(dir, JobQueue::Unordered, step)
         } else {
             cx.run_background(dir, REMOVAL_COST_BYTES, step)
         }
@@ -158,9 +158,9 @@ fn check_log(cx: &mut Context<'_>, log_key: LogKey) -> u64 {
     let Some(replica) = cx.logs.get_mut(log_key).filter(|replica| !replica.deleted) else {
         return 0;
     };
-    let mut advanced = Advanced::default();
+    let mut advanced = PartitionProgress::default();
     let expired = replica.partition.apply_retention(cx.core.wall_ms(), &mut advanced);
-    let Some(Expired { by_size, by_time, bytes }) = expired else { return 0 };
+    let Some(ExpiredSegments { by_size, by_time, bytes }) = expired else { return 0 };
     let log = &replica.partition.log;
     let partition = log.dir().display();
     let log_start = log.log_start_offset();
@@ -169,7 +169,7 @@ fn check_log(cx: &mut Context<'_>, log_key: LogKey) -> u64 {
     total.by_size += by_size;
     total.by_time += by_time;
     total.bytes += bytes;
-    cx.emit(Event::Advanced(log_key, advanced));
+    cx.emit(ShardEvent::Advanced(log_key, advanced));
     cx.logs.touch(log_key);
     by_size + by_time
 }

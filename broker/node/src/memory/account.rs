@@ -1,13 +1,14 @@
 //! The one account of a shard's memory. `broker/docs/operating/limits.md` explains it to operators.
 //!
-//! Whatever takes memory holds a [`Charge`], and the caches get what is left. There are two rules:
+//! Whatever takes memory holds a [`MemoryCharge`], and the caches get what is left. There are two
+//! rules:
 //!
 //! - The *state* that clients create may take half of the memory.
 //! - Each kind of *work in progress* may hold as much as it leaves free. So one kind alone gets
 //!   half of what the state leaves, and no kind can starve another.
 //!
 //! A charge never fails, because some memory is needed without asking, as when a coordinator loads.
-//! Whoever can wait or refuse asks [`Account::limit`] or [`Account::has_room`] first.
+//! Whoever can wait or refuse asks [`MemoryAccount::limit`] or [`MemoryAccount::has_room`] first.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -15,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// What memory is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
+pub enum MemoryCategory {
     /// State: groups with their offsets, transactional ids, and share coordinators.
     Coordinators,
     /// State: fetch sessions, share sessions and share partitions.
@@ -44,58 +45,58 @@ pub enum Use {
     Indexes,
 }
 
-impl Use {
+impl MemoryCategory {
     /// Every use.
-    pub const ALL: [Use; 13] = [
-        Use::Coordinators,
-        Use::Sessions,
-        Use::Producers,
-        Use::Partitions,
-        Use::Requests,
-        Use::Batches,
-        Use::Bus,
-        Use::Calls,
-        Use::Responses,
-        Use::SlowReaders,
-        Use::LargeReads,
-        Use::Background,
-        Use::Indexes,
+    pub const ALL: [MemoryCategory; 13] = [
+        MemoryCategory::Coordinators,
+        MemoryCategory::Sessions,
+        MemoryCategory::Producers,
+        MemoryCategory::Partitions,
+        MemoryCategory::Requests,
+        MemoryCategory::Batches,
+        MemoryCategory::Bus,
+        MemoryCategory::Calls,
+        MemoryCategory::Responses,
+        MemoryCategory::SlowReaders,
+        MemoryCategory::LargeReads,
+        MemoryCategory::Background,
+        MemoryCategory::Indexes,
     ];
 
     /// The label in the metrics.
     pub fn name(self) -> &'static str {
         match self {
-            Use::Coordinators => "coordinators",
-            Use::Sessions => "sessions",
-            Use::Producers => "producers",
-            Use::Partitions => "partitions",
-            Use::Requests => "requests",
-            Use::Batches => "batches",
-            Use::Bus => "bus",
-            Use::Calls => "calls",
-            Use::Responses => "responses",
-            Use::SlowReaders => "slow_readers",
-            Use::LargeReads => "large_reads",
-            Use::Background => "background",
-            Use::Indexes => "indexes",
+            MemoryCategory::Coordinators => "coordinators",
+            MemoryCategory::Sessions => "sessions",
+            MemoryCategory::Producers => "producers",
+            MemoryCategory::Partitions => "partitions",
+            MemoryCategory::Requests => "requests",
+            MemoryCategory::Batches => "batches",
+            MemoryCategory::Bus => "bus",
+            MemoryCategory::Calls => "calls",
+            MemoryCategory::Responses => "responses",
+            MemoryCategory::SlowReaders => "slow_readers",
+            MemoryCategory::LargeReads => "large_reads",
+            MemoryCategory::Background => "background",
+            MemoryCategory::Indexes => "indexes",
         }
     }
 }
 
 #[derive(Debug)]
-struct Sums {
+struct MemoryCounters {
     total: usize,
-    used: [AtomicUsize; Use::ALL.len()],
+    used: [AtomicUsize; MemoryCategory::ALL.len()],
 }
 
 /// The account of one shard. All amounts are bytes, and a clone refers to the same account.
 #[derive(Clone, Debug)]
-pub struct Account(Arc<Sums>);
+pub struct MemoryAccount(Arc<MemoryCounters>);
 
-impl Account {
+impl MemoryAccount {
     /// An empty account for a shard with `total` bytes.
-    pub fn new(total: usize) -> Account {
-        Account(Arc::new(Sums { total, used: Default::default() }))
+    pub fn new(total: usize) -> MemoryAccount {
+        MemoryAccount(Arc::new(MemoryCounters { total, used: Default::default() }))
     }
 
     /// The shard's part of `--memory`.
@@ -104,37 +105,37 @@ impl Account {
     }
 
     /// The sum of the charges for `purpose`.
-    pub fn used(&self, purpose: Use) -> usize {
+    pub fn used(&self, purpose: MemoryCategory) -> usize {
         self.0.used[purpose as usize].load(Relaxed)
     }
 
     /// The sum of all charges.
     pub fn charged(&self) -> usize {
-        Use::ALL.into_iter().map(|purpose| self.used(purpose)).sum()
+        MemoryCategory::ALL.into_iter().map(|purpose| self.used(purpose)).sum()
     }
 
     /// How much `purpose` may hold, given what the other uses hold now.
-    pub fn limit(&self, purpose: Use) -> usize {
+    pub fn limit(&self, purpose: MemoryCategory) -> usize {
         let state = self.total() / 2;
         // Each kind of state keeps a little, however much the others have.
         let state_beside = |others: usize| state.saturating_sub(others).max(state / 8);
         match purpose {
             // Idle producers are forgotten to make room, so they do not limit the other state.
-            Use::Coordinators => state_beside(self.used(Use::Sessions)),
-            Use::Sessions => state_beside(self.used(Use::Coordinators)) / 2,
-            Use::Producers => {
-                state_beside(self.used(Use::Coordinators) + self.used(Use::Sessions)) / 2
+            MemoryCategory::Coordinators => state_beside(self.used(MemoryCategory::Sessions)),
+            MemoryCategory::Sessions => state_beside(self.used(MemoryCategory::Coordinators)) / 2,
+            MemoryCategory::Producers => {
+                state_beside(self.used(MemoryCategory::Coordinators) + self.used(MemoryCategory::Sessions)) / 2
             }
-            Use::Partitions => state,
+            MemoryCategory::Partitions => state,
             // More would make nothing faster, and would only displace cached records.
-            Use::Bus | Use::Indexes => self.total() / 16,
-            Use::Requests
-            | Use::Batches
-            | Use::Calls
-            | Use::Responses
-            | Use::SlowReaders
-            | Use::LargeReads
-            | Use::Background => {
+            MemoryCategory::Bus | MemoryCategory::Indexes => self.total() / 16,
+            MemoryCategory::Requests
+            | MemoryCategory::Batches
+            | MemoryCategory::Calls
+            | MemoryCategory::Responses
+            | MemoryCategory::SlowReaders
+            | MemoryCategory::LargeReads
+            | MemoryCategory::Background => {
                 let others = self.charged().saturating_sub(self.used(purpose));
                 self.left_by(others) / 2
             }
@@ -142,13 +143,13 @@ impl Account {
     }
 
     /// How much more `purpose` may hold.
-    pub fn room(&self, purpose: Use) -> usize {
+    pub fn room(&self, purpose: MemoryCategory) -> usize {
         self.limit(purpose).saturating_sub(self.used(purpose))
     }
 
     /// Whether `purpose` may take `bytes` more. A use that holds nothing always may, so that the
     /// largest request gets through alone.
-    pub fn has_room(&self, purpose: Use, bytes: usize) -> bool {
+    pub fn has_room(&self, purpose: MemoryCategory, bytes: usize) -> bool {
         let used = self.used(purpose);
         used == 0 || used + bytes <= self.limit(purpose)
     }
@@ -164,23 +165,23 @@ impl Account {
     }
 
     /// Counts `bytes` for `purpose` until the charge is dropped.
-    pub fn charge(&self, purpose: Use, bytes: usize) -> Charge {
-        let mut charge = Charge { account: self.clone(), purpose, bytes: 0 };
+    pub fn charge(&self, purpose: MemoryCategory, bytes: usize) -> MemoryCharge {
+        let mut charge = MemoryCharge { account: self.clone(), purpose, bytes: 0 };
         charge.set(bytes);
         charge
     }
 }
 
-/// Memory that an [`Account`] counts for as long as this value lives, on any thread.
+/// Memory that an [`MemoryAccount`] counts for as long as this value lives, on any thread.
 #[derive(Debug)]
 #[must_use]
-pub struct Charge {
-    account: Account,
-    purpose: Use,
+pub struct MemoryCharge {
+    account: MemoryAccount,
+    purpose: MemoryCategory,
     bytes: usize,
 }
 
-impl Charge {
+impl MemoryCharge {
     /// The bytes that are counted.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -196,7 +197,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -208,8 +209,8 @@ mod tests {
 
     #[test]
     fn a_charge_counts_until_it_is_dropped() {
-        let account = Account::new(1000);
-        let mut charge = account.charge(Use::Requests, 300);
+        let account = MemoryAccount::new(1000);
+        let mut charge = account.charge(MemoryCategory::Requests, 300);
         assert_eq!(account.left_for_records(), 700);
         charge.set(100);
         assert_eq!(account.left_for_records(), 900);
@@ -219,20 +220,20 @@ mod tests {
 
     #[test]
     fn a_kind_of_work_holds_as_much_as_it_leaves_free() {
-        let account = Account::new(1000);
-        let _state = account.charge(Use::Coordinators, 200);
-        let _responses = account.charge(Use::Responses, 400);
-        assert!(!account.has_room(Use::Responses, 1));
-        assert_eq!(account.limit(Use::Requests), 200);
-        assert!(account.has_room(Use::Requests, 5000), "the largest request gets through alone");
-        assert_eq!(account.limit(Use::Coordinators), 500, "work never displaces state");
+        let account = MemoryAccount::new(1000);
+        let _state = account.charge(MemoryCategory::Coordinators, 200);
+        let _responses = account.charge(MemoryCategory::Responses, 400);
+        assert!(!account.has_room(MemoryCategory::Responses, 1));
+        assert_eq!(account.limit(MemoryCategory::Requests), 200);
+        assert!(account.has_room(MemoryCategory::Requests, 5000), "the largest request gets through alone");
+        assert_eq!(account.limit(MemoryCategory::Coordinators), 500, "work never displaces state");
     }
 
     #[test]
     fn state_that_exceeds_the_memory_leaves_room_to_work() {
-        let account = Account::new(1000);
-        let _loaded = account.charge(Use::Coordinators, 3000);
+        let account = MemoryAccount::new(1000);
+        let _loaded = account.charge(MemoryCategory::Coordinators, 3000);
         assert_eq!(account.left_for_records(), 250);
-        assert!(Use::ALL.into_iter().all(|purpose| account.limit(purpose) > 0));
+        assert!(MemoryCategory::ALL.into_iter().all(|purpose| account.limit(purpose) > 0));
     }
 }

@@ -26,8 +26,8 @@ fn largest_bytes(backlog: &FairShare<Uuid>) -> usize {
     backlog.holders().map(|(_, bytes)| bytes).max().unwrap_or(0)
 }
 
-/// Whether `topic` may add `bytes` that wait to be decompressed or compressed. Once the shard is half
-/// [full](is_full), the topics share 3/4 of the `limit`, so that such batches do not fill it.
+/// Whether `topic` may add `bytes` that wait to be decompressed or compressed. Once the shard is
+/// half [full](is_full), the topics share 3/4 of the `limit`, so that such batches do not fill it.
 pub fn has_share(backlog: &FairShare<Uuid>, topic: Uuid, bytes: usize, limit: usize) -> bool {
     !is_full(backlog, limit / 2)
         || bytes <= backlog.available_to(&topic, limit / 4 * 3 + largest_bytes(backlog))
@@ -41,12 +41,12 @@ pub fn congested_topics(backlog: &FairShare<Uuid>, limit: usize) -> BTreeSet<Uui
 
 /// The congested topics of all shards.
 #[derive(Debug, Default)]
-pub struct Congestion {
+pub struct CongestedTopics {
     exists: AtomicBool,
     by_shard: Mutex<BTreeMap<ShardId, BTreeSet<Uuid>>>,
 }
 
-impl Congestion {
+impl CongestedTopics {
     /// Whether any topic is congested. This takes no lock.
     #[inline]
     pub fn exists(&self) -> bool {
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_topic_is_congested_until_every_shard_has_released_it() {
-        let congestion = Congestion::default();
+        let congestion = CongestedTopics::default();
         congestion.set(ShardId(0), [LARGE].into());
         congestion.set(ShardId(1), [LARGE].into());
         congestion.set(ShardId(0), [].into());

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use ringlog_shard::buf::{
-    AppendChunk, CHUNK_BYTES_MAX, CHUNK_SIZES, Landing, Pool, Slice, WriteRange,
+    AppendChunk, CHUNK_BYTES_MAX, CHUNK_SIZES, ReceiveChunk, BufferPool, Slice, WriteRange,
 };
-use ringlog_storage::{Chunk, Memory};
+use ringlog_storage::{Chunk, ChunkAllocator};
 
 /// A marker type that selects the chunk type of the logs. The memory itself comes from a
 /// [`PoolMemory`] that is passed to each append.
@@ -26,13 +26,13 @@ impl LogChunk {
         self.0.serial()
     }
 
-    /// Received memory as a chunk; see [`Landing::into_chunk`].
-    pub fn landed(landing: Landing, before: &[u8], head: &[u8]) -> LogChunk {
+    /// Received memory as a chunk; see [`ReceiveChunk::into_chunk`].
+    pub fn landed(landing: ReceiveChunk, before: &[u8], head: &[u8]) -> LogChunk {
         LogChunk(landing.into_chunk(before, head))
     }
 }
 
-impl Memory for LogMemory {
+impl ChunkAllocator for LogMemory {
     type Chunk = LogChunk;
 
     fn take(&mut self, _bytes: usize) -> Option<LogChunk> {
@@ -83,9 +83,9 @@ pub fn piece_sizes(bytes: usize) -> impl Iterator<Item = usize> {
 }
 
 /// The pool, lent to a log for one append.
-pub struct PoolMemory<'a>(pub &'a mut Pool);
+pub struct PoolMemory<'a>(pub &'a mut BufferPool);
 
-impl Memory for PoolMemory<'_> {
+impl ChunkAllocator for PoolMemory<'_> {
     type Chunk = LogChunk;
 
     fn take(&mut self, bytes: usize) -> Option<LogChunk> {

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits;
-use ringlog_metrics::waits::{Client, Waiting};
+use ringlog_metrics::waits::{ClientIdentity, WaitingRequests};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use rustc_hash::FxHashMap;
 
-use crate::memory::account::{Account, Charge, Use};
+use crate::memory::account::{MemoryAccount, MemoryCharge, MemoryCategory};
 
 /// A connection may always get this many bytes of records.
 const RESPONSE_BYTES_MIN: usize = 64 << 10;
@@ -29,17 +29,17 @@ const WAIT_FORGOTTEN: Duration = Duration::from_secs(5);
 
 /// The records of one response.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Payload {
+pub struct RecordsSize {
     /// Their size.
     pub bytes: usize,
     /// About how many bytes of the pool they pin.
     pinned: usize,
 }
 
-impl Payload {
+impl RecordsSize {
     /// Measures the records in `slices`.
-    pub fn of<'a>(slices: impl Iterator<Item = &'a Slice>) -> Payload {
-        slices.fold(Payload::default(), |sum, slice| Payload {
+    pub fn of<'a>(slices: impl Iterator<Item = &'a Slice>) -> RecordsSize {
+        slices.fold(RecordsSize::default(), |sum, slice| RecordsSize {
             bytes: sum.bytes + slice.len(),
             pinned: sum.pinned + slice.chunk_bytes().min(PIN_FACTOR_MAX * slice.len()),
         })
@@ -47,8 +47,8 @@ impl Payload {
 }
 
 /// A connection that has asked for records.
-struct Reader {
-    client: Client,
+struct FetchingConnection {
+    client: ClientIdentity,
     pinned: usize,
     copied: usize,
     /// Whether the records of its latest response are to be copied.
@@ -59,31 +59,31 @@ struct Reader {
 
 /// The unread records of one shard's connections. Every `pinnable` is the number of bytes that they
 /// may pin together.
-pub struct Readers {
-    account: Account,
-    by_connection: FxHashMap<ConnId, Reader>,
+pub struct UnreadRecords {
+    account: MemoryAccount,
+    by_connection: FxHashMap<ConnId, FetchingConnection>,
     pinned: usize,
-    copied: Charge,
-    copied_by_client: FairShare<Client>,
+    copied: MemoryCharge,
+    copied_by_client: FairShare<ClientIdentity>,
     has_withheld: bool,
 }
 
-impl Readers {
+impl UnreadRecords {
     /// The state of a shard without connections.
-    pub fn new(account: &Account) -> Readers {
-        Readers {
+    pub fn new(account: &MemoryAccount) -> UnreadRecords {
+        UnreadRecords {
             account: account.clone(),
             by_connection: FxHashMap::default(),
             pinned: 0,
-            copied: account.charge(Use::SlowReaders, 0),
+            copied: account.charge(MemoryCategory::SlowReaders, 0),
             copied_by_client: FairShare::default(),
             has_withheld: false,
         }
     }
 
     /// Notes whom a connection belongs to, before its first fetch.
-    pub fn register(&mut self, conn: ConnId, client: impl FnOnce() -> Client) {
-        self.by_connection.entry(conn).or_insert_with(|| Reader {
+    pub fn register(&mut self, conn: ConnId, client: impl FnOnce() -> ClientIdentity) {
+        self.by_connection.entry(conn).or_insert_with(|| FetchingConnection {
             client: client(),
             pinned: 0,
             copied: 0,
@@ -100,13 +100,13 @@ impl Readers {
 
     fn room_for_copies(&self, conn: ConnId) -> usize {
         let reader = self.by_connection.get(&conn);
-        let limit = self.account.limit(Use::SlowReaders);
+        let limit = self.account.limit(MemoryCategory::SlowReaders);
         reader.map_or(limit, |it| self.copied_by_client.available_to(&it.client, limit))
     }
 
     /// Whether `conn` may get these records now. A large batch needs no more room than a small
     /// one, so that it cannot be starved. It overdraws the account with the rest.
-    pub fn admit(&mut self, now: Instant, conn: ConnId, records: Payload, pinnable: usize) -> bool {
+    pub fn admit(&mut self, now: Instant, conn: ConnId, records: RecordsSize, pinnable: usize) -> bool {
         let has_room = records.bytes <= RESPONSE_BYTES_MIN
             || self.pinned + records.pinned <= pinnable
             || self.room_for_copies(conn) > 0;
@@ -118,7 +118,7 @@ impl Readers {
     }
 
     /// Counts the records of a response, and decides whether they are copied.
-    pub fn add(&mut self, conn: ConnId, records: Payload, pinnable: usize) {
+    pub fn add(&mut self, conn: ConnId, records: RecordsSize, pinnable: usize) {
         let Some(reader) = self.by_connection.get_mut(&conn) else { return };
         reader.withheld = None;
         reader.is_copied = self.pinned + records.pinned > pinnable;
@@ -166,9 +166,9 @@ impl Readers {
     }
 
     /// The consumers that wait for room.
-    pub fn waits(&self, now: Instant) -> Vec<Waiting> {
+    pub fn waits(&self, now: Instant) -> Vec<WaitingRequests> {
         let mut list = Vec::new();
-        for Reader { client, withheld, .. } in self.by_connection.values() {
+        for FetchingConnection { client, withheld, .. } in self.by_connection.values() {
             if let Some(time) = withheld.as_ref().filter(|it| now < it.end + WAIT_FORGOTTEN) {
                 waits::tally(&mut list, ExhaustedResource::FetchMemory, now - time.start, || client.to_string());
             }

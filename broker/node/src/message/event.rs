@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_api::EncodedResponse;
-use ringlog_api::fetch::Fetched;
-use ringlog_api::outcome::Wrapped;
+use ringlog_api::fetch::FetchedPartition;
+use ringlog_api::outcome::EnvelopedRequest;
 use ringlog_api::partitions::{Found, OffsetFound};
-use ringlog_coordinators::Markers;
+use ringlog_coordinators::TxnMarkers;
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::{ShareKey, StateRequest, StateResult};
 use ringlog_metadata::TopicPartition;
-use ringlog_partition::replica::Advanced;
+use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::{
     GroupCallKey, LogKey, OffsetLookupKey, PartitionCallKey, ProgressCallKey, ShareOffsetsKey,
     SharePartitionKey, StateCallKey,
@@ -23,12 +23,12 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::api::list_transactions::{Question, TransactionState};
 
-use crate::files::read::{ColdRead, Incarnation, ReadFor};
+use crate::files::read::{ColdRead, CoordinatorIncarnation, ReadFor};
 use crate::message::CoordinatorCaller;
 
 /// A leader's request to a transaction coordinator to confirm that these partitions belong to the
 /// transaction.
-pub struct Verification {
+pub struct TxnVerification {
     /// Who gets the answer.
     pub caller: CoordinatorCaller,
     pub transactional_id: String,
@@ -43,11 +43,11 @@ pub struct Verification {
 pub struct RemoteMarker {
     /// The key of the pending request that gets a result for each partition.
     pub call_key: PartitionCallKey,
-    pub markers: Markers,
+    pub markers: TxnMarkers,
 }
 
 /// A leader's questions about open transactions, for the coordinators of one other broker.
-pub struct Inquiry {
+pub struct TxnInquiry {
     pub caller: CoordinatorCaller,
     pub broker: i32,
     /// The partitions of `__transaction_state` that the broker is believed to lead.
@@ -57,7 +57,7 @@ pub struct Inquiry {
 
 /// An inquiry for which an Apache broker has listed the producers' transactional ids.
 pub struct ListedInquiry {
-    pub inquiry: Inquiry,
+    pub inquiry: TxnInquiry,
     pub listed: Vec<TransactionState>,
 }
 
@@ -106,9 +106,9 @@ pub struct DeadLetters {
 }
 
 /// Something that another part of the same shard has to act on.
-pub enum Event {
+pub enum ShardEvent {
     /// A partition has waiters or watchers to notify, outside of a commit.
-    Advanced(LogKey, Advanced),
+    Advanced(LogKey, PartitionProgress),
     /// The reply to a piece of this connection's long request.
     PieceAnswered(ConnId, Box<EncodedResponse<Slice>>),
     /// This node leads the partition with this key, in a new epoch or with a newly opened log.
@@ -127,9 +127,9 @@ pub enum Event {
     /// Markers must be sent to the broker with this id.
     SendMarker(i32, RemoteMarker),
     /// A verification must be sent to the broker with this id.
-    SendVerification(i32, Verification),
+    SendVerification(i32, TxnVerification),
     /// An inquiry must be sent to its broker.
-    SendInquiry(Inquiry),
+    SendInquiry(TxnInquiry),
     /// The broker of an inquiry must describe the ids that it has listed.
     DescribeListed(ListedInquiry),
     /// A coordinator has confirmed this epoch, but the log has an earlier transaction open.
@@ -137,10 +137,10 @@ pub enum Event {
     /// Asks the share coordinator of a share partition, wherever it runs. Retriable errors are
     /// retried for about 10 seconds.
     AskShareState(StateCaller, ShareKey, StateRequest),
-    /// The one answer to [`Event::AskShareState`].
+    /// The one answer to [`ShardEvent::AskShareState`].
     ShareStateAnswered(StateCaller, StateResult),
     /// The controller must get this request, which creates `__share_group_state`.
-    CreateShareStateTopic(Box<Wrapped>),
+    CreateShareStateTopic(Box<EnvelopedRequest>),
     /// A request to a share coordinator must be sent to the broker with this id.
     SendShareState(i32, RemoteStateCall),
     /// The broker with this id, which may be this one, must be asked for the ends of its logs.
@@ -167,7 +167,7 @@ pub enum Event {
     /// A search by time has ended, for entry `at` of that lookup.
     SearchDone { request: OffsetLookupKey, at: usize, found: Found },
     /// This coordinator has decided a transaction.
-    WriteMarkers(Incarnation, Markers),
+    WriteMarkers(CoordinatorIncarnation, TxnMarkers),
     /// The coordinator with this key needs the internal topics of a streams group.
     CreateTopics(LogKey, Box<TopicCreation>),
 }
@@ -175,7 +175,7 @@ pub enum Event {
 /// An event of the share partitions.
 pub enum ShareEvent {
     /// The share partition with this key gets what its read from this offset has found on the disk.
-    Read(SharePartitionKey, i64, Box<Fetched>),
+    Read(SharePartitionKey, i64, Box<FetchedPartition>),
     /// The share partition with this key gets the result of its search for a start offset.
     StartFound(SharePartitionKey, OffsetFound),
     /// Some share partition may be able to write dead letters now.
@@ -188,8 +188,8 @@ pub enum ShareEvent {
     CreateDeadLetterTopic(CreatableTopic),
 }
 
-impl From<ShareEvent> for Event {
-    fn from(event: ShareEvent) -> Event {
-        Event::Share(event)
+impl From<ShareEvent> for ShardEvent {
+    fn from(event: ShareEvent) -> ShardEvent {
+        ShardEvent::Share(event)
     }
 }

@@ -13,18 +13,18 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
-use ringlog_api::outcome::Wrapped;
+use ringlog_api::fetch::{FetchedPartition, PartitionFetch, FetchRequester};
+use ringlog_api::outcome::EnvelopedRequest;
 use ringlog_api::partitions::{OffsetFound, OffsetLookup, PartitionRequest, PartitionResponse};
-use ringlog_cluster::membership::handle::Notice;
+use ringlog_cluster::membership::handle::ClusterNotice;
 use ringlog_config::InvalidValue;
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_coordinators::txn;
-use ringlog_dirs::scheduler::Ticket;
+use ringlog_dirs::scheduler::IoTicket;
 use ringlog_ids::DirIndex;
-use ringlog_metadata::access::Subject;
-use ringlog_metadata::{Isolation, TopicPartition};
-use ringlog_metrics::Query;
+use ringlog_metadata::access::AclSubject;
+use ringlog_metadata::{IsolationLevel, TopicPartition};
+use ringlog_metrics::ShardQuery;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::datadir::several::MoveNames;
 use ringlog_partition::fetch_session::FetchSession;
@@ -35,21 +35,21 @@ use ringlog_partition::slab::{
     OffsetLookupKey, PartitionCallKey, ProduceKey, SessionKey, ShareOffsetsKey, SharePartitionKey,
     StateCallKey, VerificationKey,
 };
-use ringlog_partition::tier::backup::{Draft, Sealed};
-use ringlog_partition::tier::read_cache::{Content, Download, Fault};
+use ringlog_partition::tier::backup::{BackupDraft, SealedBackup};
+use ringlog_partition::tier::read_cache::{DownloadedContent, RemoteDownload, DownloadFault};
 use ringlog_partition::tier::{bucket, replica};
 use ringlog_partition::validate::ProduceError;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::fs::File;
-use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
+use ringlog_storage::cleaner::{CleanError, Cleaner, SegmentSwap, CleanerTraffic};
 use ringlog_storage::journal;
 use ringlog_storage::{
-    AbortedPlan, AbortedSearch, Checked, CopyError, DiskError, Log, LogCopy, OpenError, Piece,
-    RecoveryReport, Refill, SegmentCheck, Stored, Upload, UploadError,
+    AbortedPlan, AbortedSearch, SegmentCheckResult, CopyError, DiskError, Log, LogCopy, OpenError, UploadPiece,
+    RecoveryReport, GapRefill, SegmentCheck, StoredBatches, SegmentUpload, UploadError,
 };
 use ringlog_wire::error::ErrorCode;
-use ringlog_wire::link::{Push, Report};
+use ringlog_wire::link::{LeaderPush, FollowerReport};
 
 use crate::files::handles::FileJob;
 use crate::files::read::{BlockingRead, ColdRead, FetchEntry};
@@ -58,18 +58,18 @@ use crate::memory::pool::LogMemory;
 use crate::message::share::ShareMessage;
 
 /// A shard's core with our messages.
-pub type ShardCore = ringlog_shard::Core<ShardMessage>;
+pub type ShardCore = ringlog_shard::Reactor<ShardMessage>;
 
 /// Anything that reaches a shard from another thread.
 pub enum ShardMessage {
     /// A part of another shard has a request or an answer.
-    Part(Message),
+    Part(BusMessage),
     /// A job of this shard on a helper thread has ended.
-    Completed(Box<Completion>),
+    Completed(Box<JobCompletion>),
     /// The membership thread has news of the cluster.
-    Cluster(Notice),
+    Cluster(ClusterNotice),
     /// Someone asks for this shard's figures.
-    Query(Query),
+    Query(ShardQuery),
 }
 
 /// The recipient of a produce request's results.
@@ -83,7 +83,7 @@ pub enum ProduceFor {
 }
 
 /// The parts of a produce request whose partitions another shard owns.
-pub struct Forwarded {
+pub struct ForwardedProduce {
     pub on_behalf: ProduceFor,
     /// The request's version.
     pub version: i16,
@@ -106,7 +106,7 @@ pub struct ProducePart {
 
 /// The result for one partition of a produce request.
 #[derive(Clone, Debug)]
-pub struct Produced {
+pub struct ProducedPartition {
     /// The partition's position in the request.
     pub entry: u32,
     /// The error code, or `ErrorCode::None` on success.
@@ -121,11 +121,11 @@ pub struct Produced {
     pub log_start: i64,
 }
 
-impl Produced {
+impl ProducedPartition {
     /// The result for records that were not appended, or whose fate is unknown.
-    pub fn failed(entry: u32, error: ErrorCode, refusal: Option<Box<ProduceError>>) -> Produced {
+    pub fn failed(entry: u32, error: ErrorCode, refusal: Option<Box<ProduceError>>) -> ProducedPartition {
         let none = -1;
-        Produced {
+        ProducedPartition {
             entry,
             error,
             refusal,
@@ -148,9 +148,9 @@ pub struct FetchPart {
     /// The most bytes to return for all partitions together.
     pub bytes_max: usize,
     /// The isolation level of the fetch.
-    pub isolation: Isolation,
+    pub isolation: IsolationLevel,
     /// Who sent the fetch.
-    pub requester: Requester,
+    pub requester: FetchRequester,
     /// The fetch session, if any. With a session, each partition that changes is reported once, by
     /// its position in the session. Without a session, the fetch is woken once when there is more
     /// data.
@@ -161,10 +161,10 @@ pub struct FetchPart {
 
 /// A message that moves a fetch session to the shard of its client's new connection.
 #[derive(Debug)]
-pub enum Handover {
+pub enum FetchSessionHandover {
     /// Asks for the session `id`, if `subject` may use it. Without a `request`, the client has
     /// closed the session, and there is no answer.
-    Ask { request: Option<HandoverKey>, id: i32, subject: Option<Subject> },
+    Ask { request: Option<HandoverKey>, id: i32, subject: Option<AclSubject> },
     /// The answer, with the session if the shard had it.
     Answer { request: HandoverKey, session: Option<Box<FetchSession>> },
 }
@@ -219,13 +219,13 @@ pub enum CoordinatorCaller {
     ShareOffsets(ShareOffsetsKey, usize),
 }
 
-impl Message {
+impl BusMessage {
     /// The answer to questions about open transactions. A missing finding counts as no answer.
-    pub fn findings(caller: CoordinatorCaller, findings: Vec<txn::settle::Finding>) -> Message {
+    pub fn findings(caller: CoordinatorCaller, findings: Vec<txn::settle::OpenTxnFinding>) -> BusMessage {
         let answer = ringlog_coordinators::CoordinatorResponse::Transaction(
-            txn::Response::Findings(findings),
+            txn::TxnResponse::Findings(findings),
         );
-        Message::Coordinated { caller, answer: Ok(answer) }
+        BusMessage::Coordinated { caller, answer: Ok(answer) }
     }
 }
 
@@ -239,51 +239,51 @@ pub type Opened = Result<(Log<LogMemory>, RecoveryReport), OpenError>;
 /// partitions.
 pub enum LinkMessage {
     /// For an owner: its part of a follower's report. The token counts the reports on the bus.
-    Report(Report, Arc<()>),
+    Report(FollowerReport, Arc<()>),
     /// For the connection's shard: headers to send, each with its records.
-    Pushes(Vec<(Push, Vec<Slice>)>),
+    Pushes(Vec<(LeaderPush, Vec<Slice>)>),
     /// For an owner: the connection has ended.
     Closed,
 }
 
 /// A message between the parts of two shards. A shard also sends these to itself.
 #[allow(missing_docs, reason = "each variant says what its fields are for")]
-pub enum Message {
+pub enum BusMessage {
     /// Asks the owner to append records. The owner answers each part in a
-    /// [`Message::Produced`]. With acks = 0 it only reports a refusal, with
-    /// [`Message::UnackedFailed`].
-    Produce(Forwarded),
+    /// [`BusMessage::Produced`]. With acks = 0 it only reports a refusal, with
+    /// [`BusMessage::UnackedFailed`].
+    Produce(ForwardedProduce),
     /// A part of a produce request with acks = 0 of this connection was refused.
     UnackedFailed { conn: ConnId, error: ErrorCode },
-    /// All answers to [`Message::Produce`] of one turn, each with the key of its request.
-    Produced(Vec<(ProduceKey, Produced)>),
-    /// Asks the owner to read partitions. The owner answers with [`Message::Fetched`], and later
-    /// sends [`Message::Wake`] or [`Message::Moved`] once when a partition has more data.
+    /// All answers to [`BusMessage::Produce`] of one turn, each with the key of its request.
+    Produced(Vec<(ProduceKey, ProducedPartition)>),
+    /// Asks the owner to read partitions. The owner answers with [`BusMessage::Fetched`], and later
+    /// sends [`BusMessage::Wake`] or [`BusMessage::Moved`] once when a partition has more data.
     Fetch(FetchPart),
-    /// The answer to [`Message::Fetch`]. `lacks_memory` says that a read has lacked memory.
-    Fetched { request: FetchKey, pass: u32, results: Vec<Fetched>, lacks_memory: bool },
+    /// The answer to [`BusMessage::Fetch`]. `lacks_memory` says that a read has lacked memory.
+    Fetched { request: FetchKey, pass: u32, results: Vec<FetchedPartition>, lacks_memory: bool },
     /// A partition that this fetch waits for has more data.
     Wake { request: FetchKey },
     /// The partitions that have changed in one turn, each as a fetch session and a position in it.
     Moved(Vec<(SessionKey, u32)>),
     /// A fetch session moves between shards.
-    Handover(Box<Handover>),
+    Handover(Box<FetchSessionHandover>),
     /// Something that concerns a share partition.
     Share(Box<ShareMessage>),
     /// Something that concerns a peer link.
     Link(LinkId, LinkMessage),
     /// Asks the owner to look up offsets. The lookup is abandoned once `wanted` has no holder.
     Offsets { request: OffsetLookupKey, lookups: Vec<OffsetLookup>, wanted: Weak<()> },
-    /// The answer to [`Message::Offsets`].
+    /// The answer to [`BusMessage::Offsets`].
     OffsetsFound { request: OffsetLookupKey, results: Vec<OffsetFound> },
     /// The one answer to `Event::FindEnds`. A shard sends it only to itself.
     EndsFound { request: ShareOffsetsKey, ends: Ends },
     /// Requests to partitions that the receiving shard owns.
     Subrequests { request: PartitionCallKey, entries: Vec<RequestEntry> },
-    /// The answers to [`Message::Subrequests`], in any order.
+    /// The answers to [`BusMessage::Subrequests`], in any order.
     PartitionResponses { request: PartitionCallKey, answers: Vec<RoutedPartitionResponse> },
     /// A request to the coordinator of `topic_partition`, which answers with
-    /// [`Message::Coordinated`].
+    /// [`BusMessage::Coordinated`].
     Coordinate {
         caller: CoordinatorCaller,
         topic_partition: TopicPartition,
@@ -307,9 +307,9 @@ pub enum Message {
     LogStartsSaved(Vec<(LogKey, i64)>),
 }
 
-impl From<ShareMessage> for Message {
-    fn from(message: ShareMessage) -> Message {
-        Message::Share(Box::new(message))
+impl From<ShareMessage> for BusMessage {
+    fn from(message: ShareMessage) -> BusMessage {
+        BusMessage::Share(Box::new(message))
     }
 }
 
@@ -321,7 +321,7 @@ pub struct CheckedBatch {
 }
 
 /// The result of a job on a helper thread.
-pub enum Completion {
+pub enum JobCompletion {
     /// The allocator has returned its free pages to the system.
     HeapTrimmed,
     /// A file operation of a log has ended. If it created a segment, the result is the open file.
@@ -331,12 +331,12 @@ pub enum Completion {
         job: FileJob,
         result: Result<Option<SegmentFile>, DiskError>,
     },
-    /// The result of [`ringlog_storage::Rescue::run`] for the log with this key.
+    /// The result of [`ringlog_storage::UnstoredRecords::run`] for the log with this key.
     Rescued(LogKey, Result<Result<(), DiskError>, DiskError>),
     /// A background job that has moved about `bytes`.
-    Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
+    Background { ticket: IoTicket, bytes: u64, result: Box<JobCompletion> },
     /// The check of the request under this key has ended, and it may be forwarded if that passed.
-    Checked(ForwardKey, Wrapped, Result<(), InvalidValue>),
+    Checked(ForwardKey, EnvelopedRequest, Result<(), InvalidValue>),
     /// A produced batch has been checked.
     BatchChecked(CheckedBatch),
     /// The batch of dead letters for a share partition, with the offsets of their records.
@@ -362,7 +362,7 @@ pub enum Completion {
     /// A job of the tiered replica with this key.
     Tier(LogKey, TierJob),
     /// The bucket's answer to a download, or `None` if it has no such object.
-    Download(Box<Download>, Option<Downloaded>),
+    Download(Box<RemoteDownload>, Option<Downloaded>),
     /// An attempt to open a partition's log.
     LogOpened(DirIndex, TopicPartition, Box<Opened>),
     /// A step in removing the files of deleted segments has ended. The paths are the files that
@@ -375,9 +375,9 @@ pub enum Completion {
     /// An attempt to close the log of a replica that has become tiered.
     LogClosed(DirIndex, TopicPartition, Result<(), DiskError>),
     /// A job on a file of a journal, with the file that it has opened.
-    JournalFile(DirIndex, journal::Kind, journal::FileJob, io::Result<Option<File>>),
+    JournalFile(DirIndex, journal::JournalKind, journal::FileJob, io::Result<Option<File>>),
     /// The write-back that keeps a journal's share of dirty pages has ended.
-    JournalWrittenBack(DirIndex, journal::Kind),
+    JournalWrittenBack(DirIndex, journal::JournalKind),
     /// The free space has been measured.
     SpaceMeasured(DirIndex),
     /// An attempt to write the checkpoint files.
@@ -386,7 +386,7 @@ pub enum Completion {
 
 /// The two directories of a log's move, and the names that it uses there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Route {
+pub struct LogMovePaths {
     pub topic_partition: TopicPartition,
     pub source: DirIndex,
     pub target: DirIndex,
@@ -396,10 +396,10 @@ pub struct Route {
 /// The result of a job of a move.
 pub enum MoveJob {
     /// A step has ended that has copied from this segment, or has only made the directories.
-    Copied(Route, Option<Stored>, Result<LogCopy, CopyError>),
+    Copied(LogMovePaths, Option<StoredBatches>, Result<LogCopy, CopyError>),
     /// The log was closed, or could not be. The inner result says whether its copy replaces it.
     /// The outer error says whether the log may be opened again without a restart.
-    Switched(Route, Result<Result<(), CopyError>, (DiskError, bool)>),
+    Switched(LogMovePaths, Result<Result<(), CopyError>, (DiskError, bool)>),
     /// What a move has left was handed over for removal.
     Discarded,
 }
@@ -409,21 +409,21 @@ pub enum BackupJob {
     /// The bucket has answered a request.
     Answered(bucket::BucketResult),
     /// A page of offsets was added to the body, and more follow after the cursor.
-    Paged { draft: Box<Draft>, body: Vec<u8>, after: OffsetsCursor },
+    Paged { draft: Box<BackupDraft>, body: Vec<u8>, after: OffsetsCursor },
     /// The offsets have passed the limit of a backup.
     TooLarge,
     /// The backup is encoded.
-    Sealed(Box<Sealed>),
+    Sealed(Box<SealedBackup>),
 }
 
 /// The result of a job in a round of log compaction.
 pub enum CleanerJob {
     /// A step has ended. If it completed a cleaned segment, the swap for that segment is included.
-    Stepped(Box<Cleaner>, Traffic, Option<Swap>),
+    Stepped(Box<Cleaner>, CleanerTraffic, Option<SegmentSwap>),
     /// No step was taken, because the disk is too full until deleted files have been removed.
     NoRoom(Box<Cleaner>),
     /// A segment was put in place, leaving these `.deleted` files.
-    Swapped(Box<Cleaner>, Swap, Result<Vec<PathBuf>, DiskError>),
+    Swapped(Box<Cleaner>, SegmentSwap, Result<Vec<PathBuf>, DiskError>),
     /// The round has cleaned the log up to this offset, was cancelled (`None`), or has failed.
     Ended(Result<Option<i64>, CleanError>),
 }
@@ -431,11 +431,11 @@ pub enum CleanerJob {
 /// The result of a job that checks or repairs a segment.
 pub enum RepairJob {
     /// A step of the check has ended.
-    Checked(Result<Checked, DiskError>),
+    Checked(Result<SegmentCheckResult, DiskError>),
     /// Whether the damage was overwritten.
     Patched(Result<bool, DiskError>),
     /// The segment that was written into a gap.
-    Refilled(Result<Box<Refill>, DiskError>),
+    Refilled(Result<Box<GapRefill>, DiskError>),
 }
 
 /// The bucket's answer to a request that belongs to no partition.
@@ -447,12 +447,12 @@ pub enum BucketJob {
 }
 
 /// The result of a download from the bucket.
-pub type Downloaded = Result<Content<Slice>, Fault>;
+pub type Downloaded = Result<DownloadedContent<Slice>, DownloadFault>;
 
 /// The result of a job of a tiered replica.
 pub enum TierJob {
     /// The bucket has answered a request, which has carried `part_bytes` of records.
-    Answered { ticket: replica::Ticket, part_bytes: usize, answer: bucket::BucketResult },
+    Answered { ticket: replica::TierRequestTicket, part_bytes: usize, answer: bucket::BucketResult },
     /// A step of an upload has read from the disk.
-    Read { ticket: replica::Ticket, upload: Box<Upload>, piece: Result<Piece, UploadError> },
+    Read { ticket: replica::TierRequestTicket, upload: Box<SegmentUpload>, piece: Result<UploadPiece, UploadError> },
 }

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use ringlog_api::share_fetch::FetchBudget;
-use ringlog_coordinators::share::partition::{Acknowledgement, Acquired, Refusal};
-use ringlog_coordinators::share::session::Session;
+use ringlog_coordinators::share::partition::{Acknowledgement, AcquiredOffsets, Refusal};
+use ringlog_coordinators::share::session::ShareSession;
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::slab::{SharePartitionKey, ShareRequestKey};
 use ringlog_shard::buf::Slice;
@@ -16,7 +16,7 @@ use ringlog_wire::ErrorCode;
 
 /// What a member does to a share partition, other than fetching.
 #[derive(Debug)]
-pub enum Change {
+pub enum SharePartitionChange {
     /// Its session has added the partition.
     Join,
     /// It acknowledges records. The owner answers with [`ShareMessage::Acknowledged`].
@@ -27,7 +27,7 @@ pub enum Change {
 
 /// One partition's part in a visit. The owner fills it in, and sends it back.
 #[derive(Debug)]
-pub struct Portion {
+pub struct PartitionAcquisition {
     pub entry: u32,
     pub topic_partition: TopicPartition,
     /// Whether the fetch has begun with this partition.
@@ -39,7 +39,7 @@ pub struct Portion {
     /// The batches that this visit adds.
     pub slices: Vec<Slice>,
     /// The offsets in them that the member has acquired.
-    pub acquired: Vec<Acquired>,
+    pub acquired: Vec<AcquiredOffsets>,
     /// The share partition's key on the owner, if the fetch now waits in its queue.
     pub queue: Option<SharePartitionKey>,
     /// Whether the fetch waits there only for records that the log may have already.
@@ -48,24 +48,24 @@ pub struct Portion {
 
 /// A fetch's attempt to acquire records on one shard.
 #[derive(Debug)]
-pub struct Visit {
+pub struct AcquireAttempt {
     pub request: ShareRequestKey,
-    pub session: Arc<Session>,
+    pub session: Arc<ShareSession>,
     pub budget: FetchBudget,
-    pub portions: Vec<Portion>,
+    pub portions: Vec<PartitionAcquisition>,
 }
 
 /// A message about a share partition.
 #[derive(Debug)]
 pub enum ShareMessage {
     /// For the owner: what a member does to these partitions.
-    Changes(Arc<Session>, Vec<(TopicPartition, Change)>),
+    Changes(Arc<ShareSession>, Vec<(TopicPartition, SharePartitionChange)>),
     /// The acknowledgements are stored, or have failed.
     Acknowledged { request: ShareRequestKey, entry: u32, refusal: Option<Refusal> },
     /// For the owner, which answers with [`ShareMessage::Visited`].
-    Visit(Visit),
+    Visit(AcquireAttempt),
     /// The visit with its results.
-    Visited(Visit),
+    Visited(AcquireAttempt),
     /// It is this fetch's turn. It must answer with a visit, or leave the queue.
     Wake { request: ShareRequestKey, entry: u32 },
     /// For the owner: the fetch leaves these queues.

@@ -9,11 +9,11 @@ use ringlog_wire::api::produce::{
     self, PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
 
-use super::transactions::Call;
+use super::transactions::PeerCall;
 use crate::context::Context;
 use crate::message::event::{DEAD_LETTERS_TIMEOUT, DeadLetters, ShareEvent};
 
-impl Call for DeadLetters {
+impl PeerCall for DeadLetters {
     const API: &'static Api = &produce::API;
     type Request = ProduceRequest;
     type Response = ProduceResponse;

@@ -8,15 +8,15 @@ use ringlog_wire::api::list_offsets::{
     self, LATEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
-use super::transactions::Call;
+use super::transactions::PeerCall;
 use crate::context::Context;
-use crate::message::Message;
+use crate::message::BusMessage;
 use crate::message::event::EndLookup;
 
 /// The replica id of a consumer, which sees the log up to its high watermark.
 const CONSUMER: i32 = -1;
 
-impl Call for EndLookup {
+impl PeerCall for EndLookup {
     const API: &'static Api = &list_offsets::API;
     type Request = ListOffsetsRequest;
     type Response = ListOffsetsResponse;
@@ -50,6 +50,6 @@ impl Call for EndLookup {
             let end = found.get(&(&**name, topic_partition.index)).copied();
             (*topic_partition, end.unwrap_or(Err(ErrorCode::NetworkException)))
         });
-        cx.post(cx.metadata.shard, Message::EndsFound { request: self.call, ends: ends.collect() });
+        cx.post(cx.metadata.shard, BusMessage::EndsFound { request: self.call, ends: ends.collect() });
     }
 }

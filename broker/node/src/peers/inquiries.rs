@@ -3,7 +3,7 @@
 //! The questions are a tagged field of ListTransactions. An Apache broker ignores them and lists
 //! the producers' transactional ids, so a DescribeTransactions request follows.
 
-use ringlog_coordinators::txn::settle::Finding;
+use ringlog_coordinators::txn::settle::OpenTxnFinding;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::describe_transactions::{
     self, DescribeTransactionsRequest, DescribeTransactionsResponse,
@@ -12,12 +12,12 @@ use ringlog_wire::api::list_transactions::{
     self, ListTransactionsRequest, ListTransactionsResponse,
 };
 
-use super::transactions::Call;
+use super::transactions::PeerCall;
 use crate::context::Context;
-use crate::message::Message;
-use crate::message::event::{Event, Inquiry, ListedInquiry};
+use crate::message::BusMessage;
+use crate::message::event::{ShardEvent, TxnInquiry, ListedInquiry};
 
-impl Call for Inquiry {
+impl PeerCall for TxnInquiry {
     const API: &'static Api = &list_transactions::API;
     type Request = ListTransactionsRequest;
     type Response = ListTransactionsResponse;
@@ -26,8 +26,8 @@ impl Call for Inquiry {
 
     fn key(&self) {}
 
-    fn request(calls: &[&Inquiry]) -> ListTransactionsRequest {
-        let Inquiry { questions, coordinators, .. } = calls[0];
+    fn request(calls: &[&TxnInquiry]) -> ListTransactionsRequest {
+        let TxnInquiry { questions, coordinators, .. } = calls[0];
         ListTransactionsRequest {
             producer_id_filters: questions.iter().map(|it| it.producer_id).collect(),
             questions: questions.clone(),
@@ -41,19 +41,19 @@ impl Call for Inquiry {
             self.fail(cx);
         } else if response.findings.is_empty() {
             let listed = response.transaction_states.clone();
-            cx.emit(Event::DescribeListed(ListedInquiry { inquiry: self, listed }));
+            cx.emit(ShardEvent::DescribeListed(ListedInquiry { inquiry: self, listed }));
         } else {
-            let findings = response.findings.iter().map(|it| Finding::from_id(*it));
-            cx.post(cx.metadata.shard, Message::findings(self.caller, findings.collect()));
+            let findings = response.findings.iter().map(|it| OpenTxnFinding::from_id(*it));
+            cx.post(cx.metadata.shard, BusMessage::findings(self.caller, findings.collect()));
         }
     }
 
     fn fail(self, cx: &mut Context<'_>) {
-        cx.post(cx.metadata.shard, Message::findings(self.caller, Vec::new()));
+        cx.post(cx.metadata.shard, BusMessage::findings(self.caller, Vec::new()));
     }
 }
 
-impl Call for ListedInquiry {
+impl PeerCall for ListedInquiry {
     const API: &'static Api = &describe_transactions::API;
     type Request = DescribeTransactionsRequest;
     type Response = DescribeTransactionsResponse;
@@ -71,12 +71,12 @@ impl Call for ListedInquiry {
         let findings = self.inquiry.questions.iter().map(|question| {
             let mut states = response.transaction_states.iter();
             match self.listed.iter().find(|it| it.producer_id == question.producer_id) {
-                None => Finding::Unproven,
+                None => OpenTxnFinding::Unproven,
                 Some(listed) => states
                     .find(|it| it.transactional_id == listed.transactional_id)
-                    .map_or(Finding::NoAnswer, |it| Finding::of_description(question, it)),
+                    .map_or(OpenTxnFinding::NoAnswer, |it| OpenTxnFinding::of_description(question, it)),
             }
         });
-        cx.post(cx.metadata.shard, Message::findings(self.inquiry.caller, findings.collect()));
+        cx.post(cx.metadata.shard, BusMessage::findings(self.inquiry.caller, findings.collect()));
     }
 }

@@ -1,4 +1,4 @@
-//! A shard's requests to other brokers. A [`Follower`] replicates their partitions,
+//! A shard's requests to other brokers. A [`FollowerSession`] replicates their partitions,
 //! [`transactions`] sends markers and verifications, and [`share_state`] calls their share
 //! coordinators. [`dead_letters`] produces to their dead-letter topics. Requests from other brokers
 //! arrive like any client's requests. [`inquiries`] asks about transactions that stay open.
@@ -16,33 +16,33 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_net::link::{Destination, Link};
+use ringlog_net::link::{LinkDestination, OutgoingLink};
 use ringlog_partition::slab::LogKey;
-use ringlog_shard::buf::Landing;
+use ringlog_shard::buf::ReceiveChunk;
 use ringlog_shard::{CloseReason, ConnId};
 
 use self::share_state::StateSender;
-use self::transactions::Sender;
+use self::transactions::CallSender;
 use crate::context::Context;
 use crate::message::event::{
-    DeadLetters, EndLookup, Inquiry, ListedInquiry, RemoteMarker, RemoteStateCall, Verification,
+    DeadLetters, EndLookup, TxnInquiry, ListedInquiry, RemoteMarker, RemoteStateCall, TxnVerification,
 };
-use crate::replication::follower::Follower;
+use crate::replication::follower::FollowerSession;
 
 /// The connections for calls to one broker. Markers wait for replication, so verifications have
 /// their own.
-struct Peer {
-    markers: Sender<RemoteMarker>,
-    verifications: Sender<Verification>,
-    inquiries: Sender<Inquiry>,
-    descriptions: Sender<ListedInquiry>,
-    ends: Sender<EndLookup>,
-    letters: Sender<DeadLetters>,
+struct PeerBroker {
+    markers: CallSender<RemoteMarker>,
+    verifications: CallSender<TxnVerification>,
+    inquiries: CallSender<TxnInquiry>,
+    descriptions: CallSender<ListedInquiry>,
+    ends: CallSender<EndLookup>,
+    letters: CallSender<DeadLetters>,
     share_state: StateSender,
 }
 
-impl Peer {
-    fn links(&self) -> [&Link; 6] {
+impl PeerBroker {
+    fn links(&self) -> [&OutgoingLink; 6] {
         [
             &self.markers.link,
             &self.verifications.link,
@@ -53,7 +53,7 @@ impl Peer {
         ]
     }
 
-    fn all_links(&self) -> impl Iterator<Item = &Link> {
+    fn all_links(&self) -> impl Iterator<Item = &OutgoingLink> {
         self.links().into_iter().chain(self.share_state.links())
     }
 
@@ -69,31 +69,31 @@ impl Peer {
             &mut self.letters.link,
         ];
         for link in links.into_iter().chain(self.share_state.links_mut()) {
-            link.set_destination(cx.core, Destination::broker(cx.metadata, id));
+            link.set_destination(cx.core, LinkDestination::broker(cx.metadata, id));
         }
     }
 }
 
 /// The other brokers, by node id.
 #[derive(Default)]
-pub struct Peers {
+pub struct PeerBrokers {
     /// The brokers that this shard has followed.
-    followers: BTreeMap<i32, Follower>,
+    followers: BTreeMap<i32, FollowerSession>,
     /// The brokers that it has called. Without transactions and share groups, there are none.
-    by_id: BTreeMap<i32, Peer>,
+    by_id: BTreeMap<i32, PeerBroker>,
 }
 
-impl Peers {
-    fn peer(&mut self, cx: &mut Context<'_>, id: i32) -> &mut Peer {
+impl PeerBrokers {
+    fn peer(&mut self, cx: &mut Context<'_>, id: i32) -> &mut PeerBroker {
         self.by_id.entry(id).or_insert_with(|| {
-            let link = |purpose| Link::to_broker(purpose, cx.shared.config.node_id);
-            let mut peer = Peer {
-                markers: Sender::new(link("markers")),
-                verifications: Sender::new(link("verifications")),
-                inquiries: Sender::new(link("inquiries")),
-                descriptions: Sender::new(link("descriptions")),
-                ends: Sender::new(link("share-lag")),
-                letters: Sender::new(link("dead-letters")),
+            let link = |purpose| OutgoingLink::to_broker(purpose, cx.shared.config.node_id);
+            let mut peer = PeerBroker {
+                markers: CallSender::new(link("markers")),
+                verifications: CallSender::new(link("verifications")),
+                inquiries: CallSender::new(link("inquiries")),
+                descriptions: CallSender::new(link("descriptions")),
+                ends: CallSender::new(link("share-lag")),
+                letters: CallSender::new(link("dead-letters")),
                 share_state: StateSender::default(),
             };
             peer.locate(cx, id);
@@ -104,7 +104,7 @@ impl Peers {
     /// Brokers have registered, moved or been fenced.
     pub fn brokers_changed(&mut self, cx: &mut Context<'_>) {
         for (id, follower) in &mut self.followers {
-            follower.link.set_destination(cx.core, Destination::broker(cx.metadata, *id));
+            follower.link.set_destination(cx.core, LinkDestination::broker(cx.metadata, *id));
         }
         for (id, peer) in &mut self.by_id {
             peer.locate(cx, *id);
@@ -115,9 +115,9 @@ impl Peers {
     /// itself.
     pub fn follow(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, leader: i32) {
         let follower = self.followers.entry(leader).or_insert_with(|| {
-            let mut link = Link::to_broker("fetcher", cx.shared.config.node_id);
-            link.set_destination(cx.core, Destination::broker(cx.metadata, leader));
-            Follower::new(link, leader)
+            let mut link = OutgoingLink::to_broker("fetcher", cx.shared.config.node_id);
+            link.set_destination(cx.core, LinkDestination::broker(cx.metadata, leader));
+            FollowerSession::new(link, leader)
         });
         follower.add(topic_partition);
     }
@@ -149,12 +149,12 @@ impl Peers {
     }
 
     /// Has the transaction coordinator on broker `id` verify or add partitions.
-    pub fn verify(&mut self, cx: &mut Context<'_>, id: i32, verification: Verification) {
+    pub fn verify(&mut self, cx: &mut Context<'_>, id: i32, verification: TxnVerification) {
         self.peer(cx, id).verifications.push(cx.core.now(), verification);
     }
 
     /// Asks the transaction coordinators of another broker about open transactions.
-    pub fn inquire(&mut self, cx: &mut Context<'_>, inquiry: Inquiry) {
+    pub fn inquire(&mut self, cx: &mut Context<'_>, inquiry: TxnInquiry) {
         self.peer(cx, inquiry.broker).inquiries.push(cx.core.now(), inquiry);
     }
 
@@ -195,11 +195,11 @@ impl Peers {
         }
     }
 
-    /// When [`Peers::poll`] has something to do even if nothing arrives.
+    /// When [`PeerBrokers::poll`] has something to do even if nothing arrives.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        let of_followers = self.followers.values().flat_map(Follower::deadlines);
+        let of_followers = self.followers.values().flat_map(FollowerSession::deadlines);
         let of_calls = self.by_id.values().flat_map(|peer| {
-            let links = peer.all_links().map(Link::deadline);
+            let links = peer.all_links().map(OutgoingLink::deadline);
             links.chain([peer.verifications.deadline(now)])
         });
         of_followers.chain(of_calls).flatten().filter(|at| *at > now).min()
@@ -208,10 +208,10 @@ impl Peers {
     /// Whether `conn` is a connection that this shard has made.
     pub fn owns(&self, conn: ConnId) -> bool {
         self.followers.values().any(|follower| follower.link.owns(conn))
-            || self.by_id.values().flat_map(Peer::all_links).any(|link| link.owns(conn))
+            || self.by_id.values().flat_map(PeerBroker::all_links).any(|link| link.owns(conn))
     }
 
-    fn follower_on(&mut self, conn: ConnId) -> Option<&mut Follower> {
+    fn follower_on(&mut self, conn: ConnId) -> Option<&mut FollowerSession> {
         self.followers.values_mut().find(|follower| follower.link.owns(conn))
     }
 
@@ -234,7 +234,7 @@ impl Peers {
     }
 
     /// Handles records that a connection to another broker has received directly into a chunk.
-    pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: Landing) {
+    pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: ReceiveChunk) {
         if let Some(follower) = self.follower_on(conn) {
             follower.landed(cx, conn, landing);
         }

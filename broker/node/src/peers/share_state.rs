@@ -12,14 +12,14 @@ use std::time::Duration;
 use ringlog_api::share_state::{Delete, Entry, Initialize, Read, StateApi, Summary, Write};
 use ringlog_coordinators::CoordinatorResponse;
 use ringlog_coordinators::share::state::{StateRequest, StateResult};
-use ringlog_net::link::{Destination, Link, Response};
+use ringlog_net::link::{LinkDestination, OutgoingLink, ResponseFrame};
 use ringlog_partition::slab::StateCallKey;
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::context::Context;
 use crate::message::event::RemoteStateCall;
-use crate::message::{CoordinatorCaller, Message};
+use crate::message::{CoordinatorCaller, BusMessage};
 
 /// The most connections for reads and writes, for initializations and deletions, and for summaries.
 /// Each kind has its own queue, so that administrators and metrics cannot delay acknowledgements.
@@ -32,29 +32,29 @@ const CALLS_MAX: usize = 1000;
 const RANGES_MAX: usize = 50_000;
 
 /// A connection, with the calls of its request in flight by topic and partition.
-struct Channel {
-    link: Link,
+struct ShareStateChannel {
+    link: OutgoingLink,
     sent: BTreeMap<(Uuid, i32), StateCallKey>,
 }
 
 /// The calls of one kind that wait, and their connections. A connection is made only when all those
 /// before it have a request in flight.
 #[derive(Default)]
-struct Pool {
-    channels: Vec<Channel>,
+struct ShareStatePool {
+    channels: Vec<ShareStateChannel>,
     queued: VecDeque<RemoteStateCall>,
 }
 
 /// The connections to one broker's share coordinators, and the calls that wait for one.
 #[derive(Default)]
 pub struct StateSender {
-    pools: [Pool; LINKS_MAX.len()],
+    pools: [ShareStatePool; LINKS_MAX.len()],
 }
 
 fn answer(cx: &mut Context<'_>, call: StateCallKey, result: Result<StateResult, ErrorCode>) {
     let caller = CoordinatorCaller::ShareState(call);
     let answer = result.map(CoordinatorResponse::Share);
-    cx.post(cx.metadata.shard, Message::Coordinated { caller, answer });
+    cx.post(cx.metadata.shard, BusMessage::Coordinated { caller, answer });
 }
 
 fn fail(cx: &mut Context<'_>, call: StateCallKey) {
@@ -62,15 +62,15 @@ fn fail(cx: &mut Context<'_>, call: StateCallKey) {
 }
 
 impl StateSender {
-    pub fn links(&self) -> impl Iterator<Item = &Link> {
+    pub fn links(&self) -> impl Iterator<Item = &OutgoingLink> {
         self.pools.iter().flat_map(|it| &it.channels).map(|it| &it.link)
     }
 
-    pub fn links_mut(&mut self) -> impl Iterator<Item = &mut Link> {
+    pub fn links_mut(&mut self) -> impl Iterator<Item = &mut OutgoingLink> {
         self.channels_mut().map(|it| &mut it.link)
     }
 
-    fn channels_mut(&mut self) -> impl Iterator<Item = &mut Channel> {
+    fn channels_mut(&mut self) -> impl Iterator<Item = &mut ShareStateChannel> {
         self.pools.iter_mut().flat_map(|it| &mut it.channels)
     }
 
@@ -117,7 +117,7 @@ impl StateSender {
     }
 }
 
-impl Pool {
+impl ShareStatePool {
     fn poll(&mut self, cx: &mut Context<'_>, id: i32, links_max: usize) {
         let mut is_needed = true;
         for at in 0..links_max {
@@ -128,9 +128,9 @@ impl Pool {
             }
             let has_work = is_needed && !self.queued.is_empty();
             if has_work && at == self.channels.len() {
-                let mut link = Link::to_broker("share-state", cx.shared.config.node_id);
-                link.set_destination(cx.core, Destination::broker(cx.metadata, id));
-                self.channels.push(Channel { link, sent: BTreeMap::new() });
+                let mut link = OutgoingLink::to_broker("share-state", cx.shared.config.node_id);
+                link.set_destination(cx.core, LinkDestination::broker(cx.metadata, id));
+                self.channels.push(ShareStateChannel { link, sent: BTreeMap::new() });
             }
             let Some(channel) = self.channels.get_mut(at) else { break };
             if channel.link.poll(cx.core, &cx.shared.cluster.resolver, has_work) {
@@ -146,7 +146,7 @@ impl Pool {
     }
 }
 
-impl Channel {
+impl ShareStateChannel {
     /// Sends the first call, with all others of its group and API that name other partitions.
     /// The first call has not expired.
     fn send_next(&mut self, cx: &mut Context<'_>, queued: &mut VecDeque<RemoteStateCall>) {
@@ -197,7 +197,7 @@ impl Channel {
     }
 
     /// Answers the calls in flight. A partition that the response omits gets a retriable error.
-    fn take<A: StateApi>(&mut self, cx: &mut Context<'_>, response: &Response) {
+    fn take<A: StateApi>(&mut self, cx: &mut Context<'_>, response: &ResponseFrame) {
         let decoded = self.link.decode::<_, A::Response>(cx.core, response);
         for (topic, index, result) in decoded.map(A::results).unwrap_or_default() {
             if let Some(call) = self.sent.remove(&(topic, index)) {

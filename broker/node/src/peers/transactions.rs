@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use ringlog_api::partitions::PartitionResponse;
 use ringlog_coordinators::txn;
 use ringlog_coordinators::txn::settle::Fingerprint;
-use ringlog_net::link::Link;
-use ringlog_net::resolver::Resolver;
+use ringlog_net::link::OutgoingLink;
+use ringlog_net::resolver::AddressResolver;
 use ringlog_shard::CloseReason;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::add_partitions_to_txn::{
@@ -25,8 +25,8 @@ use ringlog_wire::api::write_txn_markers::{
 use ringlog_wire::{ErrorCode, message};
 
 use crate::context::Context;
-use crate::message::event::{RemoteMarker, Verification};
-use crate::message::{Message, RoutedPartitionResponse};
+use crate::message::event::{RemoteMarker, TxnVerification};
+use crate::message::{BusMessage, RoutedPartitionResponse};
 
 /// How long a response may take. A partition that cannot replicate delays the calls behind it by
 /// this much on each attempt, so the timeout is only 1/3 of Kafka's `request.timeout.ms`.
@@ -43,7 +43,7 @@ const RETRY_SPAN: Duration = Duration::from_millis(100);
 const CALLS_MAX: usize = 200;
 
 /// A kind of call to another broker. Many calls are batched into one request.
-pub trait Call: Sized {
+pub trait PeerCall: Sized {
     const API: &'static Api;
     type Request: message::Message;
     type Response: message::Message;
@@ -69,26 +69,26 @@ pub trait Call: Sized {
     }
 }
 
-struct Queued<C> {
+struct QueuedCall<C> {
     call: C,
     due_at: Instant,
     retries_until: Instant,
 }
 
 /// Sends one kind of call to one broker. Calls with the same key are sent in order.
-pub struct Sender<C> {
-    pub link: Link,
-    queued: Vec<Queued<C>>,
-    sent: Vec<Queued<C>>,
+pub struct CallSender<C> {
+    pub link: OutgoingLink,
+    queued: Vec<QueuedCall<C>>,
+    sent: Vec<QueuedCall<C>>,
 }
 
-impl<C: Call> Sender<C> {
-    pub fn new(link: Link) -> Sender<C> {
-        Sender { link, queued: Vec::new(), sent: Vec::new() }
+impl<C: PeerCall> CallSender<C> {
+    pub fn new(link: OutgoingLink) -> CallSender<C> {
+        CallSender { link, queued: Vec::new(), sent: Vec::new() }
     }
 
     pub fn push(&mut self, now: Instant, call: C) {
-        self.queued.push(Queued { call, due_at: now, retries_until: now + RETRY_SPAN });
+        self.queued.push(QueuedCall { call, due_at: now, retries_until: now + RETRY_SPAN });
     }
 
     /// When the next call is to be repeated.
@@ -96,7 +96,7 @@ impl<C: Call> Sender<C> {
         self.queued.iter().map(|it| it.due_at).filter(|at| *at > now).min()
     }
 
-    pub fn poll(&mut self, cx: &mut Context<'_>, resolver: &Resolver) {
+    pub fn poll(&mut self, cx: &mut Context<'_>, resolver: &AddressResolver) {
         if self.link.poll(cx.core, resolver, !self.queued.is_empty()) {
             let mut keys = BTreeSet::new();
             let now = cx.core.now();
@@ -122,7 +122,7 @@ impl<C: Call> Sender<C> {
             let early = self
                 .sent
                 .extract_if(.., |it| now < it.retries_until && it.call.is_early(&response));
-            self.queued.splice(..0, early.map(|it| Queued { due_at: now + RETRY_BACKOFF, ..it }));
+            self.queued.splice(..0, early.map(|it| QueuedCall { due_at: now + RETRY_BACKOFF, ..it }));
             for it in self.sent.drain(..) {
                 it.call.answer(cx, &response);
             }
@@ -147,7 +147,7 @@ fn by_name<T>(partitions: &[(String, i32)], topic: impl Fn(String, Vec<i32>) -> 
     groups.map(|all| topic(all[0].0.clone(), all.iter().map(|it| it.1).collect())).collect()
 }
 
-impl Call for RemoteMarker {
+impl PeerCall for RemoteMarker {
     const API: &'static Api = &write_txn_markers::API;
     type Request = WriteTxnMarkersRequest;
     type Response = WriteTxnMarkersResponse;
@@ -195,12 +195,12 @@ impl Call for RemoteMarker {
         });
         cx.post(
             cx.metadata.shard,
-            Message::PartitionResponses { request: self.call_key, answers: answers.collect() },
+            BusMessage::PartitionResponses { request: self.call_key, answers: answers.collect() },
         );
     }
 }
 
-impl Call for Verification {
+impl PeerCall for TxnVerification {
     const API: &'static Api = &add_partitions_to_txn::API;
     type Request = AddPartitionsToTxnRequest;
     type Response = AddPartitionsToTxnResponse;
@@ -210,8 +210,8 @@ impl Call for Verification {
         self.transactional_id.clone()
     }
 
-    fn request(calls: &[&Verification]) -> AddPartitionsToTxnRequest {
-        let transaction = |call: &Verification| AddPartitionsToTxnTransaction {
+    fn request(calls: &[&TxnVerification]) -> AddPartitionsToTxnRequest {
+        let transaction = |call: &TxnVerification| AddPartitionsToTxnTransaction {
             transactional_id: call.key(),
             producer_id: call.producer.0,
             producer_epoch: call.producer.1,
@@ -251,8 +251,8 @@ impl Call for Verification {
             (name, index, code)
         });
         let answer = Ok(ringlog_coordinators::CoordinatorResponse::Transaction(
-            txn::Response::Verify(codes.collect()),
+            txn::TxnResponse::Verify(codes.collect()),
         ));
-        cx.post(cx.metadata.shard, Message::Coordinated { caller: self.caller, answer });
+        cx.post(cx.metadata.shard, BusMessage::Coordinated { caller: self.caller, answer });
     }
 }

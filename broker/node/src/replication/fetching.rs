@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::{TopicPartition, by_topic};
-use ringlog_net::link::{Link, backoff};
+use ringlog_net::link::{OutgoingLink, backoff};
 use ringlog_partition::replica::session::FollowerSession;
 use ringlog_partition::replica::{FetchPosition, WRITE_WAIT_MAX};
-use ringlog_shard::buf::Landing;
+use ringlog_shard::buf::ReceiveChunk;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{
     self, ArrivingResponse, FetchRequest, PartitionDataView, ResponseView,
@@ -24,15 +24,15 @@ use ringlog_wire::api::list_offsets::{
     ListOffsetsTopic,
 };
 
-use super::followed::{Followed, Question, Records, partition_bytes_max, window_bytes};
+use super::followed::{FollowedPartitions, FollowerRequest, ReplicatedRecords, partition_bytes_max, window_bytes};
 use crate::context::Context;
 
 /// The state of fetching from one leader.
 #[derive(Default)]
-pub struct Fetching {
+pub struct ReplicaFetcher {
     session: FollowerSession,
-    /// Partitions that got OFFSET_OUT_OF_RANGE or have a [`Question::LogStart`], each with its
-    /// fetch position and the offset to look up on the leader (earliest or latest).
+    /// Partitions that got OFFSET_OUT_OF_RANGE or have a [`FollowerRequest::LogStart`], each with
+    /// its fetch position and the offset to look up on the leader (earliest or latest).
     lookups: BTreeMap<TopicPartition, (FetchPosition, i64)>,
     /// The partitions whose writes the next fetch waits for, until `writes_until`. Partitions that
     /// are still writing then are left out of the fetch.
@@ -43,13 +43,13 @@ pub struct Fetching {
     landing_for: Option<TopicPartition>,
 }
 
-impl Fetching {
+impl ReplicaFetcher {
     /// Whether the leader's session has any partition.
     pub fn has_partitions(&self) -> bool {
         !self.session.is_empty()
     }
 
-    /// When [`Fetching::poll`] has something to do even if nothing arrives.
+    /// When [`ReplicaFetcher::poll`] has something to do even if nothing arrives.
     pub fn deadline(&self) -> Option<Instant> {
         self.writes_until
     }
@@ -58,8 +58,8 @@ impl Fetching {
     pub fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        link: &mut Link,
-        followed: &mut Followed,
+        link: &mut OutgoingLink,
+        followed: &mut FollowedPartitions,
         broker_epoch: i64,
     ) {
         if !self.lookups.is_empty() {
@@ -77,15 +77,15 @@ impl Fetching {
     fn send_fetch(
         &mut self,
         cx: &mut Context<'_>,
-        link: &mut Link,
-        followed: &mut Followed,
+        link: &mut OutgoingLink,
+        followed: &mut FollowedPartitions,
         broker_epoch: i64,
     ) {
         let mut changes = Vec::new();
         for topic_partition in followed.schedule.take_due() {
             let position = match followed.question(cx, topic_partition) {
-                Some(Question::Records(position)) => Some(position),
-                Some(Question::LogStart(end)) => {
+                Some(FollowerRequest::Records(position)) => Some(position),
+                Some(FollowerRequest::LogStart(end)) => {
                     self.lookups.insert(topic_partition, (end, EARLIEST));
                     None
                 }
@@ -118,7 +118,7 @@ impl Fetching {
     }
 
     /// Gives the session up, and makes its partitions due.
-    pub fn reset(&mut self, followed: &mut Followed) {
+    pub fn reset(&mut self, followed: &mut FollowedPartitions) {
         let lookups = std::mem::take(&mut self.lookups);
         for topic_partition in self.session.reset().chain(lookups.into_keys()) {
             followed.schedule.revisit(topic_partition);
@@ -129,8 +129,8 @@ impl Fetching {
     pub fn received(
         &mut self,
         cx: &mut Context<'_>,
-        link: &mut Link,
-        followed: &mut Followed,
+        link: &mut OutgoingLink,
+        followed: &mut FollowedPartitions,
         bytes: &[u8],
     ) {
         let Some(response) = link.received(cx.core, bytes) else {
@@ -167,8 +167,8 @@ impl Fetching {
     fn land(
         &mut self,
         cx: &mut Context<'_>,
-        link: &mut Link,
-        followed: &Followed,
+        link: &mut OutgoingLink,
+        followed: &FollowedPartitions,
     ) -> Option<TopicPartition> {
         let (conn, arrived) = link.arriving(&fetch::API)?;
         let records = self.arriving.advance(arrived)?;
@@ -186,13 +186,13 @@ impl Fetching {
 
     /// Handles records that were received directly into a chunk. They are written while the rest of
     /// the response arrives. The leader's offsets are applied when the response is complete.
-    pub fn landed(&mut self, cx: &mut Context<'_>, followed: &mut Followed, landing: Landing) {
+    pub fn landed(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, landing: ReceiveChunk) {
         if let Some(topic_partition) = self.landing_for.take()
             && let Some(position) = self.session.position(topic_partition)
             && followed.is_at(cx, topic_partition, position)
         {
             self.writing.push(topic_partition);
-            followed.append(cx, topic_partition, position, Records::Landed(landing));
+            followed.append(cx, topic_partition, position, ReplicatedRecords::Landed(landing));
         }
     }
 
@@ -200,7 +200,7 @@ impl Fetching {
     fn fetched(
         &mut self,
         cx: &mut Context<'_>,
-        followed: &mut Followed,
+        followed: &mut FollowedPartitions,
         topic_partition: TopicPartition,
         data: &PartitionDataView<'_>,
     ) {
@@ -226,7 +226,7 @@ impl Fetching {
             }
             (ErrorCode::None, _) => {
                 self.writing.push(topic_partition);
-                followed.append(cx, topic_partition, position, Records::Received(data.records));
+                followed.append(cx, topic_partition, position, ReplicatedRecords::Received(data.records));
             }
             (ErrorCode::OffsetOutOfRange, _) => {
                 self.lookups.insert(topic_partition, (position, EARLIEST));
@@ -235,7 +235,7 @@ impl Fetching {
         }
     }
 
-    fn send_lookups(&mut self, cx: &mut Context<'_>, link: &mut Link) {
+    fn send_lookups(&mut self, cx: &mut Context<'_>, link: &mut OutgoingLink) {
         let partitions = self.lookups.iter().map(|(topic_partition, &(position, timestamp))| {
             let current_leader_epoch = position.leader_epoch;
             (
@@ -263,7 +263,7 @@ impl Fetching {
     fn looked_up(
         &mut self,
         cx: &mut Context<'_>,
-        followed: &mut Followed,
+        followed: &mut FollowedPartitions,
         response: &ListOffsetsResponse,
     ) {
         for (topic_partition, (position, wanted)) in std::mem::take(&mut self.lookups) {

@@ -6,21 +6,21 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::cluster::throttle;
-use ringlog_metadata::cluster::throttle::Side;
+use ringlog_metadata::cluster::throttle::ThrottleSide;
 use ringlog_metadata::{TopicPartition, names};
 use ringlog_net::link::backoff;
-use ringlog_partition::replica::schedule::Schedule;
+use ringlog_partition::replica::schedule::FollowerFetchSchedule;
 use ringlog_partition::replica::{FetchPosition, FollowerError, Partition};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
-use ringlog_shard::buf::{CHUNK_BYTES_MAX, Landing};
+use ringlog_shard::buf::{CHUNK_BYTES_MAX, ReceiveChunk};
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::{AppendError, BLOCK_BYTES};
 use ringlog_wire::batch::BatchHeader;
 
 use crate::context::Context;
 use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
-use crate::message::event::Event;
+use crate::message::event::ShardEvent;
 
 /// After this many consecutive failures (about 3 seconds), a partition's error is logged. Fewer
 /// failures are normal while metadata propagates.
@@ -36,30 +36,30 @@ const OVERSIZED_PAUSE: Duration = Duration::from_secs(10);
 const BLOCKS_PER_CHUNK: i32 = (CHUNK_BYTES_MAX as u64 / BLOCK_BYTES) as i32;
 
 /// A partition's records, in a receive buffer or in a chunk of their own.
-pub enum Records<'a> {
+pub enum ReplicatedRecords<'a> {
     Received(&'a [u8]),
-    Landed(Landing),
+    Landed(ReceiveChunk),
 }
 
-impl Records<'_> {
+impl ReplicatedRecords<'_> {
     pub fn bytes(&self) -> &[u8] {
         match self {
-            Records::Received(bytes) => bytes,
-            Records::Landed(landing) => landing,
+            ReplicatedRecords::Received(bytes) => bytes,
+            ReplicatedRecords::Landed(landing) => landing,
         }
     }
 }
 
 /// This shard's replicas that follow one leader.
-pub struct Followed {
+pub struct FollowedPartitions {
     /// The leader's node id.
     pub leader: i32,
-    pub schedule: Schedule,
-    refusals: BTreeMap<TopicPartition, Refusal>,
+    pub schedule: FollowerFetchSchedule,
+    refusals: BTreeMap<TopicPartition, RefusedAppend>,
 }
 
 /// The leader has records after `position`, which this broker could not store.
-struct Refusal {
+struct RefusedAppend {
     position: FetchPosition,
     why: &'static str,
     /// The earliest time to ask for them again.
@@ -67,7 +67,7 @@ struct Refusal {
 }
 
 /// What to ask the leader about a partition.
-pub enum Question {
+pub enum FollowerRequest {
     /// The records after this position.
     Records(FetchPosition),
     /// Only its log start offset, because the records after this position cannot be stored now.
@@ -96,12 +96,12 @@ pub fn throttled_rate(cx: &Context<'_>, topic_partition: TopicPartition) -> Opti
     let replica = &cx.logs.get(log_key).filter(|it| it.partition.is_catching_up())?.partition;
     let node_id = cx.shared.config.node_id;
     let topic = &replica.topic.name;
-    throttle::rate(&cx.metadata.image, Side::Follower, node_id, topic, replica.index, node_id)
+    throttle::rate(&cx.metadata.image, ThrottleSide::Follower, node_id, topic, replica.index, node_id)
 }
 
-impl Followed {
-    pub fn new(leader: i32) -> Followed {
-        Followed { leader, schedule: Schedule::default(), refusals: BTreeMap::new() }
+impl FollowedPartitions {
+    pub fn new(leader: i32) -> FollowedPartitions {
+        FollowedPartitions { leader, schedule: FollowerFetchSchedule::default(), refusals: BTreeMap::new() }
     }
 
     /// The open replica of a partition with the key of its log, if it follows this leader.
@@ -147,7 +147,7 @@ impl Followed {
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
-    ) -> Option<Question> {
+    ) -> Option<FollowerRequest> {
         let Some((log_key, partition)) = self.replica(cx, topic_partition) else {
             self.refusals.remove(&topic_partition);
             self.schedule.clear_failures(topic_partition);
@@ -168,25 +168,25 @@ impl Followed {
             && refusal.position == end
             && (cx.core.now() < refusal.retry_at || charge_disk(cx, log_key, 0).is_err())
         {
-            return Some(Question::LogStart(end));
+            return Some(FollowerRequest::LogStart(end));
         }
         self.refusals.remove(&topic_partition);
-        Some(Question::Records(self.schedule.position(topic_partition, end)))
+        Some(FollowerRequest::Records(self.schedule.position(topic_partition, end)))
     }
 
-    /// Whether the question about a partition is [`Question::LogStart`].
+    /// Whether the question about a partition is [`FollowerRequest::LogStart`].
     pub fn wants_log_start(&self, topic_partition: TopicPartition) -> bool {
         self.refusals.contains_key(&topic_partition)
     }
 
-    /// Takes the answer to [`Question::LogStart`], which is `None` after an error.
+    /// Takes the answer to [`FollowerRequest::LogStart`], which is `None` after an error.
     pub fn found_log_start(
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
         log_start: Option<i64>,
     ) {
-        let Some(&Refusal { position, why, .. }) = self.refusals.get(&topic_partition) else {
+        let Some(&RefusedAppend { position, why, .. }) = self.refusals.get(&topic_partition) else {
             return;
         };
         if let Some(log_start) = log_start
@@ -197,7 +197,7 @@ impl Followed {
         self.fail(cx, topic_partition, &why);
     }
 
-    fn refuse(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, refusal: Refusal) {
+    fn refuse(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, refusal: RefusedAppend) {
         self.fail(cx, topic_partition, &refusal.why);
         self.refusals.insert(topic_partition, refusal);
     }
@@ -270,7 +270,7 @@ impl Followed {
         topic_partition: TopicPartition,
         bytes: usize,
         arrived: &[u8],
-    ) -> Option<Landing> {
+    ) -> Option<ReceiveChunk> {
         let start = self.replica(cx, topic_partition)?.1.log.last_block_bytes();
         let end = start + bytes;
         if bytes < arrived.len() + LANDING_BYTES_MIN
@@ -291,11 +291,11 @@ impl Followed {
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
         position: FetchPosition,
-        records: Records<'_>,
+        records: ReplicatedRecords<'_>,
     ) -> Option<FetchPosition> {
         let (log_key, _) = self.replica(cx, topic_partition)?;
         if let Err(why) = charge_disk(cx, log_key, records.bytes().len() as u64) {
-            self.refuse(cx, topic_partition, Refusal { position, why, retry_at: cx.core.now() });
+            self.refuse(cx, topic_partition, RefusedAppend { position, why, retry_at: cx.core.now() });
             return None;
         }
         let exceeds_memory = records.bytes().len() > cx.shared.config.pool_capacity() / 2;
@@ -314,7 +314,7 @@ impl Followed {
             FollowerError::Append(AppendError::NoMemory) if exceeds_memory => {
                 let why = "a batch is too large for this shard's memory: raise --memory";
                 let retry_at = cx.core.now() + OVERSIZED_PAUSE;
-                self.refuse(cx, topic_partition, Refusal { position, why, retry_at });
+                self.refuse(cx, topic_partition, RefusedAppend { position, why, retry_at });
             }
             FollowerError::Append(AppendError::NoMemory) => {
                 self.delay(cx, topic_partition, backoff(0))
@@ -337,7 +337,7 @@ fn charge_disk(cx: &mut Context<'_>, log_key: LogKey, bytes: u64) -> Result<(), 
     if !names::is_internal(&replica.partition.topic.name) {
         let account = &mut cx.disk.dirs[replica.dir].space;
         if !account.admit(&log_dir.space, bytes) {
-            cx.emit(Event::NoSpaceToFollow(replica.topic_partition));
+            cx.emit(ShardEvent::NoSpaceToFollow(replica.topic_partition));
             return Err("the disk is nearly full");
         }
         // An append that fails may still have taken some of the batches.
@@ -350,7 +350,7 @@ fn append(
     cx: &mut Context<'_>,
     log_key: LogKey,
     position: FetchPosition,
-    records: Records<'_>,
+    records: ReplicatedRecords<'_>,
 ) -> Result<FetchPosition, FollowerError> {
     let bytes = records.bytes().len();
     let now_ms = cx.core.wall_ms();
@@ -360,11 +360,11 @@ fn append(
     let topic_partition = replica.topic_partition;
     let partition = &mut replica.partition;
     let adoptable = match &records {
-        Records::Landed(landing) => partition.adoptable(now_ms, position, landing, landing.start()),
-        Records::Received(_) => None,
+        ReplicatedRecords::Landed(landing) => partition.adoptable(now_ms, position, landing, landing.start()),
+        ReplicatedRecords::Received(_) => None,
     };
     match (records, adoptable) {
-        (Records::Landed(mut landing), Some(headers)) => {
+        (ReplicatedRecords::Landed(mut landing), Some(headers)) => {
             landing.truncate(headers.iter().map(BatchHeader::size).sum());
             partition.log.adopt_as_follower(now_ms, &headers, |before| {
                 LogChunk::landed(landing, before, &[])

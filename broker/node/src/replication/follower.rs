@@ -5,29 +5,29 @@
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_net::link::Link;
-use ringlog_shard::buf::Landing;
+use ringlog_net::link::OutgoingLink;
+use ringlog_shard::buf::ReceiveChunk;
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::link;
 
-use super::fetching::Fetching;
-use super::followed::Followed;
-use super::receiving::Receiving;
+use super::fetching::ReplicaFetcher;
+use super::followed::FollowedPartitions;
+use super::receiving::PushConnection;
 use crate::context::Context;
 
 /// Follows one leader.
-pub struct Follower {
-    pub link: Link,
-    followed: Followed,
-    fetching: Fetching,
+pub struct FollowerSession {
+    pub link: OutgoingLink,
+    followed: FollowedPartitions,
+    fetching: ReplicaFetcher,
     /// Present while the connection is a peer link.
-    receiving: Option<Receiving>,
+    receiving: Option<PushConnection>,
 }
 
-impl Follower {
-    pub fn new(link: Link, leader: i32) -> Follower {
-        let followed = Followed::new(leader);
-        Follower { link, followed, fetching: Fetching::default(), receiving: None }
+impl FollowerSession {
+    pub fn new(link: OutgoingLink, leader: i32) -> FollowerSession {
+        let followed = FollowedPartitions::new(leader);
+        FollowerSession { link, followed, fetching: ReplicaFetcher::default(), receiving: None }
     }
 
     /// A partition follows this leader in a new epoch, or with a reopened log.
@@ -50,10 +50,10 @@ impl Follower {
         }
     }
 
-    /// The times at which [`Follower::poll`] has something to do.
+    /// The times at which [`FollowerSession::poll`] has something to do.
     pub fn deadlines(&self) -> [Option<Instant>; 3] {
         let transport =
-            self.receiving.as_ref().map_or(self.fetching.deadline(), Receiving::deadline);
+            self.receiving.as_ref().map_or(self.fetching.deadline(), PushConnection::deadline);
         [self.link.deadline(), self.followed.schedule.resume_at(), transport]
     }
 
@@ -83,7 +83,7 @@ impl Follower {
         if self.receiving.is_none() && cluster.settings.pushes && link.version(&link::API).is_some()
         {
             link.begin_streaming(cx.core.now(), cluster.settings.socket_timeout);
-            self.receiving = Some(Receiving::default());
+            self.receiving = Some(PushConnection::default());
             cx.counters.replication.links += 1;
         }
         match &mut self.receiving {
@@ -106,7 +106,7 @@ impl Follower {
     }
 
     /// Handles records that were received directly into a chunk.
-    pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: Landing) {
+    pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: ReceiveChunk) {
         self.link.heard(cx.core.now(), false);
         match &mut self.receiving {
             _ if landing.missing() > 0 => cx.core.land(conn, landing),

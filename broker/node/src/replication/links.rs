@@ -8,16 +8,16 @@ use std::sync::Arc;
 use ringlog_api::Request;
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::access::{Operation, Resource, Subject};
+use ringlog_metadata::access::{AclOperation, Resource, AclSubject};
 use ringlog_partition::replica::pusher::LinkId;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
-use ringlog_wire::link::{API, Action, Entry, Push, Report, Terms};
+use ringlog_wire::link::{API, StreamAction, ReportEntry, LeaderPush, FollowerReport, LinkTerms};
 
 use crate::context::Context;
 use crate::context::outbox::ToClient;
-use crate::message::{LinkMessage, Message};
+use crate::message::{LinkMessage, BusMessage};
 
 /// The most reports of one link that may wait for other shards. A follower that keeps to the
 /// protocol reports only what it was sent, so it stays far below this.
@@ -34,7 +34,7 @@ const COPIED_BYTES_MAX: usize = 2048;
 struct OpenLink {
     conn: ConnId,
     /// The follower, if the broker has an authorizer.
-    subject: Option<Subject>,
+    subject: Option<AclSubject>,
     /// The shards that have got entries of this link.
     owners: BTreeSet<ShardId>,
     /// Every report on the bus holds a clone of this.
@@ -47,7 +47,7 @@ struct OpenLink {
 
 impl OpenLink {
     /// Queues a push on the connection. Large records are sent from the log's own memory.
-    fn send(&mut self, cx: &mut Context<'_>, push: Push, records: Vec<Slice>) {
+    fn send(&mut self, cx: &mut Context<'_>, push: LeaderPush, records: Vec<Slice>) {
         self.header.clear();
         push.encode(&mut self.header);
         cx.core.send(self.conn, &self.header);
@@ -63,18 +63,18 @@ impl OpenLink {
 
 /// The peer links that followers have opened to this shard, by the number of the connection.
 #[derive(Default)]
-pub struct Links(BTreeMap<u64, OpenLink>);
+pub struct ReplicationLinks(BTreeMap<u64, OpenLink>);
 
 /// The most bytes that the two windows of a link can put into the connection's output queue.
 pub fn windows_bytes_max(cx: &Context<'_>) -> usize {
     2 * cx.shared.config.window_bytes_max() as usize
 }
 
-impl Links {
+impl ReplicationLinks {
     /// Handles a follower's report, which gets no response.
     pub fn report(&mut self, cx: &mut Context<'_>, request: &Request<'_>) {
         let conn = request.conn;
-        let Report { terms, is_keepalive, entries } = match Report::decode(request.body) {
+        let FollowerReport { terms, is_keepalive, entries } = match FollowerReport::decode(request.body) {
             Ok(report) => report,
             Err(error) => return cx.close(conn, error.to_string()),
         };
@@ -91,7 +91,7 @@ impl Links {
         }
         link.heard_ms = cx.core.steady_ms();
         cx.outbox.to_clients.push_back((conn, ToClient::Respond(request.sequence, None)));
-        let mut by_owner = BTreeMap::<ShardId, Vec<Entry>>::new();
+        let mut by_owner = BTreeMap::<ShardId, Vec<ReportEntry>>::new();
         for entry in entries {
             let topic_partition: TopicPartition = entry.stream.into();
             let owner = match cx.metadata.location(topic_partition) {
@@ -104,7 +104,7 @@ impl Links {
                     .placement
                     .shard_of(topic_partition.topic, topic_partition.index),
             };
-            if owner.is_none() && matches!(entry.action, Action::Confirm { .. } | Action::Stop) {
+            if owner.is_none() && matches!(entry.action, StreamAction::Confirm { .. } | StreamAction::Stop) {
                 // The topic was deleted. Its stream may still fill the window on any of the shards.
                 for it in &link.owners {
                     by_owner.entry(*it).or_default().push(entry);
@@ -117,25 +117,25 @@ impl Links {
         }
         if is_keepalive {
             link.owners.iter().for_each(|owner| _ = by_owner.entry(*owner).or_default());
-            link.send(cx, Push::Alive, Vec::new());
+            link.send(cx, LeaderPush::Alive, Vec::new());
         }
         // The owners share the link's window. Each may always have one push in flight.
         let window_bytes = u64::from(terms.window_bytes).min(cx.shared.config.window_bytes_max());
-        let terms = Terms {
+        let terms = LinkTerms {
             window_bytes: (window_bytes / link.owners.len().max(1) as u64).max(1) as u32,
             push_bytes_max: terms.push_bytes_max.min(window_bytes as u32).max(1),
             ..terms
         };
         let id = LinkId { shard: cx.metadata.shard, conn: conn.as_u64() };
         for (owner, entries) in by_owner {
-            let report = Report { terms, is_keepalive, entries };
+            let report = FollowerReport { terms, is_keepalive, entries };
             let message = LinkMessage::Report(report, Arc::clone(&link.waiting));
-            cx.post(owner, Message::Link(id, message));
+            cx.post(owner, BusMessage::Link(id, message));
         }
     }
 
     /// Sends an owner's push to the follower, if the link is still open.
-    pub fn push(&mut self, cx: &mut Context<'_>, id: LinkId, push: Push, records: Vec<Slice>) {
+    pub fn push(&mut self, cx: &mut Context<'_>, id: LinkId, push: LeaderPush, records: Vec<Slice>) {
         if let Some(link) = self.0.get_mut(&id.conn) {
             link.send(cx, push, records);
         }
@@ -145,7 +145,7 @@ impl Links {
     pub fn disconnected(&mut self, cx: &mut Context<'_>, conn: ConnId) {
         let id = LinkId { shard: cx.metadata.shard, conn: conn.as_u64() };
         for owner in self.0.remove(&id.conn).into_iter().flat_map(|link| link.owners) {
-            cx.post(owner, Message::Link(id, LinkMessage::Closed));
+            cx.post(owner, BusMessage::Link(id, LinkMessage::Closed));
         }
     }
 
@@ -153,9 +153,9 @@ impl Links {
     /// stream goes on without further requests.
     pub fn rights_changed(&mut self, cx: &mut Context<'_>) {
         let is_revoked = |link: &&OpenLink| {
-            link.subject.as_ref().is_some_and(|Subject { principal, host }| {
+            link.subject.as_ref().is_some_and(|AclSubject { principal, host }| {
                 let guard = cx.metadata.policy().guard_of(&API, principal, *host);
-                guard.check(Operation::ClusterAction, Resource::CLUSTER).is_err()
+                guard.check(AclOperation::ClusterAction, Resource::CLUSTER).is_err()
             })
         };
         for conn in self.0.values().filter(is_revoked).map(|it| it.conn).collect::<Vec<_>>() {

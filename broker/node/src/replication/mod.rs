@@ -25,9 +25,9 @@ pub mod upkeep;
 
 /// The parts of replication that do not belong to one connection to a leader.
 #[derive(Default)]
-pub struct Replication {
+pub struct ReplicationState {
     pub lag_checks: upkeep::LagChecks,
-    pub links: links::Links,
-    pub pushing: pushing::Pushing,
-    pub repairs: repair::Repairs,
+    pub links: links::ReplicationLinks,
+    pub pushing: pushing::PushSender,
+    pub repairs: repair::LogRepairs,
 }

@@ -1,5 +1,5 @@
-//! Runs the [`Pusher`] of a shard: it applies followers' reports to the partitions that this shard
-//! leads, reads the records to push, and hands them to the shards that have the connections.
+//! Runs the [`ReplicaPusher`] of a shard: it applies followers' reports to the partitions that this
+//! shard leads, reads the records to push, and hands them to the shards that have the connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -7,26 +7,26 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::throttle;
-use ringlog_metadata::cluster::throttle::{Side, Throttle};
-use ringlog_partition::replica::pusher::{LinkId, PushAction, Pusher};
+use ringlog_metadata::cluster::throttle::{ThrottleSide, ReplicationThrottle};
+use ringlog_partition::replica::pusher::{LinkId, PushAction, ReplicaPusher};
 use ringlog_partition::replica::{Partition, read_error};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
-use ringlog_storage::{Cursor, ReadPlan};
+use ringlog_storage::{LogCursor, ReadPlan};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::batch::Run;
-use ringlog_wire::link::{Action, Entry, Push, Report, StreamId};
+use ringlog_wire::batch::BatchRun;
+use ringlog_wire::link::{StreamAction, ReportEntry, LeaderPush, FollowerReport, StreamId};
 
-use super::links::Links;
+use super::links::ReplicationLinks;
 use super::upkeep;
 use crate::context::Context;
 use crate::files::read::{ColdRead, ReadFor, within_a_read};
 use crate::memory::pool::LogMemory;
-use crate::message::event::Event;
-use crate::message::{LinkMessage, Message};
+use crate::message::event::ShardEvent;
+use crate::message::{LinkMessage, BusMessage};
 use crate::tier::reads;
-use crate::tier::reads::{Blocked, Read};
+use crate::tier::reads::{RemoteReadObstacle, RemoteReadResult};
 
 /// How long a stream waits after it was throttled, found no memory for a disk read, or found its
 /// records missing in the cache of the bucket.
@@ -38,12 +38,12 @@ const DISK_READS_MAX: usize = 256;
 
 /// The streams of the partitions that this shard leads.
 #[derive(Default)]
-pub struct Pushing {
-    pusher: Pusher,
-    /// The pushes that [`Pushing::push`] has yet to pass on.
-    unsent: Vec<(LinkId, Push, Vec<Slice>)>,
+pub struct PushSender {
+    pusher: ReplicaPusher,
+    /// The pushes that [`PushSender::push`] has yet to pass on.
+    unsent: Vec<(LinkId, LeaderPush, Vec<Slice>)>,
     /// The pushes for the links of other shards, each of which gets them in one message.
-    for_bus: BTreeMap<LinkId, Vec<(Push, Vec<Slice>)>>,
+    for_bus: BTreeMap<LinkId, Vec<(LeaderPush, Vec<Slice>)>>,
     /// The streams that get another turn at `retry_at`.
     paused: BTreeSet<(TopicPartition, LinkId)>,
     retry_at: Option<Instant>,
@@ -56,14 +56,14 @@ pub fn leader_throttle<'a>(
     cx: &Context<'a>,
     partition: &Partition<LogMemory>,
     id: i32,
-) -> Option<(&'a Throttle, i64)> {
+) -> Option<(&'a ReplicationThrottle, i64)> {
     if partition.is_in_sync(id) {
         return None;
     }
     let node_id = cx.shared.config.node_id;
     let rate = throttle::rate(
         &cx.metadata.image,
-        Side::Leader,
+        ThrottleSide::Leader,
         node_id,
         &partition.topic.name,
         partition.index,
@@ -91,7 +91,7 @@ fn plan_read(
     log_key: LogKey,
     offsets: Range<i64>,
     bytes_max: usize,
-    cursor: Option<Cursor>,
+    cursor: Option<LogCursor>,
 ) -> (i64, Result<ReadPlan<Slice>, ErrorCode>) {
     let log = &cx.logs.get(log_key).expect("the log is open").partition.log;
     if let Some(slices) = cursor.and_then(|cursor| log.read_since(cursor, bytes_max)) {
@@ -99,36 +99,36 @@ fn plan_read(
         return (offsets.start, Ok(ReadPlan::Memory { slices, bytes }));
     }
     let plan = match reads::read(cx, log_key, offsets.clone(), bytes_max, true) {
-        Ok(Read::Local(from)) => {
+        Ok(RemoteReadResult::Local(from)) => {
             let log = &cx.logs.get(log_key).expect("the log is open").partition.log;
             let plan = log.read(from, offsets.end, bytes_max, true);
             return (from, plan.map(within_a_read).map_err(read_error));
         }
-        Ok(Read::Records(slices, _)) => {
+        Ok(RemoteReadResult::Records(slices, _)) => {
             let bytes = slices.iter().map(|slice| slice.len()).sum();
             cx.counters.tier_reads.served_bytes += bytes as u64;
             Ok(ReadPlan::Memory { slices, bytes })
         }
-        Err(Blocked::Loading | Blocked::Unavailable) => Ok(ReadPlan::Empty),
-        Err(Blocked::Refused(code)) => Err(code),
+        Err(RemoteReadObstacle::Loading | RemoteReadObstacle::Unavailable) => Ok(ReadPlan::Empty),
+        Err(RemoteReadObstacle::Refused(code)) => Err(code),
     };
     (offsets.start, plan)
 }
 
-impl Pushing {
+impl PushSender {
     /// Applies the part of a follower's report that concerns this shard.
-    pub fn report(&mut self, cx: &mut Context<'_>, link: LinkId, report: Report) {
+    pub fn report(&mut self, cx: &mut Context<'_>, link: LinkId, report: FollowerReport) {
         self.pusher.open(link, report.terms);
         let log_keys: Vec<_> =
             report.entries.iter().map(|entry| log_key_of(cx, entry.stream.into())).collect();
-        for (index, Entry { stream, action }) in report.entries.into_iter().enumerate() {
+        for (index, ReportEntry { stream, action }) in report.entries.into_iter().enumerate() {
             cx.logs.prefetch_ahead(log_keys[index..].iter().map_while(|it| it.as_ref().ok()));
             let log_key = log_keys[index];
             if let Ok(log_key) = log_key {
                 cx.logs.touch(log_key);
             }
-            if let (Action::Verify, Ok(log_key)) = (action, log_key) {
-                cx.emit(Event::Verify(log_key));
+            if let (StreamAction::Verify, Ok(log_key)) = (action, log_key) {
+                cx.emit(ShardEvent::Verify(log_key));
             }
             let replica = log_key.and_then(|log_key| {
                 let local_replica =
@@ -136,10 +136,10 @@ impl Pushing {
                 Ok((log_key, &mut local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
             });
             let broker = cx.metadata.image.brokers.get(&report.terms.node_id);
-            let entry = Entry { stream, action };
+            let entry = ReportEntry { stream, action };
             if let Some(push) = self.pusher.apply(cx.core.steady_ms(), link, entry, replica, broker)
             {
-                if let (Push::Diverged { .. }, Action::Start { last_epoch, .. }, Ok(log_key)) =
+                if let (LeaderPush::Diverged { .. }, StreamAction::Start { last_epoch, .. }, Ok(log_key)) =
                     (push, action, log_key)
                 {
                     upkeep::check_divergence(cx, log_key, report.terms.node_id, last_epoch);
@@ -162,7 +162,7 @@ impl Pushing {
     pub fn partition_changed(
         &mut self,
         cx: &mut Context<'_>,
-        links: &mut Links,
+        links: &mut ReplicationLinks,
         topic_partition: TopicPartition,
     ) {
         self.pusher.partition_changed(topic_partition);
@@ -171,12 +171,12 @@ impl Pushing {
         }
     }
 
-    /// Whether [`Pushing::flush`] has something to do.
+    /// Whether [`PushSender::flush`] has something to do.
     pub fn has_work(&self) -> bool {
         self.pusher.has_turns() || !self.unsent.is_empty() || !self.for_bus.is_empty()
     }
 
-    /// When [`Pushing::timer`] has something to do.
+    /// When [`PushSender::timer`] has something to do.
     pub fn deadline(&self) -> Option<Instant> {
         self.retry_at
     }
@@ -191,15 +191,15 @@ impl Pushing {
     }
 
     /// After the last log of a commit: pushes what is left, and gives other shards their pushes.
-    pub fn flush(&mut self, cx: &mut Context<'_>, links: &mut Links) {
+    pub fn flush(&mut self, cx: &mut Context<'_>, links: &mut ReplicationLinks) {
         self.push(cx, links);
         for (link, pushes) in std::mem::take(&mut self.for_bus) {
-            cx.post(link.shard, Message::Link(link, LinkMessage::Pushes(pushes)));
+            cx.post(link.shard, BusMessage::Link(link, LinkMessage::Pushes(pushes)));
         }
     }
 
     /// Pushes as much as the windows allow.
-    fn push(&mut self, cx: &mut Context<'_>, links: &mut Links) {
+    fn push(&mut self, cx: &mut Context<'_>, links: &mut ReplicationLinks) {
         let is_urgent = cx.shared.cluster.settings.selects_by_rack;
         while let Some((link, stream, log_key, follower)) = self.pusher.next_turn() {
             if cx.metadata.stopping {
@@ -236,7 +236,7 @@ impl Pushing {
                 Ok(plan) => {
                     self.disk_reads += 1;
                     let purpose = ReadFor::Push { link, stream, log_key, from, upto, bytes_max };
-                    cx.emit(Event::Read(ColdRead { log_key, purpose, plan }));
+                    cx.emit(ShardEvent::Read(ColdRead { log_key, purpose, plan }));
                     continue;
                 }
                 Err(code) => Err(code),
@@ -275,11 +275,11 @@ impl Pushing {
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
         let read = slices.as_ref().map_err(|code| *code);
-        let read = read.map(|slices| Run::of(slices.iter().map(|slice| &slice[..])));
+        let read = read.map(|slices| BatchRun::of(slices.iter().map(|slice| &slice[..])));
         let partition =
             cx.logs.get_mut(log_key).filter(|it| !it.deleted).map(|it| &mut it.partition);
         match self.pusher.read_done(cx.core.steady_ms(), link, stream, partition, read) {
-            Some(push @ Push::Records { bytes, .. }) => {
+            Some(push @ LeaderPush::Records { bytes, .. }) => {
                 cx.counters.replication.bytes_out += u64::from(bytes);
                 cx.counters.replication.bytes_pushed += u64::from(bytes);
                 self.queue(link, push, slices.unwrap_or_default());
@@ -292,7 +292,7 @@ impl Pushing {
         }
     }
 
-    fn queue(&mut self, link: LinkId, push: Push, slices: Vec<Slice>) {
+    fn queue(&mut self, link: LinkId, push: LeaderPush, slices: Vec<Slice>) {
         self.unsent.push((link, push, slices));
     }
 }

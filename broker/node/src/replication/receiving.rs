@@ -4,20 +4,20 @@
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::TopicPartition;
-use ringlog_net::link::Link;
+use ringlog_net::link::OutgoingLink;
 use ringlog_partition::replica::FetchPosition;
-use ringlog_partition::replica::receiver::Receiver;
+use ringlog_partition::replica::receiver::PushReceiver;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
-use ringlog_shard::buf::Landing;
+use ringlog_shard::buf::ReceiveChunk;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::batch::Run;
+use ringlog_wire::batch::BatchRun;
 use ringlog_wire::link::{
-    self, ENTRIES_MAX, LinkError, Push, PushDecoder, Report, StreamId, Terms,
+    self, ENTRIES_MAX, LinkError, LeaderPush, PushDecoder, FollowerReport, StreamId, LinkTerms,
 };
 
 use super::followed::{
-    Followed, Question, Records, partition_bytes_max, throttled_rate, window_bytes,
+    FollowedPartitions, FollowerRequest, ReplicatedRecords, partition_bytes_max, throttled_rate, window_bytes,
 };
 use crate::context::Context;
 use crate::context::prefetch::{self, Appends};
@@ -43,7 +43,7 @@ pub enum BadPush {
     NegativeDivergence,
 }
 
-struct Arriving {
+struct ArrivingPush {
     stream: StreamId,
     bytes: usize,
     headers_crc: u32,
@@ -51,17 +51,17 @@ struct Arriving {
 
 /// The follower's end of one link.
 #[derive(Default)]
-pub struct Receiving {
-    pub receiver: Receiver,
+pub struct PushConnection {
+    pub receiver: PushReceiver,
     decoder: PushDecoder,
     /// The push whose records are arriving.
-    arriving: Option<Arriving>,
+    arriving: Option<ArrivingPush>,
     /// What has arrived of those records, unless they are received into a chunk.
     buffer: Vec<u8>,
     keepalive_at: Option<Instant>,
 }
 
-impl Receiving {
+impl PushConnection {
     /// When the next keepalive is due.
     pub fn deadline(&self) -> Option<Instant> {
         self.keepalive_at
@@ -71,7 +71,7 @@ impl Receiving {
     pub fn confirm(
         &mut self,
         cx: &Context<'_>,
-        followed: &mut Followed,
+        followed: &mut FollowedPartitions,
         topic_partition: TopicPartition,
     ) {
         let replica = followed.replica(cx, topic_partition);
@@ -85,8 +85,8 @@ impl Receiving {
     pub fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        link: &mut Link,
-        followed: &mut Followed,
+        link: &mut OutgoingLink,
+        followed: &mut FollowedPartitions,
         broker_epoch: i64,
     ) {
         let now = cx.core.now();
@@ -100,9 +100,9 @@ impl Receiving {
         }
         for topic_partition in followed.schedule.take_due() {
             let position = match followed.question(cx, topic_partition) {
-                Some(Question::Records(position)) => position,
+                Some(FollowerRequest::Records(position)) => position,
                 // The leader refuses this offset, and its refusal has the log start offset.
-                Some(Question::LogStart(end)) => {
+                Some(FollowerRequest::LogStart(end)) => {
                     FetchPosition { offset: -1, last_epoch: -1, ..end }
                 }
                 None => {
@@ -116,7 +116,7 @@ impl Receiving {
                 throttled_rate(cx, topic_partition).is_some(),
             );
         }
-        let terms = Terms {
+        let terms = LinkTerms {
             node_id: cx.shared.config.node_id,
             broker_epoch,
             window_bytes: window_bytes(cx) as u32,
@@ -126,7 +126,7 @@ impl Receiving {
         let reports = entries.chunks(ENTRIES_MAX).map(|entries| (false, entries.to_vec()));
         for (is_keepalive, entries) in reports.chain(is_keepalive.then_some((true, Vec::new()))) {
             link.post(cx.core, &link::API, |out| {
-                Report { terms, is_keepalive, entries }.encode(out)
+                FollowerReport { terms, is_keepalive, entries }.encode(out)
             });
         }
     }
@@ -138,7 +138,7 @@ impl Receiving {
     pub fn received(
         &mut self,
         cx: &mut Context<'_>,
-        followed: &mut Followed,
+        followed: &mut FollowedPartitions,
         conn: ConnId,
         mut input: &[u8],
     ) -> Result<usize, BadPush> {
@@ -178,15 +178,15 @@ impl Receiving {
     fn take_records(
         &mut self,
         cx: &mut Context<'_>,
-        followed: &mut Followed,
+        followed: &mut FollowedPartitions,
         conn: ConnId,
         input: &mut &[u8],
     ) -> bool {
-        let Some(Arriving { stream, bytes, .. }) = self.arriving else { return true };
+        let Some(ArrivingPush { stream, bytes, .. }) = self.arriving else { return true };
         let (arrived, rest) = input.split_at(input.len().min(bytes - self.buffer.len()));
         *input = rest;
         if arrived.len() == bytes {
-            self.append(cx, followed, Records::Received(arrived));
+            self.append(cx, followed, ReplicatedRecords::Received(arrived));
             return true;
         }
         if self.buffer.is_empty()
@@ -201,7 +201,7 @@ impl Receiving {
             return false;
         }
         let mut buffer = std::mem::take(&mut self.buffer);
-        self.append(cx, followed, Records::Received(&buffer));
+        self.append(cx, followed, ReplicatedRecords::Received(&buffer));
         if buffer.capacity() <= BUFFER_KEPT_MAX {
             buffer.clear();
             self.buffer = buffer;
@@ -210,11 +210,11 @@ impl Receiving {
     }
 
     /// Appends the records of the last header, unless their stream has ended.
-    pub fn append(&mut self, cx: &mut Context<'_>, followed: &mut Followed, records: Records<'_>) {
-        let Some(Arriving { stream, headers_crc, .. }) = self.arriving.take() else { return };
+    pub fn append(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, records: ReplicatedRecords<'_>) {
+        let Some(ArrivingPush { stream, headers_crc, .. }) = self.arriving.take() else { return };
         let Some(position) = self.position(cx, followed, stream) else { return };
         let topic_partition = stream.into();
-        if Run::of([records.bytes()].into_iter()).is_none_or(|it| it.headers_crc != headers_crc) {
+        if BatchRun::of([records.bytes()].into_iter()).is_none_or(|it| it.headers_crc != headers_crc) {
             followed.refuse_damaged(
                 cx,
                 topic_partition,
@@ -234,8 +234,8 @@ impl Receiving {
     }
 
     /// Handles records that were received directly into a chunk.
-    pub fn landed(&mut self, cx: &mut Context<'_>, followed: &mut Followed, landing: Landing) {
-        self.append(cx, followed, Records::Landed(landing));
+    pub fn landed(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, landing: ReceiveChunk) {
+        self.append(cx, followed, ReplicatedRecords::Landed(landing));
     }
 
     /// Where the log of a stream ends, if the stream's pushes still apply to it. A stream whose
@@ -243,7 +243,7 @@ impl Receiving {
     fn position(
         &mut self,
         cx: &Context<'_>,
-        followed: &mut Followed,
+        followed: &mut FollowedPartitions,
         stream: StreamId,
     ) -> Option<FetchPosition> {
         let topic_partition = stream.into();
@@ -259,20 +259,20 @@ impl Receiving {
     fn apply(
         &mut self,
         cx: &mut Context<'_>,
-        followed: &mut Followed,
-        push: Push,
+        followed: &mut FollowedPartitions,
+        push: LeaderPush,
     ) -> Result<(), BadPush> {
-        let (Push::Records { stream, .. }
-        | Push::Diverged { stream, .. }
-        | Push::Refused { stream, .. }) = push
+        let (LeaderPush::Records { stream, .. }
+        | LeaderPush::Diverged { stream, .. }
+        | LeaderPush::Refused { stream, .. }) = push
         else {
             return Ok(());
         };
-        if let Push::Records { bytes: bytes @ 1.., headers_crc, .. } = push {
-            self.arriving = Some(Arriving { stream, bytes: bytes as usize, headers_crc });
+        if let LeaderPush::Records { bytes: bytes @ 1.., headers_crc, .. } = push {
+            self.arriving = Some(ArrivingPush { stream, bytes: bytes as usize, headers_crc });
         }
         let topic_partition = TopicPartition::from(stream);
-        if let Push::Refused { error_code, log_start, .. } = push
+        if let LeaderPush::Refused { error_code, log_start, .. } = push
             && self.receiver.position(stream).is_some()
             && followed.wants_log_start(topic_partition)
         {
@@ -283,10 +283,10 @@ impl Receiving {
         }
         let Some(position) = self.position(cx, followed, stream) else { return Ok(()) };
         match push {
-            Push::Records { from, .. } if from != position.offset => {
+            LeaderPush::Records { from, .. } if from != position.offset => {
                 return Err(BadPush::Offset { found: from, expected: position.offset });
             }
-            Push::Records { bytes, high_watermark, log_start, wants_confirmation, .. } => {
+            LeaderPush::Records { bytes, high_watermark, log_start, wants_confirmation, .. } => {
                 followed.update(cx, topic_partition, |it| {
                     it.leader_answered(position, high_watermark, log_start)
                 });
@@ -298,13 +298,13 @@ impl Receiving {
                 }
                 return Ok(());
             }
-            Push::Diverged { epoch, end_offset, .. } if epoch < 0 || end_offset < 0 => {
+            LeaderPush::Diverged { epoch, end_offset, .. } if epoch < 0 || end_offset < 0 => {
                 return Err(BadPush::NegativeDivergence);
             }
-            Push::Diverged { epoch, end_offset, .. } => {
+            LeaderPush::Diverged { epoch, end_offset, .. } => {
                 followed.diverged(cx, topic_partition, epoch, end_offset)
             }
-            Push::Refused { error_code, log_start, log_end, .. } => {
+            LeaderPush::Refused { error_code, log_start, log_end, .. } => {
                 let code = ErrorCode::from_code(error_code);
                 let is_truncating = code == ErrorCode::OffsetOutOfRange
                     && followed.update(cx, topic_partition, |it| {
@@ -315,7 +315,7 @@ impl Receiving {
                     followed.fail(cx, topic_partition, &code);
                 }
             }
-            Push::Alive => {}
+            LeaderPush::Alive => {}
         }
         self.receiver.stop(topic_partition);
         Ok(())

@@ -5,7 +5,7 @@
 //! damaged bytes. It then checks the whole log in the background, and asks the other replicas to
 //! check theirs. The replica keeps its role meanwhile, and its readers wait.
 //!
-//! A gap between two segments that compaction does not explain is [refilled](Refill)
+//! A gap between two segments that compaction does not explain is [refilled](GapRefill)
 //! in the same way. Readers skip it only when all other replicas have said that they lack it too.
 //!
 //! The other replicas are asked with a consumer's Fetch request. So they send only committed
@@ -15,18 +15,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::TopicPartition;
-use ringlog_net::link::{Destination, Link};
+use ringlog_net::link::{LinkDestination, OutgoingLink};
 use ringlog_partition::slab::LogKey;
-use ringlog_shard::{CloseReason, ConnId, Queue};
-use ringlog_storage::{CHECK_STEP_BYTES, Checked, DiskError, Log, Refill, SegmentCheck};
+use ringlog_shard::{CloseReason, ConnId, JobQueue};
+use ringlog_storage::{CHECK_STEP_BYTES, SegmentCheckResult, DiskError, Log, GapRefill, SegmentCheck};
 use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
-use ringlog_wire::link::{self, Action, Entry, Report};
+use ringlog_wire::link::{self, StreamAction, ReportEntry, FollowerReport};
 
 use crate::context::Context;
 use crate::logs::gaps::{give_up, other_replicas};
 use crate::memory::pool::LogMemory;
-use crate::message::event::Event;
-use crate::message::{Completion, RepairJob};
+use crate::message::event::ShardEvent;
+use crate::message::{JobCompletion, RepairJob};
 
 /// For how many milliseconds readers wait for a repair. After that they get CORRUPT_MESSAGE.
 const READERS_WAIT_MS: i64 = 30_000;
@@ -42,7 +42,7 @@ const COPY_BYTES_MAX: i32 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Damage in one log that is not repaired yet.
-struct Damage {
+struct LogDamage {
     offset: i64,
     /// When it was found, in steady-clock milliseconds.
     since_ms: i64,
@@ -57,7 +57,7 @@ struct Damage {
 }
 
 /// The check of one log.
-struct Task {
+struct RepairTask {
     log_key: LogKey,
     /// The offset that a reader waits for. It is `None` if the whole log is checked.
     wanted: Option<i64>,
@@ -69,31 +69,31 @@ struct Task {
 }
 
 /// The batches that another replica has sent.
-struct Fetched {
+struct FetchedBatches {
     broker: i32,
     batches: Vec<u8>,
     /// The producer id and the first offset of their aborted transactions, if they are for a gap.
     aborted: Vec<(i64, i64)>,
 }
 
-enum Stage {
+enum RepairStage {
     /// A helper thread is checking or patching.
     Job,
     /// The replicas in `brokers` are asked for their batches, the last one first.
-    Fetching { brokers: Vec<i32>, copies: Vec<Fetched> },
+    Fetching { brokers: Vec<i32>, copies: Vec<FetchedBatches> },
     /// The patch waits until its segment is sealed and no compaction runs.
-    Sealing { copies: Vec<Fetched> },
+    Sealing { copies: Vec<FetchedBatches> },
 }
 
 /// The repairs of one shard. It runs one task at a time.
 #[derive(Default)]
-pub struct Repairs {
-    damaged: BTreeMap<LogKey, Damage>,
+pub struct LogRepairs {
+    damaged: BTreeMap<LogKey, LogDamage>,
     /// A log has at most one task for a reader, and one for the whole log.
-    waiting: VecDeque<Task>,
-    running: Option<(Task, Stage)>,
+    waiting: VecDeque<RepairTask>,
+    running: Option<(RepairTask, RepairStage)>,
     /// The connection to the replica that is being asked. It is made when first needed.
-    link: Option<Link>,
+    link: Option<OutgoingLink>,
     /// How often a connection could not begin since the last request.
     lookups: u32,
 }
@@ -109,7 +109,7 @@ fn repairable<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Log<LogMem
     Some(&replica.partition.log).filter(|log| replicas.len() > 1 && !log.is_failed())
 }
 
-impl Repairs {
+impl LogRepairs {
     /// A read at `offset` has found damage. Returns whether the reader should wait for the repair.
     pub fn found(&mut self, cx: &Context<'_>, log_key: LogKey, offset: i64) -> bool {
         if repairable(cx, log_key).is_none() {
@@ -125,10 +125,10 @@ impl Repairs {
         cx.core.steady_ms() - self.note(cx, log_key, offset).since_ms < READERS_WAIT_MS
     }
 
-    fn note(&mut self, cx: &Context<'_>, log_key: LogKey, offset: i64) -> &mut Damage {
+    fn note(&mut self, cx: &Context<'_>, log_key: LogKey, offset: i64) -> &mut LogDamage {
         let since_ms = cx.core.steady_ms();
         let retry_ms = Some(since_ms + RETRY_MS);
-        let new = Damage {
+        let new = LogDamage {
             offset,
             since_ms,
             retry_ms,
@@ -158,13 +158,13 @@ impl Repairs {
         warns_others: bool,
     ) {
         match repairable(cx, log_key).and_then(|log| log.check_from(wanted.unwrap_or(0))) {
-            Some(check) => self.queue(Task { log_key, wanted, warns_others, check, patched: None }),
+            Some(check) => self.queue(RepairTask { log_key, wanted, warns_others, check, patched: None }),
             None if wanted.is_some() => drop(self.damaged.remove(&log_key)),
             None => {}
         }
     }
 
-    fn queue(&mut self, task: Task) {
+    fn queue(&mut self, task: RepairTask) {
         match task.wanted {
             Some(_) => self.waiting.push_front(task),
             None => self.waiting.push_back(task),
@@ -172,16 +172,16 @@ impl Repairs {
     }
 
     /// Continues a task at `offset` with a new check, or ends it if nothing is left to check.
-    fn continue_at(&mut self, cx: &Context<'_>, task: Task, offset: i64) {
+    fn continue_at(&mut self, cx: &Context<'_>, task: RepairTask, offset: i64) {
         let is_wanted = task.wanted.is_none_or(|wanted| offset <= wanted);
         match repairable(cx, task.log_key).and_then(|log| log.check_from(offset)) {
-            Some(check) if is_wanted => self.queue(Task { check, ..task }),
+            Some(check) if is_wanted => self.queue(RepairTask { check, ..task }),
             _ => self.end(cx, &task),
         }
     }
 
     /// Ends a task. If it has repaired nothing for its reader, it is repeated later.
-    fn end(&mut self, cx: &Context<'_>, task: &Task) {
+    fn end(&mut self, cx: &Context<'_>, task: &RepairTask) {
         if task.wanted.is_none() {
             return;
         }
@@ -217,10 +217,10 @@ impl Repairs {
         logs.map(|replica| replica.partition.log.dir().display().to_string()).collect()
     }
 
-    /// When [`Repairs::poll`] has something to do even if nothing arrives.
+    /// When [`LogRepairs::poll`] has something to do even if nothing arrives.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         match &self.running {
-            Some((_, Stage::Job)) => None,
+            Some((_, RepairStage::Job)) => None,
             Some(_) => Some(now + POLL_INTERVAL),
             None => (!self.waiting.is_empty()).then_some(now),
         }
@@ -229,9 +229,9 @@ impl Repairs {
     /// Takes the next step, at the end of a turn.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let next = match self.running {
-            Some((_, Stage::Job)) => None,
+            Some((_, RepairStage::Job)) => None,
             Some(_) => self.running.take(),
-            None => self.waiting.pop_front().map(|task| (task, Stage::Job)),
+            None => self.waiting.pop_front().map(|task| (task, RepairStage::Job)),
         };
         let Some((task, stage)) = next else { return };
         if repairable(cx, task.log_key).is_none_or(|log| log.is_check_stale(&task.check)) {
@@ -242,15 +242,15 @@ impl Repairs {
             return self.continue_at(cx, task, offset);
         }
         let stage = match stage {
-            Stage::Fetching { brokers, copies } => self.fetch(cx, &task, brokers, copies),
-            Stage::Sealing { copies } if task.check.gap().is_some() => {
+            RepairStage::Fetching { brokers, copies } => self.fetch(cx, &task, brokers, copies),
+            RepairStage::Sealing { copies } if task.check.gap().is_some() => {
                 return self.refill(cx, task, copies);
             }
-            Stage::Sealing { copies } if copies.is_empty() => {
+            RepairStage::Sealing { copies } if copies.is_empty() => {
                 return self.fail(cx, task, &"no other replica has sent the damaged batch");
             }
-            Stage::Sealing { copies } => patch(cx, &task, copies),
-            Stage::Job => check(cx, &task),
+            RepairStage::Sealing { copies } => patch(cx, &task, copies),
+            RepairStage::Job => check(cx, &task),
         };
         self.running = Some((task, stage));
     }
@@ -259,33 +259,33 @@ impl Repairs {
     fn fetch(
         &mut self,
         cx: &mut Context<'_>,
-        task: &Task,
+        task: &RepairTask,
         mut brokers: Vec<i32>,
-        copies: Vec<Fetched>,
-    ) -> Stage {
+        copies: Vec<FetchedBatches>,
+    ) -> RepairStage {
         let link =
-            self.link.get_or_insert_with(|| Link::to_broker("repair", cx.shared.config.node_id));
+            self.link.get_or_insert_with(|| OutgoingLink::to_broker("repair", cx.shared.config.node_id));
         while brokers.pop_if(|id| cx.metadata.address_of(*id).is_none()).is_some() {}
         link.set_destination(
             cx.core,
-            brokers.last().and_then(|id| Destination::broker(cx.metadata, *id)),
+            brokers.last().and_then(|id| LinkDestination::broker(cx.metadata, *id)),
         );
         if brokers.is_empty() {
-            return Stage::Sealing { copies };
+            return RepairStage::Sealing { copies };
         }
         let Some(replica) = cx.logs.get(task.log_key) else {
-            return Stage::Sealing { copies };
+            return RepairStage::Sealing { copies };
         };
         let failures = link.failures();
         if link.poll(cx.core, &cx.shared.cluster.resolver, true) {
             self.lookups = 0;
             let TopicPartition { topic: topic_id, index } = replica.topic_partition;
             if task.warns_others && link.version(&link::API).is_some() {
-                let entries = vec![Entry {
+                let entries = vec![ReportEntry {
                     stream: replica.topic_partition.stream(0),
-                    action: Action::Verify,
+                    action: StreamAction::Verify,
                 }];
-                let report = Report { entries, ..Report::default() };
+                let report = FollowerReport { entries, ..FollowerReport::default() };
                 link.post(cx.core, &link::API, |out| report.encode(out));
                 self.damaged.entry(task.log_key).and_modify(|damage| damage.must_warn = false);
             }
@@ -319,7 +319,7 @@ impl Repairs {
                 brokers.pop();
             }
         }
-        Stage::Fetching { brokers, copies }
+        RepairStage::Fetching { brokers, copies }
     }
 
     /// Whether `conn` is the connection to the replica that is being asked.
@@ -332,7 +332,7 @@ impl Repairs {
         let Some(response) = self.link.as_mut().and_then(|it| it.received(cx.core, bytes)) else {
             return;
         };
-        let Some((task, Stage::Fetching { brokers, copies })) = &mut self.running else { return };
+        let Some((task, RepairStage::Fetching { brokers, copies })) = &mut self.running else { return };
         let (Some(broker), Some(log)) = (brokers.pop(), repairable(cx, task.log_key)) else {
             return;
         };
@@ -344,12 +344,12 @@ impl Repairs {
         let aborted = data.aborted_transactions.iter().flatten();
         let aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
         if !batches.is_empty() {
-            copies.push(Fetched { broker, batches, aborted });
+            copies.push(FetchedBatches { broker, batches, aborted });
         }
     }
 
     /// Starts to write the best of `copies` into the task's gap, if the log allows that now.
-    fn refill(&mut self, cx: &mut Context<'_>, task: Task, copies: Vec<Fetched>) {
+    fn refill(&mut self, cx: &mut Context<'_>, task: RepairTask, copies: Vec<FetchedBatches>) {
         let gap = task.check.offset()..task.check.end_offset();
         let others = other_replicas(cx, task.log_key);
         let partition = &mut cx.logs.get_mut(task.log_key).expect("it is repairable").partition;
@@ -362,7 +362,7 @@ impl Repairs {
             cx.logs.touch(task.log_key);
             return self.continue_in_gap(cx, task, kept_from);
         }
-        let plan = |it: &Fetched| partition.log.plan_refill(gap.clone(), &it.batches, &it.aborted);
+        let plan = |it: &FetchedBatches| partition.log.plan_refill(gap.clone(), &it.batches, &it.aborted);
         let best = copies.iter().filter_map(plan).min_by_key(|it| it.first_offset());
         let absent = start..best.as_ref().map_or(gap.end, |it| it.first_offset());
         let lacks_them = |id: &i32| {
@@ -379,7 +379,7 @@ impl Repairs {
             );
         }
         if best.is_some() && !partition.log.begin_patch(&task.check) {
-            self.running = Some((task, Stage::Sealing { copies }));
+            self.running = Some((task, RepairStage::Sealing { copies }));
             return;
         }
         if !absent.is_empty() {
@@ -388,25 +388,25 @@ impl Repairs {
         let Some(refill) = best else { return self.continue_in_gap(cx, task, gap.end) };
         let check = task.check.clone();
         let mut disk = cx.log_dir(task.log_key).blocking();
-        cx.spawn(cx.logs.dir_of(task.log_key), Queue::Ordered, move || {
+        cx.spawn(cx.logs.dir_of(task.log_key), JobQueue::Ordered, move || {
             let written = refill.write(&mut disk).map(|()| Box::new(refill));
-            Completion::Repair(check, RepairJob::Refilled(written))
+            JobCompletion::Repair(check, RepairJob::Refilled(written))
         });
-        self.running = Some((task, Stage::Job));
+        self.running = Some((task, RepairStage::Job));
     }
 
     /// Continues a task that has made progress with its gap. The readers' wait begins anew.
-    fn continue_in_gap(&mut self, cx: &Context<'_>, task: Task, offset: i64) {
+    fn continue_in_gap(&mut self, cx: &Context<'_>, task: RepairTask, offset: i64) {
         if let Some(damage) = self.damaged.get_mut(&task.log_key) {
             damage.has_failed = false;
             damage.since_ms = cx.core.steady_ms();
         }
         let wanted = task.wanted.map(|_| task.check.end_offset() - 1);
         let patched = Some(task.check.offset());
-        self.continue_at(cx, Task { wanted, warns_others: false, patched, ..task }, offset);
+        self.continue_at(cx, RepairTask { wanted, warns_others: false, patched, ..task }, offset);
     }
 
-    fn refilled(&mut self, cx: &mut Context<'_>, task: Task, refill: &Refill) {
+    fn refilled(&mut self, cx: &mut Context<'_>, task: RepairTask, refill: &GapRefill) {
         let log =
             &mut cx.logs.get_mut(task.log_key).expect("a log stays during its patch").partition.log;
         log.finish_refill(refill);
@@ -423,7 +423,7 @@ impl Repairs {
     /// The connection has ended. If that was a failure, the next replica is asked.
     pub fn closed(&mut self, now: Instant, why: CloseReason) {
         if self.link.as_mut().and_then(|link| link.closed(now, why)).is_some()
-            && let Some((_, Stage::Fetching { brokers, .. })) = &mut self.running
+            && let Some((_, RepairStage::Fetching { brokers, .. })) = &mut self.running
         {
             brokers.pop();
         }
@@ -438,7 +438,7 @@ impl Repairs {
             cx.disk.handles.close_readers(task.log_key);
             cx.logs.touch(task.log_key);
         }
-        let task = Task { check, ..task };
+        let task = RepairTask { check, ..task };
         let offset = task.check.offset();
         let end_offset = task.check.end_offset();
         let is_at_gap = task.check.gap().is_some()
@@ -449,20 +449,20 @@ impl Repairs {
             _ if repairable(cx, task.log_key).is_none_or(|it| it.is_check_stale(&task.check)) => {
                 self.queue(task)
             }
-            RepairJob::Checked(Ok(Checked::Damaged)) if task.patched == Some(offset) => {
+            RepairJob::Checked(Ok(SegmentCheckResult::Damaged)) if task.patched == Some(offset) => {
                 self.fail(cx, task, &"the disk does not keep the repaired bytes")
             }
-            RepairJob::Checked(Ok(Checked::Intact)) if !is_at_gap => {
+            RepairJob::Checked(Ok(SegmentCheckResult::Intact)) if !is_at_gap => {
                 self.continue_at(cx, task, end_offset)
             }
-            RepairJob::Checked(Ok(Checked::Damaged | Checked::Intact)) => {
+            RepairJob::Checked(Ok(SegmentCheckResult::Damaged | SegmentCheckResult::Intact)) => {
                 let brokers = other_replicas(cx, task.log_key);
-                self.running = Some((task, Stage::Fetching { brokers, copies: Vec::new() }));
+                self.running = Some((task, RepairStage::Fetching { brokers, copies: Vec::new() }));
             }
-            RepairJob::Checked(Ok(Checked::More)) if task.wanted.is_some_and(|it| it < offset) => {
+            RepairJob::Checked(Ok(SegmentCheckResult::More)) if task.wanted.is_some_and(|it| it < offset) => {
                 self.end(cx, &task)
             }
-            RepairJob::Checked(Ok(Checked::More)) => self.queue(task),
+            RepairJob::Checked(Ok(SegmentCheckResult::More)) => self.queue(task),
             RepairJob::Patched(Ok(true)) => self.repaired(cx, task),
             RepairJob::Patched(Ok(false)) => {
                 self.fail(cx, task, &"the other replicas' batches do not fit the damaged place")
@@ -473,7 +473,7 @@ impl Repairs {
         }
     }
 
-    fn repaired(&mut self, cx: &mut Context<'_>, task: Task) {
+    fn repaired(&mut self, cx: &mut Context<'_>, task: RepairTask) {
         let file = cx.log_dir(task.log_key).data.path(task.check.path());
         let position = task.check.position();
         tracing::warn!(
@@ -482,16 +482,16 @@ impl Repairs {
             "repaired a damaged segment from another replica: check this disk"
         );
         cx.counters.replication.repairs += 1;
-        cx.emit(Event::Repaired(task.log_key));
+        cx.emit(ShardEvent::Repaired(task.log_key));
         if let Some(damage) = self.damaged.get_mut(&task.log_key) {
             damage.has_failed = false;
         }
         // The task goes on at the same place, so it reads the patch back.
         let patched = Some(task.check.offset());
-        self.queue(Task { warns_others: false, patched, ..task });
+        self.queue(RepairTask { warns_others: false, patched, ..task });
     }
 
-    fn fail(&mut self, cx: &mut Context<'_>, task: Task, why: &dyn std::fmt::Display) {
+    fn fail(&mut self, cx: &mut Context<'_>, task: RepairTask, why: &dyn std::fmt::Display) {
         cx.counters.replication.repairs_failed += 1;
         let damage = self.note(cx, task.log_key, task.wanted.unwrap_or(task.check.offset()));
         if !damage.has_failed {
@@ -507,34 +507,34 @@ impl Repairs {
 }
 
 /// Starts one step of a check. It has a low priority unless a reader waits for it.
-fn check(cx: &mut Context<'_>, task: &Task) -> Stage {
+fn check(cx: &mut Context<'_>, task: &RepairTask) -> RepairStage {
     let mut check = task.check.clone();
     let mut disk = cx.log_dir(task.log_key).blocking();
     let job = move || {
         let job = RepairJob::Checked(check.step(&mut disk));
-        Completion::Repair(check, job)
+        JobCompletion::Repair(check, job)
     };
     let dir = cx.logs.dir_of(task.log_key);
     match task.wanted {
-        Some(_) => cx.spawn(dir, Queue::Unordered, job),
+        Some(_) => cx.spawn(dir, JobQueue::Unordered, job),
         None => cx.run_background(dir, CHECK_STEP_BYTES as u64, job),
     }
-    Stage::Job
+    RepairStage::Job
 }
 
 /// Starts to patch the segment with the first of `copies` that fits, if the log allows that now.
-fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Fetched>) -> Stage {
+fn patch(cx: &mut Context<'_>, task: &RepairTask, copies: Vec<FetchedBatches>) -> RepairStage {
     cx.logs.touch(task.log_key);
     let log = cx.logs.get_mut(task.log_key).map(|replica| &mut replica.partition.log);
     if !log.is_some_and(|log| log.begin_patch(&task.check)) {
-        return Stage::Sealing { copies };
+        return RepairStage::Sealing { copies };
     }
     let mut check = task.check.clone();
     let mut disk = cx.log_dir(task.log_key).blocking();
-    cx.spawn(cx.logs.dir_of(task.log_key), Queue::Ordered, move || {
+    cx.spawn(cx.logs.dir_of(task.log_key), JobQueue::Ordered, move || {
         let mut results = copies.iter().map(|copy| check.patch(&mut disk, &copy.batches));
         let result: Option<Result<bool, DiskError>> = results.find(|it| *it != Ok(false));
-        Completion::Repair(check, RepairJob::Patched(result.unwrap_or(Ok(false))))
+        JobCompletion::Repair(check, RepairJob::Patched(result.unwrap_or(Ok(false))))
     });
-    Stage::Job
+    RepairStage::Job
 }

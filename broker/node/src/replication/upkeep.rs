@@ -9,7 +9,7 @@ use ringlog_partition::topics::PartitionLocation;
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
-use crate::logs::checkpoints::Checkpoints;
+use crate::logs::checkpoints::OffsetCheckpoints;
 
 /// The interval between checkpoints of high watermarks, in seconds: Kafka's
 /// `replica.high.watermark.checkpoint.interval.ms`. After a crash, a leader with too few followers
@@ -92,6 +92,6 @@ impl LagChecks {
 pub fn report_high_watermarks(cx: &mut Context<'_>) {
     if cx.core.steady_ms() / 1000 % CHECKPOINT_SECONDS == 0 {
         let moved = cx.logs.in_set(LogSet::UnreportedHighWatermark);
-        Checkpoints::report_high_watermarks(cx, moved);
+        OffsetCheckpoints::report_high_watermarks(cx, moved);
     }
 }

@@ -4,10 +4,10 @@
 //! owning shard. If that is not enough, the fetch watches its partitions, and another pass runs
 //! when a high watermark moves (rule 45 of `wire/PROTOCOL.md`). [`state`] makes these decisions,
 //! and this module carries them out. A connection has one fetch in progress at a time. A fetch on
-//! behalf of another shard works the same way with a different [`Origin`]. An incremental fetch
-//! (KIP-227) reads only its session's active partitions ([`sessions`]).
+//! behalf of another shard works the same way with a different [`FetchOrigin`]. An incremental
+//! fetch (KIP-227) reads only its session's active partitions ([`sessions`]).
 //!
-//! A fetch does not wait for a slow disk beyond its deadline; see [`Fetches::cut_short`].
+//! A fetch does not wait for a slow disk beyond its deadline; see [`PendingFetches::cut_short`].
 //! A pass never waits for the bucket: the end of the download wakes the fetch, as new records do.
 
 mod aborted;
@@ -25,15 +25,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_api::fetch::{
-    FetchPrincipal, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered,
+    FetchPrincipal, FetchedPartition, FetchQuotaGrant, Groups, PartitionFetch, FetchRequester, RecordTier,
 };
 use ringlog_api::{Request, ResponseTarget, fetch};
 use ringlog_ids::ShardId;
-use ringlog_metadata::Isolation;
+use ringlog_metadata::IsolationLevel;
 use ringlog_metrics::snapshot::FetchMetrics;
-use ringlog_partition::fetch_session::Sessions;
-use ringlog_partition::gather::{ByShard, Gathers};
-use ringlog_partition::replica::{Advanced, SessionWatcher, TopicName, Watcher};
+use ringlog_partition::fetch_session::FetchSessionCache;
+use ringlog_partition::gather::{ByShard, FanOutRequests};
+use ringlog_partition::replica::{PartitionProgress, SessionWatcher, TopicName, FetchWatcher};
 use ringlog_partition::slab::{FetchKey, HandoverKey, LogKey, SessionKey, SharePartitionKey, Slab};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
@@ -43,20 +43,20 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use self::handover::{Client, Parked};
+use self::handover::{FetchClient, ParkedFetch};
 use self::long_reads::{LongRead, LongReadProgress};
 use self::response::{bytes_per_shard, count_fetched};
 pub use self::state::PASS_WAIT_MIN;
 use self::state::{AfterPass, BACKOFF, FetchMachine, FetchQueues};
 use crate::context::Context;
 use crate::files::read::{ColdRead, FetchEntry, ReadFor, within_a_read};
-use crate::memory::account::Charge;
-use crate::message::event::Event;
-use crate::message::{FetchPart, Message};
+use crate::memory::account::MemoryCharge;
+use crate::message::event::ShardEvent;
+use crate::message::{FetchPart, BusMessage};
 use crate::replication::pushing::leader_throttle;
 use crate::requests::PARTS_WAIT_MAX;
 use crate::tier::reads;
-use crate::tier::reads::{Blocked, Read};
+use crate::tier::reads::{RemoteReadObstacle, RemoteReadResult};
 
 /// The upper limit on a fetch's `max_wait_ms`. Longer waits are shortened to this.
 pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
@@ -71,7 +71,7 @@ const NEW_LEADER_PERIOD: Duration = Duration::from_secs(2);
 
 /// The requester of a fetch.
 #[derive(Clone, Copy, Debug)]
-enum Origin {
+enum FetchOrigin {
     Client(ResponseTarget),
     /// Part of a fetch on another shard. That shard is notified once when there is more data.
     Shard {
@@ -97,7 +97,7 @@ enum FetchSessionMode {
 }
 
 /// The data that a pass still has to read from the disk for one entry.
-enum Cold {
+enum PendingDiskRead {
     Records(ReadPlan<Slice>),
     /// The records are in memory, but the list of their aborted transactions is not.
     Aborted(aborted::Next),
@@ -107,13 +107,13 @@ enum Cold {
 struct ColdEntry {
     at: usize,
     bytes_max: usize,
-    cold: Cold,
+    cold: PendingDiskRead,
 }
 
 /// What one pass over a fetch's entries has found.
-struct Pass {
+struct PassResults {
     /// Each entry's result, as far as it could be read from memory.
-    results: Vec<Fetched>,
+    results: Vec<FetchedPartition>,
     /// The pending disk reads.
     colds: Vec<ColdEntry>,
     /// Entries that other shards own.
@@ -123,22 +123,22 @@ struct Pass {
 /// A fetch in progress.
 #[derive(Debug)]
 pub struct PendingFetch {
-    origin: Origin,
+    origin: FetchOrigin,
     session_mode: FetchSessionMode,
-    requester: Requester,
+    requester: FetchRequester,
     /// Present if the client's rights have to be checked.
     principal: Option<Box<FetchPrincipal>>,
     /// Each topic, with the number of requested partitions that belong to it.
     topics: Groups,
     fetches: Vec<(PartitionFetch, Result<PartitionLocation, ErrorCode>)>,
-    results: Vec<Fetched>,
+    results: Vec<FetchedPartition>,
     /// The entries whose disk reads are still open in this pass.
     reading: BTreeMap<usize, Option<LongRead>>,
     pass: u32,
     bytes_min: usize,
     bytes_max: usize,
     /// The isolation level. A read_committed fetch also gets the list of aborted transactions.
-    isolation: Isolation,
+    isolation: IsolationLevel,
     /// Events that change its state go through [`FetchQueues::apply`].
     machine: FetchMachine,
 }
@@ -147,9 +147,9 @@ impl PendingFetch {
     /// A fetch for another shard or for a share partition. It does not wait for new records.
     fn part(
         cx: &Context<'_>,
-        origin: Origin,
-        requester: Requester,
-        isolation: Isolation,
+        origin: FetchOrigin,
+        requester: FetchRequester,
+        isolation: IsolationLevel,
         fetches: Vec<(PartitionFetch, Result<PartitionLocation, ErrorCode>)>,
         bytes_max: usize,
     ) -> PendingFetch {
@@ -183,12 +183,12 @@ fn plan(
     let at_least_0 = |n: i32| usize::try_from(n).unwrap_or(0);
     let bytes_max =
         at_least_0(view.max_bytes()).min(cx.shared.config.defaults.fetch_max_bytes as usize);
-    let (requester, isolation) = Requester::of(cx.metadata, view, to.listener);
-    let is_consumer = isolation != Isolation::Replica;
+    let (requester, isolation) = FetchRequester::of(cx.metadata, view, to.listener);
+    let is_consumer = isolation != IsolationLevel::Replica;
     let wait_max = if is_consumer { FETCH_WAIT_MAX } else { follower_wait_max };
     let wait = Duration::from_millis(at_least_0(view.max_wait_ms()) as u64).min(wait_max);
     let mut pending = PendingFetch {
-        origin: Origin::Client(to),
+        origin: FetchOrigin::Client(to),
         requester,
         principal,
         session_mode,
@@ -212,7 +212,7 @@ fn plan(
 
 /// Answers a fetch without any topics.
 fn respond_empty(cx: &mut Context<'_>, to: ResponseTarget, error: ErrorCode, session: i32) {
-    let isolation = Isolation::Uncommitted;
+    let isolation = IsolationLevel::Uncommitted;
     let reply = fetch::reply(to, error, session, isolation, &[], Vec::new(), cx.metadata);
     cx.respond(to, reply);
 }
@@ -239,7 +239,7 @@ fn group(names: impl Iterator<Item = Arc<TopicName>>) -> Groups {
 
 /// The fetches in progress on one shard.
 #[derive(Default)]
-pub struct Fetches {
+pub struct PendingFetches {
     pending: Slab<FetchKey, PendingFetch>,
     queues: FetchQueues,
     /// The connections whose last fetch was cut short.
@@ -250,16 +250,16 @@ pub struct Fetches {
     by_connection: FxHashMap<ConnId, FetchKey>,
     /// The end of the [`NEW_LEADER_PERIOD`].
     is_new_leader_until: Option<Instant>,
-    sessions: Sessions,
+    sessions: FetchSessionCache,
     /// The memory of `sessions`.
-    sessions_charge: Option<Charge>,
+    sessions_charge: Option<MemoryCharge>,
     /// How many requests have come from followers.
     of_followers: u64,
     /// The fetches that wait for their session. Their parts are the other shards.
-    parked: Gathers<HandoverKey, Parked>,
+    parked: FanOutRequests<HandoverKey, ParkedFetch>,
 }
 
-impl Fetches {
+impl PendingFetches {
     /// The metrics.
     pub fn metrics(&self) -> FetchMetrics {
         let sessions = self.sessions.count() as u64;
@@ -271,7 +271,7 @@ impl Fetches {
     pub fn oldest_deadline(&self) -> Option<Instant> {
         let waiting = self.by_connection.values().filter_map(|key| self.pending.get(*key));
         waiting
-            .filter(|it| it.isolation != Isolation::Replica)
+            .filter(|it| it.isolation != IsolationLevel::Replica)
             .map(|it| it.machine.deadline())
             .min()
     }
@@ -282,12 +282,12 @@ impl Fetches {
         cx: &mut Context<'_>,
         request: &Request<'_>,
         view: &RequestView<'_>,
-        grant: Grant,
+        grant: FetchQuotaGrant,
     ) {
         let to = request.response_target();
         let principal = FetchPrincipal::of(cx.metadata, request, view).map(Box::new);
         self.of_followers += u64::from(view.replica_id() >= 0);
-        let client = Client { to, principal, grant };
+        let client = FetchClient { to, principal, grant };
         if view.session_id() == 0 || self.sessions.contains(view.session_id()) {
             self.begin_here(cx, client, view)
         } else {
@@ -296,14 +296,14 @@ impl Fetches {
     }
 
     /// Begins a client's fetch with the sessions that this shard has.
-    fn begin_here(&mut self, cx: &mut Context<'_>, client: Client, view: &RequestView<'_>) {
-        let Client { to, principal, grant } = client;
+    fn begin_here(&mut self, cx: &mut Context<'_>, client: FetchClient, view: &RequestView<'_>) {
+        let FetchClient { to, principal, grant } = client;
         let session_mode =
             match self.session_mode_of(cx, view, principal.as_ref().map(|it| &it.subject)) {
                 Ok(session_mode) => session_mode,
                 Err(code) => return respond_empty(cx, to, code, 0),
             };
-        let Grant::Bytes(bytes_granted) = grant else {
+        let FetchQuotaGrant::Bytes(bytes_granted) = grant else {
             // The session has taken the request's changes, and reports its partitions next time.
             let session =
                 if let FetchSessionMode::Session(_) = session_mode { view.session_id() } else { 0 };
@@ -339,7 +339,7 @@ impl Fetches {
         Some(pending)
     }
 
-    /// When [`Fetches::timer`] has something to do.
+    /// When [`PendingFetches::timer`] has something to do.
     pub fn deadline(&self) -> Option<Instant> {
         let timer = self.queues.timers.first().map(|(at, _)| *at);
         timer.into_iter().chain(self.parked.due_at()).min()
@@ -377,11 +377,11 @@ impl Fetches {
 
     fn respond(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         match self.pending[key].origin {
-            Origin::Client(to) => self.answer_fetch(cx, key, to),
-            Origin::Shard { shard, request, pass, session, .. } => {
+            FetchOrigin::Client(to) => self.answer_fetch(cx, key, to),
+            FetchOrigin::Shard { shard, request, pass, session, .. } => {
                 self.answer_shard(cx, key, shard, request, pass, session)
             }
-            Origin::Share(share) => self.answer_share(cx, key, share),
+            FetchOrigin::Share(share) => self.answer_share(cx, key, share),
         }
     }
 
@@ -399,7 +399,7 @@ impl Fetches {
     /// so that they can ask for the new partition; see [`NEW_LEADER_WAIT_MAX`].
     pub fn expect_new_partitions(&mut self, cx: &mut Context<'_>) {
         self.is_new_leader_until = Some(cx.core.now() + NEW_LEADER_PERIOD);
-        for key in self.keys_where(|pending| pending.isolation == Isolation::Replica) {
+        for key in self.keys_where(|pending| pending.isolation == IsolationLevel::Replica) {
             self.hurry_fetch(cx, key);
         }
     }
@@ -420,12 +420,12 @@ impl Fetches {
     }
 
     /// A partition has more: wakes the fetches and sessions that watch it, on any shard.
-    pub fn notify(&mut self, cx: &mut Context<'_>, advanced: &mut Advanced) {
-        for Watcher { shard, request } in advanced.woken.drain(..) {
+    pub fn notify(&mut self, cx: &mut Context<'_>, advanced: &mut PartitionProgress) {
+        for FetchWatcher { shard, request } in advanced.woken.drain(..) {
             if shard == cx.metadata.shard {
                 self.wake_fetch(cx, request)
             } else {
-                cx.post(shard, Message::Wake { request })
+                cx.post(shard, BusMessage::Wake { request })
             }
         }
         for SessionWatcher { shard, session, session_index } in advanced.moved.drain(..) {
@@ -458,25 +458,25 @@ impl Fetches {
         pending.pass = pending.pass.wrapping_add(1);
         let pass = pending.pass;
         let fetches = std::mem::take(&mut pending.fetches);
-        if pending.isolation == Isolation::Replica {
+        if pending.isolation == IsolationLevel::Replica {
             cx.counters.replication.partition_reads += fetches.len() as u64;
         }
         let PendingFetch { bytes_max: whole, bytes_min, isolation, requester, .. } = *pending;
         let bytes_max = bytes_per_shard(&fetches, whole).max(bytes_min.min(whole));
-        let Pass { results, colds, remote } =
+        let PassResults { results, colds, remote } =
             self.read_fetches(cx, &fetches, bytes_max, whole, requester, isolation);
         let Some(pending) = self.pending.get_mut(key) else { return };
         let now = cx.core.now();
         let is_complete = colds.is_empty() && remote.shards() == 0;
         let timeout_at = match pending.origin {
             _ if is_complete => None,
-            Origin::Client(to) => {
+            FetchOrigin::Client(to) => {
                 let wait =
                     if self.slow.contains(&to.conn) { PARTS_WAIT_MAX } else { PASS_WAIT_MIN };
                 Some(pending.machine.deadline().max(now + wait))
             }
-            Origin::Shard { timeout_at, .. } => timeout_at,
-            Origin::Share(_) => None,
+            FetchOrigin::Shard { timeout_at, .. } => timeout_at,
+            FetchOrigin::Share(_) => None,
         };
         self.queues.apply(key, &mut pending.machine, |machine| {
             machine.begin_pass(now, fetches.len(), remote.shards(), timeout_at)
@@ -502,7 +502,7 @@ impl Fetches {
                 session,
                 fetches,
             };
-            cx.post(shard, Message::Fetch(part));
+            cx.post(shard, BusMessage::Fetch(part));
         }
         for ColdEntry { at, bytes_max, cold } in colds {
             self.begin_cold(cx, FetchEntry { request: key, pass, at }, bytes_max, cold);
@@ -517,9 +517,9 @@ impl Fetches {
         fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
         share: usize,
         whole: usize,
-        requester: Requester,
-        isolation: Isolation,
-    ) -> Pass {
+        requester: FetchRequester,
+        isolation: IsolationLevel,
+    ) -> PassResults {
         let mut left = share;
         let mut results = Vec::with_capacity(fetches.len());
         let mut colds = Vec::new();
@@ -532,7 +532,7 @@ impl Fetches {
                     let fetch = PartitionFetch { bytes_max, ..*fetch };
                     remote.push(shard, fetch);
                     // This result stands only if the shard does not answer in time.
-                    Fetched::error(&fetch, ErrorCode::ReplicaNotAvailable)
+                    FetchedPartition::error(&fetch, ErrorCode::ReplicaNotAvailable)
                 }
                 location => {
                     let bytes_max = fetch.bytes_max.min(left);
@@ -543,7 +543,7 @@ impl Fetches {
                     let cold = cold.filter(|_| bytes_max > 0 || !found);
                     left = left.saturating_sub(result.bytes());
                     found |= result.bytes() > 0 || cold.is_some();
-                    if let Some(Cold::Records(plan)) = &cold {
+                    if let Some(PendingDiskRead::Records(plan)) = &cold {
                         left = left.saturating_sub(bytes_at_most(plan, bytes_max));
                     }
                     colds.extend(cold.map(|cold| ColdEntry { at, bytes_max, cold }));
@@ -552,7 +552,7 @@ impl Fetches {
             };
             results.push(result);
         }
-        Pass { results, colds, remote }
+        PassResults { results, colds, remote }
     }
 
     /// Reads what an entry of a pass wants from files.
@@ -561,7 +561,7 @@ impl Fetches {
         cx: &mut Context<'_>,
         entry_ref: FetchEntry,
         bytes_max: usize,
-        cold: Cold,
+        cold: PendingDiskRead,
     ) {
         let FetchEntry { request, pass, at } = entry_ref;
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
@@ -569,7 +569,7 @@ impl Fetches {
         };
         let (_, location) = pending.fetches[at];
         let result = &pending.results[at];
-        let Tiered::Local(from) = result.tiered else { unreachable!("it is read from the disk") };
+        let RecordTier::Local(from) = result.tiered else { unreachable!("it is read from the disk") };
         let upto = result.readable(pending.isolation);
         let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
             location
@@ -577,13 +577,13 @@ impl Fetches {
             return;
         };
         match cold {
-            Cold::Records(plan) => {
+            PendingDiskRead::Records(plan) => {
                 let purpose = ReadFor::Fetch { entry_ref, from, upto, bytes_max };
                 let read = ColdRead { log_key, purpose, plan: within_a_read(plan) };
                 pending.reading.insert(at, LongRead::of(&read));
-                cx.emit(Event::Read(read));
+                cx.emit(ShardEvent::Read(read));
             }
-            Cold::Aborted(next) => {
+            PendingDiskRead::Aborted(next) => {
                 aborted::read_index(cx, entry_ref, log_key, next);
             }
         }
@@ -595,12 +595,12 @@ impl Fetches {
         cx: &mut Context<'_>,
         fetch: &PartitionFetch,
         location: Result<PartitionLocation, ErrorCode>,
-        requester: Requester,
-        isolation: Isolation,
+        requester: FetchRequester,
+        isolation: IsolationLevel,
         bytes_max: usize,
         min_one: bool,
-    ) -> (Fetched, Option<Cold>) {
-        let error = |code| (Fetched::error(fetch, code), None);
+    ) -> (FetchedPartition, Option<PendingDiskRead>) {
+        let error = |code| (FetchedPartition::error(fetch, code), None);
         let log_key = match location {
             Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
                 log_key
@@ -616,12 +616,12 @@ impl Fetches {
             Err(code) => return error(code),
         };
         let mut result = replicas::admit(cx, log_key, fetch, requester)
-            .unwrap_or_else(|code| Fetched::error(fetch, code));
+            .unwrap_or_else(|code| FetchedPartition::error(fetch, code));
         let Some(replica) = cx.logs.get(log_key).filter(|_| !result.is_urgent()) else {
             return (result, None);
         };
         let throttle = match requester {
-            Requester::Follower(id, _) => leader_throttle(cx, &replica.partition, id),
+            FetchRequester::Follower(id, _) => leader_throttle(cx, &replica.partition, id),
             _ => None,
         };
         if throttle.is_some_and(|(throttle, rate)| throttle.is_exceeded(cx.core.steady_ms(), rate))
@@ -630,30 +630,30 @@ impl Fetches {
         }
         let offsets = fetch.offset..result.readable(isolation);
         let plan = match reads::read(cx, log_key, offsets, bytes_max, min_one) {
-            Ok(Read::Local(from)) => {
-                result.tiered = Tiered::Local(from);
+            Ok(RemoteReadResult::Local(from)) => {
+                result.tiered = RecordTier::Local(from);
                 let replica = cx.logs.get(log_key).expect("it was just admitted");
                 replica.partition.read(from, isolation, bytes_max, min_one)
             }
-            Ok(Read::Records(slices, aborted)) => {
-                result.tiered = Tiered::Bucket;
+            Ok(RemoteReadResult::Records(slices, aborted)) => {
+                result.tiered = RecordTier::Bucket;
                 result.aborted = aborted;
                 Ok(ReadPlan::Memory { bytes: slices.iter().map(|it| it.len()).sum(), slices })
             }
-            Err(Blocked::Loading | Blocked::Unavailable) => {
-                result.tiered = Tiered::Awaited;
+            Err(RemoteReadObstacle::Loading | RemoteReadObstacle::Unavailable) => {
+                result.tiered = RecordTier::Awaited;
                 Ok(ReadPlan::Empty)
             }
-            Err(Blocked::Refused(code)) => Err(code),
+            Err(RemoteReadObstacle::Refused(code)) => Err(code),
         };
         let (bytes, cold) = match plan {
             Ok(ReadPlan::Empty) => (0, None),
             Ok(ReadPlan::Memory { slices, .. }) => {
                 result.slices = slices;
                 let next = self.add_aborted(cx, fetch, location, isolation, &mut result);
-                (result.bytes(), next.map(Cold::Aborted))
+                (result.bytes(), next.map(PendingDiskRead::Aborted))
             }
-            Ok(plan) => (bytes_at_most(&plan, bytes_max), Some(Cold::Records(plan))),
+            Ok(plan) => (bytes_at_most(&plan, bytes_max), Some(PendingDiskRead::Records(plan))),
             Err(code) => return error(code),
         };
         if let Some((throttle, rate)) = throttle {
@@ -667,7 +667,7 @@ impl Fetches {
         let ReadFor::Fetch { entry_ref: FetchEntry { request, .. }, .. } = purpose else {
             return false;
         };
-        self.pending.get(request).is_some_and(|it| it.requester == Requester::Repairer)
+        self.pending.get(request).is_some_and(|it| it.requester == FetchRequester::Repairer)
     }
 
     /// A read from files, for a fetch, has ended.
@@ -688,7 +688,7 @@ impl Fetches {
         match step {
             LongReadProgress::Read(read, next) => {
                 pending.reading.insert(at, Some(read));
-                return cx.emit(Event::Read(*next));
+                return cx.emit(ShardEvent::Read(*next));
             }
             LongReadProgress::Done(Ok(slices)) => {
                 // No memory to read into, or the log has changed.
@@ -699,7 +699,7 @@ impl Fetches {
                 return self.search_aborted(cx, entry_ref);
             }
             LongReadProgress::Done(Err(code)) => {
-                pending.results[at] = Fetched::error(&pending.fetches[at].0, code)
+                pending.results[at] = FetchedPartition::error(&pending.fetches[at].0, code)
             }
         }
         self.entry_read(cx, request, at);
@@ -732,17 +732,17 @@ impl Fetches {
                 FetchSessionMode::Sessionless | FetchSessionMode::New { .. } => self.watch_all(
                     cx,
                     key,
-                    Watcher { shard: cx.metadata.shard, request: key },
+                    FetchWatcher { shard: cx.metadata.shard, request: key },
                     true,
                 ),
             },
             AfterPass::Retry => {}
         }
         // The next pass reads the records again, so that a waiting fetch holds no memory.
-        self.pending[key].results.iter_mut().for_each(Fetched::clear);
+        self.pending[key].results.iter_mut().for_each(FetchedPartition::clear);
     }
 
-    /// What [`Fetched::marks`] would be now.
+    /// What [`FetchedPartition::marks`] would be now.
     fn marks(&self, cx: &Context<'_>, log_key: LogKey) -> Option<(i64, i64, i64, i32, u32)> {
         let (it, epoch) = cx.logs.get(log_key).map(|it| (&it.partition, it.partition_epoch))?;
         let log_start = it.log.log_start_offset();
@@ -751,7 +751,7 @@ impl Fetches {
     }
 
     /// Begins or ends watching the partitions of fetch `key` that are here.
-    fn watch_all(&mut self, cx: &mut Context<'_>, key: FetchKey, watcher: Watcher, begin: bool) {
+    fn watch_all(&mut self, cx: &mut Context<'_>, key: FetchKey, watcher: FetchWatcher, begin: bool) {
         let Some(pending) = self.pending.get(key) else { return };
         for (_, location) in &pending.fetches {
             let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
@@ -768,14 +768,14 @@ impl Fetches {
         }
     }
 
-    /// A watched partition has more. The fetch reads it in [`Fetches::run_woken`].
+    /// A watched partition has more. The fetch reads it in [`PendingFetches::run_woken`].
     pub fn wake_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         if let Some(pending) = self.pending.get_mut(key) {
             self.queues.apply(key, &mut pending.machine, |it| it.wake(cx.core.now()));
         }
     }
 
-    /// Whether [`Fetches::run_woken`] has something to do.
+    /// Whether [`PendingFetches::run_woken`] has something to do.
     pub fn has_woken(&self) -> bool {
         !self.queues.ready.is_empty()
     }
@@ -808,7 +808,7 @@ impl Fetches {
         self.bucket_readers.remove(&conn);
         let Some(key) = self.by_connection.remove(&conn) else { return };
         self.leave_session(key);
-        self.watch_all(cx, key, Watcher { shard: cx.metadata.shard, request: key }, false);
+        self.watch_all(cx, key, FetchWatcher { shard: cx.metadata.shard, request: key }, false);
         self.remove(key);
     }
 
@@ -824,7 +824,7 @@ impl Fetches {
                 return;
             }
         }
-        self.watch_all(cx, key, Watcher { shard: cx.metadata.shard, request: key }, false);
+        self.watch_all(cx, key, FetchWatcher { shard: cx.metadata.shard, request: key }, false);
         let Some(mut pending) = self.remove(key) else { return };
         let results = std::mem::take(&mut pending.results);
         self.by_connection.remove(&to.conn);
@@ -833,7 +833,7 @@ impl Fetches {
         } else {
             self.slow.remove(&to.conn);
         };
-        if results.iter().any(|it| !matches!(it.tiered, Tiered::Local(_))) {
+        if results.iter().any(|it| !matches!(it.tiered, RecordTier::Local(_))) {
             self.bucket_readers.insert(to.conn, cx.core.now());
         }
         count_fetched(cx, pending.requester, &pending.fetches, &results);
@@ -872,7 +872,7 @@ impl Fetches {
             topic.location(fetch.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)?.if_owned()
         };
         let locations: Vec<_> = fetches.iter().map(location).collect();
-        let origin = Origin::Shard { shard, request, pass, session, timeout_at };
+        let origin = FetchOrigin::Shard { shard, request, pass, session, timeout_at };
         let fetches = fetches.into_iter().zip(locations).collect();
         let pending = PendingFetch::part(cx, origin, requester, isolation, fetches, bytes_max);
         let key = self.pending.insert(pending);
@@ -904,15 +904,15 @@ impl Fetches {
             .map(|((fetch, _), _)| fetch.session_index)
             .collect();
         match session {
-            None => self.watch_all(cx, key, Watcher { shard, request }, true),
+            None => self.watch_all(cx, key, FetchWatcher { shard, request }, true),
             Some(session) => self.watch_partitions(cx, key, shard, session),
         }
         let Some(PendingFetch { results, machine, .. }) = self.remove(key) else { return };
         let lacks_memory = machine.pass().is_some_and(|pass| pass.lacks_memory);
-        cx.post(shard, Message::Fetched { request, pass, results, lacks_memory });
+        cx.post(shard, BusMessage::Fetched { request, pass, results, lacks_memory });
         match session {
             _ if moved.is_empty() => {}
-            None => cx.post(shard, Message::Wake { request }),
+            None => cx.post(shard, BusMessage::Wake { request }),
             Some(key) => moved.into_iter().for_each(|it| cx.outbox.moved.push(shard, (key, it))),
         }
     }
@@ -945,7 +945,7 @@ impl Fetches {
         cx: &mut Context<'_>,
         request: FetchKey,
         pass: u32,
-        results: Vec<Fetched>,
+        results: Vec<FetchedPartition>,
         lacks_memory: bool,
     ) {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {

@@ -10,16 +10,16 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_api::pieces::{Cutter, Joiner, List, PIECE};
+use ringlog_api::pieces::{RequestSplitter, ResponseJoiner, ListLayout, PIECE};
 use ringlog_api::{EncodedResponse, Request, ResponseTarget};
 use ringlog_metadata::access::Principal;
-use ringlog_metrics::refusals::{Fault};
+use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::DecodeError;
 
 use crate::context::Context;
-use crate::memory::account::{Charge, Use};
+use crate::memory::account::{MemoryCharge, MemoryCategory};
 
 /// A response of up to this many bytes need not wait for those of other requests.
 const SMALL_BYTES_MAX: usize = 1 << 20;
@@ -35,11 +35,11 @@ fn response_bytes_max(cx: &Context<'_>) -> usize {
 
 /// Whether long requests may take more memory. They leave half to short ones, such as commits.
 pub fn has_room(cx: &Context<'_>) -> bool {
-    cx.account.used(Use::Calls) <= cx.account.limit(Use::Calls) / 2
+    cx.account.used(MemoryCategory::Calls) <= cx.account.limit(MemoryCategory::Calls) / 2
 }
 
 /// Who has sent a long request.
-struct Sender {
+struct RequestSender {
     to: ResponseTarget,
     principal: Principal,
     peer: IpAddr,
@@ -47,15 +47,15 @@ struct Sender {
 }
 
 /// A piece that has to run now.
-pub struct Piece {
-    sender: Rc<Sender>,
+pub struct RequestPiece {
+    sender: Rc<RequestSender>,
     body: Vec<u8>,
 }
 
-impl Piece {
+impl RequestPiece {
     /// The piece as a request. Its reply goes to [`LongRequests::answered`].
     pub fn request(&self) -> Request<'_> {
-        let Sender { to, principal, peer, client_id } = &*self.sender;
+        let RequestSender { to, principal, peer, client_id } = &*self.sender;
         Request {
             conn: to.conn,
             listener: to.listener,
@@ -71,13 +71,13 @@ impl Piece {
     }
 }
 
-struct Long {
-    sender: Rc<Sender>,
-    request: Cutter,
-    response: Joiner,
-    charge: Charge,
+struct LongRequest {
+    sender: Rc<RequestSender>,
+    request: RequestSplitter,
+    response: ResponseJoiner,
+    charge: MemoryCharge,
     /// What the response has beyond [`SMALL_BYTES_MAX`]. As a call, it would make commits wait.
-    large_part: Charge,
+    large_part: MemoryCharge,
     has_piece_running: bool,
     /// Whether this is the one request that goes on whatever memory it takes.
     has_priority: bool,
@@ -85,7 +85,7 @@ struct Long {
     last_step: u64,
 }
 
-impl Long {
+impl LongRequest {
     fn weigh(&mut self) {
         let small_part = self.response.bytes().min(SMALL_BYTES_MAX);
         self.charge.set(self.request.bytes() + small_part);
@@ -97,27 +97,27 @@ impl Long {
 #[derive(Default)]
 pub struct LongRequests {
     /// In the order of their arrival.
-    all: Vec<Long>,
+    all: Vec<LongRequest>,
     steps: u64,
     /// The end of the [`READING_WAIT`] for the latest large response.
     reading_until: Option<Instant>,
 }
 
 impl LongRequests {
-    /// Takes a request for which [`List::is_long`] holds.
-    pub fn begin(&mut self, cx: &Context<'_>, list: &'static List, request: &Request<'_>) {
-        let cutter = Cutter::new(list, request);
-        self.all.push(Long {
-            sender: Rc::new(Sender {
+    /// Takes a request for which [`ListLayout::is_long`] holds.
+    pub fn begin(&mut self, cx: &Context<'_>, list: &'static ListLayout, request: &Request<'_>) {
+        let cutter = RequestSplitter::new(list, request);
+        self.all.push(LongRequest {
+            sender: Rc::new(RequestSender {
                 to: request.response_target(),
                 principal: request.principal.clone(),
                 peer: request.peer,
                 client_id: request.client_id.map(String::from),
             }),
-            charge: cx.account.charge(Use::Calls, cutter.bytes()),
-            large_part: cx.account.charge(Use::Responses, 0),
+            charge: cx.account.charge(MemoryCategory::Calls, cutter.bytes()),
+            large_part: cx.account.charge(MemoryCategory::Responses, 0),
             request: cutter,
-            response: Joiner::default(),
+            response: ResponseJoiner::default(),
             has_piece_running: false,
             has_priority: false,
             last_step: self.steps,
@@ -133,9 +133,9 @@ impl LongRequests {
     fn next(&self, cx: &Context<'_>) -> Option<(usize, bool)> {
         self.all.first()?;
         let has_room = has_room(cx);
-        let is_modest = |it: &Long| has_room && it.response.bytes() <= SMALL_BYTES_MAX;
+        let is_modest = |it: &LongRequest| has_room && it.response.bytes() <= SMALL_BYTES_MAX;
         let awaits_reader = self.reading_until.is_some_and(|until| cx.core.now() < until)
-            && !cx.account.has_room(Use::Responses, 0);
+            && !cx.account.has_room(MemoryCategory::Responses, 0);
         let oldest_waiting = || self.all.iter().position(|it| !awaits_reader && !is_modest(it));
         let first = self.all.iter().position(|it| it.has_priority).or_else(oldest_waiting);
         let idle = self.all.iter().enumerate().filter(|(_, it)| !it.has_piece_running);
@@ -144,7 +144,7 @@ impl LongRequests {
     }
 
     /// Advances one request. The caller runs the piece that this returns.
-    pub fn step(&mut self, cx: &mut Context<'_>) -> Option<Piece> {
+    pub fn step(&mut self, cx: &mut Context<'_>) -> Option<RequestPiece> {
         let (at, has_priority) = self.next(cx)?;
         let long = &mut self.all[at];
         self.steps += 1;
@@ -154,7 +154,7 @@ impl LongRequests {
             Ok(body) => {
                 long.weigh();
                 long.has_piece_running = body.is_some();
-                body.map(|body| Piece { sender: Rc::clone(&long.sender), body })
+                body.map(|body| RequestPiece { sender: Rc::clone(&long.sender), body })
             }
             Err(error) => {
                 let to = self.all.remove(at).sender.to;
@@ -171,7 +171,7 @@ impl LongRequests {
     /// Takes the reply to the running piece of `conn`.
     pub fn answered(&mut self, cx: &mut Context<'_>, conn: ConnId, reply: EncodedResponse<Slice>) {
         let Some(long) = self.all.iter_mut().find(|it| it.sender.to.conn == conn) else { return };
-        let Sender { to, principal, peer, .. } = &*long.sender;
+        let RequestSender { to, principal, peer, .. } = &*long.sender;
         if long.response.bytes() + reply.bytes.len() > response_bytes_max(cx) {
             let why = format!(
                 "the {} response is larger than {} MiB. Ask for less at a time, or raise --memory",
@@ -180,7 +180,7 @@ impl LongRequests {
             );
             cx.refused(
                 ExhaustedResource::CallMemory,
-                Fault::Client,
+                ResponsibleParty::Client,
                 &format_args!("{principal} at {peer}"),
             );
             cx.close(conn, why);

@@ -9,8 +9,8 @@ use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::Respond;
 use ringlog_api::partitions::{Found, OffsetFound, OffsetLookup};
 use ringlog_ids::ShardId;
-use ringlog_metadata::Isolation;
-use ringlog_partition::gather::{ByShard, Gathers};
+use ringlog_metadata::IsolationLevel;
+use ringlog_partition::gather::{ByShard, FanOutRequests};
 use ringlog_partition::slab::{LogKey, OffsetLookupKey, ShareOffsetsKey, SharePartitionKey};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
@@ -22,14 +22,14 @@ use crate::context::Context;
 use crate::context::outbox::Responder;
 use crate::disk::reader::DiskReader;
 use crate::files::read::{ColdRead, ReadFor};
-use crate::message::Message;
-use crate::message::event::{EndLookup, Event, ShareEvent};
+use crate::message::BusMessage;
+use crate::message::event::{EndLookup, ShardEvent, ShareEvent};
 use crate::requests::{PARTS_WAIT_MAX, opening};
 use crate::tier::reads;
-use crate::tier::reads::{Blocked, TimestampSearchStep};
+use crate::tier::reads::{RemoteReadObstacle, TimestampSearchStep};
 
 /// The requester of a lookup. The reference is alive for as long as the client is connected.
-enum Origin {
+enum LookupOrigin {
     Client(ResponseTarget, Respond<Vec<OffsetFound>>, Arc<()>),
     Shard(ShardId, OffsetLookupKey, Weak<()>),
     /// The share partition with this key, on this shard.
@@ -40,7 +40,7 @@ enum Origin {
 
 /// A ListOffsets request, or another shard's part of one.
 struct PendingOffsets {
-    origin: Origin,
+    origin: LookupOrigin,
     lookups: Vec<OffsetLookup>,
     /// Each lookup's result. It is REQUEST_TIMED_OUT until the real one arrives.
     results: Vec<OffsetFound>,
@@ -49,8 +49,8 @@ struct PendingOffsets {
 }
 
 /// A request that has not begun, because one of its logs may be [opening].
-struct Postponed {
-    origin: Origin,
+struct PostponedLookup {
+    origin: LookupOrigin,
     lookups: Vec<OffsetLookup>,
     locations: Vec<Result<PartitionLocation, ErrorCode>>,
     until: Instant,
@@ -62,10 +62,10 @@ const POSTPONED_MAX: usize = 100_000;
 /// The lookups in progress on one shard.
 #[derive(Default)]
 pub struct OffsetLookups {
-    pending: Gathers<OffsetLookupKey, PendingOffsets>,
+    pending: FanOutRequests<OffsetLookupKey, PendingOffsets>,
     /// The searches that wait for the bucket, by the key of their log.
     waiting: BTreeMap<LogKey, Vec<ColdRead>>,
-    postponed: Vec<Postponed>,
+    postponed: Vec<PostponedLookup>,
     /// The number of lookups in `postponed`.
     postponed_count: usize,
 }
@@ -80,7 +80,7 @@ impl OffsetLookups {
         respond: Respond<Vec<OffsetFound>>,
     ) {
         let (lookups, locations) = lookups.into_iter().unzip();
-        self.look_up_offsets(cx, Origin::Client(to, respond, Arc::new(())), lookups, locations);
+        self.look_up_offsets(cx, LookupOrigin::Client(to, respond, Arc::new(())), lookups, locations);
     }
 
     /// Begins a lookup in the log `log_key` for a share partition, which gets the result by an
@@ -94,7 +94,7 @@ impl OffsetLookups {
     ) {
         self.look_up_offsets(
             cx,
-            Origin::Share(share),
+            LookupOrigin::Share(share),
             vec![lookup],
             vec![Ok(PartitionLocation::Leader(log_key))],
         );
@@ -107,11 +107,11 @@ impl OffsetLookups {
             topic_partition,
             leader_epoch: -1,
             timestamp: LATEST,
-            isolation: Isolation::Uncommitted,
+            isolation: IsolationLevel::Uncommitted,
             is_for_any_replica: false,
             timeout: None,
         });
-        self.place_and_look_up(cx, Origin::Lag(call), lookups.collect());
+        self.place_and_look_up(cx, LookupOrigin::Lag(call), lookups.collect());
     }
 
     /// Whether that lookup is still in progress.
@@ -122,7 +122,7 @@ impl OffsetLookups {
     /// A connection has ended: its lookups are dropped.
     pub fn disconnected(&mut self, conn: ConnId) {
         let is_of_conn =
-            |it: &PendingOffsets| matches!(it.origin, Origin::Client(to, ..) if to.conn == conn);
+            |it: &PendingOffsets| matches!(it.origin, LookupOrigin::Client(to, ..) if to.conn == conn);
         for key in self.pending.keys_where(is_of_conn) {
             self.pending.remove(key);
         }
@@ -142,22 +142,22 @@ impl OffsetLookups {
         }
         // This ends the searches whose request or log is gone.
         for read in std::mem::take(&mut self.waiting).into_values().flatten() {
-            cx.emit(Event::Search(read));
+            cx.emit(ShardEvent::Search(read));
         }
     }
 
     fn look_up_offsets(
         &mut self,
         cx: &mut Context<'_>,
-        origin: Origin,
+        origin: LookupOrigin,
         lookups: Vec<OffsetLookup>,
         locations: Vec<Result<PartitionLocation, ErrorCode>>,
     ) {
         let until = cx.core.now() + opening::READ_WAIT_MAX;
-        self.begin_or_postpone(cx, Postponed { origin, lookups, locations, until });
+        self.begin_or_postpone(cx, PostponedLookup { origin, lookups, locations, until });
     }
 
-    fn begin_or_postpone(&mut self, cx: &mut Context<'_>, request: Postponed) {
+    fn begin_or_postpone(&mut self, cx: &mut Context<'_>, request: PostponedLookup) {
         let mut entries = request.lookups.iter().zip(&request.locations);
         if entries.any(|(it, location)| {
             *location == Ok(PartitionLocation::Opening)
@@ -169,7 +169,7 @@ impl OffsetLookups {
             self.postponed.push(request);
             return;
         }
-        let Postponed { origin, lookups, locations, .. } = request;
+        let PostponedLookup { origin, lookups, locations, .. } = request;
         let timed_out = |lookup| OffsetFound::error(lookup, ErrorCode::RequestTimedOut);
         let mut results: Vec<_> = lookups.iter().map(timed_out).collect();
         let mut if_not_found = vec![ErrorCode::None; lookups.len()];
@@ -200,9 +200,9 @@ impl OffsetLookups {
             }
         }
         let wanted = match &origin {
-            Origin::Client(.., wanted) => Arc::downgrade(wanted),
-            Origin::Shard(.., wanted) => Weak::clone(wanted),
-            Origin::Share(_) | Origin::Lag(_) => Weak::new(),
+            LookupOrigin::Client(.., wanted) => Arc::downgrade(wanted),
+            LookupOrigin::Shard(.., wanted) => Weak::clone(wanted),
+            LookupOrigin::Share(_) | LookupOrigin::Lag(_) => Weak::new(),
         };
         let wait = lookups.first().and_then(|it| it.timeout).unwrap_or(Duration::MAX);
         let wait = wait.min(PARTS_WAIT_MAX);
@@ -214,11 +214,11 @@ impl OffsetLookups {
         self.pending.set_deadline(key, cx.core.now() + wait);
         for (shard, lookups) in remote.into_groups() {
             let wanted = Weak::clone(&wanted);
-            cx.post(shard, Message::Offsets { request: key, lookups, wanted });
+            cx.post(shard, BusMessage::Offsets { request: key, lookups, wanted });
         }
         for (at, log_key, (target, from, upto)) in searches {
             let purpose = ReadFor::Offsets { request: key, at, target, from, upto };
-            cx.emit(Event::Search(ColdRead { log_key, purpose, plan: ReadPlan::Empty }));
+            cx.emit(ShardEvent::Search(ColdRead { log_key, purpose, plan: ReadPlan::Empty }));
         }
     }
 
@@ -280,12 +280,12 @@ impl OffsetLookups {
             Ok(TimestampSearchStep::Offset(offset)) => {
                 Ok(offset.and_then(|it| with_epoch(cx, read.log_key, it)))
             }
-            Err(Blocked::Loading) => {
+            Err(RemoteReadObstacle::Loading) => {
                 return self.waiting.entry(read.log_key).or_default().push(read);
             }
             // Clients of every version retry on this error code.
-            Err(Blocked::Unavailable) => Err(ErrorCode::LeaderNotAvailable),
-            Err(Blocked::Refused(code)) => Err(code),
+            Err(RemoteReadObstacle::Unavailable) => Err(ErrorCode::LeaderNotAvailable),
+            Err(RemoteReadObstacle::Refused(code)) => Err(code),
         };
         self.offset_search_done(cx, request, at, found);
     }
@@ -293,15 +293,15 @@ impl OffsetLookups {
     /// Continues the searches that wait for the bucket, in the log `log_key`.
     pub fn resume_searches(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         for read in self.waiting.remove(&log_key).unwrap_or_default() {
-            cx.emit(Event::Search(read));
+            cx.emit(ShardEvent::Search(read));
         }
     }
 
     /// Whether the client that asked is still there.
     pub fn is_wanted(&self, request: OffsetLookupKey) -> bool {
         match self.pending.get(request).map(|pending| &pending.origin) {
-            Some(Origin::Client(..) | Origin::Share(_) | Origin::Lag(_)) => true,
-            Some(Origin::Shard(_, _, wanted)) => wanted.strong_count() > 0,
+            Some(LookupOrigin::Client(..) | LookupOrigin::Share(_) | LookupOrigin::Lag(_)) => true,
+            Some(LookupOrigin::Shard(_, _, wanted)) => wanted.strong_count() > 0,
             None => false,
         }
     }
@@ -336,20 +336,20 @@ impl OffsetLookups {
             return;
         };
         match origin {
-            Origin::Shard(shard, request, _) => {
-                cx.post(shard, Message::OffsetsFound { request, results });
+            LookupOrigin::Shard(shard, request, _) => {
+                cx.post(shard, BusMessage::OffsetsFound { request, results });
             }
-            Origin::Share(share) => cx.emit(ShareEvent::StartFound(share, results[0])),
-            Origin::Client(to, respond, _) => {
+            LookupOrigin::Share(share) => cx.emit(ShareEvent::StartFound(share, results[0])),
+            LookupOrigin::Client(to, respond, _) => {
                 cx.build_and_respond(Responder { to, respond }, results)
             }
-            Origin::Lag(request) => {
+            LookupOrigin::Lag(request) => {
                 let end = |it: OffsetFound| {
                     if it.error.is_none() { Ok(it.offset) } else { Err(it.error) }
                 };
                 let ends =
                     lookups.iter().map(|it| it.topic_partition).zip(results.into_iter().map(end));
-                cx.post(cx.metadata.shard, Message::EndsFound { request, ends: ends.collect() });
+                cx.post(cx.metadata.shard, BusMessage::EndsFound { request, ends: ends.collect() });
             }
         }
     }
@@ -363,13 +363,13 @@ impl OffsetLookups {
         wanted: Weak<()>,
         lookups: Vec<OffsetLookup>,
     ) {
-        self.place_and_look_up(cx, Origin::Shard(from, request, wanted), lookups);
+        self.place_and_look_up(cx, LookupOrigin::Shard(from, request, wanted), lookups);
     }
 
     fn place_and_look_up(
         &mut self,
         cx: &mut Context<'_>,
-        origin: Origin,
+        origin: LookupOrigin,
         lookups: Vec<OffsetLookup>,
     ) {
         let location = |lookup: &OffsetLookup| {
@@ -377,7 +377,7 @@ impl OffsetLookups {
                 .metadata
                 .location(lookup.topic_partition)
                 .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            if matches!(origin, Origin::Shard(..)) { location.if_owned() } else { Ok(location) }
+            if matches!(origin, LookupOrigin::Shard(..)) { location.if_owned() } else { Ok(location) }
         };
         let locations = lookups.iter().map(location).collect();
         self.look_up_offsets(cx, origin, lookups, locations);
@@ -419,6 +419,6 @@ fn log_end(cx: &Context<'_>, log_key: LogKey) -> Found {
 
 /// Whether a client may have seen more records at the previous leader than it can here (KIP-207).
 fn hides_committed(cx: &Context<'_>, lookup: &OffsetLookup, log_key: LogKey) -> bool {
-    lookup.isolation != Isolation::Replica
+    lookup.isolation != IsolationLevel::Replica
         && cx.logs.get(log_key).is_some_and(|it| it.partition.is_high_watermark_stale())
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_partition::replica::Role;
+use ringlog_partition::replica::ReplicaRole;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::ErrorCode;
 
@@ -18,7 +18,7 @@ pub const READ_WAIT_MAX: Duration = Duration::from_secs(4);
 pub fn will_lead(cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
     let dirs = &cx.shared.dirs;
     let assignment = dirs.assignments().get(topic_partition);
-    cx.metadata.role(topic_partition) == Role::Leader
+    cx.metadata.role(topic_partition) == ReplicaRole::Leader
         && cx.shared.offline.cause(topic_partition.topic, topic_partition.index).is_none()
         && assignment.is_some_and(|assignment| !dirs.open[assignment.dir].is_down())
 }

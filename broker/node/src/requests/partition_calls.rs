@@ -15,56 +15,56 @@ use ringlog_api::partitions::{
     FindEpochEnd, MarkerSource, PartitionRequest, PartitionRequests, PartitionResponse,
     PartitionResponses, WriteMarker,
 };
-use ringlog_coordinators::Markers;
+use ringlog_coordinators::TxnMarkers;
 use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
-use ringlog_metrics::refusals::{Fault};
-use ringlog_partition::gather::{ByShard, Gathers};
-use ringlog_partition::replica::{Advanced, Partition, Role};
+use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_partition::gather::{ByShard, FanOutRequests};
+use ringlog_partition::replica::{PartitionProgress, Partition, ReplicaRole};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::producer::ProducerEntry;
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 
-use crate::context::turn_budget::Task;
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::outbox::Responder;
 use crate::coordinators::Coordinators;
-use crate::files::read::Incarnation;
+use crate::files::read::CoordinatorIncarnation;
 use crate::memory::pool::LogMemory;
-use crate::message::event::{Event, RemoteMarker};
-use crate::message::{AfterCheckpoint, Message, RequestEntry, RoutedPartitionResponse};
+use crate::message::event::{ShardEvent, RemoteMarker};
+use crate::message::{AfterCheckpoint, BusMessage, RequestEntry, RoutedPartitionResponse};
 use crate::requests::PARTS_WAIT_MAX;
-use crate::requests::settlements::{MarkerCaller, Settlements, append_marker, leader_log};
+use crate::requests::settlements::{MarkerCaller, HangingTxnResolver, append_marker, leader_log};
 
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
 
 
 /// The recipient of the answers.
-enum Origin {
+enum CallOrigin {
     Client(Responder<PartitionResponses>),
     /// A request from another shard: that shard, its key there, and each entry's position there.
     Shard(ShardId, PartitionCallKey, Vec<u32>),
     /// The transaction coordinator of incarnation, whose markers these are.
-    Coordinator(Incarnation, Markers),
+    Coordinator(CoordinatorIncarnation, TxnMarkers),
 }
 
 /// A request whose results are being gathered.
-struct Pending {
+struct PendingCall {
     answers: PartitionResponses,
-    origin: Origin,
+    origin: CallOrigin,
     /// The transactions that the request's markers end on this shard, by entry.
     fingerprints: BTreeMap<u32, Fingerprint>,
 }
 
-impl Pending {
-    fn new(answers: PartitionResponses, origin: Origin) -> Pending {
-        Pending { answers, origin, fingerprints: BTreeMap::new() }
+impl PendingCall {
+    fn new(answers: PartitionResponses, origin: CallOrigin) -> PendingCall {
+        PendingCall { answers, origin, fingerprints: BTreeMap::new() }
     }
 }
 
@@ -77,14 +77,14 @@ struct MarkerWrite {
 }
 
 /// An entry of a DeleteRecords request that waits for the followers.
-struct Deletion {
+struct DelayedDeleteRecords {
     call_key: PartitionCallKey,
     entry: u32,
     log_start: i64,
     deadline_ms: i64,
 }
 
-impl Deletion {
+impl DelayedDeleteRecords {
     /// The deletion's result, or `None` while it still waits for followers.
     fn outcome(&self, cx: &mut Context<'_>, log_key: LogKey) -> Option<Result<(), ErrorCode>> {
         let Some(replica) = cx.logs.get_mut(log_key).filter(|it| it.partition.is_leader()) else {
@@ -108,13 +108,13 @@ impl Deletion {
 /// The requests in progress on one shard.
 #[derive(Default)]
 pub struct PartitionCalls {
-    pending: Gathers<PartitionCallKey, Pending>,
+    pending: FanOutRequests<PartitionCallKey, PendingCall>,
     /// The deletions that wait for followers, by the key of their partition.
-    deletions: BTreeMap<LogKey, Vec<Deletion>>,
+    deletions: BTreeMap<LogKey, Vec<DelayedDeleteRecords>>,
     /// The markers that wait for a later turn. Each is an open part of its request.
     postponed: VecDeque<MarkerWrite>,
     /// Ends the transactions that no coordinator will end.
-    pub settlements: Settlements,
+    pub settlements: HangingTxnResolver,
 }
 
 impl PartitionCalls {
@@ -127,7 +127,7 @@ impl PartitionCalls {
         call: PartitionCall,
     ) {
         let has_markers = call.subrequests.iter().any(is_marker);
-        let origin = Origin::Client(Responder { to, respond: call.respond });
+        let origin = CallOrigin::Client(Responder { to, respond: call.respond });
         let key = self.begin_call(cx, coordinators, origin, call.subrequests);
         if has_markers {
             // The sender repeats a marker that has timed out.
@@ -141,8 +141,8 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        coordinator: Incarnation,
-        mut markers: Markers,
+        coordinator: CoordinatorIncarnation,
+        mut markers: TxnMarkers,
     ) {
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
         for (topic, index) in std::mem::take(&mut markers.partitions) {
@@ -154,16 +154,16 @@ impl PartitionCalls {
             by_leader.entry(leader).or_default().push((topic, index));
         }
         for (leader, partitions) in by_leader {
-            let markers = Markers { partitions, ..markers.clone() };
+            let markers = TxnMarkers { partitions, ..markers.clone() };
             let Some(leader) = leader else {
                 self.write_markers_here(cx, coordinators, coordinator, markers);
                 continue;
             };
             let answers = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
-            let origin = Origin::Coordinator(coordinator, markers.clone());
-            let call_key = self.pending.insert(Pending::new(answers, origin));
+            let origin = CallOrigin::Coordinator(coordinator, markers.clone());
+            let call_key = self.pending.insert(PendingCall::new(answers, origin));
             self.pending.add_parts(call_key, 1);
-            cx.emit(Event::SendMarker(leader, RemoteMarker { call_key, markers }));
+            cx.emit(ShardEvent::SendMarker(leader, RemoteMarker { call_key, markers }));
         }
     }
 
@@ -171,11 +171,11 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        coordinator: Incarnation,
-        markers: Markers,
+        coordinator: CoordinatorIncarnation,
+        markers: TxnMarkers,
     ) {
-        let Markers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = markers;
-        let marker = Marker { producer_id, producer_epoch, coordinator_epoch, committed };
+        let TxnMarkers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = markers;
+        let marker = TxnMarker { producer_id, producer_epoch, coordinator_epoch, committed };
         let version = markers.transaction_version;
         let source = MarkerSource::OwnCoordinator;
         let subrequest = |(topic, index): &(String, i32)| {
@@ -187,7 +187,7 @@ impl PartitionCalls {
             ))
         };
         let subrequests = markers.partitions.iter().map(subrequest).collect();
-        let origin = Origin::Coordinator(coordinator, markers);
+        let origin = CallOrigin::Coordinator(coordinator, markers);
         let key = self.begin_call(cx, coordinators, origin, subrequests);
         self.answered(cx, coordinators, key, []);
     }
@@ -211,7 +211,7 @@ impl PartitionCalls {
             Some(location) => Ok((item.topic_partition, location.if_owned()?, item.subrequest)),
         };
         let subrequests = entries.iter().map(subrequest).collect();
-        let origin = Origin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
+        let origin = CallOrigin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
         let key = self.begin_call(cx, coordinators, origin, subrequests);
         self.answered(cx, coordinators, key, []);
     }
@@ -239,17 +239,17 @@ impl PartitionCalls {
         coordinators: &mut Coordinators,
         key: PartitionCallKey,
     ) {
-        let Some(Pending { answers, origin, .. }) = self.pending.remove(key) else { return };
+        let Some(PendingCall { answers, origin, .. }) = self.pending.remove(key) else { return };
         match origin {
-            Origin::Client(client) => cx.build_and_respond(client, answers),
-            Origin::Shard(shard, request, entries) => {
+            CallOrigin::Client(client) => cx.build_and_respond(client, answers),
+            CallOrigin::Shard(shard, request, entries) => {
                 let answers = entries.into_iter().zip(answers);
                 let answers = answers
                     .map(|(entry, result)| RoutedPartitionResponse { entry, result })
                     .collect();
-                cx.post(shard, Message::PartitionResponses { request, answers });
+                cx.post(shard, BusMessage::PartitionResponses { request, answers });
             }
-            Origin::Coordinator(which, markers) => {
+            CallOrigin::Coordinator(which, markers) => {
                 coordinators.markers_written(cx, which, markers, answers);
             }
         }
@@ -261,11 +261,11 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        origin: Origin,
+        origin: CallOrigin,
         subrequests: PartitionRequests,
     ) -> PartitionCallKey {
         let answers = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
-        let key = self.pending.insert(Pending::new(answers, origin));
+        let key = self.pending.insert(PendingCall::new(answers, origin));
         let mut remote = ByShard::default();
         let mut told = 0;
         let mut deletions = Vec::new();
@@ -290,7 +290,7 @@ impl PartitionCalls {
                     topic_partition,
                     PartitionLocation::Opening,
                     PartitionRequest::MeasureSize(_),
-                )) if cx.metadata.role(topic_partition) != Role::NoReplica => {
+                )) if cx.metadata.role(topic_partition) != ReplicaRole::NoReplica => {
                     let size = cx
                         .shared
                         .dirs
@@ -317,7 +317,7 @@ impl PartitionCalls {
                         let deadline_ms = cx.core.steady_ms() + i64::from(wanted.timeout_ms);
                         self.await_followers(
                             log_key,
-                            Deletion { call_key: key, entry, log_start, deadline_ms },
+                            DelayedDeleteRecords { call_key: key, entry, log_start, deadline_ms },
                         );
                         deletions.push((entry, log_key));
                     }
@@ -330,7 +330,7 @@ impl PartitionCalls {
         }
         self.pending.add_parts(key, 1 + remote.shards());
         for (shard, entries) in remote.into_groups() {
-            cx.post(shard, Message::Subrequests { request: key, entries });
+            cx.post(shard, BusMessage::Subrequests { request: key, entries });
         }
         if !deletions.is_empty() {
             self.await_checkpoint(cx, key, deletions);
@@ -351,10 +351,10 @@ impl PartitionCalls {
     }
 
     fn write_postponed(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
-        while cx.turn.has_time(Task::Markers)
+        while cx.turn.has_time(TurnTask::Markers)
             && let Some(write) = self.postponed.pop_front()
         {
-            cx.turn.spend(Task::Markers, 1);
+            cx.turn.spend(TurnTask::Markers, 1);
             // The sender repeats the markers of a request that has timed out.
             if self.pending.get(write.call_key).is_some()
                 && let Err(code) = self.write_marker(cx, coordinators, &write)
@@ -365,7 +365,7 @@ impl PartitionCalls {
         }
     }
 
-    fn await_followers(&mut self, log_key: LogKey, deletion: Deletion) {
+    fn await_followers(&mut self, log_key: LogKey, deletion: DelayedDeleteRecords) {
         self.pending.add_parts(deletion.call_key, 1);
         self.deletions.entry(log_key).or_default().push(deletion);
     }
@@ -381,7 +381,7 @@ impl PartitionCalls {
                 .map(|code| RoutedPartitionResponse { entry: deletion.entry, result: Err(code) });
             cx.post(
                 cx.metadata.shard,
-                Message::PartitionResponses {
+                BusMessage::PartitionResponses {
                     request: deletion.call_key,
                     answers: failure.into_iter().collect(),
                 },
@@ -421,11 +421,11 @@ impl PartitionCalls {
         let log_keys: BTreeSet<_> = deletions.into_iter().map(|(_, log_key)| log_key).collect();
         let report = |log_key| Some(cx.logs.get_mut(log_key)?.report_offsets());
         let ends = log_keys.into_iter().filter_map(report).collect();
-        cx.post(ShardId::FIRST, Message::RecoveryPoints(ends));
+        cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(ends));
         for (dir, deletions) in by_dir {
             let (entries, starts) = deletions.into_iter().unzip();
             let after = AfterCheckpoint::Deletions { request, entries, starts };
-            cx.post(ShardId::FIRST, Message::SaveCheckpoints(dir, after));
+            cx.post(ShardId::FIRST, BusMessage::SaveCheckpoints(dir, after));
         }
     }
 
@@ -509,7 +509,7 @@ impl PartitionCalls {
         if *told > PRODUCERS_LISTED_MAX {
             cx.refused(
                 ExhaustedResource::CallMemory,
-                Fault::Client,
+                ResponsibleParty::Client,
                 &"a DescribeProducers request",
             );
             return Err(ErrorCode::UnknownServerError);
@@ -562,9 +562,9 @@ fn delete_records(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let (log_key, partition) = replica(cx, location)?;
-    let mut advanced = Advanced::default();
+    let mut advanced = PartitionProgress::default();
     let log_start = partition.delete_records(before, &mut advanced)?;
-    cx.emit(Event::Advanced(log_key, advanced));
+    cx.emit(ShardEvent::Advanced(log_key, advanced));
     cx.logs.touch(log_key);
     Ok(log_start)
 }

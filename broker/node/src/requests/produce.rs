@@ -1,6 +1,7 @@
 //! Runs Produce requests.
 //!
-//! The request is parsed in place, and each batch goes through these methods of [`Produces`]:
+//! The request is parsed in place, and each batch goes through these methods of
+//! [`PendingProduces`]:
 //!
 //! 1. `begin` and `produce_topic` refuse what the client may not write, or what does not exist.
 //! 2. `produce_partition` forwards the batch if another shard owns its log ([`crossing`]).
@@ -25,28 +26,28 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_api::produce::{Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction};
+use ringlog_api::produce::{ProduceResponseEntry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction};
 use ringlog_api::{PARTITIONS_MAX, Request, ResponseTarget, produce};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::space::SpaceAccount;
 use ringlog_ids::ShardId;
-use ringlog_metadata::access::{Operation, Resource};
+use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{TopicPartition, names};
-use ringlog_metrics::Refused;
-use ringlog_metrics::refusals::{Fault};
-use ringlog_partition::condition::Condition;
-use ringlog_partition::gather::{ByShard, Gathers};
+use ringlog_metrics::DisconnectReason;
+use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_partition::condition::AppendCondition;
+use ringlog_partition::gather::{ByShard, FanOutRequests};
 use ringlog_partition::refused::early::{EarlyProducers, RequestedTopic, UnknownPartitions};
-use ringlog_partition::refused::gaps::Gaps;
-use ringlog_partition::replica::{Acks, Guard, Partition, Role, TopicName, Waiter, WaitsFor};
+use ringlog_partition::refused::gaps::SequenceGaps;
+use ringlog_partition::replica::{Acks, VerificationGuard, Partition, ReplicaRole, TopicName, AckWaiter, WaitsFor};
 use ringlog_partition::slab::{LogKey, ProduceKey, SharePartitionKey, Slab, VerificationKey};
 use ringlog_partition::topics::{PartitionLocation, Topic};
 use ringlog_partition::validate;
 use ringlog_partition::validate::{BatchContext, ProduceError};
 use ringlog_shard::ConnId;
-use ringlog_shard::buf::Landing;
-use ringlog_storage::Appended;
+use ringlog_shard::buf::ReceiveChunk;
+use ringlog_storage::AppendInfo;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::produce::{RequestView, TopicView};
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES};
@@ -54,25 +55,25 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::header::RequestHeader;
 use smallvec::SmallVec;
 
-pub use self::crossing::Landed;
-use self::slow::{Allowance, REQUEST_WORK};
-use self::verify::{PendingVerification, Unverified, origin_of};
-use self::waiting::Queues;
-use crate::context::turn_budget::Task;
+pub use self::crossing::PooledProduceData;
+use self::slow::{CodecAllowance, REQUEST_WORK};
+use self::verify::{PendingVerification, UnverifiedBatch, origin_of};
+use self::waiting::AppendQueues;
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::logs::LocalReplica;
 use crate::context::outbox::ToClient;
 use crate::memory::congestion;
-use crate::memory::account::Use;
+use crate::memory::account::MemoryCategory;
 use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
 use crate::message::event::{DEAD_LETTERS_TIMEOUT, DeadLetters, ShareEvent};
-use crate::message::{Forwarded, Message, ProduceFor, ProducePart, Produced};
+use crate::message::{ForwardedProduce, BusMessage, ProduceFor, ProducePart, ProducedPartition};
 use crate::requests::opening::will_lead;
-use crate::requests::saturation::Saturation;
+use crate::requests::saturation::ShardSaturation;
 
 /// Who gets the results of a produce request.
 #[derive(Clone, Copy, Debug)]
-enum Requester {
+enum ProduceRequester {
     Client(ResponseTarget),
     /// The share partition with this key, which writes dead letters.
     Share(SharePartitionKey),
@@ -82,22 +83,22 @@ enum Requester {
 /// have one partition and need no extra allocation.
 #[derive(Debug)]
 struct PendingProduce {
-    to: Requester,
+    to: ProduceRequester,
     acks: Acks,
     /// Each topic, with the number of entries that belong to it.
     topics: SmallVec<[(Arc<TopicName>, usize); 1]>,
-    entries: SmallVec<[Entry; 1]>,
+    entries: SmallVec<[ProduceResponseEntry; 1]>,
 }
 
 /// How far a batch has come on its way to the log.
 #[derive(Clone, Copy)]
-enum Stage {
+enum BatchStage {
     /// The batch is as its client has sent it.
     Received,
     /// The batch is valid, and has the form in which it is stored.
     Checked,
     /// The batch is checked, and its transaction was verified for the log with this key.
-    Verified(LogKey, Guard),
+    Verified(LogKey, VerificationGuard),
 }
 
 /// A batch on its way to a partition of this shard, without its bytes.
@@ -105,8 +106,8 @@ enum Stage {
 struct IncomingBatch {
     to: TopicPartition,
     /// Who is notified when the batch is durable.
-    waiter: Waiter,
-    stage: Stage,
+    waiter: AckWaiter,
+    stage: BatchStage,
 }
 
 impl IncomingBatch {
@@ -118,8 +119,8 @@ impl IncomingBatch {
         entry: u32,
     ) -> IncomingBatch {
         let what = WaitsFor::Produce(request);
-        let waiter = Waiter { what, shard, entry, base_offset: -1, log_append_time: -1 };
-        IncomingBatch { to, waiter, stage: Stage::Received }
+        let waiter = AckWaiter { what, shard, entry, base_offset: -1, log_append_time: -1 };
+        IncomingBatch { to, waiter, stage: BatchStage::Received }
     }
 }
 
@@ -139,18 +140,18 @@ impl From<ProduceError> for NotAppended {
 /// The parameters and state shared by all appends of one request.
 struct AppendParams {
     on_behalf: ProduceFor,
-    allowance: Allowance,
+    allowance: CodecAllowance,
     acks: Acks,
     version: i16,
     /// How many more record errors the response may list.
     problems_left: usize,
     transactional_id: Option<Arc<str>>,
     /// The batches that wait for the transaction coordinator.
-    unverified: Vec<Unverified>,
+    unverified: Vec<UnverifiedBatch>,
     /// [`ProducePart::is_overtaking`] for the records that are being appended.
     is_overtaking: bool,
     /// The records of the request's only partition, if they were received into a separate chunk.
-    landed: Option<Landing>,
+    landed: Option<ReceiveChunk>,
 }
 
 impl AppendParams {
@@ -161,7 +162,7 @@ impl AppendParams {
     ) -> AppendParams {
         AppendParams {
             on_behalf,
-            allowance: Allowance::WHOLE,
+            allowance: CodecAllowance::WHOLE,
             acks: match on_behalf {
                 ProduceFor::Request(_, acks) => acks,
                 ProduceFor::AcksZero(_) => Acks::None,
@@ -231,7 +232,7 @@ struct RequestState<'a> {
 pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
     cx.counters.error(ringlog_wire::api::produce::API.key, error);
     let why = format!("a produce with acks = 0 failed: {}", error.name());
-    cx.outbox.to_clients.push_back((conn, ToClient::Close(Refused::UnackedFailed, why)));
+    cx.outbox.to_clients.push_back((conn, ToClient::Close(DisconnectReason::UnackedFailed, why)));
 }
 
 /// The first version of Produce that names topics by their ids (KIP-516).
@@ -270,7 +271,7 @@ fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
 fn transient_wait(
     cx: &mut Context<'_>,
     log_key: LogKey,
-    stage: Stage,
+    stage: BatchStage,
     bytes: usize,
 ) -> Option<ExhaustedResource> {
     // Each partition of a request may begin a chunk, however small its batch is.
@@ -278,8 +279,8 @@ fn transient_wait(
     let replica = cx.logs.get(log_key)?;
     let is_moving = match stage {
         // A verification holds only for this opening of the log.
-        Stage::Verified(..) => replica.is_switching(),
-        Stage::Received | Stage::Checked => replica.move_step.is_some(),
+        BatchStage::Verified(..) => replica.is_switching(),
+        BatchStage::Received | BatchStage::Checked => replica.move_step.is_some(),
     };
     let reason = if is_moving {
         ExhaustedResource::OpenLog
@@ -298,8 +299,8 @@ fn transient_wait(
 
 fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
     let to = match pending.to {
-        Requester::Client(to) => to,
-        Requester::Share(key) => {
+        ProduceRequester::Client(to) => to,
+        ProduceRequester::Share(key) => {
             return cx.emit(ShareEvent::DeadLettersWritten(key, pending.entries[0].error));
         }
     };
@@ -314,13 +315,13 @@ fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
 /// does not apply then. The producer would repeat the batches, and add to the disk's load.
 fn waits_only_for_working_disks(cx: &Context<'_>, pending: &PendingProduce) -> bool {
     let ids = pending.topics.iter().flat_map(|(name, count)| std::iter::repeat_n(name.id, *count));
-    let is_local = |(topic, entry): (_, &Entry)| {
+    let is_local = |(topic, entry): (_, &ProduceResponseEntry)| {
         let partition = cx.metadata.image.partition(topic, entry.index);
         let dir = cx.shared.dirs.dir_of(TopicPartition { topic, index: entry.index });
         partition.is_some_and(|it| pending.acks != Acks::All || it.replicas.len() == 1)
             && dir.is_some_and(|dir| !cx.shared.dirs.open[dir].is_down())
     };
-    matches!(pending.to, Requester::Client(_))
+    matches!(pending.to, ProduceRequester::Client(_))
         && !cx.metadata.offline.write_health().is_down()
         && ids.zip(&pending.entries).filter(|(_, entry)| !entry.done).all(is_local)
 }
@@ -340,11 +341,11 @@ fn is_retried_by_producer(error: ErrorCode) -> bool {
 fn wait_for_acks(
     partition: &mut Partition<LogMemory>,
     acks: Acks,
-    appended: &Appended,
-    waiter: Waiter,
+    appended: &AppendInfo,
+    waiter: AckWaiter,
 ) {
-    let Appended { base_offset, last_offset, log_append_time, .. } = *appended;
-    partition.wait(acks, last_offset + 1, Waiter { base_offset, log_append_time, ..waiter });
+    let AppendInfo { base_offset, last_offset, log_append_time, .. } = *appended;
+    partition.wait(acks, last_offset + 1, AckWaiter { base_offset, log_append_time, ..waiter });
 }
 
 /// Whether a batch was received into a separate chunk at exactly the position that its log needs,
@@ -353,7 +354,7 @@ fn has_landed_in_place(
     partition: &Partition<LogMemory>,
     now_ms: i64,
     batch: &Batch<'_>,
-    landed: Option<&Landing>,
+    landed: Option<&ReceiveChunk>,
 ) -> bool {
     landed.is_some_and(|landing| {
         std::ptr::eq(batch.body(), &landing[HEADER_BYTES..])
@@ -368,11 +369,11 @@ fn has_landed_in_place(
 #[cold]
 fn check_condition(
     partition: &Partition<LogMemory>,
-    condition: Condition,
+    condition: AppendCondition,
 ) -> Result<(), ProduceError> {
     partition.check_epoch(condition.leader_epoch).map_err(|code| ProduceError::new(code, ""))?;
     if partition.log.end_offset() != condition.end_offset {
-        return Err(ProduceError::new(Condition::UNMET, "The log ends at another offset."));
+        return Err(ProduceError::new(AppendCondition::UNMET, "The log ends at another offset."));
     }
     Ok(())
 }
@@ -422,41 +423,41 @@ fn admit_in_order(
 
 /// The produce requests in flight on one shard.
 #[derive(Default)]
-pub struct Produces {
+pub struct PendingProduces {
     /// Finds the partitions whose records keep the shard busy.
-    pub saturation: Saturation,
-    pending: Gathers<ProduceKey, PendingProduce>,
+    pub saturation: ShardSaturation,
+    pending: FanOutRequests<ProduceKey, PendingProduce>,
     /// Verifications sent to transaction coordinators, with the records that wait for them.
     verifications: Slab<VerificationKey, PendingVerification>,
     /// Records of other shards that wait for memory, oldest first. They count in their senders'
     /// accounts, which bounds this queue and holds their producers back.
-    forwarded: VecDeque<(ShardId, Forwarded)>,
+    forwarded: VecDeque<(ShardId, ForwardedProduce)>,
     /// Producers whose batches were refused while their log was not open or the disk was full.
     refused_sequences: EarlyProducers,
     /// The same for partitions that were not in this broker's metadata yet.
     unknown: UnknownPartitions,
-    gaps: Gaps,
+    gaps: SequenceGaps,
     /// Decompresses batches, one at a time.
     codecs: Codecs,
-    queues: Queues,
+    queues: AppendQueues,
 }
 
-impl Produces {
+impl PendingProduces {
     /// Appends the batches of a client's request. Returns how many bytes were decompressed.
     pub fn begin(
         &mut self,
         cx: &mut Context<'_>,
         request: &Request<'_>,
         view: &RequestView<'_>,
-        landed: Option<Landed>,
+        landed: Option<PooledProduceData>,
     ) -> usize {
         let (landed, shared_body) = match landed {
-            Some(Landed::Records(records)) => (Some(records), None),
-            Some(Landed::Body(body)) => (None, Some(body)),
+            Some(PooledProduceData::Records(records)) => (Some(records), None),
+            Some(PooledProduceData::Body(body)) => (None, Some(body)),
             None => (None, None),
         };
         let pending = PendingProduce {
-            to: Requester::Client(request.response_target()),
+            to: ProduceRequester::Client(request.response_target()),
             acks: acks_of(view.acks()).unwrap_or(Acks::Leader),
             topics: SmallVec::with_capacity(view.topics().len()),
             entries: SmallVec::new(),
@@ -495,11 +496,11 @@ impl Produces {
         for (shard, parts) in remote.into_groups() {
             let transactional_id = params.transactional_id.clone();
             let version = params.version;
-            let forwarded = Forwarded { on_behalf, version, transactional_id, parts };
-            cx.post(shard, Message::Produce(forwarded));
+            let forwarded = ForwardedProduce { on_behalf, version, transactional_id, parts };
+            cx.post(shard, BusMessage::Produce(forwarded));
         }
         self.verify(cx, &mut params);
-        cx.turn.spend(Task::ClientBatches, (REQUEST_WORK - params.allowance.work) as usize);
+        cx.turn.spend(TurnTask::ClientBatches, (REQUEST_WORK - params.allowance.work) as usize);
         params.allowance.inflated as usize
     }
 
@@ -509,35 +510,35 @@ impl Produces {
         let key = self.pending.next_key();
         let acks = Acks::All;
         let pending = PendingProduce {
-            to: Requester::Share(sender),
+            to: ProduceRequester::Share(sender),
             acks,
             topics: SmallVec::new(),
-            entries: [Entry::waiting(to.index)].into(),
+            entries: [ProduceResponseEntry::waiting(to.index)].into(),
         };
         self.park(cx, pending, key, DEAD_LETTERS_TIMEOUT);
         let owner = match cx.metadata.location(to) {
             Some(PartitionLocation::OtherShard(shard)) => shard,
             _ => cx.metadata.shard,
         };
-        let forwarded = Forwarded {
+        let forwarded = ForwardedProduce {
             on_behalf: ProduceFor::Request(key, acks),
             version: TOPIC_ID_VERSION,
             transactional_id: None,
             parts: vec![ProducePart { entry: 0, to, records: batch.into(), is_overtaking: false }],
         };
-        cx.post(owner, Message::Produce(forwarded));
+        cx.post(owner, BusMessage::Produce(forwarded));
     }
 
     /// Whether a client's request with `bytes` of records may begin. This frees memory for it.
     pub fn admits(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
-        cx.turn.has_time(Task::ClientBatches)
-            && cx.account.has_room(Use::Bus, 0)
+        cx.turn.has_time(TurnTask::ClientBatches)
+            && cx.account.has_room(MemoryCategory::Bus, 0)
             && self.try_free_memory(cx, bytes)
     }
 
     fn try_free_memory(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
-        let is_full = !cx.account.has_room(Use::Batches, 0)
-            && congestion::is_full(&self.queues.backlog, cx.account.limit(Use::Batches));
+        let is_full = !cx.account.has_room(MemoryCategory::Batches, 0)
+            && congestion::is_full(&self.queues.backlog, cx.account.limit(MemoryCategory::Batches));
         !is_full && cx.make_room_for_records(bytes)
     }
 
@@ -552,7 +553,7 @@ impl Produces {
     ) {
         let waiting = pending.entries.iter().filter(|entry| !entry.done).count();
         if pending.acks == Acks::None
-            && let Requester::Client(ResponseTarget { conn, sequence, .. }) = pending.to
+            && let ProduceRequester::Client(ResponseTarget { conn, sequence, .. }) = pending.to
         {
             match pending.entries.iter().find(|entry| !entry.error.is_none()) {
                 Some(entry) => fail_unacked(cx, conn, entry.error),
@@ -598,9 +599,9 @@ impl Produces {
                 .metadata
                 .policy()
                 .guard(request)
-                .check(Operation::Write, Resource::topic(&name.name))
+                .check(AclOperation::Write, Resource::topic(&name.name))
         {
-            let refused = view.partitions().map(|it| Entry::refused(it.index, code));
+            let refused = view.partitions().map(|it| ProduceResponseEntry::refused(it.index, code));
             state.pending.entries.extend(refused);
             return;
         }
@@ -618,17 +619,17 @@ impl Produces {
             // The errors are in their order of precedence.
             let entry = match (location, &state.error) {
                 (_, Some(RequestError::Transaction(refusal))) => {
-                    Entry::refused_for(index, refusal.clone())
+                    ProduceResponseEntry::refused_for(index, refusal.clone())
                 }
-                (None, _) if is_unknown_id => Entry::refused(index, ErrorCode::UnknownTopicId),
-                (None, _) => Entry::refused(index, ErrorCode::UnknownTopicOrPartition),
+                (None, _) if is_unknown_id => ProduceResponseEntry::refused(index, ErrorCode::UnknownTopicId),
+                (None, _) => ProduceResponseEntry::refused(index, ErrorCode::UnknownTopicOrPartition),
                 (Some(_), Some(RequestError::Invalid(refusal))) => {
-                    Entry::refused_for(index, refusal.clone())
+                    ProduceResponseEntry::refused_for(index, refusal.clone())
                 }
                 (Some(_), None) if is_protected => {
                     let why = "Clients may not write to this topic.";
                     let refusal = ProduceError::new(ErrorCode::InvalidTopicException, why);
-                    Entry::refused_for(index, refusal)
+                    ProduceResponseEntry::refused_for(index, refusal)
                 }
                 (Some(location), None) => {
                     self.produce_partition(cx, state, location, to(index), partition.records)
@@ -646,7 +647,7 @@ impl Produces {
         location: PartitionLocation,
         to: TopicPartition,
         records: Option<&[u8]>,
-    ) -> Entry {
+    ) -> ProduceResponseEntry {
         let entry = state.pending.entries.len() as u32;
         if let PartitionLocation::OtherShard(shard) = location {
             let records = Self::records_for_shard(cx, state, records);
@@ -659,12 +660,12 @@ impl Produces {
                 self.append_or_queue(cx, incoming, Some(location), &mut state.params, records)
             {
                 count_refusal(cx, to);
-                return Entry::refused_for(to.index, refusal);
+                return ProduceResponseEntry::refused_for(to.index, refusal);
             }
         }
         match state.pending.acks {
-            Acks::None => Entry::done(to.index),
-            Acks::Leader | Acks::All => Entry::waiting(to.index),
+            Acks::None => ProduceResponseEntry::done(to.index),
+            Acks::Leader | Acks::All => ProduceResponseEntry::waiting(to.index),
         }
     }
 
@@ -703,8 +704,8 @@ impl Produces {
         }
     }
 
-    /// Makes a leader's `refusal` retriable if it is about a [gap](Gaps) that this broker has
-    /// caused. If it is retriable already, notes the gap that it leaves.
+    /// Makes a leader's `refusal` retriable if it is about a [gap](SequenceGaps) that this broker
+    /// has caused. If it is retriable already, notes the gap that it leaves.
     fn excuse_gap(
         &mut self,
         cx: &Context<'_>,
@@ -759,7 +760,7 @@ impl Produces {
         records: Option<&[u8]>,
     ) -> Result<(), NotAppended> {
         let is_outdated =
-            |log_key| matches!(incoming.stage, Stage::Verified(log, _) if log != log_key);
+            |log_key| matches!(incoming.stage, BatchStage::Verified(log, _) if log != log_key);
         let log_key = match location {
             Some(PartitionLocation::Leader(log_key)) if !is_outdated(log_key) => log_key,
             Some(PartitionLocation::Opening) if will_lead(cx, incoming.to) => {
@@ -768,7 +769,7 @@ impl Produces {
             _ => {
                 let code = match location {
                     Some(PartitionLocation::Failed)
-                        if cx.metadata.role(incoming.to) == Role::Leader =>
+                        if cx.metadata.role(incoming.to) == ReplicaRole::Leader =>
                     {
                         ErrorCode::KafkaStorageError
                     }
@@ -816,15 +817,15 @@ impl Produces {
         let now_ms = cx.core.wall_ms();
         let context = params.context(&replica.partition.rules, now_ms);
         let batch = match stage {
-            Stage::Received => {
+            BatchStage::Received => {
                 let checked = params.allowance.check(records, context, &mut self.codecs)?;
                 checked.ok_or(NotAppended::Wait(ExhaustedResource::CodecThread))?
             }
-            Stage::Checked | Stage::Verified(..) => validate::checked_earlier(records, context),
+            BatchStage::Checked | BatchStage::Verified(..) => validate::checked_earlier(records, context),
         };
         let header = *batch.header();
         // A batch that has to wait passes here again, so the log cannot change before the append.
-        if let Some(condition) = Condition::of(&header) {
+        if let Some(condition) = AppendCondition::of(&header) {
             check_condition(&replica.partition, condition)?;
         }
 
@@ -836,7 +837,7 @@ impl Produces {
             cx.counters.refusals.note(
                 cx.core.steady_ms(),
                 ExhaustedResource::DiskSpace,
-                Fault::Broker,
+                ResponsibleParty::Broker,
                 &whom,
             );
         }
@@ -851,14 +852,14 @@ impl Produces {
         let mut copied = header.size();
         let appended = if params.acks == Acks::All && partition.is_under_min_isr() {
             Err(ErrorCode::NotEnoughReplicas)
-        } else if let Stage::Verified(_, guard) = stage {
+        } else if let BatchStage::Verified(_, guard) = stage {
             partition.append_verified(guard, origin, now_ms, memory, &batch)
         } else if partition.needs_verification(&header, origin, claim) {
             let why = "Too many transactions are being verified.";
             let guard = partition
                 .begin_verification(&header, claim)
                 .map_err(|code| ProduceError::new(code, why))?;
-            let unverified = Unverified::new(cx, log_key, incoming, guard, &batch);
+            let unverified = UnverifiedBatch::new(cx, log_key, incoming, guard, &batch);
             params.unverified.push(unverified);
             return Ok(());
         } else if has_landed_in_place(partition, now_ms, &batch, params.landed.as_ref()) {
@@ -894,7 +895,7 @@ impl Produces {
     }
 
     /// Handles records that another shard has forwarded for partitions of this shard.
-    pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: Forwarded) {
+    pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: ForwardedProduce) {
         self.forwarded.push_back((from, forwarded));
         self.resume_backlog(cx);
     }
@@ -904,7 +905,7 @@ impl Produces {
     pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
         while let Some((from, forwarded)) = self.forwarded.pop_front() {
             let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
-            let must_wait = !cx.turn.has_time(Task::ForwardedBatches) || !self.try_free_memory(cx, bytes);
+            let must_wait = !cx.turn.has_time(TurnTask::ForwardedBatches) || !self.try_free_memory(cx, bytes);
             if must_wait && !cx.metadata.stopping {
                 self.forwarded.push_front((from, forwarded));
                 return;
@@ -919,8 +920,8 @@ impl Produces {
         !self.forwarded.is_empty() || self.queues.needs_polling()
     }
 
-    fn append_forwarded(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: Forwarded) {
-        let Forwarded { on_behalf, version, transactional_id, parts } = forwarded;
+    fn append_forwarded(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: ForwardedProduce) {
+        let ForwardedProduce { on_behalf, version, transactional_id, parts } = forwarded;
         let request = match on_behalf {
             ProduceFor::Request(request, _) => request,
             ProduceFor::AcksZero(_) => ProduceKey::default(),
@@ -944,7 +945,7 @@ impl Produces {
             }
         }
         self.verify(cx, &mut params);
-        cx.turn.spend(Task::ForwardedBatches, (REQUEST_WORK - params.allowance.work) as usize);
+        cx.turn.spend(TurnTask::ForwardedBatches, (REQUEST_WORK - params.allowance.work) as usize);
     }
 
     /// The partition `log_key` has acknowledged a batch, or has failed with `error`.
@@ -953,15 +954,15 @@ impl Produces {
         cx: &mut Context<'_>,
         log_key: LogKey,
         request: ProduceKey,
-        waiter: Waiter,
+        waiter: AckWaiter,
         error: ErrorCode,
     ) {
-        let Waiter { shard, entry, base_offset, log_append_time, .. } = waiter;
+        let AckWaiter { shard, entry, base_offset, log_append_time, .. } = waiter;
         let log_start = cx.logs.get(log_key).map_or(-1, |it| it.partition.log.log_start_offset());
         let result = if error.is_none() {
-            Produced { entry, error, refusal: None, base_offset, log_append_time, log_start }
+            ProducedPartition { entry, error, refusal: None, base_offset, log_append_time, log_start }
         } else {
-            Produced::failed(entry, error, None)
+            ProducedPartition::failed(entry, error, None)
         };
         self.answer(cx, shard, request, result);
     }
@@ -972,7 +973,7 @@ impl Produces {
         cx: &mut Context<'_>,
         shard: ShardId,
         request: ProduceKey,
-        result: Produced,
+        result: ProducedPartition,
     ) {
         if shard == cx.metadata.shard {
             self.produced(cx, request, result)
@@ -983,7 +984,7 @@ impl Produces {
 
     /// Records the result for a partition of a waiting request, and sends the response once all
     /// partitions have one.
-    pub fn produced(&mut self, cx: &mut Context<'_>, request: ProduceKey, result: Produced) {
+    pub fn produced(&mut self, cx: &mut Context<'_>, request: ProduceKey, result: ProducedPartition) {
         let Some(pending) = self.pending.get_mut(request) else { return };
         let entry = &mut pending.entries[result.entry as usize];
         assert!(!entry.done, "a partition is acknowledged once");
@@ -1027,12 +1028,12 @@ impl Produces {
             let name = cx.metadata.topics.with_id(id).map_or("a deleted topic", |it| &it.name.name);
             cx.refused(
                 ExhaustedResource::RefusedBatches,
-                Fault::Client,
+                ResponsibleParty::Client,
                 &format!("the producers of {name}"),
             );
         }
         if let Some(principal) = self.unknown.expire(now_ms) {
-            cx.refused(ExhaustedResource::RefusedBatches, Fault::Client, &principal);
+            cx.refused(ExhaustedResource::RefusedBatches, ResponsibleParty::Client, &principal);
         }
     }
 

@@ -26,19 +26,19 @@ pub fn is_saturated(cx: &Context<'_>, shard: ShardId) -> bool {
 
 /// The imbalance of one shard. It costs nothing while there is none.
 #[derive(Default)]
-pub struct Saturation {
+pub struct ShardSaturation {
     ticks: u32,
     /// The end offset of each log at the last tick.
     ends: BTreeMap<LogKey, i64>,
     busiest: Vec<(String, i64)>,
 }
 
-impl Saturation {
+impl ShardSaturation {
     /// Once a second.
     pub fn tick(&mut self, cx: &Context<'_>) {
         let is_idle = |shard| cx.core.busy_percent(shard) < IDLE_PERCENT;
         if !is_saturated(cx, cx.metadata.shard) || !ShardId::all(cx.core.shards()).any(is_idle) {
-            *self = Saturation::default();
+            *self = ShardSaturation::default();
             return;
         }
         let end = |log_key| Some((log_key, cx.logs.get(log_key)?.partition.log.end_offset()));

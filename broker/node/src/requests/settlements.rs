@@ -9,13 +9,13 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ringlog_coordinators::txn::settle::{Case, Finding, LeaderLog};
+use ringlog_coordinators::txn::settle::{HangingTxnCandidate, OpenTxnFinding, LeaderLog};
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest, transaction_config, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
-use ringlog_partition::replica::{Acks, Advanced, Partition, Waiter, WaitsFor};
+use ringlog_partition::replica::{Acks, PartitionProgress, Partition, AckWaiter, WaitsFor};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_transactions::{QUESTIONS_MAX, Question};
 
@@ -24,8 +24,8 @@ use crate::context::Context;
 use crate::context::log_sets::LogSet;
 use crate::coordinators::Coordinators;
 use crate::memory::pool::{LogMemory, PoolMemory};
-use crate::message::event::{Event, Inquiry};
-use crate::message::{CoordinatorCaller, Message, RoutedPartitionResponse};
+use crate::message::event::{ShardEvent, TxnInquiry};
+use crate::message::{CoordinatorCaller, BusMessage, RoutedPartitionResponse};
 
 /// The milliseconds between two looks at all logs.
 const LOOK_INTERVAL_MS: i64 = 5000;
@@ -44,7 +44,7 @@ pub struct MarkerCaller {
 impl MarkerCaller {
     fn refuse(self, cx: &mut Context<'_>, code: ErrorCode) {
         let answers = vec![RoutedPartitionResponse { entry: self.entry, result: Err(code) }];
-        cx.post(cx.metadata.shard, Message::PartitionResponses { request: self.call_key, answers });
+        cx.post(cx.metadata.shard, BusMessage::PartitionResponses { request: self.call_key, answers });
     }
 }
 
@@ -53,7 +53,7 @@ pub fn append_marker(
     cx: &mut Context<'_>,
     coordinators: &mut Coordinators,
     log_key: LogKey,
-    marker: &Marker,
+    marker: &TxnMarker,
     version: i8,
     callers: &[MarkerCaller],
 ) -> Result<(), ErrorCode> {
@@ -61,10 +61,10 @@ pub fn append_marker(
     let now_ms = cx.core.wall_ms();
     let partition = &mut cx.logs.get_mut(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
     let memory = &mut PoolMemory(cx.core.pool());
-    let mut advanced = Advanced::default();
+    let mut advanced = PartitionProgress::default();
     let appended = partition.append_marker(now_ms, memory, marker, version, &mut advanced)?;
     for caller in callers {
-        let waiter = Waiter {
+        let waiter = AckWaiter {
             what: WaitsFor::Marker(caller.call_key),
             shard: cx.metadata.shard,
             entry: caller.entry,
@@ -101,19 +101,19 @@ pub fn leader_log<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<LeaderLog<
 
 /// A producer in a log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Subject {
+struct ProducerInLog {
     log_key: LogKey,
     producer_id: i64,
 }
 
-struct Watched {
-    case: Case,
+struct WatchedTransaction {
+    case: HangingTxnCandidate,
     leader_epoch: i32,
     /// The operators' requests to end the transaction.
     callers: Vec<MarkerCaller>,
 }
 
-impl Watched {
+impl WatchedTransaction {
     /// The transaction's partition, unless the transaction or the leadership has ended.
     fn partition<'a>(
         &self,
@@ -132,18 +132,18 @@ impl Watched {
     }
 }
 
-struct Round {
+struct InquiryRound {
     /// Each question's subject, and its greatest finding so far.
-    findings: Vec<(Subject, Finding)>,
+    findings: Vec<(ProducerInLog, OpenTxnFinding)>,
     outstanding: usize,
     deadline: Instant,
 }
 
 /// The open transactions of one shard.
 #[derive(Default)]
-pub struct Settlements {
-    watched: BTreeMap<Subject, Watched>,
-    round: Option<Round>,
+pub struct HangingTxnResolver {
+    watched: BTreeMap<ProducerInLog, WatchedTransaction>,
+    round: Option<InquiryRound>,
     /// The number of the latest round.
     rounds: u64,
     /// Whether a question may be due.
@@ -155,7 +155,7 @@ pub struct Settlements {
     last_forgotten: Option<(i64, String)>,
 }
 
-impl Settlements {
+impl HangingTxnResolver {
     /// Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
         if let Some(round) = self.round.as_mut().filter(|it| it.deadline <= cx.core.now()) {
@@ -174,7 +174,7 @@ impl Settlements {
     }
 
     /// Brings the knowledge of a subject up to date. Returns its open transaction, if it has one.
-    fn watch(&mut self, cx: &mut Context<'_>, subject: Subject) -> Option<&mut Watched> {
+    fn watch(&mut self, cx: &mut Context<'_>, subject: ProducerInLog) -> Option<&mut WatchedTransaction> {
         if self.watched.get(&subject).is_none_or(|it| it.partition(cx, subject.log_key).is_none()) {
             if let Some(mut ended) = self.watched.remove(&subject) {
                 let leads = led(cx, subject.log_key).map(|it| it.leader_epoch);
@@ -185,14 +185,14 @@ impl Settlements {
                 }
             }
             let Partition { log, leader_epoch, .. } = led(cx, subject.log_key)?;
-            let case = Case::open(cx.core.steady_ms(), log.producers(), subject.producer_id)?;
-            let new = Watched { case, leader_epoch: *leader_epoch, callers: Vec::new() };
+            let case = HangingTxnCandidate::open(cx.core.steady_ms(), log.producers(), subject.producer_id)?;
+            let new = WatchedTransaction { case, leader_epoch: *leader_epoch, callers: Vec::new() };
             self.watched.insert(subject, new);
         }
         self.watched.get_mut(&subject)
     }
 
-    fn hasten(&mut self, cx: &mut Context<'_>, subject: Subject) -> Option<&mut Watched> {
+    fn hasten(&mut self, cx: &mut Context<'_>, subject: ProducerInLog) -> Option<&mut WatchedTransaction> {
         self.has_work = true;
         let watched = self.watch(cx, subject)?;
         watched.case.due_ms = watched.case.due_ms.min(cx.core.steady_ms());
@@ -215,7 +215,7 @@ impl Settlements {
         epoch: i16,
     ) {
         if led(cx, log_key).is_some_and(|it| it.log.producers().is_open_before(producer_id, epoch))
-            && let Some(watched) = self.hasten(cx, Subject { log_key, producer_id })
+            && let Some(watched) = self.hasten(cx, ProducerInLog { log_key, producer_id })
         {
             watched.case.is_superseded = true;
         }
@@ -230,12 +230,12 @@ impl Settlements {
         producer_id: i64,
         caller: MarkerCaller,
     ) -> Result<(), ErrorCode> {
-        let watched = self.hasten(cx, Subject { log_key, producer_id });
+        let watched = self.hasten(cx, ProducerInLog { log_key, producer_id });
         watched.ok_or(ErrorCode::InvalidTxnState)?.callers.push(caller);
         Ok(())
     }
 
-    /// Whether [`Settlements::ask`] may have something to do.
+    /// Whether [`HangingTxnResolver::ask`] may have something to do.
     pub fn has_work(&self) -> bool {
         self.has_work && self.round.is_none()
     }
@@ -250,14 +250,14 @@ impl Settlements {
         due.sort_unstable();
         let asked = due.into_iter().filter_map(|(_, subject)| {
             let case = &mut self.watch(cx, subject)?.case;
-            Some(((subject, Finding::Unknown), case.ask(leader_log(cx, subject.log_key)?)?))
+            Some(((subject, OpenTxnFinding::Unknown), case.ask(leader_log(cx, subject.log_key)?)?))
         });
         let (findings, questions): (Vec<_>, Vec<_>) = asked.take(QUESTIONS_MAX).unzip();
         if !questions.is_empty() {
             self.rounds += 1;
             let outstanding = send(cx, CoordinatorCaller::Inquiry(self.rounds), &questions);
             let deadline = cx.core.now() + PARTS_WAIT_MAX;
-            self.round = Some(Round { findings, outstanding, deadline });
+            self.round = Some(InquiryRound { findings, outstanding, deadline });
         }
     }
 
@@ -273,9 +273,9 @@ impl Settlements {
             return;
         }
         let Some(round) = self.round.as_mut() else { return };
-        let answer = answer.map(txn::Inquire::response);
+        let answer = answer.map(txn::QueryTxnOutcomes::response);
         for (at, (_, finding)) in round.findings.iter_mut().enumerate() {
-            *finding = Finding::in_answer(&answer, at).max(*finding);
+            *finding = OpenTxnFinding::in_answer(&answer, at).max(*finding);
         }
         round.outstanding -= 1;
         if let Some(round) = self.round.take_if(|it| it.outstanding == 0) {
@@ -290,22 +290,22 @@ impl Settlements {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        subject: Subject,
-        mut finding: Finding,
+        subject: ProducerInLog,
+        mut finding: OpenTxnFinding,
     ) {
         let now_ms = cx.core.steady_ms();
         let Some(watched) = self.watch(cx, subject) else { return };
         let Some(partition) = led(cx, subject.log_key) else { return };
         if partition.is_under_min_isr() {
             // This time must not count as waiting, because a coordinator's marker would be refused.
-            finding = finding.max(Finding::NoAnswer);
+            finding = finding.max(OpenTxnFinding::NoAnswer);
         }
         let config = transaction_config(&cx.shared.config.defaults);
         let marker = watched.case.answered(now_ms, partition.log.producers(), finding, &config);
         let Some(marker) = marker else {
             return match finding {
                 _ if watched.case.due_ms <= now_ms => {}
-                Finding::NoAnswer => watched.refuse(cx, ErrorCode::CoordinatorNotAvailable),
+                OpenTxnFinding::NoAnswer => watched.refuse(cx, ErrorCode::CoordinatorNotAvailable),
                 _ => watched.refuse(cx, ErrorCode::ConcurrentTransactions),
             };
         };
@@ -323,7 +323,7 @@ impl Settlements {
         faults.transactions_settled += 1;
         let outcome = if marker.committed {
             "committed, as its coordinator had decided"
-        } else if finding == Finding::Aborted {
+        } else if finding == OpenTxnFinding::Aborted {
             "aborted, as its coordinator had decided"
         } else {
             faults.transactions_forgotten += 1;
@@ -342,7 +342,7 @@ impl Settlements {
 
     /// Whether the producer has a hanging transaction in the log.
     pub fn is_hanging(&self, cx: &Context<'_>, log_key: LogKey, producer_id: i64) -> bool {
-        let watched = self.watched.get(&Subject { log_key, producer_id });
+        let watched = self.watched.get(&ProducerInLog { log_key, producer_id });
         watched.filter(|it| it.partition(cx, log_key).is_some()).is_some_and(|it| {
             it.case.is_hanging(cx.core.steady_ms(), &transaction_config(&cx.shared.config.defaults))
         })
@@ -374,9 +374,9 @@ fn if_recent(cx: &Context<'_>, (at_ms, partition): &(i64, String)) -> Option<Str
     (cx.core.steady_ms() - at_ms < MENTION_MS).then(|| partition.clone())
 }
 
-fn open_in<'a>(cx: &'a Context<'_>, log_key: LogKey) -> impl Iterator<Item = Subject> + use<'a> {
+fn open_in<'a>(cx: &'a Context<'_>, log_key: LogKey) -> impl Iterator<Item = ProducerInLog> + use<'a> {
     let open = led(cx, log_key).into_iter().flat_map(|it| it.log.producers().open_transactions());
-    open.map(move |(_, producer_id)| Subject { log_key, producer_id })
+    open.map(move |(_, producer_id)| ProducerInLog { log_key, producer_id })
 }
 
 /// Sends the questions to all coordinators, and returns how many answers `caller` will get.
@@ -385,7 +385,7 @@ fn send(cx: &mut Context<'_>, caller: CoordinatorCaller, questions: &[Question])
         // This broker's metadata may lag.
         cx.post(
             cx.metadata.shard,
-            Message::findings(caller, vec![Finding::Unproven; questions.len()]),
+            BusMessage::findings(caller, vec![OpenTxnFinding::Unproven; questions.len()]),
         );
         return 1;
     };
@@ -397,14 +397,14 @@ fn send(cx: &mut Context<'_>, caller: CoordinatorCaller, questions: &[Question])
             remote.entry(broker).or_default().push(index);
             continue;
         }
-        let request = txn::Inquire::new(questions.to_vec());
+        let request = txn::QueryTxnOutcomes::new(questions.to_vec());
         cx.call_coordinator(caller, Ok(topic_partition), request.untyped());
         count += 1;
     }
     count += remote.len();
     for (broker, coordinators) in remote {
         let questions = questions.to_vec();
-        cx.emit(Event::SendInquiry(Inquiry { caller, broker, coordinators, questions }));
+        cx.emit(ShardEvent::SendInquiry(TxnInquiry { caller, broker, coordinators, questions }));
     }
     count
 }

@@ -8,10 +8,10 @@ use std::time::Instant;
 
 use ringlog_ids::ShardId;
 use ringlog_metrics::snapshot::{CACHE_TIME, SNAPSHOT_TIMEOUT};
-use ringlog_metrics::status::Findings;
-use ringlog_metrics::{Detail, Query, Snapshot};
+use ringlog_metrics::status::HealthFindings;
+use ringlog_metrics::{MetricsDetail, ShardQuery, ShardSnapshot};
 
-use crate::clients::Clients;
+use crate::clients::ClientConnections;
 use crate::components::Components;
 use crate::context::Context;
 use crate::message::ShardMessage;
@@ -19,42 +19,42 @@ use crate::service::snapshot::snapshot;
 
 /// A survey of all shards that is in progress.
 struct PendingDiagnosis {
-    answers: Receiver<Snapshot>,
-    snapshots: Vec<Snapshot>,
+    answers: Receiver<ShardSnapshot>,
+    snapshots: Vec<ShardSnapshot>,
     deadline: Instant,
 }
 
 impl PendingDiagnosis {
     fn begin(
         cx: &mut Context<'_>,
-        clients: &Clients,
+        clients: &ClientConnections,
         components: &mut Components,
     ) -> PendingDiagnosis {
         let (to, answers) = channel();
         let own = cx.metadata.shard;
         for shard in ShardId::all(cx.shared.config.shards).filter(|shard| *shard != own) {
-            let query = Query::Snapshot { detail: Detail::Health, to: to.clone() };
+            let query = ShardQuery::Snapshot { detail: MetricsDetail::Health, to: to.clone() };
             cx.outbox.post_to_other(cx.core, shard, ShardMessage::Query(query));
         }
-        let snapshots = vec![snapshot(cx, clients, components, Detail::Health)];
+        let snapshots = vec![snapshot(cx, clients, components, MetricsDetail::Health)];
         PendingDiagnosis { answers, snapshots, deadline: cx.core.now() + SNAPSHOT_TIMEOUT }
     }
 }
 
 /// One shard's view of the whole broker's health.
 #[derive(Default)]
-pub struct Diagnosis {
+pub struct HealthDiagnosis {
     survey: Option<PendingDiagnosis>,
-    findings: Findings,
+    findings: HealthFindings,
     fresh_until: Option<Instant>,
 }
 
-impl Diagnosis {
+impl HealthDiagnosis {
     /// Answers the waiting requests if it can. Nothing signals that a snapshot has arrived.
     pub fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        clients: &mut Clients,
+        clients: &mut ClientConnections,
         components: &mut Components,
     ) {
         if cx.outbox.undiagnosed.is_empty() {

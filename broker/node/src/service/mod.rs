@@ -10,39 +10,39 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use ringlog_cluster::membership::handle::Notice;
+use ringlog_cluster::membership::handle::ClusterNotice;
 use ringlog_config::ListenerId;
 use ringlog_ids::DirIndex;
-use ringlog_metadata::{Image, TopicPartition};
-use ringlog_metrics::Query;
+use ringlog_metadata::{MetadataImage, TopicPartition};
+use ringlog_metrics::ShardQuery;
 use ringlog_partition::datadir::PartitionEnd;
-use ringlog_shard::buf::{Landing, ReadBuf};
+use ringlog_shard::buf::{ReceiveChunk, ReadBuf};
 use ringlog_shard::fs::File;
-use ringlog_shard::{CloseReason, ConnId, Handle, Service, ShardConfig, ShardId, StartError};
+use ringlog_shard::{CloseReason, ConnId, ShardsHandle, Service, ShardConfig, ShardId, StartError};
 use ringlog_storage::journal;
 
-use self::periodic::{POLL_INTERVAL, ShardState, When};
+use self::periodic::{POLL_INTERVAL, ShardState, WorkTrigger};
 use self::shutdown::Shutdown;
-use crate::clients::Clients;
-use crate::components::publish::Publisher;
+use crate::clients::ClientConnections;
+use crate::components::publish::MetadataPublisher;
 use crate::components::{Components, DiskComponents};
-use crate::context::shared::Shared;
-use crate::context::{Common, Context, TICK, caches};
+use crate::context::shared::ProcessState;
+use crate::context::{ContextState, Context, TICK, caches};
 use crate::coordinators::Coordinators;
 use crate::disk::pool_size::PoolSize;
-use crate::logs::lifecycle::{Lifecycle, OpenedLog};
-use crate::memory::account::Account;
+use crate::logs::lifecycle::{LogManager, OpenedLog};
+use crate::memory::account::MemoryAccount;
 use crate::message::{ShardCore, ShardMessage};
 use crate::replication::upkeep;
-use crate::service::diagnosis::Diagnosis;
+use crate::service::diagnosis::HealthDiagnosis;
 
 /// The logs and state that were loaded for a shard before it starts.
 #[derive(Default)]
-pub struct Startup {
+pub struct ShardStartup {
     /// The logs that the shard owns.
     pub logs: Vec<OpenedLog>,
     /// The shard's empty journals, each with its log directory.
-    pub journals: Vec<(DirIndex, journal::Name, File)>,
+    pub journals: Vec<(DirIndex, journal::JournalName, File)>,
     /// The offsets in the checkpoint files. Only shard 0 gets them.
     pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
@@ -53,10 +53,10 @@ pub struct Startup {
 /// If a listener cannot be bound, or a shard cannot make its ring or its memory.
 pub fn run_shards(
     config: ShardConfig,
-    shared: Arc<Shared>,
-    image: Arc<Image>,
-    startups: Vec<Startup>,
-) -> Result<Handle<ShardMessage>, StartError> {
+    shared: Arc<ProcessState>,
+    image: Arc<MetadataImage>,
+    startups: Vec<ShardStartup>,
+) -> Result<ShardsHandle<ShardMessage>, StartError> {
     let startups: Vec<_> = startups.into_iter().map(Mutex::new).collect();
     ringlog_shard::run(config, move |shard: ShardId| {
         let startup = std::mem::take(&mut *startups[shard].lock().expect("taken once"));
@@ -66,9 +66,9 @@ pub fn run_shards(
 
 /// One shard of the broker.
 struct NodeShard {
-    common: Common,
+    common: ContextState,
     state: ShardState,
-    startup: Startup,
+    startup: ShardStartup,
     next_tick: Option<Instant>,
     /// Whether the last turn has left nothing undone, and nothing has happened since. At a light
     /// load, two turns in three only see sends complete, or find that the shard may sleep.
@@ -77,20 +77,20 @@ struct NodeShard {
 
 impl NodeShard {
     /// Builds the shard with the number `shard`.
-    fn new(shared: Arc<Shared>, shard: ShardId, image: Arc<Image>, startup: Startup) -> NodeShard {
+    fn new(shared: Arc<ProcessState>, shard: ShardId, image: Arc<MetadataImage>, startup: ShardStartup) -> NodeShard {
         let coordinators = Coordinators::new(image.applied.offset);
         let dirs = shared.dirs.open.len();
         let disk = DiskComponents::new(dirs);
-        let lifecycle = Lifecycle::new(dirs);
-        let account = Account::new(shared.config.memory_per_shard as usize);
+        let lifecycle = LogManager::new(dirs);
+        let account = MemoryAccount::new(shared.config.memory_per_shard as usize);
         let state = ShardState {
-            clients: Clients::default(),
+            clients: ClientConnections::default(),
             components: Components { coordinators, disk, lifecycle, ..Components::default() },
             pool_size: PoolSize::new(&account),
-            diagnosis: Diagnosis::default(),
+            diagnosis: HealthDiagnosis::default(),
             shutdown: Shutdown::default(),
         };
-        let common = Common::new(shared, account, shard, image);
+        let common = ContextState::new(shared, account, shard, image);
         NodeShard { common, state, startup, next_tick: None, is_at_rest: false }
     }
 
@@ -98,7 +98,7 @@ impl NodeShard {
     fn run(
         &mut self,
         core: &mut ShardCore,
-        step: impl FnOnce(&mut Context<'_>, &mut Clients, &mut Components),
+        step: impl FnOnce(&mut Context<'_>, &mut ClientConnections, &mut Components),
     ) {
         self.is_at_rest = false;
         let cx = &mut self.common.context(core);
@@ -111,7 +111,7 @@ impl Service for NodeShard {
     type Message = ShardMessage;
 
     fn start(&mut self, core: &mut ShardCore) {
-        let Startup { logs, journals, ends } = std::mem::take(&mut self.startup);
+        let ShardStartup { logs, journals, ends } = std::mem::take(&mut self.startup);
         self.run(core, |cx, clients, components| {
             clients.throttles.follow_metadata(cx);
             caches::claim_granted_memory(cx);
@@ -122,7 +122,7 @@ impl Service for NodeShard {
             for (dir, name, file) in journals {
                 components.disk.journals.open(cx, dir, name, file);
             }
-            Publisher::start(cx);
+            MetadataPublisher::start(cx);
             for log in logs {
                 components.lifecycle.adopt(cx, log);
             }
@@ -162,7 +162,7 @@ impl Service for NodeShard {
         });
     }
 
-    fn landed(&mut self, core: &mut ShardCore, conn: ConnId, landing: Landing) {
+    fn landed(&mut self, core: &mut ShardCore, conn: ConnId, landing: ReceiveChunk) {
         self.run(core, |cx, clients, components| {
             if components.peers.owns(conn) {
                 components.peers.landed(cx, conn, landing)
@@ -217,10 +217,10 @@ impl Service for NodeShard {
     fn timer(&mut self, core: &mut ShardCore) {
         self.is_at_rest = false;
         let cx = &mut self.common.context(core);
-        self.state.run(cx, When::Timer);
+        self.state.run(cx, WorkTrigger::Timer);
         self.state.deliver(cx);
         if self.next_tick.take_if(|at| *at <= cx.core.now()).is_some() {
-            self.state.run(cx, When::Tick);
+            self.state.run(cx, WorkTrigger::Tick);
             self.state.deliver(cx);
         }
     }
@@ -232,7 +232,7 @@ impl Service for NodeShard {
             return;
         }
         let cx = &mut self.common.context(core);
-        self.state.run(cx, When::TurnEnd);
+        self.state.run(cx, WorkTrigger::TurnEnd);
         let next_tick = *self.next_tick.get_or_insert(cx.core.now() + TICK);
         let wake_at = self.state.next_due(cx).map_or(next_tick, |due| due.min(next_tick));
         cx.core.wake_at(Some(wake_at));
@@ -244,26 +244,26 @@ impl Service for NodeShard {
 
 fn apply_notice(
     cx: &mut Context<'_>,
-    clients: &mut Clients,
+    clients: &mut ClientConnections,
     components: &mut Components,
-    notice: Notice,
+    notice: ClusterNotice,
 ) {
     match notice {
-        Notice::Ready => clients.begin_serving(cx, components),
-        Notice::Stop => Shutdown::begin(cx, clients, components),
-        Notice::Delta(delta) => {
+        ClusterNotice::Ready => clients.begin_serving(cx, components),
+        ClusterNotice::Stop => Shutdown::begin(cx, clients, components),
+        ClusterNotice::Delta(delta) => {
             components.apply_delta(cx, &delta);
             clients.throttles.follow_metadata(cx);
         }
-        Notice::Holds(holds) => Publisher::apply_holds(cx, holds),
-        Notice::ProducerIds(block) => {
+        ClusterNotice::Holds(holds) => MetadataPublisher::apply_holds(cx, holds),
+        ClusterNotice::ProducerIds(block) => {
             components.coordinators.producer_ids.refilled(cx, block);
             components.coordinators.resume_initialising(cx);
         }
-        Notice::IsrChangeRefused(topic_partition, change) => {
+        ClusterNotice::IsrChangeRefused(topic_partition, change) => {
             upkeep::isr_change_refused(cx, topic_partition, &change)
         }
-        Notice::Forwarded(key, envelope, result) => {
+        ClusterNotice::Forwarded(key, envelope, result) => {
             components.forwarding_ended(cx, key, &envelope, result)
         }
     }
@@ -271,19 +271,19 @@ fn apply_notice(
 
 fn answer_query(
     cx: &mut Context<'_>,
-    clients: &mut Clients,
+    clients: &mut ClientConnections,
     components: &mut Components,
-    query: Query,
+    query: ShardQuery,
 ) {
     // Sending fails if the thread that asked has given up waiting.
     match query {
-        Query::Snapshot { detail, to } => {
+        ShardQuery::Snapshot { detail, to } => {
             let _ = to.send(snapshot::snapshot(cx, clients, components, detail));
         }
-        Query::Totals(to) => {
+        ShardQuery::Totals(to) => {
             let _ = to.send(snapshot::totals(cx));
         }
-        Query::Groups(query) => snapshot::answer_about_groups(cx, components, *query),
-        Query::Connect(pipe) => clients.adopt(cx, pipe),
+        ShardQuery::Groups(query) => snapshot::answer_about_groups(cx, components, *query),
+        ShardQuery::Connect(pipe) => clients.adopt(cx, pipe),
     }
 }

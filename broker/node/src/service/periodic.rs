@@ -5,13 +5,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::clients::Clients;
+use crate::clients::ClientConnections;
 use crate::components::Components;
 use crate::context::{Context, caches};
-use crate::disk::pool_size::{Levels, PoolSize};
-use crate::logs::checkpoints::Checkpoints;
+use crate::disk::pool_size::{MemoryLevels, PoolSize};
+use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::replication::upkeep;
-use crate::service::diagnosis::Diagnosis;
+use crate::service::diagnosis::HealthDiagnosis;
 use crate::service::shutdown::Shutdown;
 use crate::tier::downloads;
 
@@ -20,7 +20,7 @@ use crate::tier::downloads;
 pub const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The rows run from top to bottom. Each finds out by itself whether it has anything to do.
-const WORK: &[Work] = &[
+const WORK: &[PeriodicWork] = &[
     on_timer(|cx, shard| shard.components.fetches.timer(cx))
         .due(|_, shard| shard.components.fetches.deadline()),
     on_timer(|cx, shard| shard.components.shares.timer(cx))
@@ -66,7 +66,7 @@ const WORK: &[Work] = &[
     each_tick(|cx, shard| shard.components.disk.writer.tick(cx)),
     each_tick(|cx, shard| shard.components.disk.journals.tick(cx)),
     each_tick(|cx, shard| shard.components.producers.tick(cx)),
-    each_tick(|cx, shard| Checkpoints::report(cx, shard.components.lifecycle.take_unreported(cx))),
+    each_tick(|cx, shard| OffsetCheckpoints::report(cx, shard.components.lifecycle.take_unreported(cx))),
     each_tick(|cx, shard| shard.components.checkpoints.tick(cx)),
     each_tick(|cx, shard| shard.components.coordinators.tick(cx)),
     each_tick(|cx, shard| shard.components.coordinators.producer_ids.tick(cx)),
@@ -165,7 +165,7 @@ fn resume_clients(cx: &mut Context<'_>, shard: &mut ShardState) {
 }
 
 fn adjust_pool(cx: &mut Context<'_>, shard: &mut ShardState) {
-    let levels = Levels {
+    let levels = MemoryLevels {
         requests: shard.clients.input_held(cx),
         responses: shard.clients.output_held(),
         uploads: shard.components.tier.replicas.upload_bytes(cx),
@@ -181,10 +181,10 @@ fn continue_shutdown(cx: &mut Context<'_>, shard: &mut ShardState) {
 
 /// All components of a shard.
 pub struct ShardState {
-    pub clients: Clients,
+    pub clients: ClientConnections,
     pub components: Components,
     pub pool_size: PoolSize,
-    pub diagnosis: Diagnosis,
+    pub diagnosis: HealthDiagnosis,
     pub shutdown: Shutdown,
 }
 
@@ -196,7 +196,7 @@ impl ShardState {
     }
 
     /// Runs the rows of [`WORK`] that belong to this occasion.
-    pub fn run(&mut self, cx: &mut Context<'_>, when: When) {
+    pub fn run(&mut self, cx: &mut Context<'_>, when: WorkTrigger) {
         for work in WORK {
             if work.when == when && work.is_active(cx) {
                 (work.run)(cx, self);
@@ -215,7 +215,7 @@ impl ShardState {
 
 /// The occasions on which work runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum When {
+pub enum WorkTrigger {
     /// Any row is due, or a tick is.
     Timer,
     /// A [`TICK`](crate::context::TICK) has passed.
@@ -228,26 +228,26 @@ type Run = fn(&mut Context<'_>, &mut ShardState);
 type Due = fn(&Context<'_>, &ShardState) -> Option<Instant>;
 
 /// A row of [`WORK`].
-struct Work {
-    when: When,
+struct PeriodicWork {
+    when: WorkTrigger,
     run: Run,
     due: Option<Due>,
     runs_during_shutdown: bool,
 }
 
-impl Work {
-    const fn new(when: When, run: Run) -> Work {
-        Work { when, run, due: None, runs_during_shutdown: true }
+impl PeriodicWork {
+    const fn new(when: WorkTrigger, run: Run) -> PeriodicWork {
+        PeriodicWork { when, run, due: None, runs_during_shutdown: true }
     }
 
     /// Wakes the shard at the time that `due` returns.
-    const fn due(self, due: Due) -> Work {
-        Work { due: Some(due), ..self }
+    const fn due(self, due: Due) -> PeriodicWork {
+        PeriodicWork { due: Some(due), ..self }
     }
 
     /// Leaves the work undone once the shard has begun to stop.
-    const fn until_shutdown(self) -> Work {
-        Work { runs_during_shutdown: false, ..self }
+    const fn until_shutdown(self) -> PeriodicWork {
+        PeriodicWork { runs_during_shutdown: false, ..self }
     }
 
     fn is_active(&self, cx: &Context<'_>) -> bool {
@@ -255,16 +255,16 @@ impl Work {
     }
 }
 
-const fn on_timer(run: Run) -> Work {
-    Work::new(When::Timer, run)
+const fn on_timer(run: Run) -> PeriodicWork {
+    PeriodicWork::new(WorkTrigger::Timer, run)
 }
 
-const fn each_tick(run: Run) -> Work {
-    Work::new(When::Tick, run)
+const fn each_tick(run: Run) -> PeriodicWork {
+    PeriodicWork::new(WorkTrigger::Tick, run)
 }
 
-const fn each_turn(run: Run) -> Work {
-    Work::new(When::TurnEnd, run)
+const fn each_turn(run: Run) -> PeriodicWork {
+    PeriodicWork::new(WorkTrigger::TurnEnd, run)
 }
 
 fn now_if(cx: &Context<'_>, has_work: bool) -> Option<Instant> {

@@ -4,11 +4,11 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use ringlog_cluster::membership::handle::Notice;
+use ringlog_cluster::membership::handle::ClusterNotice;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_partition::slab::LogKey;
 
-use crate::clients::Clients;
+use crate::clients::ClientConnections;
 use crate::components::Components;
 use crate::context::Context;
 use crate::context::logs::LocalReplica;
@@ -29,7 +29,7 @@ pub struct Shutdown {
 
 impl Shutdown {
     /// Begins the shutdown. The shard starts no new work after this.
-    pub fn begin(cx: &mut Context<'_>, clients: &Clients, components: &mut Components) {
+    pub fn begin(cx: &mut Context<'_>, clients: &ClientConnections, components: &mut Components) {
         if cx.metadata.stopping {
             return;
         }
@@ -55,7 +55,7 @@ impl Shutdown {
         if cx.shared.answering.fetch_sub(1, Ordering::AcqRel) == 1 {
             let shard = cx.metadata.shard;
             for other in ShardId::all(cx.shared.config.shards).filter(|&it| it != shard) {
-                cx.outbox.post_to_other(cx.core, other, ShardMessage::Cluster(Notice::Stop));
+                cx.outbox.post_to_other(cx.core, other, ShardMessage::Cluster(ClusterNotice::Stop));
             }
         }
     }
@@ -64,7 +64,7 @@ impl Shutdown {
     pub fn try_to_finish(
         &mut self,
         cx: &mut Context<'_>,
-        clients: &Clients,
+        clients: &ClientConnections,
         components: &mut Components,
     ) {
         let busy = |log_key: LogKey| {

@@ -6,33 +6,33 @@
 use std::collections::HashMap;
 
 use ringlog_ids::ShardId;
-use ringlog_metadata::cluster::availability::Unavailable;
-use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_metadata::cluster::availability::UnavailablePartitions;
+use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_metrics::groups::GroupQuery;
 use ringlog_metrics::snapshot::{HeldBack, MemoryUse, ReplicaCounts, ReplicaSize, ShardMetrics};
 use ringlog_metrics::{
-    Detail, DiskKindOf, PartitionMetrics, Snapshot, TopicCounters, TopicMetrics, Totals,
+    MetricsDetail, DiskKindOf, PartitionMetrics, ShardSnapshot, TopicCounters, TopicMetrics, ShardTotals,
 };
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{fetch, produce};
 
-use crate::clients::Clients;
+use crate::clients::ClientConnections;
 use crate::components::Components;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
 use crate::files::read::READING_SHARE;
-use crate::logs::outages::Outages;
-use crate::memory::account::Use;
+use crate::logs::outages::DiskOutages;
+use crate::memory::account::MemoryCategory;
 use crate::tier::replicas::{damaged_objects, stalled_tiers};
 
 /// The health of this shard, and its figures if `detail` asks for them.
 pub fn snapshot(
     cx: &mut Context<'_>,
-    clients: &Clients,
+    clients: &ClientConnections,
     components: &mut Components,
-    detail: Detail,
-) -> Snapshot {
+    detail: MetricsDetail,
+) -> ShardSnapshot {
     // This also reviews the logs, on which the other sets below rely.
     let failed = cx.logs.in_set(LogSet::Failed);
     let [mut logs_opening, mut logs_failed, mut logs_lost, mut logs_open] = [0; 4];
@@ -58,14 +58,14 @@ pub fn snapshot(
         }
     }
     let unavailable = match cx.metadata.shard {
-        ShardId::FIRST => Unavailable::find(cx.metadata.config_sources()),
-        _ => Unavailable::default(),
+        ShardId::FIRST => UnavailablePartitions::find(cx.metadata.config_sources()),
+        _ => UnavailablePartitions::default(),
     };
     let stalled = stalled_tiers(cx).map(|(why, dir)| (why.clone(), dir.display().to_string()));
     let stalled_tiers = Vec::from_iter(stalled);
     let metrics = match detail {
-        Detail::Health => None,
-        Detail::All { partitions_max } => {
+        MetricsDetail::Health => None,
+        MetricsDetail::All { partitions_max } => {
             let mut metrics = metrics(cx, clients, components, partitions_max);
             metrics.partitions_offline += logs_opening + logs_failed;
             metrics.replication.leaderless = unavailable.leaderless.partitions.count() as u64;
@@ -75,7 +75,7 @@ pub fn snapshot(
     };
     let own = cx.metadata.image.brokers.get(&cx.shared.config.node_id);
     let is_first = cx.metadata.shard == ShardId::FIRST;
-    Snapshot {
+    ShardSnapshot {
         refusals: cx.metadata.audit.refusals(),
         shard: cx.metadata.shard.index(),
         stopping: cx.metadata.stopping,
@@ -116,13 +116,13 @@ pub fn snapshot(
 }
 
 /// The sums of this shard. This visits no partition.
-pub fn totals(cx: &mut Context<'_>) -> Totals {
+pub fn totals(cx: &mut Context<'_>) -> ShardTotals {
     let counters = &cx.counters;
     let core = cx.core.stats();
     let of_api = |key: i16| counters.apis[key as usize].latency.clone();
     let mut writes = counters.disk[DiskKindOf::Write as usize].latency.clone();
     writes.add(&counters.disk[DiskKindOf::Journal as usize].latency);
-    Totals {
+    ShardTotals {
         shard: cx.metadata.shard.index(),
         traffic: counters.traffic,
         latencies: [of_api(produce::API.key), of_api(fetch::API.key), writes],
@@ -156,7 +156,7 @@ fn end_offset(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> 
     };
     let partition = &cx.logs.get(log_key)?.partition;
     let is_known = !partition.is_high_watermark_stale();
-    is_known.then(|| partition.readable_offset(Isolation::Uncommitted))
+    is_known.then(|| partition.readable_offset(IsolationLevel::Uncommitted))
 }
 
 fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
@@ -165,13 +165,13 @@ fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
 }
 
 fn partitions_warning(cx: &Context<'_>) -> Option<String> {
-    (!cx.account.has_room(Use::Partitions, 0)).then(|| {
+    (!cx.account.has_room(MemoryCategory::Partitions, 0)).then(|| {
         format!(
             "The {} replicas of shard {} take {} of its {} MiB of memory, so the broker may exceed \
              --memory. Raise --memory, add brokers, or delete unused topics.",
             cx.logs.len(),
             cx.metadata.shard,
-            cx.account.used(Use::Partitions) >> 20,
+            cx.account.used(MemoryCategory::Partitions) >> 20,
             cx.account.total() >> 20
         )
     })
@@ -193,7 +193,7 @@ fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
 
 fn metrics(
     cx: &mut Context<'_>,
-    clients: &Clients,
+    clients: &ClientConnections,
     components: &mut Components,
     partitions_max: usize,
 ) -> ShardMetrics {
@@ -239,7 +239,7 @@ fn metrics(
 /// Adds the figures of every log; says how many bytes of chunks are cache.
 fn walk_logs(
     cx: &Context<'_>,
-    outages: &Outages,
+    outages: &DiskOutages,
     metrics: &mut ShardMetrics,
     partitions_max: usize,
 ) -> u64 {
@@ -295,7 +295,7 @@ fn memory(cx: &mut Context<'_>, components: &Components, cached: u64) -> Vec<Mem
     let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_sizes.burst).max();
     let account = cx.account;
     let charged =
-        Use::ALL.map(|it| share(it.name(), account.used(it) as u64, account.limit(it) as u64));
+        MemoryCategory::ALL.map(|it| share(it.name(), account.used(it) as u64, account.limit(it) as u64));
     let records = [
         share("chunks", used, budget),
         share("tail_cache", cached, budget),

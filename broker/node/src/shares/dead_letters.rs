@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 
 use ringlog_api::forward;
-use ringlog_api::forward::Failure;
-use ringlog_coordinators::share::letters::{Letter, Letters};
-use ringlog_metadata::dead_letters::{self, Mailbox, Route};
+use ringlog_api::forward::ForwardFailure;
+use ringlog_coordinators::share::letters::{DeadLetter, DeadLetterBatch};
+use ringlog_metadata::dead_letters::{self, DeadLetterPartition, DeadLetterRoute};
 use ringlog_partition::slab::SharePartitionKey;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
@@ -21,12 +21,12 @@ use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::batch::end_offset;
 
 use super::partitions::SharePartitions;
-use super::share_partition::{LocalSharePartition, Mail, MailError};
+use super::share_partition::{LocalSharePartition, DeadLetterState, MailError};
 use crate::context::Context;
 use crate::files::read::READ_BYTES_MAX;
-use crate::message::Completion;
+use crate::message::JobCompletion;
 use crate::message::event::{DeadLetters, ShareEvent};
-use crate::requests::fetch::Fetches;
+use crate::requests::fetch::PendingFetches;
 
 /// The most batches that a shard has under way.
 const BATCHES_MAX: usize = 8;
@@ -35,7 +35,7 @@ const LETTERS_MAX: usize = 1000;
 
 /// A batch under way.
 struct PendingDeadLetterBatch {
-    mailbox: Mailbox,
+    mailbox: DeadLetterPartition,
     /// The offsets of the records whose letters it has. They are known once it is built.
     offsets: Vec<i64>,
 }
@@ -46,10 +46,10 @@ pub struct DeadLetterWriter {
     /// The batches under way, by the key of their share partition.
     parcels: BTreeMap<SharePartitionKey, PendingDeadLetterBatch>,
     /// The topics that the controller was asked for, each with the reason if it has refused.
-    creations: BTreeMap<String, Creation>,
+    creations: BTreeMap<String, TopicCreation>,
 }
 
-enum Creation {
+enum TopicCreation {
     Asked,
     /// The controller has answered. `refusal` says why it has not created the topic.
     Ended {
@@ -64,15 +64,15 @@ impl DeadLetterWriter {
         &mut self,
         cx: &mut Context<'_>,
         partitions: &mut SharePartitions,
-        fetches: &mut Fetches,
+        fetches: &mut PendingFetches,
     ) {
         while self.parcels.len() < BATCHES_MAX
             && let Some(share_partition) = partitions.next_with_letters()
         {
             let key = share_partition.key;
             share_partition.mail =
-                self.begin_batch(cx, share_partition, fetches).unwrap_or_else(Mail::Paused);
-            if matches!(share_partition.mail, Mail::Idle) {
+                self.begin_batch(cx, share_partition, fetches).unwrap_or_else(DeadLetterState::Paused);
+            if matches!(share_partition.mail, DeadLetterState::Idle) {
                 share_partition.mail_trouble = None;
                 partitions.settle(cx, key);
             }
@@ -84,24 +84,24 @@ impl DeadLetterWriter {
         &mut self,
         cx: &mut Context<'_>,
         share_partition: &mut LocalSharePartition,
-        fetches: &mut Fetches,
-    ) -> Result<Mail, MailError> {
+        fetches: &mut PendingFetches,
+    ) -> Result<DeadLetterState, MailError> {
         let letters_max = match share_partition.oversized_letters.len() {
             0 => LETTERS_MAX,
             count => count.div_ceil(2),
         };
         let due = share_partition.letters(cx, letters_max);
-        let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(Mail::Idle) };
+        let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(DeadLetterState::Idle) };
         let group = share_partition.name.group.to_string();
         let partition = share_partition.name.partition;
         let mut mailbox = match dead_letters::route(cx.metadata.config_sources(), &group, partition)
         {
-            Route::To(mailbox) => mailbox,
-            Route::Blocked(why) => return Err(MailError::Blocked(why)),
-            Route::Create(topic) => return Err(self.create(cx, topic)),
-            Route::None => {
+            DeadLetterRoute::To(mailbox) => mailbox,
+            DeadLetterRoute::Blocked(why) => return Err(MailError::Blocked(why)),
+            DeadLetterRoute::Create(topic) => return Err(self.create(cx, topic)),
+            DeadLetterRoute::None => {
                 share_partition.call(cx, |machine, _| machine.give_up_letters());
-                return Ok(Mail::Idle);
+                return Ok(DeadLetterState::Idle);
             }
         };
         if share_partition.oversized_letters == [all[0].offset] {
@@ -112,10 +112,10 @@ impl DeadLetterWriter {
         } else {
             Some(Vec::new())
         };
-        let Some(originals) = originals else { return Ok(Mail::Reading) };
+        let Some(originals) = originals else { return Ok(DeadLetterState::Reading) };
         let topic =
             cx.metadata.topics.with_id(share_partition.name.topic).ok_or(MailError::TopicGone)?;
-        let letters = Letters {
+        let letters = DeadLetterBatch {
             group,
             topic: topic.name.name.to_string(),
             partition,
@@ -128,21 +128,21 @@ impl DeadLetterWriter {
         cx.spawn_unordered(move || {
             let pieces: Vec<&[u8]> = originals.iter().map(|slice| &slice[..]).collect();
             let (batch, offsets) = letters.batch(&pieces.concat());
-            Completion::DeadLetters(key, batch, offsets)
+            JobCompletion::DeadLetters(key, batch, offsets)
         });
-        Ok(Mail::Busy)
+        Ok(DeadLetterState::Busy)
     }
 
     /// Asks the controller for a topic, unless that is under way. Returns why the letters wait.
     fn create(&mut self, cx: &mut Context<'_>, topic: CreatableTopic) -> MailError {
         let name = topic.name.clone();
         match self.creations.get(&name) {
-            Some(Creation::Ended { refusal: Some(why), .. }) => {
+            Some(TopicCreation::Ended { refusal: Some(why), .. }) => {
                 return MailError::NotCreated { topic: name, why: why.clone() };
             }
-            Some(Creation::Asked | Creation::Ended { refusal: None, .. }) => {}
+            Some(TopicCreation::Asked | TopicCreation::Ended { refusal: None, .. }) => {}
             None => {
-                self.creations.insert(name.clone(), Creation::Asked);
+                self.creations.insert(name.clone(), TopicCreation::Asked);
                 cx.emit(ShareEvent::CreateDeadLetterTopic(topic));
             }
         }
@@ -150,16 +150,16 @@ impl DeadLetterWriter {
     }
 
     /// The controller has answered the request for this topic.
-    pub fn created(&mut self, topic: String, result: Result<Vec<u8>, Failure>) {
+    pub fn created(&mut self, topic: String, result: Result<Vec<u8>, ForwardFailure>) {
         let refusal = forward::not_created(vec![topic.clone()], result).pop().map(|(_, why)| why);
-        self.creations.insert(topic, Creation::Ended { refusal, is_told: false });
+        self.creations.insert(topic, TopicCreation::Ended { refusal, is_told: false });
     }
 
     /// Forgets the controller's answers after a whole tick, so that a creation is tried again.
     pub fn tick(&mut self) {
         self.creations.retain(|_, creation| match creation {
-            Creation::Asked => true,
-            Creation::Ended { is_told, .. } => !std::mem::replace(is_told, true),
+            TopicCreation::Asked => true,
+            TopicCreation::Ended { is_told, .. } => !std::mem::replace(is_told, true),
         });
     }
 
@@ -213,8 +213,8 @@ impl DeadLetterWriter {
 fn originals(
     cx: &mut Context<'_>,
     share_partition: &mut LocalSharePartition,
-    fetches: &mut Fetches,
-    all: &mut Vec<Letter>,
+    fetches: &mut PendingFetches,
+    all: &mut Vec<DeadLetter>,
 ) -> Result<Option<Vec<Slice>>, MailError> {
     if share_partition.may_come_back(cx, all[0].offset) {
         return Err(MailError::NotReadableYet);

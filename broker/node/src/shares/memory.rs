@@ -3,24 +3,24 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ringlog_coordinators::share::session::Memory;
+use ringlog_coordinators::share::session::SessionMemory;
 use ringlog_metadata::fair_share::FairShare;
-use ringlog_metrics::refusals::Fault;
+use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 
 use crate::context::Context;
-use crate::memory::account::{Account, Charge, Use};
+use crate::memory::account::{MemoryAccount, MemoryCharge, MemoryCategory};
 
 /// The bytes that each client holds on one shard. A clone refers to the same amounts.
 #[derive(Clone, Debug, Default)]
-pub struct Holders(Arc<Mutex<FairShare<Arc<str>>>>);
+pub struct ShareMemoryByClient(Arc<Mutex<FairShare<Arc<str>>>>);
 
-impl Holders {
+impl ShareMemoryByClient {
     /// An empty holding for `client`.
-    pub fn holding(&self, cx: &Context<'_>, client: &Arc<str>) -> Holding {
-        Holding {
+    pub fn holding(&self, cx: &Context<'_>, client: &Arc<str>) -> ShareMemoryCharge {
+        ShareMemoryCharge {
             account: cx.account.clone(),
-            charge: cx.account.charge(Use::Sessions, 0),
+            charge: cx.account.charge(MemoryCategory::Sessions, 0),
             holders: self.clone(),
             client: Arc::clone(client),
         }
@@ -28,8 +28,8 @@ impl Holders {
 
     /// Reports that a holding of `client` could not grow.
     pub fn refused(&self, cx: &mut Context<'_>, client: &Arc<str>) {
-        let holds_most = 2 * self.lock().held_by(client) >= cx.account.used(Use::Sessions);
-        let fault = if holds_most { Fault::Client } else { Fault::Broker };
+        let holds_most = 2 * self.lock().held_by(client) >= cx.account.used(MemoryCategory::Sessions);
+        let fault = if holds_most { ResponsibleParty::Client } else { ResponsibleParty::Broker };
         cx.refused(ExhaustedResource::SessionMemory, fault, &client);
     }
 
@@ -40,14 +40,14 @@ impl Holders {
 
 /// Memory that counts for a client until this value is dropped, on any shard.
 #[derive(Debug)]
-pub struct Holding {
-    account: Account,
-    charge: Charge,
-    holders: Holders,
+pub struct ShareMemoryCharge {
+    account: MemoryAccount,
+    charge: MemoryCharge,
+    holders: ShareMemoryByClient,
     client: Arc<str>,
 }
 
-impl Holding {
+impl ShareMemoryCharge {
     /// Changes the amount, whether or not there is room.
     pub fn set(&mut self, bytes: usize) {
         let mut share = self.holders.lock();
@@ -59,11 +59,11 @@ impl Holding {
     fn available_bytes(&self) -> usize {
         let share = self.holders.lock();
         // Fetch sessions have the rest of the account's limit.
-        share.available_to(&self.client, share.total() + self.account.room(Use::Sessions))
+        share.available_to(&self.client, share.total() + self.account.room(MemoryCategory::Sessions))
     }
 }
 
-impl Memory for Holding {
+impl SessionMemory for ShareMemoryCharge {
     fn try_set(&mut self, bytes: usize) -> bool {
         let fits = bytes <= self.charge.bytes() + self.available_bytes();
         if fits {
@@ -73,7 +73,7 @@ impl Memory for Holding {
     }
 }
 
-impl Drop for Holding {
+impl Drop for ShareMemoryCharge {
     fn drop(&mut self) {
         self.set(0);
     }

@@ -27,7 +27,7 @@ mod share_partition;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ringlog_api::fetch::Grant;
+use ringlog_api::fetch::FetchQuotaGrant;
 use ringlog_api::share_fetch::ShareRequest;
 use ringlog_api::{MetadataCache, Request};
 use ringlog_ids::ShardId;
@@ -39,14 +39,14 @@ use self::partitions::SharePartitions;
 use self::requests::ShareRequests;
 use crate::context::Context;
 use crate::message::share::ShareMessage;
-use crate::requests::fetch::Fetches;
+use crate::requests::fetch::PendingFetches;
 
 /// For how many groups a shard remembers the settings.
 const SETTINGS_MAX: usize = 256;
 
 /// The share fetches and the share partitions of one shard.
 #[derive(Default)]
-pub struct Shares {
+pub struct SharePartitionManager {
     pub requests: ShareRequests,
     pub partitions: SharePartitions,
     pub post: DeadLetterWriter,
@@ -54,7 +54,7 @@ pub struct Shares {
     settings: FxHashMap<Arc<str>, ShareSettings>,
 }
 
-impl Shares {
+impl SharePartitionManager {
     fn settings_of(&mut self, metadata: &MetadataCache, group: &str) -> ShareSettings {
         if let Some(settings) = self.settings.get(group) {
             return *settings;
@@ -78,7 +78,7 @@ impl Shares {
         cx: &mut Context<'_>,
         request: &Request<'_>,
         parsed: ShareRequest,
-        grant: Grant,
+        grant: FetchQuotaGrant,
     ) {
         let settings = self.settings_of(cx.metadata, &parsed.group);
         self.requests.begin(cx, &self.partitions.holders, request, parsed, &settings, grant);
@@ -88,7 +88,7 @@ impl Shares {
     pub fn message(
         &mut self,
         cx: &mut Context<'_>,
-        fetches: &mut Fetches,
+        fetches: &mut PendingFetches,
         from: ShardId,
         message: ShareMessage,
     ) {
@@ -114,7 +114,7 @@ impl Shares {
         }
     }
 
-    /// When [`Shares::timer`] has something to do.
+    /// When [`SharePartitionManager::timer`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         self.requests.deadline().into_iter().chain(self.partitions.deadline(cx)).min()
     }

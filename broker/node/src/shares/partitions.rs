@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_api::fetch::Fetched;
+use ringlog_api::fetch::FetchedPartition;
 use ringlog_api::partitions::{OffsetFound, OffsetLookup};
-use ringlog_coordinators::share::partition::{Refusal, SharePartition, Tally};
-use ringlog_coordinators::share::session::{Memory, Session};
+use ringlog_coordinators::share::partition::{Refusal, SharePartition, DeliveryCounts};
+use ringlog_coordinators::share::session::{SessionMemory, ShareSession};
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateResult};
 use ringlog_ids::ShardId;
 use ringlog_metadata::group_config::{OffsetReset, ShareSettings};
-use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_metrics::shares::ShareMetrics;
 use ringlog_partition::slab::{LogKey, SharePartitionKey, ShareRequestKey, Slab, next_key};
 use ringlog_partition::topics::PartitionLocation;
@@ -24,14 +24,14 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use rustc_hash::FxHashMap;
 
-use super::memory::Holders;
+use super::memory::ShareMemoryByClient;
 use super::share_partition::{
-    BROKEN, DiskRead, EntryId, LocalSharePartition, Mail, MailError, Stage,
+    BROKEN, DiskRead, EntryId, LocalSharePartition, DeadLetterState, MailError, InitializationStage,
 };
 use crate::context::Context;
 use crate::message::event::ShareEvent;
-use crate::message::share::{Change, ShareMessage, Visit};
-use crate::requests::fetch::Fetches;
+use crate::message::share::{SharePartitionChange, ShareMessage, AcquireAttempt};
+use crate::requests::fetch::PendingFetches;
 use crate::requests::offsets::OffsetLookups;
 
 /// The memory of a share partition without its group's id and its state machine, in bytes.
@@ -58,10 +58,10 @@ pub struct SharePartitions {
     expiry_ms: Option<i64>,
     /// The share partitions that wait for their turn to write dead letters.
     with_letters: VecDeque<SharePartitionKey>,
-    tally: Tally,
+    tally: DeliveryCounts,
     state_errors: u64,
     /// Who holds the memory of these share partitions, and of this shard's share sessions.
-    pub holders: Holders,
+    pub holders: ShareMemoryByClient,
 }
 
 /// The log of a partition that this shard leads.
@@ -107,7 +107,7 @@ impl SharePartitions {
     fn find_or_load(
         &mut self,
         cx: &mut Context<'_>,
-        Session { group, client, .. }: &Session,
+        ShareSession { group, client, .. }: &ShareSession,
         settings: ShareSettings,
         topic_partition: TopicPartition,
     ) -> Result<SharePartitionKey, ErrorCode> {
@@ -131,7 +131,7 @@ impl SharePartitions {
             log_key,
             leader_epoch: cx.logs.get(log_key).map_or(-1, |it| it.partition.leader_epoch),
             settings,
-            stage: Stage::Loading,
+            stage: InitializationStage::Loading,
             queue: VecDeque::new(),
             is_woken: false,
             is_backlog_awaited: false,
@@ -139,7 +139,7 @@ impl SharePartitions {
             disk_read: DiskRead::None,
             is_stalled: false,
             visited_ms: cx.core.steady_ms(),
-            mail: Mail::Idle,
+            mail: DeadLetterState::Idle,
             mail_trouble: None,
             oversized_letters: Vec::new(),
             memory,
@@ -174,16 +174,16 @@ impl SharePartitions {
             share_partition.write(cx);
         }
         share_partition.wake_first(cx);
-        if let Stage::Ready(machine) = &share_partition.stage {
+        if let InitializationStage::Ready(machine) = &share_partition.stage {
             self.expiry_ms = self.expiry_ms.into_iter().chain(machine.expiry_ms()).min();
             share_partition
                 .memory
                 .set(SHARE_PARTITION_BYTES + share_partition.name.group.len() + machine.bytes());
         }
-        if matches!(share_partition.mail, Mail::Idle) {
+        if matches!(share_partition.mail, DeadLetterState::Idle) {
             match share_partition.letters(cx, 1).map(|due| due.is_empty()) {
                 Some(false) => {
-                    share_partition.mail = Mail::Busy;
+                    share_partition.mail = DeadLetterState::Busy;
                     self.with_letters.push_back(key);
                     cx.emit(ShareEvent::DeadLettersDue);
                 }
@@ -209,7 +209,7 @@ impl SharePartitions {
     ) {
         let Some(share_partition) = self.all.get_mut(key) else { return };
         share_partition.oversized_letters = offsets;
-        share_partition.mail = Mail::Idle;
+        share_partition.mail = DeadLetterState::Idle;
         self.settle(cx, key);
     }
 
@@ -226,11 +226,11 @@ impl SharePartitions {
         match result {
             Ok(offsets) => {
                 share_partition.call(cx, |machine, _| machine.letters_done(&offsets));
-                share_partition.mail = Mail::Idle;
+                share_partition.mail = DeadLetterState::Idle;
                 share_partition.mail_trouble = None;
                 self.settle(cx, key);
             }
-            Err(why) => share_partition.mail = Mail::Paused(why),
+            Err(why) => share_partition.mail = DeadLetterState::Paused(why),
         }
     }
 
@@ -248,17 +248,17 @@ impl SharePartitions {
         &mut self,
         cx: &mut Context<'_>,
         from: ShardId,
-        session: &Session,
+        session: &ShareSession,
         settings: ShareSettings,
         topic_partition: TopicPartition,
-        change: Change,
+        change: SharePartitionChange,
     ) {
         let found = log_key_of(cx, topic_partition).and_then(|log_key| {
             self.find(log_key, &session.group).ok_or(ErrorCode::UnknownTopicOrPartition)
         });
         let (key, share_partition) = match (found, &change) {
             (Ok(key), _) => (key, self.all.get_mut(key).expect("the index is current")),
-            (Err(code), &Change::Acknowledge { request, entry, .. }) => {
+            (Err(code), &SharePartitionChange::Acknowledge { request, entry, .. }) => {
                 return EntryId { shard: from, request, entry }.acknowledged(cx, Some((code, "")));
             }
             (Err(_), _) => return,
@@ -266,13 +266,13 @@ impl SharePartitions {
         share_partition.settings = settings;
         match change {
             // The group may have been empty, and its offset may have been reset meanwhile.
-            Change::Join if share_partition.is_at_rest() => share_partition.load(cx),
-            Change::Join => {}
-            Change::Release => {
+            SharePartitionChange::Join if share_partition.is_at_rest() => share_partition.load(cx),
+            SharePartitionChange::Join => {}
+            SharePartitionChange::Release => {
                 share_partition
                     .run(cx, &mut self.tally, |it, turn| it.release_session(turn, &session.holder));
             }
-            Change::Acknowledge { request, entry, acknowledgements } => {
+            SharePartitionChange::Acknowledge { request, entry, acknowledgements } => {
                 let entry_id = EntryId { shard: from, request, entry };
                 let write = share_partition.run(cx, &mut self.tally, |machine, turn| {
                     let write =
@@ -280,7 +280,7 @@ impl SharePartitions {
                     Ok(Some(write).filter(|write| !machine.is_stored(*write)))
                 });
                 let not_held = (ErrorCode::InvalidRecordState, "The member holds no records.");
-                let is_broken = matches!(share_partition.stage, Stage::Broken { .. });
+                let is_broken = matches!(share_partition.stage, InitializationStage::Broken { .. });
                 match write.unwrap_or(Err(if is_broken { BROKEN } else { not_held })) {
                     Ok(Some(write)) => share_partition.unconfirmed.push_back((write, entry_id)),
                     answer => entry_id.acknowledged(cx, answer.err()),
@@ -294,12 +294,12 @@ impl SharePartitions {
     pub fn visit(
         &mut self,
         cx: &mut Context<'_>,
-        fetches: &mut Fetches,
+        fetches: &mut PendingFetches,
         from: ShardId,
         settings: ShareSettings,
-        mut visit: Visit,
+        mut visit: AcquireAttempt,
     ) {
-        let Visit { request, session, budget, portions } = &mut visit;
+        let AcquireAttempt { request, session, budget, portions } = &mut visit;
         let mut visited = Vec::new();
         let mut changed = Vec::new();
         for (at, portion) in portions.iter_mut().enumerate() {
@@ -330,7 +330,7 @@ impl SharePartitions {
                             changed.push(key);
                         }
                     }
-                    let is_loading = matches!(share_partition.stage, Stage::Loading)
+                    let is_loading = matches!(share_partition.stage, InitializationStage::Loading)
                         && !share_partition.is_stalled;
                     if is_loading && portion.is_first && budget.is_slow {
                         budget.awaits_disk = true;
@@ -411,8 +411,8 @@ impl SharePartitions {
             log_failure(cx, share_partition, error);
         }
         match (&share_partition.stage, result) {
-            (Stage::Broken { .. }, _) => {}
-            (Stage::Ready(_), _) if error.is_none() || share_partition.is_stalled => {
+            (InitializationStage::Broken { .. }, _) => {}
+            (InitializationStage::Ready(_), _) if error.is_none() || share_partition.is_stalled => {
                 let ended =
                     share_partition.call(cx, |machine, _| machine.end_write(error.is_none()));
                 let Some(ended) = ended else { return };
@@ -424,13 +424,13 @@ impl SharePartitions {
                     entry_id.acknowledged(cx, error.map(|code| (code, why)));
                 }
             }
-            (Stage::Ready(_), _) => {
+            (InitializationStage::Ready(_), _) => {
                 let why = "The group's offsets were changed, or the partition has a new leader.";
                 return self.remove(cx, key, error.map_or(NOT_LEADER, |code| (code, why)));
             }
             // Java's consumer would throw COORDINATOR_NOT_AVAILABLE from `poll`.
             (_, Err(_)) => {
-                share_partition.stage = Stage::Failed(error.filter(|_| !share_partition.is_stalled))
+                share_partition.stage = InitializationStage::Failed(error.filter(|_| !share_partition.is_stalled))
             }
             (_, Ok(state)) if state.start_offset >= 0 => {
                 share_partition.start(cx, || SharePartition::load(&state));
@@ -448,20 +448,20 @@ impl SharePartitions {
         found: OffsetFound,
     ) {
         let Some(share_partition) = self.all.get_mut(key) else { return };
-        let Stage::Seeking { state_epoch, end } = share_partition.stage else { return };
+        let InitializationStage::Seeking { state_epoch, end } = share_partition.stage else { return };
         let start = if found.offset >= 0 { found.offset } else { end };
         let wants_old_records = share_partition.settings.auto_offset_reset != OffsetReset::Latest;
         share_partition.stage = match found.error {
             ErrorCode::None
                 if wants_old_records && share_partition.may_come_back(cx, start - 1) =>
             {
-                Stage::Failed(None)
+                InitializationStage::Failed(None)
             }
             ErrorCode::None => {
-                Stage::Ready(Box::new(SharePartition::starting_at(state_epoch, start)))
+                InitializationStage::Ready(Box::new(SharePartition::starting_at(state_epoch, start)))
             }
-            code @ ErrorCode::CorruptMessage => Stage::Failed(Some(code)),
-            _ => Stage::Failed(None),
+            code @ ErrorCode::CorruptMessage => InitializationStage::Failed(Some(code)),
+            _ => InitializationStage::Failed(None),
         };
         self.settle(cx, key);
     }
@@ -472,14 +472,14 @@ impl SharePartitions {
         cx: &mut Context<'_>,
         key: SharePartitionKey,
         from: i64,
-        fetched: Box<Fetched>,
+        fetched: Box<FetchedPartition>,
     ) {
         if let Some(share_partition) = self.all.get_mut(key) {
             share_partition.read_done(from, fetched);
             // After a read without batches, a fetch would only repeat it. The tick wakes that one.
             if matches!(share_partition.disk_read, DiskRead::Done { .. }) {
-                if matches!(share_partition.mail, Mail::Reading) {
-                    share_partition.mail = Mail::Idle;
+                if matches!(share_partition.mail, DeadLetterState::Reading) {
+                    share_partition.mail = DeadLetterState::Idle;
                 }
                 self.settle(cx, key);
             }
@@ -514,7 +514,7 @@ impl SharePartitions {
         }
         for key in self.all.keys().collect::<Vec<_>>() {
             let Some(share_partition) = self.all.get_mut(key) else { continue };
-            let Stage::Ready(machine) = &share_partition.stage else { continue };
+            let InitializationStage::Ready(machine) = &share_partition.stage else { continue };
             let Some(at) = machine.expiry_ms() else { continue };
             if at <= now_ms {
                 share_partition.run(cx, &mut self.tally, SharePartition::expire);
@@ -534,12 +534,12 @@ impl SharePartitions {
             {
                 share_partition.disk_read = DiskRead::None;
             }
-            let has_failed = matches!(share_partition.stage, Stage::Failed(_));
+            let has_failed = matches!(share_partition.stage, InitializationStage::Failed(_));
             let is_idle = share_partition.visited_ms < now_ms - IDLE_MS
                 && share_partition.is_at_rest()
-                && matches!(share_partition.mail, Mail::Idle);
+                && matches!(share_partition.mail, DeadLetterState::Idle);
             let may_retry =
-                matches!(share_partition.stage, Stage::Broken { until_ms } if until_ms <= now_ms);
+                matches!(share_partition.stage, InitializationStage::Broken { until_ms } if until_ms <= now_ms);
             if may_retry || (share_partition.queue.is_empty() && (has_failed || is_idle)) {
                 self.remove(cx, key, NOT_LEADER);
             } else if has_failed {
@@ -566,7 +566,7 @@ impl SharePartitions {
     /// The metrics.
     pub fn metrics(&self, cx: &Context<'_>) -> ShareMetrics {
         let in_flight = self.all.keys().filter_map(|key| match &self.all.get(key)?.stage {
-            Stage::Ready(machine) => Some(machine.in_flight().end - machine.in_flight().start),
+            InitializationStage::Ready(machine) => Some(machine.in_flight().end - machine.in_flight().start),
             _ => None,
         });
         ShareMetrics {
@@ -591,7 +591,7 @@ fn seek(
     state_epoch: i32,
 ) {
     let end = cx.logs.get(share_partition.log_key).map_or(0, |it| it.partition.high_watermark());
-    share_partition.stage = Stage::Seeking { state_epoch, end };
+    share_partition.stage = InitializationStage::Seeking { state_epoch, end };
     let lookup = OffsetLookup {
         entry: 0,
         topic_partition: share_partition.of(),
@@ -601,7 +601,7 @@ fn seek(
             OffsetReset::Latest => LATEST,
             OffsetReset::ByDuration(ms) => cx.core.wall_ms().saturating_sub(ms).max(0),
         },
-        isolation: Isolation::Uncommitted,
+        isolation: IsolationLevel::Uncommitted,
         is_for_any_replica: false,
         timeout: None,
     };
@@ -617,7 +617,7 @@ fn log_failure(
         let topic =
             cx.metadata.topics.with_id(share_partition.name.topic).map_or("", |it| &it.name.name);
         let group: String = share_partition.name.group.chars().take(200).collect();
-        let action = if let Stage::Ready(_) = share_partition.stage { "write" } else { "read" };
+        let action = if let InitializationStage::Ready(_) = share_partition.stage { "write" } else { "read" };
         let partition = share_partition.name.partition;
         let why = message.as_deref().unwrap_or_default();
         let line = format!("cannot {action} a share partition's state");

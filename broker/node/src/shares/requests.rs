@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_api::fetch::Grant;
+use ringlog_api::fetch::FetchQuotaGrant;
 use ringlog_api::share_fetch::{FetchBudget, ShareRequest, ShareResult};
 use ringlog_api::{Request, ResponseTarget, share_fetch};
 use ringlog_coordinators::share::partition::{Acknowledgement, Refusal};
-use ringlog_coordinators::share::session::{Memory, Session, Update, Updated};
+use ringlog_coordinators::share::session::{SessionMemory, ShareSession, SessionUpdate, UpdatedPartitions};
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::group_config::ShareSettings;
-use ringlog_metrics::refusals::{Fault};
+use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_partition::gather::ByShard;
 use ringlog_partition::slab::{SharePartitionKey, ShareRequestKey, Slab, next_key};
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
@@ -27,9 +27,9 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_acknowledge::{SESSION_CLOSE, SESSION_OPEN};
 use rustc_hash::FxHashMap;
 
-use super::memory::{Holders, Holding};
+use super::memory::{ShareMemoryByClient, ShareMemoryCharge};
 use crate::context::Context;
-use crate::message::share::{Change, Portion, ShareMessage, Visit};
+use crate::message::share::{SharePartitionChange, PartitionAcquisition, ShareMessage, AcquireAttempt};
 use crate::requests::fetch::{FETCH_WAIT_MAX, PASS_WAIT_MIN};
 
 /// How many more partitions a session may have than the cluster has. A client may know of new
@@ -41,24 +41,24 @@ const ENTRY_BYTES: usize = 256;
 const FEW_ENTRIES: usize = 64;
 
 /// One partition of a request or of its session.
-struct Entry {
+struct PartitionEntry {
     result: ShareResult,
     /// Whether the response has the partition even without records or errors. As in Kafka, these
     /// are the new partitions of the session, and all that a request with acknowledgements names.
     is_listed: bool,
     /// The shard that owns the partition.
     shard: ShardId,
-    /// See [`Portion::sent_to`].
+    /// See [`PartitionAcquisition::sent_to`].
     sent_to: i64,
-    /// See [`Portion::queue`].
+    /// See [`PartitionAcquisition::queue`].
     queue: Option<SharePartitionKey>,
-    /// See [`Portion::awaits_backlog`].
+    /// See [`PartitionAcquisition::awaits_backlog`].
     awaits_backlog: bool,
 }
 
 /// The part of a request that fetches.
-struct Fetch {
-    session: Arc<Session>,
+struct FetchProgress {
+    session: Arc<ShareSession>,
     budget: FetchBudget,
     /// The entries that are to be visited, in this order.
     to_visit: VecDeque<u32>,
@@ -69,31 +69,31 @@ struct Fetch {
     slow_wait_end: Instant,
 }
 
-struct Pending {
+struct PendingShareRequest {
     to: ResponseTarget,
     /// The time for which records are locked, in milliseconds.
     lock_ms: i32,
     /// They are in the order of their partitions.
-    entries: Vec<Entry>,
+    entries: Vec<PartitionEntry>,
     open_acknowledgements: usize,
     /// Present until the fetch has ended.
-    fetch: Option<Fetch>,
+    fetch: Option<FetchProgress>,
     /// Until when the request may wait for records.
     deadline: Instant,
     /// The error of the whole request, which is sent at the deadline.
     refusal: Option<Refusal>,
     /// Present if there are more than [`FEW_ENTRIES`].
-    memory: Option<Holding>,
+    memory: Option<ShareMemoryCharge>,
 }
 
 /// The requests in progress on one shard.
 #[derive(Default)]
 pub struct ShareRequests {
-    pending: Slab<ShareRequestKey, Pending>,
+    pending: Slab<ShareRequestKey, PendingShareRequest>,
     by_connection: FxHashMap<ConnId, ShareRequestKey>,
     deadlines: BTreeSet<(Instant, ShareRequestKey)>,
     /// The sessions that each connection has opened. They end with the connection.
-    opened: FxHashMap<ConnId, Vec<Arc<Session>>>,
+    opened: FxHashMap<ConnId, Vec<Arc<ShareSession>>>,
 }
 
 impl ShareRequests {
@@ -101,14 +101,14 @@ impl ShareRequests {
     pub fn begin(
         &mut self,
         cx: &mut Context<'_>,
-        holders: &Holders,
+        holders: &ShareMemoryByClient,
         request: &Request<'_>,
         parsed: ShareRequest,
         settings: &ShareSettings,
-        grant: Grant,
+        grant: FetchQuotaGrant,
     ) {
         let mut wait = Duration::from_millis(parsed.wait_ms).min(FETCH_WAIT_MAX);
-        let mut pending = Pending {
+        let mut pending = PendingShareRequest {
             to: request.response_target(),
             lock_ms: settings.record_lock_duration_ms,
             entries: Vec::new(),
@@ -122,7 +122,7 @@ impl ShareRequests {
             Ok((session, updated)) => {
                 let is_last = parsed.epoch == SESSION_CLOSE;
                 let plan =
-                    Plan { key: next_key(&mut self.pending), session: &session, updated, grant };
+                    ShareRequestPlan { key: next_key(&mut self.pending), session: &session, updated, grant };
                 plan.carry_out(cx, request, parsed, &mut pending);
                 if pending.entries.len() > FEW_ENTRIES {
                     let memory = pending.memory.insert(holders.holding(cx, &session.client));
@@ -157,11 +157,11 @@ impl ShareRequests {
     fn advance_session(
         &mut self,
         cx: &mut Context<'_>,
-        holders: &Holders,
+        holders: &ShareMemoryByClient,
         request: &Request<'_>,
         ShareRequest { group, member, epoch, named, forgotten, .. }: &ShareRequest,
         settings: &ShareSettings,
-    ) -> Result<(Arc<Session>, Updated), ErrorCode> {
+    ) -> Result<(Arc<ShareSession>, UpdatedPartitions), ErrorCode> {
         let conn = request.conn;
         let sessions = &cx.shared.share_sessions;
         let session = match *epoch {
@@ -173,7 +173,7 @@ impl ShareRequests {
                 if session.is_err() {
                     cx.refused(
                         ExhaustedResource::ShareSessions,
-                        Fault::Broker,
+                        ResponsibleParty::Broker,
                         &format_args!("the group {group}"),
                     );
                 }
@@ -191,11 +191,11 @@ impl ShareRequests {
             }
         };
         if *epoch == SESSION_CLOSE {
-            return Ok((session, Updated::default()));
+            return Ok((session, UpdatedPartitions::default()));
         }
         let named: Vec<_> = named.keys().copied().collect();
         let partitions_max = cx.metadata.image.partition_count() + UNKNOWN_PARTITIONS_MAX;
-        let update = forgotten.as_deref().map(|forgotten| Update {
+        let update = forgotten.as_deref().map(|forgotten| SessionUpdate {
             named: &named,
             forgotten,
             partitions_max,
@@ -243,8 +243,8 @@ impl ShareRequests {
         if pending.open_acknowledgements > 0 || (pending.refusal.is_some() && !is_late) {
             return;
         }
-        let Some(Pending { to, lock_ms, entries, refusal, .. }) = self.remove(key) else { return };
-        let has_news = |it: &Entry| {
+        let Some(PendingShareRequest { to, lock_ms, entries, refusal, .. }) = self.remove(key) else { return };
+        let has_news = |it: &PartitionEntry| {
             !it.result.error.is_none()
                 || it.result.refusal.is_some()
                 || !it.result.acquired.is_empty()
@@ -258,7 +258,7 @@ impl ShareRequests {
         cx.respond(to, reply);
     }
 
-    fn remove(&mut self, key: ShareRequestKey) -> Option<Pending> {
+    fn remove(&mut self, key: ShareRequestKey) -> Option<PendingShareRequest> {
         let pending = self.pending.remove(key)?;
         self.deadlines.remove(&(pending.deadline, key));
         self.by_connection.remove(&pending.to.conn);
@@ -280,9 +280,9 @@ impl ShareRequests {
     }
 
     /// Takes the results of a visit to shard `from`.
-    pub fn visited(&mut self, cx: &mut Context<'_>, from: ShardId, visit: Visit) {
-        let Visit { request: key, budget, portions, .. } = visit;
-        let Some(Pending { entries, fetch: Some(fetch), .. }) = self.pending.get_mut(key) else {
+    pub fn visited(&mut self, cx: &mut Context<'_>, from: ShardId, visit: AcquireAttempt) {
+        let AcquireAttempt { request: key, budget, portions, .. } = visit;
+        let Some(PendingShareRequest { entries, fetch: Some(fetch), .. }) = self.pending.get_mut(key) else {
             return leave_queues(cx, key, portions.iter().map(|it| (from, it.queue)));
         };
         fetch.budget = budget;
@@ -307,7 +307,7 @@ impl ShareRequests {
 
     /// It is the fetch's turn at the partition of this entry.
     pub fn wake(&mut self, cx: &mut Context<'_>, key: ShareRequestKey, entry: u32) {
-        if let Some(Pending { fetch: Some(fetch), .. }) = self.pending.get_mut(key) {
+        if let Some(PendingShareRequest { fetch: Some(fetch), .. }) = self.pending.get_mut(key) {
             fetch.to_visit.push_front(entry);
             self.proceed(cx, key);
         }
@@ -345,7 +345,7 @@ impl ShareRequests {
     /// A connection has ended. The records of the sessions that it has opened are released.
     pub fn disconnected(&mut self, cx: &mut Context<'_>, conn: ConnId) {
         if let Some(&key) = self.by_connection.get(&conn)
-            && let Some(Pending { entries, fetch: Some(_), .. }) = self.remove(key)
+            && let Some(PendingShareRequest { entries, fetch: Some(_), .. }) = self.remove(key)
         {
             leave_queues(cx, key, entries.iter().map(|it| (it.shard, it.queue)));
         }
@@ -356,27 +356,27 @@ impl ShareRequests {
 }
 
 /// What a request needs in order to make its entries.
-struct Plan<'a> {
+struct ShareRequestPlan<'a> {
     key: ShareRequestKey,
-    session: &'a Arc<Session>,
-    updated: Updated,
-    grant: Grant,
+    session: &'a Arc<ShareSession>,
+    updated: UpdatedPartitions,
+    grant: FetchQuotaGrant,
 }
 
-impl Plan<'_> {
+impl ShareRequestPlan<'_> {
     /// Lists the partitions of the request and of its session, and sends their changes.
     fn carry_out(
         self,
         cx: &mut Context<'_>,
         request: &Request<'_>,
         parsed: ShareRequest,
-        pending: &mut Pending,
+        pending: &mut PendingShareRequest,
     ) {
         let budget = parsed.budget.and_then(|budget| match self.grant {
-            Grant::Bytes(bytes) => {
+            FetchQuotaGrant::Bytes(bytes) => {
                 Some(FetchBudget { bytes_left: budget.bytes_left.min(bytes.max(1)), ..budget })
             }
-            Grant::Throttled => None,
+            FetchQuotaGrant::Throttled => None,
         });
         let fetched = if budget.is_some() { &self.updated.all[..] } else { &[] };
         let has_acknowledgements = parsed.named.values().any(|it| it.as_ref() != Ok(&Vec::new()));
@@ -405,12 +405,12 @@ impl Plan<'_> {
                 (Ok(none), _) if none.is_empty() => {}
                 (Ok(acknowledgements), Ok(shard)) => {
                     pending.open_acknowledgements += 1;
-                    let change = Change::Acknowledge { request: self.key, entry, acknowledgements };
+                    let change = SharePartitionChange::Acknowledge { request: self.key, entry, acknowledgements };
                     changes.push(shard, (topic_partition, change));
                 }
             }
             if is_added && let Ok(shard) = shard {
-                changes.push(shard, (topic_partition, Change::Join));
+                changes.push(shard, (topic_partition, SharePartitionChange::Join));
             }
             match shard {
                 _ if fetched.binary_search(&topic_partition).is_err() => {}
@@ -418,7 +418,7 @@ impl Plan<'_> {
                 Err(code) => result.error = code,
             }
             let shard = shard.unwrap_or(cx.metadata.shard);
-            pending.entries.push(Entry {
+            pending.entries.push(PartitionEntry {
                 result,
                 is_listed,
                 shard,
@@ -429,18 +429,18 @@ impl Plan<'_> {
         }
         send_changes(cx, self.session, changes);
         if let Some(budget) = budget.filter(|_| !to_visit.is_empty()) {
-            pending.fetch = Some(Fetch::new(cx, self.session, budget, to_visit));
+            pending.fetch = Some(FetchProgress::new(cx, self.session, budget, to_visit));
         }
     }
 }
 
-impl Fetch {
+impl FetchProgress {
     fn new(
         cx: &Context<'_>,
-        session: &Arc<Session>,
+        session: &Arc<ShareSession>,
         mut budget: FetchBudget,
         mut to_visit: VecDeque<u32>,
-    ) -> Fetch {
+    ) -> FetchProgress {
         let now_ms = cx.core.steady_ms();
         let slow_wait_end = cx.core.now() + PASS_WAIT_MIN;
         let earlier = session.note_fetch(now_ms);
@@ -448,7 +448,7 @@ impl Fetch {
         // Each session and each fetch begins with another partition, so that a full one starves no
         // others. The epoch would not do, because acknowledgements use epochs too.
         to_visit.rotate_left((session.holder.session + earlier.count) as usize % to_visit.len());
-        Fetch {
+        FetchProgress {
             session: Arc::clone(session),
             budget,
             first: to_visit[0],
@@ -463,14 +463,14 @@ impl Fetch {
         &mut self,
         cx: &mut Context<'_>,
         request: ShareRequestKey,
-        entries: &[Entry],
+        entries: &[PartitionEntry],
     ) {
         let shard = entries[self.to_visit[0] as usize].shard;
-        let mut portions: Vec<Portion> = Vec::new();
+        let mut portions: Vec<PartitionAcquisition> = Vec::new();
         // An entry may have been woken twice.
         let mut seen = BTreeSet::new();
         self.to_visit.retain(|&entry| {
-            let Entry { result, shard: owner, sent_to, queue, .. } = &entries[entry as usize];
+            let PartitionEntry { result, shard: owner, sent_to, queue, .. } = &entries[entry as usize];
             if *owner == shard && (queue.is_none() || seen.insert(entry)) {
                 let topic_partition = result.topic_partition;
                 let sent_to = *sent_to;
@@ -478,7 +478,7 @@ impl Fetch {
                 let error = ErrorCode::None;
                 let slices = Vec::new();
                 let acquired = Vec::new();
-                portions.push(Portion {
+                portions.push(PartitionAcquisition {
                     entry,
                     topic_partition,
                     is_first: entry == self.first,
@@ -495,7 +495,7 @@ impl Fetch {
         self.is_visiting = true;
         let session = Arc::clone(&self.session);
         let budget = self.budget;
-        cx.post(shard, ShareMessage::Visit(Visit { request, session, budget, portions }).into());
+        cx.post(shard, ShareMessage::Visit(AcquireAttempt { request, session, budget, portions }).into());
     }
 }
 
@@ -517,14 +517,14 @@ fn leave_queues(
 }
 
 /// Closes a session, and releases its member's records.
-fn close(cx: &mut Context<'_>, session: &Arc<Session>) {
+fn close(cx: &mut Context<'_>, session: &Arc<ShareSession>) {
     let mut changes = ByShard::default();
     for topic_partition in cx.shared.share_sessions.close(session) {
         match cx.metadata.location(topic_partition) {
             Some(PartitionLocation::OtherShard(shard)) => {
-                changes.push(shard, (topic_partition, Change::Release))
+                changes.push(shard, (topic_partition, SharePartitionChange::Release))
             }
-            Some(_) => changes.push(cx.metadata.shard, (topic_partition, Change::Release)),
+            Some(_) => changes.push(cx.metadata.shard, (topic_partition, SharePartitionChange::Release)),
             None => {}
         }
     }
@@ -533,8 +533,8 @@ fn close(cx: &mut Context<'_>, session: &Arc<Session>) {
 
 fn send_changes(
     cx: &mut Context<'_>,
-    session: &Arc<Session>,
-    changes: ByShard<(TopicPartition, Change)>,
+    session: &Arc<ShareSession>,
+    changes: ByShard<(TopicPartition, SharePartitionChange)>,
 ) {
     for (shard, changes) in changes.into_groups() {
         cx.post(shard, ShareMessage::Changes(Arc::clone(session), changes).into());

@@ -4,29 +4,29 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use ringlog_api::fetch::{Fetched, Tiered};
+use ringlog_api::fetch::{FetchedPartition, RecordTier};
 use ringlog_api::share_fetch::FetchBudget;
-use ringlog_coordinators::share::letters::Letter;
+use ringlog_coordinators::share::letters::DeadLetter;
 use ringlog_coordinators::share::partition::{
-    Acquired, Holder, LogBatch, Refusal, SharePartition, Tally, Turn,
+    AcquiredOffsets, AcquisitionLockHolder, LogBatch, Refusal, SharePartition, DeliveryCounts, SharePartitionContext,
 };
 use ringlog_coordinators::share::state::{ShareKey, StateRequest};
 use ringlog_ids::ShardId;
 use ringlog_metadata::group_config::ShareSettings;
-use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_partition::slab::{LogKey, SharePartitionKey, ShareRequestKey};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
-use ringlog_shard::panics::{Panic, contain};
+use ringlog_shard::panics::{CaughtPanic, contain};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::batch::{Outline, end_offset, outlines};
+use ringlog_wire::batch::{BatchOutline, end_offset, outlines};
 
-use super::memory::Holding;
+use super::memory::ShareMemoryCharge;
 use crate::context::Context;
 use crate::files::read::READ_BYTES_MAX;
-use crate::message::event::{Event, StateCaller};
-use crate::message::share::{Portion, ShareMessage};
-use crate::requests::fetch::Fetches;
+use crate::message::event::{ShardEvent, StateCaller};
+use crate::message::share::{PartitionAcquisition, ShareMessage};
+use crate::requests::fetch::PendingFetches;
 
 /// The bytes of a visit's first read. A fetch counts records and not bytes, so it begins with a
 /// small read, and doubles the size until it has enough.
@@ -63,7 +63,7 @@ impl EntryId {
 }
 
 /// How far a share partition is with its start.
-pub enum Stage {
+pub enum InitializationStage {
     /// It waits for its state from the share coordinator.
     Loading,
     /// It is new, and waits for the offset that `share.auto.offset.reset` chooses. `end` was the
@@ -79,12 +79,12 @@ pub enum Stage {
     Broken { until_ms: i64 },
 }
 
-impl Stage {
+impl InitializationStage {
     /// The error that fetches get in this stage.
     pub fn error(&self) -> Option<ErrorCode> {
         match self {
-            Stage::Failed(error) => *error,
-            Stage::Broken { .. } => Some(BROKEN.0),
+            InitializationStage::Failed(error) => *error,
+            InitializationStage::Broken { .. } => Some(BROKEN.0),
             _ => None,
         }
     }
@@ -98,7 +98,7 @@ pub enum DiskRead {
     Open,
     /// Its result serves the fetches of these offsets. It is dropped when it was not used for a
     /// tick.
-    Done { offsets: Range<i64>, fetched: Box<Fetched>, is_used: bool },
+    Done { offsets: Range<i64>, fetched: Box<FetchedPartition>, is_used: bool },
 }
 
 /// Why a share partition's dead letters have to wait.
@@ -122,7 +122,7 @@ pub enum MailError {
 }
 
 /// How far a share partition is with its dead letters.
-pub enum Mail {
+pub enum DeadLetterState {
     /// No letter is due.
     Idle,
     /// It is in the shard's queue, or its batch is under way.
@@ -143,7 +143,7 @@ pub struct LocalSharePartition {
     pub leader_epoch: i32,
     /// The group's settings at the last request.
     pub settings: ShareSettings,
-    pub stage: Stage,
+    pub stage: InitializationStage,
     /// The fetches that wait for records. Only the first may acquire them.
     pub queue: VecDeque<EntryId>,
     /// Whether the first fetch was woken, and has not visited since.
@@ -159,13 +159,13 @@ pub struct LocalSharePartition {
     pub is_stalled: bool,
     /// When the last fetch has visited, on the steady clock, in milliseconds.
     pub visited_ms: i64,
-    pub mail: Mail,
+    pub mail: DeadLetterState,
     /// Why its dead letters have last failed, and at how many ticks in a row.
     pub mail_trouble: Option<(String, u32)>,
     /// The offsets of the letters in the last batch, if the dead-letter topic found that too large.
     pub oversized_letters: Vec<i64>,
     /// Its memory counts for the client whose fetch has loaded it.
-    pub memory: Holding,
+    pub memory: ShareMemoryCharge,
 }
 
 impl LocalSharePartition {
@@ -176,7 +176,7 @@ impl LocalSharePartition {
 
     /// Asks the share coordinator for the state.
     pub fn load(&mut self, cx: &mut Context<'_>) {
-        self.stage = Stage::Loading;
+        self.stage = InitializationStage::Loading;
         self.ask(cx, StateRequest::Read { leader_epoch: self.leader_epoch });
     }
 
@@ -189,18 +189,18 @@ impl LocalSharePartition {
     }
 
     fn ask(&self, cx: &mut Context<'_>, request: StateRequest) {
-        cx.emit(Event::AskShareState(StateCaller::Partition(self.key), self.name.clone(), request));
+        cx.emit(ShardEvent::AskShareState(StateCaller::Partition(self.key), self.name.clone(), request));
     }
 
     /// Runs `change` on the state machine, if that is ready.
     pub fn run<T>(
         &mut self,
         cx: &mut Context<'_>,
-        tally: &mut Tally,
-        change: impl FnOnce(&mut SharePartition, &mut Turn<'_>) -> T,
+        tally: &mut DeliveryCounts,
+        change: impl FnOnce(&mut SharePartition, &mut SharePartitionContext<'_>) -> T,
     ) -> Option<T> {
         let now_ms = cx.core.steady_ms();
-        self.call(cx, |machine, settings| change(machine, &mut Turn { now_ms, settings, tally }))
+        self.call(cx, |machine, settings| change(machine, &mut SharePartitionContext { now_ms, settings, tally }))
     }
 
     /// Calls the state machine. Returns `None` if that is not ready, or panics.
@@ -209,7 +209,7 @@ impl LocalSharePartition {
         cx: &mut Context<'_>,
         call: impl FnOnce(&mut SharePartition, &ShareSettings) -> T,
     ) -> Option<T> {
-        let Stage::Ready(machine) = &mut self.stage else { return None };
+        let InitializationStage::Ready(machine) = &mut self.stage else { return None };
         let outcome = contain(|| call(machine, &self.settings));
         outcome.inspect_err(|why| self.panicked(cx, why)).ok()
     }
@@ -217,13 +217,13 @@ impl LocalSharePartition {
     /// Begins to deliver, with the state machine that `make` returns.
     pub fn start(&mut self, cx: &mut Context<'_>, make: impl FnOnce() -> SharePartition) {
         match contain(make) {
-            Ok(machine) => self.stage = Stage::Ready(Box::new(machine)),
+            Ok(machine) => self.stage = InitializationStage::Ready(Box::new(machine)),
             Err(why) => self.panicked(cx, &why),
         }
     }
 
     /// Discards the state machine, and fails the requests that wait for it.
-    fn panicked(&mut self, cx: &mut Context<'_>, panic: &Panic) {
+    fn panicked(&mut self, cx: &mut Context<'_>, panic: &CaughtPanic) {
         let now_ms = cx.core.steady_ms();
         cx.counters.internal_errors.add(now_ms);
         let topic = cx.metadata.topics.with_id(self.name.topic).map_or("", |it| &it.name.name);
@@ -231,7 +231,7 @@ impl LocalSharePartition {
         let why = &panic.message;
         let line = "internal error in a share partition. Please report this";
         tracing::error!(group, topic, partition = self.name.partition, why, "{line}");
-        self.stage = Stage::Broken { until_ms: now_ms + BROKEN_MS };
+        self.stage = InitializationStage::Broken { until_ms: now_ms + BROKEN_MS };
         for (_, entry_id) in self.unconfirmed.drain(..) {
             entry_id.acknowledged(cx, Some(BROKEN));
         }
@@ -240,8 +240,8 @@ impl LocalSharePartition {
 
     /// Whether loading the state again would lose nothing.
     pub fn is_at_rest(&self) -> bool {
-        matches!(&self.stage, Stage::Ready(machine) if machine.is_at_rest())
-            && matches!(self.mail, Mail::Idle | Mail::Paused(_))
+        matches!(&self.stage, InitializationStage::Ready(machine) if machine.is_at_rest())
+            && matches!(self.mail, DeadLetterState::Idle | DeadLetterState::Paused(_))
     }
 
     /// Takes a fetch out of the queue.
@@ -274,8 +274,8 @@ impl LocalSharePartition {
     /// Whether the log may have records to deliver, once the state is loaded and they are read.
     pub fn may_have_backlog(&mut self, cx: &mut Context<'_>) -> bool {
         match &self.stage {
-            Stage::Failed(_) | Stage::Broken { .. } => false,
-            Stage::Ready(machine) if machine.has_started() => {
+            InitializationStage::Failed(_) | InitializationStage::Broken { .. } => false,
+            InitializationStage::Ready(machine) if machine.has_started() => {
                 matches!(self.disk_read, DiskRead::Open) || self.next_offset(cx).is_some()
             }
             _ => !self.is_stalled,
@@ -293,7 +293,7 @@ impl LocalSharePartition {
     /// Whether the group has unfinished records that [may come
     /// back](LocalSharePartition::may_come_back). It can neither deliver nor skip them.
     fn awaits_deletion(&self, cx: &mut Context<'_>) -> bool {
-        matches!(&self.stage, Stage::Ready(it) if self.may_come_back(cx, it.in_flight().start))
+        matches!(&self.stage, InitializationStage::Ready(it) if self.may_come_back(cx, it.in_flight().start))
     }
 
     /// Whether DeleteRecords has removed the record at `offset` here, but a crash or an election
@@ -309,7 +309,7 @@ impl LocalSharePartition {
     }
 
     /// A read from the disk that began at offset `from` has ended.
-    pub fn read_done(&mut self, from: i64, fetched: Box<Fetched>) {
+    pub fn read_done(&mut self, from: i64, fetched: Box<FetchedPartition>) {
         let end = end_offset(fetched.slices.iter().map(|slice| &slice[..]));
         self.disk_read = match end.or((!fetched.error.is_none()).then_some(from + 1)) {
             Some(end) => DiskRead::Done { offsets: from..end, fetched, is_used: true },
@@ -322,11 +322,11 @@ impl LocalSharePartition {
     pub fn deliver(
         &mut self,
         cx: &mut Context<'_>,
-        fetches: &mut Fetches,
-        tally: &mut Tally,
-        holder: &Holder,
+        fetches: &mut PendingFetches,
+        tally: &mut DeliveryCounts,
+        holder: &AcquisitionLockHolder,
         budget: &mut FetchBudget,
-        portion: &mut Portion,
+        portion: &mut PartitionAcquisition,
     ) -> bool {
         if self.awaits_deletion(cx) {
             return false;
@@ -357,7 +357,7 @@ impl LocalSharePartition {
                 break;
             }
             // A read from the bucket lists aborted transactions at every isolation level.
-            fetched.aborted.retain(|_| self.settings.isolation_level == Isolation::Committed);
+            fetched.aborted.retain(|_| self.settings.isolation_level == IsolationLevel::Committed);
             fetched.aborted.sort_unstable_by_key(|txn| (txn.producer_id, txn.last_offset));
             let mut is_cut = false;
             let batches = batches(&fetched, from, *budget, &mut is_cut);
@@ -385,15 +385,15 @@ impl LocalSharePartition {
     fn read(
         &mut self,
         cx: &mut Context<'_>,
-        fetches: &mut Fetches,
+        fetches: &mut PendingFetches,
         budget: &mut FetchBudget,
         from: i64,
         bytes_max: usize,
-    ) -> Option<Fetched> {
+    ) -> Option<FetchedPartition> {
         let may_wait = budget.may_read_disk();
         let fetched = self.read_log(cx, fetches, may_wait, from, bytes_max);
         budget.awaits_disk |= match &fetched {
-            Some(fetched) => fetched.tiered == Tiered::Awaited && budget.is_slow,
+            Some(fetched) => fetched.tiered == RecordTier::Awaited && budget.is_slow,
             None => may_wait,
         };
         fetched
@@ -404,16 +404,16 @@ impl LocalSharePartition {
     pub fn read_log(
         &mut self,
         cx: &mut Context<'_>,
-        fetches: &mut Fetches,
+        fetches: &mut PendingFetches,
         may_wait: bool,
         from: i64,
         bytes_max: usize,
-    ) -> Option<Fetched> {
+    ) -> Option<FetchedPartition> {
         if let DiskRead::Done { offsets, fetched, is_used } = &mut self.disk_read
             && offsets.contains(&from)
         {
             *is_used = true;
-            let fetched = Fetched::clone(fetched);
+            let fetched = FetchedPartition::clone(fetched);
             if !fetched.error.is_none() {
                 self.disk_read = DiskRead::None;
             }
@@ -431,17 +431,17 @@ impl LocalSharePartition {
 
     /// The first `count` dead letters that can be written now. Returns `None` if the state machine
     /// or the log is not ready.
-    pub fn letters(&mut self, cx: &mut Context<'_>, count: usize) -> Option<Vec<Letter>> {
+    pub fn letters(&mut self, cx: &mut Context<'_>, count: usize) -> Option<Vec<DeadLetter>> {
         let log_end = cx.logs.get(self.log_key)?.partition.log.end_offset();
         self.call(cx, |machine, settings| machine.letters(settings, count, log_end))
     }
 
     /// Lets dead letters that have failed, or whose read has found nothing, be tried again.
     pub fn retry_mail(&mut self) {
-        match std::mem::replace(&mut self.mail, Mail::Idle) {
-            Mail::Busy => self.mail = Mail::Busy,
-            Mail::Idle | Mail::Reading => {}
-            Mail::Paused(why) => {
+        match std::mem::replace(&mut self.mail, DeadLetterState::Idle) {
+            DeadLetterState::Busy => self.mail = DeadLetterState::Busy,
+            DeadLetterState::Idle | DeadLetterState::Reading => {}
+            DeadLetterState::Paused(why) => {
                 let ticks = self.mail_trouble.take().map_or(0, |(_, ticks)| ticks);
                 self.mail_trouble = Some((why.to_string(), ticks.saturating_add(1)));
             }
@@ -449,25 +449,25 @@ impl LocalSharePartition {
     }
 
     /// Adds delivered bytes to the metrics.
-    fn count(&self, cx: &mut Context<'_>, fetched: &Fetched, bytes: u64) {
+    fn count(&self, cx: &mut Context<'_>, fetched: &FetchedPartition, bytes: u64) {
         cx.topic_counts(PartitionLocation::Leader(self.log_key), self.name.topic).bytes_out +=
             bytes;
         cx.counters.traffic.bytes_out += bytes;
-        if fetched.tiered == Tiered::Bucket {
+        if fetched.tiered == RecordTier::Bucket {
             cx.counters.tier_reads.served_bytes += bytes;
         }
     }
 }
 
 /// The outlines of the batches that have offsets from `from` on.
-fn outlines_from(slices: &[Slice], from: i64) -> impl Iterator<Item = Outline> {
+fn outlines_from(slices: &[Slice], from: i64) -> impl Iterator<Item = BatchOutline> {
     outlines(slices.iter().map(|slice| &slice[..])).skip_while(move |it| it.offsets.end <= from)
 }
 
 /// The batches from `from` on, as far as they fit into the response. `is_cut` is set when one does
 /// not fit. The aborted transactions must be sorted by producer and offset.
 fn batches<'a>(
-    fetched: &'a Fetched,
+    fetched: &'a FetchedPartition,
     from: i64,
     budget: FetchBudget,
     is_cut: &'a mut bool,
@@ -479,7 +479,7 @@ fn batches<'a>(
         *is_cut = !is_first && bytes > budget.bytes_left;
         !*is_cut
     });
-    fitting.map(|Outline { offsets, has_data, transaction, .. }| {
+    fitting.map(|BatchOutline { offsets, has_data, transaction, .. }| {
         let is_aborted = transaction.is_some_and(|producer_id| {
             let aborted = &fetched.aborted;
             let at = aborted.partition_point(|it| {
@@ -494,8 +494,8 @@ fn batches<'a>(
 }
 
 /// Adds the batches from `from` on that have acquired offsets to the portion. Returns their bytes.
-fn take_batches(slices: &[Slice], from: i64, portion: &mut Portion) -> usize {
-    let mut acquired: &[Acquired] = &portion.acquired;
+fn take_batches(slices: &[Slice], from: i64, portion: &mut PartitionAcquisition) -> usize {
+    let mut acquired: &[AcquiredOffsets] = &portion.acquired;
     let mut taken: Vec<Range<usize>> = Vec::new();
     for batch in outlines_from(slices, from) {
         let passed = acquired.partition_point(|it| it.offsets.end <= batch.offsets.start.max(from));

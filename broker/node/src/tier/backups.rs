@@ -1,5 +1,5 @@
-//! Runs the [`Writer`]s of a shard's backups: one for each of its group coordinators, and on shard
-//! 0 one for the metadata.
+//! Runs the [`BackupWriter`]s of a shard's backups: one for each of its group coordinators, and on
+//! shard 0 one for the metadata.
 //!
 //! Invariants: a shard works on one backup at a time. It only copies bounded pages of offsets, and
 //! helper threads do the encoding. A coordinator is backed up only after it has read its whole log.
@@ -9,39 +9,39 @@ use std::sync::Arc;
 
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_ids::ShardId;
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_metadata::internal_topics::CommittedOffsets;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metrics::status::BackupStatus;
 use ringlog_partition::tier::backup;
-use ringlog_partition::tier::backup::{Backup, Draft, Head, Next, Stamp, Writer};
+use ringlog_partition::tier::backup::{Backup, BackupDraft, BackupHeader, BackupAction, BackupVersion, BackupWriter};
 use ringlog_partition::tier::settings::TierSettings;
 
 use crate::context::Context;
 use crate::coordinators::Coordinators;
-use crate::files::read::Incarnation;
-use crate::message::{BackupJob, Completion};
+use crate::files::read::CoordinatorIncarnation;
+use crate::message::{BackupJob, JobCompletion};
 
 /// What a backup holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Subject {
+enum BackupSubject {
     Metadata,
     /// The offsets of the coordinator with this key and incarnation.
-    Offsets(Incarnation),
+    Offsets(CoordinatorIncarnation),
 }
 
 /// The backups of one shard.
 #[derive(Default)]
-pub struct Backups {
-    writers: BTreeMap<Subject, Writer>,
+pub struct StateBackups {
+    writers: BTreeMap<BackupSubject, BackupWriter>,
     /// The backup whose round is under way, and the metadata at the start of that round.
-    round: Option<(Subject, Arc<Image>)>,
+    round: Option<(BackupSubject, Arc<MetadataImage>)>,
     failures: u64,
     /// Whether the log says that the backups are failing.
     has_warned: bool,
 }
 
-impl Backups {
+impl StateBackups {
     /// Once a second, follows the shard's coordinators, reports, and begins a round that is due.
     pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators) {
         if !cx.shared.config.has_bucket() {
@@ -50,12 +50,12 @@ impl Backups {
         let now_ms = cx.core.steady_ms();
         let mut before = std::mem::take(&mut self.writers);
         let metadata = (cx.metadata.shard == ShardId::FIRST)
-            .then(|| (Subject::Metadata, backup::METADATA_KEY.into()));
+            .then(|| (BackupSubject::Metadata, backup::METADATA_KEY.into()));
         let offsets = coordinators.serving_groups().map(|(incarnation, topic_partition)| {
-            (Subject::Offsets(incarnation), backup::offsets_key(topic_partition.index))
+            (BackupSubject::Offsets(incarnation), backup::offsets_key(topic_partition.index))
         });
         for (subject, key) in metadata.into_iter().chain(offsets) {
-            let writer = before.remove(&subject).unwrap_or_else(|| Writer::new(key, now_ms));
+            let writer = before.remove(&subject).unwrap_or_else(|| BackupWriter::new(key, now_ms));
             self.writers.insert(subject, writer);
         }
         self.report(cx);
@@ -72,7 +72,7 @@ impl Backups {
         }
         let oldest = |of_metadata: bool| {
             let writers = self.writers.iter();
-            let chosen = writers.filter(|(it, _)| (**it == Subject::Metadata) == of_metadata);
+            let chosen = writers.filter(|(it, _)| (**it == BackupSubject::Metadata) == of_metadata);
             chosen.map(|(_, writer)| writer.age_ms(now_ms)).max()
         };
         let status = BackupStatus {
@@ -94,7 +94,7 @@ impl Backups {
         // The backup of the metadata notes the other brokers' retention, unless they stay silent.
         let is_surveyed = !cx.metadata.holds.is_incomplete || !cx.metadata.holds.overdue.is_empty();
         let due = self.writers.iter_mut().filter(|(subject, writer)| {
-            writer.due_ms() <= now_ms && (is_surveyed || **subject != Subject::Metadata)
+            writer.due_ms() <= now_ms && (is_surveyed || **subject != BackupSubject::Metadata)
         });
         let Some((&subject, writer)) = due.min_by_key(|(_, writer)| writer.due_ms()) else {
             return;
@@ -122,17 +122,17 @@ impl Backups {
                 return self.encode(cx, coordinators, draft, body, Some(after));
             }
         };
-        self.failures += u64::from(matches!(next, Next::Done) && writer.has_failed());
+        self.failures += u64::from(matches!(next, BackupAction::Done) && writer.has_failed());
         self.carry_out(cx, coordinators, next);
     }
 
-    fn carry_out(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators, next: Next) {
+    fn carry_out(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators, next: BackupAction) {
         match next {
-            Next::Ask(request) => {
-                cx.ask_bucket(request, |answer| Completion::Backup(BackupJob::Answered(answer)))
+            BackupAction::Ask(request) => {
+                cx.ask_bucket(request, |answer| JobCompletion::Backup(BackupJob::Answered(answer)))
             }
-            Next::Encode(draft) => self.encode(cx, coordinators, draft, Vec::new(), None),
-            Next::Done => {
+            BackupAction::Encode(draft) => self.encode(cx, coordinators, draft, Vec::new(), None),
+            BackupAction::Done => {
                 self.round = None;
                 self.begin_round(cx, coordinators);
             }
@@ -144,20 +144,20 @@ impl Backups {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &Coordinators,
-        draft: Box<Draft>,
+        draft: Box<BackupDraft>,
         mut body: Vec<u8>,
         after: Option<OffsetsCursor>,
     ) {
         let (subject, image) = self.round.clone().expect("a round is under way");
-        let seal = |draft: Draft, body| BackupJob::Sealed(Box::new(draft.seal(body)));
-        let Subject::Offsets(incarnation) = subject else {
+        let seal = |draft: BackupDraft, body| BackupJob::Sealed(Box::new(draft.seal(body)));
+        let BackupSubject::Offsets(incarnation) = subject else {
             let ConfigSources { statics, node_id, .. } = cx.metadata.config_sources();
             let statics = statics.clone();
             let holds = Arc::clone(&cx.metadata.holds);
             return cx.spawn_unordered(move || {
                 let own = ConfigSources { image: &image, statics: &statics, node_id };
                 let image = backup::settings::image_to_back_up(own, &holds);
-                Completion::Backup(seal(*draft, Backup::body_of_metadata(&image)))
+                JobCompletion::Backup(seal(*draft, Backup::body_of_metadata(&image)))
             });
         };
         let Some((page, next)) = coordinators.page_of_offsets(cx, incarnation, after.as_ref())
@@ -167,7 +167,7 @@ impl Backups {
         };
         cx.spawn_unordered(move || {
             CommittedOffsets::append(&page, &mut body);
-            Completion::Backup(match next {
+            JobCompletion::Backup(match next {
                 _ if body.len() > backup::OFFSETS_BYTES_MAX => BackupJob::TooLarge,
                 Some(after) => BackupJob::Paged { draft, body, after },
                 None => seal(*draft, body),
@@ -180,19 +180,19 @@ impl Backups {
 fn head_of(
     cx: &Context<'_>,
     coordinators: &Coordinators,
-    subject: Subject,
+    subject: BackupSubject,
     generation: u32,
-) -> Option<Head> {
+) -> Option<BackupHeader> {
     let image = &cx.metadata.image;
     let wall_ms = cx.core.wall_ms();
-    let Subject::Offsets(incarnation) = subject else {
-        return Some(Head::of_metadata(image, generation, wall_ms));
+    let BackupSubject::Offsets(incarnation) = subject else {
+        return Some(BackupHeader::of_metadata(image, generation, wall_ms));
     };
     if !coordinators.is_running(incarnation) {
         return None;
     }
     let partition = &cx.logs.get(incarnation.log_key)?.partition;
     let stamp =
-        Stamp { generation, epoch: partition.leader_epoch, offset: partition.log.end_offset() };
-    Some(Head::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_ms))
+        BackupVersion { generation, epoch: partition.leader_epoch, offset: partition.log.end_offset() };
+    Some(BackupHeader::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_ms))
 }

@@ -5,17 +5,17 @@
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::TopicPartition;
-use ringlog_partition::replica::Advanced;
+use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::tier::bucket::BucketError;
-use ringlog_partition::tier::read_cache::{Download, Fault};
+use ringlog_partition::tier::read_cache::{RemoteDownload, DownloadFault};
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::{AppendChunk, Slice};
 
 use crate::context::{Context, caches};
 use crate::memory::pool::piece_sizes;
-use crate::message::event::Event;
-use crate::message::{Completion, Downloaded};
+use crate::message::event::ShardEvent;
+use crate::message::{JobCompletion, Downloaded};
 
 /// How often queued downloads look for memory, or at the throttle.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -44,7 +44,7 @@ pub fn start(cx: &mut Context<'_>) {
         let mut download = cx.downloads.begin_download();
         if is_too_large {
             let error = BucketError::Failed(format!("--memory is too small for {bytes} bytes"));
-            ended(cx, download, Err(Fault::Unavailable(error)));
+            ended(cx, download, Err(DownloadFault::Unavailable(error)));
             continue;
         }
         if let Some(rate) = rate {
@@ -54,7 +54,7 @@ pub fn start(cx: &mut Context<'_>) {
         cx.ask_bucket(download.request(), move |answer| {
             let is_missing = matches!(answer, Err(BucketError::NotFound));
             let result = download.verify(answer, |bytes| fill(pieces, bytes));
-            Completion::Download(download, Some(result).filter(|_| !is_missing))
+            JobCompletion::Download(download, Some(result).filter(|_| !is_missing))
         });
     }
 }
@@ -77,28 +77,28 @@ fn fill(pieces: Vec<AppendChunk>, mut bytes: &[u8]) -> Vec<Slice> {
 }
 
 /// The bucket has answered. Without a `result`, it has no such object.
-pub fn answered(cx: &mut Context<'_>, download: Box<Download>, result: Option<Downloaded>) {
+pub fn answered(cx: &mut Context<'_>, download: Box<RemoteDownload>, result: Option<Downloaded>) {
     match result {
         Some(result) => ended(cx, download, result),
         None => cx.ask_bucket(download.manifest_request(), move |answer| {
             let fault = download.explain(answer);
-            Completion::Download(download, Some(Err(fault)))
+            JobCompletion::Download(download, Some(Err(fault)))
         }),
     }
 }
 
-fn ended(cx: &mut Context<'_>, download: Box<Download>, result: Downloaded) {
+fn ended(cx: &mut Context<'_>, download: Box<RemoteDownload>, result: Downloaded) {
     let object = &download.key;
     match &result {
         Ok(_) => cx.counters.tier_reads.downloaded_bytes += download.bytes() as u64,
-        Err(Fault::Expired) => {}
-        Err(Fault::Unavailable(error)) => {
+        Err(DownloadFault::Expired) => {}
+        Err(DownloadFault::Unavailable(error)) => {
             cx.counters.tier_reads.errors += 1;
             if cx.downloads.should_report_failure(cx.core.steady_ms()) {
                 tracing::warn!(object, %error, "a read from the bucket has failed; readers wait");
             }
         }
-        Err(Fault::Damaged) => {
+        Err(DownloadFault::Damaged) => {
             cx.counters.tier_reads.errors += 1;
             if !cx.downloads.damaged().any(|known| known == object) && cx.log_limiter.allow() {
                 tracing::error!(
@@ -137,8 +137,8 @@ fn wake(cx: &mut Context<'_>, topic_partition: TopicPartition) {
         return;
     };
     let Some(replica) = cx.logs.get_mut(log_key) else { return };
-    let mut advanced = Advanced::default();
+    let mut advanced = PartitionProgress::default();
     replica.partition.wake_bucket_readers(&mut advanced);
-    cx.emit(Event::Advanced(log_key, advanced));
+    cx.emit(ShardEvent::Advanced(log_key, advanced));
     cx.logs.touch(log_key);
 }

@@ -12,5 +12,5 @@ pub mod upkeep;
 pub struct TierComponents {
     pub upkeep: upkeep::BucketUpkeep,
     pub replicas: replicas::TieredReplicas,
-    pub backups: backups::Backups,
+    pub backups: backups::StateBackups,
 }

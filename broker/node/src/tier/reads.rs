@@ -1,10 +1,11 @@
-//! Serves reads below the local start offset from the shard's [`Cache`] of the bucket. Nothing here
-//! waits: a miss queues a download, and [`downloads`](super::downloads) wakes the partition later.
+//! Serves reads below the local start offset from the shard's [`RemoteReadCache`] of the bucket.
+//! Nothing here waits: a miss queues a download, and [`downloads`](super::downloads) wakes the
+//! partition later.
 
 use std::ops::Range;
 
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::tier::read_cache::{Cache, Fault, Miss, Source};
+use ringlog_partition::tier::read_cache::{RemoteReadCache, DownloadFault, CacheMiss, ReadingReplica};
 use ringlog_shard::buf::Slice;
 use ringlog_storage::OpenBatch;
 use ringlog_storage::transaction::AbortedTxn;
@@ -15,7 +16,7 @@ use crate::context::Context;
 
 /// Why the bucket gives nothing now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blocked {
+pub enum RemoteReadObstacle {
     /// A download or the manifest is on its way.
     Loading,
     /// The bucket has failed, and is asked again later.
@@ -25,7 +26,7 @@ pub enum Blocked {
 }
 
 /// The result of a read.
-pub enum Read {
+pub enum RemoteReadResult {
     /// Whole batches with their aborted transactions. There are none if the first does not fit.
     Records(Vec<Slice>, Vec<AbortedTxn>),
     /// Read the local segments from this offset on.
@@ -46,30 +47,30 @@ pub enum TimestampSearchStep {
 fn with_source<T>(
     cx: &mut Context<'_>,
     log_key: LogKey,
-    read: impl FnOnce(&mut Cache<Slice>, &Source<'_>) -> Result<T, Miss>,
-) -> Result<T, Blocked> {
+    read: impl FnOnce(&mut RemoteReadCache<Slice>, &ReadingReplica<'_>) -> Result<T, CacheMiss>,
+) -> Result<T, RemoteReadObstacle> {
     let replica =
-        cx.logs.get_mut(log_key).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
+        cx.logs.get_mut(log_key).ok_or(RemoteReadObstacle::Refused(ErrorCode::NotLeaderOrFollower))?;
     let topic_partition = replica.topic_partition;
     let local_start = replica.partition.log.local_start_offset();
-    let tier = replica.partition.tier.as_deref_mut().ok_or(Blocked::Unavailable)?;
+    let tier = replica.partition.tier.as_deref_mut().ok_or(RemoteReadObstacle::Unavailable)?;
     let keys = tier.keys();
     let now_ms = cx.core.steady_ms();
-    let source = tier.manifest().map(|manifest| Source {
+    let source = tier.manifest().map(|manifest| ReadingReplica {
         topic_partition,
         keys,
         manifest,
         local_start,
         now_ms,
     });
-    let result = source.ok_or(Miss::Outdated).and_then(|source| read(cx.downloads, &source));
+    let result = source.ok_or(CacheMiss::Outdated).and_then(|source| read(cx.downloads, &source));
     result.map_err(|miss| match miss {
-        Miss::Loading => Blocked::Loading,
-        Miss::Failed(Fault::Unavailable(_)) => Blocked::Unavailable,
-        Miss::Failed(Fault::Damaged) => Blocked::Refused(ErrorCode::CorruptMessage),
-        Miss::Outdated | Miss::Failed(Fault::Expired) => {
+        CacheMiss::Loading => RemoteReadObstacle::Loading,
+        CacheMiss::Failed(DownloadFault::Unavailable(_)) => RemoteReadObstacle::Unavailable,
+        CacheMiss::Failed(DownloadFault::Damaged) => RemoteReadObstacle::Refused(ErrorCode::CorruptMessage),
+        CacheMiss::Outdated | CacheMiss::Failed(DownloadFault::Expired) => {
             tier.refresh_manifest();
-            if tier.problem().is_some() { Blocked::Unavailable } else { Blocked::Loading }
+            if tier.problem().is_some() { RemoteReadObstacle::Unavailable } else { RemoteReadObstacle::Loading }
         }
     })
 }
@@ -85,26 +86,26 @@ pub fn read(
     offsets: Range<i64>,
     bytes_max: usize,
     min_one: bool,
-) -> Result<Read, Blocked> {
+) -> Result<RemoteReadResult, RemoteReadObstacle> {
     let partition = cx.logs.get(log_key).map(|replica| &replica.partition);
     let Some(partition) = partition.filter(|it| it.is_only_in_bucket(offsets.start)) else {
-        return Ok(Read::Local(offsets.start));
+        return Ok(RemoteReadResult::Local(offsets.start));
     };
     if offsets.start < partition.earliest_offset() {
-        return Err(Blocked::Refused(partition.out_of_range()));
+        return Err(RemoteReadObstacle::Refused(partition.out_of_range()));
     }
     if bytes_max == 0 && !min_one {
-        return Ok(Read::Records(Vec::new(), Vec::new()));
+        return Ok(RemoteReadResult::Records(Vec::new(), Vec::new()));
     }
     let local_start = partition.log.local_start_offset();
     let records =
         with_source(cx, log_key, |cache, it| cache.read(it, offsets, bytes_max, min_one))?;
     if records.bytes == 0 && records.next_offset >= local_start {
         // Compaction had removed all records from there to the local segments.
-        return Ok(Read::Local(local_start));
+        return Ok(RemoteReadResult::Local(local_start));
     }
     let slices = records.parts.into_iter().map(|(piece, part)| piece.slice(part));
-    Ok(Read::Records(slices.collect(), records.aborted))
+    Ok(RemoteReadResult::Records(slices.collect(), records.aborted))
 }
 
 /// Takes one step of a ListOffsets lookup from offset `from` on. `target` is a timestamp, or one of
@@ -117,8 +118,8 @@ pub fn search(
     log_key: LogKey,
     target: i64,
     from: i64,
-) -> Result<TimestampSearchStep, Blocked> {
-    let replica = cx.logs.get(log_key).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
+) -> Result<TimestampSearchStep, RemoteReadObstacle> {
+    let replica = cx.logs.get(log_key).ok_or(RemoteReadObstacle::Refused(ErrorCode::NotLeaderOrFollower))?;
     let partition = &replica.partition;
     let log = &replica.partition.log;
     let from = from.max(partition.earliest_offset());
@@ -159,7 +160,7 @@ fn upload_offset(
     cx: &Context<'_>,
     log_key: LogKey,
     wants_last: bool,
-) -> Result<Option<i64>, Blocked> {
+) -> Result<Option<i64>, RemoteReadObstacle> {
     let partition = cx.logs.get(log_key).map(|replica| &replica.partition);
     let Some((partition, tier)) = partition.and_then(|it| Some((it, it.tier.as_deref()?))) else {
         return Ok(None);
@@ -167,8 +168,8 @@ fn upload_offset(
     // Until its claim, a new leader may have the outdated manifest of a follower.
     let manifest = match (tier.manifest(), tier.problem().is_some()) {
         (Some(manifest), has_failed) if tier.has_claim() || has_failed => manifest,
-        (_, true) => return Err(Blocked::Unavailable),
-        (_, false) => return Err(Blocked::Loading),
+        (_, true) => return Err(RemoteReadObstacle::Unavailable),
+        (_, false) => return Err(RemoteReadObstacle::Loading),
     };
     let pending = manifest.end_offset.max(partition.earliest_offset());
     Ok(if wants_last {

@@ -1,5 +1,5 @@
-//! Runs the [`Tier`] of each tiered replica of a shard: it sends their requests to the bucket, and
-//! reads the parts of their uploads in the background.
+//! Runs the [`TieringState`] of each tiered replica of a shard: it sends their requests to the
+//! bucket, and reads the parts of their uploads in the background.
 //!
 //! Invariant: the requests in flight and the parts in memory are bounded, however many partitions
 //! the shard has. No client's write waits for any of them.
@@ -8,22 +8,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
 use ringlog_config::random_uuid;
-use ringlog_partition::replica::Advanced;
+use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::tier::bucket::{BucketError, BucketResult, Request};
+use ringlog_partition::tier::bucket::{BucketError, BucketResult, BucketRequest};
 use ringlog_partition::tier::replica::{
-    Problem, Purpose, Reconciliation, Ticket, Tier, TierContext,
+    TierProblem, TierRequestPurpose, ManifestReconciliation, TierRequestTicket, TieringState, TierContext,
 };
 use ringlog_partition::tier::settings::TierSettings;
-use ringlog_storage::{Piece, UploadError};
+use ringlog_storage::{UploadPiece, UploadError};
 
-use crate::context::turn_budget::Task;
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
 use crate::logs::gaps::must_fill;
 use crate::memory::pool::PoolMemory;
-use crate::message::event::Event;
-use crate::message::{Completion, TierJob};
+use crate::message::event::ShardEvent;
+use crate::message::{JobCompletion, TierJob};
 
 /// No replica begins a task while the shard's replicas have this many requests in flight.
 const REQUESTS_MAX: usize = 32;
@@ -38,11 +38,11 @@ const STALLED_AFTER_MS: i64 = 5000;
 /// The pause between two log lines about stalled replicas, in milliseconds.
 const REMINDER_MS: i64 = 60_000;
 
-/// The requests of one [`Purpose`] that may be put off.
+/// The requests of one [`TierRequestPurpose`] that may be put off.
 #[derive(Default)]
 struct RequestQueue {
     in_flight: usize,
-    waiting: VecDeque<(LogKey, Ticket, Request)>,
+    waiting: VecDeque<(LogKey, TierRequestTicket, BucketRequest)>,
 }
 
 /// The tiered replicas of one shard.
@@ -70,7 +70,7 @@ pub struct TieredReplicas {
 }
 
 /// The replicas whose work with the bucket keeps failing, each with the cause and its directory.
-pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Problem, &'a Path)> {
+pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a TierProblem, &'a Path)> {
     cx.logs.reviewed_in(LogSet::Tiered).filter_map(|replica| {
         let partition = &replica.partition;
         let (problem, since_ms) = partition.tier.as_ref()?.problem()?;
@@ -88,7 +88,7 @@ pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
     cx.downloads.damaged().map(String::from).chain(missing).collect()
 }
 
-fn tier_in<'a>(cx: &'a mut Context<'_>, log_key: LogKey) -> Option<&'a mut Tier> {
+fn tier_in<'a>(cx: &'a mut Context<'_>, log_key: LogKey) -> Option<&'a mut TieringState> {
     cx.logs.get_mut(log_key).filter(|replica| !replica.deleted)?.partition.tier.as_deref_mut()
 }
 
@@ -118,7 +118,7 @@ impl TieredReplicas {
         self.follow_check_of_owner(cx);
         self.best_effort.retain(|&log_key, since_ms| {
             let is_waiting = tier_in(cx, log_key)
-                .is_some_and(|tier| *tier.reconciliation() == Reconciliation::BestEffort);
+                .is_some_and(|tier| *tier.reconciliation() == ManifestReconciliation::BestEffort);
             if is_waiting && now_ms - self.last_answer_ms.max(*since_ms) >= BEST_EFFORT_MS_MAX {
                 finish_reconciliation(cx, log_key);
             }
@@ -163,9 +163,9 @@ impl TieredReplicas {
         let now_ms = cx.core.steady_ms();
         let Some(tier) = tier_in(cx, log_key).filter(|tier| tier.is_new()) else { return };
         match tier.reconciliation() {
-            Reconciliation::Done => return self.due.push_back(log_key),
-            Reconciliation::BestEffort => _ = self.best_effort.entry(log_key).or_insert(now_ms),
-            Reconciliation::Required | Reconciliation::Finishing(_) => {}
+            ManifestReconciliation::Done => return self.due.push_back(log_key),
+            ManifestReconciliation::BestEffort => _ = self.best_effort.entry(log_key).or_insert(now_ms),
+            ManifestReconciliation::Required | ManifestReconciliation::Finishing(_) => {}
         }
         self.due.push_front(log_key);
     }
@@ -179,7 +179,7 @@ impl TieredReplicas {
     pub fn step(&mut self, cx: &mut Context<'_>) {
         if self.has_work() {
             let Some(mut context) = tier_context(cx) else { return self.due.clear() };
-            while cx.turn.try_spend(Task::TierPolls) {
+            while cx.turn.try_spend(TurnTask::TierPolls) {
                 let Some(log_key) = self.due.pop_front() else { break };
                 context.random = context.random.wrapping_add(1);
                 self.run(cx, &context, log_key, None);
@@ -198,7 +198,7 @@ impl TieredReplicas {
         cx: &mut Context<'_>,
         context: &TierContext,
         log_key: LogKey,
-        answer: Option<(Ticket, BucketResult)>,
+        answer: Option<(TierRequestTicket, BucketResult)>,
     ) {
         let Some(tier) = tier_in(cx, log_key) else { return };
         let was_uploading = tier.is_uploading();
@@ -209,10 +209,10 @@ impl TieredReplicas {
         };
         let before = marks(&partition.log);
         let has_answer = answer.is_some();
-        let mut advanced = Advanced::default();
+        let mut advanced = PartitionProgress::default();
         let requests = partition.run_tier(context, answer, &mut advanced);
         if has_answer || marks(&partition.log) != before {
-            cx.emit(Event::Advanced(log_key, advanced));
+            cx.emit(ShardEvent::Advanced(log_key, advanced));
             cx.logs.touch(log_key);
         }
         for (ticket, request) in requests {
@@ -223,7 +223,7 @@ impl TieredReplicas {
             self.uploading.push_back(log_key);
         }
         let newly_missing = tier.missing().first().filter(|_| was_whole).cloned();
-        if matches!(tier.reconciliation(), Reconciliation::Finishing(_)) {
+        if matches!(tier.reconciliation(), ManifestReconciliation::Finishing(_)) {
             finish_reconciliation(cx, log_key);
         }
         if let Some(object) = newly_missing
@@ -240,8 +240,8 @@ impl TieredReplicas {
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
-        ticket: Ticket,
-        request: Request,
+        ticket: TierRequestTicket,
+        request: BucketRequest,
         part_bytes: usize,
     ) {
         match self.queue_for(ticket) {
@@ -250,19 +250,19 @@ impl TieredReplicas {
             Some(queue) => return queue.waiting.push_back((log_key, ticket, request)),
         }
         cx.ask_bucket(request, move |answer| {
-            Completion::Tier(log_key, TierJob::Answered { ticket, part_bytes, answer })
+            JobCompletion::Tier(log_key, TierJob::Answered { ticket, part_bytes, answer })
         });
     }
 
-    fn queue_for(&mut self, ticket: Ticket) -> Option<&mut RequestQueue> {
+    fn queue_for(&mut self, ticket: TierRequestTicket) -> Option<&mut RequestQueue> {
         match ticket.purpose {
-            Purpose::Task => None,
-            Purpose::Deletion => Some(&mut self.deletions),
-            Purpose::Check => Some(&mut self.checks),
+            TierRequestPurpose::Task => None,
+            TierRequestPurpose::Deletion => Some(&mut self.deletions),
+            TierRequestPurpose::Check => Some(&mut self.checks),
         }
     }
 
-    fn end_request(&mut self, cx: &mut Context<'_>, ticket: Ticket) {
+    fn end_request(&mut self, cx: &mut Context<'_>, ticket: TierRequestTicket) {
         let Some(queue) = self.queue_for(ticket) else {
             self.requests -= 1;
             return;
@@ -301,7 +301,7 @@ impl TieredReplicas {
             if rate.is_some_and(|rate| throttle.is_exceeded(now_ms, rate)) {
                 return;
             }
-            let Some((ticket, mut upload)) = tier_in(cx, log_key).and_then(Tier::take_upload)
+            let Some((ticket, mut upload)) = tier_in(cx, log_key).and_then(TieringState::take_upload)
             else {
                 continue;
             };
@@ -311,7 +311,7 @@ impl TieredReplicas {
             self.parts += 1;
             cx.run_background(cx.logs.dir_of(log_key), part_bytes as u64, move || {
                 let piece = upload.step(&mut disk, part_bytes);
-                Completion::Tier(log_key, TierJob::Read { ticket, upload, piece })
+                JobCompletion::Tier(log_key, TierJob::Read { ticket, upload, piece })
             });
         }
     }
@@ -345,7 +345,7 @@ impl TieredReplicas {
             }
             TierJob::Read { ticket, upload, piece } => (ticket, upload, piece),
         };
-        let part_bytes = if let Ok(Piece::Part(_, bytes)) = &piece { bytes.len() } else { 0 };
+        let part_bytes = if let Ok(UploadPiece::Part(_, bytes)) = &piece { bytes.len() } else { 0 };
         if let Some(rate) = TierSettings::of(cx.metadata.config_sources()).upload_rate {
             cx.shared.tier.upload_throttle.record(context.now_ms, part_bytes, rate);
         }
@@ -354,7 +354,7 @@ impl TieredReplicas {
             other => matches!(other, Err(UploadError::Damaged(_))),
         };
         if needs_repair {
-            cx.emit(Event::Verify(log_key));
+            cx.emit(ShardEvent::Verify(log_key));
         }
         let Some(tier) = tier_in(cx, log_key) else { return };
         for request in tier.stepped(&context, ticket, upload, piece) {
@@ -372,7 +372,7 @@ fn finish_reconciliation(cx: &mut Context<'_>, log_key: LogKey) {
     let Some(replica) = cx.logs.get_mut(log_key) else { return };
     if replica.partition.finish_reconciliation(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {
         let topic_partition = replica.topic_partition;
-        cx.emit(Event::Reconciled(topic_partition));
+        cx.emit(ShardEvent::Reconciled(topic_partition));
     }
     cx.logs.touch(log_key);
 }

@@ -1,23 +1,23 @@
-//! Runs the broker's [`Ownership`] of the bucket and its [`Janitor`] on shard 0, and reports their
-//! problems to the log and to `/health`.
+//! Runs the broker's [`BucketOwnership`] of the bucket and its [`BucketJanitor`] on shard 0, and
+//! reports their problems to the log and to `/health`.
 
 use std::iter;
 
 use ringlog_config::random_uuid;
 use ringlog_ids::ShardId;
-use ringlog_metadata::Delta;
+use ringlog_metadata::MetadataDelta;
 use ringlog_metrics::status::BucketStatus;
-use ringlog_partition::tier::janitor::Janitor;
-use ringlog_partition::tier::owner::{BrokerView, Ownership};
+use ringlog_partition::tier::janitor::BucketJanitor;
+use ringlog_partition::tier::owner::{BrokerView, BucketOwnership};
 use ringlog_partition::tier::settings::TierSettings;
 
 use crate::context::Context;
-use crate::message::{BucketJob, Completion};
+use crate::message::{BucketJob, JobCompletion};
 
 /// The work on the bucket that belongs to no partition. Only shard 0 of a broker with a bucket has
 /// any.
 #[derive(Default)]
-pub struct BucketUpkeep(Option<Box<(Ownership, Janitor)>>);
+pub struct BucketUpkeep(Option<Box<(BucketOwnership, BucketJanitor)>>);
 
 fn view<'a>(cx: &'a Context<'_>) -> BrokerView<'a> {
     BrokerView {
@@ -40,7 +40,7 @@ impl BucketUpkeep {
         let view = view(cx);
         let (ownership, janitor) = &mut **self.0.get_or_insert_with(|| {
             let random = u128::from_be_bytes(random_uuid().0) as u64;
-            Box::new((Ownership::new(view.node_id, random), Janitor::new(view.now_ms)))
+            Box::new((BucketOwnership::new(view.node_id, random), BucketJanitor::new(view.now_ms)))
         });
         // Without a controller, the metadata may be of any age.
         let may_clean = ownership.generation().is_some()
@@ -49,16 +49,16 @@ impl BucketUpkeep {
         let for_janitor =
             Vec::from_iter(iter::from_fn(|| may_clean.then(|| janitor.poll(&view))?));
         if let Some(request) = ownership.poll(&view) {
-            cx.ask_bucket(request, |answer| Completion::Bucket(BucketJob::Owner(answer)));
+            cx.ask_bucket(request, |answer| JobCompletion::Bucket(BucketJob::Owner(answer)));
         }
         for request in for_janitor {
-            cx.ask_bucket(request, |answer| Completion::Bucket(BucketJob::Janitor(answer)));
+            cx.ask_bucket(request, |answer| JobCompletion::Bucket(BucketJob::Janitor(answer)));
         }
         report(cx, ownership, janitor);
     }
 
     /// Tells the janitor of a change of the metadata.
-    pub fn follow(&mut self, cx: &mut Context<'_>, delta: &Delta) {
+    pub fn follow(&mut self, cx: &mut Context<'_>, delta: &MetadataDelta) {
         if let Some((_, janitor)) = self.0.as_deref_mut() {
             janitor.follow(cx.core.steady_ms(), delta);
         }
@@ -82,7 +82,7 @@ impl BucketUpkeep {
 }
 
 /// Publishes the state, and logs what has changed.
-fn report(cx: &Context<'_>, ownership: &Ownership, janitor: &Janitor) {
+fn report(cx: &Context<'_>, ownership: &BucketOwnership, janitor: &BucketJanitor) {
     let problem = match (ownership.problem(), ownership.generation()) {
         (Some(problem), None) => {
             Some(format!("Tiered storage is not running, so the disk may fill up. {problem}."))

@@ -16,7 +16,7 @@ const SIMILAR_ROOM: f64 = 0.9;
 
 /// A directory that can take a new replica.
 #[derive(Clone, Copy, Debug)]
-pub struct Candidate {
+pub struct CandidateDir {
     /// The directory.
     pub dir: DirIndex,
     /// The bytes that it can still take.
@@ -25,7 +25,7 @@ pub struct Candidate {
 
 /// How much a log has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Extent {
+pub struct LogExtent {
     /// The bytes of its batches.
     pub bytes: u64,
     /// The offset after its last record.
@@ -42,14 +42,14 @@ pub struct DirAssignment {
     /// The directory in which the operator wants the log. Usually it is `dir`.
     pub wanted: DirIndex,
     /// The copy that is being made.
-    pub future: Option<Future>,
+    pub future: Option<FutureReplica>,
     /// What the log had when it was last closed, for example for its move.
-    pub closed: Extent,
+    pub closed: LogExtent,
 }
 
 /// The copy of a log that is being moved. Kafka calls it a future replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Future {
+pub struct FutureReplica {
     /// The directory that gets the copy.
     pub dir: DirIndex,
     /// The bytes that were copied.
@@ -113,7 +113,7 @@ impl DirAssignments {
     pub fn insert(&mut self, topic_partition: TopicPartition, dir: DirIndex, shard: ShardId) {
         self.counts[dir][shard] += 1;
         let assignment =
-            DirAssignment { dir, shard, wanted: dir, future: None, closed: Extent::default() };
+            DirAssignment { dir, shard, wanted: dir, future: None, closed: LogExtent::default() };
         let earlier = self.assignments.insert(topic_partition, assignment);
         assert!(earlier.is_none(), "a replica has one home");
     }
@@ -127,7 +127,7 @@ impl DirAssignments {
         topic_partition: TopicPartition,
         topic: &str,
         shard: ShardId,
-        candidates: &[Candidate],
+        candidates: &[CandidateDir],
     ) -> Option<DirIndex> {
         let name = (topic.to_string(), topic_partition.index);
         let preferred = self.preferred.get(&name).copied();
@@ -144,7 +144,7 @@ impl DirAssignments {
     /// A weighted round robin, so that the directories fill up at the same time. The roomiest one
     /// cannot simply be taken, because many replicas arrive before the first has any bytes. Returns
     /// `None` if all have similar room.
-    fn next_by_room(&mut self, candidates: &[Candidate]) -> Option<DirIndex> {
+    fn next_by_room(&mut self, candidates: &[CandidateDir]) -> Option<DirIndex> {
         let rooms = || candidates.iter().map(|it| it.room_bytes as f64);
         if rooms().reduce(f64::min)? >= SIMILAR_ROOM * rooms().reduce(f64::max)? {
             return None;
@@ -184,14 +184,14 @@ impl DirAssignments {
     }
 
     /// Records what a log has that is being closed.
-    pub fn set_closed(&mut self, topic_partition: TopicPartition, extent: Extent) {
+    pub fn set_closed(&mut self, topic_partition: TopicPartition, extent: LogExtent) {
         if let Some(assignment) = self.assignments.get_mut(&topic_partition) {
             assignment.closed = extent;
         }
     }
 
     /// Records the state of a replica's copy.
-    pub fn set_future(&mut self, topic_partition: TopicPartition, future: Option<Future>) {
+    pub fn set_future(&mut self, topic_partition: TopicPartition, future: Option<FutureReplica>) {
         if let Some(assignment) = self.assignments.get_mut(&topic_partition) {
             assignment.future = future;
         }
@@ -217,8 +217,8 @@ mod tests {
         TopicPartition { topic: Uuid::ZERO, index }
     }
 
-    fn equal(dir: u16) -> Candidate {
-        Candidate { dir: DirIndex(dir), room_bytes: 1000 - u64::from(dir) }
+    fn equal(dir: u16) -> CandidateDir {
+        CandidateDir { dir: DirIndex(dir), room_bytes: 1000 - u64::from(dir) }
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
             assignments.insert(partition(index), DirIndex(1), ShardId::FIRST);
         }
         let candidates = [(0, 100), (1, 400), (2, 0)]
-            .map(|(dir, room_bytes)| Candidate { dir: DirIndex(dir), room_bytes });
+            .map(|(dir, room_bytes)| CandidateDir { dir: DirIndex(dir), room_bytes });
         for index in 0..20 {
             assignments.choose(partition(index), "t", ShardId::FIRST, &candidates);
         }

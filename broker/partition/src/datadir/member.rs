@@ -9,12 +9,12 @@ use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetada
 use ringlog_wire::Uuid;
 
 use super::{
-    CONTROLLER_FORMAT_VERSION, FileOperation, Identity, MEMBER_FORMAT_VERSION, METADATA_DIR,
+    CONTROLLER_FORMAT_VERSION, FileOperation, DataDirIdentity, MEMBER_FORMAT_VERSION, METADATA_DIR,
     QUORUM_CHECKPOINT, RINGLOG_PROPERTIES, ringlog_properties,
 };
 
 /// The steps that format an empty directory for broker `node_id` in a cluster.
-pub fn member_format_steps(node_id: i32, identity: Identity) -> [FileOperation; 3] {
+pub fn member_format_steps(node_id: i32, identity: DataDirIdentity) -> [FileOperation; 3] {
     let meta = MetaProperties {
         cluster_id: identity.cluster_id,
         node_id,
@@ -39,7 +39,7 @@ pub fn member_format_steps(node_id: i32, identity: Identity) -> [FileOperation; 
 pub fn controller_format_steps(
     now_ms: i64,
     node_id: i32,
-    identity: Identity,
+    identity: DataDirIdentity,
     voters: &[Voter],
 ) -> [FileOperation; 6] {
     let formatting = founding_step(identity.directory);

@@ -4,11 +4,11 @@
 use ringlog_metadata::image::Voter;
 use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
 use ringlog_metadata::snapshot::SnapshotId;
-use ringlog_metadata::{Image, snapshot};
+use ringlog_metadata::{MetadataImage, snapshot};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 
 use super::{
-    BOOTSTRAP_CHECKPOINT, Entry, FORMAT_VERSION, FileOperation, Identity, METADATA_DIR,
+    BOOTSTRAP_CHECKPOINT, DataDirEntry, FORMAT_VERSION, FileOperation, DataDirIdentity, METADATA_DIR,
     RINGLOG_PROPERTIES, member_format_steps, ringlog_properties,
 };
 
@@ -22,7 +22,7 @@ pub fn restoring_step() -> FileOperation {
 
 /// Whether an interrupted restore or formatting has left this directory. It must be removed before
 /// [`restore_steps`] run.
-pub fn is_left_by_restore(entry: &Entry) -> bool {
+pub fn is_left_by_restore(entry: &DataDirEntry) -> bool {
     let number = entry.name.strip_prefix(OFFSETS_TOPIC).and_then(|rest| rest.strip_prefix('-'));
     entry.is_dir
         && (entry.name == METADATA_DIR || number.is_some_and(|it| it.parse::<u32>().is_ok()))
@@ -33,7 +33,7 @@ pub fn is_left_by_restore(entry: &Entry) -> bool {
 pub fn restore_steps(
     now_ms: i64,
     founder: &Voter,
-    seed: &Image,
+    seed: &MetadataImage,
     segments: Vec<(i32, Vec<u8>)>,
 ) -> Vec<FileOperation> {
     let snapshot_path = format!("{METADATA_DIR}/{}", SnapshotId::of(seed).file_name());
@@ -53,7 +53,7 @@ pub fn restore_steps(
         }
     }
     let identity =
-        Identity { cluster_id: seed.cluster_id.to_string(), directory: founder.directory };
+        DataDirIdentity { cluster_id: seed.cluster_id.to_string(), directory: founder.directory };
     let [_, meta, _] = member_format_steps(founder.id, identity);
     let ready = ringlog_properties(FORMAT_VERSION, "ready");
     steps.extend([meta, FileOperation::Replace(RINGLOG_PROPERTIES.into(), ready)]);

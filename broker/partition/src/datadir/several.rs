@@ -2,7 +2,7 @@
 //! which copy of a replica counts after a move.
 //!
 //! An empty directory may be a new disk, or the mount point of a disk that is not mounted. To tell
-//! the two apart, each directory has a [list](Listed) of all of them.
+//! the two apart, each directory has a [list](ListedDirectory) of all of them.
 //!
 //! Invariants:
 //! - While a listed directory is absent, no replica that is missing at the start is created anew,
@@ -13,7 +13,7 @@ use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::Uuid;
 
 use super::stop::{DELETE_SUFFIX, FUTURE_SUFFIX, NAME_BYTES_MAX, delete_dir};
-use super::{FileOperation, Identity};
+use super::{FileOperation, DataDirIdentity};
 
 /// The private file that lists the directories of a broker that has several.
 pub const DIRECTORIES: &str = "ringlog.directories";
@@ -25,31 +25,31 @@ pub struct MalformedLine(String);
 
 /// One line of [`DIRECTORIES`]. The first line is the directory that has the broker's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedDirectory {
     /// The `directory.id`.
     pub id: Uuid,
     /// Where the directory was seen last.
     pub path: String,
 }
 
-impl Listed {
+impl ListedDirectory {
     /// Parses the file.
     ///
     /// # Errors
     /// The line that is malformed.
-    pub fn parse(bytes: &[u8]) -> Result<Vec<Listed>, MalformedLine> {
+    pub fn parse(bytes: &[u8]) -> Result<Vec<ListedDirectory>, MalformedLine> {
         let parse = |line: &str| {
             let (id, path) = line.split_once(' ')?;
-            Some(Listed { id: id.parse().ok()?, path: path.into() })
+            Some(ListedDirectory { id: id.parse().ok()?, path: path.into() })
         };
         let or_error = |line: &str| parse(line).ok_or_else(|| MalformedLine(line.into()));
         String::from_utf8_lossy(bytes).lines().map(or_error).collect()
     }
 
     /// The step that stores the list. A broker with one directory needs none.
-    pub fn step(list: &[Listed]) -> FileOperation {
+    pub fn step(list: &[ListedDirectory]) -> FileOperation {
         let lines =
-            list.iter().map(|Listed { id, path }| format!("{id} {}\n", path.replace('\n', " ")));
+            list.iter().map(|ListedDirectory { id, path }| format!("{id} {}\n", path.replace('\n', " ")));
         match list {
             [] | [_] => FileOperation::Remove(DIRECTORIES.into()),
             _ => FileOperation::Replace(DIRECTORIES.into(), lines.collect::<String>().into_bytes()),
@@ -58,7 +58,7 @@ impl Listed {
 }
 
 /// The step that formats an empty directory which only holds logs.
-pub fn further_format_step(node_id: i32, identity: Identity) -> FileOperation {
+pub fn further_format_step(node_id: i32, identity: DataDirIdentity) -> FileOperation {
     FileOperation::Replace(META_PROPERTIES.into(), identity.meta_properties(node_id))
 }
 
@@ -116,12 +116,12 @@ mod tests {
     #[test]
     fn the_list_and_the_names_are_read_as_they_were_written() {
         let id = Uuid([7; 16]);
-        let list = ["/a", "/with space"].map(|path| Listed { id, path: path.into() });
-        let FileOperation::Replace(_, bytes) = Listed::step(&list) else {
+        let list = ["/a", "/with space"].map(|path| ListedDirectory { id, path: path.into() });
+        let FileOperation::Replace(_, bytes) = ListedDirectory::step(&list) else {
             panic!("two need a list")
         };
-        assert_eq!(Listed::parse(&bytes).unwrap(), list);
-        assert!(Listed::parse(b"/a\n").is_err());
+        assert_eq!(ListedDirectory::parse(&bytes).unwrap(), list);
+        assert!(ListedDirectory::parse(b"/a\n").is_err());
 
         let names = MoveNames::new("a.b-c", 3, id).unwrap();
         assert_eq!(MoveNames::of_future(&names.future), Some(names));

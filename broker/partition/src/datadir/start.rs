@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::image::Image;
+use ringlog_metadata::image::MetadataImage;
 use ringlog_metadata::names::check_topic_name;
 use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
@@ -27,7 +27,7 @@ use ringlog_wire::records::MetadataRecord;
 
 use super::stop::{DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX, stray_dir};
 use super::{
-    DataDirError, Entry, FileOperation, LOST_AND_FOUND, METADATA_DIR, damaged, properties,
+    DataDirError, DataDirEntry, FileOperation, LOST_AND_FOUND, METADATA_DIR, damaged, properties,
 };
 
 /// Kafka's tiered storage keeps indexes here, beside the partitions.
@@ -54,7 +54,7 @@ pub struct OwnedFiles {
 
 /// The parsed contents of the files at the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Root {
+pub struct RootFiles {
     /// The cluster's id.
     pub cluster_id: String,
     /// This directory's id.
@@ -77,7 +77,7 @@ pub struct Root {
     pub warnings: Vec<String>,
 }
 
-impl Root {
+impl RootFiles {
     /// Drops the checkpoint lines of partitions that have no directory yet, and returns the steps
     /// that rewrite the files. Lines carry no topic id, so these may be left from a deleted topic
     /// of the same name. The steps must be durable before the directories are created: afterwards
@@ -112,7 +112,7 @@ pub fn open(
     node_id: i32,
     files: &OwnedFiles,
     spare_id: Option<Uuid>,
-) -> Result<Root, DataDirError> {
+) -> Result<RootFiles, DataDirError> {
     let meta = files.meta.as_deref();
     let meta = meta.ok_or_else(|| damaged(META_PROPERTIES, "it is missing".into()))?;
     let keys = properties(meta);
@@ -141,7 +141,7 @@ pub fn open(
     let high_watermarks = offsets(HIGH_WATERMARK, &files.high_watermarks);
     let cleaner_offsets = offsets(CLEANER_OFFSET, &files.cleaner_offsets);
     let quorum_state = hint(QUORUM_STATE, &files.quorum_state, QuorumState::parse, &mut warnings);
-    Ok(Root {
+    Ok(RootFiles {
         cluster_id: meta.cluster_id,
         directory,
         clean: marker.map(|marker| marker.broker_epoch),
@@ -172,7 +172,7 @@ fn hint<T>(
 
 /// The directories at the root, classified by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct FoundDirectories {
     /// Partitions: the directory's name, topic, number. Their `partition.metadata` is read next,
     /// for [`place`].
     pub partitions: Vec<(String, String, i32)>,
@@ -182,13 +182,13 @@ pub struct Found {
     pub futures: Vec<(String, String, i32)>,
 }
 
-impl Found {
+impl FoundDirectories {
     /// Classifies the directories of a listing. It leaves out the `-stray` ones.
     ///
     /// # Errors
     /// When one is no partition's: Kafka would not start on it either.
-    pub fn sort(entries: &[Entry]) -> Result<Found, DataDirError> {
-        let mut found = Found::default();
+    pub fn sort(entries: &[DataDirEntry]) -> Result<FoundDirectories, DataDirError> {
+        let mut found = FoundDirectories::default();
         for entry in entries.iter().filter(|entry| entry.is_dir && entry.name != METADATA_DIR) {
             let name = entry.name.clone();
             let no_logs = [REMOTE_INDEX_DIR, LOST_AND_FOUND, ringlog_storage::journal::DIR];
@@ -258,7 +258,7 @@ pub struct LivePartition {
 
 /// Which directory belongs to which partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Placement {
+pub struct PartitionDirs {
     /// Every partition that the image gives this node, ascending by topic's name and number.
     pub live: Vec<LivePartition>,
     /// Renames of directories that belong to no partition of this node, to `-stray`.
@@ -269,13 +269,13 @@ pub struct Placement {
 /// directory's `partition.metadata` says, by the directory's name; absent where there is no
 /// readable one. `ids` gives random ids, for the names of strays.
 pub fn place(
-    found: &Found,
+    found: &FoundDirectories,
     topic_ids: &BTreeMap<String, Uuid>,
-    image: &Image,
+    image: &MetadataImage,
     node_id: i32,
     ids: &mut dyn FnMut() -> Uuid,
-) -> Placement {
-    let mut placement = Placement::default();
+) -> PartitionDirs {
+    let mut placement = PartitionDirs::default();
     let mut taken = BTreeSet::new();
     for (dir, topic, number) in &found.partitions {
         let own = image.topic_named(topic).filter(|topic| topic_ids.get(dir) == Some(&topic.id));

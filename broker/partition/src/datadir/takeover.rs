@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_metadata::image::Voter;
-use ringlog_metadata::{Image, broker_config};
+use ringlog_metadata::{MetadataImage, broker_config};
 use ringlog_storage::checkpoint::offsets::RECOVERY_POINT;
 
-use super::{DataDirError, Entry, METADATA_DIR, RINGLOG_PROPERTIES, Root, has};
+use super::{DataDirError, DataDirEntry, METADATA_DIR, RINGLOG_PROPERTIES, RootFiles, has};
 
 /// How the names of Ringlog's own files begin.
 const OWN_FILE_PREFIX: &str = "ringlog.";
@@ -19,8 +19,8 @@ const OWN_FILE_PREFIX: &str = "ringlog.";
 /// When the directory is a static voter's, or when Ringlog's defaults could delete records that the
 /// Apache broker kept.
 pub fn check(
-    entries: &[Entry],
-    root: &Root,
+    entries: &[DataDirEntry],
+    root: &RootFiles,
     node_id: i32,
     knows_retention: bool,
 ) -> Result<(), DataDirError> {
@@ -34,7 +34,7 @@ pub fn check(
 }
 
 /// Whether the directory's node has led a quorum or has voted in it, which an observer never does.
-pub fn has_voted(root: &Root, node_id: i32) -> bool {
+pub fn has_voted(root: &RootFiles, node_id: i32) -> bool {
     root.quorum_state.as_ref().is_some_and(|it| it.leader_id == node_id || it.voted_id >= 0)
 }
 
@@ -42,7 +42,7 @@ pub fn has_voted(root: &Root, node_id: i32) -> bool {
 ///
 /// # Errors
 /// When Ringlog's defaults could delete records that the Apache broker kept.
-pub fn check_combined(entries: &[Entry], knows_retention: bool) -> Result<(), DataDirError> {
+pub fn check_combined(entries: &[DataDirEntry], knows_retention: bool) -> Result<(), DataDirError> {
     let is_known = knows_retention || has(entries, RINGLOG_PROPERTIES);
     is_known.then_some(()).ok_or(DataDirError::UnknownRetention)
 }
@@ -53,8 +53,8 @@ pub fn check_combined(entries: &[Entry], knows_retention: bool) -> Result<(), Da
 /// # Errors
 /// When the cluster has other controllers, or has other brokers and this controller no listener.
 pub fn check_alone(
-    root: &Root,
-    image: &Image,
+    root: &RootFiles,
+    image: &MetadataImage,
     voters: &[Voter],
     node_id: i32,
     has_listener: bool,
@@ -77,7 +77,7 @@ pub fn has_explicit_retention(statics: &BTreeMap<String, String>) -> bool {
 
 /// Whether an Apache broker has used the directory and Ringlog never has. This is false for a
 /// directory that `kafka-storage format` has created and no broker has used yet.
-pub fn is_first_start(entries: &[Entry]) -> bool {
+pub fn is_first_start(entries: &[DataDirEntry]) -> bool {
     let was_used = has(entries, RECOVERY_POINT) || has(entries, METADATA_DIR);
     was_used && !entries.iter().any(|entry| entry.name.starts_with(OWN_FILE_PREFIX))
 }

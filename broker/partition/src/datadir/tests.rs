@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringlog_metadata::image::{Endpoint, Image, PartitionImage, TopicImage};
+use ringlog_metadata::image::{Endpoint, MetadataImage, PartitionImage, TopicImage};
 use ringlog_storage::checkpoint::OffsetCheckpoint;
 
 use super::*;
@@ -19,14 +19,14 @@ const fn id(number: u128) -> Uuid {
     Uuid((1u128 << 64 | number).to_be_bytes())
 }
 
-fn node() -> Node {
+fn node() -> NodeIdentity {
     let endpoint = |name: &str, port| Endpoint {
         name: name.into(),
         host: "127.0.0.1".into(),
         port,
         security_protocol: 0,
     };
-    Node {
+    NodeIdentity {
         id: 1,
         directory: id(0xd1),
         incarnation: id(1),
@@ -74,31 +74,31 @@ impl Dir {
         }
     }
 
-    fn entries(&self) -> Vec<Entry> {
+    fn entries(&self) -> Vec<DataDirEntry> {
         let root = self.0.iter().filter(|(path, _)| !path.contains('/'));
-        root.map(|(path, bytes)| Entry { name: path.clone(), is_dir: bytes.is_none() }).collect()
+        root.map(|(path, bytes)| DataDirEntry { name: path.clone(), is_dir: bytes.is_none() }).collect()
     }
 
     fn file(&self, path: &str) -> Option<Vec<u8>> {
         self.0.get(path).cloned().flatten()
     }
 
-    fn classify(&self) -> Result<Kind, DataDirError> {
-        classify(&self.entries(), self.file(RINGLOG_PROPERTIES).as_deref(), User::SingleNode)
+    fn classify(&self) -> Result<DataDirKind, DataDirError> {
+        classify(&self.entries(), self.file(RINGLOG_PROPERTIES).as_deref(), DataDirUser::SingleNode)
     }
 }
 
 #[test]
 fn blank_directories() {
     for names in [&[][..], &[".lock"], &[".lock", "ringlog.properties.tmp"]] {
-        assert_eq!(Dir::of(names).classify(), Ok(Kind::Blank), "{names:?}");
+        assert_eq!(Dir::of(names).classify(), Ok(DataDirKind::Blank), "{names:?}");
     }
 }
 
 #[test]
 fn kafkas_directories_are_accepted_and_others_are_refused_by_name() {
     let kafka = Dir::of(&[".lock", "meta.properties", "__cluster_metadata-0/", "t-0/"]);
-    assert_eq!(kafka.classify(), Ok(Kind::Ours));
+    assert_eq!(kafka.classify(), Ok(DataDirKind::Ours));
     let foreign = Dir::of(&["notes.txt", "a/", "b/", "c/"]);
     let names = ["a", "b", "c"].map(str::to_string).to_vec();
     assert_eq!(foreign.classify(), Err(DataDirError::Foreign { names }));
@@ -111,7 +111,7 @@ fn our_own_words_are_read_strictly() {
         dir.0.insert(RINGLOG_PROPERTIES.into(), Some(text.into()));
         dir.classify()
     };
-    assert_eq!(with("#x\nformat.version=1\nstate=ready\n"), Ok(Kind::Ours));
+    assert_eq!(with("#x\nformat.version=1\nstate=ready\n"), Ok(DataDirKind::Ours));
     assert_eq!(with("format.version=2\nstate=ready\n"), Err(DataDirError::Member));
     let found = "4".to_string();
     assert_eq!(with("format.version=4\nstate=ready\n"), Err(DataDirError::Version { found }));
@@ -127,7 +127,7 @@ fn formatting_cut_anywhere_is_begun_again() {
     for step in &steps {
         whole.carry_out(step);
     }
-    assert_eq!(whole.classify(), Ok(Kind::Ours));
+    assert_eq!(whole.classify(), Ok(DataDirKind::Ours));
     for cut in 0..steps.len() {
         for half in [false, true] {
             let mut dir = Dir::of(&[".lock"]);
@@ -137,7 +137,7 @@ fn formatting_cut_anywhere_is_begun_again() {
             if half {
                 dir.half(&steps[cut]);
             }
-            assert_eq!(dir.classify(), Ok(Kind::Blank), "cut at {cut}, half {half}");
+            assert_eq!(dir.classify(), Ok(DataDirKind::Blank), "cut at {cut}, half {half}");
             for step in &steps {
                 dir.carry_out(step);
             }
@@ -194,8 +194,8 @@ fn identities_avoid_what_kafka_reserves() {
     let dash = Uuid([0xf8; 16]);
     assert!(dash.to_string().starts_with('-'));
     let mut draws = [Uuid::ZERO, Uuid::METADATA_TOPIC, dash, id(1), dash, id(2)].into_iter();
-    let identity = Identity::draw(&mut || draws.next().expect("no more is drawn"));
-    assert_eq!(identity, Identity { cluster_id: id(1).to_string(), directory: id(2) });
+    let identity = DataDirIdentity::draw(&mut || draws.next().expect("no more is drawn"));
+    assert_eq!(identity, DataDirIdentity { cluster_id: id(1).to_string(), directory: id(2) });
 }
 
 fn files() -> OwnedFiles {
@@ -254,25 +254,25 @@ fn directories_are_sorted_by_name() {
         "t-1.0123456789abcdef0123456789abcdef-delete/",
         "u-0.00-stray/",
     ]);
-    let found = Found::sort(&dir.entries()).expect("all are known");
+    let found = FoundDirectories::sort(&dir.entries()).expect("all are known");
     let partition = |dir: &str, topic: &str, number| (dir.to_string(), topic.to_string(), number);
     assert_eq!(found.partitions, [partition("a-b-12", "a-b", 12), partition("t-0", "t", 0)]);
     assert_eq!(found.deleted, ["t-1.0123456789abcdef0123456789abcdef-delete"]);
     for name in ["ringlog", "t-", "-0", "t-x", "t-01", "t-+1", "a b-0", "t-4294967296"] {
         let entries = Dir::of(&[&format!("{name}/")]).entries();
         assert_eq!(
-            Found::sort(&entries),
+            FoundDirectories::sort(&entries),
             Err(DataDirError::UnexpectedDirectory { name: name.into() })
         );
     }
 }
 
 /// An image with topic `t` (id 7). Partitions 0 and 1 are on this node, and 2 is on another.
-fn image() -> Image {
+fn image() -> MetadataImage {
     let partition = |replica| PartitionImage { replicas: vec![replica], ..Default::default() };
     let partitions =
         [(0, partition(1)), (1, partition(1)), (2, partition(2))].into_iter().collect();
-    let mut image = Image::new("c");
+    let mut image = MetadataImage::new("c");
     image.topic_ids.insert("t".into(), id(7));
     image.topics.insert(id(7), Arc::new(TopicImage { name: "t".into(), id: id(7), partitions }));
     image
@@ -283,7 +283,7 @@ fn directories_find_their_partitions_and_the_rest_is_set_aside() {
     let check = |dirs: &[(&str, Option<Uuid>)], exists: [bool; 2], strays: &[&str]| {
         let names: Vec<String> = dirs.iter().map(|(name, _)| format!("{name}/")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let found = Found::sort(&Dir::of(&names).entries()).expect("partitions");
+        let found = FoundDirectories::sort(&Dir::of(&names).entries()).expect("partitions");
         let topic_ids = dirs.iter();
         let topic_ids = topic_ids.filter_map(|(name, id)| Some((name.to_string(), (*id)?)));
         let placed = place(&found, &topic_ids.collect(), &image(), 1, &mut || id(5));

@@ -15,7 +15,7 @@ use ringlog_storage::producer::ProducerTable;
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::BatchHeader;
 
-use super::{Key, Table};
+use super::{Key, RefusalTable};
 
 /// Milliseconds for which a refusal is remembered. This is longer than clients retry by default
 /// (`delivery.timeout.ms`).
@@ -23,23 +23,23 @@ const REMEMBERED_MS: i64 = 300_000;
 
 /// A producer's first refused batch.
 #[derive(Clone, Copy, Debug)]
-struct Refused {
+struct RefusedSequence {
     epoch: i16,
     sequence: i32,
 }
 
-impl Refused {
-    fn of(header: &BatchHeader) -> Refused {
-        Refused { epoch: header.producer_epoch, sequence: header.base_sequence }
+impl RefusedSequence {
+    fn of(header: &BatchHeader) -> RefusedSequence {
+        RefusedSequence { epoch: header.producer_epoch, sequence: header.base_sequence }
     }
 
-    fn precedes(self, other: Refused) -> bool {
+    fn precedes(self, other: RefusedSequence) -> bool {
         self.epoch == other.epoch && self.sequence < other.sequence
     }
 }
 
-impl<O: Ord + Clone> Table<O, Refused> {
-    fn keep_first(&mut self, owner: &O, key: Key, refused: Refused, now_ms: i64) {
+impl<O: Ord + Clone> RefusalTable<O, RefusedSequence> {
+    fn keep_first(&mut self, owner: &O, key: Key, refused: RefusedSequence, now_ms: i64) {
         if !self.get_mut(owner, key).is_some_and(|known| known.precedes(refused)) {
             self.insert(owner, key, refused, now_ms);
         }
@@ -49,7 +49,7 @@ impl<O: Ord + Clone> Table<O, Refused> {
     fn must_wait(&mut self, owner: &O, to: TopicPartition, header: &BatchHeader) -> bool {
         let key = (to, header.producer_id);
         let Some(known) = self.get_mut(owner, key) else { return false };
-        let must_wait = known.precedes(Refused::of(header));
+        let must_wait = known.precedes(RefusedSequence::of(header));
         if !must_wait {
             self.remove(owner, key);
         }
@@ -59,13 +59,13 @@ impl<O: Ord + Clone> Table<O, Refused> {
 
 /// The first refused batch of each producer in each partition. Its owner is the topic.
 #[derive(Debug, Default)]
-pub struct EarlyProducers(Table<Uuid, Refused>);
+pub struct EarlyProducers(RefusalTable<Uuid, RefusedSequence>);
 
 impl EarlyProducers {
     /// Notes that the log of `to` refused the batch with this header.
     pub fn refused(&mut self, to: TopicPartition, header: &BatchHeader, now_ms: i64) {
         if header.has_producer_id() {
-            self.0.keep_first(&to.topic, (to, header.producer_id), Refused::of(header), now_ms);
+            self.0.keep_first(&to.topic, (to, header.producer_id), RefusedSequence::of(header), now_ms);
         }
     }
 
@@ -81,7 +81,7 @@ impl EarlyProducers {
         for (id, producer) in producers.iter() {
             let mut batches = producer.batches().iter();
             if let Some(batch) = batches.find(|batch| batch.last_offset >= high_watermark) {
-                let refused = Refused { epoch: producer.epoch, sequence: batch.first_sequence() };
+                let refused = RefusedSequence { epoch: producer.epoch, sequence: batch.first_sequence() };
                 self.0.keep_first(&topic_partition.topic, (topic_partition, id), refused, now_ms);
             }
         }
@@ -107,7 +107,7 @@ impl EarlyProducers {
 /// Nobody checks the rights to an unknown topic id. So the owner is the principal, which keeps one
 /// from making another's batches wait.
 #[derive(Debug, Default)]
-pub struct UnknownPartitions(Table<Principal, Refused>);
+pub struct UnknownPartitions(RefusalTable<Principal, RefusedSequence>);
 
 /// A topic's name and id as a request gives them, and the client that sent the request.
 #[derive(Clone, Copy, Debug)]
@@ -134,7 +134,7 @@ impl UnknownPartitions {
         let Ok(header) = BatchHeader::parse(records) else { return };
         if header.has_producer_id() {
             let key = (Self::key(topic, index), header.producer_id);
-            self.0.keep_first(topic.principal, key, Refused::of(&header), now_ms);
+            self.0.keep_first(topic.principal, key, RefusedSequence::of(&header), now_ms);
         }
     }
 

@@ -14,7 +14,7 @@ use ringlog_storage::producer::sequence_after;
 use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::Table;
+use super::RefusalTable;
 
 /// Milliseconds for which a refusal is repeated. `/health` reports only errors that last longer, so
 /// a client cannot turn one refusal into a problem of the broker.
@@ -22,7 +22,7 @@ const REMEMBERED_MS: i64 = 10_000;
 
 /// A producer's latest refused batch.
 #[derive(Debug)]
-struct Refusal {
+struct RefusedBatch {
     epoch: i16,
     /// The first sequence number of the batch behind it.
     next_sequence: i32,
@@ -31,9 +31,9 @@ struct Refusal {
 
 /// The latest refusal of each idempotent producer in each partition. Its owner is the topic.
 #[derive(Debug, Default)]
-pub struct Gaps(Table<Uuid, Refusal>);
+pub struct SequenceGaps(RefusalTable<Uuid, RefusedBatch>);
 
-impl Gaps {
+impl SequenceGaps {
     /// Notes that a batch was refused with a `code` after which its producer sends it again.
     pub fn refused(
         &mut self,
@@ -47,7 +47,7 @@ impl Gaps {
             return;
         }
         let next_sequence = sequence_behind(batch);
-        let refusal = Refusal { epoch: batch.producer_epoch, next_sequence, code };
+        let refusal = RefusedBatch { epoch: batch.producer_epoch, next_sequence, code };
         self.0.insert(&to.topic, (to, batch.producer_id), refusal, now_ms);
     }
 

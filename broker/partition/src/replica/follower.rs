@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_storage::epochs::EpochEnd;
-use ringlog_storage::{AppendError, Memory, Truncation};
+use ringlog_storage::{AppendError, ChunkAllocator, Truncation};
 use ringlog_wire::api::broker_heartbeat::{self, LogEnd};
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader};
 
-use super::{Partition, State};
+use super::{Partition, RoleState};
 
 /// How long the other partitions of a leader wait for one partition's write. After that time they
 /// continue without it.
@@ -24,7 +24,7 @@ const EPOCHS_REPORTED_MAX: usize = 16;
 
 /// A follower's state, for one leader epoch.
 #[derive(Debug)]
-pub(super) struct Follower {
+pub(super) struct FollowerState {
     /// The leader's node id, or [`NO_LEADER`].
     pub(super) leader_id: i32,
     /// Whether this replica is in the ISR according to the metadata.
@@ -37,9 +37,9 @@ pub(super) struct Follower {
     truncation: Option<Truncation>,
 }
 
-impl Follower {
-    pub(super) fn new(leader_id: i32) -> Follower {
-        Follower {
+impl FollowerState {
+    pub(super) fn new(leader_id: i32) -> FollowerState {
+        FollowerState {
             leader_id,
             is_in_sync: false,
             leader_high_watermark: 0,
@@ -102,11 +102,11 @@ impl fmt::Display for FollowerError {
     }
 }
 
-impl<M: Memory> Partition<M> {
+impl<M: ChunkAllocator> Partition<M> {
     /// The node to fetch from. `None` if this node leads, nobody does, or the log has to be
     /// truncated or reopened first.
     pub fn followed(&self) -> Option<i32> {
-        let State::Follower(Follower { leader_id, truncation: None, .. }) = self.state else {
+        let RoleState::Follower(FollowerState { leader_id, truncation: None, .. }) = self.state else {
             return None;
         };
         (leader_id != NO_LEADER && !self.log.is_failed()).then_some(leader_id)
@@ -114,7 +114,7 @@ impl<M: Memory> Partition<M> {
 
     /// Whether this node follows, and is not in the ISR according to the metadata.
     pub fn is_catching_up(&self) -> bool {
-        matches!(self.state, State::Follower(Follower { is_in_sync: false, .. }))
+        matches!(self.state, RoleState::Follower(FollowerState { is_in_sync: false, .. }))
     }
 
     /// The position of the next fetch. `None` if nobody is followed, or the last append is not
@@ -158,7 +158,7 @@ impl<M: Memory> Partition<M> {
 
     /// The records between this log's end and the high watermark that its leader last sent.
     pub fn follower_lag(&self) -> u64 {
-        let State::Follower(follower) = &self.state else { return 0 };
+        let RoleState::Follower(follower) = &self.state else { return 0 };
         follower.leader_high_watermark.saturating_sub(self.log.end_offset()).max(0) as u64
     }
 
@@ -180,7 +180,7 @@ impl<M: Memory> Partition<M> {
         high_watermark: i64,
         log_start: i64,
     ) {
-        if let State::Follower(follower) = &mut self.state
+        if let RoleState::Follower(follower) = &mut self.state
             && position.leader_epoch == self.leader_epoch
         {
             follower.leader_high_watermark = high_watermark;
@@ -192,7 +192,7 @@ impl<M: Memory> Partition<M> {
     /// Takes the leader's log start offset alone, after the leader has accepted `position`.
     pub fn leader_starts_at(&mut self, position: FetchPosition, log_start: i64) {
         if !self.truncate_to_leaders_start(position, log_start)
-            && let State::Follower(follower) = &self.state
+            && let RoleState::Follower(follower) = &self.state
         {
             // A leader deletes only committed records.
             let high_watermark = follower.leader_high_watermark.max(log_start);
@@ -207,7 +207,7 @@ impl<M: Memory> Partition<M> {
     pub fn append_as_follower(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         position: FetchPosition,
         batches: &[u8],
     ) -> Result<(), FollowerError> {
@@ -290,7 +290,7 @@ impl<M: Memory> Partition<M> {
 
     /// Stops following until the log is truncated. A new leader epoch withdraws the request.
     pub(super) fn request_truncation(&mut self, truncation: Truncation) {
-        if let State::Follower(follower) = &mut self.state {
+        if let RoleState::Follower(follower) = &mut self.state {
             follower.truncation = Some(truncation);
         }
     }
@@ -300,8 +300,8 @@ impl<M: Memory> Partition<M> {
     /// new `Partition`.
     pub fn requested_truncation(&self) -> Option<Truncation> {
         match &self.state {
-            State::Follower(follower) => follower.truncation.clone(),
-            State::Leader(_) => None,
+            RoleState::Follower(follower) => follower.truncation.clone(),
+            RoleState::Leader(_) => None,
         }
     }
 }

@@ -16,11 +16,11 @@
 use ringlog_metadata::cluster::directories::DIRECTORY_LOST;
 use ringlog_metadata::{BrokerImage, PartitionImage};
 use ringlog_storage::epochs::EpochEnd;
-use ringlog_storage::{AppendError, Log, Memory, ReadPlan};
+use ringlog_storage::{AppendError, Log, ChunkAllocator, ReadPlan};
 use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
-use super::{FetchPosition, Partition, State};
+use super::{FetchPosition, Partition, RoleState};
 
 /// An offset or broker epoch of a follower that has not fetched in this leader epoch.
 const UNKNOWN: i64 = -1;
@@ -34,14 +34,14 @@ const JOINING_MS_MAX: i64 = 1000;
 const UNWRITTEN_PUSHED_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Goal {
+struct CatchUpGoal {
     set_ms: i64,
     offset: i64,
 }
 
 /// What the leader knows of one follower.
 #[derive(Clone, Copy, Debug)]
-pub struct Replica {
+pub struct RemoteReplica {
     /// The follower's node id.
     pub id: i32,
     /// Whether the follower is in the ISR according to the metadata.
@@ -61,12 +61,12 @@ pub struct Replica {
     caught_up_ms: Option<i64>,
     /// An earlier time, and the leader's durable offset at that time, which the follower has yet to
     /// reach. It is kept until then, because a link has many pushes in flight.
-    goal: Option<Goal>,
+    goal: Option<CatchUpGoal>,
 }
 
-impl Replica {
-    fn new(id: i32) -> Replica {
-        Replica {
+impl RemoteReplica {
+    fn new(id: i32) -> RemoteReplica {
+        RemoteReplica {
             id,
             is_in_sync: false,
             durable_offset: UNKNOWN,
@@ -90,7 +90,7 @@ impl Replica {
             self.caught_up_ms = Some(now_ms);
             self.goal = None;
         } else if self.goal.is_none_or(|goal| offset >= goal.offset) {
-            let reached = self.goal.replace(Goal { set_ms: now_ms, offset: leader_end });
+            let reached = self.goal.replace(CatchUpGoal { set_ms: now_ms, offset: leader_end });
             self.caught_up_ms = self.caught_up_ms.max(reached.map(|goal| goal.set_ms));
         }
         self.is_joining = self.may_join(fetch) && self.keeps_up(now_ms);
@@ -153,7 +153,7 @@ pub struct IsrChange {
 
 /// A leader's state, for one leader epoch.
 #[derive(Debug)]
-pub struct Leader {
+pub struct LeaderState {
     epoch: i32,
     partition_epoch: i32,
     /// The log's end at the election. Anything below may have been committed by an earlier leader.
@@ -162,7 +162,7 @@ pub struct Leader {
     deleted_below: i64,
     /// DeleteRecords may have been asked to delete the records below this offset.
     pub(super) deleting_below: i64,
-    followers: Vec<Replica>,
+    followers: Vec<RemoteReplica>,
     /// The members of the undecided proposal, if there is one.
     proposed: Option<Vec<(i32, i64)>>,
     /// Whether [`Partition::take_isr_change`] has already returned the proposal.
@@ -176,9 +176,9 @@ pub struct Leader {
     unwritten: Vec<u8>,
 }
 
-impl Leader {
-    pub(super) fn new(epoch: i32, deleted_below: i64, start_offset: i64) -> Leader {
-        Leader {
+impl LeaderState {
+    pub(super) fn new(epoch: i32, deleted_below: i64, start_offset: i64) -> LeaderState {
+        LeaderState {
             epoch,
             partition_epoch: -1,
             start_offset,
@@ -208,7 +208,7 @@ impl Leader {
             let known = known.filter(|known| is_in_sync || !known.is_in_sync);
             let mut directories = metadata.replicas.iter().zip(&metadata.directories);
             let is_lost = directories.any(|it| it == (&id, &DIRECTORY_LOST));
-            Replica { is_in_sync, is_lost, ..known.copied().unwrap_or(Replica::new(id)) }
+            RemoteReplica { is_in_sync, is_lost, ..known.copied().unwrap_or(RemoteReplica::new(id)) }
         };
         let followers = metadata.replicas.iter().filter(|id| **id != metadata.leader);
         self.followers = followers.map(replica).collect();
@@ -236,12 +236,12 @@ impl Leader {
         if self.is_below(min_isr) {
             return UNKNOWN;
         }
-        let counts = |it: &&Replica| it.is_in_sync || it.is_joining || self.is_proposed(it.id);
+        let counts = |it: &&RemoteReplica| it.is_in_sync || it.is_joining || self.is_proposed(it.id);
         self.followers.iter().filter(counts).map(|it| it.durable_offset).fold(own_durable, i64::min)
     }
 
     /// Proposes the followers that satisfy `is_member` as the ISR, if that is a change.
-    fn propose(&mut self, is_member: impl Fn(&Replica) -> bool) {
+    fn propose(&mut self, is_member: impl Fn(&RemoteReplica) -> bool) {
         if self.proposed.is_none() && self.followers.iter().any(|it| is_member(it) != it.is_in_sync)
         {
             let members = self.followers.iter().filter(|it| is_member(it));
@@ -251,19 +251,19 @@ impl Leader {
     }
 }
 
-impl<M: Memory> Partition<M> {
+impl<M: ChunkAllocator> Partition<M> {
     /// The other replicas, if this node leads.
-    pub fn followers(&self) -> &[Replica] {
+    pub fn followers(&self) -> &[RemoteReplica] {
         match &self.state {
-            State::Leader(leader) => &leader.followers,
-            State::Follower(_) => &[],
+            RoleState::Leader(leader) => &leader.followers,
+            RoleState::Follower(_) => &[],
         }
     }
 
     /// Whether this node leads with fewer in-sync replicas than `min.insync.replicas`, or than the
     /// partition has replicas if those are fewer.
     pub fn is_under_min_isr(&self) -> bool {
-        matches!(&self.state, State::Leader(leader) if leader.is_below(self.rules.min_isr))
+        matches!(&self.state, RoleState::Leader(leader) if leader.is_below(self.rules.min_isr))
     }
 
     /// Whether this node leads, and the follower `id` is in the ISR according to the metadata.
@@ -275,8 +275,8 @@ impl<M: Memory> Partition<M> {
     /// leaves out what retention has removed since its election.
     pub fn requested_log_start(&self) -> i64 {
         match &self.state {
-            State::Leader(leader) => leader.deleting_below.min(self.log.log_start_offset()),
-            State::Follower(_) => self.log.log_start_offset(),
+            RoleState::Leader(leader) => leader.deleting_below.min(self.log.log_start_offset()),
+            RoleState::Follower(_) => self.log.log_start_offset(),
         }
     }
 
@@ -285,7 +285,7 @@ impl<M: Memory> Partition<M> {
     /// to this leader: the start that it has inherited may be the work of retention.
     pub fn may_undo_deletion(&mut self, eligible: &[i32]) -> bool {
         let start = self.requested_log_start();
-        let is_own = matches!(&self.state, State::Leader(it) if it.deleted_below < start);
+        let is_own = matches!(&self.state, RoleState::Leader(it) if it.deleted_below < start);
         self.saved_log_start < start
             || !self.confirm_deletion(start, |id| is_own && eligible.contains(&id))
     }
@@ -294,7 +294,7 @@ impl<M: Memory> Partition<M> {
     /// followers that may be in the ISR, and those for which `is_awaited` holds. The other
     /// followers then cannot join the ISR with those records.
     pub fn confirm_deletion(&mut self, offset: i64, is_awaited: impl Fn(i32) -> bool) -> bool {
-        let State::Leader(leader) = &mut self.state else { return false };
+        let RoleState::Leader(leader) = &mut self.state else { return false };
         let mut behind = leader.followers.iter().filter(|it| it.log_start.max(0) < offset);
         if behind.any(|it| it.is_in_sync || leader.is_proposed(it.id) || is_awaited(it.id)) {
             return false;
@@ -314,7 +314,7 @@ impl<M: Memory> Partition<M> {
 
     /// Notes that the records below `offset` are on their way to a follower.
     pub(super) fn note_pushed(&mut self, offset: i64) {
-        if let State::Leader(leader) = &mut self.state {
+        if let RoleState::Leader(leader) = &mut self.state {
             leader.pushed_offset = leader.pushed_offset.max(offset);
         }
     }
@@ -341,7 +341,7 @@ impl<M: Memory> Partition<M> {
 
     /// Whether this leader's high watermark may still be below its predecessor's (KIP-207).
     pub fn is_high_watermark_stale(&self) -> bool {
-        matches!(&self.state, State::Leader(leader) if self.high_watermark < leader.start_offset)
+        matches!(&self.state, RoleState::Leader(leader) if self.high_watermark < leader.start_offset)
     }
 
     /// Notes a follower's fetch, which acknowledges everything below its offset. Returns where the
@@ -366,7 +366,7 @@ impl<M: Memory> Partition<M> {
         if is_outdated {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        let State::Leader(leader) = &mut self.state else {
+        let RoleState::Leader(leader) = &mut self.state else {
             return Err(ErrorCode::NotLeaderOrFollower);
         };
         let follower = leader.followers.iter_mut().find(|it| it.id == fetch.replica_id);
@@ -406,20 +406,20 @@ impl<M: Memory> Partition<M> {
 
     /// Whether [`Partition::check_followers`] has something to do.
     pub fn needs_follower_check(&self) -> bool {
-        matches!(&self.state, State::Leader(leader) if leader.was_awaiting)
+        matches!(&self.state, RoleState::Leader(leader) if leader.was_awaiting)
             || self.awaits_followers()
     }
 
     /// Whether an in-sync follower lacks records, a follower is joining, or a proposal is open.
     fn awaits_followers(&self) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
-        let lags = |it: &Replica| it.is_in_sync && it.durable_offset < self.log.durable_offset();
+        let RoleState::Leader(leader) = &self.state else { return false };
+        let lags = |it: &RemoteReplica| it.is_in_sync && it.durable_offset < self.log.durable_offset();
         leader.proposed.is_some() || leader.followers.iter().any(|it| it.is_joining || lags(it))
     }
 
     /// Makes up for the check at `at_ms`, if that was left out because it had nothing to do.
     pub fn note_skipped_check(&mut self, at_ms: i64) {
-        let State::Leader(leader @ Leader { was_awaiting: false, .. }) = &mut self.state else {
+        let RoleState::Leader(leader @ LeaderState { was_awaiting: false, .. }) = &mut self.state else {
             return;
         };
         for follower in leader.followers.iter_mut().filter(|it| it.is_in_sync) {
@@ -432,7 +432,7 @@ impl<M: Memory> Partition<M> {
     /// [`Partition::advance`] and [`Partition::take_isr_change`] may have something new.
     pub fn check_followers(&mut self, now_ms: i64, lag_ms_max: i64) -> bool {
         let is_awaiting = self.awaits_followers();
-        let State::Leader(leader) = &mut self.state else { return false };
+        let RoleState::Leader(leader) = &mut self.state else { return false };
         leader.was_awaiting = is_awaiting;
         let mut has_changed = false;
         for follower in &mut leader.followers {
@@ -455,20 +455,20 @@ impl<M: Memory> Partition<M> {
 
     /// The new proposal for the controller, if there is one.
     pub fn take_isr_change(&mut self) -> Option<IsrChange> {
-        let State::Leader(leader) = &mut self.state else { return None };
+        let RoleState::Leader(leader) = &mut self.state else { return None };
         if leader.is_sent {
             return None;
         }
         let followers = leader.proposed.clone()?;
         leader.is_sent = true;
         leader.attempts += 1;
-        let Leader { epoch: leader_epoch, partition_epoch, attempts: attempt, .. } = *leader;
+        let LeaderState { epoch: leader_epoch, partition_epoch, attempts: attempt, .. } = *leader;
         Some(IsrChange { leader_epoch, partition_epoch, followers, attempt })
     }
 
     /// The controller has refused a proposal: the ISR stays that of the metadata.
     pub fn isr_change_refused(&mut self, change: &IsrChange) {
-        if let State::Leader(leader) = &mut self.state
+        if let RoleState::Leader(leader) = &mut self.state
             && (leader.epoch, leader.attempts) == (change.leader_epoch, change.attempt)
         {
             leader.proposed = None;
@@ -478,15 +478,15 @@ impl<M: Memory> Partition<M> {
     /// The offset below which this log must have all records after it is reopened, because other
     /// replicas rely on them or may have been pushed them.
     pub fn promised_offset(&self) -> i64 {
-        let pushed = if let State::Leader(leader) = &self.state { leader.pushed_offset } else { 0 };
+        let pushed = if let RoleState::Leader(leader) = &self.state { leader.pushed_offset } else { 0 };
         self.log.durable_offset().max(pushed.min(self.log.written_offset()))
     }
 
     /// The log, and a leader's state to carry over its reopening: forgetting an undecided proposal
     /// would let the high watermark pass a member of the ISR. The state includes a copy of the
     /// batches that were pushed but not written.
-    pub fn into_parts(self) -> (Log<M>, Option<Leader>) {
-        let State::Leader(mut leader) = self.state else { return (self.log, None) };
+    pub fn into_parts(self) -> (Log<M>, Option<LeaderState>) {
+        let RoleState::Leader(mut leader) = self.state else { return (self.log, None) };
         let mut from = self.log.written_offset();
         // Unwritten batches are always in memory. One read ends with its segment.
         while from < leader.pushed_offset
@@ -512,8 +512,8 @@ impl<M: Memory> Partition<M> {
     pub fn restore_pushed(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
-        before: &Leader,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
+        before: &LeaderState,
         leader_epoch: i32,
     ) -> Result<(), AppendError> {
         if leader_epoch != before.epoch {
@@ -533,7 +533,7 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Continues from [`Partition::into_parts`]. Call it before [`Partition::apply_metadata`].
-    pub fn resume(&mut self, mut before: Leader) {
+    pub fn resume(&mut self, mut before: LeaderState) {
         self.leader_epoch = before.epoch;
         // Followers may have confirmed an earlier leader's records that were never written here.
         // New records take those offsets, and have to be confirmed again.
@@ -543,7 +543,7 @@ impl<M: Memory> Partition<M> {
         let start_offset = before.start_offset.min(self.log.end_offset());
         // A refusal may have been missed meanwhile, so the proposal is sent again.
         self.state =
-            State::Leader(Leader { is_sent: false, start_offset, unwritten: Vec::new(), ..before });
+            RoleState::Leader(LeaderState { is_sent: false, start_offset, unwritten: Vec::new(), ..before });
     }
 
     /// Checks a fetch at `offset` from a follower whose last record has leader epoch `epoch`

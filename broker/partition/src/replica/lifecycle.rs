@@ -16,10 +16,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_storage::{Log, Memory, OpenError, RecoveryHint, Truncation};
+use ringlog_storage::{Log, ChunkAllocator, OpenError, RecoveryHint, Truncation};
 use rustc_hash::FxHashMap;
 
-use super::{Leader, Partition, TopicName};
+use super::{LeaderState, Partition, TopicName};
 use crate::datadir::PartitionEnd;
 
 /// How many logs a shard opens or truncates at a time. Other jobs of the helper threads, such as
@@ -30,7 +30,7 @@ const ATTEMPTS_MAX: usize = 8;
 pub const REOPEN_AFTER_MS: i64 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum LogOpenState {
     /// An attempt is running or queued, or it waits for its checkpoints.
     Opening,
     /// The next attempt begins at this time, or only after a restart.
@@ -39,8 +39,8 @@ enum State {
     Withheld,
 }
 
-struct ClosedLog<M: Memory> {
-    state: State,
+struct ClosedLog<M: ChunkAllocator> {
+    state: LogOpenState,
     hint: RecoveryHint,
     /// The offset up to which other replicas may rely on this one's records.
     promised_offset: i64,
@@ -48,17 +48,17 @@ struct ClosedLog<M: Memory> {
     is_new: bool,
     /// Whether [`ClosedLogs::take_unreported`] has returned the hint since the last attempt.
     is_reported: bool,
-    /// Whether an [`Attempt::Switch`] has closed the log since the last attempt to open it.
+    /// Whether an [`LogOpenAttempt::Switch`] has closed the log since the last attempt to open it.
     was_switched: bool,
     /// The state of a leader whose log has failed.
-    leader: Option<Leader>,
+    leader: Option<LeaderState>,
     /// The attempt that has the log, and waits for the checkpoints.
-    prepared: Option<Attempt<M>>,
+    prepared: Option<LogOpenAttempt<M>>,
 }
 
-impl<M: Memory> ClosedLog<M> {
+impl<M: ChunkAllocator> ClosedLog<M> {
     /// A log of which only the checkpoints are known.
-    fn new(state: State, hint: RecoveryHint) -> ClosedLog<M> {
+    fn new(state: LogOpenState, hint: RecoveryHint) -> ClosedLog<M> {
         ClosedLog {
             state,
             hint,
@@ -82,12 +82,12 @@ impl<M: Memory> ClosedLog<M> {
         };
         let promised_offset = partition.promised_offset();
         let (log, leader) = partition.into_parts();
-        (ClosedLog { promised_offset, leader, ..ClosedLog::new(State::Opening, hint) }, log)
+        (ClosedLog { promised_offset, leader, ..ClosedLog::new(LogOpenState::Opening, hint) }, log)
     }
 }
 
 /// One attempt to open a log, which the caller runs on a helper thread.
-pub enum Attempt<M: Memory> {
+pub enum LogOpenAttempt<M: ChunkAllocator> {
     /// Open the log from its files. It must reach `promised_offset` if it has other replicas.
     Open {
         /// What the checkpoints say about the files.
@@ -102,7 +102,7 @@ pub enum Attempt<M: Memory> {
 }
 
 /// The logs of one shard that are not in service.
-pub struct ClosedLogs<M: Memory> {
+pub struct ClosedLogs<M: ChunkAllocator> {
     logs: FxHashMap<TopicPartition, ClosedLog<M>>,
     /// The logs that wait for their attempt.
     queue: VecDeque<TopicPartition>,
@@ -113,7 +113,7 @@ pub struct ClosedLogs<M: Memory> {
     changing: usize,
 }
 
-impl<M: Memory> Default for ClosedLogs<M> {
+impl<M: ChunkAllocator> Default for ClosedLogs<M> {
     fn default() -> ClosedLogs<M> {
         ClosedLogs {
             logs: FxHashMap::default(),
@@ -130,7 +130,7 @@ pub fn retry_time(now_ms: i64, error: &OpenError) -> Option<i64> {
         .then_some(now_ms + REOPEN_AFTER_MS)
 }
 
-impl<M: Memory> Partition<M> {
+impl<M: ChunkAllocator> Partition<M> {
     /// Whether the log may be taken out of service, because no disk operation and no job uses it.
     pub fn is_quiet(&self) -> bool {
         self.log.ops_in_flight() == 0 && !self.log.is_cleaning()
@@ -143,7 +143,7 @@ impl<M: Memory> Partition<M> {
     }
 }
 
-impl<M: Memory> ClosedLogs<M> {
+impl<M: ChunkAllocator> ClosedLogs<M> {
     /// Whether every new log is open or known to be unusable, and every deleted log's name is free.
     pub fn is_settled(&self) -> bool {
         self.changing == 0
@@ -161,18 +161,18 @@ impl<M: Memory> ClosedLogs<M> {
 
     /// Whether a log stays closed because its topic is tiered.
     pub fn is_withheld(&self, topic_partition: TopicPartition) -> bool {
-        self.logs.get(&topic_partition).is_some_and(|log| log.state == State::Withheld)
+        self.logs.get(&topic_partition).is_some_and(|log| log.state == LogOpenState::Withheld)
     }
 
     /// The state of the leader whose failed log this is.
-    pub fn leader(&self, topic_partition: TopicPartition) -> Option<&Leader> {
+    pub fn leader(&self, topic_partition: TopicPartition) -> Option<&LeaderState> {
         self.logs.get(&topic_partition)?.leader.as_ref()
     }
 
     fn queue_attempt(&mut self, topic_partition: TopicPartition, log: ClosedLog<M>) {
         self.logs.insert(
             topic_partition,
-            ClosedLog { state: State::Opening, is_reported: false, ..log },
+            ClosedLog { state: LogOpenState::Opening, is_reported: false, ..log },
         );
         self.queue.push_back(topic_partition);
     }
@@ -180,7 +180,7 @@ impl<M: Memory> ClosedLogs<M> {
     /// Queues the log of a new replica.
     pub fn create(&mut self, topic_partition: TopicPartition) {
         self.changing += 1;
-        let log = ClosedLog::new(State::Opening, RecoveryHint::default());
+        let log = ClosedLog::new(LogOpenState::Opening, RecoveryHint::default());
         self.queue_attempt(topic_partition, ClosedLog { is_new: true, ..log });
     }
 
@@ -195,12 +195,12 @@ impl<M: Memory> ClosedLogs<M> {
         let (closed, log) = ClosedLog::of(partition);
         self.logs.insert(
             topic_partition,
-            ClosedLog { prepared: Some(Attempt::Switch(Box::new(log))), ..closed },
+            ClosedLog { prepared: Some(LogOpenAttempt::Switch(Box::new(log))), ..closed },
         );
     }
 
-    /// Queues a log that an [`Attempt::Switch`] has closed. If it has moved, `target` has the logs
-    /// of its new directory.
+    /// Queues a log that an [`LogOpenAttempt::Switch`] has closed. If it has moved, `target` has
+    /// the logs of its new directory.
     pub fn switched(
         &mut self,
         topic_partition: TopicPartition,
@@ -229,8 +229,8 @@ impl<M: Memory> ClosedLogs<M> {
         let keeps_committed =
             matches!(truncation, Truncation::To(_)) && offset >= checkpoints.high_watermark;
         let promised_offset = if keeps_committed { offset.min(log.durable_offset()) } else { 0 };
-        let closed = ClosedLog::new(State::Opening, checkpoints.lower_to(offset));
-        let prepared = Some(Attempt::Truncate(Box::new((log, truncation))));
+        let closed = ClosedLog::new(LogOpenState::Opening, checkpoints.lower_to(offset));
+        let prepared = Some(LogOpenAttempt::Truncate(Box::new((log, truncation))));
         self.logs.insert(topic_partition, ClosedLog { promised_offset, prepared, ..closed });
     }
 
@@ -247,11 +247,11 @@ impl<M: Memory> ClosedLogs<M> {
         else {
             return;
         };
-        if is_saved || matches!(log.prepared, Some(Attempt::Switch(_))) {
+        if is_saved || matches!(log.prepared, Some(LogOpenAttempt::Switch(_))) {
             self.queue.push_back(topic_partition);
         } else {
             log.prepared = None;
-            log.state = State::Failed { retry_ms: Some(now_ms + REOPEN_AFTER_MS) };
+            log.state = LogOpenState::Failed { retry_ms: Some(now_ms + REOPEN_AFTER_MS) };
         }
     }
 
@@ -262,11 +262,11 @@ impl<M: Memory> ClosedLogs<M> {
     }
 
     /// Begins the attempt of a log from [`ClosedLogs::next_queued`].
-    pub fn begin_attempt(&mut self, topic_partition: TopicPartition) -> Option<Attempt<M>> {
+    pub fn begin_attempt(&mut self, topic_partition: TopicPartition) -> Option<LogOpenAttempt<M>> {
         let log = self.logs.get_mut(&topic_partition)?;
         let is_alone = self.attempts.insert(topic_partition, None).is_none();
         assert!(is_alone, "only one attempt works on a log at a time");
-        let open = Attempt::Open { hint: log.hint, promised_offset: log.promised_offset };
+        let open = LogOpenAttempt::Open { hint: log.hint, promised_offset: log.promised_offset };
         Some(log.prepared.take().unwrap_or(open))
     }
 
@@ -283,8 +283,8 @@ impl<M: Memory> ClosedLogs<M> {
         hint: RecoveryHint,
         retry_ms: Option<i64>,
     ) {
-        let log = self.logs.entry(topic_partition).or_insert(ClosedLog::new(State::Opening, hint));
-        log.state = State::Failed { retry_ms };
+        let log = self.logs.entry(topic_partition).or_insert(ClosedLog::new(LogOpenState::Opening, hint));
+        log.state = LogOpenState::Failed { retry_ms };
         // The attempt may have changed the files.
         log.hint.clean &= !std::mem::take(&mut log.was_switched);
         self.changing -= usize::from(std::mem::take(&mut log.is_new));
@@ -292,7 +292,7 @@ impl<M: Memory> ClosedLogs<M> {
 
     /// Forgets a log, because it is in service or no longer belongs here. Returns the state of the
     /// leader whose log it was.
-    pub fn forget(&mut self, topic_partition: TopicPartition) -> Option<Leader> {
+    pub fn forget(&mut self, topic_partition: TopicPartition) -> Option<LeaderState> {
         let log = self.logs.remove(&topic_partition)?;
         self.changing -= usize::from(log.is_new);
         log.leader
@@ -307,10 +307,10 @@ impl<M: Memory> ClosedLogs<M> {
     /// Queues the failed logs whose time has come, and forgets those whose partition is gone.
     pub fn retry(&mut self, now_ms: i64, exists: impl Fn(TopicPartition) -> bool) {
         self.logs
-            .retain(|topic_partition, log| log.state == State::Opening || exists(*topic_partition));
+            .retain(|topic_partition, log| log.state == LogOpenState::Opening || exists(*topic_partition));
         for (topic_partition, log) in &mut self.logs {
-            if matches!(log.state, State::Failed { retry_ms: Some(at_ms) } if at_ms <= now_ms) {
-                log.state = State::Opening;
+            if matches!(log.state, LogOpenState::Failed { retry_ms: Some(at_ms) } if at_ms <= now_ms) {
+                log.state = LogOpenState::Opening;
                 log.is_reported = false;
                 self.queue.push_back(*topic_partition);
             }
@@ -320,7 +320,7 @@ impl<M: Memory> ClosedLogs<M> {
     /// Keeps a log closed until [`ClosedLogs::release`]. `hint` describes its files.
     pub fn withhold(&mut self, topic_partition: TopicPartition, hint: RecoveryHint) {
         self.forget(topic_partition);
-        self.logs.insert(topic_partition, ClosedLog::new(State::Withheld, hint));
+        self.logs.insert(topic_partition, ClosedLog::new(LogOpenState::Withheld, hint));
     }
 
     /// Queues a withheld log. Returns false if it is not withheld.
@@ -363,7 +363,7 @@ impl<M: Memory> ClosedLogs<M> {
     /// Takes the hints of the logs that stay closed, so that the checkpoint files keep their lines.
     /// Each is returned once.
     pub fn take_unreported(&mut self) -> Vec<(TopicPartition, RecoveryHint)> {
-        let closed = self.logs.iter_mut().filter(|(_, log)| log.state != State::Opening);
+        let closed = self.logs.iter_mut().filter(|(_, log)| log.state != LogOpenState::Opening);
         let take = |(topic_partition, log): (&TopicPartition, &mut ClosedLog<M>)| {
             (!std::mem::replace(&mut log.is_reported, true)).then_some((*topic_partition, log.hint))
         };

@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringlog_ids::ShardId;
 use ringlog_metadata::{BrokerImage, TopicPartition};
-use ringlog_storage::{Cursor, Memory};
+use ringlog_storage::{LogCursor, ChunkAllocator};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::batch::Run;
-use ringlog_wire::link::{Action, Entry, Push, StreamId, Terms};
+use ringlog_wire::batch::BatchRun;
+use ringlog_wire::link::{StreamAction, ReportEntry, LeaderPush, StreamId, LinkTerms};
 use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 
@@ -40,7 +40,7 @@ pub struct LinkId {
 
 /// A push that the follower has not confirmed.
 #[derive(Clone, Copy, Debug)]
-struct Unconfirmed {
+struct UnconfirmedPush {
     /// The offset after its records.
     end: i64,
     bytes: usize,
@@ -50,7 +50,7 @@ struct Unconfirmed {
 }
 
 #[derive(Debug)]
-struct Stream {
+struct PushStream {
     link: LinkId,
     id: StreamId,
     /// The key of the log that the stream reads. A reopened log has another key.
@@ -59,22 +59,22 @@ struct Stream {
     /// The offset of the next push.
     next: i64,
     /// The place of `next` in the log, if the last push has taken all that the log had.
-    cursor: Option<Cursor>,
+    cursor: Option<LogCursor>,
     /// The unconfirmed pushes, oldest first.
-    unconfirmed: VecDeque<Unconfirmed>,
+    unconfirmed: VecDeque<UnconfirmedPush>,
     unconfirmed_bytes: usize,
     /// The high watermark and the log start offset in the last push.
     sent_high_watermark: i64,
     sent_log_start: i64,
     is_in_sync: bool,
     is_single: bool,
-    state: State,
+    state: StreamState,
     /// Whether the next step sends the leader's offsets even without records.
     must_tell: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum StreamState {
     Idle,
     /// The caller is reading records. The last entry of `unconfirmed` reserves their bytes.
     Reading,
@@ -84,14 +84,14 @@ enum State {
 
 /// The streams of each partition. One lookup finds all of them.
 #[derive(Debug, Default)]
-struct Streams(FxHashMap<TopicPartition, SmallVec<[Stream; 2]>>);
+struct PushStreams(FxHashMap<TopicPartition, SmallVec<[PushStream; 2]>>);
 
-impl Streams {
-    fn get_mut(&mut self, topic_partition: TopicPartition, link: LinkId) -> Option<&mut Stream> {
+impl PushStreams {
+    fn get_mut(&mut self, topic_partition: TopicPartition, link: LinkId) -> Option<&mut PushStream> {
         self.0.get_mut(&topic_partition)?.iter_mut().find(|stream| stream.link == link)
     }
 
-    fn remove(&mut self, topic_partition: TopicPartition, link: LinkId) -> Option<Stream> {
+    fn remove(&mut self, topic_partition: TopicPartition, link: LinkId) -> Option<PushStream> {
         let streams = self.0.get_mut(&topic_partition)?;
         let stream = streams.remove(streams.iter().position(|stream| stream.link == link)?);
         if streams.is_empty() {
@@ -102,7 +102,7 @@ impl Streams {
 }
 
 #[derive(Debug, Default)]
-struct Window {
+struct FlowWindow {
     /// The streams that may have something to push, in the order of their turns.
     queue: VecDeque<TopicPartition>,
     /// The members of `queue`.
@@ -114,7 +114,7 @@ struct Window {
     least_delay_ms: Option<i64>,
 }
 
-impl Window {
+impl FlowWindow {
     fn note_delay(&mut self, delay_ms: i64) {
         self.last_delay_ms = delay_ms;
         self.least_delay_ms = Some(self.least_delay_ms.map_or(delay_ms, |it| it.min(delay_ms)));
@@ -137,10 +137,10 @@ impl Window {
 }
 
 #[derive(Debug, Default)]
-struct Link {
-    terms: Terms,
+struct FollowerLink {
+    terms: LinkTerms,
     /// The window of the replicas that catch up, and the window of the in-sync replicas.
-    windows: [Window; 2],
+    windows: [FlowWindow; 2],
     /// The streams that have news which can wait for the next keepalive.
     quiet_news: FxHashSet<TopicPartition>,
 }
@@ -151,8 +151,8 @@ pub enum PushAction {
     /// Nothing.
     Wait,
     /// Send this header, which has no records.
-    Send(Push),
-    /// Read whole batches, at least one, and pass the result to [`Pusher::read_done`].
+    Send(LeaderPush),
+    /// Read whole batches, at least one, and pass the result to [`ReplicaPusher::read_done`].
     Read {
         /// The first offset.
         from: i64,
@@ -161,32 +161,32 @@ pub enum PushAction {
         /// The most bytes, unless the first batch is larger.
         bytes_max: usize,
         /// The place of `from`, if it is known and the read may go to the end of the log.
-        cursor: Option<Cursor>,
+        cursor: Option<LogCursor>,
     },
 }
 
 /// The streams of all partitions that one shard leads.
 #[derive(Debug, Default)]
-pub struct Pusher {
-    streams: Streams,
-    links: BTreeMap<LinkId, Link>,
+pub struct ReplicaPusher {
+    streams: PushStreams,
+    links: BTreeMap<LinkId, FollowerLink>,
     /// The links that may have a waiting stream and room in its window.
     ready: BTreeSet<LinkId>,
 }
 
 /// The push that ends a stream with `code`. `partition` is the replica, if its log is open.
-fn refusal<M: Memory>(stream: StreamId, code: ErrorCode, partition: Option<&Partition<M>>) -> Push {
+fn refusal<M: ChunkAllocator>(stream: StreamId, code: ErrorCode, partition: Option<&Partition<M>>) -> LeaderPush {
     let (log_start, log_end) =
         partition.map_or((-1, -1), |it| (it.log.log_start_offset(), it.log.end_offset()));
-    Push::Refused { stream, error_code: code.code(), log_start, log_end }
+    LeaderPush::Refused { stream, error_code: code.code(), log_start, log_end }
 }
 
-impl Stream {
+impl PushStream {
     /// The header for the `records` from the stream's next offset, if there are any.
-    fn header<M: Memory>(&mut self, partition: &Partition<M>, records: Option<Run>) -> Push {
+    fn header<M: ChunkAllocator>(&mut self, partition: &Partition<M>, records: Option<BatchRun>) -> LeaderPush {
         self.sent_high_watermark = partition.high_watermark();
         self.sent_log_start = partition.log.log_start_offset();
-        Push::Records {
+        LeaderPush::Records {
             stream: self.id,
             from: self.next,
             bytes: records.map_or(0, |it| it.bytes as u32),
@@ -198,41 +198,41 @@ impl Stream {
     }
 }
 
-impl Link {
+impl FollowerLink {
     /// Queues a stream for a turn.
-    fn wake(&mut self, stream: &Stream) {
+    fn wake(&mut self, stream: &PushStream) {
         let window = &mut self.windows[usize::from(stream.is_in_sync)];
-        if stream.state == State::Idle && window.queued.insert(stream.id.into()) {
+        if stream.state == StreamState::Idle && window.queued.insert(stream.id.into()) {
             window.queue.push_back(stream.id.into());
         }
     }
 
     /// Whether a stream may push records before more of its earlier ones are confirmed.
-    fn may_push(&self, stream: &Stream) -> bool {
+    fn may_push(&self, stream: &PushStream) -> bool {
         let is_busy = self.windows[usize::from(stream.is_in_sync)].is_busy();
         // A stream that is behind has full pushes, and nothing to gain.
         let gathers = is_busy && stream.cursor.is_some() && !stream.unconfirmed.is_empty();
         !gathers && stream.unconfirmed_bytes * 2 < self.terms.window_bytes as usize
     }
 
-    fn reserve(&mut self, stream: &mut Stream, end: i64, bytes: usize, sent_ms: i64) {
+    fn reserve(&mut self, stream: &mut PushStream, end: i64, bytes: usize, sent_ms: i64) {
         let window = usize::from(stream.is_in_sync);
-        stream.unconfirmed.push_back(Unconfirmed { end, bytes, window, sent_ms });
+        stream.unconfirmed.push_back(UnconfirmedPush { end, bytes, window, sent_ms });
         stream.unconfirmed_bytes += bytes;
         self.windows[window].unconfirmed_bytes += bytes;
         self.windows[window].unconfirmed_pushes += 1;
     }
 
-    fn release(&mut self, stream: &mut Stream, Unconfirmed { bytes, window, .. }: Unconfirmed) {
+    fn release(&mut self, stream: &mut PushStream, UnconfirmedPush { bytes, window, .. }: UnconfirmedPush) {
         stream.unconfirmed_bytes -= bytes;
         self.windows[window].unconfirmed_bytes -= bytes;
         self.windows[window].unconfirmed_pushes -= 1;
     }
 }
 
-impl Pusher {
+impl ReplicaPusher {
     /// Opens a link, or updates its terms. Call it for each report, before the report's entries.
-    pub fn open(&mut self, link: LinkId, terms: Terms) {
+    pub fn open(&mut self, link: LinkId, terms: LinkTerms) {
         self.links.entry(link).or_default().terms = terms;
     }
 
@@ -248,29 +248,29 @@ impl Pusher {
 
     /// Applies one entry of a report, and returns the push that answers it, if any. `replica` is
     /// the partition with the key of its log, or the reason why there is none. `broker` is the
-    /// follower's registration. Call [`Partition::advance`] and [`Pusher::partition_changed`]
-    /// afterwards.
-    pub fn apply<M: Memory>(
+    /// follower's registration. Call [`Partition::advance`] and
+    /// [`ReplicaPusher::partition_changed`] afterwards.
+    pub fn apply<M: ChunkAllocator>(
         &mut self,
         now_ms: i64,
         link: LinkId,
-        entry: Entry,
+        entry: ReportEntry,
         replica: Result<(LogKey, &mut Partition<M>), ErrorCode>,
         broker: Option<&BrokerImage>,
-    ) -> Option<Push> {
-        let Entry { stream: id, action } = entry;
+    ) -> Option<LeaderPush> {
+        let ReportEntry { stream: id, action } = entry;
         let topic_partition = TopicPartition::from(id);
         let known = self.streams.get_mut(topic_partition, link).filter(|stream| stream.id == id);
         let position = match (action, known) {
-            (Action::Start { leader_epoch, offset, last_epoch, log_start, .. }, _) => {
+            (StreamAction::Start { leader_epoch, offset, last_epoch, log_start, .. }, _) => {
                 self.end(topic_partition, link);
                 FetchPosition { leader_epoch, offset, last_epoch, log_start }
             }
             // The logs agreed at the start, and the follower has only got this log's batches since.
-            (Action::Confirm { offset, log_start }, Some(&mut Stream { leader_epoch, .. })) => {
+            (StreamAction::Confirm { offset, log_start }, Some(&mut PushStream { leader_epoch, .. })) => {
                 FetchPosition { leader_epoch, offset, last_epoch: -1, log_start }
             }
-            (Action::Stop, Some(_)) => {
+            (StreamAction::Stop, Some(_)) => {
                 self.end(topic_partition, link);
                 return None;
             }
@@ -283,7 +283,7 @@ impl Pusher {
                 return Some(refusal::<M>(id, code, None));
             }
         };
-        let Terms { node_id: replica_id, broker_epoch, .. } = self.links[&link].terms;
+        let LinkTerms { node_id: replica_id, broker_epoch, .. } = self.links[&link].terms;
         let fetch = FollowerFetch { replica_id, broker_epoch, broker, position };
         let noted = match self.streams.get_mut(topic_partition, link) {
             Some(stream) if stream.log_key != log_key => Err(ErrorCode::KafkaStorageError),
@@ -291,13 +291,13 @@ impl Pusher {
             _ => partition.follower_fetched(now_ms, &fetch),
         };
         match (noted, action) {
-            (Ok(None), Action::Start { is_single, .. }) => {
+            (Ok(None), StreamAction::Start { is_single, .. }) => {
                 let is_in_sync = partition.is_in_sync(replica_id);
                 self.start(link, id, log_key, position, is_in_sync, is_single);
             }
             (Ok(None), _) => self.confirm(now_ms, topic_partition, link, position.offset),
             (Ok(Some((epoch, end_offset))), _) => {
-                return Some(Push::Diverged { stream: id, epoch, end_offset });
+                return Some(LeaderPush::Diverged { stream: id, epoch, end_offset });
             }
             (Err(code), _) => {
                 self.end(topic_partition, link);
@@ -316,7 +316,7 @@ impl Pusher {
         is_in_sync: bool,
         is_single: bool,
     ) {
-        let stream = Stream {
+        let stream = PushStream {
             link,
             id,
             log_key,
@@ -329,7 +329,7 @@ impl Pusher {
             sent_log_start: -1,
             is_in_sync,
             is_single,
-            state: State::Idle,
+            state: StreamState::Idle,
             must_tell: false,
         };
         self.streams.0.entry(id.into()).or_default().push(stream);
@@ -399,12 +399,13 @@ impl Pusher {
         }
     }
 
-    /// Whether [`Pusher::next_turn`] may return a stream.
+    /// Whether [`ReplicaPusher::next_turn`] may return a stream.
     pub fn has_turns(&self) -> bool {
         !self.ready.is_empty()
     }
 
-    /// The next stream for [`Pusher::step`], with the key of its log and its follower's node id.
+    /// The next stream for [`ReplicaPusher::step`], with the key of its log and its follower's node
+    /// id.
     pub fn next_turn(&mut self) -> Option<(LinkId, StreamId, LogKey, i32)> {
         while let Some(&link_id) = self.ready.first() {
             let link = self.links.get_mut(&link_id).expect("a closed link is not ready");
@@ -416,7 +417,7 @@ impl Pusher {
             };
             // The stream may have ended since it began to wait.
             if let Some(stream) = self.streams.get_mut(topic_partition, link_id)
-                && stream.state == State::Idle
+                && stream.state == StreamState::Idle
             {
                 return Some((link_id, stream.id, stream.log_key, link.terms.node_id));
             }
@@ -424,9 +425,9 @@ impl Pusher {
         None
     }
 
-    /// Decides what the stream from [`Pusher::next_turn`] does. `partition` is `None` if its log is
-    /// gone. If consumers read from followers, the high watermark `is_urgent`.
-    pub fn step<M: Memory>(
+    /// Decides what the stream from [`ReplicaPusher::next_turn`] does. `partition` is `None` if its
+    /// log is gone. If consumers read from followers, the high watermark `is_urgent`.
+    pub fn step<M: ChunkAllocator>(
         &mut self,
         link_id: LinkId,
         id: StreamId,
@@ -460,7 +461,7 @@ impl Pusher {
         if from < upto && link.may_push(stream) {
             let bytes_max = link.terms.push_bytes_max as usize;
             link.reserve(stream, i64::MAX, bytes_max, 0);
-            stream.state = State::Reading;
+            stream.state = StreamState::Reading;
             let cursor = stream.cursor.filter(|_| upto == partition.log.end_offset());
             return PushAction::Read { from, upto, bytes_max, cursor };
         }
@@ -475,30 +476,30 @@ impl Pusher {
     }
 
     /// Ends a [`PushAction::Read`], and returns the header to send before the records. If `read` is
-    /// `Ok(None)`, nothing could be read, and the caller must [wake](Pusher::wake) the stream
-    /// later.
-    pub fn read_done<M: Memory>(
+    /// `Ok(None)`, nothing could be read, and the caller must [wake](ReplicaPusher::wake) the
+    /// stream later.
+    pub fn read_done<M: ChunkAllocator>(
         &mut self,
         now_ms: i64,
         link_id: LinkId,
         id: StreamId,
         partition: Option<&mut Partition<M>>,
-        read: Result<Option<Run>, ErrorCode>,
-    ) -> Option<Push> {
+        read: Result<Option<BatchRun>, ErrorCode>,
+    ) -> Option<LeaderPush> {
         let topic_partition = TopicPartition::from(id);
-        let is_reading = |it: &&mut Stream| it.id == id && it.state == State::Reading;
+        let is_reading = |it: &&mut PushStream| it.id == id && it.state == StreamState::Reading;
         let stream = self.streams.get_mut(topic_partition, link_id).filter(is_reading)?;
         let link = self.links.get_mut(&link_id)?;
         let reserved = stream.unconfirmed.pop_back().expect("a read reserves its bytes");
         link.release(stream, reserved);
-        stream.state = State::Idle;
+        stream.state = StreamState::Idle;
         self.ready.insert(link_id);
         let Some(partition) = partition else {
             self.end(topic_partition, link_id);
             return Some(refusal::<M>(id, ErrorCode::NotLeaderOrFollower, None));
         };
         let checked = partition.check_stream(stream.leader_epoch, link.terms.node_id, stream.next);
-        let records @ Run { end_offset: end, bytes, .. } = match checked.and(read) {
+        let records @ BatchRun { end_offset: end, bytes, .. } = match checked.and(read) {
             Ok(read) => read?,
             Err(code) => {
                 self.end(topic_partition, link_id);
@@ -511,7 +512,7 @@ impl Pusher {
         stream.next = end;
         stream.cursor = (end == partition.log.end_offset()).then(|| partition.log.cursor());
         if stream.is_single {
-            stream.state = State::Over;
+            stream.state = StreamState::Over;
         } else if end < partition.pushable_offset() {
             self.wake(topic_partition, link_id);
         }

@@ -9,25 +9,25 @@
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_wire::link::{Action, Entry, StreamId};
+use ringlog_wire::link::{StreamAction, ReportEntry, StreamId};
 use rustc_hash::FxHashMap;
 
-use super::schedule::Schedule;
+use super::schedule::FollowerFetchSchedule;
 use super::{FetchPosition, WRITE_WAIT_MAX};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Confirmed {
+struct ConfirmedOffsets {
     offset: i64,
     log_start: i64,
 }
 
 #[derive(Debug)]
-struct Stream {
+struct ReceiveStream {
     id: StreamId,
     /// Where the log ends after the last push.
     position: FetchPosition,
     /// The durable offset and the log start offset that the leader knows.
-    confirmed: Confirmed,
+    confirmed: ConfirmedOffsets,
     wants_confirmation: bool,
     is_single: bool,
     /// Whether the stream takes no more records. The partition starts again when it is durable.
@@ -36,16 +36,16 @@ struct Stream {
 
 /// The streams of one link, on the follower.
 #[derive(Debug, Default)]
-pub struct Receiver {
-    streams: FxHashMap<TopicPartition, Stream>,
+pub struct PushReceiver {
+    streams: FxHashMap<TopicPartition, ReceiveStream>,
     last_serial: u32,
     /// The partitions with unconfirmed records, each with the time of its last progress.
     writing: FxHashMap<TopicPartition, Instant>,
     /// The entries of the next report.
-    entries: Vec<Entry>,
+    entries: Vec<ReportEntry>,
 }
 
-impl Receiver {
+impl PushReceiver {
     /// Whether any stream is open.
     pub fn has_streams(&self) -> bool {
         !self.streams.is_empty()
@@ -67,10 +67,10 @@ impl Receiver {
         self.last_serial = self.last_serial.wrapping_add(1);
         let id = topic_partition.stream(self.last_serial);
         let FetchPosition { leader_epoch, offset, last_epoch, log_start } = position;
-        let action = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
-        self.entries.push(Entry { stream: id, action });
-        let confirmed = Confirmed { offset, log_start };
-        let stream = Stream {
+        let action = StreamAction::Start { leader_epoch, offset, last_epoch, log_start, is_single };
+        self.entries.push(ReportEntry { stream: id, action });
+        let confirmed = ConfirmedOffsets { offset, log_start };
+        let stream = ReceiveStream {
             id,
             position,
             confirmed,
@@ -86,7 +86,7 @@ impl Receiver {
     pub fn stop(&mut self, topic_partition: TopicPartition) {
         self.writing.remove(&topic_partition);
         if let Some(stream) = self.streams.remove(&topic_partition) {
-            self.entries.push(Entry { stream: stream.id, action: Action::Stop });
+            self.entries.push(ReportEntry { stream: stream.id, action: StreamAction::Stop });
         }
     }
 
@@ -112,7 +112,7 @@ impl Receiver {
         self.writing.entry(topic_partition).or_insert(now);
     }
 
-    /// Has the next [`Receiver::confirm`] tell the leader, even if nothing has changed.
+    /// Has the next [`PushReceiver::confirm`] tell the leader, even if nothing has changed.
     pub fn confirm_again(&mut self, topic_partition: TopicPartition) {
         if let Some(stream) = self.streams.get_mut(&topic_partition) {
             stream.wants_confirmation = true;
@@ -121,7 +121,7 @@ impl Receiver {
 
     /// Stops the streams whose writes have made no progress for [`WRITE_WAIT_MAX`], so that the
     /// other streams get their part of the window. Call it with each keepalive, and then
-    /// [`Receiver::confirm`] for the partitions that it returns.
+    /// [`PushReceiver::confirm`] for the partitions that it returns.
     pub fn stop_stalled(&mut self, now: Instant) -> Vec<TopicPartition> {
         let stalled = self.writing.extract_if(|_, since| *since + WRITE_WAIT_MAX <= now);
         let stalled: Vec<_> = stalled.map(|(topic_partition, _)| topic_partition).collect();
@@ -129,13 +129,13 @@ impl Receiver {
             let stream =
                 self.streams.get_mut(topic_partition).expect("only open streams are writing");
             stream.is_over = true;
-            self.entries.push(Entry { stream: stream.id, action: Action::Stop });
+            self.entries.push(ReportEntry { stream: stream.id, action: StreamAction::Stop });
         }
         stalled
     }
 
     /// Takes the entries for the next reports.
-    pub fn take_entries(&mut self) -> Vec<Entry> {
+    pub fn take_entries(&mut self) -> Vec<ReportEntry> {
         std::mem::take(&mut self.entries)
     }
 
@@ -147,7 +147,7 @@ impl Receiver {
     pub fn confirm(
         &mut self,
         now: Instant,
-        schedule: &mut Schedule,
+        schedule: &mut FollowerFetchSchedule,
         topic_partition: TopicPartition,
         offsets: impl FnOnce(FetchPosition) -> Option<(i64, i64)>,
     ) {
@@ -155,17 +155,17 @@ impl Receiver {
         let found = offsets(stream.position);
         // The durable offset goes back when a topic gets a stronger durability.
         if let Some((offset, log_start)) = found.filter(|it| it.0 >= stream.confirmed.offset)
-            && (stream.wants_confirmation || stream.confirmed != Confirmed { offset, log_start })
+            && (stream.wants_confirmation || stream.confirmed != ConfirmedOffsets { offset, log_start })
         {
             if offset >= stream.position.offset {
                 self.writing.remove(&topic_partition);
             } else if offset > stream.confirmed.offset {
                 self.writing.entry(topic_partition).and_modify(|since| *since = now);
             }
-            stream.confirmed = Confirmed { offset, log_start };
+            stream.confirmed = ConfirmedOffsets { offset, log_start };
             stream.wants_confirmation = false;
-            let action = Action::Confirm { offset, log_start };
-            self.entries.push(Entry { stream: stream.id, action });
+            let action = StreamAction::Confirm { offset, log_start };
+            self.entries.push(ReportEntry { stream: stream.id, action });
         }
         if found.is_none() || (stream.is_over && stream.confirmed.offset >= stream.position.offset)
         {

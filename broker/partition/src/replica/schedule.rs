@@ -12,7 +12,7 @@ use super::FetchPosition;
 
 /// The partitions that a follower has to ask one leader about.
 #[derive(Debug, Default)]
-pub struct Schedule {
+pub struct FollowerFetchSchedule {
     /// Partitions whose position the leader may not know.
     due: BTreeSet<TopicPartition>,
     /// Partitions that are left out until `resume_at`.
@@ -25,7 +25,7 @@ pub struct Schedule {
     starts_in_batch: BTreeMap<TopicPartition, (i64, i64)>,
 }
 
-impl Schedule {
+impl FollowerFetchSchedule {
     /// Adds a partition that follows this leader in a new epoch, or with a reopened log.
     pub fn add(&mut self, topic_partition: TopicPartition) {
         self.delayed.remove(&topic_partition);

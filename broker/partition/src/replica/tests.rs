@@ -13,7 +13,7 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::*;
 
-const OWN: Claim<'_> = Claim(Some("own"));
+const OWN: ClaimedTransactionalId<'_> = ClaimedTransactionalId(Some("own"));
 
 /// A partition with its simulated disk and memory.
 struct Bench {
@@ -25,7 +25,7 @@ struct Bench {
 impl Bench {
     fn new(durability: Durability) -> Bench {
         let mut bench = Bench::open(SimDisk::new(1), durability, 0);
-        bench.partition.apply_metadata(1, &PartitionImage::single(1, 3), &mut Advanced::default());
+        bench.partition.apply_metadata(1, &PartitionImage::single(1, 3), &mut PartitionProgress::default());
         bench
     }
 
@@ -46,7 +46,7 @@ impl Bench {
     }
 
     /// Appends `count` records of an idempotent producer.
-    fn append(&mut self, sequence: i32, count: i32) -> Result<Appended, ErrorCode> {
+    fn append(&mut self, sequence: i32, count: i32) -> Result<AppendInfo, ErrorCode> {
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: 9,
             producer_epoch: 1,
@@ -77,15 +77,15 @@ impl Bench {
     }
 
     fn advance(&mut self) -> (Vec<(u32, ErrorCode)>, usize) {
-        let mut out = Advanced::default();
+        let mut out = PartitionProgress::default();
         self.partition.advance(&mut out);
         let told = out.acknowledged.iter().map(|(waiter, code)| (waiter.entry, *code));
         (told.collect(), out.woken.len())
     }
 }
 
-fn waiter(entry: u32) -> Waiter {
-    Waiter {
+fn waiter(entry: u32) -> AckWaiter {
+    AckWaiter {
         what: WaitsFor::Produce(ProduceKey::default()),
         shard: ShardId(0),
         entry,
@@ -94,8 +94,8 @@ fn waiter(entry: u32) -> Waiter {
     }
 }
 
-fn watcher(request: u64) -> Watcher {
-    Watcher { shard: ShardId(0), request: FetchKey::from_u64(request) }
+fn watcher(request: u64) -> FetchWatcher {
+    FetchWatcher { shard: ShardId(0), request: FetchKey::from_u64(request) }
 }
 
 /// A transactional batch with one record from producer 9.
@@ -123,17 +123,17 @@ fn rule_33_a_transaction_begins_when_its_coordinator_knows_of_it() {
     let refused = partition.append(1, memory, &first);
     assert_eq!(refused, Err(ErrorCode::InvalidTxnState));
     let guard = partition.begin_verification(first.header(), OWN).expect("room");
-    let origin = Origin::ClientOfVersion2;
+    let origin = AppendOrigin::ClientOfVersion2;
     let early = partition.append_verified(guard, origin, 1, memory, &second);
     assert_eq!(early, Err(ErrorCode::OutOfOrderSequenceNumber));
     assert!(partition.append_verified(guard, origin, 1, memory, &first).is_ok());
-    let origin = Origin::ClientOfVersion2;
+    let origin = AppendOrigin::ClientOfVersion2;
     assert!(!partition.needs_verification(second.header(), origin, OWN), "it is open now");
     assert!(partition.append(1, memory, &second).is_ok());
     // The marker ends the transaction, which invalidates the verification guard.
     let marker =
-        Marker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
-    let mut out = Advanced::default();
+        TxnMarker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
+    let mut out = PartitionProgress::default();
     partition.append_marker(1, memory, &marker, 1, &mut out).expect("appended");
     assert_eq!(out.ended, [(marker, 2)]);
     let third = transactional(2);
@@ -152,11 +152,11 @@ fn an_open_transaction_is_verified_again_under_another_id_and_by_a_new_leader() 
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
     let mut verify_and_append = |partition: &mut Partition<SimMemory>| {
         let guard = partition.begin_verification(batch.header(), OWN).expect("room");
-        partition.append_verified(guard, Origin::Client, 1, memory, &batch).expect("appended")
+        partition.append_verified(guard, AppendOrigin::Client, 1, memory, &batch).expect("appended")
     };
     let needs = |partition: &Partition<SimMemory>| {
-        [OWN, Claim(Some("other")), Claim(None)]
-            .map(|claim| partition.needs_verification(batch.header(), Origin::Client, claim))
+        [OWN, ClaimedTransactionalId(Some("other")), ClaimedTransactionalId(None)]
+            .map(|claim| partition.needs_verification(batch.header(), AppendOrigin::Client, claim))
     };
     verify_and_append(partition);
     assert_eq!(needs(partition), [false, true, false]);
@@ -164,7 +164,7 @@ fn an_open_transaction_is_verified_again_under_another_id_and_by_a_new_leader() 
         partition.apply_metadata(
             1,
             &PartitionImage::single(leader, epoch),
-            &mut Advanced::default(),
+            &mut PartitionProgress::default(),
         );
     }
     assert_eq!(needs(partition), [true, true, false]);
@@ -181,15 +181,15 @@ fn rule_35_a_late_marker_leaves_the_next_transaction_its_verification() {
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
     let mut append = |epoch_of_marker| {
         let guard = partition.begin_verification(batch.header(), OWN).expect("room");
-        let marker = Marker {
+        let marker = TxnMarker {
             producer_id: 9,
             producer_epoch: epoch_of_marker,
             committed: true,
             coordinator_epoch: 0,
         };
-        let mut out = Advanced::default();
+        let mut out = PartitionProgress::default();
         partition.append_marker(1, memory, &marker, 2, &mut out).expect("appended");
-        partition.append_verified(guard, Origin::ClientOfVersion2, 1, memory, &batch)
+        partition.append_verified(guard, AppendOrigin::ClientOfVersion2, 1, memory, &batch)
     };
     assert!(append(1).is_ok());
     // A marker with a later epoch comes from a newer instance, so the batch is fenced.
@@ -205,8 +205,8 @@ fn rule_33_offsets_of_a_transaction_that_has_ended_meanwhile_open_no_other() {
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
     // The transaction ends under the same epoch before the coordinator's confirmation arrives.
     let marker =
-        Marker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
-    let mut out = Advanced::default();
+        TxnMarker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
+    let mut out = PartitionProgress::default();
     partition.append_marker(1, memory, &marker, 1, &mut out).expect("appended");
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Err(ErrorCode::InvalidTxnState));
     // The next transaction needs a new verification, but only until it is open.
@@ -233,14 +233,14 @@ fn rule_38_committed_readers_stop_where_something_is_undecided() {
     bench.partition.append(1000, &mut bench.memory, &batch).expect("appended");
     bench.settle();
     bench.advance();
-    let both = [Isolation::Uncommitted, Isolation::Committed];
+    let both = [IsolationLevel::Uncommitted, IsolationLevel::Committed];
     assert_eq!(both.map(|it| bench.partition.readable_offset(it)), [1, 0]);
-    let read = bench.partition.read(0, Isolation::Committed, 1000, true);
+    let read = bench.partition.read(0, IsolationLevel::Committed, 1000, true);
     assert!(matches!(read, Ok(ReadPlan::Empty)));
     let marker =
-        Marker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
+        TxnMarker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
     let memory = &mut bench.memory;
-    let out = &mut Advanced::default();
+    let out = &mut PartitionProgress::default();
     bench.partition.append_marker(1, memory, &marker, 1, out).expect("appended");
     assert_eq!(bench.partition.last_stable_offset(), 0, "the marker may still be lost");
     bench.partition.watch(watcher(1));
@@ -260,14 +260,14 @@ fn acknowledged_when_written_and_not_before() {
         assert_eq!(bench.advance(), (vec![], 0));
         assert_eq!(bench.partition.high_watermark(), 0);
         assert!(matches!(
-            bench.partition.read(0, Isolation::Uncommitted, 1000, true),
+            bench.partition.read(0, IsolationLevel::Uncommitted, 1000, true),
             Ok(ReadPlan::Empty)
         ));
         bench.settle();
         assert_eq!(bench.advance(), (vec![(0, ErrorCode::None)], 1), "{acks:?}");
         assert_eq!(bench.partition.high_watermark(), 2);
         assert!(matches!(
-            bench.partition.read(0, Isolation::Uncommitted, 1000, true),
+            bench.partition.read(0, IsolationLevel::Uncommitted, 1000, true),
             Ok(ReadPlan::Memory { .. })
         ));
         // Each waiter is answered only once.
@@ -332,7 +332,7 @@ fn a_closed_session_does_not_replace_the_watcher_of_its_successor() {
     }
     bench.append(0, 1).expect("appended");
     bench.settle();
-    let mut advanced = Advanced::default();
+    let mut advanced = PartitionProgress::default();
     bench.partition.advance(&mut advanced);
     assert_eq!(advanced.moved, [watcher(3)]);
 }
@@ -356,7 +356,7 @@ fn a_failed_write_is_told_to_all_and_latches() {
     assert_eq!(bench.advance(), (vec![(0, failed), (1, failed)], 1));
     assert_eq!(bench.partition.high_watermark(), 1, "what was acknowledged stays");
     assert_eq!(bench.append(2, 1).err(), Some(failed));
-    assert_eq!(bench.partition.read(0, Isolation::Uncommitted, 1000, true).err(), Some(failed));
+    assert_eq!(bench.partition.read(0, IsolationLevel::Uncommitted, 1000, true).err(), Some(failed));
 }
 
 #[test]
@@ -375,7 +375,7 @@ fn offsets_and_epochs_have_bounds() {
     bench.advance();
     let cases = [(-1, true), (0, false), (2, false), (3, true)];
     for (from, out_of_range) in cases {
-        let refused = bench.partition.read(from, Isolation::Uncommitted, 1000, true).err();
+        let refused = bench.partition.read(from, IsolationLevel::Uncommitted, 1000, true).err();
         assert_eq!(refused, out_of_range.then_some(ErrorCode::OffsetOutOfRange), "{from}");
     }
     let check = |epoch| bench.partition.check_epoch(epoch);

@@ -1,20 +1,20 @@
-//! Connects a partition with its [`Tier`], if its topic uses tiered storage.
+//! Connects a partition with its [`TieringState`], if its topic uses tiered storage.
 
 use ringlog_metadata::PartitionImage;
 use ringlog_metadata::image::RECOVERING;
-use ringlog_storage::{AppendError, Memory, Truncation};
+use ringlog_storage::{AppendError, ChunkAllocator, Truncation};
 
-use super::{Advanced, Partition};
-use crate::tier::bucket::{BucketResult, Request};
-use crate::tier::layout::Keys;
-use crate::tier::replica::{Command, Reconciliation, ReplicaRole, Ticket, Tier, TierContext};
+use super::{PartitionProgress, Partition};
+use crate::tier::bucket::{BucketResult, BucketRequest};
+use crate::tier::layout::ObjectKeys;
+use crate::tier::replica::{TierCommand, ManifestReconciliation, ReplicaRole, TierRequestTicket, TieringState, TierContext};
 
 /// The transaction version under which a marker may have the epoch of its transaction's records.
 const MARKER_VERSION: i8 = 1;
 
-impl<M: Memory> Partition<M> {
-    /// Gives the [`Tier`] its role, and creates or drops it as the log's settings say. Returns
-    /// whether this replica may serve if it is the leader.
+impl<M: ChunkAllocator> Partition<M> {
+    /// Gives the [`TieringState`] its role, and creates or drops it as the log's settings say.
+    /// Returns whether this replica may serve if it is the leader.
     pub(super) fn apply_tier_role(&mut self, node_id: i32, metadata: &PartitionImage) -> bool {
         let role = ReplicaRole {
             leader_epoch: metadata.leader_epoch,
@@ -23,16 +23,16 @@ impl<M: Memory> Partition<M> {
         };
         let new = || {
             self.tiers_made += 1;
-            Box::new(Tier::new(Keys::new(self.topic.id, self.index), self.tiers_made))
+            Box::new(TieringState::new(ObjectKeys::new(self.topic.id, self.index), self.tiers_made))
         };
         self.tier = self.log.config().tiering.map(|_| self.tier.take().unwrap_or_else(new));
         let Some(mut tier) = self.tier.take() else { return true };
         tier.set_role(role, || self.reconciliation(metadata));
-        *self.tier.insert(tier).reconciliation() == Reconciliation::Done
+        *self.tier.insert(tier).reconciliation() == ManifestReconciliation::Done
     }
 
     /// Decides whether a leader must compare its log with the bucket before it serves.
-    fn reconciliation(&self, metadata: &PartitionImage) -> Reconciliation {
+    fn reconciliation(&self, metadata: &PartitionImage) -> ManifestReconciliation {
         let log = &self.log;
         let is_replicated = metadata.replicas.len() > 1;
         let is_unclean = metadata.leader_recovery_state == RECOVERING;
@@ -44,17 +44,17 @@ impl<M: Memory> Partition<M> {
                 .first_unstable_offset()
                 .is_some_and(|it| it < log.local_start_offset());
         if self.is_leader() && self.leader_epoch == metadata.leader_epoch {
-            Reconciliation::Done
+            ManifestReconciliation::Done
         } else if (is_replicated && is_unclean)
             // No leader came before that of epoch 0, so a new topic does not wait for the bucket.
             || (is_empty && metadata.leader_epoch > 0)
             || lacks_marker
         {
-            Reconciliation::Required
+            ManifestReconciliation::Required
         } else if self.is_recovered || is_unclean {
-            Reconciliation::BestEffort
+            ManifestReconciliation::BestEffort
         } else {
-            Reconciliation::Done
+            ManifestReconciliation::Done
         }
     }
 
@@ -72,7 +72,7 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Wakes the waiting fetches, because something has arrived from the bucket.
-    pub fn wake_bucket_readers(&mut self, out: &mut Advanced) {
+    pub fn wake_bucket_readers(&mut self, out: &mut PartitionProgress) {
         self.bucket_wakes = self.bucket_wakes.wrapping_add(1);
         self.wake_all(out);
     }
@@ -83,16 +83,16 @@ impl<M: Memory> Partition<M> {
         self.bucket_wakes
     }
 
-    /// Passes `answer`, if there is one, to the [`Tier`], and lets it begin what is due. Returns
-    /// the requests for the bucket.
+    /// Passes `answer`, if there is one, to the [`TieringState`], and lets it begin what is due.
+    /// Returns the requests for the bucket.
     pub fn run_tier(
         &mut self,
         context: &TierContext,
-        answer: Option<(Ticket, BucketResult)>,
-        out: &mut Advanced,
-    ) -> Vec<(Ticket, Request)> {
+        answer: Option<(TierRequestTicket, BucketResult)>,
+        out: &mut PartitionProgress,
+    ) -> Vec<(TierRequestTicket, BucketRequest)> {
         let Some(tier) = &mut self.tier else { return Vec::new() };
-        let seen = |tier: &Tier| tier.manifest().map(|manifest| manifest.counter);
+        let seen = |tier: &TieringState| tier.manifest().map(|manifest| manifest.counter);
         let before = (seen(tier), self.log.log_start_offset());
         let mut commands = Vec::new();
         if let Some((ticket, answer)) = answer {
@@ -111,8 +111,8 @@ impl<M: Memory> Partition<M> {
             self.wake_bucket_readers(out);
         }
         let carry_out = |command| match command {
-            Command::Ask(ticket, request) => Some((ticket, request)),
-            Command::Resume(resume) => {
+            TierCommand::Ask(ticket, request) => Some((ticket, request)),
+            TierCommand::Resume(resume) => {
                 self.request_truncation(Truncation::Resume(resume));
                 None
             }
@@ -128,10 +128,10 @@ impl<M: Memory> Partition<M> {
     pub fn finish_reconciliation(
         &mut self,
         now_ms: i64,
-        memory: &mut impl Memory<Chunk = M::Chunk>,
+        memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
     ) -> Result<(), AppendError> {
         let Some(tier) = &mut self.tier else { return Ok(()) };
-        if let Reconciliation::Finishing(markers) = tier.reconciliation() {
+        if let ManifestReconciliation::Finishing(markers) = tier.reconciliation() {
             for marker in markers {
                 if self.log.open_transaction(marker.producer_id).is_some() {
                     let epoch = self.leader_epoch;

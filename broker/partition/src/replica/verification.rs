@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::RangeInclusive;
 
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::error::ErrorCode;
 
@@ -28,22 +28,22 @@ const NO_SEQUENCE: i32 = -1;
 /// The transactional id that a request names, and to which its client has the right. It is `None`
 /// on a broker without an authorizer, where every client may use every id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Claim<'a>(pub Option<&'a str>);
+pub struct ClaimedTransactionalId<'a>(pub Option<&'a str>);
 
-/// A keyed hash of a [`Claim`]. It stands in for the id, which may have 32 KiB. No client knows the
-/// key, so none can search for an id with the same hash as another.
+/// A keyed hash of a [`ClaimedTransactionalId`]. It stands in for the id, which may have 32 KiB. No
+/// client knows the key, so none can search for an id with the same hash as another.
 type ClaimHash = u64;
 
 /// A token that ties a coordinator's answer to the transaction that was being verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Guard {
+pub struct VerificationGuard {
     serial: u64,
     claim: ClaimHash,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Verification {
-    guard: Guard,
+struct VerificationState {
+    guard: VerificationGuard,
     epoch: i16,
     /// The lowest sequence number seen. If that batch is retried, no later batch may overtake it.
     sequence_min: i32,
@@ -53,9 +53,9 @@ struct Verification {
 
 /// The verifications of one partition.
 #[derive(Debug, Default)]
-pub struct Verifications {
+pub struct TxnVerifications {
     /// The pending and the rejected verifications, by producer id and claim.
-    by_producer: BTreeMap<(i64, ClaimHash), Verification>,
+    by_producer: BTreeMap<(i64, ClaimHash), VerificationState>,
     /// The confirmed claim of each producer, until the marker of its transaction arrives.
     confirmed: HashMap<i64, ClaimHash>,
     hash_key: RandomState,
@@ -68,9 +68,9 @@ fn of_producer(producer_id: i64) -> RangeInclusive<(i64, ClaimHash)> {
     (producer_id, ClaimHash::MIN)..=(producer_id, ClaimHash::MAX)
 }
 
-impl Verifications {
+impl TxnVerifications {
     /// Starts or joins the verification of a batch's transaction. `None` if the table is full.
-    pub fn begin(&mut self, header: &BatchHeader, claim: Claim<'_>) -> Option<Guard> {
+    pub fn begin(&mut self, header: &BatchHeader, claim: ClaimedTransactionalId<'_>) -> Option<VerificationGuard> {
         self.begin_at(header.producer_id, header.producer_epoch, header.base_sequence, claim)
     }
 
@@ -79,12 +79,12 @@ impl Verifications {
         &mut self,
         id: i64,
         epoch: i16,
-        claim: Claim<'_>,
-    ) -> Option<Guard> {
+        claim: ClaimedTransactionalId<'_>,
+    ) -> Option<VerificationGuard> {
         self.begin_at(id, epoch, NO_SEQUENCE, claim)
     }
 
-    fn begin_at(&mut self, id: i64, epoch: i16, sequence: i32, claim: Claim<'_>) -> Option<Guard> {
+    fn begin_at(&mut self, id: i64, epoch: i16, sequence: i32, claim: ClaimedTransactionalId<'_>) -> Option<VerificationGuard> {
         let claim = self.hash_key.hash_one(claim);
         if let Some(known) = self.by_producer.get_mut(&(id, claim)) {
             if epoch > known.epoch {
@@ -104,25 +104,25 @@ impl Verifications {
             return None;
         }
         self.last_serial += 1;
-        let guard = Guard { serial: self.last_serial, claim };
-        let known = Verification { guard, epoch, sequence_min: sequence, in_flight: None };
+        let guard = VerificationGuard { serial: self.last_serial, claim };
+        let known = VerificationState { guard, epoch, sequence_min: sequence, in_flight: None };
         self.by_producer.insert((id, claim), known);
         Some(guard)
     }
 
     /// Notes that the coordinator has confirmed the claim for which `guard` was given out.
-    pub fn confirm(&mut self, producer_id: i64, guard: Guard) {
+    pub fn confirm(&mut self, producer_id: i64, guard: VerificationGuard) {
         self.confirmed.insert(producer_id, guard.claim);
     }
 
     /// Whether a request with this claim may continue the producer's open transaction.
-    pub fn is_confirmed(&self, producer_id: i64, claim: Claim<'_>) -> bool {
+    pub fn is_confirmed(&self, producer_id: i64, claim: ClaimedTransactionalId<'_>) -> bool {
         claim.0.is_none()
             || self.confirmed.get(&producer_id) == Some(&self.hash_key.hash_one(claim))
     }
 
     /// The request in flight for this producer and epoch, under the claim of `guard`.
-    pub fn in_flight(&self, id: i64, epoch: i16, guard: Guard) -> Option<VerificationKey> {
+    pub fn in_flight(&self, id: i64, epoch: i16, guard: VerificationGuard) -> Option<VerificationKey> {
         self.by_producer.get(&(id, guard.claim)).filter(|known| known.epoch == epoch)?.in_flight
     }
 
@@ -137,7 +137,7 @@ impl Verifications {
         &mut self,
         id: i64,
         epoch: i16,
-        guard: Guard,
+        guard: VerificationGuard,
         in_flight: Option<VerificationKey>,
     ) {
         if let Some(known) = self.by_producer.get_mut(&(id, guard.claim))
@@ -152,7 +152,7 @@ impl Verifications {
     /// # Errors
     /// INVALID_TXN_STATE if the guard is gone. OUT_OF_ORDER_SEQUENCE_NUMBER if an earlier batch of
     /// the producer has not been appended yet.
-    pub fn check(&self, header: &BatchHeader, guard: Guard) -> Result<(), ErrorCode> {
+    pub fn check(&self, header: &BatchHeader, guard: VerificationGuard) -> Result<(), ErrorCode> {
         self.check_at(header.producer_id, header.base_sequence, guard)
     }
 
@@ -163,12 +163,12 @@ impl Verifications {
     pub fn check_offsets_verification(
         &self,
         producer_id: i64,
-        guard: Guard,
+        guard: VerificationGuard,
     ) -> Result<(), ErrorCode> {
         self.check_at(producer_id, NO_SEQUENCE, guard)
     }
 
-    fn check_at(&self, producer_id: i64, sequence: i32, guard: Guard) -> Result<(), ErrorCode> {
+    fn check_at(&self, producer_id: i64, sequence: i32, guard: VerificationGuard) -> Result<(), ErrorCode> {
         match self.by_producer.get(&(producer_id, guard.claim)) {
             Some(known) if known.guard != guard => Err(ErrorCode::InvalidTxnState),
             None => Err(ErrorCode::InvalidTxnState),
@@ -181,9 +181,9 @@ impl Verifications {
 
     /// Drops the guard of a transaction that a marker has ended. A marker of version 2 carries the
     /// next transaction's epoch, whose verification may have begun and is kept.
-    pub fn end_by_marker(&mut self, marker: &Marker, version: i8) {
+    pub fn end_by_marker(&mut self, marker: &TxnMarker, version: i8) {
         self.confirmed.remove(&marker.producer_id);
-        let is_next = |known: &Verification| version >= 2 && known.epoch == marker.producer_epoch;
+        let is_next = |known: &VerificationState| version >= 2 && known.epoch == marker.producer_epoch;
         let ended =
             self.by_producer.extract_if(of_producer(marker.producer_id), |_, it| !is_next(it));
         ended.for_each(drop);
@@ -209,7 +209,7 @@ mod tests {
 
     use super::*;
 
-    const OWN: Claim<'_> = Claim(Some("own"));
+    const OWN: ClaimedTransactionalId<'_> = ClaimedTransactionalId(Some("own"));
 
     fn header(producer_id: i64, producer_epoch: i16, base_sequence: i32) -> BatchHeader {
         let options = BatchOptions {
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn rule_33_an_answer_counts_under_its_guard_alone() {
-        let mut table = Verifications::default();
+        let mut table = TxnVerifications::default();
         let first = table.begin(&header(1, 0, 0), OWN).expect("room");
         assert_eq!(table.begin(&header(1, 0, 1), OWN), Some(first), "the same transaction");
         assert_eq!(table.check(&header(1, 0, 0), first), Ok(()));
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_new_epoch_begins_its_sequences_anew_and_asks_anew() {
-        let mut table = Verifications::default();
+        let mut table = TxnVerifications::default();
         let guard = table.begin(&header(1, 0, 7), OWN).expect("room");
         let key = VerificationKey::from_u64(3);
         table.set_in_flight(1, 0, guard, Some(key));
@@ -262,12 +262,12 @@ mod tests {
 
     #[test]
     fn a_request_under_another_id_does_not_disturb_a_verification() {
-        let mut table = Verifications::default();
+        let mut table = TxnVerifications::default();
         let key = Some(VerificationKey::from_u64(3));
         let guard = table.begin(&header(1, 0, 7), OWN).expect("room");
         table.set_in_flight(1, 0, guard, key);
         for epoch in [0, 9] {
-            let other = table.begin(&header(1, epoch, 0), Claim(Some("other"))).expect("room");
+            let other = table.begin(&header(1, epoch, 0), ClaimedTransactionalId(Some("other"))).expect("room");
             table.set_in_flight(1, epoch, other, None);
             assert_eq!(table.in_flight(1, 0, guard), key);
             assert_eq!(table.check(&header(1, 0, 7), guard), Ok(()));
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn there_are_at_most_so_many() {
-        let mut table = Verifications::default();
+        let mut table = TxnVerifications::default();
         let key = Some(VerificationKey::from_u64(1));
         for id in 0..VERIFICATIONS_MAX as i64 {
             let guard = table.begin(&header(id, 0, 0), OWN).expect("room");

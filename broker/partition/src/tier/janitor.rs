@@ -18,11 +18,11 @@
 use std::fmt;
 
 use ringlog_metadata::image::RESOURCE_TOPIC;
-use ringlog_metadata::{Delta, Image, TopicPartition, tiering};
+use ringlog_metadata::{MetadataDelta, MetadataImage, TopicPartition, tiering};
 use ringlog_wire::Uuid;
 
-use super::bucket::{BucketError, BucketResult, Condition, Request, Response, Version, object_in};
-use super::layout::{self, Keys};
+use super::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion, object_in};
+use super::layout::{self, ObjectKeys};
 use super::manifest::{self, Manifest};
 use super::owner::BrokerView;
 use super::settings::{SECOND_SWEEP_INTERVALS, SWEEP_INTERVALS};
@@ -62,32 +62,32 @@ impl fmt::Display for JanitorProblem {
 enum JanitorRequest {
     ListRoot,
     ListTopic(Uuid),
-    /// The last of [`Round::partitions`].
+    /// The last of [`CleanupRound::partitions`].
     ListPartition,
     ReadManifest(TopicPartition),
-    /// The put or the deletion of the manifest, from [`Round::changes`].
+    /// The put or the deletion of the manifest, from [`CleanupRound::changes`].
     ChangeManifest,
-    /// This many deletions of segments, from [`Round::changes`].
+    /// This many deletions of segments, from [`CleanupRound::changes`].
     DeleteSegments(usize),
 }
 
 /// One pass over the bucket. Each list is worked off from its end.
 #[derive(Debug, Default)]
-struct Round {
+struct CleanupRound {
     topics: Vec<Uuid>,
     partitions: Vec<TopicPartition>,
     /// The listing of the present partition.
     entries: Vec<String>,
     /// The puts and deletions for that partition. Each is sent only if those before have succeeded,
     /// except that deletions of segments do not wait for each other.
-    changes: Vec<Request>,
+    changes: Vec<BucketRequest>,
     problem: Option<JanitorProblem>,
 }
 
 /// Deletes obsolete objects. It has one request in flight, or several deletions of segments.
 #[derive(Debug)]
-pub struct Janitor {
-    round: Option<Round>,
+pub struct BucketJanitor {
+    round: Option<CleanupRound>,
     in_flight: Option<JanitorRequest>,
     /// When the next round begins, apart from this broker's delay.
     due_ms: i64,
@@ -100,14 +100,14 @@ pub struct Janitor {
 }
 
 /// Whether the topic's objects are no longer needed, as far as `image` knows.
-fn is_obsolete(image: &Image, id: Uuid) -> bool {
+fn is_obsolete(image: &MetadataImage, id: Uuid) -> bool {
     image.topic(id).is_none_or(|topic| tiering::is_given_up(image, &topic.name))
 }
 
-impl Janitor {
+impl BucketJanitor {
     /// A janitor whose first round is due at `now_ms`.
-    pub fn new(now_ms: i64) -> Janitor {
-        Janitor {
+    pub fn new(now_ms: i64) -> BucketJanitor {
+        BucketJanitor {
             round: None,
             in_flight: None,
             due_ms: now_ms,
@@ -123,7 +123,7 @@ impl Janitor {
     }
 
     /// Schedules a round if `delta` deletes a topic or switches tiering off.
-    pub fn follow(&mut self, now_ms: i64, delta: &Delta) {
+    pub fn follow(&mut self, now_ms: i64, delta: &MetadataDelta) {
         let gives_up = |(kind, name): &(i8, String)| {
             *kind == RESOURCE_TOPIC && tiering::is_given_up(&delta.new, name)
         };
@@ -135,7 +135,7 @@ impl Janitor {
 
     /// Returns the next request that is due. Call this until it returns `None`: about once a
     /// second, and after each answer, but only while the cluster owns the bucket.
-    pub fn poll(&mut self, view: &BrokerView<'_>) -> Option<Request> {
+    pub fn poll(&mut self, view: &BrokerView<'_>) -> Option<BucketRequest> {
         match &mut self.in_flight {
             None => {}
             Some(JanitorRequest::DeleteSegments(count @ ..DELETIONS_MAX)) => {
@@ -159,16 +159,16 @@ impl Janitor {
         Some(request)
     }
 
-    fn begin_round(&mut self, view: &BrokerView<'_>) -> Option<(JanitorRequest, Request)> {
+    fn begin_round(&mut self, view: &BrokerView<'_>) -> Option<(JanitorRequest, BucketRequest)> {
         let mut unfenced = view.image.brokers.values().filter(|broker| !broker.fenced);
         let rank = unfenced.position(|broker| broker.id == view.node_id)?;
         if view.now_ms - self.due_ms < rank as i64 * view.interval_ms {
             return None;
         }
-        self.round = Some(Round::default());
+        self.round = Some(CleanupRound::default());
         self.due_ms = i64::MAX;
         self.rounds = self.rounds.saturating_add(1);
-        Some((JanitorRequest::ListRoot, Request::List { prefix: String::new() }))
+        Some((JanitorRequest::ListRoot, BucketRequest::List { prefix: String::new() }))
     }
 
     fn end_round(&mut self, view: &BrokerView<'_>) {
@@ -185,9 +185,9 @@ impl Janitor {
         self.due_ms = self.due_ms.min(view.now_ms + intervals * view.interval_ms);
     }
 
-    /// Takes the answer to a request from [`Janitor::poll`]. The cluster owns the bucket with
+    /// Takes the answer to a request from [`BucketJanitor::poll`]. The cluster owns the bucket with
     /// `generation`.
-    pub fn answered(&mut self, image: &Image, generation: u32, answer: BucketResult) {
+    pub fn answered(&mut self, image: &MetadataImage, generation: u32, answer: BucketResult) {
         let (Some(step), Some(round)) = (self.in_flight.take(), &mut self.round) else { return };
         if let JanitorRequest::DeleteSegments(count @ 2..) = step {
             self.in_flight = Some(JanitorRequest::DeleteSegments(count - 1));
@@ -200,12 +200,12 @@ impl Janitor {
     }
 }
 
-impl Round {
-    fn next_deletion(&mut self) -> Option<Request> {
-        self.changes.pop_if(|change| matches!(change, Request::DeleteAll { .. }))
+impl CleanupRound {
+    fn next_deletion(&mut self) -> Option<BucketRequest> {
+        self.changes.pop_if(|change| matches!(change, BucketRequest::DeleteAll { .. }))
     }
 
-    fn next(&mut self, image: &Image) -> Option<(JanitorRequest, Request)> {
+    fn next(&mut self, image: &MetadataImage) -> Option<(JanitorRequest, BucketRequest)> {
         if let Some(request) = self.next_deletion() {
             return Some((JanitorRequest::DeleteSegments(1), request));
         }
@@ -215,28 +215,28 @@ impl Round {
         if !self.entries.is_empty() {
             let topic_partition = self.partitions.pop()?;
             let request =
-                Request::get(Keys::new(topic_partition.topic, topic_partition.index).manifest());
+                BucketRequest::get(ObjectKeys::new(topic_partition.topic, topic_partition.index).manifest());
             return Some((JanitorRequest::ReadManifest(topic_partition), request));
         }
         if let Some(&TopicPartition { topic, index }) = self.partitions.last() {
-            let prefix = Keys::new(topic, index).prefix();
-            return Some((JanitorRequest::ListPartition, Request::List { prefix }));
+            let prefix = ObjectKeys::new(topic, index).prefix();
+            return Some((JanitorRequest::ListPartition, BucketRequest::List { prefix }));
         }
         let topic = std::iter::from_fn(|| self.topics.pop()).find(|id| is_obsolete(image, *id))?;
         Some((
             JanitorRequest::ListTopic(topic),
-            Request::List { prefix: layout::topic_prefix(topic) },
+            BucketRequest::List { prefix: layout::topic_prefix(topic) },
         ))
     }
 
     fn answered(
         &mut self,
-        image: &Image,
+        image: &MetadataImage,
         generation: u32,
         step: JanitorRequest,
         answer: BucketResult,
     ) -> Result<(), JanitorProblem> {
-        let names = |answer: BucketResult| answer.map(Response::into_names);
+        let names = |answer: BucketResult| answer.map(BucketResponse::into_names);
         match step {
             JanitorRequest::ListRoot => {
                 let names = names(answer).map_err(JanitorProblem::Bucket)?;
@@ -272,12 +272,12 @@ impl Round {
 /// The changes for a partition with the listing `entries`, in their order. `found` is the manifest
 /// object, if there is one.
 fn plan(
-    image: &Image,
+    image: &MetadataImage,
     generation: u32,
     TopicPartition { topic, index }: TopicPartition,
     entries: &[String],
-    found: Option<(Vec<u8>, Version)>,
-) -> Result<Vec<Request>, JanitorProblem> {
+    found: Option<(Vec<u8>, ObjectVersion)>,
+) -> Result<Vec<BucketRequest>, JanitorProblem> {
     let (bytes, version) = found.unzip();
     let old = bytes.and_then(|bytes| manifest::decode::<Manifest>(&bytes));
     let is_beyond_us =
@@ -285,13 +285,13 @@ fn plan(
     if !is_obsolete(image, topic) || old.as_ref().is_some_and(is_beyond_us) {
         return Ok(Vec::new());
     }
-    let keys = Keys::new(topic, index);
+    let keys = ObjectKeys::new(topic, index);
     let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
     let mut changes: Vec<_> =
-        folders.map(|(name, _)| Request::DeleteAll { prefix: keys.folder(name) }).collect();
+        folders.map(|(name, _)| BucketRequest::DeleteAll { prefix: keys.folder(name) }).collect();
     if image.topic(topic).is_none() {
         match (old, version) {
-            (Some(_), _) => changes.push(Request::Delete { key: keys.manifest() }),
+            (Some(_), _) => changes.push(BucketRequest::Delete { key: keys.manifest() }),
             (None, Some(_)) => return Err(JanitorProblem::Unreadable(keys.prefix())),
             (None, None) => {}
         }
@@ -316,8 +316,8 @@ fn plan(
         was_given_up: true,
         ..Manifest::starting_at(old.log_start)
     };
-    let condition = version.map_or(Condition::Absent, Condition::Unchanged);
+    let condition = version.map_or(PutCondition::Absent, PutCondition::Unchanged);
     let bytes = manifest::encode(&empty);
-    changes.insert(0, Request::Put { key: keys.manifest(), bytes, condition });
+    changes.insert(0, BucketRequest::Put { key: keys.manifest(), bytes, condition });
     Ok(changes)
 }

@@ -7,12 +7,12 @@ pub const MANIFEST: &str = "manifest";
 
 /// The keys of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Keys(String);
+pub struct ObjectKeys(String);
 
-impl Keys {
+impl ObjectKeys {
     /// The keys of partition `index` of the topic with this id.
-    pub fn new(topic: Uuid, index: i32) -> Keys {
-        Keys(format!("{topic}/{index}/"))
+    pub fn new(topic: Uuid, index: i32) -> ObjectKeys {
+        ObjectKeys(format!("{topic}/{index}/"))
     }
 
     /// The prefix of all keys of the partition.

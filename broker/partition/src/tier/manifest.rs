@@ -40,7 +40,7 @@ pub struct RemoteSegment {
 /// Older entries of a manifest. Some of them may lie below the log start offset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Page {
+pub struct ManifestPage {
     /// The name in its key.
     pub name: String,
     /// Its entries, oldest first. They are empty until the page has been read.
@@ -51,10 +51,10 @@ pub struct Page {
     bytes: u64,
 }
 
-impl Page {
+impl ManifestPage {
     /// A page with these entries, oldest first.
-    pub fn new(name: String, segments: Arc<[RemoteSegment]>) -> Page {
-        Page { name, bytes: segments.iter().map(|segment| segment.bytes).sum(), segments }
+    pub fn new(name: String, segments: Arc<[RemoteSegment]>) -> ManifestPage {
+        ManifestPage { name, bytes: segments.iter().map(|segment| segment.bytes).sum(), segments }
     }
 }
 
@@ -86,7 +86,7 @@ pub struct Manifest {
     /// The leader epochs of the records, each with its first offset.
     pub epochs: Vec<(i32, i64)>,
     /// The older segments, oldest first.
-    pub pages: Vec<Page>,
+    pub pages: Vec<ManifestPage>,
     /// The segments after those of the pages.
     pub recent: Vec<RemoteSegment>,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::bucket::{BucketError, BucketResult, Condition, Request, Response, Version};
+use super::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryBucket {
@@ -16,7 +16,7 @@ pub struct MemoryBucket {
 
 impl MemoryBucket {
     /// Answers a request, or fails as the fields say.
-    pub fn answer(&mut self, request: Request) -> BucketResult {
+    pub fn answer(&mut self, request: BucketRequest) -> BucketResult {
         self.requests += 1;
         let failure = self.failure.filter(|(number, _)| *number == self.requests);
         if failure.is_none() && !self.is_down {
@@ -29,30 +29,30 @@ impl MemoryBucket {
     }
 
     /// Answers a request without counting it. A get returns the whole object.
-    pub fn apply(&mut self, request: Request) -> BucketResult {
+    pub fn apply(&mut self, request: BucketRequest) -> BucketResult {
         match request {
-            Request::Get { key, .. } => {
+            BucketRequest::Get { key, .. } => {
                 let bytes = self.objects.get(&key).ok_or(BucketError::NotFound)?;
-                Ok(Response::Object(bytes.clone(), Version::of(bytes)))
+                Ok(BucketResponse::Object(bytes.clone(), ObjectVersion::of(bytes)))
             }
-            Request::Put { key, bytes, condition } => {
-                let found = self.objects.get(&key).map(|bytes| Version::of(bytes));
-                let holding = found.map_or(Condition::Absent, Condition::Unchanged);
-                if ![Condition::Always, holding].contains(&condition) {
+            BucketRequest::Put { key, bytes, condition } => {
+                let found = self.objects.get(&key).map(|bytes| ObjectVersion::of(bytes));
+                let holding = found.map_or(PutCondition::Absent, PutCondition::Unchanged);
+                if ![PutCondition::Always, holding].contains(&condition) {
                     return Err(BucketError::ConditionFailed);
                 }
-                let version = Version::of(&bytes);
+                let version = ObjectVersion::of(&bytes);
                 self.objects.insert(key, bytes);
-                Ok(Response::Stored(version))
+                Ok(BucketResponse::Stored(version))
             }
-            Request::List { prefix } => Ok(Response::Names(Vec::from_iter(self.list(&prefix)))),
-            Request::Delete { key } => {
+            BucketRequest::List { prefix } => Ok(BucketResponse::Names(Vec::from_iter(self.list(&prefix)))),
+            BucketRequest::Delete { key } => {
                 self.objects.remove(&key);
-                Ok(Response::Deleted)
+                Ok(BucketResponse::Deleted)
             }
-            Request::DeleteAll { prefix } => {
+            BucketRequest::DeleteAll { prefix } => {
                 self.objects.retain(|key, _| !key.starts_with(&prefix));
-                Ok(Response::Deleted)
+                Ok(BucketResponse::Deleted)
             }
         }
     }

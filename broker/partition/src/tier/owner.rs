@@ -15,15 +15,15 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ringlog_metadata::Image;
+use ringlog_metadata::MetadataImage;
 use ringlog_wire::Uuid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::bucket::{BucketError, BucketResult, Condition, Request, Response, Version, object_in};
+use super::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion, object_in};
 use super::{layout, manifest};
 
-/// The key of the [`Owner`].
+/// The key of the [`BucketOwner`].
 pub const OWNER_KEY: &str = "cluster";
 const MEMBERS_KEY: &str = "members";
 /// How many ids of voters, of brokers and of topics `members` has at most.
@@ -38,21 +38,21 @@ const PAUSE_MS_MAX: i64 = 8000;
 /// The cluster that owns a bucket. [`manifest::encode`] gives the object's bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Owner {
+pub struct BucketOwner {
     /// The cluster's id.
     pub cluster_id: String,
     /// It is 1 for the first owner, and each restore raises it.
     pub generation: u32,
 }
 
-impl Owner {
+impl BucketOwner {
     /// The owner in the answer to a get of [`OWNER_KEY`], or `None` if the bucket has none.
     ///
     /// # Errors
     /// The request has failed, or the object cannot be read.
-    pub fn from_answer(answer: BucketResult) -> Result<Option<Owner>, OwnerProblem> {
-        match decode_answer::<Owner>(OWNER_KEY, answer)? {
-            Some(Owner { generation: 0, .. }) => Err(OwnerProblem::Unreadable(OWNER_KEY)),
+    pub fn from_answer(answer: BucketResult) -> Result<Option<BucketOwner>, OwnerProblem> {
+        match decode_answer::<BucketOwner>(OWNER_KEY, answer)? {
+            Some(BucketOwner { generation: 0, .. }) => Err(OwnerProblem::Unreadable(OWNER_KEY)),
             owner => Ok(owner),
         }
     }
@@ -71,7 +71,7 @@ fn decode_answer<T: DeserializeOwned>(
 /// Random ids from the metadata of a generation's owner.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Members {
+struct ClusterFingerprint {
     generation: u32,
     /// The offset of the metadata from which the ids were taken.
     #[serde(default)]
@@ -80,7 +80,7 @@ struct Members {
 }
 
 /// Up to `most` ids of each kind: the directories of voters and of brokers, and topics.
-fn member_ids(image: &Image, most: usize) -> BTreeSet<String> {
+fn member_ids(image: &MetadataImage, most: usize) -> BTreeSet<String> {
     let voters = image.quorum.voters.iter().map(|voter| voter.directory).take(most);
     let brokers = image.brokers.values().flat_map(|it| it.directories.iter().copied()).take(most);
     let ids = voters.chain(brokers).filter(|id| !id.is_zero());
@@ -99,7 +99,7 @@ pub enum OwnerProblem {
     /// The object with this key is damaged.
     Unreadable(&'static str),
     /// The bucket belongs to another cluster.
-    Foreign(Owner),
+    Foreign(BucketOwner),
     /// The bucket belongs to an earlier cluster with the same id.
     Refounded,
     /// The bucket has no owner, but it has objects of this unknown topic.
@@ -131,12 +131,12 @@ impl fmt::Display for OwnerProblem {
                 "The bucket's object `{key}` is damaged, or from a later version of Ringlog. Put \
                  it back if the bucket keeps old versions, or {ELSEWHERE}"
             ),
-            OwnerProblem::Foreign(Owner { cluster_id, generation: 1 }) => write!(
+            OwnerProblem::Foreign(BucketOwner { cluster_id, generation: 1 }) => write!(
                 out,
                 "The bucket belongs to the cluster {cluster_id}. If that cluster is lost, run \
                  `ringlog restore`. Otherwise {ELSEWHERE}"
             ),
-            OwnerProblem::Foreign(Owner { cluster_id, .. }) => write!(
+            OwnerProblem::Foreign(BucketOwner { cluster_id, .. }) => write!(
                 out,
                 "The bucket belongs to the cluster {cluster_id}, which was restored from it. If \
                  that cluster replaces this one, move the clients there and stop this one. \
@@ -168,43 +168,44 @@ impl fmt::Display for OwnerProblem {
 enum ProofStep {
     Write,
     /// The object exists and has this version, so If-None-Match must fail.
-    CreateAgain(Version),
+    CreateAgain(ObjectVersion),
     /// If-Match with the object's version must succeed.
-    Replace(Version),
+    Replace(ObjectVersion),
     /// If-Match with the version before must fail. The key exists, because MinIO accepts If-Match
     /// on a missing key.
-    ReplaceAgain(Version),
+    ReplaceAgain(ObjectVersion),
     Delete,
 }
 
 /// Proves that a store honours both kinds of conditional put, and that it lets us delete. Send
-/// [`Proof::request`], and pass the answer to [`Proof::answered`], until that returns true.
+/// [`ConditionalPutCheck::request`], and pass the answer to [`ConditionalPutCheck::answered`],
+/// until that returns true.
 #[derive(Debug)]
-pub struct Proof {
+pub struct ConditionalPutCheck {
     key: String,
     step: ProofStep,
     /// It differs for each put, because an ETag is a hash of the content.
     content: u64,
 }
 
-impl Proof {
+impl ConditionalPutCheck {
     /// A proof on the key `probe/NAME`, which no other proof may use at the same time.
-    pub fn new(name: impl fmt::Display, random: u64) -> Proof {
-        Proof { key: format!("probe/{name}"), step: ProofStep::Write, content: random }
+    pub fn new(name: impl fmt::Display, random: u64) -> ConditionalPutCheck {
+        ConditionalPutCheck { key: format!("probe/{name}"), step: ProofStep::Write, content: random }
     }
 
     /// The next request.
-    pub fn request(&self) -> Request {
+    pub fn request(&self) -> BucketRequest {
         let key = self.key.clone();
         let condition = match &self.step {
-            ProofStep::Write => Condition::Always,
-            ProofStep::CreateAgain(_) => Condition::Absent,
+            ProofStep::Write => PutCondition::Always,
+            ProofStep::CreateAgain(_) => PutCondition::Absent,
             ProofStep::Replace(version) | ProofStep::ReplaceAgain(version) => {
-                Condition::Unchanged(version.clone())
+                PutCondition::Unchanged(version.clone())
             }
-            ProofStep::Delete => return Request::Delete { key },
+            ProofStep::Delete => return BucketRequest::Delete { key },
         };
-        Request::Put { key, bytes: self.content.to_string().into_bytes(), condition }
+        BucketRequest::Put { key, bytes: self.content.to_string().into_bytes(), condition }
     }
 
     /// Takes the answer to the last request. Returns whether the proof is complete.
@@ -215,7 +216,7 @@ impl Proof {
     pub fn answered(&mut self, answer: BucketResult) -> Result<bool, OwnerProblem> {
         self.content = self.content.wrapping_add(1);
         let stored = match answer {
-            Ok(Response::Stored(version)) => Some(version),
+            Ok(BucketResponse::Stored(version)) => Some(version),
             Ok(_) | Err(BucketError::ConditionFailed) => None,
             Err(error) => return Err(OwnerProblem::Bucket(error)),
         };
@@ -239,7 +240,7 @@ impl Proof {
     }
 }
 
-/// What the [`Ownership`] and the janitor need to know of their broker.
+/// What the [`BucketOwnership`] and the janitor need to know of their broker.
 #[derive(Clone, Copy, Debug)]
 pub struct BrokerView<'a> {
     /// The steady clock, in milliseconds.
@@ -249,7 +250,7 @@ pub struct BrokerView<'a> {
     /// The broker's id.
     pub node_id: i32,
     /// The metadata, which may be stale.
-    pub image: &'a Image,
+    pub image: &'a MetadataImage,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -264,10 +265,10 @@ enum BucketOwnershipStep {
 
 /// One broker's knowledge of who owns the bucket. It has one request in flight at a time.
 #[derive(Debug)]
-pub struct Ownership {
+pub struct BucketOwnership {
     step: BucketOwnershipStep,
     /// `None` once the store has passed.
-    proof: Option<Proof>,
+    proof: Option<ConditionalPutCheck>,
     /// When the next request is due. It is `None` while one is in flight, and for good once another
     /// cluster has taken the bucket from this one.
     due_ms: Option<i64>,
@@ -278,12 +279,12 @@ pub struct Ownership {
     failures: u32,
 }
 
-impl Ownership {
+impl BucketOwnership {
     /// The state of broker `node_id` at its start.
-    pub fn new(node_id: i32, random: u64) -> Ownership {
-        Ownership {
+    pub fn new(node_id: i32, random: u64) -> BucketOwnership {
+        BucketOwnership {
             step: BucketOwnershipStep::ReadOwner,
-            proof: Some(Proof::new(node_id, random)),
+            proof: Some(ConditionalPutCheck::new(node_id, random)),
             due_ms: Some(i64::MIN),
             generation: None,
             problem: None,
@@ -306,30 +307,30 @@ impl Ownership {
     }
 
     /// Returns the request that is due. Call this about once a second, and after each answer.
-    pub fn poll(&mut self, view: &BrokerView<'_>) -> Option<Request> {
+    pub fn poll(&mut self, view: &BrokerView<'_>) -> Option<BucketRequest> {
         self.due_ms.take_if(|due_ms| *due_ms <= view.now_ms)?;
         Some(match self.step {
-            BucketOwnershipStep::ReadOwner => Request::get(OWNER_KEY.into()),
-            BucketOwnershipStep::ListRoot => Request::List { prefix: String::new() },
+            BucketOwnershipStep::ReadOwner => BucketRequest::get(OWNER_KEY.into()),
+            BucketOwnershipStep::ListRoot => BucketRequest::List { prefix: String::new() },
             BucketOwnershipStep::Prove => {
                 self.proof.as_ref().expect("the proof is not complete").request()
             }
             BucketOwnershipStep::CreateOwner => {
-                let owner = Owner { cluster_id: view.image.cluster_id.to_string(), generation: 1 };
+                let owner = BucketOwner { cluster_id: view.image.cluster_id.to_string(), generation: 1 };
                 let bytes = manifest::encode(&owner);
-                Request::Put { key: OWNER_KEY.into(), bytes, condition: Condition::Absent }
+                BucketRequest::Put { key: OWNER_KEY.into(), bytes, condition: PutCondition::Absent }
             }
-            BucketOwnershipStep::ReadMembers { .. } => Request::get(MEMBERS_KEY.into()),
+            BucketOwnershipStep::ReadMembers { .. } => BucketRequest::get(MEMBERS_KEY.into()),
             BucketOwnershipStep::WriteMembers { generation } => {
                 let ids = member_ids(view.image, MEMBERS_OF_A_KIND);
                 let members =
-                    Members { generation, metadata_offset: view.image.applied.offset, ids };
-                Request::put(MEMBERS_KEY.into(), manifest::encode(&members))
+                    ClusterFingerprint { generation, metadata_offset: view.image.applied.offset, ids };
+                BucketRequest::put(MEMBERS_KEY.into(), manifest::encode(&members))
             }
         })
     }
 
-    /// Takes the answer to the request from [`Ownership::poll`].
+    /// Takes the answer to the request from [`BucketOwnership::poll`].
     pub fn answered(&mut self, view: &BrokerView<'_>, answer: BucketResult) {
         let (step, pause_ms) = match self.next_step(view.image, answer) {
             Ok(Some(step)) => (step, Some(0)),
@@ -358,11 +359,11 @@ impl Ownership {
     /// Returns `None` when the check is complete and the bucket is this cluster's.
     fn next_step(
         &mut self,
-        image: &Image,
+        image: &MetadataImage,
         answer: BucketResult,
     ) -> Result<Option<BucketOwnershipStep>, OwnerProblem> {
         Ok(Some(match self.step {
-            BucketOwnershipStep::ReadOwner => match Owner::from_answer(answer)? {
+            BucketOwnershipStep::ReadOwner => match BucketOwner::from_answer(answer)? {
                 None if self.generation.is_some() => return Err(OwnerProblem::Vanished),
                 None => BucketOwnershipStep::ListRoot,
                 Some(owner)
@@ -400,7 +401,7 @@ impl Ownership {
                 Err(error) => return Err(OwnerProblem::Bucket(error)),
             },
             BucketOwnershipStep::ReadMembers { generation } => {
-                let members = decode_answer::<Members>(MEMBERS_KEY, answer)?;
+                let members = decode_answer::<ClusterFingerprint>(MEMBERS_KEY, answer)?;
                 let members = members.filter(|it| it.generation == generation);
                 // A broker whose metadata lags may know none of the ids yet. That must not cost it
                 // the bucket for good, and it must not replace the ids with older ones.

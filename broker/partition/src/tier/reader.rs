@@ -2,30 +2,30 @@
 
 use std::fmt;
 
-use super::bucket::{BucketError, BucketResult, Request, Version, object_in};
-use super::layout::Keys;
-use super::manifest::{self, Manifest, Page, RemoteSegment};
+use super::bucket::{BucketError, BucketResult, BucketRequest, ObjectVersion, object_in};
+use super::layout::ObjectKeys;
+use super::manifest::{self, Manifest, ManifestPage, RemoteSegment};
 
 /// Reads one manifest. Send [`ManifestReader::request`], and pass the answer to
-/// [`ManifestReader::answered`], until that returns something other than [`Read::More`].
+/// [`ManifestReader::answered`], until that returns something other than [`ManifestRead::More`].
 #[derive(Debug)]
 pub struct ManifestReader {
-    keys: Keys,
+    keys: ObjectKeys,
     /// The pages that need not be read again.
-    known: Vec<Page>,
+    known: Vec<ManifestPage>,
     /// The manifest, while some of its pages are missing.
-    partial: Option<(Manifest, Version)>,
+    partial: Option<(Manifest, ObjectVersion)>,
 }
 
 /// What a [`ManifestReader`] has found.
 #[derive(Debug)]
-pub enum Read {
+pub enum ManifestRead {
     /// Another request is needed.
     More,
     /// The partition has no manifest.
     Missing,
     /// The manifest with all of its pages, and its version.
-    Found(Manifest, Version),
+    Found(Manifest, ObjectVersion),
 }
 
 /// Why a manifest cannot be read.
@@ -50,12 +50,12 @@ impl fmt::Display for ManifestError {
 
 impl ManifestReader {
     /// A reader for the partition with these keys. It takes the pages that it can from `earlier`.
-    pub fn new(keys: Keys, earlier: Option<&Manifest>) -> ManifestReader {
+    pub fn new(keys: ObjectKeys, earlier: Option<&Manifest>) -> ManifestReader {
         let known = earlier.map(|manifest| manifest.pages.clone()).unwrap_or_default();
         ManifestReader { keys, known, partial: None }
     }
 
-    fn missing_page(&self) -> Option<&Page> {
+    fn missing_page(&self) -> Option<&ManifestPage> {
         self.partial.as_ref()?.0.pages.iter().find(|page| page.segments.is_empty())
     }
 
@@ -64,18 +64,18 @@ impl ManifestReader {
     }
 
     /// The next request.
-    pub fn request(&self) -> Request {
-        Request::get(self.key())
+    pub fn request(&self) -> BucketRequest {
+        BucketRequest::get(self.key())
     }
 
     /// Takes the answer to the last request.
     ///
     /// # Errors
     /// See [`ManifestError`]. A page can expire during the reading, so a new attempt may succeed.
-    pub fn answered(&mut self, answer: BucketResult) -> Result<Read, ManifestError> {
+    pub fn answered(&mut self, answer: BucketResult) -> Result<ManifestRead, ManifestError> {
         let unreadable = ManifestError::Unreadable(self.key());
         let Some((bytes, version)) = object_in(answer).map_err(ManifestError::Bucket)? else {
-            return if self.partial.is_none() { Ok(Read::Missing) } else { Err(unreadable) };
+            return if self.partial.is_none() { Ok(ManifestRead::Missing) } else { Err(unreadable) };
         };
         let (mut manifest, version) = match self.partial.take() {
             None => (manifest::decode::<Manifest>(&bytes).ok_or(unreadable)?, version),
@@ -83,7 +83,7 @@ impl ManifestReader {
                 let segments = manifest::decode::<Vec<RemoteSegment>>(&bytes);
                 let segments = segments.filter(|it| !it.is_empty()).ok_or(unreadable)?;
                 if let Some(page) = manifest.pages.iter_mut().find(|it| it.segments.is_empty()) {
-                    *page = Page::new(page.name.clone(), segments.into());
+                    *page = ManifestPage::new(page.name.clone(), segments.into());
                 }
                 (manifest, version)
             }
@@ -95,9 +95,9 @@ impl ManifestReader {
         }
         if manifest.pages.iter().any(|page| page.segments.is_empty()) {
             self.partial = Some((manifest, version));
-            Ok(Read::More)
+            Ok(ManifestRead::More)
         } else if manifest.is_consistent() {
-            Ok(Read::Found(manifest, version))
+            Ok(ManifestRead::Found(manifest, version))
         } else {
             Err(ManifestError::Unreadable(self.keys.manifest()))
         }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ringlog_metadata::image::{QuorumImage, Voter};
 use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
 use ringlog_metadata::{
-    BrokerImage, Fold, Image, Position, TopicImage, TopicPartition, bootstrap, tiering,
+    BrokerImage, ImageBuilder, MetadataImage, MetadataPosition, TopicImage, TopicPartition, bootstrap, tiering,
 };
 use ringlog_metadata::{FoldError, features};
 use ringlog_wire::Uuid;
@@ -18,7 +18,7 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::records::group::{GroupRecord, OffsetCommitKey, OffsetCommitValue};
 use ringlog_wire::records::{MetadataRecord, PartitionRecord};
 
-use super::backup::{Backup, Head, Stamp};
+use super::backup::{Backup, BackupHeader, BackupVersion};
 use super::manifest::Manifest;
 
 /// The old cluster may have held elections that the bucket does not know of. The new leader epochs
@@ -56,12 +56,12 @@ pub struct NewCluster {
 }
 
 /// Whether the records that the bucket has of this topic become part of the new cluster.
-pub fn is_restored(old: &Image, topic: Uuid) -> bool {
+pub fn is_restored(old: &MetadataImage, topic: Uuid) -> bool {
     old.topic(topic).is_some_and(|topic| tiering::is_enabled(old, &topic.name))
 }
 
 /// The partitions of the topics for which [`is_restored`] holds.
-pub fn restored_partitions(old: &Image) -> impl Iterator<Item = TopicPartition> {
+pub fn restored_partitions(old: &MetadataImage) -> impl Iterator<Item = TopicPartition> {
     old.topics.values().filter(|topic| is_restored(old, topic.id)).flat_map(|topic| {
         topic.partitions.keys().map(|index| TopicPartition { topic: topic.id, index: *index })
     })
@@ -77,9 +77,9 @@ pub fn fence_manifest(manifest: Manifest, generation: u32, is_restored: bool) ->
 
 /// The successor of the backup with this `head`. Every backup of the new cluster is newer, and
 /// every backup of an earlier cluster is older.
-pub fn fence_backup(head: Head, body: Vec<u8>, generation: u32) -> Backup {
-    let stamp = Stamp { generation, epoch: -1, offset: -1 };
-    Backup::new(Head { stamp, origin: Vec::new(), ..head }, body)
+pub fn fence_backup(head: BackupHeader, body: Vec<u8>, generation: u32) -> Backup {
+    let stamp = BackupVersion { generation, epoch: -1, offset: -1 };
+    Backup::new(BackupHeader { stamp, origin: Vec::new(), ..head }, body)
 }
 
 /// Why a new cluster cannot begin with a backup's metadata.
@@ -100,25 +100,25 @@ pub enum SeedError {
 ///
 /// # Errors
 /// Ringlog's controller cannot take over the `old` metadata.
-pub fn seed(old: &Image, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<Image, SeedError> {
+pub fn seed(old: &MetadataImage, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<MetadataImage, SeedError> {
     old.metadata_version().ok_or(SeedError::NoVersion)?;
     if let Some(why) = features::unsupported(old) {
         return Err(SeedError::Features(why));
     }
-    let mut fold = Fold::new(old.clone());
+    let mut fold = ImageBuilder::new(old.clone());
     let partitions = old.topics_by_name().flat_map(|topic| {
         (0..partition_count(old, remote_logs, topic)).map(move |index| (topic, index))
     });
     for (number, (topic, index)) in partitions.enumerate() {
         let record = MetadataRecord::Partition(partition(topic, index, remote_logs, new, number));
         let applied = fold.staged().applied;
-        let at = Position { offset: applied.offset + 1, ..applied };
+        let at = MetadataPosition { offset: applied.offset + 1, ..applied };
         fold.apply(&record, at)?;
     }
     let skipped = PRODUCER_IDS_SKIPPED.saturating_mul(new.generation.into());
     let mut image = fold.published().clone();
     image.cluster_id = new.cluster_id.as_str().into();
-    image.applied = Position { offset: 0, epoch: 1 };
+    image.applied = MetadataPosition { offset: 0, epoch: 1 };
     image.brokers = new.brokers.iter().map(|id| (*id, awaited_broker(*id))).collect();
     image.controllers = BTreeMap::new();
     image.next_producer_id = old.next_producer_id.saturating_add(skipped);
@@ -131,7 +131,7 @@ pub fn seed(old: &Image, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<I
 }
 
 /// The partitions of a topic include those that were added after the backup and have a manifest.
-fn partition_count(old: &Image, remote_logs: &RemoteLogs, topic: &TopicImage) -> i32 {
+fn partition_count(old: &MetadataImage, remote_logs: &RemoteLogs, topic: &TopicImage) -> i32 {
     let backed_up = topic.partitions.len() as i32;
     if !is_restored(old, topic.id) {
         return backed_up;
@@ -200,7 +200,7 @@ fn awaited_broker(id: i32) -> BrokerImage {
 /// Drops the offsets of partitions that `seed` lacks, and lowers the others to the ends of their
 /// logs. Returns how many offsets were lowered.
 pub fn cut_offsets(
-    seed: &Image,
+    seed: &MetadataImage,
     remote_logs: &RemoteLogs,
     entries: &mut Vec<CommittedOffsets>,
 ) -> usize {
@@ -276,7 +276,7 @@ mod tests {
     const OFFSETS: Uuid = Uuid([2; 16]);
 
     /// Both topics have 3 partitions in leader epoch 5, which are moving from broker 7 to broker 9.
-    fn old() -> Image {
+    fn old() -> MetadataImage {
         let mut records: Vec<MetadataRecord> = bootstrap::feature_levels().collect();
         for (name, topic_id) in [("orders", ORDERS), (OFFSETS_TOPIC, OFFSETS)] {
             records.push(TopicRecord { name: name.into(), topic_id }.into());
@@ -297,14 +297,14 @@ mod tests {
             name: "remote.storage.enable".into(),
             value: Some("true".into()),
         }));
-        let mut fold = Fold::new(Image::new("old"));
+        let mut fold = ImageBuilder::new(MetadataImage::new("old"));
         for (offset, record) in (0..).zip(&records) {
-            fold.apply(record, Position { offset, epoch: 1 }).unwrap();
+            fold.apply(record, MetadataPosition { offset, epoch: 1 }).unwrap();
         }
         fold.published().clone()
     }
 
-    fn seed_of(remote_logs: &RemoteLogs, generation: u32) -> Image {
+    fn seed_of(remote_logs: &RemoteLogs, generation: u32) -> MetadataImage {
         let founder = bootstrap::voter(1, Uuid([3; 16]), "CONTROLLER", "a", 9093);
         let brokers = vec![1, 2, 3, 4];
         let new = NewCluster { cluster_id: "new".into(), generation, founder, brokers };

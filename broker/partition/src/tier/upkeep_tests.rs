@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use ringlog_metadata::image::RESOURCE_TOPIC;
-use ringlog_metadata::{BrokerImage, Delta, Image, PartitionImage, TopicImage};
+use ringlog_metadata::{BrokerImage, MetadataDelta, MetadataImage, PartitionImage, TopicImage};
 use ringlog_wire::Uuid;
 
-use super::bucket::{Condition, Request};
-use super::janitor::{Janitor, JanitorProblem};
-use super::layout::{Keys, new_name};
+use super::bucket::{PutCondition, BucketRequest};
+use super::janitor::{BucketJanitor, JanitorProblem};
+use super::layout::{ObjectKeys, new_name};
 use super::manifest::{self, Manifest};
 use super::memory::MemoryBucket;
-use super::owner::{BrokerView, OWNER_KEY, Owner, OwnerProblem, Ownership};
+use super::owner::{BrokerView, OWNER_KEY, BucketOwner, OwnerProblem, BucketOwnership};
 
 const INTERVAL_MS: i64 = 1000;
 const TOPIC: Uuid = Uuid([7; 16]);
@@ -20,8 +20,8 @@ const GIVEN_UP: &[&str] = &["remote.log.delete.on.disable"];
 
 /// The metadata at offset 100 of a cluster without topics. Brokers 1 and 2 have directories whose
 /// ids follow `disks`.
-fn cluster(id: &str, disks: u8) -> Image {
-    let mut image = Image::new(id);
+fn cluster(id: &str, disks: u8) -> MetadataImage {
+    let mut image = MetadataImage::new(id);
     image.applied.offset = 100;
     for id in [1, 2] {
         let broker = BrokerImage {
@@ -43,7 +43,7 @@ fn cluster(id: &str, disks: u8) -> Image {
 }
 
 /// Adds [`TOPIC`] with one partition in leader epoch 5. The named settings are true.
-fn with_topic(mut image: Image, settings: &[&str]) -> Image {
+fn with_topic(mut image: MetadataImage, settings: &[&str]) -> MetadataImage {
     let mut topic = TopicImage { name: "t".into(), id: TOPIC, partitions: Default::default() };
     topic.partitions.insert(0, PartitionImage::single(1, 5));
     image.topics.insert(TOPIC, Arc::new(topic));
@@ -53,27 +53,27 @@ fn with_topic(mut image: Image, settings: &[&str]) -> Image {
     image
 }
 
-fn view(image: &Image, seconds: i64) -> BrokerView<'_> {
+fn view(image: &MetadataImage, seconds: i64) -> BrokerView<'_> {
     BrokerView { now_ms: seconds * 1000, interval_ms: INTERVAL_MS, node_id: 1, image }
 }
 
-fn check(ownership: &mut Ownership, view: &BrokerView<'_>, bucket: &mut MemoryBucket) {
+fn check(ownership: &mut BucketOwnership, view: &BrokerView<'_>, bucket: &mut MemoryBucket) {
     while let Some(request) = ownership.poll(view) {
         ownership.answered(view, bucket.answer(request));
     }
 }
 
-fn start(image: &Image, bucket: &mut MemoryBucket) -> Ownership {
-    let mut ownership = Ownership::new(1, 0);
+fn start(image: &MetadataImage, bucket: &mut MemoryBucket) -> BucketOwnership {
+    let mut ownership = BucketOwnership::new(1, 0);
     check(&mut ownership, &view(image, 0), bucket);
     ownership
 }
 
 #[track_caller]
-fn refusal(image: &Image, bucket: &mut MemoryBucket) -> OwnerProblem {
-    let mut ownership = Ownership::new(1, 0);
+fn refusal(image: &MetadataImage, bucket: &mut MemoryBucket) -> OwnerProblem {
+    let mut ownership = BucketOwnership::new(1, 0);
     while let Some(request) = ownership.poll(&view(image, 0)) {
-        assert!(matches!(request, Request::Get { .. } | Request::List { .. }), "{request:?}");
+        assert!(matches!(request, BucketRequest::Get { .. } | BucketRequest::List { .. }), "{request:?}");
         ownership.answered(&view(image, 0), bucket.answer(request));
     }
     assert_eq!(ownership.generation(), None);
@@ -116,12 +116,12 @@ fn a_store_that_ignores_one_kind_of_condition_is_not_used() {
     for header in ["If-None-Match", "If-Match"] {
         let image = cluster("a", 10);
         let mut bucket = MemoryBucket::default();
-        let mut ownership = Ownership::new(1, 0);
+        let mut ownership = BucketOwnership::new(1, 0);
         while let Some(mut request) = ownership.poll(&view(&image, 0)) {
-            if let Request::Put { condition, .. } = &mut request
-                && (*condition == Condition::Absent) == (header == "If-None-Match")
+            if let BucketRequest::Put { condition, .. } = &mut request
+                && (*condition == PutCondition::Absent) == (header == "If-None-Match")
             {
-                *condition = Condition::Always;
+                *condition = PutCondition::Always;
             }
             ownership.answered(&view(&image, 0), bucket.answer(request));
         }
@@ -170,7 +170,7 @@ fn a_restore_stops_the_old_cluster_for_good() {
     let old = cluster("a", 10);
     let mut bucket = MemoryBucket::default();
     let mut ownership = start(&old, &mut bucket);
-    let owner = Owner { cluster_id: "b".into(), generation: 2 };
+    let owner = BucketOwner { cluster_id: "b".into(), generation: 2 };
     bucket.objects.insert(OWNER_KEY.into(), manifest::encode(&owner));
     assert_eq!(start(&cluster("b", 20), &mut bucket).generation(), Some(2));
     check(&mut ownership, &view(&old, 2), &mut bucket);
@@ -178,8 +178,8 @@ fn a_restore_stops_the_old_cluster_for_good() {
     assert_eq!((ownership.generation(), ownership.poll(&view(&old, 9999))), (None, None));
 }
 
-fn keys() -> Keys {
-    Keys::new(TOPIC, 0)
+fn keys() -> ObjectKeys {
+    ObjectKeys::new(TOPIC, 0)
 }
 
 /// A bucket with a manifest from metadata offset 100, and the objects of two segments.
@@ -207,20 +207,20 @@ fn manifest_in(bucket: &MemoryBucket) -> Manifest {
 }
 
 /// Runs what is due, and returns the number of requests.
-fn sweep(janitor: &mut Janitor, view: &BrokerView<'_>, bucket: &mut MemoryBucket) -> u64 {
+fn sweep(janitor: &mut BucketJanitor, view: &BrokerView<'_>, bucket: &mut MemoryBucket) -> u64 {
     let before = bucket.requests;
     let mut in_flight = Vec::new();
     loop {
         in_flight.extend(std::iter::from_fn(|| janitor.poll(view)));
-        let are_deletions = in_flight.iter().all(|it| matches!(it, Request::DeleteAll { .. }));
+        let are_deletions = in_flight.iter().all(|it| matches!(it, BucketRequest::DeleteAll { .. }));
         assert!(in_flight.len() == 1 || are_deletions, "{in_flight:?} may overtake each other");
         let Some(request) = in_flight.pop() else { return bucket.requests - before };
         janitor.answered(view.image, 1, bucket.answer(request));
     }
 }
 
-fn swept(image: &Image, mut bucket: MemoryBucket) -> MemoryBucket {
-    let mut janitor = Janitor::new(0);
+fn swept(image: &MetadataImage, mut bucket: MemoryBucket) -> MemoryBucket {
+    let mut janitor = BucketJanitor::new(0);
     (0..2).for_each(|at| _ = sweep(&mut janitor, &view(image, at), &mut bucket));
     assert_eq!(janitor.problem(), None);
     bucket
@@ -292,7 +292,7 @@ fn giving_up_needs_no_readable_manifest() {
         assert!(manifest.was_given_up && manifest.is_consistent() && bucket.objects.len() == 1);
     }
     assert_eq!(swept(&deleted, missing).objects.len(), 0);
-    let mut janitor = Janitor::new(0);
+    let mut janitor = BucketJanitor::new(0);
     (0..2).for_each(|at| _ = sweep(&mut janitor, &view(&deleted, at), &mut damaged));
     assert_eq!(janitor.problem(), Some(&JanitorProblem::Unreadable(keys().prefix())));
     assert_eq!(damaged.objects.len(), 5);
@@ -303,7 +303,7 @@ fn a_leader_that_claims_during_a_stale_round_loses_nothing() {
     let image = with_topic(cluster("a", 10), GIVEN_UP);
     for claim_before in 0..7 {
         let mut bucket = sample(|_| {});
-        let mut janitor = Janitor::new(0);
+        let mut janitor = BucketJanitor::new(0);
         let mut needed = Vec::new();
         while let Some(request) = janitor.poll(&view(&image, 0)) {
             if bucket.requests == claim_before {
@@ -325,19 +325,19 @@ fn a_leader_that_claims_during_a_stale_round_loses_nothing() {
 fn rounds_follow_the_start_and_each_deletion_and_are_staggered() {
     let before = with_topic(cluster("a", 10), TIERED);
     let mut after = cluster("a", 10);
-    let mut janitor = Janitor::new(0);
+    let mut janitor = BucketJanitor::new(0);
     let mut bucket = MemoryBucket::default();
     let mut rounds =
-        |janitor: &mut Janitor, image: &Image, node_id, seconds: std::ops::Range<i64>| {
+        |janitor: &mut BucketJanitor, image: &MetadataImage, node_id, seconds: std::ops::Range<i64>| {
             let runs = |at: &i64| {
                 sweep(janitor, &BrokerView { node_id, ..view(image, *at) }, &mut bucket) > 0
             };
             Vec::from_iter(seconds.filter(runs))
         };
     assert_eq!(rounds(&mut janitor, &before, 1, 0..3000), [0, 20, 2900]);
-    janitor.follow(3_000_000, &Delta::between(before.into(), after.clone().into()));
+    janitor.follow(3_000_000, &MetadataDelta::between(before.into(), after.clone().into()));
     assert_eq!(rounds(&mut janitor, &after, 2, 3000..4000), [3001, 3022]);
     after.brokers.get_mut(&1).unwrap().fenced = true;
-    assert_eq!(rounds(&mut Janitor::new(0), &after, 1, 0..10), [0; 0]);
-    assert_eq!(rounds(&mut Janitor::new(0), &after, 2, 0..10), [0]);
+    assert_eq!(rounds(&mut BucketJanitor::new(0), &after, 1, 0..10), [0; 0]);
+    assert_eq!(rounds(&mut BucketJanitor::new(0), &after, 2, 0..10), [0]);
 }

@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{Handler, RegistryAction, Stop};
+use super::{RequestHandler, RegistryAction, EarlyReturn};
 use crate::error::{Error, refuse};
-use crate::record::{Key, Record, StoredVersion};
-use crate::request::Which;
-use crate::versions::{Show, Version};
+use crate::record::{RecordKey, RegistryRecord, StoredVersion};
+use crate::request::VersionSelector;
+use crate::versions::{VersionFilter, SchemaVersion};
 
-impl Handler<'_> {
-    pub(super) fn delete_subject(&self, subject: &str) -> Result<RegistryAction, Stop> {
-        let last = self.version(subject, Which::Latest, Show::All)?;
-        let is_live = self.versions.latest(subject, Show::Live).is_some();
+impl RequestHandler<'_> {
+    pub(super) fn delete_subject(&self, subject: &str) -> Result<RegistryAction, EarlyReturn> {
+        let last = self.version(subject, VersionSelector::Latest, VersionFilter::All)?;
+        let is_live = self.versions.latest(subject, VersionFilter::Live).is_some();
         match (self.options.permanent, is_live) {
             (true, true) => refuse!(SubjectNotSoftDeleted, "Soft-delete '{subject}' first."),
             (false, false) => refuse!(SubjectSoftDeleted, "'{subject}' is already soft-deleted."),
@@ -20,16 +20,16 @@ impl Handler<'_> {
         }
         let versions: Vec<_> = self.versions.of(Some(subject), self.affected()).collect();
         self.require_deletable(subject, &versions)?;
-        let key = Key::DeleteSubject { subject: subject.to_owned() };
+        let key = RecordKey::DeleteSubject { subject: subject.to_owned() };
         let records = if self.options.permanent {
             let mut records = self.removal(&versions);
-            for key in [key, Key::config(Some(subject)), Key::mode(Some(subject))] {
+            for key in [key, RecordKey::config(Some(subject)), RecordKey::mode(Some(subject))] {
                 records.extend(self.registry.tombstones(&key));
             }
             records
         } else {
             // Compaction drops the previous record of this key, so this one covers all versions.
-            vec![Record::new(&key, last.name)]
+            vec![RegistryRecord::new(&key, last.name)]
         };
         let numbers: Vec<i32> = versions.iter().map(|it| it.name.version).collect();
         self.write(Some(subject), records, &numbers)
@@ -38,9 +38,9 @@ impl Handler<'_> {
     pub(super) fn delete_version(
         &self,
         subject: &str,
-        which: Which,
-    ) -> Result<RegistryAction, Stop> {
-        let show = if matches!(which, Which::Latest) { self.affected() } else { Show::All };
+        which: VersionSelector,
+    ) -> Result<RegistryAction, EarlyReturn> {
+        let show = if matches!(which, VersionSelector::Latest) { self.affected() } else { VersionFilter::All };
         let version = self.version(subject, which, show)?;
         let name = version.name;
         let records = match (self.options.permanent, version.deleted) {
@@ -54,11 +54,11 @@ impl Handler<'_> {
     }
 
     /// The versions that count for this kind of deletion.
-    fn affected(&self) -> Show {
-        if self.options.permanent { Show::All } else { Show::Live }
+    fn affected(&self) -> VersionFilter {
+        if self.options.permanent { VersionFilter::All } else { VersionFilter::Live }
     }
 
-    fn require_deletable(&self, subject: &str, versions: &[Version<'_>]) -> Result<(), Error> {
+    fn require_deletable(&self, subject: &str, versions: &[SchemaVersion<'_>]) -> Result<(), Error> {
         self.require_writable(Some(subject))?;
         // A skipped record with the same id would take the id over once ours is no longer first.
         let ids = BTreeSet::from_iter(versions.iter().map(|it| it.entry.id));
@@ -76,22 +76,22 @@ impl Handler<'_> {
     }
 
     /// The records that remove versions, and retire the ids that no other version has.
-    fn removal(&self, versions: &[Version<'_>]) -> Vec<Record> {
+    fn removal(&self, versions: &[SchemaVersion<'_>]) -> Vec<RegistryRecord> {
         let names = BTreeSet::from_iter(versions.iter().map(|it| it.name));
         let mut seen = BTreeSet::new();
         let mut records = Vec::new();
         for version in versions {
             let id = version.entry.id;
             if seen.insert(id) && self.versions.with_id(id).all(|it| names.contains(it.name)) {
-                records.push(Record::retire(id, Some(version.entry.guid)));
+                records.push(RegistryRecord::retire(id, Some(version.entry.guid)));
             }
-            records.extend(self.registry.tombstones(&Key::Schema(version.name.clone())));
+            records.extend(self.registry.tombstones(&RecordKey::Schema(version.name.clone())));
         }
         records
     }
 }
 
-fn soft_deletion(version: Version<'_>) -> Record {
+fn soft_deletion(version: SchemaVersion<'_>) -> RegistryRecord {
     let value = StoredVersion {
         subject: version.name.subject.clone(),
         version: version.name.version,
@@ -100,5 +100,5 @@ fn soft_deletion(version: Version<'_>) -> Record {
         schema: version.entry.schema.text.clone(),
         deleted: true,
     };
-    Record::new(&Key::Schema(version.name.clone()), &value)
+    RegistryRecord::new(&RecordKey::Schema(version.name.clone()), &value)
 }

@@ -9,14 +9,14 @@ mod settings;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, refuse};
-use crate::findings::{Findings, Question, Task};
-use crate::record::Record;
-use crate::request::{Call, Options, Request, SettingsCall, SubjectCall, Which};
-use crate::rights::{Right, topic_of};
-use crate::schema::{Format, Resolved, SubjectVersion, to_json};
-use crate::settings::Mode;
-use crate::state::{Registry, Unreadable};
-use crate::versions::{Show, Version, Versions};
+use crate::findings::{ParserResults, ParserRequest, ParserTask};
+use crate::record::RegistryRecord;
+use crate::request::{RegistryCall, QueryOptions, RegistryRequest, SettingsCall, SubjectCall, VersionSelector};
+use crate::rights::{RegistryRight, topic_of};
+use crate::schema::{SchemaFormat, ResolvedSchema, SubjectVersion, to_json};
+use crate::settings::RegistryMode;
+use crate::state::{Registry, UnreadableRecord};
+use crate::versions::{VersionFilter, SchemaVersion, SchemaVersions};
 
 /// The most bytes of records in a change. They must fit a batch of Kafka's default size, 1 MiB.
 const WRITE_BYTES_MAX: usize = 1_000_000;
@@ -28,24 +28,24 @@ const RECORD_FRAME_BYTES: usize = 16;
 pub enum RegistryAction {
     /// Send this body with the status 200.
     Answer(String),
-    /// Call [`Findings::learn`], and handle the request again.
-    Ask(Question),
+    /// Call [`ParserResults::learn`], and handle the request again.
+    Ask(ParserRequest),
     /// Append records.
-    Write(Write),
+    Write(RegistryWrite),
 }
 
 /// A change. It is only valid directly after the last record that the state has seen.
 #[derive(Debug)]
-pub struct Write {
+pub struct RegistryWrite {
     /// The records, which must be appended in one batch.
-    pub records: Vec<Record>,
+    pub records: Vec<RegistryRecord>,
     /// The body to send when the records are committed.
     pub answer: String,
 }
 
 /// The answer to a check of compatibility.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct CompatibilityVerdict {
     /// Whether the schema meets the subject's compatibility level.
     pub is_compatible: bool,
     /// The reasons why it does not.
@@ -54,51 +54,51 @@ pub struct Verdict {
 }
 
 /// Why a handler returns early.
-enum Stop {
+enum EarlyReturn {
     Refuse(Error),
-    Ask(Question),
+    Ask(ParserRequest),
 }
 
-impl From<Error> for Stop {
+impl From<Error> for EarlyReturn {
     fn from(error: Error) -> Self {
         Self::Refuse(error)
     }
 }
 
-fn ask<T>(task: Task, schema: Resolved) -> Result<T, Stop> {
-    Err(Stop::Ask(Question { schema, task }))
+fn ask<T>(task: ParserTask, schema: ResolvedSchema) -> Result<T, EarlyReturn> {
+    Err(EarlyReturn::Ask(ParserRequest { schema, task }))
 }
 
-fn answer(body: &impl Serialize) -> Result<RegistryAction, Stop> {
+fn answer(body: &impl Serialize) -> Result<RegistryAction, EarlyReturn> {
     Ok(RegistryAction::Answer(to_json(body)))
 }
 
-struct Handler<'a> {
+struct RequestHandler<'a> {
     registry: &'a Registry,
-    versions: &'a Versions,
-    options: &'a Options,
-    allows: &'a dyn Fn(Right<'_>) -> bool,
-    findings: &'a Findings,
+    versions: &'a SchemaVersions,
+    options: &'a QueryOptions,
+    allows: &'a dyn Fn(RegistryRight<'_>) -> bool,
+    findings: &'a ParserResults,
 }
 
 impl Registry {
     /// Decides the next step of a request. `allows` says which rights its user has.
     pub fn handle(
         &self,
-        request: &Request,
-        allows: &dyn Fn(Right<'_>) -> bool,
-        findings: &Findings,
+        request: &RegistryRequest,
+        allows: &dyn Fn(RegistryRight<'_>) -> bool,
+        findings: &ParserResults,
     ) -> Result<RegistryAction, Error> {
         let options = &request.options;
         let handler =
-            Handler { registry: self, versions: &self.versions, options, allows, findings };
+            RequestHandler { registry: self, versions: &self.versions, options, allows, findings };
         if let Some(right) = request.right() {
             handler.require(right)?;
         }
         let step = match handler.dispatch(&request.call) {
             Ok(step) => Ok(step),
-            Err(Stop::Ask(question)) => Ok(RegistryAction::Ask(question)),
-            Err(Stop::Refuse(error)) => Err(error),
+            Err(EarlyReturn::Ask(question)) => Ok(RegistryAction::Ask(question)),
+            Err(EarlyReturn::Refuse(error)) => Err(error),
         };
         if self.is_incomplete && !(request.is_by_id() && step.is_ok()) {
             refuse!(Store, "The topic _schemas holds more than the registry can keep in memory.");
@@ -107,22 +107,22 @@ impl Registry {
     }
 }
 
-impl<'a> Handler<'a> {
-    fn dispatch(&self, call: &Call) -> Result<RegistryAction, Stop> {
+impl<'a> RequestHandler<'a> {
+    fn dispatch(&self, call: &RegistryCall) -> Result<RegistryAction, EarlyReturn> {
         match call {
-            Call::Formats => answer(&[Format::Json, Format::Protobuf, Format::Avro]),
-            Call::Contexts => answer(&["."]),
-            Call::Subjects => self.list_subjects(),
-            Call::Schemas => self.list_schemas(),
-            Call::Id(id, call) => self.get_by_id(*id, *call),
-            Call::Guid(guid) => self.get_by_guid(*guid),
-            Call::Subject(subject, call) => self.dispatch_subject(subject, call),
-            Call::Settings(subject, call) => self.dispatch_settings(subject.as_deref(), call),
+            RegistryCall::Formats => answer(&[SchemaFormat::Json, SchemaFormat::Protobuf, SchemaFormat::Avro]),
+            RegistryCall::Contexts => answer(&["."]),
+            RegistryCall::Subjects => self.list_subjects(),
+            RegistryCall::Schemas => self.list_schemas(),
+            RegistryCall::Id(id, call) => self.get_by_id(*id, *call),
+            RegistryCall::Guid(guid) => self.get_by_guid(*guid),
+            RegistryCall::Subject(subject, call) => self.dispatch_subject(subject, call),
+            RegistryCall::Settings(subject, call) => self.dispatch_settings(subject.as_deref(), call),
         }
     }
 
-    fn dispatch_subject(&self, subject: &str, call: &SubjectCall) -> Result<RegistryAction, Stop> {
-        let version = |which: &Which| self.version(subject, *which, self.options.show());
+    fn dispatch_subject(&self, subject: &str, call: &SubjectCall) -> Result<RegistryAction, EarlyReturn> {
+        let version = |which: &VersionSelector| self.version(subject, *which, self.options.show());
         match call {
             SubjectCall::Versions => self.list_versions(subject),
             SubjectCall::Version(which) => self.get_version(version(which)?),
@@ -143,7 +143,7 @@ impl<'a> Handler<'a> {
         &self,
         subject: Option<&str>,
         call: &SettingsCall,
-    ) -> Result<RegistryAction, Stop> {
+    ) -> Result<RegistryAction, EarlyReturn> {
         match call {
             SettingsCall::GetConfig => answer(&self.get_config(subject)?),
             SettingsCall::SetConfig(update) => self.set_config(subject, update),
@@ -155,10 +155,10 @@ impl<'a> Handler<'a> {
     }
 
     fn may_read(&self, subject: &str) -> bool {
-        (self.allows)(Right::Read(topic_of(subject)))
+        (self.allows)(RegistryRight::Read(topic_of(subject)))
     }
 
-    fn require(&self, right: Right<'_>) -> Result<(), Error> {
+    fn require(&self, right: RegistryRight<'_>) -> Result<(), Error> {
         if !(self.allows)(right) {
             refuse!(Forbidden, "The request needs the right {right}.");
         }
@@ -167,8 +167,8 @@ impl<'a> Handler<'a> {
 
     fn require_writable(&self, subject: Option<&str>) -> Result<(), Error> {
         match self.registry.mode(subject) {
-            Mode::ReadWrite | Mode::Import => Ok(()),
-            mode @ (Mode::ReadOnly | Mode::ReadOnlyOverride) => {
+            RegistryMode::ReadWrite | RegistryMode::Import => Ok(()),
+            mode @ (RegistryMode::ReadOnly | RegistryMode::ReadOnlyOverride) => {
                 refuse!(NotPermitted, "Nothing can be changed in the mode {mode}.")
             }
         }
@@ -181,7 +181,7 @@ impl<'a> Handler<'a> {
         Ok(())
     }
 
-    fn require_understood(&self, is_affected: impl Fn(&Unreadable) -> bool) -> Result<(), Error> {
+    fn require_understood(&self, is_affected: impl Fn(&UnreadableRecord) -> bool) -> Result<(), Error> {
         if let Some(record) = self.registry.unreadable.values().find(|it| is_affected(it)) {
             refuse!(
                 NotPermitted,
@@ -193,11 +193,11 @@ impl<'a> Handler<'a> {
         Ok(())
     }
 
-    fn version(&self, subject: &str, which: Which, show: Show) -> Result<Version<'a>, Error> {
+    fn version(&self, subject: &str, which: VersionSelector, show: VersionFilter) -> Result<SchemaVersion<'a>, Error> {
         let Some(latest) = self.versions.latest(subject, show) else {
             refuse!(SubjectNotFound, "Subject '{subject}' not found.");
         };
-        let Which::Number(number) = which else {
+        let VersionSelector::Number(number) = which else {
             return Ok(latest);
         };
         match self.versions.get(&SubjectVersion::new(subject, number)) {
@@ -210,11 +210,11 @@ impl<'a> Handler<'a> {
     fn write(
         &self,
         subject: Option<&str>,
-        mut records: Vec<Record>,
+        mut records: Vec<RegistryRecord>,
         answer: &impl Serialize,
-    ) -> Result<RegistryAction, Stop> {
+    ) -> Result<RegistryAction, EarlyReturn> {
         self.require_understood(|it| it.subject.is_none() || it.subject.as_deref() == subject)?;
-        let size = |it: &Record| it.key.len() + it.value.as_ref().map_or(0, Vec::len);
+        let size = |it: &RegistryRecord| it.key.len() + it.value.as_ref().map_or(0, Vec::len);
         let bytes: usize = records.iter().map(|it| RECORD_FRAME_BYTES + size(it)).sum();
         if bytes > WRITE_BYTES_MAX {
             refuse!(
@@ -224,6 +224,6 @@ impl<'a> Handler<'a> {
             );
         }
         records.extend(self.registry.preserve_highest_id());
-        Ok(RegistryAction::Write(Write { records, answer: to_json(answer) }))
+        Ok(RegistryAction::Write(RegistryWrite { records, answer: to_json(answer) }))
     }
 }

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::{Handler, RegistryAction, Stop, answer, ask};
+use super::{RequestHandler, RegistryAction, EarlyReturn, answer, ask};
 use crate::error::refuse;
-use crate::findings::Task;
-use crate::request::{IdCall, Which};
-use crate::schema::{Format, Guid, Schema, SchemaId, to_json};
-use crate::versions::{Entry, Show, Version};
+use crate::findings::ParserTask;
+use crate::request::{IdCall, VersionSelector};
+use crate::schema::{SchemaFormat, Guid, Schema, SchemaId, to_json};
+use crate::versions::{SchemaEntry, VersionFilter, SchemaVersion};
 
 /// The longest list in bytes: enough for the names of all subjects, or 25,000 schemas of 1 KB.
 const LIST_BYTES_MAX: usize = 32 << 20;
 
-impl Handler<'_> {
-    pub(super) fn get_by_id(&self, id: SchemaId, call: IdCall) -> Result<RegistryAction, Stop> {
+impl RequestHandler<'_> {
+    pub(super) fn get_by_id(&self, id: SchemaId, call: IdCall) -> Result<RegistryAction, EarlyReturn> {
         let Some(entry) = self.versions.schema(id) else {
             refuse!(SchemaNotFound, "Schema {id} not found.");
         };
@@ -31,7 +31,7 @@ impl Handler<'_> {
         }
     }
 
-    pub(super) fn get_by_guid(&self, guid: Guid) -> Result<RegistryAction, Stop> {
+    pub(super) fn get_by_guid(&self, guid: Guid) -> Result<RegistryAction, EarlyReturn> {
         let mut entries = self.versions.with_guid(guid);
         match entries.find(|entry| self.readable_versions(entry.id).next().is_some()) {
             Some(entry) => self.get_schema(entry),
@@ -39,11 +39,11 @@ impl Handler<'_> {
         }
     }
 
-    fn readable_versions(&self, id: SchemaId) -> impl Iterator<Item = Version<'_>> {
+    fn readable_versions(&self, id: SchemaId) -> impl Iterator<Item = SchemaVersion<'_>> {
         self.versions.with_id(id).filter(move |it| self.may_read(&it.name.subject))
     }
 
-    fn get_schema(&self, entry: &Entry) -> Result<RegistryAction, Stop> {
+    fn get_schema(&self, entry: &SchemaEntry) -> Result<RegistryAction, EarlyReturn> {
         #[derive(Serialize)]
         struct Body {
             id: SchemaId,
@@ -55,14 +55,14 @@ impl Handler<'_> {
         answer(&Body { id: entry.id, guid: entry.guid, schema })
     }
 
-    pub(super) fn get_version(&self, version: Version<'_>) -> Result<RegistryAction, Stop> {
+    pub(super) fn get_version(&self, version: SchemaVersion<'_>) -> Result<RegistryAction, EarlyReturn> {
         let mut registered = version.registered();
         registered.schema.text = self.text(version.entry)?;
         answer(&registered)
     }
 
-    pub(super) fn get_by_metadata(&self, subject: &str) -> Result<RegistryAction, Stop> {
-        let has_properties = |version: &Version<'_>| {
+    pub(super) fn get_by_metadata(&self, subject: &str) -> Result<RegistryAction, EarlyReturn> {
+        let has_properties = |version: &SchemaVersion<'_>| {
             let mut wanted = self.options.keys.iter().zip(&self.options.values);
             let metadata = version.entry.schema.metadata.as_ref();
             wanted.all(|(key, value)| metadata.and_then(|it| it.properties.get(key)) == Some(value))
@@ -74,13 +74,13 @@ impl Handler<'_> {
     }
 
     /// A schema's text in the form that the request asks for.
-    pub(super) fn text(&self, entry: &Entry) -> Result<String, Stop> {
-        if !self.options.serialized || entry.schema.format != Format::Protobuf {
+    pub(super) fn text(&self, entry: &SchemaEntry) -> Result<String, EarlyReturn> {
+        if !self.options.serialized || entry.schema.format != SchemaFormat::Protobuf {
             return Ok(entry.schema.text.clone());
         }
         match self.findings.serialized.get(&entry.guid) {
             Some(text) => Ok(text.clone()),
-            None => ask(Task::Serialize(entry.guid), self.resolve_old(entry)?),
+            None => ask(ParserTask::Serialize(entry.guid), self.resolve_old(entry)?),
         }
     }
 
@@ -88,16 +88,16 @@ impl Handler<'_> {
         self.versions.subjects(&self.options.prefix).filter(move |it| self.may_read(it))
     }
 
-    pub(super) fn list_subjects(&self) -> Result<RegistryAction, Stop> {
-        let is_live = |subject: &str| self.versions.latest(subject, Show::Live).is_some();
+    pub(super) fn list_subjects(&self) -> Result<RegistryAction, EarlyReturn> {
+        let is_live = |subject: &str| self.versions.latest(subject, VersionFilter::Live).is_some();
         self.list(self.readable_subjects().filter(|subject| match self.options.show() {
-            Show::Live => is_live(subject),
-            Show::Deleted => !is_live(subject),
-            Show::All => true,
+            VersionFilter::Live => is_live(subject),
+            VersionFilter::Deleted => !is_live(subject),
+            VersionFilter::All => true,
         }))
     }
 
-    pub(super) fn list_schemas(&self) -> Result<RegistryAction, Stop> {
+    pub(super) fn list_schemas(&self) -> Result<RegistryAction, EarlyReturn> {
         let show = self.options.show();
         let subjects = self.readable_subjects();
         if self.options.latest_only {
@@ -107,13 +107,13 @@ impl Handler<'_> {
         }
     }
 
-    pub(super) fn list_versions(&self, subject: &str) -> Result<RegistryAction, Stop> {
+    pub(super) fn list_versions(&self, subject: &str) -> Result<RegistryAction, EarlyReturn> {
         let show = self.options.show();
-        self.version(subject, Which::Latest, if show == Show::Live { show } else { Show::All })?;
+        self.version(subject, VersionSelector::Latest, if show == VersionFilter::Live { show } else { VersionFilter::All })?;
         self.list(self.versions.of(Some(subject), show).map(|it| it.name.version))
     }
 
-    pub(super) fn list_referrers(&self, version: Version<'_>) -> Result<RegistryAction, Stop> {
+    pub(super) fn list_referrers(&self, version: SchemaVersion<'_>) -> Result<RegistryAction, EarlyReturn> {
         let referrers = self.versions.referrers(version.name);
         let shown = referrers.filter(|it| self.options.show().includes(it));
         let readable = shown.filter(|it| self.may_read(&it.name.subject));
@@ -124,7 +124,7 @@ impl Handler<'_> {
     fn list(
         &self,
         items: impl IntoIterator<Item = impl Serialize>,
-    ) -> Result<RegistryAction, Stop> {
+    ) -> Result<RegistryAction, EarlyReturn> {
         let limit = self.options.limit.unwrap_or(usize::MAX);
         let mut body = String::from("[");
         for (index, item) in items.into_iter().skip(self.options.offset).take(limit).enumerate() {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::Handler;
+use super::RequestHandler;
 use crate::error::{Error, refuse};
-use crate::rights::{Right, topic_of};
-use crate::schema::{Import, Resolved, Schema};
-use crate::versions::{Entry, Show, Versions};
+use crate::rights::{RegistryRight, topic_of};
+use crate::schema::{SchemaImport, ResolvedSchema, Schema};
+use crate::versions::{SchemaEntry, VersionFilter, SchemaVersions};
 
 /// The most direct and indirect references of a schema.
 const IMPORTS_MAX: usize = 1000;
@@ -15,16 +15,16 @@ const IMPORT_BYTES_MAX: usize = 8 << 20;
 /// The longest chain of references. It bounds the recursion.
 const DEPTH_MAX: usize = 100;
 
-impl Handler<'_> {
+impl RequestHandler<'_> {
     /// Checks the direct references of a request's schema, and replaces -1 by the latest version.
-    pub(super) fn pin_references(&self, schema: &mut Schema, show: Show) -> Result<(), Error> {
+    pub(super) fn pin_references(&self, schema: &mut Schema, show: VersionFilter) -> Result<(), Error> {
         if schema.references.len() > IMPORTS_MAX {
             refuse!(TooLarge, "A schema can have at most {IMPORTS_MAX} references.");
         }
         for reference in &mut schema.references {
-            self.require(Right::Read(topic_of(&reference.subject)))?;
+            self.require(RegistryRight::Read(topic_of(&reference.subject)))?;
             let target = match reference.version {
-                -1 => self.versions.latest(&reference.subject, Show::Live),
+                -1 => self.versions.latest(&reference.subject, VersionFilter::Live),
                 _ => self.versions.get(&reference.target()).filter(|it| show.includes(it)),
             };
             match target {
@@ -37,36 +37,36 @@ impl Handler<'_> {
 
     /// Resolves a schema that is to be validated or compared. The parser's findings can quote any
     /// import, so the user must be allowed to read all of them.
-    pub(super) fn resolve_readable(&self, schema: &Schema) -> Result<Resolved, Error> {
-        let mut walk = Walk::default();
+    pub(super) fn resolve_readable(&self, schema: &Schema) -> Result<ResolvedSchema, Error> {
+        let mut walk = ReferenceWalk::default();
         walk.visit(self.versions, schema, 0)?;
         for subject in walk.subjects {
-            self.require(Right::Read(topic_of(subject)))?;
+            self.require(RegistryRight::Read(topic_of(subject)))?;
         }
-        Ok(Resolved { format: schema.format, text: schema.text.clone(), imports: walk.imports })
+        Ok(ResolvedSchema { format: schema.format, text: schema.text.clone(), imports: walk.imports })
     }
 
-    pub(super) fn resolve_old(&self, entry: &Entry) -> Result<Resolved, Error> {
+    pub(super) fn resolve_old(&self, entry: &SchemaEntry) -> Result<ResolvedSchema, Error> {
         let schema = &entry.schema;
-        let mut walk = Walk::default();
+        let mut walk = ReferenceWalk::default();
         walk.visit(self.versions, schema, 0)?;
-        Ok(Resolved { format: schema.format, text: schema.text.clone(), imports: walk.imports })
+        Ok(ResolvedSchema { format: schema.format, text: schema.text.clone(), imports: walk.imports })
     }
 }
 
 /// A depth-first search. Only the first reference with each name counts, so a cycle ends.
 #[derive(Default)]
-struct Walk<'a> {
+struct ReferenceWalk<'a> {
     names: BTreeSet<&'a str>,
     subjects: BTreeSet<&'a str>,
-    imports: Vec<Import>,
+    imports: Vec<SchemaImport>,
     bytes: usize,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> ReferenceWalk<'a> {
     fn visit(
         &mut self,
-        versions: &'a Versions,
+        versions: &'a SchemaVersions,
         from: &'a Schema,
         depth: usize,
     ) -> Result<(), Error> {
@@ -93,7 +93,7 @@ impl<'a> Walk<'a> {
             }
             self.visit(versions, schema, depth + 1)?;
             self.subjects.insert(&reference.subject);
-            self.imports.push(Import { name: reference.name.clone(), text: schema.text.clone() });
+            self.imports.push(SchemaImport { name: reference.name.clone(), text: schema.text.clone() });
         }
         Ok(())
     }

@@ -3,33 +3,33 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Handler, RegistryAction, Stop, Verdict, answer, ask};
+use super::{RequestHandler, RegistryAction, EarlyReturn, CompatibilityVerdict, answer, ask};
 use crate::error::{Error, refuse};
-use crate::findings::{Parsed, Task};
-use crate::record::{Key, Record};
-use crate::request::{Proposal, Which};
-use crate::rights::Right;
-use crate::schema::{Registered, Schema, SchemaId, SubjectVersion};
-use crate::settings::{Mode, Reader};
-use crate::versions::{Digests, Entry, Show, Version};
+use crate::findings::{ParseResult, ParserTask};
+use crate::record::{RecordKey, RegistryRecord};
+use crate::request::{ProposedSchema, VersionSelector};
+use crate::rights::RegistryRight;
+use crate::schema::{RegisteredSchema, Schema, SchemaId, SubjectVersion};
+use crate::settings::{RegistryMode, CompatibilityDirection};
+use crate::versions::{SchemaDigests, SchemaEntry, VersionFilter, SchemaVersion};
 
 /// The most reasons that an answer gives for each direction of an incompatibility.
 const PROBLEMS_MAX: usize = 100;
 
 /// The result of searching a subject for a request's schema.
-enum Search<'a> {
-    Found(Version<'a>),
+enum SchemaLookup<'a> {
+    Found(SchemaVersion<'a>),
     /// The schema as it would be stored.
     New(Schema),
 }
 
-impl<'a> Handler<'a> {
-    pub(super) fn look_up(&self, subject: &str, schema: &Schema) -> Result<RegistryAction, Stop> {
+impl<'a> RequestHandler<'a> {
+    pub(super) fn look_up(&self, subject: &str, schema: &Schema) -> Result<RegistryAction, EarlyReturn> {
         let show = self.options.show();
-        self.version(subject, Which::Latest, show)?;
+        self.version(subject, VersionSelector::Latest, show)?;
         match self.search(subject, schema, show)? {
-            Search::Found(version) => self.get_version(version),
-            Search::New(_) => refuse!(SchemaNotFound, "Schema not found in '{subject}'."),
+            SchemaLookup::Found(version) => self.get_version(version),
+            SchemaLookup::New(_) => refuse!(SchemaNotFound, "Schema not found in '{subject}'."),
         }
     }
 
@@ -37,28 +37,28 @@ impl<'a> Handler<'a> {
         &self,
         subject: &str,
         schema: &Schema,
-        which: Option<Which>,
-    ) -> Result<RegistryAction, Stop> {
+        which: Option<VersionSelector>,
+    ) -> Result<RegistryAction, EarlyReturn> {
         let messages = self.problems(subject, schema, which)?;
-        answer(&Verdict { is_compatible: messages.is_empty(), messages })
+        answer(&CompatibilityVerdict { is_compatible: messages.is_empty(), messages })
     }
 
     pub(super) fn register(
         &self,
         subject: &str,
-        proposal: &Proposal,
-    ) -> Result<RegistryAction, Stop> {
-        let is_import = self.registry.mode(Some(subject)) == Mode::Import;
+        proposal: &ProposedSchema,
+    ) -> Result<RegistryAction, EarlyReturn> {
+        let is_import = self.registry.mode(Some(subject)) == RegistryMode::Import;
         if is_import && let Some(id) = proposal.id {
             return self.import(subject, proposal, id);
         }
-        let schema = match self.search(subject, &proposal.schema, Show::Live)? {
+        let schema = match self.search(subject, &proposal.schema, VersionFilter::Live)? {
             // Producers register their schemas at each start, so this works in every mode.
-            Search::Found(known) => {
+            SchemaLookup::Found(known) => {
                 require_as_proposed(proposal, known.entry.id, known.name.version)?;
                 return self.get_version(known);
             }
-            Search::New(schema) => schema,
+            SchemaLookup::New(schema) => schema,
         };
         self.require_writable(Some(subject))?;
         if is_import {
@@ -86,13 +86,13 @@ impl<'a> Handler<'a> {
     fn import(
         &self,
         subject: &str,
-        proposal: &Proposal,
+        proposal: &ProposedSchema,
         id: SchemaId,
-    ) -> Result<RegistryAction, Stop> {
+    ) -> Result<RegistryAction, EarlyReturn> {
         // All subjects share the ids, and one high id would use them up.
-        self.require(Right::ConfigureCluster)?;
+        self.require(RegistryRight::ConfigureCluster)?;
         let mut schema = proposal.schema.clone();
-        self.pin_references(&mut schema, Show::All)?;
+        self.pin_references(&mut schema, VersionFilter::All)?;
         let is_taken = match self.versions.schema(id) {
             Some(entry) => entry.schema != schema,
             None => self.registry.retired.get(&id).is_some_and(|it| *it != Some(schema.guid())),
@@ -102,7 +102,7 @@ impl<'a> Handler<'a> {
         }
         let known = match proposal.version {
             Some(version) => self.versions.get(&SubjectVersion::new(subject, version)),
-            None => self.versions.of(Some(subject), Show::Live).rfind(|it| it.entry.id == id),
+            None => self.versions.of(Some(subject), VersionFilter::Live).rfind(|it| it.entry.id == id),
         };
         match (known, proposal.version) {
             (Some(known), _) if known.entry.id == id => self.get_version(known),
@@ -113,7 +113,7 @@ impl<'a> Handler<'a> {
     }
 
     fn next_version(&self, subject: &str) -> Result<i32, Error> {
-        match self.versions.latest(subject, Show::All).map_or(0, |it| it.name.version) {
+        match self.versions.latest(subject, VersionFilter::All).map_or(0, |it| it.name.version) {
             i32::MAX => refuse!(NotPermitted, "The highest possible version is taken."),
             latest => Ok(latest + 1),
         }
@@ -125,7 +125,7 @@ impl<'a> Handler<'a> {
         version: i32,
         id: SchemaId,
         schema: Schema,
-    ) -> Result<RegistryAction, Stop> {
+    ) -> Result<RegistryAction, EarlyReturn> {
         self.require_room()?;
         if schema.rule_set.is_some() {
             let feature = "data rules, which this schema or the subject's latest version has";
@@ -136,26 +136,26 @@ impl<'a> Handler<'a> {
         }
         let guid = Some(schema.guid());
         let value =
-            Registered { subject: subject.into(), version, id, guid: None, schema, deleted: false };
-        let record = Record::new(&Key::Schema(SubjectVersion::new(subject, version)), &value);
-        self.write(Some(subject), vec![record], &Registered { guid, ..value })
+            RegisteredSchema { subject: subject.into(), version, id, guid: None, schema, deleted: false };
+        let record = RegistryRecord::new(&RecordKey::Schema(SubjectVersion::new(subject, version)), &value);
+        self.write(Some(subject), vec![record], &RegisteredSchema { guid, ..value })
     }
 
-    fn parsed(&self, schema: &Schema) -> Result<&'a Parsed, Stop> {
+    fn parsed(&self, schema: &Schema) -> Result<&'a ParseResult, EarlyReturn> {
         let resolved = self.resolve_readable(schema)?;
         match &self.findings.parsed {
             Some(parsed) if parsed.schema == resolved => Ok(parsed),
-            _ => ask(Task::ParseNew, resolved),
+            _ => ask(ParserTask::ParseNew, resolved),
         }
     }
 
-    fn search(&self, subject: &str, proposed: &Schema, show: Show) -> Result<Search<'a>, Stop> {
+    fn search(&self, subject: &str, proposed: &Schema, show: VersionFilter) -> Result<SchemaLookup<'a>, EarlyReturn> {
         let normalize =
             self.options.normalize || self.registry.config(Some(subject)).normalize == Some(true);
         let mut schema = proposed.clone();
-        self.pin_references(&mut schema, Show::All)?;
+        self.pin_references(&mut schema, VersionFilter::All)?;
         if !normalize && let Some(version) = self.versions.find(subject, &schema, show) {
-            return Ok(Search::Found(version));
+            return Ok(SchemaLookup::Found(version));
         }
 
         let texts = &self.parsed(&schema)?.texts;
@@ -165,35 +165,35 @@ impl<'a> Handler<'a> {
             schema.references.dedup();
         }
         if let Some(version) = self.versions.find(subject, &schema, show) {
-            return Ok(Search::Found(version));
+            return Ok(SchemaLookup::Found(version));
         }
 
         // Another registry or release may have spelled the same schema differently.
-        let pick = |it: Digests| if normalize { it.normalized } else { it.stored };
+        let pick = |it: SchemaDigests| if normalize { it.normalized } else { it.stored };
         let digest = pick(texts.digests());
         for version in self.versions.of(Some(subject), show).rev() {
             if matches_apart_from_text(&schema, &version.entry.schema)
                 && self.digests(version.entry)?.map(pick) == Some(digest)
             {
-                return Ok(Search::Found(version));
+                return Ok(SchemaLookup::Found(version));
             }
         }
 
         // A new version inherits these. Dropping data rules could switch off encryption.
-        if let Some(latest) = self.versions.latest(subject, Show::Live) {
+        if let Some(latest) = self.versions.latest(subject, VersionFilter::Live) {
             schema.metadata = schema.metadata.or_else(|| latest.entry.schema.metadata.clone());
             schema.rule_set = schema.rule_set.or_else(|| latest.entry.schema.rule_set.clone());
         }
-        Ok(Search::New(schema))
+        Ok(SchemaLookup::New(schema))
     }
 
     /// The digests of a registered schema, or `None` if it cannot be parsed.
-    fn digests(&self, entry: &Arc<Entry>) -> Result<Option<Digests>, Stop> {
+    fn digests(&self, entry: &Arc<SchemaEntry>) -> Result<Option<SchemaDigests>, EarlyReturn> {
         if let Some(digests) = entry.digests.get() {
             return Ok(*digests);
         }
         match self.resolve_old(entry) {
-            Ok(resolved) => ask(Task::ParseOld(Arc::clone(entry)), resolved),
+            Ok(resolved) => ask(ParserTask::ParseOld(Arc::clone(entry)), resolved),
             Err(_) => Ok(None),
         }
     }
@@ -203,8 +203,8 @@ impl<'a> Handler<'a> {
         &self,
         subject: &str,
         proposed: &Schema,
-        which: Option<Which>,
-    ) -> Result<Vec<String>, Stop> {
+        which: Option<VersionSelector>,
+    ) -> Result<Vec<String>, EarlyReturn> {
         let config = self.registry.config(Some(subject));
         if let Some(name) = config.unsupported() {
             let feature = format!("the setting '{name}', which applies to '{subject}'");
@@ -212,13 +212,13 @@ impl<'a> Handler<'a> {
         }
         let level = config.level.unwrap_or_default();
         let mut schema = proposed.clone();
-        self.pin_references(&mut schema, Show::Live)?;
+        self.pin_references(&mut schema, VersionFilter::Live)?;
         let new = self.parsed(&schema)?;
-        let newest_first = self.versions.of(Some(subject), Show::Live).rev();
+        let newest_first = self.versions.of(Some(subject), VersionFilter::Live).rev();
         let versions = match which {
-            Some(which @ Which::Number(_)) => vec![self.version(subject, which, Show::Live)?],
+            Some(which @ VersionSelector::Number(_)) => vec![self.version(subject, which, VersionFilter::Live)?],
             None if level.is_transitive() => newest_first.collect(),
-            None | Some(Which::Latest) => newest_first.take(1).collect(),
+            None | Some(VersionSelector::Latest) => newest_first.take(1).collect(),
         };
         let mut problems = Vec::new();
         for old in versions {
@@ -232,11 +232,11 @@ impl<'a> Handler<'a> {
         Ok(problems)
     }
 
-    fn compare(&self, new: &Parsed, old: Version<'_>, reader: Reader) -> Result<Vec<String>, Stop> {
+    fn compare(&self, new: &ParseResult, old: SchemaVersion<'_>, reader: CompatibilityDirection) -> Result<Vec<String>, EarlyReturn> {
         let version = old.name.version;
         let describe = |problem: &String| match reader {
-            Reader::New => format!("The new schema cannot read version {version}: {problem}"),
-            Reader::Old => format!("Version {version} cannot read the new schema: {problem}"),
+            CompatibilityDirection::New => format!("The new schema cannot read version {version}: {problem}"),
+            CompatibilityDirection::Old => format!("Version {version} cannot read the new schema: {problem}"),
         };
         let format = old.entry.schema.format;
         if format != new.schema.format {
@@ -246,13 +246,13 @@ impl<'a> Handler<'a> {
         match new.problems.get(&(old.entry.guid, reader)) {
             Some(problems) => Ok(problems.iter().take(PROBLEMS_MAX).map(describe).collect()),
             None => {
-                ask(Task::Check(old.entry.guid, reader), self.resolve_readable(&old.entry.schema)?)
+                ask(ParserTask::Check(old.entry.guid, reader), self.resolve_readable(&old.entry.schema)?)
             }
         }
     }
 }
 
-fn require_as_proposed(proposal: &Proposal, id: SchemaId, version: i32) -> Result<(), Error> {
+fn require_as_proposed(proposal: &ProposedSchema, id: SchemaId, version: i32) -> Result<(), Error> {
     if proposal.id.is_some_and(|it| it != id) || proposal.version.is_some_and(|it| it != version) {
         refuse!(NotPermitted, "An id or a version can only be chosen in the mode IMPORT.");
     }

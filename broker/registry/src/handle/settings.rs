@@ -2,14 +2,14 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Handler, RegistryAction, Stop};
+use super::{RequestHandler, RegistryAction, EarlyReturn};
 use crate::error::{Error, refuse};
-use crate::record::{Key, Record};
-use crate::settings::{Config, Mode, StoredMode};
-use crate::versions::Show;
+use crate::record::{RecordKey, RegistryRecord};
+use crate::settings::{CompatibilityConfig, RegistryMode, StoredMode};
+use crate::versions::VersionFilter;
 
-impl Handler<'_> {
-    pub(super) fn get_config(&self, subject: Option<&str>) -> Result<Config, Error> {
+impl RequestHandler<'_> {
+    pub(super) fn get_config(&self, subject: Option<&str>) -> Result<CompatibilityConfig, Error> {
         let exists = self.options.default_to_global || self.registry.own_config(subject).is_some();
         if !exists && let Some(subject) = subject {
             refuse!(ConfigNotFound, "The subject '{subject}' has no configuration of its own.");
@@ -20,8 +20,8 @@ impl Handler<'_> {
     pub(super) fn set_config(
         &self,
         subject: Option<&str>,
-        update: &Config,
-    ) -> Result<RegistryAction, Stop> {
+        update: &CompatibilityConfig,
+    ) -> Result<RegistryAction, EarlyReturn> {
         self.require_writable(subject)?;
         self.require_room()?;
         let mut config = self.registry.own_config(subject).cloned().unwrap_or_default();
@@ -37,13 +37,13 @@ impl Handler<'_> {
             config.normalize = Some(normalize);
             changed.insert("normalize".to_owned(), json!(normalize));
         }
-        self.write(subject, vec![Record::new(&Key::config(subject), &config)], &changed)
+        self.write(subject, vec![RegistryRecord::new(&RecordKey::config(subject), &config)], &changed)
     }
 
-    pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<RegistryAction, Stop> {
+    pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<RegistryAction, EarlyReturn> {
         self.require_writable(subject)?;
         let previous = self.get_config(subject)?;
-        self.write(subject, self.registry.tombstones(&Key::config(subject)), &previous)
+        self.write(subject, self.registry.tombstones(&RecordKey::config(subject)), &previous)
     }
 
     pub(super) fn get_mode(&self, subject: Option<&str>) -> Result<Value, Error> {
@@ -57,10 +57,10 @@ impl Handler<'_> {
     pub(super) fn set_mode(
         &self,
         subject: Option<&str>,
-        mode: Mode,
-    ) -> Result<RegistryAction, Stop> {
-        let starts_import = mode == Mode::Import && self.registry.mode(subject) != Mode::Import;
-        let has_versions = self.versions.of(subject, Show::Live).next().is_some();
+        mode: RegistryMode,
+    ) -> Result<RegistryAction, EarlyReturn> {
+        let starts_import = mode == RegistryMode::Import && self.registry.mode(subject) != RegistryMode::Import;
+        let has_versions = self.versions.of(subject, VersionFilter::Live).next().is_some();
         if starts_import && has_versions && !self.options.force {
             refuse!(NotPermitted, "Schemas already exist, so the mode IMPORT needs force=true.");
         }
@@ -70,12 +70,12 @@ impl Handler<'_> {
         }
         let other = previous.map(|it| it.other.clone()).unwrap_or_default();
         let value = StoredMode { subject: subject.map(str::to_owned), mode, other };
-        let record = Record::new(&Key::mode(subject), &value);
+        let record = RegistryRecord::new(&RecordKey::mode(subject), &value);
         self.write(subject, vec![record], &json!({ "mode": mode }))
     }
 
-    pub(super) fn delete_mode(&self, subject: Option<&str>) -> Result<RegistryAction, Stop> {
+    pub(super) fn delete_mode(&self, subject: Option<&str>) -> Result<RegistryAction, EarlyReturn> {
         let previous = self.get_mode(subject)?;
-        self.write(subject, self.registry.tombstones(&Key::mode(subject)), &previous)
+        self.write(subject, self.registry.tombstones(&RecordKey::mode(subject)), &previous)
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{Log, Node};
-use crate::{Code, Registry};
+use crate::{RegistryErrorCode, Registry};
 
 fn register(subject: usize, bytes: usize) -> String {
     format!(r#"POST /subjects/{subject}/versions {{"schema":"{subject}{}"}}"#, "x".repeat(bytes))
@@ -12,7 +12,7 @@ fn register(subject: usize, bytes: usize) -> String {
 #[test]
 fn a_schema_must_fit_a_batch() {
     let error = Node::default().call(&mut Log::default(), &register(0, 1_000_000)).unwrap_err();
-    assert_eq!(error.code, Code::TooLarge);
+    assert_eq!(error.code, RegistryErrorCode::TooLarge);
     assert_eq!(error.status(), 422);
 }
 
@@ -26,7 +26,7 @@ fn a_chain_of_references_has_at_most_100_steps() {
         let reference = json!({ "name": previous, "subject": previous, "version": 1 });
         let body = json!({ "schema": "x", "references": [reference] });
         let answer = node.call(log, &format!("POST /subjects/{step}/versions {body}"));
-        assert_eq!(answer.err().map(|it| it.code), (step == 101).then_some(Code::TooLarge));
+        assert_eq!(answer.err().map(|it| it.code), (step == 101).then_some(RegistryErrorCode::TooLarge));
     }
 }
 
@@ -35,7 +35,7 @@ fn a_full_registry_has_room_again_after_a_deletion() {
     let log = &mut Log::default();
     let mut node = Node { registry: Registry::new(10_000), end: 0 };
     node.call(log, &register(0, 10_000)).unwrap();
-    assert_eq!(node.call(log, &register(1, 1)).unwrap_err().code, Code::NotPermitted);
+    assert_eq!(node.call(log, &register(1, 1)).unwrap_err().code, RegistryErrorCode::NotPermitted);
     node.call(log, "DELETE /subjects/0").unwrap();
     node.call(log, "DELETE /subjects/0?permanent=true").unwrap();
     node.call(log, &register(1, 1)).unwrap();
@@ -50,6 +50,6 @@ fn a_topic_that_does_not_fit_serves_only_the_ids_that_were_read() {
     let mut node = Node { registry: Registry::new(10_000), end: 0 };
     node.call(log, "GET /schemas/ids/2").unwrap();
     for line in ["GET /schemas/ids/3", "GET /subjects", "DELETE /subjects/0"] {
-        assert_eq!(node.call(log, line).unwrap_err().code, Code::Store, "{line}");
+        assert_eq!(node.call(log, line).unwrap_err().code, RegistryErrorCode::Store, "{line}");
     }
 }

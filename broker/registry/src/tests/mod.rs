@@ -9,55 +9,55 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::{
-    Code, Error, Findings, Parser, Record, Registry, RegistryAction, Request, Resolved, Right,
-    Texts,
+    RegistryErrorCode, Error, ParserResults, SchemaParser, RegistryRecord, Registry, RegistryAction, RegistryRequest, ResolvedSchema, RegistryRight,
+    SchemaTexts,
 };
 
 /// A format whose schemas are lists of words. A reader needs all its words from the writer, and
 /// the word `@name` needs an import.
 struct Words;
 
-impl Parser for Words {
-    fn parse(&mut self, schema: &Resolved) -> Result<Texts, Error> {
+impl SchemaParser for Words {
+    fn parse(&mut self, schema: &ResolvedSchema) -> Result<SchemaTexts, Error> {
         let mut words: Vec<&str> = schema.text.split_whitespace().collect();
         let mut needed = words.iter().filter_map(|word| word.strip_prefix('@'));
         if !needed.all(|name| schema.imports.iter().any(|import| import.name == name)) {
-            return Err(Error::new(Code::InvalidSchema, "An import is missing."));
+            return Err(Error::new(RegistryErrorCode::InvalidSchema, "An import is missing."));
         }
         let stored = words.join(" ");
         words.sort_unstable();
-        Ok(Texts { stored, normalized: words.join(" ") })
+        Ok(SchemaTexts { stored, normalized: words.join(" ") })
     }
 
-    fn check(&mut self, reader: &Resolved, writer: &Resolved) -> Result<Vec<String>, Error> {
+    fn check(&mut self, reader: &ResolvedSchema, writer: &ResolvedSchema) -> Result<Vec<String>, Error> {
         let written: Vec<&str> = writer.text.split_whitespace().collect();
         let missing = reader.text.split_whitespace().filter(|word| !written.contains(word));
         Ok(missing.map(|word| format!("no {word}")).collect())
     }
 
-    fn serialize(&mut self, schema: &Resolved) -> Result<String, Error> {
+    fn serialize(&mut self, schema: &ResolvedSchema) -> Result<String, Error> {
         let texts = schema.imports.iter().map(|import| &import.text).chain([&schema.text]);
         Ok(texts.map(|text| format!("<{text}>")).collect::<Vec<_>>().concat())
     }
 }
 
 /// Parses `METHOD /path?query body`.
-fn request(line: &str) -> Result<Request, Error> {
+fn request(line: &str) -> Result<RegistryRequest, Error> {
     let (method, rest) = line.split_once(' ').unwrap();
     let (target, body) = rest.split_once(' ').unwrap_or((rest, ""));
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    assert!(Request::is_for_registry(path));
-    Request::parse(method, path, query, body.as_bytes())
+    assert!(RegistryRequest::is_for_registry(path));
+    RegistryRequest::parse(method, path, query, body.as_bytes())
 }
 
 #[derive(Default)]
 struct Log {
-    records: BTreeMap<i64, Record>,
+    records: BTreeMap<i64, RegistryRecord>,
     end: i64,
 }
 
 impl Log {
-    fn append(&mut self, records: Vec<Record>) {
+    fn append(&mut self, records: Vec<RegistryRecord>) {
         for record in records {
             self.records.insert(self.end, record);
             self.end += 1;
@@ -98,11 +98,11 @@ impl Node {
         &mut self,
         log: &mut Log,
         line: &str,
-        allows: &dyn Fn(Right<'_>) -> bool,
+        allows: &dyn Fn(RegistryRight<'_>) -> bool,
     ) -> Result<Value, Error> {
         self.read(log, log.end);
         let request = request(line)?;
-        let mut findings = Findings::default();
+        let mut findings = ParserResults::default();
         let answer = loop {
             match self.registry.handle(&request, allows, &findings)? {
                 RegistryAction::Answer(answer) => break answer,

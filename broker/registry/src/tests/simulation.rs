@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 
 use super::{Log, Node, Words, request};
-use crate::{Findings, Registered, RegistryAction, Request, SchemaId, Write};
+use crate::{ParserResults, RegisteredSchema, RegistryAction, RegistryRequest, SchemaId, RegistryWrite};
 
 const SEEDS: u64 = 20;
 const STEPS: usize = 3000;
@@ -14,15 +14,15 @@ const STEPS: usize = 3000;
 #[derive(Default)]
 struct Proposer {
     node: Node,
-    request: Option<Request>,
-    findings: Findings,
+    request: Option<RegistryRequest>,
+    findings: ParserResults,
 }
 
 /// An append on its way to the leader.
 struct Append {
     proposer: usize,
     expected_end: i64,
-    write: Write,
+    write: RegistryWrite,
 }
 
 #[derive(Default)]
@@ -37,7 +37,7 @@ struct World {
     conflicts: usize,
 }
 
-fn random_request(rng: &mut Rng) -> Request {
+fn random_request(rng: &mut Rng) -> RegistryRequest {
     let subject = rng.char('a'..='c');
     let path = format!("/subjects/{subject}");
     let schema = format!(r#""schema":"{}""#, rng.u8(..40));
@@ -70,7 +70,7 @@ impl World {
     fn decide(&mut self, index: usize, rng: &mut Rng) {
         let Proposer { node, request, findings } = &mut self.proposers[index];
         let current = request.get_or_insert_with(|| {
-            *findings = Findings::default();
+            *findings = ParserResults::default();
             random_request(rng)
         });
         match node.registry.handle(current, &|_| true, findings) {
@@ -94,7 +94,7 @@ impl World {
             self.conflicts += 1;
         } else if !is_lost() {
             self.log.append(write.records);
-            if let Some(Registered { id, schema, .. }) = self.observe(&write.answer) {
+            if let Some(RegisteredSchema { id, schema, .. }) = self.observe(&write.answer) {
                 let found = self.witness.call(&mut self.log, &format!("GET /schemas/ids/{id}"));
                 assert_eq!(found.unwrap()["schema"], schema.text);
             }
@@ -105,8 +105,8 @@ impl World {
     }
 
     /// Checks the id in the answer to a registration.
-    fn observe(&mut self, answer: &str) -> Option<Registered> {
-        let registered: Registered = serde_json::from_str(answer).ok()?;
+    fn observe(&mut self, answer: &str) -> Option<RegisteredSchema> {
+        let registered: RegisteredSchema = serde_json::from_str(answer).ok()?;
         let text = &registered.schema.text;
         let first = self.texts.entry(registered.id).or_insert_with(|| text.clone());
         assert_eq!(*first, *text, "the id {} has two schemas", registered.id);

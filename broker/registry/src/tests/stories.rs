@@ -12,12 +12,12 @@
 use serde_json::Value;
 
 use super::{Log, Node};
-use crate::{Record, Right};
+use crate::{RegistryRecord, RegistryRight};
 
-fn record(text: &str) -> Record {
+fn record(text: &str) -> RegistryRecord {
     match text.split_once(' ') {
-        Some((key, value)) => Record { key: key.into(), value: Some(value.into()) },
-        None => Record { key: text.into(), value: None },
+        Some((key, value)) => RegistryRecord { key: key.into(), value: Some(value.into()) },
+        None => RegistryRecord { key: text.into(), value: None },
     }
 }
 
@@ -53,7 +53,7 @@ fn failures(story: &str) -> Vec<String> {
             _ => {
                 let (call, expected) = line.split_once(" -> ").expect(line);
                 let allows =
-                    |it: Right<'_>| rights.is_none_or(|all| all.contains(&format!("{it:?}")));
+                    |it: RegistryRight<'_>| rights.is_none_or(|all| all.contains(&format!("{it:?}")));
                 let actual = node.call_as(&mut log, call, &allows);
                 let (code, words) = expected.split_once(' ').unwrap_or((expected, ""));
                 let holds = match &actual {

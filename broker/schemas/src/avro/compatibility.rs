@@ -7,26 +7,26 @@ use std::collections::{HashMap, HashSet};
 use apache_avro::Schema;
 use apache_avro::schema::{EnumSchema, RecordSchema};
 
-use super::library::{Types, aliases, default_of, has_alias, kind, short_name, type_name};
+use super::library::{NamedTypes, aliases, default_of, has_alias, kind, short_name, type_name};
 use crate::format::Incompatibility;
 
 type Found = Vec<Incompatibility>;
 
 pub(super) fn check(reader: &Schema, writer: &Schema) -> Found {
     let mut check =
-        Check { readers: Types::of(reader), writers: Types::of(writer), verdicts: HashMap::new() };
+        CompatibilityCheck { readers: NamedTypes::of(reader), writers: NamedTypes::of(writer), verdicts: HashMap::new() };
     check.types(reader, writer, short_name(reader))
 }
 
-struct Check<'a> {
-    readers: Types<'a>,
-    writers: Types<'a>,
+struct CompatibilityCheck<'a> {
+    readers: NamedTypes<'a>,
+    writers: NamedTypes<'a>,
     /// Whether a reader's record can read a writer's, by their names. A pair counts as compatible
     /// while it is being compared, which ends the recursion.
     verdicts: HashMap<[&'a str; 2], bool>,
 }
 
-impl<'a> Check<'a> {
+impl<'a> CompatibilityCheck<'a> {
     fn types(&mut self, reader: &'a Schema, writer: &'a Schema, path: &str) -> Found {
         let reader = self.readers.resolve(reader);
         let writer = self.writers.resolve(writer);

@@ -9,27 +9,27 @@ const PRECISION_MAX: u64 = 1000;
 
 /// How many digits a decimal type has.
 #[derive(Clone, Copy)]
-pub(super) struct Digits {
+pub(super) struct DecimalDigits {
     /// The most digits in all.
     pub precision: usize,
     /// The digits after the point.
     pub scale: usize,
 }
 
-impl Digits {
+impl DecimalDigits {
     /// Returns `None` if the properties are invalid. Avro then ignores the logical type.
-    pub fn from_json(precision: Option<&Value>, scale: Option<&Value>) -> Option<Digits> {
+    pub fn from_json(precision: Option<&Value>, scale: Option<&Value>) -> Option<DecimalDigits> {
         let precision = precision?.as_u64().filter(|it| (1..=PRECISION_MAX).contains(it))?;
         let scale = scale.map_or(Some(0), Value::as_u64).filter(|it| *it <= precision)?;
-        Some(Digits { precision: precision as usize, scale: scale as usize })
+        Some(DecimalDigits { precision: precision as usize, scale: scale as usize })
     }
 
     /// Returns `None` unless the type is a decimal.
-    pub fn of(schema: &Schema) -> Option<Digits> {
+    pub fn of(schema: &Schema) -> Option<DecimalDigits> {
         match schema {
-            Schema::Decimal(it) => Some(Digits { precision: it.precision.get(), scale: it.scale }),
+            Schema::Decimal(it) => Some(DecimalDigits { precision: it.precision.get(), scale: it.scale }),
             Schema::Fixed(it) => {
-                Digits::from_json(it.attributes.get("precision"), it.attributes.get("scale"))
+                DecimalDigits::from_json(it.attributes.get("precision"), it.attributes.get("scale"))
             }
             _ => None,
         }

@@ -8,14 +8,14 @@ use apache_avro::types::Value;
 use serde::ser::Error;
 use serde::{Serialize, Serializer};
 
-use super::decimal::Digits;
-use super::library::{Types, type_name};
+use super::decimal::DecimalDigits;
+use super::library::{NamedTypes, type_name};
 
 /// A value with the type that it was read with.
 pub(super) struct Datum<'a> {
     pub value: &'a Value,
     pub schema: &'a Schema,
-    pub types: &'a Types<'a>,
+    pub types: &'a NamedTypes<'a>,
 }
 
 /// Whether the values of a union are shown with the name of their branch.
@@ -66,7 +66,7 @@ impl Serialize for Datum<'_> {
 }
 
 fn bytes<S: Serializer>(bytes: &[u8], schema: &Schema, out: S) -> Result<S::Ok, S::Error> {
-    match Digits::of(schema) {
+    match DecimalDigits::of(schema) {
         Some(digits) => out.serialize_str(&digits.format(bytes)),
         None => out.serialize_bytes(bytes),
     }

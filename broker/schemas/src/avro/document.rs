@@ -9,10 +9,10 @@ use std::mem;
 
 use indexmap::IndexSet;
 use regex::Regex;
-use ringlog_registry::Resolved;
+use ringlog_registry::ResolvedSchema;
 use serde_json::Value;
 
-use crate::format::{Invalid, invalid};
+use crate::format::{InvalidInput, invalid};
 use crate::tree::{Json, Object};
 
 const PRIMITIVES: [&str; 8] =
@@ -43,22 +43,22 @@ fn keys_of(kind: &str) -> Option<&'static [&'static str]> {
 
 /// The order in which properties and aliases are printed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum PropertyOrder {
     AsWritten,
     Sorted,
 }
 
 /// A schema in which each named type is replaced by its full name.
-pub(super) struct Document {
+pub(super) struct AvroDocument {
     root: Json,
-    definitions: Definitions,
+    definitions: TypeDefinitions,
     /// The names that the imports define.
     imported: HashSet<String>,
 }
 
-impl Document {
-    pub fn read(schema: &Resolved) -> Result<Document, Invalid> {
-        let mut definitions = Definitions::default();
+impl AvroDocument {
+    pub fn read(schema: &ResolvedSchema) -> Result<AvroDocument, InvalidInput> {
+        let mut definitions = TypeDefinitions::default();
         for import in &schema.imports {
             Json::parse(&import.text)
                 .and_then(|mut json| definitions.extract(&mut json, ""))
@@ -67,18 +67,18 @@ impl Document {
         let imported = definitions.declared.clone();
         let mut root = Json::parse(&schema.text)?;
         definitions.extract(&mut root, "")?;
-        Ok(Document { root, definitions, imported })
+        Ok(AvroDocument { root, definitions, imported })
     }
 
     /// The schema with full names, and with the definitions of the imported types.
-    pub fn standalone(&self) -> Result<Value, Invalid> {
+    pub fn standalone(&self) -> Result<Value, InvalidInput> {
         let mut root = self.root.clone();
         self.definitions.insert(&mut root, &mut HashSet::new())?;
         Ok(serde_json::to_value(root)?)
     }
 
     /// The schema on one line, without the definitions of the imported types.
-    pub fn text(&self, order: Order) -> Result<String, Invalid> {
+    pub fn text(&self, order: PropertyOrder) -> Result<String, InvalidInput> {
         let mut root = self.root.clone();
         self.definitions.insert(&mut root, &mut self.imported.clone())?;
         arrange(&mut root, "", order)?;
@@ -90,15 +90,15 @@ impl Document {
 }
 
 #[derive(Default)]
-struct Definitions {
+struct TypeDefinitions {
     by_name: HashMap<String, Json>,
     /// The names whose definition has at least begun.
     declared: HashSet<String>,
 }
 
-impl Definitions {
+impl TypeDefinitions {
     /// Moves the definitions out of a type that lies in `namespace`, and leaves their full names.
-    fn extract(&mut self, json: &mut Json, namespace: &str) -> Result<(), Invalid> {
+    fn extract(&mut self, json: &mut Json, namespace: &str) -> Result<(), InvalidInput> {
         if let Json::Object(object) = json {
             let kind = required(object, "type")?.to_owned();
             let keys = keys_of(&kind).unwrap_or_default();
@@ -122,7 +122,7 @@ impl Definitions {
     }
 
     /// Adds a record, an enum or a fixed type, and returns its full name.
-    fn define(&mut self, mut object: Object, outer: &str) -> Result<String, Invalid> {
+    fn define(&mut self, mut object: Object, outer: &str) -> Result<String, InvalidInput> {
         let namespace = text(&object, "namespace").unwrap_or(outer);
         let name = full_name(required(&object, "name")?, namespace);
         if PRIMITIVES.contains(&name.as_str()) {
@@ -131,7 +131,7 @@ impl Definitions {
         let (namespace, _) = split_name(&name);
         object.insert("name".into(), Json::Text(name.clone()));
         object.shift_remove("namespace");
-        change_aliases(&mut object, Order::AsWritten, |alias| full_name(alias, namespace))?;
+        change_aliases(&mut object, PropertyOrder::AsWritten, |alias| full_name(alias, namespace))?;
         self.declared.insert(name.clone());
 
         let mut json = Json::Object(object);
@@ -146,7 +146,7 @@ impl Definitions {
     }
 
     /// Replaces the first use of each name that is not `known` by its definition.
-    fn insert(&self, json: &mut Json, known: &mut HashSet<String>) -> Result<(), Invalid> {
+    fn insert(&self, json: &mut Json, known: &mut HashSet<String>) -> Result<(), InvalidInput> {
         if let Json::Text(name) = json
             && !PRIMITIVES.contains(&name.as_str())
             && known.insert(name.clone())
@@ -169,7 +169,7 @@ fn without_docs(mut definition: Json) -> serde_json::Result<Value> {
 }
 
 /// Shortens the names in a type that lies in the namespace `outer`, and orders its keys.
-fn arrange(json: &mut Json, outer: &str, order: Order) -> Result<(), Invalid> {
+fn arrange(json: &mut Json, outer: &str, order: PropertyOrder) -> Result<(), InvalidInput> {
     let mut inner = outer.to_owned();
     if let Json::Text(name) = json {
         *name = relative_name(name, outer);
@@ -193,7 +193,7 @@ fn arrange(json: &mut Json, outer: &str, order: Order) -> Result<(), Invalid> {
     json.inner_types().into_iter().try_for_each(|it| arrange(it, &inner, order))
 }
 
-fn arrange_field(field: &mut Object, order: Order) -> Result<(), Invalid> {
+fn arrange_field(field: &mut Object, order: PropertyOrder) -> Result<(), InvalidInput> {
     if let Some(sorting) = field.shift_remove("order") {
         let sorting = sorting.as_text().unwrap_or_default().to_lowercase();
         if sorting == "descending" || sorting == "ignore" {
@@ -207,11 +207,11 @@ fn arrange_field(field: &mut Object, order: Order) -> Result<(), Invalid> {
     Ok(())
 }
 
-fn arrange_keys(object: &mut Object, keys: &[&str], order: Order) {
+fn arrange_keys(object: &mut Object, keys: &[&str], order: PropertyOrder) {
     if text(object, "doc").is_none() {
         object.shift_remove("doc");
     }
-    if order == Order::Sorted {
+    if order == PropertyOrder::Sorted {
         object.sort_keys();
     }
     let position = |key: &str| keys.iter().position(|it| *it == key);
@@ -221,16 +221,16 @@ fn arrange_keys(object: &mut Object, keys: &[&str], order: Order) {
 /// Changes each alias, and drops repeated ones and an empty list.
 fn change_aliases(
     object: &mut Object,
-    order: Order,
+    order: PropertyOrder,
     change: impl Fn(&str) -> String,
-) -> Result<(), Invalid> {
+) -> Result<(), InvalidInput> {
     let aliases: Option<IndexSet<String>> = match object.shift_remove("aliases") {
         None => return Ok(()),
         Some(Json::Array(list)) => list.iter().map(|it| it.as_text().map(&change)).collect(),
         Some(_) => None,
     };
     let mut aliases = aliases.ok_or_else(|| invalid!("aliases must be an array of strings"))?;
-    if order == Order::Sorted {
+    if order == PropertyOrder::Sorted {
         aliases.sort();
     }
     if !aliases.is_empty() {
@@ -258,7 +258,7 @@ fn relative_name(name: &str, namespace: &str) -> String {
 }
 
 impl Json {
-    fn parse(text: &str) -> Result<Json, Invalid> {
+    fn parse(text: &str) -> Result<Json, InvalidInput> {
         if let Ok(json) = text.parse() {
             return Ok(json);
         }
@@ -295,6 +295,6 @@ fn text<'a>(object: &'a Object, key: &str) -> Option<&'a str> {
     object.get(key)?.as_text()
 }
 
-fn required<'a>(object: &'a Object, key: &str) -> Result<&'a str, Invalid> {
+fn required<'a>(object: &'a Object, key: &str) -> Result<&'a str, InvalidInput> {
     text(object, key).ok_or_else(|| invalid!("a type needs a string as its \"{key}\""))
 }

@@ -11,18 +11,18 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value as Json};
 
-use super::decimal::Digits;
+use super::decimal::DecimalDigits;
 use super::decode::names_branches;
-use super::library::{Types, default_of, short_name, type_name};
-use crate::format::{Invalid, invalid};
+use super::library::{NamedTypes, default_of, short_name, type_name};
+use crate::format::{InvalidInput, invalid};
 
-pub(super) fn from_json(root: &Schema, json: &Json) -> Result<Value, Invalid> {
-    let types = Types::of(root);
-    Reader { types: &types, notation: Notation::Data }.value(root, json, short_name(root))
+pub(super) fn from_json(root: &Schema, json: &Json) -> Result<Value, InvalidInput> {
+    let types = NamedTypes::of(root);
+    JsonReader { types: &types, notation: JsonNotation::Data }.value(root, json, short_name(root))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Notation {
+enum JsonNotation {
     /// As decoded data is shown.
     Data,
     /// As a schema gives a default: each byte is a character, and the first branch that fits wins.
@@ -30,13 +30,13 @@ enum Notation {
 }
 
 #[derive(Clone, Copy)]
-struct Reader<'a> {
-    types: &'a Types<'a>,
-    notation: Notation,
+struct JsonReader<'a> {
+    types: &'a NamedTypes<'a>,
+    notation: JsonNotation,
 }
 
-impl<'a> Reader<'a> {
-    fn value(self, schema: &'a Schema, json: &Json, path: &str) -> Result<Value, Invalid> {
+impl<'a> JsonReader<'a> {
+    fn value(self, schema: &'a Schema, json: &Json, path: &str) -> Result<Value, InvalidInput> {
         match (self.types.resolve(schema), json) {
             (Schema::Array(array), Json::Array(items)) => {
                 let items = items.iter().enumerate().map(|(index, item)| {
@@ -48,7 +48,7 @@ impl<'a> Reader<'a> {
                 let entries = entries.iter().map(|(key, value)| {
                     Ok((key.clone(), self.value(&map.types, value, &format!("{path}.{key}"))?))
                 });
-                entries.collect::<Result<_, Invalid>>().map(Value::Map)
+                entries.collect::<Result<_, InvalidInput>>().map(Value::Map)
             }
             (Schema::Record(record), Json::Object(given)) => self.record(record, given, path),
             (Schema::Union(union), _) => self.union(union, json, path),
@@ -63,14 +63,14 @@ impl<'a> Reader<'a> {
         record: &'a RecordSchema,
         given: &Map<String, Json>,
         path: &str,
-    ) -> Result<Value, Invalid> {
+    ) -> Result<Value, InvalidInput> {
         let names: HashSet<_> = record.fields.iter().map(|it| &it.name).collect();
-        if self.notation == Notation::Data
+        if self.notation == JsonNotation::Data
             && let Some(unknown) = given.keys().find(|it| !names.contains(it))
         {
             return Err(invalid!("{path}.{unknown}: the schema has no such field"));
         }
-        let defaults = Reader { notation: Notation::Default, ..self };
+        let defaults = JsonReader { notation: JsonNotation::Default, ..self };
         let mut values = Vec::new();
         for field in &record.fields {
             let path = format!("{path}.{}", field.name);
@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
         Ok(Value::Record(values))
     }
 
-    fn union(self, union: &'a UnionSchema, json: &Json, path: &str) -> Result<Value, Invalid> {
+    fn union(self, union: &'a UnionSchema, json: &Json, path: &str) -> Result<Value, InvalidInput> {
         let names: Vec<_> = union.variants().iter().map(type_name).collect();
         let branch = |index: usize, json: &Json| {
             let value = self.value(&union.variants()[index], json, path);
@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
         let no_branch = || invalid!("{path}: expected one of {}, found {json}", names.join(", "));
         let mut fitting = (0..names.len()).filter_map(|index| branch(index, json).ok());
 
-        if self.notation == Notation::Default || json.is_null() {
+        if self.notation == JsonNotation::Default || json.is_null() {
             return fitting.next().ok_or_else(no_branch);
         } else if !names_branches(union) {
             let only = names.iter().position(|it| *it != "null").ok_or_else(no_branch)?;
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
     fn float<T: FromStr + Copy + Into<f64>>(self, json: &Json) -> Option<T> {
         match json.as_str() {
             Some(text @ ("NaN" | "Infinity" | "-Infinity")) => text.parse().ok(),
-            Some(text) if self.notation == Notation::Default => text.parse().ok(),
+            Some(text) if self.notation == JsonNotation::Default => text.parse().ok(),
             _ => {
                 let number: T = json.as_number()?.to_string().parse().ok()?;
                 f64::is_finite(number.into()).then_some(number)
@@ -150,16 +150,16 @@ impl<'a> Reader<'a> {
     /// A decimal is extended to `size` bytes.
     fn bytes(self, schema: &Schema, json: &Json, size: usize) -> Option<Vec<u8>> {
         let text = json.as_str()?;
-        match (self.notation, Digits::of(schema)) {
-            (Notation::Default, _) => text.chars().map(|it| u8::try_from(it).ok()).collect(),
-            (Notation::Data, Some(digits)) => digits.parse(text, size),
-            (Notation::Data, None) => STANDARD.decode(text).ok(),
+        match (self.notation, DecimalDigits::of(schema)) {
+            (JsonNotation::Default, _) => text.chars().map(|it| u8::try_from(it).ok()).collect(),
+            (JsonNotation::Data, Some(digits)) => digits.parse(text, size),
+            (JsonNotation::Data, None) => STANDARD.decode(text).ok(),
         }
     }
 }
 
 fn expected(schema: &Schema) -> String {
-    if let Some(Digits { precision, scale }) = Digits::of(schema) {
+    if let Some(DecimalDigits { precision, scale }) = DecimalDigits::of(schema) {
         let whole = precision - scale;
         return format!("a string with up to {whole} digits before the point and {scale} after it");
     }

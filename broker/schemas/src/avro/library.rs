@@ -17,9 +17,9 @@ use apache_avro::validator::{
 use apache_avro::{AvroResult, Schema, util};
 use serde_json::{Map, Value};
 
-use super::decimal::Digits;
+use super::decimal::DecimalDigits;
 use super::document::split_name;
-use crate::format::{Invalid, invalid};
+use crate::format::{InvalidInput, invalid};
 
 /// The most memory for one decoded value, in bytes.
 const VALUE_BYTES_MAX: usize = 64 << 20;
@@ -31,7 +31,7 @@ const DEFAULT: &str = "field-default";
 const ALIASES: &str = "other-names";
 
 /// Parses a schema that has full names, and defines each type at its first use.
-pub(super) fn parse(schema: &Value) -> Result<Schema, Invalid> {
+pub(super) fn parse(schema: &Value) -> Result<Schema, InvalidInput> {
     static CONFIGURE: Once = Once::new();
     CONFIGURE.call_once(|| {
         util::max_allocation_bytes(VALUE_BYTES_MAX);
@@ -50,7 +50,7 @@ fn reduced_type(schema: &Value) -> Value {
         name => return name.clone(),
     };
     let is_decimal = schema["logicalType"] == "decimal"
-        && Digits::from_json(object.get("precision"), object.get("scale")).is_some();
+        && DecimalDigits::from_json(object.get("precision"), object.get("scale")).is_some();
     let entries = object.iter().filter_map(|(key, value)| {
         let value = match key.as_str() {
             "aliases" => return Some((ALIASES, value.clone())),
@@ -101,23 +101,23 @@ impl EnumSymbolNameValidator for AnyName {
     }
 }
 
-impl From<apache_avro::Error> for Invalid {
-    fn from(error: apache_avro::Error) -> Invalid {
+impl From<apache_avro::Error> for InvalidInput {
+    fn from(error: apache_avro::Error) -> InvalidInput {
         match error.details() {
             Details::MemoryAllocation { .. } => invalid!("it needs over {VALUE_BYTES_MAX} bytes"),
             Details::DecodeRecursionLimit { .. } => invalid!("it is nested too deeply"),
-            _ => Invalid::new(error),
+            _ => InvalidInput::new(error),
         }
     }
 }
 
 /// The named types of a schema, by their full names.
-pub(super) struct Types<'a>(pub BTreeMap<&'a str, &'a Schema>);
+pub(super) struct NamedTypes<'a>(pub BTreeMap<&'a str, &'a Schema>);
 
-impl<'a> Types<'a> {
+impl<'a> NamedTypes<'a> {
     pub fn of(root: &'a Schema) -> Self {
         let resolved = ResolvedSchema::new(root).expect("each type is defined at its first use");
-        Types(resolved.get_names().values().map(|&it| (type_name(it), it)).collect())
+        NamedTypes(resolved.get_names().values().map(|&it| (type_name(it), it)).collect())
     }
 
     /// The definition that `schema` refers to, or else `schema`.

@@ -2,10 +2,10 @@
 //!
 //! The JSON in these tables has ' in place of ".
 
-use ringlog_registry::Format;
+use ringlog_registry::SchemaFormat;
 
-use super::Avro;
-use crate::format::{Codec, Invalid, Parsed};
+use super::AvroSchema;
+use crate::format::{SchemaCodec, InvalidInput, ParsedSchema};
 use crate::resolved;
 
 /// Every schema here imports this one.
@@ -20,8 +20,8 @@ fn json(text: &str) -> String {
     text.replace('\'', "\"")
 }
 
-fn parse(text: &str) -> Result<Avro, Invalid> {
-    Avro::parse(&resolved(Format::Avro, &json(text), &[("shop.Paid", &json(PAID))]))
+fn parse(text: &str) -> Result<AvroSchema, InvalidInput> {
+    AvroSchema::parse(&resolved(SchemaFormat::Avro, &json(text), &[("shop.Paid", &json(PAID))]))
 }
 
 fn record(fields: &str) -> String {
@@ -29,7 +29,7 @@ fn record(fields: &str) -> String {
 }
 
 #[track_caller]
-fn refuses<T>(result: Result<T, Invalid>, words: &str) {
+fn refuses<T>(result: Result<T, InvalidInput>, words: &str) {
     let why = result.err().map(|it| it.to_string()).unwrap_or_default();
     assert!(why.contains(words), "expected {words:?}, found {why:?}");
 }

@@ -4,15 +4,15 @@
 use apache_avro::Schema;
 use serde_json::Value;
 
-use super::library::{Types, default_of, short_name};
-use crate::format::{Invalid, invalid};
+use super::library::{NamedTypes, default_of, short_name};
+use crate::format::{InvalidInput, invalid};
 
 /// The most levels of a default. One that lacks a field takes that field's default, which may be
 /// itself.
 const DEPTH_MAX: usize = 256;
 
 /// Checks names and defaults. Like Java before 1.12, it allows any namespace.
-pub(super) fn names_and_defaults(types: &Types<'_>) -> Result<(), Invalid> {
+pub(super) fn names_and_defaults(types: &NamedTypes<'_>) -> Result<(), InvalidInput> {
     for (name, &schema) in &types.0 {
         check_name(short_name(schema))?;
         if let Schema::Enum(it) = schema {
@@ -33,7 +33,7 @@ pub(super) fn names_and_defaults(types: &Types<'_>) -> Result<(), Invalid> {
     Ok(())
 }
 
-fn check_name(name: &str) -> Result<(), Invalid> {
+fn check_name(name: &str) -> Result<(), InvalidInput> {
     let begins_well = name.starts_with(|it: char| it.is_alphabetic() || it == '_');
     if begins_well && name.chars().all(|it| it.is_alphanumeric() || it == '_') {
         Ok(())
@@ -45,7 +45,7 @@ fn check_name(name: &str) -> Result<(), Invalid> {
 }
 
 /// Like Java, this takes any string for an enum or a fixed type.
-fn fits<'a>(types: &Types<'a>, schema: &'a Schema, default: &Value, depth: usize) -> bool {
+fn fits<'a>(types: &NamedTypes<'a>, schema: &'a Schema, default: &Value, depth: usize) -> bool {
     let inner = |schema, value| depth < DEPTH_MAX && fits(types, schema, value, depth + 1);
     match (types.resolve(schema), default) {
         (Schema::Null, Value::Null) | (Schema::Boolean, Value::Bool(_)) => true,

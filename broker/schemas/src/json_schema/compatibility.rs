@@ -11,14 +11,14 @@ use std::{mem, ptr};
 use regex::Regex;
 use serde_json::Value;
 
-use super::graph::{Graph, Keywords, Node, NodeId, Type};
+use super::graph::{SchemaGraph, ValidationKeywords, SchemaNode, NodeId, JsonType};
 use crate::format::Incompatibility;
 
 /// The most problems for one pair. Shared definitions could double their number at each level.
 const PROBLEMS_MAX: usize = 20;
 
 #[derive(Clone, Debug, thiserror::Error)]
-enum Reason {
+enum IncompatibilityReason {
     #[error("the reader expects {read}, but the writer allows {written}")]
     Kind { read: String, written: String },
     #[error("none of the reader's alternatives accepts {0}, which the writer allows")]
@@ -36,26 +36,26 @@ enum Reason {
 }
 
 #[derive(Clone)]
-struct Problem {
+struct CompatibilityProblem {
     /// The way from the compared nodes to the value, such as `.lines[].price`.
     path: String,
-    reason: Reason,
+    reason: IncompatibilityReason,
 }
 
-fn problem(reason: Reason) -> Vec<Problem> {
-    vec![Problem { path: String::new(), reason }]
+fn problem(reason: IncompatibilityReason) -> Vec<CompatibilityProblem> {
+    vec![CompatibilityProblem { path: String::new(), reason }]
 }
 
-fn within(step: &str, problems: Vec<Problem>) -> Vec<Problem> {
-    problems.into_iter().map(|it| Problem { path: format!("{step}{}", it.path), ..it }).collect()
+fn within(step: &str, problems: Vec<CompatibilityProblem>) -> Vec<CompatibilityProblem> {
+    problems.into_iter().map(|it| CompatibilityProblem { path: format!("{step}{}", it.path), ..it }).collect()
 }
 
-fn stricter_if(is_stricter: bool, keyword: &'static str) -> Vec<Problem> {
-    if is_stricter { problem(Reason::Stricter(keyword)) } else { Vec::new() }
+fn stricter_if(is_stricter: bool, keyword: &'static str) -> Vec<CompatibilityProblem> {
+    if is_stricter { problem(IncompatibilityReason::Stricter(keyword)) } else { Vec::new() }
 }
 
-pub(super) fn check(reader: &Graph, writer: &Graph) -> Vec<Incompatibility> {
-    let mut check = Check { reader, writer, verdicts: HashMap::new(), trusted: Vec::new() };
+pub(super) fn check(reader: &SchemaGraph, writer: &SchemaGraph) -> Vec<Incompatibility> {
+    let mut check = CompatibilityCheck { reader, writer, verdicts: HashMap::new(), trusted: Vec::new() };
     let problems = within("$", check.compare(reader.main, writer.main)).into_iter();
     let mut found: Vec<_> = problems
         .map(|it| Incompatibility { path: it.path, reason: it.reason.to_string() })
@@ -64,18 +64,18 @@ pub(super) fn check(reader: &Graph, writer: &Graph) -> Vec<Incompatibility> {
     found
 }
 
-type Pair = [*const Node; 2];
+type Pair = [*const SchemaNode; 2];
 
-struct Check<'a> {
-    reader: &'a Graph,
-    writer: &'a Graph,
-    verdicts: HashMap<Pair, Vec<Problem>>,
+struct CompatibilityCheck<'a> {
+    reader: &'a SchemaGraph,
+    writer: &'a SchemaGraph,
+    verdicts: HashMap<Pair, Vec<CompatibilityProblem>>,
     /// The pairs that count as compatible, in the order in which their comparisons began.
     trusted: Vec<Pair>,
 }
 
-impl Check<'_> {
-    fn compare(&mut self, reader: NodeId, writer: NodeId) -> Vec<Problem> {
+impl CompatibilityCheck<'_> {
+    fn compare(&mut self, reader: NodeId, writer: NodeId) -> Vec<CompatibilityProblem> {
         let pair = [self.reader.node(reader), self.writer.node(writer)].map(ptr::from_ref);
         if let Some(problems) = self.verdicts.get(&pair) {
             return problems.clone();
@@ -94,97 +94,97 @@ impl Check<'_> {
         problems
     }
 
-    fn nodes(&mut self, reader: NodeId, writer: NodeId) -> Vec<Problem> {
+    fn nodes(&mut self, reader: NodeId, writer: NodeId) -> Vec<CompatibilityProblem> {
         let read = self.reader.node(reader);
         let written = self.writer.node(writer);
         let other_kind =
-            || problem(Reason::Kind { read: described(read), written: described(written) });
+            || problem(IncompatibilityReason::Kind { read: described(read), written: described(written) });
         match (read, written) {
-            (Node::Anything, _) | (_, Node::Nothing) => Vec::new(),
-            (Node::Nothing, _) => problem(Reason::Forbidden),
-            (Node::OneOf(_), Node::AnyOf(branches)) if branches.len() > 1 => {
-                problem(Reason::Stricter("oneOf"))
+            (SchemaNode::Anything, _) | (_, SchemaNode::Nothing) => Vec::new(),
+            (SchemaNode::Nothing, _) => problem(IncompatibilityReason::Forbidden),
+            (SchemaNode::OneOf(_), SchemaNode::AnyOf(branches)) if branches.len() > 1 => {
+                problem(IncompatibilityReason::Stricter("oneOf"))
             }
-            (_, Node::AnyOf(branches) | Node::OneOf(branches)) => {
+            (_, SchemaNode::AnyOf(branches) | SchemaNode::OneOf(branches)) => {
                 branches.iter().flat_map(|&it| self.compare(reader, it)).collect()
             }
-            (Node::AllOf(parts), _) => {
+            (SchemaNode::AllOf(parts), _) => {
                 parts.iter().flat_map(|&it| self.compare(it, writer)).collect()
             }
-            (Node::AnyOf(branches) | Node::OneOf(branches), _) => {
+            (SchemaNode::AnyOf(branches) | SchemaNode::OneOf(branches), _) => {
                 let mut pairs: Vec<_> = branches.iter().map(|&it| [it, writer]).collect();
-                if let Node::AllOf(parts) = written {
+                if let SchemaNode::AllOf(parts) = written {
                     pairs.extend(parts.iter().map(|&it| [reader, it]));
                 }
                 self.best(pairs)
-                    .unwrap_or_else(|| problem(Reason::NoAlternative(described(written))))
+                    .unwrap_or_else(|| problem(IncompatibilityReason::NoAlternative(described(written))))
             }
-            (_, Node::AllOf(parts)) => {
+            (_, SchemaNode::AllOf(parts)) => {
                 self.best(parts.iter().map(|&it| [reader, it]).collect()).unwrap_or_else(other_kind)
             }
-            (Node::Typed(wide, read), Node::Typed(kind, written))
-                if wide == kind || (*wide == Type::Number && *kind == Type::Integer) =>
+            (SchemaNode::Typed(wide, read), SchemaNode::Typed(kind, written))
+                if wide == kind || (*wide == JsonType::Number && *kind == JsonType::Integer) =>
             {
                 self.typed(*kind, read, written)
             }
-            (Node::Values(read), Node::Values(written)) => {
+            (SchemaNode::Values(read), SchemaNode::Values(written)) => {
                 let read: HashSet<_> = read.iter().collect();
                 let missing = written.iter().filter(|it| !read.contains(it));
-                missing.flat_map(|it| problem(Reason::Missing(it.clone()))).collect()
+                missing.flat_map(|it| problem(IncompatibilityReason::Missing(it.clone()))).collect()
             }
-            (Node::Not(read), Node::Not(written)) => {
+            (SchemaNode::Not(read), SchemaNode::Not(written)) => {
                 mem::swap(&mut self.reader, &mut self.writer);
                 let problems = self.compare(*written, *read);
                 mem::swap(&mut self.reader, &mut self.writer);
                 stricter_if(!problems.is_empty(), "not")
             }
-            (Node::Condition, Node::Condition) => Vec::new(),
-            (_, Node::Anything) => problem(Reason::Open),
+            (SchemaNode::Condition, SchemaNode::Condition) => Vec::new(),
+            (_, SchemaNode::Anything) => problem(IncompatibilityReason::Open),
             _ => other_kind(),
         }
     }
 
     /// The problems of the pair that has the fewest. Pairs of different kinds do not count.
-    fn best(&mut self, pairs: Vec<[NodeId; 2]>) -> Option<Vec<Problem>> {
+    fn best(&mut self, pairs: Vec<[NodeId; 2]>) -> Option<Vec<CompatibilityProblem>> {
         let mut failures = Vec::new();
         for [reader, writer] in pairs {
             let problems = self.compare(reader, writer);
             match &problems[..] {
                 [] => return Some(problems),
-                [Problem { path, reason: Reason::Kind { .. } }] if path.is_empty() => {}
+                [CompatibilityProblem { path, reason: IncompatibilityReason::Kind { .. } }] if path.is_empty() => {}
                 _ => failures.push(problems),
             }
         }
         failures.into_iter().min_by_key(Vec::len)
     }
 
-    fn typed(&mut self, kind: Type, reader: &Keywords, writer: &Keywords) -> Vec<Problem> {
+    fn typed(&mut self, kind: JsonType, reader: &ValidationKeywords, writer: &ValidationKeywords) -> Vec<CompatibilityProblem> {
         let mut problems = match kind {
-            Type::Null | Type::Boolean => Vec::new(),
-            Type::Integer | Type::Number => {
+            JsonType::Null | JsonType::Boolean => Vec::new(),
+            JsonType::Integer | JsonType::Number => {
                 let fits = |step| writer.multiple_of.is_some_and(|it| is_multiple(it, step));
                 stricter_if(!reader.multiple_of.is_none_or(fits), "multipleOf")
             }
-            Type::String => {
+            JsonType::String => {
                 stricter_if(reader.pattern.is_some() && reader.pattern != writer.pattern, "pattern")
             }
-            Type::Array => self.array(reader, writer),
-            Type::Object => self.object(reader, writer),
+            JsonType::Array => self.array(reader, writer),
+            JsonType::Object => self.object(reader, writer),
         };
         for &[min, max] in kind.limits() {
-            let lowest = |it: &Keywords| it.limits.get(min).copied().unwrap_or(f64::NEG_INFINITY);
-            let highest = |it: &Keywords| it.limits.get(max).copied().unwrap_or(f64::INFINITY);
+            let lowest = |it: &ValidationKeywords| it.limits.get(min).copied().unwrap_or(f64::NEG_INFINITY);
+            let highest = |it: &ValidationKeywords| it.limits.get(max).copied().unwrap_or(f64::INFINITY);
             problems.extend(stricter_if(lowest(reader) > lowest(writer), min));
             problems.extend(stricter_if(highest(reader) < highest(writer), max));
         }
         problems
     }
 
-    fn array(&mut self, reader: &Keywords, writer: &Keywords) -> Vec<Problem> {
+    fn array(&mut self, reader: &ValidationKeywords, writer: &ValidationKeywords) -> Vec<CompatibilityProblem> {
         let becomes_unique = reader.has_unique_items && !writer.has_unique_items;
         let mut problems = stricter_if(becomes_unique, "uniqueItems");
         for index in 0..reader.first_items.len().max(writer.first_items.len()) {
-            let item = |it: &Keywords| it.first_items.get(index).copied().unwrap_or(it.other_items);
+            let item = |it: &ValidationKeywords| it.first_items.get(index).copied().unwrap_or(it.other_items);
             let found = self.compare(item(reader), item(writer));
             problems.extend(within(&format!("[{index}]"), found));
         }
@@ -192,7 +192,7 @@ impl Check<'_> {
         problems
     }
 
-    fn object(&mut self, reader: &Keywords, writer: &Keywords) -> Vec<Problem> {
+    fn object(&mut self, reader: &ValidationKeywords, writer: &ValidationKeywords) -> Vec<CompatibilityProblem> {
         let mut problems = Vec::new();
         for name in BTreeSet::from_iter(reader.properties.keys().chain(writer.properties.keys())) {
             let found = self.compare(property(reader, name), property(writer, name));
@@ -200,7 +200,7 @@ impl Check<'_> {
         }
         for name in reader.required.difference(&writer.required) {
             if !reader.defaulted.contains(name) {
-                problems.extend(within(&format!(".{name}"), problem(Reason::Required)));
+                problems.extend(within(&format!(".{name}"), problem(IncompatibilityReason::Required)));
             }
         }
         for (name, read) in &reader.dependent_names {
@@ -210,7 +210,7 @@ impl Check<'_> {
         for (name, &read) in &reader.dependent_schemas {
             problems.extend(match writer.dependent_schemas.get(name) {
                 Some(&written) => self.compare(read, written),
-                None => within(&format!(".{name}"), problem(Reason::Stricter("dependencies"))),
+                None => within(&format!(".{name}"), problem(IncompatibilityReason::Stricter("dependencies"))),
             });
         }
         let found = self.compare(reader.other_properties, writer.other_properties);
@@ -220,7 +220,7 @@ impl Check<'_> {
 }
 
 /// The schema that an object has for a property of this name.
-fn property(object: &Keywords, name: &str) -> NodeId {
+fn property(object: &ValidationKeywords, name: &str) -> NodeId {
     let by_pattern = || {
         let matches = |pattern: &str| Regex::new(pattern).is_ok_and(|it| it.is_match(name));
         object.pattern_properties.iter().find_map(|(pattern, id)| matches(pattern).then_some(id))
@@ -234,14 +234,14 @@ fn is_multiple(number: f64, step: f64) -> bool {
     number == step || (ratio - ratio.round()).abs() <= 4.0 * f64::EPSILON * ratio
 }
 
-fn described(node: &Node) -> String {
+fn described(node: &SchemaNode) -> String {
     match node {
-        Node::Typed(kind, _) => format!("the type {kind:?}").to_lowercase(),
-        Node::Anything => "any value".into(),
-        Node::Nothing => "no value".into(),
-        Node::Values(_) => "the values of an `enum` or `const`".into(),
-        Node::Not(_) => "values that pass a `not`".into(),
-        Node::Condition => "values that pass an `if`".into(),
-        Node::Ref(_) | Node::AllOf(_) | Node::AnyOf(_) | Node::OneOf(_) => "other values".into(),
+        SchemaNode::Typed(kind, _) => format!("the type {kind:?}").to_lowercase(),
+        SchemaNode::Anything => "any value".into(),
+        SchemaNode::Nothing => "no value".into(),
+        SchemaNode::Values(_) => "the values of an `enum` or `const`".into(),
+        SchemaNode::Not(_) => "values that pass a `not`".into(),
+        SchemaNode::Condition => "values that pass an `if`".into(),
+        SchemaNode::Ref(_) | SchemaNode::AllOf(_) | SchemaNode::AnyOf(_) | SchemaNode::OneOf(_) => "other values".into(),
     }
 }

@@ -8,13 +8,13 @@ use boon::Draft;
 use percent_encoding::percent_decode_str;
 use regex_syntax::ast::ErrorKind::{ClassUnclosed, GroupUnclosed, GroupUnopened};
 use regex_syntax::ast::parse::Parser;
-use ringlog_registry::Resolved;
+use ringlog_registry::ResolvedSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use url::Url;
 
-use crate::format::{Invalid, invalid};
+use crate::format::{InvalidInput, invalid};
 
 /// The address of a schema that has no `$id`.
 pub(super) const MAIN_URL: &str = "registry:///";
@@ -25,11 +25,11 @@ pub(super) struct NodeId(usize);
 const ANYTHING: NodeId = NodeId(0);
 const NOTHING: NodeId = NodeId(1);
 
-pub(super) enum Node {
+pub(super) enum SchemaNode {
     Anything,
     Nothing,
     Ref(NodeId),
-    Typed(Type, Rc<Keywords>),
+    Typed(JsonType, Rc<ValidationKeywords>),
     Values(Vec<Value>),
     AllOf(Vec<NodeId>),
     AnyOf(Vec<NodeId>),
@@ -41,7 +41,7 @@ pub(super) enum Node {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Type {
+pub(super) enum JsonType {
     Null,
     Boolean,
     Integer,
@@ -51,35 +51,35 @@ pub(super) enum Type {
     Object,
 }
 
-impl Type {
+impl JsonType {
     /// The keywords of this type's lower and upper limits.
     pub fn limits(self) -> &'static [[&'static str; 2]] {
         match self {
-            Type::Null | Type::Boolean => &[],
-            Type::Integer | Type::Number => {
+            JsonType::Null | JsonType::Boolean => &[],
+            JsonType::Integer | JsonType::Number => {
                 &[["minimum", "maximum"], ["exclusiveMinimum", "exclusiveMaximum"]]
             }
-            Type::String => &[["minLength", "maxLength"]],
-            Type::Array => &[["minItems", "maxItems"], ["minContains", "maxContains"]],
-            Type::Object => &[["minProperties", "maxProperties"]],
+            JsonType::String => &[["minLength", "maxLength"]],
+            JsonType::Array => &[["minItems", "maxItems"], ["minContains", "maxContains"]],
+            JsonType::Object => &[["minProperties", "maxProperties"]],
         }
     }
 }
 
 /// In a schema without `type`, these keywords imply one, and so do a type's limits.
-const IMPLIED_TYPES: [(Type, &str); 4] = [
-    (Type::Number, "multipleOf"),
-    (Type::String, "pattern"),
-    (Type::Array, "items prefixItems additionalItems unevaluatedItems uniqueItems"),
+const IMPLIED_TYPES: [(JsonType, &str); 4] = [
+    (JsonType::Number, "multipleOf"),
+    (JsonType::String, "pattern"),
+    (JsonType::Array, "items prefixItems additionalItems unevaluatedItems uniqueItems"),
     (
-        Type::Object,
+        JsonType::Object,
         "properties patternProperties additionalProperties unevaluatedProperties required \
          dependencies dependentRequired dependentSchemas",
     ),
 ];
 
 /// The constraints that apply to values of a certain type.
-pub(super) struct Keywords {
+pub(super) struct ValidationKeywords {
     pub limits: BTreeMap<&'static str, f64>,
     pub multiple_of: Option<f64>,
     pub pattern: Option<String>,
@@ -96,15 +96,15 @@ pub(super) struct Keywords {
     pub dependent_schemas: BTreeMap<String, NodeId>,
 }
 
-pub(super) struct Graph {
-    nodes: Vec<Node>,
+pub(super) struct SchemaGraph {
+    nodes: Vec<SchemaNode>,
     pub main: NodeId,
     /// The schema and the references that it uses, at the addresses where it expects them.
     pub documents: HashMap<Url, Value>,
 }
 
-impl Graph {
-    pub fn new(schema: &Resolved) -> Result<Graph, Invalid> {
+impl SchemaGraph {
+    pub fn new(schema: &ResolvedSchema) -> Result<SchemaGraph, InvalidInput> {
         let main = serde_json::from_str(&schema.text)?;
         let mut imports = BTreeMap::new();
         for import in &schema.imports {
@@ -112,15 +112,15 @@ impl Graph {
                 .map_err(|error| invalid!("the reference {}: {error}", import.name))?;
             imports.insert(&*import.name, document);
         }
-        let nodes = vec![Node::Anything, Node::Nothing];
-        let mut loader = Loader { nodes, ..Loader::default() };
+        let nodes = vec![SchemaNode::Anything, SchemaNode::Nothing];
+        let mut loader = GraphLoader { nodes, ..GraphLoader::default() };
         let main = loader.document(&main, main_url(), "")?;
         while let Some(link) = loader.links.pop() {
             let target = loader.follow(&link, &imports)?;
-            loader.nodes[link.node.0] = Node::Ref(target);
+            loader.nodes[link.node.0] = SchemaNode::Ref(target);
         }
-        let graph = Graph { nodes: loader.nodes, main, documents: loader.documents };
-        let mut visits = vec![Visit::NotYet; graph.nodes.len()];
+        let graph = SchemaGraph { nodes: loader.nodes, main, documents: loader.documents };
+        let mut visits = vec![VisitState::NotYet; graph.nodes.len()];
         if (0..graph.nodes.len()).any(|index| graph.leads_to_circle(NodeId(index), &mut visits)) {
             return Err(invalid!("a $ref leads in a circle that enters no property and no item"));
         }
@@ -128,33 +128,33 @@ impl Graph {
     }
 
     /// The node with this id, or the one to which it refers.
-    pub fn node(&self, id: NodeId) -> &Node {
+    pub fn node(&self, id: NodeId) -> &SchemaNode {
         match &self.nodes[id.0] {
-            Node::Ref(target) => self.node(*target),
+            SchemaNode::Ref(target) => self.node(*target),
             node => node,
         }
     }
 
     /// Whether checking a value against this node would never end.
-    fn leads_to_circle(&self, id: NodeId, visits: &mut [Visit]) -> bool {
-        if visits[id.0] != Visit::NotYet {
-            return visits[id.0] == Visit::Begun;
+    fn leads_to_circle(&self, id: NodeId, visits: &mut [VisitState]) -> bool {
+        if visits[id.0] != VisitState::NotYet {
+            return visits[id.0] == VisitState::Begun;
         }
         let for_same_value = match &self.nodes[id.0] {
-            Node::Ref(next) | Node::Not(next) => vec![*next],
-            Node::AllOf(next) | Node::AnyOf(next) | Node::OneOf(next) => next.clone(),
-            Node::Typed(_, keywords) => keywords.dependent_schemas.values().copied().collect(),
-            Node::Anything | Node::Nothing | Node::Values(_) | Node::Condition => Vec::new(),
+            SchemaNode::Ref(next) | SchemaNode::Not(next) => vec![*next],
+            SchemaNode::AllOf(next) | SchemaNode::AnyOf(next) | SchemaNode::OneOf(next) => next.clone(),
+            SchemaNode::Typed(_, keywords) => keywords.dependent_schemas.values().copied().collect(),
+            SchemaNode::Anything | SchemaNode::Nothing | SchemaNode::Values(_) | SchemaNode::Condition => Vec::new(),
         };
-        visits[id.0] = Visit::Begun;
+        visits[id.0] = VisitState::Begun;
         let has_circle = for_same_value.into_iter().any(|it| self.leads_to_circle(it, visits));
-        visits[id.0] = Visit::Ended;
+        visits[id.0] = VisitState::Ended;
         has_circle
     }
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Visit {
+enum VisitState {
     NotYet,
     Begun,
     Ended,
@@ -184,15 +184,15 @@ impl<'a> JsonLocation<'a> {
         self.value.get(keyword).map(|value| self.child(keyword, value))
     }
 
-    fn parse<T: DeserializeOwned>(&self) -> Result<T, Invalid> {
+    fn parse<T: DeserializeOwned>(&self) -> Result<T, InvalidInput> {
         T::deserialize(self.value).map_err(|error| invalid!("{}: {error}", self.path))
     }
 
-    fn read<T: DeserializeOwned>(&self, keyword: &str) -> Result<Option<T>, Invalid> {
+    fn read<T: DeserializeOwned>(&self, keyword: &str) -> Result<Option<T>, InvalidInput> {
         self.get(keyword).map(|it| it.parse()).transpose()
     }
 
-    fn members(&self, keyword: &str) -> Result<BTreeMap<String, JsonLocation<'a>>, Invalid> {
+    fn members(&self, keyword: &str) -> Result<BTreeMap<String, JsonLocation<'a>>, InvalidInput> {
         let Some(place) = self.get(keyword) else { return Ok(BTreeMap::new()) };
         let members = place.value.as_object().ok_or_else(|| place.is_not("an object"))?;
         Ok(members.iter().map(|(name, value)| (name.clone(), place.child(name, value))).collect())
@@ -203,30 +203,30 @@ impl<'a> JsonLocation<'a> {
         self.base.join(relative).or_else(|_| main_url().join(relative)).ok()
     }
 
-    fn is_not(&self, expected: &str) -> Invalid {
+    fn is_not(&self, expected: &str) -> InvalidInput {
         invalid!("{} must be {expected}", self.path)
     }
 }
 
 /// A `$ref` that has not been followed yet. Its target's `$id` may come later in the document.
-struct Link<'a> {
+struct UnresolvedRef<'a> {
     node: NodeId,
     target: String,
     place: JsonLocation<'a>,
 }
 
 #[derive(Default)]
-struct Loader<'a> {
-    nodes: Vec<Node>,
+struct GraphLoader<'a> {
+    nodes: Vec<SchemaNode>,
     loaded: HashMap<*const Value, NodeId>,
     /// The documents, and the schemas that have an `$id` or an anchor.
     named: HashMap<Url, JsonLocation<'a>>,
     documents: HashMap<Url, Value>,
-    links: Vec<Link<'a>>,
+    links: Vec<UnresolvedRef<'a>>,
 }
 
-impl<'a> Loader<'a> {
-    fn document(&mut self, value: &'a Value, url: Url, name: &str) -> Result<NodeId, Invalid> {
+impl<'a> GraphLoader<'a> {
+    fn document(&mut self, value: &'a Value, url: Url, name: &str) -> Result<NodeId, InvalidInput> {
         let draft = value["$schema"].as_str().and_then(Draft::from_url).unwrap_or(Draft::V7);
         let place = JsonLocation { value, path: format!("{name}#"), base: url.clone(), draft };
         self.documents.insert(url.clone(), value.clone());
@@ -236,10 +236,10 @@ impl<'a> Loader<'a> {
 
     fn follow(
         &mut self,
-        link: &Link<'a>,
+        link: &UnresolvedRef<'a>,
         imports: &'a BTreeMap<&str, Value>,
-    ) -> Result<NodeId, Invalid> {
-        let Link { target, place, .. } = link;
+    ) -> Result<NodeId, InvalidInput> {
+        let UnresolvedRef { target, place, .. } = link;
         let missing = || invalid!("{}: {target} is not in the schema or a reference", place.path);
         let (file, fragment) = target.split_once('#').unwrap_or((target, ""));
         let url = if file.is_empty() { Some(place.base.clone()) } else { place.address(file) };
@@ -266,7 +266,7 @@ impl<'a> Loader<'a> {
         self.schema(found)
     }
 
-    fn schema(&mut self, mut place: JsonLocation<'a>) -> Result<NodeId, Invalid> {
+    fn schema(&mut self, mut place: JsonLocation<'a>) -> Result<NodeId, InvalidInput> {
         match place.value {
             Value::Bool(true) => return Ok(ANYTHING),
             Value::Bool(false) => return Ok(NOTHING),
@@ -281,8 +281,8 @@ impl<'a> Loader<'a> {
         self.members(&place, "$defs")?;
         let mut parts = Vec::new();
         if let Some(target) = place.read("$ref")? {
-            let node = self.add(Node::Nothing);
-            self.links.push(Link { node, target, place: place.clone() });
+            let node = self.add(SchemaNode::Nothing);
+            self.links.push(UnresolvedRef { node, target, place: place.clone() });
             parts.push(node);
         }
         // Up to draft 7, the keywords beside a `$ref` mean nothing.
@@ -293,7 +293,7 @@ impl<'a> Loader<'a> {
         let id = match parts[..] {
             [] => ANYTHING,
             [only] => only,
-            _ => self.add(Node::AllOf(parts)),
+            _ => self.add(SchemaNode::AllOf(parts)),
         };
         self.loaded.insert(place.value, id);
         Ok(id)
@@ -314,14 +314,14 @@ impl<'a> Loader<'a> {
         }
     }
 
-    fn constraints(&mut self, place: &JsonLocation<'a>) -> Result<Vec<Node>, Invalid> {
+    fn constraints(&mut self, place: &JsonLocation<'a>) -> Result<Vec<SchemaNode>, InvalidInput> {
         let keywords = Rc::new(self.keywords(place)?);
-        let typed = |kind| Node::Typed(kind, Rc::clone(&keywords));
+        let typed = |kind| SchemaNode::Typed(kind, Rc::clone(&keywords));
         let mut nodes = Vec::new();
         match place.get("type") {
             Some(list) if list.value.is_array() => {
-                let kinds = list.parse::<Vec<Type>>()?.into_iter();
-                nodes.push(Node::AnyOf(kinds.map(|it| self.add(typed(it))).collect()));
+                let kinds = list.parse::<Vec<JsonType>>()?.into_iter();
+                nodes.push(SchemaNode::AnyOf(kinds.map(|it| self.add(typed(it))).collect()));
             }
             Some(kind) => nodes.push(typed(kind.parse()?)),
             None => {
@@ -333,20 +333,20 @@ impl<'a> Loader<'a> {
                 }
             }
         }
-        nodes.extend(place.read("enum")?.map(Node::Values));
-        nodes.extend(place.read("const")?.map(|it| Node::Values(vec![it])));
-        nodes.extend(self.list(place, "allOf")?.map(Node::AllOf));
-        nodes.extend(self.list(place, "anyOf")?.map(Node::AnyOf));
-        nodes.extend(self.list(place, "oneOf")?.map(Node::OneOf));
-        nodes.extend(self.one(place, "not")?.map(Node::Not));
-        nodes.extend(self.one(place, "if")?.map(|_| Node::Condition));
+        nodes.extend(place.read("enum")?.map(SchemaNode::Values));
+        nodes.extend(place.read("const")?.map(|it| SchemaNode::Values(vec![it])));
+        nodes.extend(self.list(place, "allOf")?.map(SchemaNode::AllOf));
+        nodes.extend(self.list(place, "anyOf")?.map(SchemaNode::AnyOf));
+        nodes.extend(self.list(place, "oneOf")?.map(SchemaNode::OneOf));
+        nodes.extend(self.one(place, "not")?.map(SchemaNode::Not));
+        nodes.extend(self.one(place, "if")?.map(|_| SchemaNode::Condition));
         for not_compared in ["then", "else", "contains", "propertyNames"] {
             self.one(place, not_compared)?;
         }
         Ok(nodes)
     }
 
-    fn keywords(&mut self, place: &JsonLocation<'a>) -> Result<Keywords, Invalid> {
+    fn keywords(&mut self, place: &JsonLocation<'a>) -> Result<ValidationKeywords, InvalidInput> {
         let [first_items, other_items] = if place.value["items"].is_array() {
             ["items", "additionalItems"]
         } else {
@@ -354,7 +354,7 @@ impl<'a> Loader<'a> {
         };
         let mut defaulted = place.members("properties")?;
         defaulted.retain(|_, it| it.value.get("default").is_some());
-        let mut keywords = Keywords {
+        let mut keywords = ValidationKeywords {
             limits: limits(place)?,
             multiple_of: place.read("multipleOf")?,
             pattern: place.read("pattern")?,
@@ -397,11 +397,11 @@ impl<'a> Loader<'a> {
         place: &JsonLocation<'a>,
         keyword: &str,
         fallback: &str,
-    ) -> Result<NodeId, Invalid> {
+    ) -> Result<NodeId, InvalidInput> {
         Ok(self.one(place, keyword)?.or(self.one(place, fallback)?).unwrap_or(ANYTHING))
     }
 
-    fn one(&mut self, place: &JsonLocation<'a>, keyword: &str) -> Result<Option<NodeId>, Invalid> {
+    fn one(&mut self, place: &JsonLocation<'a>, keyword: &str) -> Result<Option<NodeId>, InvalidInput> {
         place.get(keyword).map(|it| self.schema(it)).transpose()
     }
 
@@ -409,7 +409,7 @@ impl<'a> Loader<'a> {
         &mut self,
         place: &JsonLocation<'a>,
         keyword: &str,
-    ) -> Result<Option<Vec<NodeId>>, Invalid> {
+    ) -> Result<Option<Vec<NodeId>>, InvalidInput> {
         let Some(list) = place.get(keyword) else { return Ok(None) };
         let items = list.value.as_array().ok_or_else(|| list.is_not("an array"))?;
         let items = items.iter().enumerate().map(|(index, it)| list.child(&index.to_string(), it));
@@ -420,17 +420,17 @@ impl<'a> Loader<'a> {
         &mut self,
         place: &JsonLocation<'a>,
         keyword: &str,
-    ) -> Result<BTreeMap<String, NodeId>, Invalid> {
+    ) -> Result<BTreeMap<String, NodeId>, InvalidInput> {
         place.members(keyword)?.into_iter().map(|(name, it)| Ok((name, self.schema(it)?))).collect()
     }
 
-    fn add(&mut self, node: Node) -> NodeId {
+    fn add(&mut self, node: SchemaNode) -> NodeId {
         self.nodes.push(node);
         NodeId(self.nodes.len() - 1)
     }
 }
 
-fn limits(place: &JsonLocation) -> Result<BTreeMap<&'static str, f64>, Invalid> {
+fn limits(place: &JsonLocation) -> Result<BTreeMap<&'static str, f64>, InvalidInput> {
     let mut limits = BTreeMap::new();
     for &keyword in IMPLIED_TYPES.iter().flat_map(|(kind, _)| kind.limits().as_flattened()) {
         let limit = match (keyword.strip_prefix("exclusive"), &place.value[keyword]) {

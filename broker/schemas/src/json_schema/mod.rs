@@ -13,32 +13,32 @@ mod tests;
 use std::cell::OnceCell;
 
 use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader};
-use ringlog_registry::{Resolved, Texts};
+use ringlog_registry::{ResolvedSchema, SchemaTexts};
 use serde_json::Value;
 
-use self::graph::{Graph, MAIN_URL};
-use crate::format::{Codec, Incompatibility, Invalid, Parsed, invalid};
+use self::graph::{SchemaGraph, MAIN_URL};
+use crate::format::{SchemaCodec, Incompatibility, InvalidInput, ParsedSchema, invalid};
 use crate::json;
 use crate::tree::Json;
 
 /// A valid schema with its references.
 pub(crate) struct JsonSchema {
     text: String,
-    graph: Graph,
-    validator: OnceCell<Result<Validator, Invalid>>,
+    graph: SchemaGraph,
+    validator: OnceCell<Result<JsonValidator, InvalidInput>>,
 }
 
-impl Parsed for JsonSchema {
-    fn parse(schema: &Resolved) -> Result<Self, Invalid> {
-        let graph = Graph::new(schema)?;
+impl ParsedSchema for JsonSchema {
+    fn parse(schema: &ResolvedSchema) -> Result<Self, InvalidInput> {
+        let graph = SchemaGraph::new(schema)?;
         Ok(JsonSchema { text: schema.text.clone(), graph, validator: OnceCell::new() })
     }
 
-    fn texts(&self) -> Result<Texts, Invalid> {
+    fn texts(&self) -> Result<SchemaTexts, InvalidInput> {
         let mut json: Json = self.text.parse()?;
         let stored = serde_json::to_string(&json)?;
         sort_keys(&mut json);
-        Ok(Texts { stored, normalized: serde_json::to_string(&json)? })
+        Ok(SchemaTexts { stored, normalized: serde_json::to_string(&json)? })
     }
 
     fn check(&self, writer: &Self) -> Vec<Incompatibility> {
@@ -46,14 +46,14 @@ impl Parsed for JsonSchema {
     }
 }
 
-impl Codec for JsonSchema {
-    fn decode(&self, data: &[u8]) -> Result<String, Invalid> {
+impl SchemaCodec for JsonSchema {
+    fn decode(&self, data: &[u8]) -> Result<String, InvalidInput> {
         Ok(json::compact(data)?)
     }
 
-    fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>, Invalid> {
-        let validator = self.validator.get_or_init(|| Validator::new(&self.graph));
-        let validator = validator.as_ref().map_err(Invalid::clone)?;
+    fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>, InvalidInput> {
+        let validator = self.validator.get_or_init(|| JsonValidator::new(&self.graph));
+        let validator = validator.as_ref().map_err(InvalidInput::clone)?;
         let value: Value = serde_json::from_str(json)?;
         validator.schemas.validate(&value, validator.main).map_err(|error| {
             let causes: Vec<_> = error.causes.iter().map(ToString::to_string).collect();
@@ -63,29 +63,29 @@ impl Codec for JsonSchema {
     }
 }
 
-struct Validator {
+struct JsonValidator {
     schemas: Schemas,
     main: SchemaIndex,
 }
 
-impl Validator {
-    fn new(graph: &Graph) -> Result<Validator, Invalid> {
+impl JsonValidator {
+    fn new(graph: &SchemaGraph) -> Result<JsonValidator, InvalidInput> {
         let mut compiler = Compiler::new();
         compiler.set_default_draft(Draft::V7);
         // The default loader reads files. This one knows no scheme.
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
         for (url, document) in &graph.documents {
-            compiler.add_resource(url.as_str(), document.clone()).map_err(Invalid::new)?;
+            compiler.add_resource(url.as_str(), document.clone()).map_err(InvalidInput::new)?;
         }
         let mut schemas = Schemas::new();
         let main = compiler.compile(MAIN_URL, &mut schemas).map_err(|error| {
             on_one_line(&format!("the validator does not support this schema: {error:#}"))
         })?;
-        Ok(Validator { schemas, main })
+        Ok(JsonValidator { schemas, main })
     }
 }
 
-fn on_one_line(reason: &str) -> Invalid {
+fn on_one_line(reason: &str) -> InvalidInput {
     invalid!("{}", reason.lines().map(str::trim).collect::<Vec<_>>().join(" "))
 }
 

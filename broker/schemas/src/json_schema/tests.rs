@@ -1,11 +1,11 @@
-use ringlog_registry::Format;
+use ringlog_registry::SchemaFormat;
 use serde_json::json;
 
 use super::*;
 use crate::{resolved, rule_table};
 
-fn parse(text: &str, imports: &[(&str, &str)]) -> Result<JsonSchema, Invalid> {
-    JsonSchema::parse(&resolved(Format::Json, text, imports))
+fn parse(text: &str, imports: &[(&str, &str)]) -> Result<JsonSchema, InvalidInput> {
+    JsonSchema::parse(&resolved(SchemaFormat::Json, text, imports))
 }
 
 fn schema(text: &str) -> JsonSchema {

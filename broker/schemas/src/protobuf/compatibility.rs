@@ -8,7 +8,7 @@ use super::print::{label, real_oneof};
 use crate::format::Incompatibility;
 
 pub(super) fn check(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<Incompatibility> {
-    let mut check = Check::default();
+    let mut check = CompatibilityCheck::default();
     if reader.package_name() != writer.package_name() {
         check.differs("package", reader.package_name(), writer.package_name());
     }
@@ -17,13 +17,13 @@ pub(super) fn check(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<Inc
 }
 
 #[derive(Default)]
-struct Check {
+struct CompatibilityCheck {
     /// The full names of the pairs of types that have been reached. Types may contain themselves.
     seen: HashSet<[String; 2]>,
     found: Vec<Incompatibility>,
 }
 
-impl Check {
+impl CompatibilityCheck {
     fn declarations(&mut self, readers: Vec<MessageDescriptor>, writers: Vec<MessageDescriptor>) {
         for writer in writers.iter().filter(|it| !it.is_map_entry()) {
             match readers.iter().find(|it| it.name() == writer.name()) {

@@ -11,23 +11,23 @@ use prost_reflect::{
 use serde::{Serialize, Serializer};
 
 use super::compatibility::local_name;
-use super::{Protobuf, decimals};
-use crate::format::{Codec, Invalid, invalid};
+use super::{ProtobufSchema, decimals};
+use crate::format::{SchemaCodec, InvalidInput, invalid};
 use crate::json;
 use crate::tree::Json;
 
-impl Codec for Protobuf {
-    fn decode(&self, mut data: &[u8]) -> Result<String, Invalid> {
+impl SchemaCodec for ProtobufSchema {
+    fn decode(&self, mut data: &[u8]) -> Result<String, InvalidInput> {
         let kind = read_path(&self.declaring_file(), &mut data)
             .ok_or_else(|| invalid!("it names a message type that the schema lacks"))?;
         let message = DynamicMessage::decode(kind.clone(), data).map_err(|error| {
             // The text begins with the path of every enclosing field, and ends with the cause.
-            Invalid::new(error.to_string().rsplit(": ").next().unwrap_or_default())
+            InvalidInput::new(error.to_string().rsplit(": ").next().unwrap_or_default())
         })?;
         if let Some(field) = message.unknown_fields().next() {
             return Err(invalid!("the schema has no field with the number {}", field.number()));
         }
-        let mut json = json::write(&Mapped(&message))?;
+        let mut json = json::write(&MessageAsJson(&message))?;
         if json.contains("null") {
             let mut tree: Json = json.parse()?;
             restore_floats(&mut tree, &Value::Message(message));
@@ -36,7 +36,7 @@ impl Codec for Protobuf {
         decimals::convert(json, &kind, decimals::to_digits)
     }
 
-    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, InvalidInput> {
         let file = self.declaring_file();
         let mut kinds = file.parent_pool().all_messages().filter(|it| it.parent_file() == file);
         let kind = match message {
@@ -89,7 +89,7 @@ fn path_of(kind: &MessageDescriptor) -> Vec<u8> {
 }
 
 /// The library encodes a message that lacks a `required` field, but consumers refuse it.
-fn check_required(value: &Value) -> Result<(), Invalid> {
+fn check_required(value: &Value) -> Result<(), InvalidInput> {
     match value {
         Value::Message(message) => {
             let kind = message.descriptor();
@@ -133,9 +133,9 @@ fn restore_floats(json: &mut Json, value: &Value) {
     }
 }
 
-struct Mapped<'a>(&'a DynamicMessage);
+struct MessageAsJson<'a>(&'a DynamicMessage);
 
-impl Serialize for Mapped<'_> {
+impl Serialize for MessageAsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let options = SerializeOptions::new()
             .use_proto_field_name(true)

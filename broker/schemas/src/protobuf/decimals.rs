@@ -8,7 +8,7 @@ use bigdecimal::num_bigint::BigInt;
 use prost_reflect::{Kind, MessageDescriptor};
 use serde::{Deserialize, Serialize};
 
-use crate::format::{Invalid, invalid};
+use crate::format::{InvalidInput, invalid};
 use crate::tree::Json;
 
 const NAME: &str = "confluent.type.Decimal";
@@ -18,21 +18,21 @@ const PLAIN_SCALES: std::ops::RangeInclusive<i64> = 0..=40;
 const JSON_BYTES_MAX: usize = 4096;
 
 #[derive(Serialize, Deserialize)]
-struct Fields {
+struct DecimalFields {
     value: String,
     precision: u64,
     scale: i64,
 }
 
 /// Turns the JSON of one decimal into its other form.
-type Change = fn(&str) -> Result<String, Invalid>;
+type Change = fn(&str) -> Result<String, InvalidInput>;
 
 /// Applies `change` to each decimal in `json`, which is a message of this kind.
 pub(super) fn convert(
     json: String,
     kind: &MessageDescriptor,
     change: Change,
-) -> Result<String, Invalid> {
+) -> Result<String, InvalidInput> {
     if kind.parent_pool().get_message_by_name(NAME).is_none() {
         return Ok(json);
     }
@@ -41,7 +41,7 @@ pub(super) fn convert(
     Ok(crate::json::write(&tree)?)
 }
 
-fn visit(json: &mut Json, kind: &MessageDescriptor, change: Change) -> Result<(), Invalid> {
+fn visit(json: &mut Json, kind: &MessageDescriptor, change: Change) -> Result<(), InvalidInput> {
     if let Json::Array(items) = json {
         items.iter_mut().try_for_each(|item| visit(item, kind, change))?;
     } else if kind.full_name() == NAME {
@@ -61,9 +61,9 @@ fn visit(json: &mut Json, kind: &MessageDescriptor, change: Change) -> Result<()
     Ok(())
 }
 
-pub(super) fn to_digits(json: &str) -> Result<String, Invalid> {
-    let Fields { value, scale, .. } = serde_json::from_str(json)?;
-    let unscaled = BigInt::from_signed_bytes_be(&STANDARD.decode(value).map_err(Invalid::new)?);
+pub(super) fn to_digits(json: &str) -> Result<String, InvalidInput> {
+    let DecimalFields { value, scale, .. } = serde_json::from_str(json)?;
+    let unscaled = BigInt::from_signed_bytes_be(&STANDARD.decode(value).map_err(InvalidInput::new)?);
     Ok(if PLAIN_SCALES.contains(&scale) {
         format!("\"{}\"", BigDecimal::new(unscaled, scale).to_plain_string())
     } else {
@@ -72,7 +72,7 @@ pub(super) fn to_digits(json: &str) -> Result<String, Invalid> {
 }
 
 /// Takes a string, a number, or the fields themselves.
-pub(super) fn from_digits(json: &str) -> Result<String, Invalid> {
+pub(super) fn from_digits(json: &str) -> Result<String, InvalidInput> {
     if json.starts_with('{') {
         return Ok(json.into());
     }
@@ -80,5 +80,5 @@ pub(super) fn from_digits(json: &str) -> Result<String, Invalid> {
     let number = number.map_err(|_| invalid!("{json} is not a decimal number"))?;
     let (unscaled, scale) = number.as_bigint_and_exponent();
     let value = STANDARD.encode(unscaled.to_signed_bytes_be());
-    Ok(serde_json::to_string(&Fields { value, precision: number.digits(), scale })?)
+    Ok(serde_json::to_string(&DecimalFields { value, precision: number.digits(), scale })?)
 }

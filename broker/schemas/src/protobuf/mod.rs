@@ -19,37 +19,37 @@ use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DynamicMessage, FileDescriptor, ReflectMessage};
 use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
-use ringlog_registry::{Resolved, Texts};
+use ringlog_registry::{ResolvedSchema, SchemaTexts};
 
-use self::print::Order;
-use crate::format::{Incompatibility, Invalid, Parsed, invalid};
+use self::print::PrintOrder;
+use crate::format::{Incompatibility, InvalidInput, ParsedSchema, invalid};
 
 /// The name of the schema's own file, as in Confluent's descriptors.
 const MAIN_FILE: &str = "default";
 
 /// A compiled file with its imports.
-pub(crate) struct Protobuf(FileDescriptor);
+pub(crate) struct ProtobufSchema(FileDescriptor);
 
-impl Parsed for Protobuf {
-    fn parse(schema: &Resolved) -> Result<Self, Invalid> {
+impl ParsedSchema for ProtobufSchema {
+    fn parse(schema: &ResolvedSchema) -> Result<Self, InvalidInput> {
         let imports = schema.imports.iter().map(|it| (it.name.clone(), it.text.clone()));
         let files = imports.chain([(MAIN_FILE.to_string(), schema.text.clone())]);
-        let mut compiler = Compiler::with_file_resolver(Files(files.collect()));
+        let mut compiler = Compiler::with_file_resolver(ProtoFiles(files.collect()));
         compiler.open_file(MAIN_FILE).map_err(|error| match error.file() {
             // This form begins with the file, the line and the column.
             Some(_) => invalid!("{error:?}"),
-            None => Invalid::new(error),
+            None => InvalidInput::new(error),
         })?;
         let pool = compiler.descriptor_pool();
-        Ok(Protobuf(pool.get_file_by_name(MAIN_FILE).expect("the file has been compiled")))
+        Ok(ProtobufSchema(pool.get_file_by_name(MAIN_FILE).expect("the file has been compiled")))
     }
 
-    fn texts(&self) -> Result<Texts, Invalid> {
-        let stored = print::file(&self.0, Order::Declared)?;
+    fn texts(&self) -> Result<SchemaTexts, InvalidInput> {
+        let stored = print::file(&self.0, PrintOrder::Declared)?;
         // A descriptor can hold what the language forbids, such as a name with a space.
         File::from_source(MAIN_FILE, &stored)
             .map_err(|error| invalid!("the descriptor has no valid text: {error}"))?;
-        Ok(Texts { stored, normalized: print::file(&self.0, Order::Sorted)? })
+        Ok(SchemaTexts { stored, normalized: print::file(&self.0, PrintOrder::Sorted)? })
     }
 
     fn check(&self, writer: &Self) -> Vec<Incompatibility> {
@@ -57,7 +57,7 @@ impl Parsed for Protobuf {
     }
 }
 
-impl Protobuf {
+impl ProtobufSchema {
     /// The descriptor in Base64, for `format=serialized`.
     pub(crate) fn serialized(&self) -> String {
         // Unlike a `FileDescriptorProto`, a dynamic message keeps custom options.
@@ -81,9 +81,9 @@ impl Protobuf {
 }
 
 /// The texts of a schema and its references, by name. The compiler sees no file system.
-struct Files(HashMap<String, String>);
+struct ProtoFiles(HashMap<String, String>);
 
-impl FileResolver for Files {
+impl FileResolver for ProtoFiles {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
         // The library relies on the fields of the well-known types, so no reference replaces them.
         if let Ok(file) = GoogleFileResolver::new().open_file(name) {

@@ -13,27 +13,27 @@ use prost_reflect::{
     MessageDescriptor, OneofDescriptor, ReflectMessage, ServiceDescriptor, Syntax, Value,
 };
 
-use crate::format::{Invalid, invalid};
+use crate::format::{InvalidInput, invalid};
 
 /// The order of imports, fields, enum values and reservations.
 #[derive(Clone, Copy)]
-pub(super) enum Order {
+pub(super) enum PrintOrder {
     Declared,
     Sorted,
 }
 
-impl Order {
+impl PrintOrder {
     fn arrange<T, K: Ord>(self, items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<T> {
         let mut items: Vec<T> = items.collect();
         match self {
-            Order::Declared => {}
-            Order::Sorted => items.sort_by_key(key),
+            PrintOrder::Declared => {}
+            PrintOrder::Sorted => items.sort_by_key(key),
         }
         items
     }
 }
 
-pub(super) fn file(file: &FileDescriptor, order: Order) -> Result<String, Invalid> {
+pub(super) fn file(file: &FileDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
     let proto = file.file_descriptor_proto();
     let version = if file.syntax() == Syntax::Proto3 { 3 } else { 2 };
     let mut head = format!("syntax = \"proto{version}\";\n");
@@ -56,11 +56,11 @@ pub(super) fn file(file: &FileDescriptor, order: Order) -> Result<String, Invali
     Ok(parts.join("\n"))
 }
 
-fn message(kind: &MessageDescriptor, order: Order) -> Result<String, Invalid> {
+fn message(kind: &MessageDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
     Ok(block(&format!("message {}", kind.name()), &message_body(kind, order)?))
 }
 
-fn message_body(kind: &MessageDescriptor, order: Order) -> Result<String, Invalid> {
+fn message_body(kind: &MessageDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
     let mut body = option_lines(&kind.options())?;
     let ranges = kind.reserved_ranges().map(|it| i64::from(it.start)..=i64::from(it.end) - 1);
     body += &reservations(ranges, kind.reserved_names(), order);
@@ -133,7 +133,7 @@ pub(super) fn label(field: &FieldDescriptorProto, file: &FileDescriptor) -> &'st
     }
 }
 
-fn field(field: &FieldDescriptor, order: Order) -> Result<String, Invalid> {
+fn field(field: &FieldDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
     let proto = field.field_descriptor_proto();
     let name = field.name();
     let mut options = options(&field.options())?;
@@ -157,7 +157,7 @@ fn field(field: &FieldDescriptor, order: Order) -> Result<String, Invalid> {
     })
 }
 
-fn extension(field: &ExtensionDescriptor) -> Result<String, Invalid> {
+fn extension(field: &ExtensionDescriptor) -> Result<String, InvalidInput> {
     let proto = field.field_descriptor_proto();
     let name = field.name();
     if field.is_group() {
@@ -173,7 +173,7 @@ fn extension(field: &ExtensionDescriptor) -> Result<String, Invalid> {
     Ok(block(&format!("extend .{}", field.containing_message().full_name()), &line))
 }
 
-fn enumeration(kind: &EnumDescriptor, order: Order) -> Result<String, Invalid> {
+fn enumeration(kind: &EnumDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
     let mut body = option_lines(&kind.options())?;
     let ranges = kind.reserved_ranges().map(|it| i64::from(*it.start())..=i64::from(*it.end()));
     body += &reservations(ranges, kind.reserved_names(), order);
@@ -187,7 +187,7 @@ fn enumeration(kind: &EnumDescriptor, order: Order) -> Result<String, Invalid> {
     Ok(block(&format!("enum {}", kind.name()), &body))
 }
 
-fn service(service: &ServiceDescriptor) -> Result<String, Invalid> {
+fn service(service: &ServiceDescriptor) -> Result<String, InvalidInput> {
     let argument = |kind: MessageDescriptor, is_stream| {
         format!("({}.{})", if is_stream { "stream " } else { "" }, kind.full_name())
     };
@@ -204,7 +204,7 @@ fn service(service: &ServiceDescriptor) -> Result<String, Invalid> {
 fn reservations<'a>(
     ranges: impl Iterator<Item = RangeInclusive<i64>>,
     names: impl Iterator<Item = &'a str>,
-    order: Order,
+    order: PrintOrder,
 ) -> String {
     let ranges = order.arrange(ranges, |it| *it.start()).into_iter();
     let ranges = ranges.map(|range| match range.into_inner() {
@@ -216,7 +216,7 @@ fn reservations<'a>(
 }
 
 /// Each option as `name = value`. A repeated option occurs once for each value.
-fn options(set: &DynamicMessage) -> Result<Vec<String>, Invalid> {
+fn options(set: &DynamicMessage) -> Result<Vec<String>, InvalidInput> {
     let mut options = Vec::new();
     for (name, values) in assignments(set, |name| format!("(.{name})"))? {
         options.extend(values.iter().map(|value| format!("{name} = {value}")));
@@ -224,7 +224,7 @@ fn options(set: &DynamicMessage) -> Result<Vec<String>, Invalid> {
     Ok(options)
 }
 
-fn option_lines(set: &DynamicMessage) -> Result<String, Invalid> {
+fn option_lines(set: &DynamicMessage) -> Result<String, InvalidInput> {
     Ok(options(set)?.iter().map(|it| format!("option {it};\n")).collect())
 }
 
@@ -232,7 +232,7 @@ fn option_lines(set: &DynamicMessage) -> Result<String, Invalid> {
 fn assignments(
     message: &DynamicMessage,
     extension_name: fn(&str) -> String,
-) -> Result<BTreeMap<String, Vec<String>>, Invalid> {
+) -> Result<BTreeMap<String, Vec<String>>, InvalidInput> {
     if let Some(field) = message.unknown_fields().next() {
         let kind = message.descriptor();
         return Err(invalid!("no import declares option {} of {}", field.number(), kind.name()));
@@ -248,7 +248,7 @@ fn assignments(
 }
 
 /// The elements of a list or a map, or else the one value.
-fn literals(value: &Value, kind: &Kind) -> Result<Vec<String>, Invalid> {
+fn literals(value: &Value, kind: &Kind) -> Result<Vec<String>, InvalidInput> {
     match (value, kind) {
         (Value::List(items), _) => items.iter().map(|it| literal(it, kind)).collect(),
         (Value::Map(map), Kind::Message(entry)) => {
@@ -265,7 +265,7 @@ fn literals(value: &Value, kind: &Kind) -> Result<Vec<String>, Invalid> {
 }
 
 /// The library's own text would list a map's entries in random order.
-fn literal(value: &Value, kind: &Kind) -> Result<String, Invalid> {
+fn literal(value: &Value, kind: &Kind) -> Result<String, InvalidInput> {
     Ok(match value {
         Value::Message(message) => {
             let fields = assignments(message, |name| format!("[{name}]"))?;

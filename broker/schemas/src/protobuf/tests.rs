@@ -1,23 +1,23 @@
 //! The acceptance suite `schema-formats` also compares generated data with Google's library.
 
-use ringlog_registry::Format;
+use ringlog_registry::SchemaFormat;
 
 use super::*;
-use crate::format::Codec;
+use crate::format::SchemaCodec;
 use crate::{resolved, rule_table};
 
-fn parse(text: &str, imports: &[(&str, &str)]) -> Result<Protobuf, Invalid> {
-    Protobuf::parse(&resolved(Format::Protobuf, text, imports))
+fn parse(text: &str, imports: &[(&str, &str)]) -> Result<ProtobufSchema, InvalidInput> {
+    ProtobufSchema::parse(&resolved(SchemaFormat::Protobuf, text, imports))
 }
 
 /// The syntax is proto3, unless a field is required.
-fn schema(body: &str) -> Protobuf {
+fn schema(body: &str) -> ProtobufSchema {
     let version = if body.contains("required") { 2 } else { 3 };
     parse(&format!("syntax = 'proto{version}'; {body}"), &[]).expect(body)
 }
 
 #[track_caller]
-fn refuses<T>(result: Result<T, Invalid>, words: &str) {
+fn refuses<T>(result: Result<T, InvalidInput>, words: &str) {
     let reason = result.err().expect(words).to_string();
     assert!(reason.contains(words), "{reason}");
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringlog_client::{Bootstrap, Client, requests};
+use ringlog_client::{BootstrapServers, BrokerClient, requests};
 use ringlog_loadgen::net::control::check;
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::{Failure, eventually, now_ms};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_configs::RESOURCE_TOPIC;
@@ -34,7 +34,7 @@ pub const INCOMPLETE: &str = "a response lacks what was asked for";
 
 /// A connection to a broker.
 pub struct Connection {
-    client: Client,
+    client: BrokerClient,
     /// Whether a ListOffsets that has timed out is sent a second time. Set this only for Apache
     /// Kafka. It reports a timeout at once if a search of its remote storage ends between two
     /// checks of the search's state. That happened to 9 of 187,693 requests with version 4.3.1.
@@ -45,8 +45,8 @@ impl Connection {
     /// Connects, waiting for a broker that is still starting.
     pub fn open(address: SocketAddr) -> Result<Self, Failure> {
         let timeout = Duration::from_millis(TIMEOUT_MS as u64);
-        let broker = Bootstrap::new(&address.to_string()).with_timeout(timeout);
-        eventually(|| Ok(Self { client: Client::connect(&broker)?, repeats_lookups: false }))
+        let broker = BootstrapServers::new(&address.to_string()).with_timeout(timeout);
+        eventually(|| Ok(Self { client: BrokerClient::connect(&broker)?, repeats_lookups: false }))
     }
 
     /// Sends a request about `subject`, and fails if the response has any error code.
@@ -202,15 +202,15 @@ impl Connection {
 
     /// The offset for a timestamp of ListOffsets, or -1 if there is none.
     pub fn offset_at(&mut self, topic: &str, timestamp: i64) -> Result<i64, Failure> {
-        self.offset(topic, timestamp, Isolation::ReadUncommitted)
+        self.offset(topic, timestamp, IsolationLevel::ReadUncommitted)
     }
 
     /// The high watermark, or for `read_committed` the last stable offset.
-    pub fn end_offset(&mut self, topic: &str, isolation: Isolation) -> Result<i64, Failure> {
+    pub fn end_offset(&mut self, topic: &str, isolation: IsolationLevel) -> Result<i64, Failure> {
         self.offset(topic, list_offsets::LATEST, isolation)
     }
 
-    fn offset(&mut self, topic: &str, at: i64, isolation: Isolation) -> Result<i64, Failure> {
+    fn offset(&mut self, topic: &str, at: i64, isolation: IsolationLevel) -> Result<i64, Failure> {
         let mut request = requests::list_offsets(topic, [(0, at)]);
         request.isolation_level = isolation.code();
         request.timeout_ms = LOOKUP_TIMEOUT_MS;
@@ -230,7 +230,7 @@ impl Connection {
         &mut self,
         topic: &str,
         fetch_offset: i64,
-        isolation: Isolation,
+        isolation: IsolationLevel,
         bytes_max: i32,
         max_wait_ms: i32,
     ) -> Result<fetch::PartitionData, Failure> {
@@ -250,7 +250,7 @@ impl Connection {
     pub fn read(
         &mut self,
         topic: &str,
-        isolation: Isolation,
+        isolation: IsolationLevel,
         bytes_max: i32,
         mut visit: impl FnMut(&[Batch<'_>], Vec<fetch::AbortedTransaction>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {

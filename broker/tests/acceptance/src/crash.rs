@@ -13,8 +13,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use ringlog_loadgen::net::control::Control;
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::net::control::ControlConnection;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::load::{Loadgen, Report, Running};
 use ringlog_testkit::process::Subprocess;
 use ringlog_testkit::table::{Spread, Table};
@@ -184,8 +184,8 @@ impl<'a> Load<'a> {
         let address = self.address.to_string();
         let all = Vec::from_iter(0..self.partitions as i32);
         server.wait_for(ASK_INTERVAL, || {
-            let mut control = Control::connect(&address, &Default::default())?;
-            Ok(control.offsets(TOPIC, &all, LATEST, Isolation::ReadUncommitted).map(drop)?)
+            let mut control = ControlConnection::connect(&address, &Default::default())?;
+            Ok(control.offsets(TOPIC, &all, LATEST, IsolationLevel::ReadUncommitted).map(drop)?)
         })
     }
 

@@ -46,7 +46,7 @@ const BLOCK_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// One thing that a page tells its reader to do.
 #[derive(Debug, PartialEq)]
-enum Step {
+enum DocumentStep {
     /// Commands, and the lines that they must print.
     Run(String, Vec<String>),
     Interrupt,
@@ -58,20 +58,20 @@ fn is_server(commands: &str) -> bool {
     SERVERS.contains(&command) || command.starts_with("ringlog local ")
 }
 
-fn steps_of(page: &str) -> Vec<Step> {
+fn steps_of(page: &str) -> Vec<DocumentStep> {
     let mut steps = Vec::new();
     for (index, part) in page.split("```").enumerate() {
         let (language, body) = part.split_once('\n').unwrap_or_default();
         if index % 2 == 0 {
-            steps.extend(part.contains("Ctrl-C").then_some(Step::Interrupt));
-            steps.extend(part.contains("new terminal").then_some(Step::NewTerminal));
+            steps.extend(part.contains("Ctrl-C").then_some(DocumentStep::Interrupt));
+            steps.extend(part.contains("new terminal").then_some(DocumentStep::NewTerminal));
         } else if language == "sh" {
-            steps.push(Step::Run(body.trim().into(), Vec::new()));
+            steps.push(DocumentStep::Run(body.trim().into(), Vec::new()));
         } else {
             for line in body.lines() {
                 match (line.strip_prefix("$ "), steps.last_mut()) {
-                    (Some(command), _) => steps.push(Step::Run(command.into(), Vec::new())),
-                    (None, Some(Step::Run(_, expected))) => expected.push(line.into()),
+                    (Some(command), _) => steps.push(DocumentStep::Run(command.into(), Vec::new())),
+                    (None, Some(DocumentStep::Run(_, expected))) => expected.push(line.into()),
                     (None, _) => {}
                 }
             }
@@ -191,9 +191,9 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
         let mut shell = Terminal::open(folder, "shell.log")?;
         let mut server = None;
         let steps = steps_of(&fs::read_to_string(workspace.root().join(page))?);
-        for step in steps.into_iter().chain([Step::NewTerminal]) {
+        for step in steps.into_iter().chain([DocumentStep::NewTerminal]) {
             match step {
-                Step::Run(commands, expected) => {
+                DocumentStep::Run(commands, expected) => {
                     println!("{page}: {}", commands.lines().next().unwrap_or_default());
                     match is_server(&commands) {
                         true => server.insert(Terminal::open(folder, "server.log")?),
@@ -201,8 +201,8 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
                     }
                     .run(&commands, &expected)?;
                 }
-                Step::Interrupt => server.take().map_or(Ok(()), Terminal::interrupt)?,
-                Step::NewTerminal => {
+                DocumentStep::Interrupt => server.take().map_or(Ok(()), Terminal::interrupt)?,
+                DocumentStep::NewTerminal => {
                     shell.run("wait", &[])?;
                     shell = Terminal::open(folder, "shell.log")?;
                 }
@@ -227,10 +227,10 @@ mod tests {
         let page = "```sh\na\n```\nIt logs:\n```text\nup … port 1\n```\nPress Ctrl-C.\n\
                     ```console\n$ b\n$ c\nhello\n```\n";
         let run = |command: &str, lines: &[&str]| {
-            Step::Run(command.into(), lines.iter().map(|it| it.to_string()).collect())
+            DocumentStep::Run(command.into(), lines.iter().map(|it| it.to_string()).collect())
         };
         let steps =
-            [run("a", &["up … port 1"]), Step::Interrupt, run("b", &[]), run("c", &["hello"])];
+            [run("a", &["up … port 1"]), DocumentStep::Interrupt, run("b", &[]), run("c", &["hello"])];
         assert_eq!(steps_of(page), steps);
         let expected = ["up … port 1".to_string()];
         assert_eq!(first_missing("12:00  up on port  1", &expected), None);

@@ -13,8 +13,8 @@ mod view;
 use std::collections::BTreeMap;
 use std::fs;
 
-use history::{Contents, History, JUMP_MS, ROLLS, SEGMENT_MS, Step};
-use ringlog_loadgen::options::Isolation;
+use history::{Contents, History, JUMP_MS, ROLLS, SEGMENT_MS, HistoryStep};
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::process::Server;
 use ringlog_testkit::workspace::Workspace;
@@ -204,11 +204,11 @@ impl Equality {
         self.on_both(|side| side.connection.create(topic, 1, &settings))
     }
 
-    fn write(&mut self, topic: &str, steps: &[Step]) -> Result<(), Failure> {
+    fn write(&mut self, topic: &str, steps: &[HistoryStep]) -> Result<(), Failure> {
         self.on_both(|Side { connection, .. }| {
             steps.iter().try_for_each(|step| match step {
-                Step::Batch(batch) => connection.append(topic, batch.clone()).map(drop),
-                Step::Marker { producer_id, epoch, committed } => {
+                HistoryStep::Batch(batch) => connection.append(topic, batch.clone()).map(drop),
+                HistoryStep::Marker { producer_id, epoch, committed } => {
                     connection.end_transaction(topic, *producer_id, *epoch, *committed)
                 }
             })
@@ -263,7 +263,7 @@ impl Equality {
         let Topic { name, history, .. } = topic;
         self.write(name, &history.round()?)?;
         let Side { connection, data, .. } = &mut self.sides[0];
-        let stable = connection.end_offset(name, Isolation::ReadCommitted)?;
+        let stable = connection.end_offset(name, IsolationLevel::ReadCommitted)?;
         let end = data.segments(name)?.into_iter().rfind(|base| *base <= stable).unwrap_or(0);
         let first = connection.start_offset(name)? + 1;
         if topic.policy.contains("delete") && first < end && history.random.bool() {

@@ -10,7 +10,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ringlog_client::{Bootstrap, Client, Security, requests};
+use ringlog_client::{BootstrapServers, BrokerClient, SecurityConfig, requests};
 use ringlog_testkit::{Failure, eventually, http, now_ms};
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
@@ -99,10 +99,10 @@ impl Prober {
 }
 
 /// How a client with this file of `properties` reaches a broker.
-pub fn bootstrap(broker: SocketAddr, properties: Option<&str>) -> Result<Bootstrap, Failure> {
-    let security = properties.map(|file| Security::read(file, drop)).transpose()?;
-    let Security { tls, credentials } = security.unwrap_or_default();
-    Ok(Bootstrap::new(&broker.to_string()).with_tls(tls).with_credentials(credentials))
+pub fn bootstrap(broker: SocketAddr, properties: Option<&str>) -> Result<BootstrapServers, Failure> {
+    let security = properties.map(|file| SecurityConfig::read(file, drop)).transpose()?;
+    let SecurityConfig { tls, credentials } = security.unwrap_or_default();
+    Ok(BootstrapServers::new(&broker.to_string()).with_tls(tls).with_credentials(credentials))
 }
 
 /// The body of a node's `/health`, if it answers.
@@ -148,10 +148,10 @@ impl Verdict {
 }
 
 struct ProbingClient {
-    settings: Bootstrap,
+    settings: BootstrapServers,
     /// The first one is asked for metadata.
     brokers: Vec<String>,
-    connections: BTreeMap<String, Client>,
+    connections: BTreeMap<String, BrokerClient>,
 }
 
 impl ProbingClient {
@@ -159,7 +159,7 @@ impl ProbingClient {
     fn create_topic(&self) -> Result<(), Failure> {
         let request = requests::create_topic(NAME, PARTITIONS, -1, []);
         let _: CreateTopicsResponse =
-            Client::connect(&self.settings)?.call(&create_topics::API, &request)?;
+            BrokerClient::connect(&self.settings)?.call(&create_topics::API, &request)?;
         Ok(())
     }
 
@@ -216,7 +216,7 @@ impl ProbingClient {
     ) -> Result<R, Failure> {
         let client = match self.connections.entry(broker.into()) {
             Entry::Occupied(open) => open.into_mut(),
-            Entry::Vacant(new) => new.insert(Client::connect(&self.settings.at(broker.into()))?),
+            Entry::Vacant(new) => new.insert(BrokerClient::connect(&self.settings.at(broker.into()))?),
         };
         let response: R = client.call(api, request)?;
         match response.errors().into_iter().find(|code| !code.is_none()) {

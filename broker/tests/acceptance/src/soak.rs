@@ -10,7 +10,7 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::load::{Loadgen, Report};
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server};
@@ -286,7 +286,7 @@ impl Soak {
             ("compacted", updates::TOPIC, self.data.cleaned_offset(updates::TOPIC)),
             ("compacted", offsets, self.data.cleaned_offset(offsets)),
         ] {
-            let end = self.connection.end_offset(topic, Isolation::ReadUncommitted)?;
+            let end = self.connection.end_offset(topic, IsolationLevel::ReadUncommitted)?;
             let percent = 100.0 * offset as f64 / end as f64;
             promises.at_least(&format!("{what} of {topic}"), percent, 30.0, "%");
         }

@@ -1,7 +1,7 @@
 //! Random updates of a fixed set of keys, and the check that a topic holds their latest values.
 
 use fastrand::Rng;
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::Failure;
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
@@ -70,7 +70,7 @@ impl Updates {
     ) -> Result<Checked, Failure> {
         let mut found = vec![None; self.latest.len()];
         let mut superseded = 0;
-        connection.read(TOPIC, Isolation::ReadUncommitted, 1 << 20, |batches, _| {
+        connection.read(TOPIC, IsolationLevel::ReadUncommitted, 1 << 20, |batches, _| {
             for batch in batches {
                 for record in batch.records() {
                     let record = record?;

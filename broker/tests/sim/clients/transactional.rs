@@ -36,7 +36,7 @@ pub struct Transactional {
 }
 
 #[derive(Clone, Copy)]
-enum Step {
+enum TransactionStep {
     Init,
     AddPartition(Partition),
     Produce,
@@ -63,7 +63,7 @@ impl Transactional {
     pub async fn transact(&mut self, client: &mut Client, commit: Option<bool>) -> Outcome {
         if self.producer.identity.is_none() {
             self.is_version_2 &= client.target.has_transactions_v2();
-            self.run(client, Step::Init).await?;
+            self.run(client, TransactionStep::Init).await?;
         }
         let transaction = client.history().transactions.len();
         client.history().transactions.push(Transaction::default());
@@ -73,26 +73,26 @@ impl Transactional {
         let mut last = None;
         for _ in 0..client.random.range(1..4) {
             let partition = client.pick_partition(topics).await?;
-            self.run(client, Step::AddPartition(partition)).await?;
+            self.run(client, TransactionStep::AddPartition(partition)).await?;
             self.producer.add_batch(client, partition, Some(transaction));
             last = Some(partition);
         }
-        self.run(client, Step::Produce).await?;
+        self.run(client, TransactionStep::Produce).await?;
         if let Some(partition) = last.filter(|_| client.random.percent(15)) {
             self.abort_as_operator(client, partition).await?;
         }
         if client.random.percent(50) {
             let partition = client.pick_partition(&[STABLE_TOPIC]).await?;
-            self.run(client, Step::AddOffsets).await?;
+            self.run(client, TransactionStep::AddOffsets).await?;
             let offset = offsets::record_commit(client, self.id, partition, Some(transaction));
-            self.run(client, Step::CommitOffset(partition, offset)).await?;
+            self.run(client, TransactionStep::CommitOffset(partition, offset)).await?;
         }
         if client.random.percent(40) {
             pause(&mut client.random, 3).await;
         }
         let Some(commit) = commit else { return Ok(()) };
         client.history().transactions[transaction].commit_requested = commit.then(sim::elapsed);
-        self.run(client, Step::End { commit }).await?;
+        self.run(client, TransactionStep::End { commit }).await?;
         client.history().transactions[transaction].committed = commit.then(sim::elapsed);
         Ok(())
     }
@@ -112,7 +112,7 @@ impl Transactional {
         client.call::<WriteTxnMarkersResponse>(port, &API, 1, &request).await.map(drop)
     }
 
-    async fn run(&mut self, client: &mut Client, step: Step) -> Outcome {
+    async fn run(&mut self, client: &mut Client, step: TransactionStep) -> Outcome {
         use ErrorCode::*;
         for retry in 0..RETRIES_MAX {
             match self.attempt(client, step).await {
@@ -134,13 +134,13 @@ impl Transactional {
         self.attempt(client, step).await
     }
 
-    async fn attempt(&mut self, client: &mut Client, step: Step) -> Outcome {
+    async fn attempt(&mut self, client: &mut Client, step: TransactionStep) -> Outcome {
         let port = client.coordinator(KEY_TRANSACTION, self.id).await?;
         let (producer_id, producer_epoch) = self.producer.identity.unwrap_or((-1, -1));
         match step {
-            Step::Init => self.init(client, port).await,
-            Step::AddPartition(_) | Step::AddOffsets if self.is_version_2 => Ok(()),
-            Step::AddPartition(partition) => {
+            TransactionStep::Init => self.init(client, port).await,
+            TransactionStep::AddPartition(_) | TransactionStep::AddOffsets if self.is_version_2 => Ok(()),
+            TransactionStep::AddPartition(partition) => {
                 let name = partition.topic.into();
                 let partitions = vec![partition.index];
                 let topic = AddPartitionsToTxnTopic { name, partitions };
@@ -156,11 +156,11 @@ impl Transactional {
                 let topic = &response.results_by_topic_v3_and_below[0];
                 Failure::of(topic.results_by_partition[0].partition_error_code)
             }
-            Step::Produce => {
+            TransactionStep::Produce => {
                 let version = if self.is_version_2 { VERSION_BY_ID } else { 11 };
                 self.producer.flush(client, version, Some(self.id)).await
             }
-            Step::AddOffsets => {
+            TransactionStep::AddOffsets => {
                 let request = AddOffsetsToTxnRequest {
                     transactional_id: self.id.into(),
                     producer_id,
@@ -171,10 +171,10 @@ impl Transactional {
                     client.call(port, &add_offsets_to_txn::API, 3, &request).await?;
                 Failure::of(response.error_code)
             }
-            Step::CommitOffset(partition, offset) => {
+            TransactionStep::CommitOffset(partition, offset) => {
                 self.commit_offset(client, partition, offset).await
             }
-            Step::End { commit } => self.end(client, port, commit).await,
+            TransactionStep::End { commit } => self.end(client, port, commit).await,
         }
     }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringlog_broker::serve::{self, Clocks, Server};
-use ringlog_config::{Config, DurabilityFlag, Flags, Io, Replication};
+use ringlog_config::{Config, DurabilityFlag, Flags, IoMode, ReplicationMode};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, Machine, Signal};
 
@@ -88,8 +88,8 @@ impl Broker {
             cluster_id: needs_cluster_id.then(|| CLUSTER_ID.into()),
             durability: Some(durability),
             // Most clusters then use both transports.
-            replication: random.percent(25).then_some(Replication::Fetch),
-            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Auto, Io::Buffered])),
+            replication: random.percent(25).then_some(ReplicationMode::Fetch),
+            io: Some(random.pick(&[IoMode::Auto, IoMode::Auto, IoMode::Auto, IoMode::Buffered])),
             journal_size: Some(random.pick(&["0", "64K", "64K", "256K", "8M"]).into()),
             set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
             ..broker.flags.take()
@@ -199,7 +199,7 @@ impl Broker {
         let shards = self.shards.unwrap_or_else(|| sim::random().pick(&[1, 1, 2, 2, 3]));
         let cpus = (0..shards).collect();
         tracing::info!(broker = self.id, ?cpus, "start");
-        let hardware = ringlog_config::Machine {
+        let hardware = ringlog_config::MachineResources {
             cpus,
             siblings: vec![],
             cpu_quota: None,

@@ -9,7 +9,7 @@ use ringlog_metadata::names::SHARE_STATE_TOPIC;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
-use ringlog_storage::journal::{Contents, Files};
+use ringlog_storage::journal::{JournalContents, JournalFiles};
 use ringlog_wire::batch::{Batch, BatchHeader};
 
 use super::Cluster;
@@ -28,13 +28,13 @@ fn journaled(name: &str) -> Option<Vec<(i64, usize, Vec<u8>)>> {
     let topic = PartitionMetadata::parse(&metadata).ok()?.topic_id.parse().ok()?;
     let log = (topic, name.rsplit_once('-')?.1.parse().ok()?);
     let data = DataDir::create(format!("/{DATA_DIR}")).expect("it exists");
-    let files = Files::find(&mut BlockingDisk(data.clone())).ok()?;
+    let files = JournalFiles::find(&mut BlockingDisk(data.clone())).ok()?;
     let snapshots = data.list(name).ok()?.into_iter();
     let flushed = snapshots.filter_map(|it| it.name.strip_suffix(".snapshot")?.parse().ok()).max();
     let mut found = Vec::new();
     for (journal, paths) in files.journals {
         let bytes: Vec<_> = paths.iter().filter_map(|path| data.read_file(path).ok()).collect();
-        let entries = Contents::parse(journal, &bytes, &files.fences).logs.remove(&log);
+        let entries = JournalContents::parse(journal, &bytes, &files.fences).logs.remove(&log);
         let entries = entries.into_iter().flatten().filter(|it| Some(it.end_offset) > flushed);
         found.extend(entries.map(|it| (it.base_offset, it.position as usize, it.bytes.to_vec())));
     }

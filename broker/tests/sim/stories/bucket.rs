@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use ringlog_partition::tier::bucket::Request;
+use ringlog_partition::tier::bucket::BucketRequest;
 use ringlog_partition::tier::layout;
-use ringlog_partition::tier::layout::Keys;
+use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_partition::tier::manifest::Manifest;
 use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_wire::ErrorCode;
@@ -124,8 +124,8 @@ fn committed_fetch(offset: i64) -> FetchRequest {
     FetchRequest { isolation_level: 1, min_bytes: 1, max_wait_ms: 500, ..plain }
 }
 
-fn puts(request: &Request, suffix: &str) -> bool {
-    matches!(request, Request::Put { key, .. } if key.ends_with(suffix))
+fn puts(request: &BucketRequest, suffix: &str) -> bool {
+    matches!(request, BucketRequest::Put { key, .. } if key.ends_with(suffix))
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_put_of_the_manifest_whose_outcome_is_unknown_loses_and_repeats_nothing() {
 fn an_object_that_arrives_after_the_first_sweep_is_swept_even_if_a_deletion_has_failed() {
     tell(ONE, async |story| {
         story.create_tiered(&[1], &[]).await;
-        let keys = Keys::new(story.topic_id(TOPIC), 0);
+        let keys = ObjectKeys::new(story.topic_id(TOPIC), 0);
         let plant = |number| {
             let name = layout::new_name(0, 0, number);
             story.bucket().objects.borrow_mut().insert(keys.part(&name, 0), vec![1]);
@@ -161,7 +161,7 @@ fn an_object_that_arrives_after_the_first_sweep_is_swept_even_if_a_deletion_has_
         plant(1);
         let mut failures = 0..1;
         story.bucket().disturb(FOREVER, move |_, request| {
-            let is_deletion = matches!(request, Request::DeleteAll { .. });
+            let is_deletion = matches!(request, BucketRequest::DeleteAll { .. });
             (is_deletion && failures.next().is_some()).then_some(Mishap::Refused)
         });
         story.start(1).await;
@@ -217,7 +217,7 @@ fn a_missing_manifest_is_not_taken_for_an_empty_one() {
         story.wait_for_local_start(&[1, 2, 3], 2).await;
         story.stop(2).await;
         let bucket = story.bucket();
-        let keys = Keys::new(story.topic_id(TOPIC), 0);
+        let keys = ObjectKeys::new(story.topic_id(TOPIC), 0);
         let manifest = bucket.objects.borrow_mut().remove(&keys.manifest()).expect("it is there");
         let before = bucket.keys(&keys.prefix());
         story.start(2).await;
@@ -243,7 +243,7 @@ async fn upload_and_keep(story: &Story, replicas: &[i32]) -> String {
     story.append(&["a", "b", "c", "d"]).await;
     // After the third upload, the leader moves two entries to a page. Only then is it idle.
     story.wait_until("the manifest has a page", || !story.manifest().pages.is_empty()).await;
-    Keys::new(story.topic_id(TOPIC), 0).folder(&story.manifest().pages[0].segments[1].name)
+    ObjectKeys::new(story.topic_id(TOPIC), 0).folder(&story.manifest().pages[0].segments[1].name)
 }
 
 /// Removes the objects whose keys begin with `prefix`. Returns a function that puts them back.
@@ -265,7 +265,7 @@ fn an_idle_leader_reports_vanished_objects_and_keeps_its_copy_of_their_records()
         sim::sleep(seconds(12)).await;
         assert_problems(&story, 1, &[&format!("at least 1: {folder}")]).await;
 
-        let manifest = Keys::new(story.topic_id(TOPIC), 0).manifest();
+        let manifest = ObjectKeys::new(story.topic_id(TOPIC), 0).manifest();
         let put_manifest_back = hide_objects(&story, &manifest);
         sim::sleep(seconds(12)).await;
         story.configure_topic(TOPIC, &[FREE_AT_ONCE]).await;
@@ -296,7 +296,7 @@ fn all_replicas_keep_a_segment_with_a_vanished_object_through_restarts_and_faile
             story.configure_topic(TOPIC, &[FREE_AT_ONCE]).await;
             story.wait_for_local_start(&[1, 2, 3], 1).await;
             story.bucket().disturb(FOREVER, |_, request| {
-                matches!(request, Request::List { .. }).then_some(Mishap::Refused)
+                matches!(request, BucketRequest::List { .. }).then_some(Mishap::Refused)
             });
             for id in [1, 2, 3] {
                 story.stop(id).await;
@@ -393,7 +393,7 @@ fn uploads_go_on_after_all_objects_have_expired() {
     tell(THREE, async |story| {
         story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE, ("retention.ms", "10000")]).await;
         story.append(&["a", "b", "c", "d"]).await;
-        let prefix = Keys::new(story.topic_id(TOPIC), 0).prefix();
+        let prefix = ObjectKeys::new(story.topic_id(TOPIC), 0).prefix();
         let is_empty =
             || story.manifest().log_start == 4 && story.bucket().keys(&prefix).len() == 1;
         story.wait_until("only the manifest is left", is_empty).await;

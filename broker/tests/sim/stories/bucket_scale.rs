@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use ringlog_partition::tier::layout;
-use ringlog_partition::tier::layout::Keys;
+use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_shard::sim;
 
 use super::bucket::{FREE_AT_ONCE, ONE, TOPIC};
@@ -17,23 +17,23 @@ const DISTANT: Duration = Duration::from_millis(200);
 
 /// Creates the topic [`WIDE`], and waits until each partition has a record and a manifest. Returns
 /// the keys of the partitions.
-async fn create_wide(story: &Story, partitions: i32) -> Vec<Keys> {
+async fn create_wide(story: &Story, partitions: i32) -> Vec<ObjectKeys> {
     let settings = [("remote.storage.enable", "true"), ("min.insync.replicas", "1")];
     story.create_topic(WIDE, partitions, &[1], &settings).await;
     story.produce(WIDE, "a").await;
-    let all = Vec::from_iter((0..partitions).map(|index| Keys::new(story.topic_id(WIDE), index)));
-    let exists = |keys: &Keys| story.bucket().objects.borrow().contains_key(&keys.manifest());
+    let all = Vec::from_iter((0..partitions).map(|index| ObjectKeys::new(story.topic_id(WIDE), index)));
+    let exists = |keys: &ObjectKeys| story.bucket().objects.borrow().contains_key(&keys.manifest());
     story.wait_until("all manifests exist", || all.iter().all(exists)).await;
     all
 }
 
 /// Adds the objects of `count` segments that no manifest names.
-fn plant_orphans(story: &Story, keys: &Keys, count: u64) {
+fn plant_orphans(story: &Story, keys: &ObjectKeys, count: u64) {
     let orphans = (0..count).map(|number| (keys.part(&layout::new_name(0, 0, number), 0), vec![1]));
     story.bucket().objects.borrow_mut().extend(orphans);
 }
 
-fn count_objects(story: &Story, all: &[Keys]) -> usize {
+fn count_objects(story: &Story, all: &[ObjectKeys]) -> usize {
     all.iter().map(|keys| story.bucket().keys(&keys.prefix()).len()).sum()
 }
 

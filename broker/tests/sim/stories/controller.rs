@@ -12,8 +12,8 @@ use std::rc::Rc;
 use ringlog_broker::serve::ControllerServer;
 use ringlog_client::requests;
 use ringlog_metadata::image::RESOURCE_TOPIC;
-use ringlog_metadata::{Image, bootstrap};
-use ringlog_partition::datadir::{self, Identity, METADATA_DIR};
+use ringlog_metadata::{MetadataImage, bootstrap};
+use ringlog_partition::datadir::{self, DataDirIdentity, METADATA_DIR};
 use ringlog_shard::sim;
 use ringlog_wire::api::elect_leaders::{ELECTION_PREFERRED, ELECTION_UNCLEAN};
 use ringlog_wire::api::{self, Api};
@@ -53,7 +53,7 @@ impl OwnController {
         flags.set.push(format!("min.insync.replicas={MIN_ISR}"));
         flags.set.extend(setup.controller_settings.iter().map(|it| it.to_string()));
         // With an empty directory, the start would block the simulation's only thread.
-        let identity = Identity { cluster_id: CLUSTER_ID.into(), directory: Uuid([0xc0; 16]) };
+        let identity = DataDirIdentity { cluster_id: CLUSTER_ID.into(), directory: Uuid([0xc0; 16]) };
         let host = node.address.ip().to_string();
         let voters =
             [bootstrap::voter(node.id, identity.directory, "CONTROLLER", &host, CONTROLLER_PORT)];
@@ -83,7 +83,7 @@ impl Story {
     }
 
     /// The controller's current metadata.
-    pub fn image(&self) -> Ref<'_, Image> {
+    pub fn image(&self) -> Ref<'_, MetadataImage> {
         let log = match &self.controller {
             Controller::Model(model) => model.controller.borrow().quorum.bytes(),
             Controller::Own(own) => own.log(),

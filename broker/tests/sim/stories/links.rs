@@ -4,14 +4,14 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_config::{Flags, Replication};
+use ringlog_config::{Flags, ReplicationMode};
 use ringlog_shard::sim::{self, DiskFault, Listener, Stream};
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsResponse};
 use ringlog_wire::api::{Api, fetch};
-use ringlog_wire::batch::{BatchBuilder, BatchOptions, Run};
+use ringlog_wire::batch::{BatchBuilder, BatchOptions, BatchRun};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::header::{self, RequestHeader};
-use ringlog_wire::link::{self, Action, Entry, Push, PushDecoder, Report, StreamId, Terms};
+use ringlog_wire::link::{self, StreamAction, ReportEntry, LeaderPush, PushDecoder, FollowerReport, StreamId, LinkTerms};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
 
@@ -40,7 +40,7 @@ fn a_link_is_used_only_if_both_brokers_want_it() {
     for (fetching, is_pushed) in [(None, true), (Some(1), false), (Some(2), false)] {
         tell(PAIR, async move |story| {
             if let Some(id) = fetching {
-                restart_with(&story, id, |flags| flags.replication = Some(Replication::Fetch))
+                restart_with(&story, id, |flags| flags.replication = Some(ReplicationMode::Fetch))
                     .await;
             }
             orders(&story, &[1, 2]).await;
@@ -209,8 +209,8 @@ fn push(stream: StreamId, from: i64, epoch: i32) -> Vec<u8> {
     let mut out = Vec::new();
     let bytes = batch.len() as u32;
     let wants_confirmation = false;
-    let headers_crc = Run::of([&batch[..]].into_iter()).expect("a batch").headers_crc;
-    Push::Records {
+    let headers_crc = BatchRun::of([&batch[..]].into_iter()).expect("a batch").headers_crc;
+    LeaderPush::Records {
         stream,
         from,
         bytes,
@@ -238,7 +238,7 @@ fn a_follower_closes_a_bad_link_with_one_log_line_and_catches_up() {
             orders(&story, &[1, 2]).await;
             let (stream, _, request) = pose_as_leader(&story, link::API.max).await;
             let (_, body) = RequestHeader::parse(&link::API, &request).expect("a report");
-            let id = Report::decode(body).expect("a report").entries[0].stream;
+            let id = FollowerReport::decode(body).expect("a report").entries[0].stream;
             // A valid push ends the outage that the kill began, and a push of an old stream is
             // ignored.
             stream.send(push(StreamId { serial: id.serial + 1, ..id }, 1, 0));
@@ -266,7 +266,7 @@ fn a_follower_refuses_a_push_with_a_flipped_bit_and_says_so() {
             orders(&story, &[1, 2]).await;
             let (stream, _, request) = pose_as_leader(&story, link::API.max).await;
             let (_, body) = RequestHeader::parse(&link::API, &request).expect("a report");
-            let mut bytes = push(Report::decode(body).expect("a report").entries[0].stream, 1, 0);
+            let mut bytes = push(FollowerReport::decode(body).expect("a report").entries[0].stream, 1, 0);
             bytes[link::PUSH_BYTES + at] ^= 2;
             log.take();
             stream.send(bytes);
@@ -287,7 +287,7 @@ fn a_leader_closes_a_bad_link_with_one_log_line() {
     tell_with_log(PAIR, async |story, log| {
         orders(&story, &[1, 2]).await;
         let mut valid = Vec::new();
-        Report::default().encode(&mut valid);
+        FollowerReport::default().encode(&mut valid);
         for (request, why) in [
             (report_frame(link::API.max, &[0x55; 100]), "malformed"),
             (report_frame(link::API.max + 1, &valid), "is not served"),
@@ -319,11 +319,11 @@ fn a_stream_with_a_stale_epoch_is_refused() {
             let last_epoch = -1;
             let log_start = 0;
             let is_single = false;
-            let action = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
-            let terms = Terms { node_id: 1, broker_epoch, ..Terms::default() };
-            let entries = vec![Entry { stream: id, action }];
+            let action = StreamAction::Start { leader_epoch, offset, last_epoch, log_start, is_single };
+            let terms = LinkTerms { node_id: 1, broker_epoch, ..LinkTerms::default() };
+            let entries = vec![ReportEntry { stream: id, action }];
             let mut body = Vec::new();
-            Report { terms, is_keepalive: false, entries }.encode(&mut body);
+            FollowerReport { terms, is_keepalive: false, entries }.encode(&mut body);
             let stream = Stream::connect(story.broker(2).address);
             stream.send(report_frame(link::API.max, &body));
             let mut answer = Vec::new();
@@ -331,7 +331,7 @@ fn a_stream_with_a_stale_epoch_is_refused() {
                 answer.extend(stream.receive(seconds(5)).await.expect("an answer"));
             }
             let refusal =
-                Push::Refused { stream: id, error_code: code.code(), log_start: 0, log_end: 2 };
+                LeaderPush::Refused { stream: id, error_code: code.code(), log_start: 0, log_end: 2 };
             assert_eq!(PushDecoder::default().next(&mut &answer[..]), Ok(Some(refusal)));
         }
     });

@@ -51,7 +51,7 @@ use std::time::Duration;
 
 use controller::{Controller, OwnController};
 use ringlog_console::health::BrokerSnapshot;
-use ringlog_metadata::{Fold, Image, PartitionImage};
+use ringlog_metadata::{ImageBuilder, MetadataImage, PartitionImage};
 use ringlog_metrics::report;
 use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::Uuid;
@@ -138,7 +138,7 @@ impl Setup {
     /// Starts the brokers, and waits until all of them serve.
     async fn start(self, cluster: Rc<dyn Target>, controller: Controller) -> Story {
         let bucket = self.has_bucket.then(|| Bucket::create(cluster.clone(), 1000, 2));
-        let replayed = RefCell::new(Fold::new(Image::new(CLUSTER_ID)));
+        let replayed = RefCell::new(ImageBuilder::new(MetadataImage::new(CLUSTER_ID)));
         let story = Story { cluster, controller, bucket, replayed, replayed_bytes: Cell::new(0) };
         for id in 1..=self.brokers {
             story.start(id).await;
@@ -186,7 +186,7 @@ pub struct Story {
     cluster: Rc<dyn Target>,
     controller: Controller,
     /// The result of replaying the first `replayed_bytes` of the controller's metadata log.
-    replayed: RefCell<Fold>,
+    replayed: RefCell<ImageBuilder>,
     replayed_bytes: Cell<usize>,
     bucket: Option<Rc<Bucket>>,
 }

@@ -1,7 +1,7 @@
 //! Replicas whose logs lack what the bucket has: leaders that reconcile (rule T4 of
 //! `ringlog_partition::tier`), and followers that skip ahead (rule T5).
 
-use ringlog_partition::tier::bucket::Request;
+use ringlog_partition::tier::bucket::BucketRequest;
 use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::ErrorCode;
 
@@ -118,7 +118,7 @@ fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_pro
             let process = machine.crashes();
             let how = [Crash::Kill, Crash::PowerLoss][operations % 2];
             story.bucket().disturb(seconds(600), move |_, request| {
-                if matches!(request, Request::Get { key, .. } if key.ends_with("/producers")) {
+                if matches!(request, BucketRequest::Get { key, .. } if key.ends_with("/producers")) {
                     machine.crash_after(operations as u64, how);
                 }
                 None

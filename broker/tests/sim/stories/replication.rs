@@ -236,7 +236,7 @@ fn a_follower_copies_a_batch_that_is_larger_than_segment_bytes() {
 
 #[test]
 fn a_follower_with_a_full_disk_downloads_nothing_and_still_deletes_records() {
-    for transport in [None, Some(ringlog_config::Replication::Fetch)] {
+    for transport in [None, Some(ringlog_config::ReplicationMode::Fetch)] {
         tell(Setup { shards: 1, ..Setup::DEFAULT }, async move |story| {
             story.stop(3).await;
             story.broker(3).flags.borrow_mut().replication = transport;

@@ -1,6 +1,6 @@
 //! What a restarted broker may claim about its data (KIP-966).
 
-use ringlog_config::Replication;
+use ringlog_config::ReplicationMode;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
 
@@ -86,7 +86,7 @@ fn a_deletion_waits_for_a_stopped_replica_only_if_that_replica_could_be_elected(
         assert_eq!(delete(1).await, Ok(()));
         story.stop(2).await;
         assert_eq!(delete(2).await, Err(Failure::Code(ErrorCode::RequestTimedOut)));
-        story.broker(3).flags.borrow_mut().replication = Some(Replication::Fetch);
+        story.broker(3).flags.borrow_mut().replication = Some(ReplicationMode::Fetch);
         story.start(3).await;
         assert_eq!(delete(2).await, Ok(()));
     });

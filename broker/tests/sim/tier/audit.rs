@@ -9,14 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use ringlog_partition::tier::bucket::{BucketError, Request, Response, Version};
+use ringlog_partition::tier::bucket::{BucketError, BucketRequest, BucketResponse, ObjectVersion};
 use ringlog_partition::tier::layout;
-use ringlog_partition::tier::layout::Keys;
+use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_partition::tier::manifest::{Manifest, RemoteSegment};
-use ringlog_partition::tier::reader::{ManifestReader, Read};
+use ringlog_partition::tier::reader::{ManifestReader, ManifestRead};
 use ringlog_shard::sim::{self, Machine};
 use ringlog_storage::remote_index::RemoteIndex;
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchHeader};
 
@@ -75,16 +75,16 @@ fn folder(rest: &str) -> &str {
 }
 
 /// Reads a manifest and its pages as a broker does.
-fn read_manifest(objects: &Objects, keys: &Keys) -> Manifest {
+fn read_manifest(objects: &Objects, keys: &ObjectKeys) -> Manifest {
     let mut reader = ManifestReader::new(keys.clone(), None);
     loop {
-        let Request::Get { key, .. } = reader.request() else {
+        let BucketRequest::Get { key, .. } = reader.request() else {
             unreachable!("a reader only reads")
         };
-        let object = objects.get(&key).map(|it| Response::Object(it.clone(), Version::default()));
+        let object = objects.get(&key).map(|it| BucketResponse::Object(it.clone(), ObjectVersion::default()));
         match reader.answered(object.ok_or(BucketError::NotFound)) {
-            Ok(Read::More) => {}
-            Ok(Read::Found(manifest, _)) => return manifest,
+            Ok(ManifestRead::More) => {}
+            Ok(ManifestRead::Found(manifest, _)) => return manifest,
             other => panic!("audit: {key} gives {other:?} at {:?}", sim::elapsed()),
         }
     }
@@ -128,7 +128,7 @@ impl Audit {
         let Some((of, "manifest")) = split(key).filter(|(of, _)| !self.is_exempt(*of)) else {
             return;
         };
-        let keys = Keys::new(of.0, of.1);
+        let keys = ObjectKeys::new(of.0, of.1);
         let may_give_up = self.may_give_up(of);
         let new = read_manifest(objects, &keys);
         let uploaded = self.partitions.entry(of).or_default();
@@ -183,7 +183,7 @@ impl Audit {
             Some((of, _)) if !live.contains(&of) => true,
             // Nobody audits a topic whose deletion has failed, so this reads the manifest afresh.
             Some((of, rest)) if self.is_exempt(of) => {
-                let keys = Keys::new(of.0, of.1);
+                let keys = ObjectKeys::new(of.0, of.1);
                 let manifest =
                     objects.contains_key(&keys.manifest()).then(|| read_manifest(objects, &keys));
                 !manifest.is_some_and(|manifest| needs(&manifest, rest))
@@ -209,7 +209,7 @@ impl Uploaded {
     fn add(
         &mut self,
         objects: &Objects,
-        keys: &Keys,
+        keys: &ObjectKeys,
         manifest: &Manifest,
         segment: &RemoteSegment,
     ) {
@@ -244,7 +244,7 @@ impl Uploaded {
                     offset < manifest.log_start || epoch == Some(header.partition_leader_epoch),
                     "audit: the manifest has the epoch {epoch:?} for offset {offset} in {at}"
                 );
-                if let Some(marker) = header.is_control().then(|| Marker::decode(&batch)).flatten()
+                if let Some(marker) = header.is_control().then(|| TxnMarker::decode(&batch)).flatten()
                 {
                     self.end_transaction(&header, marker, &at);
                 } else if header.is_transactional() && header.base_offset >= manifest.log_start {
@@ -263,7 +263,7 @@ impl Uploaded {
         reach(Path::Upload);
     }
 
-    fn end_transaction(&mut self, header: &BatchHeader, marker: Marker, at: &str) {
+    fn end_transaction(&mut self, header: &BatchHeader, marker: TxnMarker, at: &str) {
         for batch in self.open.extract_if(.., |it| it.header.producer_id == marker.producer_id) {
             assert!(
                 batch.is_aborted != marker.committed,

@@ -10,10 +10,10 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlog_bucket::{Done, Store};
+use ringlog_bucket::{Done, BucketStore};
 use ringlog_config::TierConfig;
 use ringlog_partition::tier::bucket::{
-    BucketError, BucketResult, Condition, Request, Response, Version,
+    BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion,
 };
 use ringlog_shard::sim::{self, Machine, Random};
 
@@ -24,7 +24,7 @@ use crate::clients::Target;
 const DELAY_MS_MAX: u64 = 3500;
 
 thread_local! {
-    /// A [`Store`] must be `Send`, so it cannot hold the bucket itself.
+    /// A [`BucketStore`] must be `Send`, so it cannot hold the bucket itself.
     static PRESENT: RefCell<Weak<Bucket>> = const { RefCell::new(Weak::new()) };
 }
 
@@ -60,7 +60,7 @@ impl Mishap {
 }
 
 /// Decides what happens to a request from a machine.
-type Rule = Box<dyn FnMut(Machine, &Request) -> Option<Mishap>>;
+type Rule = Box<dyn FnMut(Machine, &BucketRequest) -> Option<Mishap>>;
 
 pub struct Bucket {
     /// A story may change the objects directly. The audit does not see that.
@@ -97,8 +97,8 @@ struct Sender {
     process: u64,
 }
 
-impl Store for Sender {
-    fn send(&self, request: Request, done: Done) {
+impl BucketStore for Sender {
+    fn send(&self, request: BucketRequest, done: Done) {
         let bucket = PRESENT.with_borrow(Weak::upgrade).expect("it is there");
         let sender = *self;
         sim::spawn(async move { bucket.serve(sender, request, done).await });
@@ -125,7 +125,7 @@ impl Bucket {
     pub fn disturb(
         &self,
         span: Duration,
-        rule: impl FnMut(Machine, &Request) -> Option<Mishap> + 'static,
+        rule: impl FnMut(Machine, &BucketRequest) -> Option<Mishap> + 'static,
     ) {
         self.rules.borrow_mut().push((sim::elapsed() + span, Box::new(rule)));
     }
@@ -140,7 +140,7 @@ impl Bucket {
         self.delayed.get() == 0
     }
 
-    async fn serve(&self, sender: Sender, request: Request, done: Done) {
+    async fn serve(&self, sender: Sender, request: BucketRequest, done: Done) {
         let mishap = {
             let mut rules = self.rules.borrow_mut();
             rules.retain(|(until, _)| sim::elapsed() < *until);
@@ -165,7 +165,7 @@ impl Bucket {
                 self.apply(sender, &request).and(self.apply(sender, &request))
             }
             Some(Mishap::Partial) => {
-                if let Request::DeleteAll { prefix } = &request {
+                if let BucketRequest::DeleteAll { prefix } = &request {
                     self.delete(self.keys(prefix).into_iter().filter(|_| random.percent(50)));
                 }
                 failed
@@ -185,49 +185,49 @@ impl Bucket {
         self.delayed.update(|count| count - usize::from(mishap.is_some()));
     }
 
-    fn apply(&self, sender: Sender, request: &Request) -> BucketResult {
+    fn apply(&self, sender: Sender, request: &BucketRequest) -> BucketResult {
         match request {
-            Request::Get { key, range } => {
+            BucketRequest::Get { key, range } => {
                 let objects = self.objects.borrow();
                 let bytes = objects.get(key).ok_or(BucketError::NotFound)?;
                 self.audit.borrow_mut().read(sender.machine, key);
                 let cut = |at: u64| bytes.len().min(at as usize);
                 let range = range.as_ref().map_or(0..bytes.len(), |it| cut(it.start)..cut(it.end));
-                Ok(Response::Object(bytes[range].to_vec(), version(bytes)))
+                Ok(BucketResponse::Object(bytes[range].to_vec(), version(bytes)))
             }
-            Request::Put { key, bytes, condition } => {
+            BucketRequest::Put { key, bytes, condition } => {
                 let mut objects = self.objects.borrow_mut();
                 let holds = match condition {
-                    Condition::Always => true,
-                    Condition::Absent => !objects.contains_key(key),
-                    Condition::Unchanged(it) => objects.get(key).is_some_and(|b| version(b) == *it),
+                    PutCondition::Always => true,
+                    PutCondition::Absent => !objects.contains_key(key),
+                    PutCondition::Unchanged(it) => objects.get(key).is_some_and(|b| version(b) == *it),
                 };
                 if !holds {
                     return Err(BucketError::ConditionFailed);
                 }
                 objects.insert(key.clone(), bytes.clone());
                 self.audit.borrow_mut().written(&objects, sender.machine, key);
-                Ok(Response::Stored(version(bytes)))
+                Ok(BucketResponse::Stored(version(bytes)))
             }
-            Request::List { prefix } => {
+            BucketRequest::List { prefix } => {
                 let keys = self.keys(prefix);
                 let names =
                     keys.iter().filter_map(|it| it[prefix.len()..].split_inclusive('/').next());
                 let names: BTreeSet<_> = names.map(String::from).collect();
-                Ok(Response::Names(sim::shuffled(names.into_iter().collect())))
+                Ok(BucketResponse::Names(sim::shuffled(names.into_iter().collect())))
             }
-            Request::Delete { key } => Ok(self.delete([key.clone()])),
-            Request::DeleteAll { prefix } => Ok(self.delete(self.keys(prefix))),
+            BucketRequest::Delete { key } => Ok(self.delete([key.clone()])),
+            BucketRequest::DeleteAll { prefix } => Ok(self.delete(self.keys(prefix))),
         }
     }
 
-    fn delete(&self, keys: impl IntoIterator<Item = String>) -> Response {
+    fn delete(&self, keys: impl IntoIterator<Item = String>) -> BucketResponse {
         for key in keys {
             if self.objects.borrow_mut().remove(&key).is_some() {
                 self.audit.borrow_mut().deleted(&key);
             }
         }
-        Response::Deleted
+        BucketResponse::Deleted
     }
 
     /// The keys that begin with `prefix`.
@@ -239,8 +239,8 @@ impl Bucket {
 }
 
 /// Like an ETag, it depends only on the bytes. So an old version comes back with its content.
-fn version(bytes: &[u8]) -> Version {
+fn version(bytes: &[u8]) -> ObjectVersion {
     let mut hasher = DefaultHasher::new();
     bytes.hash(&mut hasher);
-    Version(hasher.finish().to_string())
+    ObjectVersion(hasher.finish().to_string())
 }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ringlog_client::view::{View, address_of};
+use ringlog_client::view::{ClusterView, address_of};
 use ringlog_client::{
-    Admin, Bootstrap, Client, ClusterStatus, Error, Result, Scope, SettingSource, check, counted,
+    Admin, BootstrapServers, BrokerClient, ClusterStatus, Error, Result, ConfigScope, SettingSource, check, counted,
 };
-use ringlog_controller::plan::{Move, Round};
-use ringlog_metadata::cluster::balance::{self, Job, Task};
+use ringlog_controller::plan::{PartitionMove, ReassignmentRound};
+use ringlog_metadata::cluster::balance::{self, BalancingJob, BalancingTask};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_wire::ErrorCode;
@@ -52,7 +52,7 @@ const SETTINGS_TIMEOUT: Duration = Duration::from_secs(3);
 type Targets = BTreeMap<(String, i32), Option<Vec<i32>>>;
 
 /// Carries out a job, beginning with a `round` that was planned for `view`.
-pub fn carry_out(bootstrap: &Bootstrap, view: &View, job: Job, mut round: Round) -> Result<()> {
+pub fn carry_out(bootstrap: &BootstrapServers, view: &ClusterView, job: BalancingJob, mut round: ReassignmentRound) -> Result<()> {
     // A Ringlog controller would otherwise take its own plan up again later.
     remove_defaults(bootstrap, &balance::STATE)?;
     // The first signal cancels the moves. Afterwards, a signal ends the command as usual, except
@@ -79,15 +79,15 @@ pub fn carry_out(bootstrap: &Bootstrap, view: &View, job: Job, mut round: Round)
     interrupted.store(true, Ordering::Relaxed);
     let everything = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
     let elected: ElectLeadersResponse =
-        Client::connect(bootstrap)?.call(&elect_leaders::API, &everything)?;
+        BrokerClient::connect(bootstrap)?.call(&elect_leaders::API, &everything)?;
     check(elected.error_code, &None)?;
-    if let Task::Balance { min_isr: count @ 1.., .. } = job.task {
+    if let BalancingTask::Balance { min_isr: count @ 1.., .. } = job.task {
         set_min_isr(bootstrap, view, count)?;
     }
     Ok(())
 }
 
-fn has_arrived(view: &View, moves: &[Move]) -> bool {
+fn has_arrived(view: &ClusterView, moves: &[PartitionMove]) -> bool {
     let now: BTreeMap<_, _> =
         view.partitions.iter().map(|it| ((&it.topic, it.index), &it.replicas)).collect();
     moves.iter().all(|it| now.get(&(&it.topic, it.index)).is_none_or(|now| **now == it.to))
@@ -95,26 +95,26 @@ fn has_arrived(view: &View, moves: &[Move]) -> bool {
 
 /// Makes moves under a throttle. If that fails, it cancels them. It always removes the throttle.
 fn run_moves(
-    bootstrap: &Bootstrap,
-    view: &View,
-    moves: &[Move],
+    bootstrap: &BootstrapServers,
+    view: &ClusterView,
+    moves: &[PartitionMove],
     rate: i64,
     interrupted: &AtomicBool,
 ) -> Result<()> {
     let targets: Targets =
         moves.iter().map(|it| ((it.topic.clone(), it.index), Some(it.to.clone()))).collect();
     let moved = set_throttle(bootstrap, view, moves, rate)
-        .and_then(|()| reassign(&mut Client::connect(bootstrap)?, targets.clone()))
+        .and_then(|()| reassign(&mut BrokerClient::connect(bootstrap)?, targets.clone()))
         .and_then(|()| watch(bootstrap, interrupted))
         .or_else(|why| cancel_moves(bootstrap, Some(&targets)).and(Err(why)));
     remove_throttle(bootstrap, view, moves.iter().map(|it| &it.topic).collect()).and(moved)
 }
 
 /// Waits until no move is left. A broker that is away for a while does not end it.
-fn watch(bootstrap: &Bootstrap, interrupted: &AtomicBool) -> Result<()> {
+fn watch(bootstrap: &BootstrapServers, interrupted: &AtomicBool) -> Result<()> {
     let mut shown = None;
     while !interrupted.load(Ordering::Relaxed) {
-        match Client::connect(bootstrap).and_then(|mut it| in_progress(&mut it)).map(|it| it.len())
+        match BrokerClient::connect(bootstrap).and_then(|mut it| in_progress(&mut it)).map(|it| it.len())
         {
             Ok(0) => return Ok(()),
             Ok(count) if shown.replace(count) != Some(count) => {
@@ -128,8 +128,8 @@ fn watch(bootstrap: &Bootstrap, interrupted: &AtomicBool) -> Result<()> {
 }
 
 /// Cancels the running moves, or `only` some of them. Returns their number.
-pub fn cancel_moves(bootstrap: &Bootstrap, only: Option<&Targets>) -> Result<usize> {
-    let mut client = Client::connect(bootstrap)?;
+pub fn cancel_moves(bootstrap: &BootstrapServers, only: Option<&Targets>) -> Result<usize> {
+    let mut client = BrokerClient::connect(bootstrap)?;
     let mut targets: Targets = in_progress(&mut client)?.into_iter().map(|it| (it, None)).collect();
     targets.retain(|it, _| only.is_none_or(|only| only.contains_key(it)));
     let count = targets.len();
@@ -137,7 +137,7 @@ pub fn cancel_moves(bootstrap: &Bootstrap, only: Option<&Targets>) -> Result<usi
 }
 
 /// Fails if partitions are being moved.
-pub fn check_at_rest(client: &mut Client) -> Result<()> {
+pub fn check_at_rest(client: &mut BrokerClient) -> Result<()> {
     match in_progress(client)?.len() {
         0 => Ok(()),
         count => Err(Error::refused(format!(
@@ -148,9 +148,9 @@ pub fn check_at_rest(client: &mut Client) -> Result<()> {
 }
 
 /// Waits until a broker shows the result of the moves that have just ended.
-pub fn await_view(bootstrap: &Bootstrap, is_done: impl Fn(&View) -> bool) -> Result<View> {
+pub fn await_view(bootstrap: &BootstrapServers, is_done: impl Fn(&ClusterView) -> bool) -> Result<ClusterView> {
     for _ in 0..CATCH_UP_POLLS {
-        match View::read(&mut Client::connect(bootstrap)?)? {
+        match ClusterView::read(&mut BrokerClient::connect(bootstrap)?)? {
             view if is_done(&view) => return Ok(view),
             _ => std::thread::sleep(POLL),
         }
@@ -161,7 +161,7 @@ pub fn await_view(bootstrap: &Bootstrap, is_done: impl Fn(&View) -> bool) -> Res
 }
 
 /// Sets the cluster's default, and the values that internal topics have of their own.
-fn set_min_isr(bootstrap: &Bootstrap, view: &View, count: u16) -> Result<()> {
+fn set_min_isr(bootstrap: &BootstrapServers, view: &ClusterView, count: u16) -> Result<()> {
     let resource = |resource_type, name: &str| AlterConfigsResource {
         resource_type,
         resource_name: name.into(),
@@ -181,8 +181,8 @@ fn change(name: String, value: Option<String>) -> AlterableConfig {
 }
 
 /// Changes settings through `broker`. A topic that is gone is no error.
-fn configure(broker: &Bootstrap, resources: Vec<AlterConfigsResource>) -> Result<()> {
-    let mut client = Client::connect(broker)?;
+fn configure(broker: &BootstrapServers, resources: Vec<AlterConfigsResource>) -> Result<()> {
+    let mut client = BrokerClient::connect(broker)?;
     resources.chunks(CHANGES_MAX).try_for_each(|some| {
         let request =
             IncrementalAlterConfigsRequest { resources: some.to_vec(), validate_only: false };
@@ -195,12 +195,12 @@ fn configure(broker: &Bootstrap, resources: Vec<AlterConfigsResource>) -> Result
 }
 
 /// Removes defaults of the cluster.
-pub fn remove_defaults(bootstrap: &Bootstrap, names: &[&str]) -> Result<()> {
+pub fn remove_defaults(bootstrap: &BootstrapServers, names: &[&str]) -> Result<()> {
     let names = Vec::from_iter(names.iter().map(ToString::to_string));
-    Admin::connect(bootstrap)?.change_settings(&Scope::Cluster, &BTreeMap::new(), &names)
+    Admin::connect(bootstrap)?.change_settings(&ConfigScope::Cluster, &BTreeMap::new(), &names)
 }
 
-fn in_progress(client: &mut Client) -> Result<Vec<(String, i32)>> {
+fn in_progress(client: &mut BrokerClient) -> Result<Vec<(String, i32)>> {
     let listed: ListPartitionReassignmentsResponse =
         client.call(&list::API, &ListPartitionReassignmentsRequest::default())?;
     check(listed.error_code, &listed.error_message)?;
@@ -210,7 +210,7 @@ fn in_progress(client: &mut Client) -> Result<Vec<(String, i32)>> {
     Ok(listed.topics.into_iter().flat_map(of_topic).collect())
 }
 
-pub fn reassign(client: &mut Client, targets: Targets) -> Result<()> {
+pub fn reassign(client: &mut BrokerClient, targets: Targets) -> Result<()> {
     let mut targets = targets.into_iter().peekable();
     while targets.peek().is_some() {
         reassign_at_once(client, targets.by_ref().take(CHANGES_MAX).collect())?;
@@ -218,7 +218,7 @@ pub fn reassign(client: &mut Client, targets: Targets) -> Result<()> {
     Ok(())
 }
 
-fn reassign_at_once(client: &mut Client, targets: Targets) -> Result<()> {
+fn reassign_at_once(client: &mut BrokerClient, targets: Targets) -> Result<()> {
     let mut by_topic = BTreeMap::<String, Vec<_>>::new();
     for ((topic, partition_index), replicas) in targets {
         by_topic
@@ -248,15 +248,15 @@ fn throttle(resource_type: i8, name: String, value: Option<String>) -> AlterConf
 }
 
 /// The changes that throttle the new replicas of `moves`, which are sorted by topic.
-fn throttles_of_topics(moves: &[Move]) -> Vec<AlterConfigsResource> {
-    let of_topic = |moves: &[Move]| {
+fn throttles_of_topics(moves: &[PartitionMove]) -> Vec<AlterConfigsResource> {
+    let of_topic = |moves: &[PartitionMove]| {
         let added = moves.iter().flat_map(|it| it.added().map(|id| format!("{}:{id}", it.index)));
         throttle(RESOURCE_TOPIC, moves[0].topic.clone(), Some(Vec::from_iter(added).join(",")))
     };
     moves.chunk_by(|one, other| one.topic == other.topic).map(of_topic).collect()
 }
 
-fn set_throttle(bootstrap: &Bootstrap, view: &View, moves: &[Move], rate: i64) -> Result<()> {
+fn set_throttle(bootstrap: &BootstrapServers, view: &ClusterView, moves: &[PartitionMove], rate: i64) -> Result<()> {
     configure(bootstrap, throttles_of_topics(moves))?;
     // Only a broker itself accepts a new value for its own settings.
     view.running().try_for_each(|it| {
@@ -268,8 +268,8 @@ fn set_throttle(bootstrap: &Bootstrap, view: &View, moves: &[Move], rate: i64) -
 /// Removes the throttle from these topics and from all brokers. A failure does not keep it from
 /// trying the rest.
 pub fn remove_throttle(
-    bootstrap: &Bootstrap,
-    view: &View,
+    bootstrap: &BootstrapServers,
+    view: &ClusterView,
     topics: BTreeSet<&String>,
 ) -> Result<()> {
     let of_topics = topics.into_iter().map(|it| throttle(RESOURCE_TOPIC, it.clone(), None));
@@ -287,12 +287,12 @@ pub fn remove_throttle(
 
 /// A warning if Kafka's throttle is set although nothing moves, as after a command that was killed.
 /// That command has set it on all brokers, so one of them is asked.
-pub fn forgotten_throttle(bootstrap: &Bootstrap, status: &ClusterStatus) -> Option<String> {
+pub fn forgotten_throttle(bootstrap: &BootstrapServers, status: &ClusterStatus) -> Option<String> {
     const RATE: &str = "follower.replication.throttled.rate";
     status.quorum.as_ref()?;
     let id = status.brokers.iter().find(|it| !it.is_fenced)?.id;
     let mut admin = Admin::connect(&bootstrap.clone().with_timeout(SETTINGS_TIMEOUT)).ok()?;
-    let settings = admin.settings(&Scope::Broker(id)).ok()?;
+    let settings = admin.settings(&ConfigScope::Broker(id)).ok()?;
     settings.iter().find(|it| it.name == RATE && it.source == SettingSource::Broker)?;
     admin.with_any(check_at_rest).ok()?;
     Some(format!(
@@ -307,7 +307,7 @@ mod tests {
 
     #[test]
     fn only_the_new_replicas_are_throttled() {
-        let moved = |index, to| Move { topic: "t".into(), index, from: vec![1, 2], to };
+        let moved = |index, to| PartitionMove { topic: "t".into(), index, from: vec![1, 2], to };
         let moves = [moved(0, vec![1, 3]), moved(1, vec![2, 1]), moved(7, vec![4, 3])];
         let expected = [
             change("leader.replication.throttled.replicas".into(), None),

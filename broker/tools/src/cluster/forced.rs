@@ -7,8 +7,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ringlog_client::view::{Partition, View, address_of};
-use ringlog_client::{Bootstrap, Client, Error, Result, check, counted};
+use ringlog_client::view::{PartitionInfo, ClusterView, address_of};
+use ringlog_client::{BootstrapServers, BrokerClient, Error, Result, check, counted};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::elect_leaders::{
     self, ELECTION_UNCLEAN, ElectLeadersRequest, ElectLeadersResponse, TopicPartitions,
@@ -32,8 +32,8 @@ struct LogEnd {
     offset: i64,
 }
 
-pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<()> {
-    let view = View::read(&mut Client::connect(bootstrap)?)?;
+pub fn force_leaders(bootstrap: &BootstrapServers, is_yes: bool) -> Result<()> {
+    let view = ClusterView::read(&mut BrokerClient::connect(bootstrap)?)?;
     let offline: Vec<_> = view.partitions.iter().filter(|it| it.leader < 0).collect();
     say(&format!("{} no leader.", counted(offline.len(), "partition has", "partitions have")));
     let ends = log_ends(bootstrap, &view, &offline)?;
@@ -41,7 +41,7 @@ pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<()> {
         offline.iter().zip(ends).filter_map(|(it, ends)| Some((*it, best(it, &ends)?))).collect();
     let mut elected = 0;
     if !choices.is_empty() {
-        let row = |(it, end): &(&Partition, LogEnd)| {
+        let row = |(it, end): &(&PartitionInfo, LogEnd)| {
             vec![it.name(), end.broker.to_string(), end.offset.to_string()]
         };
         let rows: Vec<_> = choices.iter().take(SHOWN_MAX).map(row).collect();
@@ -54,7 +54,7 @@ pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<()> {
         if !is_confirmed(question, is_yes) {
             return Ok(());
         }
-        elected = elect(&mut Client::connect(bootstrap)?, &choices)?;
+        elected = elect(&mut BrokerClient::connect(bootstrap)?, &choices)?;
         say(&format!("{elected} of them have a leader now."));
     }
     match offline.len().saturating_sub(elected) {
@@ -69,9 +69,9 @@ pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<()> {
 
 /// For each partition, the ends of the logs of its running replicas.
 fn log_ends(
-    bootstrap: &Bootstrap,
-    view: &View,
-    partitions: &[&Partition],
+    bootstrap: &BootstrapServers,
+    view: &ClusterView,
+    partitions: &[&PartitionInfo],
 ) -> Result<Vec<Vec<LogEnd>>> {
     let mut ends = vec![Vec::new(); partitions.len()];
     for broker in view.running() {
@@ -90,7 +90,7 @@ fn log_ends(
         let replica_id = DEBUGGING_REPLICA;
         let topics = topics.collect();
         let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
-        let response: ListOffsetsResponse = Client::connect(&bootstrap.at(address_of(broker)))?
+        let response: ListOffsetsResponse = BrokerClient::connect(&bootstrap.at(address_of(broker)))?
             .call(&list_offsets::API, &request)?;
         for (name, it) in response
             .topics
@@ -114,7 +114,7 @@ fn log_ends(
 
 /// The log with the newest last record. A longer log from an older epoch ends with records that
 /// were never committed.
-fn best(partition: &Partition, ends: &[LogEnd]) -> Option<LogEnd> {
+fn best(partition: &PartitionInfo, ends: &[LogEnd]) -> Option<LogEnd> {
     let are_epochs_known = ends.iter().all(|it| it.epoch < partition.leader_epoch);
     let place = |id| partition.replicas.iter().position(|it| *it == id);
     let rank =
@@ -123,7 +123,7 @@ fn best(partition: &Partition, ends: &[LogEnd]) -> Option<LogEnd> {
 }
 
 /// Elects the chosen replicas, and returns how many partitions have a leader now.
-fn elect(client: &mut Client, choices: &[(&Partition, LogEnd)]) -> Result<usize> {
+fn elect(client: &mut BrokerClient, choices: &[(&PartitionInfo, LogEnd)]) -> Result<usize> {
     let reordered = choices.iter().filter(|(it, end)| it.replicas[0] != end.broker);
     let reordered = reordered.map(|(it, end)| {
         let mut replicas = it.replicas.clone();

@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ringlog_client::view::{Quorum, View, address_of, read_plan};
+use ringlog_client::view::{QuorumInfo, ClusterView, address_of, read_plan};
 use ringlog_client::{
-    Admin, Bootstrap, Client, Error, ErrorKind, PlanProgress, Result, Scope, check, counted,
+    Admin, BootstrapServers, BrokerClient, Error, ErrorKind, PlanProgress, Result, ConfigScope, check, counted,
 };
 use ringlog_config::parse_bytes;
-use ringlog_controller::plan::{Move, Round};
-use ringlog_metadata::cluster::balance::{self, Job, Task};
+use ringlog_controller::plan::{PartitionMove, ReassignmentRound};
+use ringlog_metadata::cluster::balance::{self, BalancingJob, BalancingTask};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::quorum::StatusResponse;
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
@@ -39,7 +39,7 @@ pub struct MoveArgs {
 
 /// How a plan has ended for the command.
 #[derive(PartialEq, Eq)]
-enum Ending {
+enum PlanOutcome {
     /// The user did not agree.
     Declined,
     /// All goals are met.
@@ -48,8 +48,8 @@ enum Ending {
     CarriedOut,
 }
 
-pub fn balance(bootstrap: &Bootstrap, replicas: u16, min_isr: u16, args: &MoveArgs) -> Result<()> {
-    let view = View::read(&mut Client::connect(bootstrap)?)?;
+pub fn balance(bootstrap: &BootstrapServers, replicas: u16, min_isr: u16, args: &MoveArgs) -> Result<()> {
+    let view = ClusterView::read(&mut BrokerClient::connect(bootstrap)?)?;
     let bootstrap = &bootstrap.or_at(view.running().map(address_of));
     if let Some(id) = view.brokers.iter().find(|it| it.is_fenced).map(|it| it.broker_id) {
         return Err(Error::refused(format!(
@@ -62,29 +62,29 @@ pub fn balance(bootstrap: &Bootstrap, replicas: u16, min_isr: u16, args: &MoveAr
             return Err(Error::invalid(format!("{flag}: the cluster has only {brokers}")));
         }
     }
-    match run(bootstrap, &view, Task::Balance { replicas, min_isr }, args)? {
-        Ending::Declined => {}
-        Ending::Complete => say("The cluster is balanced."),
-        Ending::CarriedOut => say("The plan is carried out."),
+    match run(bootstrap, &view, BalancingTask::Balance { replicas, min_isr }, args)? {
+        PlanOutcome::Declined => {}
+        PlanOutcome::Complete => say("The cluster is balanced."),
+        PlanOutcome::CarriedOut => say("The plan is carried out."),
     }
     Ok(())
 }
 
-pub fn decommission(bootstrap: &Bootstrap, id: i32, args: &MoveArgs) -> Result<()> {
-    let view = View::read(&mut Client::connect(bootstrap)?)?;
+pub fn decommission(bootstrap: &BootstrapServers, id: i32, args: &MoveArgs) -> Result<()> {
+    let view = ClusterView::read(&mut BrokerClient::connect(bootstrap)?)?;
     let bootstrap = &bootstrap.or_at(view.running().map(address_of));
     let broker = view.brokers.iter().find(|it| it.broker_id == id);
-    let is_voter = |it: Quorum| it.state.current_voters.iter().any(|it| it.replica_id == id);
-    if broker.is_none() && !is_voter(Quorum::read(&mut Client::connect(bootstrap)?)?) {
+    let is_voter = |it: QuorumInfo| it.state.current_voters.iter().any(|it| it.replica_id == id);
+    if broker.is_none() && !is_voter(QuorumInfo::read(&mut BrokerClient::connect(bootstrap)?)?) {
         return Err(Error::not_found(format!("the cluster has no node {id}")));
     }
-    let is_gone = |view: &View| view.partitions.iter().all(|it| !it.replicas.contains(&id));
+    let is_gone = |view: &ClusterView| view.partitions.iter().all(|it| !it.replicas.contains(&id));
     if is_gone(&view) {
         if broker.is_some_and(|it| !it.is_fenced) {
             // The controller may be about to fill a broker that has just joined.
             direct::remove_defaults(bootstrap, &[balance::PENDING])?;
         }
-    } else if run(bootstrap, &view, Task::Decommission(id), args)? == Ending::Declined {
+    } else if run(bootstrap, &view, BalancingTask::Decommission(id), args)? == PlanOutcome::Declined {
         return Ok(());
     }
     if await_view(bootstrap, is_gone)?.running().any(|it| it.broker_id == id) {
@@ -102,8 +102,8 @@ pub fn decommission(bootstrap: &Bootstrap, id: i32, args: &MoveArgs) -> Result<(
 }
 
 /// Removes a stopped node from the voters and from the brokers.
-fn remove(bootstrap: &Bootstrap, id: i32) -> Result<()> {
-    let quorum = Quorum::read(&mut Client::connect(bootstrap)?)?;
+fn remove(bootstrap: &BootstrapServers, id: i32) -> Result<()> {
+    let quorum = QuorumInfo::read(&mut BrokerClient::connect(bootstrap)?)?;
     // This comes first, because it may be refused.
     if let Some(voter) = quorum.state.current_voters.iter().find(|it| it.replica_id == id) {
         let request = RemoveRaftVoterRequest {
@@ -112,14 +112,14 @@ fn remove(bootstrap: &Bootstrap, id: i32) -> Result<()> {
             voter_directory_id: voter.replica_directory_id,
         };
         let status: StatusResponse =
-            Client::connect(bootstrap)?.call(&remove_raft_voter::API, &request)?;
+            BrokerClient::connect(bootstrap)?.call(&remove_raft_voter::API, &request)?;
         check(status.error_code, &status.error_message)?;
         // Clusters before metadata version 4.4-IV2 keep the registration. The vote is gone anyway.
         let request = UnregisterControllerRequest { controller_id: id };
         let _: Result<StatusResponse> =
-            Client::connect(bootstrap)?.call(&unregister_controller::API, &request);
+            BrokerClient::connect(bootstrap)?.call(&unregister_controller::API, &request);
     }
-    let status: StatusResponse = Client::connect(bootstrap)?
+    let status: StatusResponse = BrokerClient::connect(bootstrap)?
         .call(&unregister_broker::API, &UnregisterBrokerRequest { broker_id: id })?;
     match status.error_code {
         ErrorCode::BrokerIdNotRegistered => Ok(()),
@@ -127,10 +127,10 @@ fn remove(bootstrap: &Bootstrap, id: i32) -> Result<()> {
     }
 }
 
-pub fn cancel(bootstrap: &Bootstrap) -> Result<()> {
+pub fn cancel(bootstrap: &BootstrapServers) -> Result<()> {
     // This comes first, or the controller would begin the moves again.
     let dismissed = direct::remove_defaults(bootstrap, &[balance::PLAN, balance::PENDING]);
-    let view = View::read(&mut Client::connect(bootstrap)?)?;
+    let view = ClusterView::read(&mut BrokerClient::connect(bootstrap)?)?;
     let cancelled = direct::cancel_moves(bootstrap, None);
     let topics = view.partitions.iter().map(|it| &it.topic).collect();
     let count = direct::remove_throttle(bootstrap, &view, topics).and(cancelled)?;
@@ -141,26 +141,26 @@ pub fn cancel(bootstrap: &Bootstrap) -> Result<()> {
 
 /// Shows the plan for `task`, and has it carried out if the user agrees. If the controller is
 /// already at that task, only the throttle changes.
-fn run(bootstrap: &Bootstrap, view: &View, task: Task, args: &MoveArgs) -> Result<Ending> {
+fn run(bootstrap: &BootstrapServers, view: &ClusterView, task: BalancingTask, args: &MoveArgs) -> Result<PlanOutcome> {
     let rate =
         parse_bytes(&args.throttle).map_err(|why| Error::invalid(format!("--throttle: {why}")))?;
-    let job = Job { task, rate: i64::try_from(rate).unwrap_or(i64::MAX).max(1) };
-    let status = read_plan(&mut Client::connect(bootstrap)?)?;
+    let job = BalancingJob { task, rate: i64::try_from(rate).unwrap_or(i64::MAX).max(1) };
+    let status = read_plan(&mut BrokerClient::connect(bootstrap)?)?;
     if status.takes_plans && status.task == Some(task.to_string()) {
         say("The controller is already carrying out this plan.");
         if !is_confirmed(&format!("Go on at {} per second?", args.throttle), args.yes) {
-            return Ok(Ending::Declined);
+            return Ok(PlanOutcome::Declined);
         }
-        return ask_and_watch(bootstrap, job).map(|()| Ending::CarriedOut);
+        return ask_and_watch(bootstrap, job).map(|()| PlanOutcome::CarriedOut);
     }
-    check_at_rest(&mut Client::connect(bootstrap)?)?;
+    check_at_rest(&mut BrokerClient::connect(bootstrap)?)?;
     let round = usage::plan(bootstrap, view, task)?;
     show(&round, task, args);
     if !is_confirmed("Carry it out?", args.yes) {
-        return Ok(Ending::Declined);
+        return Ok(PlanOutcome::Declined);
     }
     // The controller or another operator may have begun moves in the meantime.
-    check_at_rest(&mut Client::connect(bootstrap)?)?;
+    check_at_rest(&mut BrokerClient::connect(bootstrap)?)?;
     let meets_goals = round.uneven_partitions == 0 && round.crowded_brokers.is_empty();
     if status.takes_plans {
         ask_and_watch(bootstrap, job)?;
@@ -169,13 +169,13 @@ fn run(bootstrap: &Bootstrap, view: &View, task: Task, args: &MoveArgs) -> Resul
              Ctrl-C cancels the moves that have not ended.");
         direct::carry_out(bootstrap, view, job, round)?;
     }
-    Ok(if meets_goals { Ending::Complete } else { Ending::CarriedOut })
+    Ok(if meets_goals { PlanOutcome::Complete } else { PlanOutcome::CarriedOut })
 }
 
-fn show(round: &Round, task: Task, args: &MoveArgs) {
-    let Round { moves, is_last, uneven_partitions, crowded_brokers } = round;
+fn show(round: &ReassignmentRound, task: BalancingTask, args: &MoveArgs) {
+    let ReassignmentRound { moves, is_last, uneven_partitions, crowded_brokers } = round;
     let row =
-        |it: &Move| vec![format!("{}-{}", it.topic, it.index), numbers(&it.from), numbers(&it.to)];
+        |it: &PartitionMove| vec![format!("{}-{}", it.topic, it.index), numbers(&it.from), numbers(&it.to)];
     let rows = Vec::from_iter(moves.iter().take(SHOWN_MAX).map(row));
     if moves.is_empty() {
         say("No replica has to move.");
@@ -184,7 +184,7 @@ fn show(round: &Round, task: Task, args: &MoveArgs) {
             "{}The plan changes {} and copies {}, at {} per second for each broker.",
             table::render(&["PARTITION", "FROM", "TO"], &rows),
             counted(moves.len(), "partition", "partitions"),
-            counted(moves.iter().flat_map(Move::added).count(), "replica", "replicas"),
+            counted(moves.iter().flat_map(PartitionMove::added).count(), "replica", "replicas"),
             args.throttle
         ));
     }
@@ -206,21 +206,21 @@ fn show(round: &Round, task: Task, args: &MoveArgs) {
         say("Further moves follow when these have made room for them.");
     }
     say("At the end, all partitions get their preferred leaders.");
-    if let Task::Balance { min_isr: count @ 1.., .. } = task {
+    if let BalancingTask::Balance { min_isr: count @ 1.., .. } = task {
         say(&format!("Then min.insync.replicas becomes {count}."));
     }
 }
 
 /// Gives the controller a job, and shows its progress until it is done or stalls.
-fn ask_and_watch(bootstrap: &Bootstrap, job: Job) -> Result<()> {
+fn ask_and_watch(bootstrap: &BootstrapServers, job: BalancingJob) -> Result<()> {
     let plan = BTreeMap::from([(balance::PLAN.to_string(), job.to_string())]);
-    Admin::connect(bootstrap)?.change_settings(&Scope::Cluster, &plan, &[])?;
+    Admin::connect(bootstrap)?.change_settings(&ConfigScope::Cluster, &plan, &[])?;
     say("The controller goes on if you end this command. `ringlog cluster cancel` stops it.");
     let task = job.task.to_string();
     let mut shown = String::new();
     loop {
         std::thread::sleep(POLL);
-        let status = match Client::connect(bootstrap).and_then(|mut it| read_plan(&mut it)) {
+        let status = match BrokerClient::connect(bootstrap).and_then(|mut it| read_plan(&mut it)) {
             Ok(status) => status,
             Err(why) if matches!(why.kind, ErrorKind::LoginFailed | ErrorKind::NotAuthorized) => {
                 return Err(why);

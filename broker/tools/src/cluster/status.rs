@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use ringlog_client::{Admin, Bootstrap, ClusterStatus, Health, Result, Voter, counted, now};
+use ringlog_client::{Admin, BootstrapServers, ClusterStatus, PartitionHealth, Result, VoterStatus, counted, now};
 use serde_json::json;
 
 use super::{direct, moves};
@@ -29,7 +29,7 @@ pub struct StatusArgs {
     brokers: usize,
 }
 
-fn read(bootstrap: &Bootstrap, brokers_min: usize) -> Result<ClusterStatus> {
+fn read(bootstrap: &BootstrapServers, brokers_min: usize) -> Result<ClusterStatus> {
     let mut status = Admin::connect(bootstrap)?.confirmed_cluster_status()?;
     if status.is_quorum_hidden {
         let hidden = "The state of the controllers is not known. It needs Describe on the cluster.";
@@ -46,7 +46,7 @@ fn read(bootstrap: &Bootstrap, brokers_min: usize) -> Result<ClusterStatus> {
 fn text(status: &ClusterStatus) -> String {
     let mut text = format!("cluster {}\n", status.cluster_id);
     if let Some(quorum) = &status.quorum {
-        let row = |it: &Voter| {
+        let row = |it: &VoterStatus| {
             let role = match (it.id == quorum.leader, it.is_reachable) {
                 (true, _) => format!("active in epoch {}", quorum.epoch),
                 (false, true) => "standby".into(),
@@ -86,7 +86,7 @@ fn text(status: &ClusterStatus) -> String {
 fn json(status: &ClusterStatus) -> String {
     let names = |is_offline: bool| -> Vec<String> {
         let all = status.unhealthy_partitions.iter();
-        let chosen = all.filter(|it| (it.health == Health::Offline) == is_offline);
+        let chosen = all.filter(|it| (it.health == PartitionHealth::Offline) == is_offline);
         chosen.map(|it| format!("{}-{}", it.topic, it.partition)).collect()
     };
     let mut object = json!(status);
@@ -97,7 +97,7 @@ fn json(status: &ClusterStatus) -> String {
 
 /// Looks at the cluster until it is healthy, `seconds` have passed, or `goes_on` returns false.
 fn wait(
-    bootstrap: &Bootstrap,
+    bootstrap: &BootstrapServers,
     brokers_min: usize,
     seconds: u32,
     mut goes_on: impl FnMut() -> bool,
@@ -114,14 +114,14 @@ fn wait(
 /// Waits until a cluster with this many brokers is healthy. Returns false if `goes_on` has returned
 /// false before that.
 pub fn wait_until_healthy(
-    bootstrap: &Bootstrap,
+    bootstrap: &BootstrapServers,
     brokers: usize,
     goes_on: impl FnMut() -> bool,
 ) -> bool {
     wait(bootstrap, brokers, u32::MAX, goes_on).is_ok_and(|status| status.is_healthy)
 }
 
-pub fn run(bootstrap: &Bootstrap, args: &StatusArgs) -> Result<ExitCode> {
+pub fn run(bootstrap: &BootstrapServers, args: &StatusArgs) -> Result<ExitCode> {
     let mut status = wait(bootstrap, args.brokers, args.wait.unwrap_or(0), || true)?;
     status.warnings.extend(direct::forgotten_throttle(bootstrap, &status));
     say(&if args.json { json(&status) } else { text(&status) });

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringlog_client::view::{View, address_of};
-use ringlog_client::{Bootstrap, Client, Error, Result, check, now};
-use ringlog_controller::plan::{BYTES_MIN, Broker, Partition, Plan, Round, Topic};
-use ringlog_metadata::cluster::balance::{Disks, Task};
+use ringlog_client::view::{ClusterView, address_of};
+use ringlog_client::{BootstrapServers, BrokerClient, Error, Result, check, now};
+use ringlog_controller::plan::{BYTES_MIN, BrokerModel, PartitionModel, ReassignmentPlanner, ReassignmentRound, TopicModel};
+use ringlog_metadata::cluster::balance::{DiskCapacity, BalancingTask};
 use ringlog_shard::threads;
 use ringlog_wire::api::describe_log_dirs::{
     self, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
@@ -24,14 +24,14 @@ type LogDirsByBroker = BTreeMap<i32, Vec<DescribeLogDirsResult>>;
 
 /// What is known about a cluster's load. Each list is empty, or has an entry for each partition.
 #[derive(Default)]
-struct Usage {
+struct ClusterUsage {
     bytes: Vec<i64>,
     traffic: Vec<i64>,
-    disks: BTreeMap<i32, Disks>,
+    disks: BTreeMap<i32, DiskCapacity>,
 }
 
 /// Measures the cluster, and plans the next round of `task`.
-pub fn plan(bootstrap: &Bootstrap, view: &View, task: Task) -> Result<Round> {
+pub fn plan(bootstrap: &BootstrapServers, view: &ClusterView, task: BalancingTask) -> Result<ReassignmentRound> {
     let mut leaderless = view.partitions.iter().filter(|it| it.leader < 0);
     if let Some(lost) = leaderless.find(|it| task.demands_copy(&it.topic, &it.replicas)) {
         return Err(Error::refused(format!(
@@ -42,9 +42,9 @@ pub fn plan(bootstrap: &Bootstrap, view: &View, task: Task) -> Result<Round> {
     }
     let usage = measure(bootstrap, view).unwrap_or_else(|why| {
         say(&format!("The sizes are not known, so the plan only counts replicas: {why}"));
-        Usage::default()
+        ClusterUsage::default()
     });
-    let brokers = view.brokers.iter().map(|it| Broker {
+    let brokers = view.brokers.iter().map(|it| BrokerModel {
         id: it.broker_id,
         rack: it.rack.clone(),
         is_running: !it.is_fenced,
@@ -52,9 +52,9 @@ pub fn plan(bootstrap: &Bootstrap, view: &View, task: Task) -> Result<Round> {
         has_bucket: true,
         disks: usage.disks.get(&it.broker_id).copied(),
     });
-    let mut topics = BTreeMap::<&str, Vec<Partition>>::new();
+    let mut topics = BTreeMap::<&str, Vec<PartitionModel>>::new();
     for (at, it) in view.partitions.iter().enumerate() {
-        topics.entry(&it.topic).or_default().push(Partition {
+        topics.entry(&it.topic).or_default().push(PartitionModel {
             index: it.index,
             replicas: it.replicas.clone(),
             bytes: usage.bytes.get(at).copied().unwrap_or(0),
@@ -62,16 +62,16 @@ pub fn plan(bootstrap: &Bootstrap, view: &View, task: Task) -> Result<Round> {
             is_fixed: it.leader < 0,
         });
     }
-    let topics = topics.into_iter().map(|(name, partitions)| Topic {
+    let topics = topics.into_iter().map(|(name, partitions)| TopicModel {
         name: name.into(),
         is_tiered: false,
         partitions,
     });
-    let plan = Plan::new(task, &Vec::from_iter(brokers), topics.collect());
+    let plan = ReassignmentPlanner::new(task, &Vec::from_iter(brokers), topics.collect());
     plan.complete().map_err(|why| Error::refused(why.to_string()))
 }
 
-fn measure(bootstrap: &Bootstrap, view: &View) -> Result<Usage> {
+fn measure(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<ClusterUsage> {
     let began = now();
     let first = ask_all(bootstrap, view)?;
     let bytes = sizes(view, &first);
@@ -85,14 +85,14 @@ fn measure(bootstrap: &Bootstrap, view: &View) -> Result<Usage> {
         traffic.extend(later.iter().zip(&bytes).map(|(new, old)| (new - old).max(0) / seconds));
     }
     let disks = first.iter().filter_map(|(id, dirs)| Some((*id, disks(dirs)?))).collect();
-    Ok(Usage { bytes, traffic, disks })
+    Ok(ClusterUsage { bytes, traffic, disks })
 }
 
-fn ask_all(bootstrap: &Bootstrap, view: &View) -> Result<LogDirsByBroker> {
+fn ask_all(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<LogDirsByBroker> {
     let ask = |(id, address)| {
         let everything = DescribeLogDirsRequest { topics: None };
         let answer: DescribeLogDirsResponse =
-            Client::connect(&bootstrap.at(address))?.call(&describe_log_dirs::API, &everything)?;
+            BrokerClient::connect(&bootstrap.at(address))?.call(&describe_log_dirs::API, &everything)?;
         check(answer.error_code, &None).map(|()| (id, answer.results))
     };
     let brokers: Vec<_> = view.running().map(|it| (it.broker_id, address_of(it))).collect();
@@ -100,7 +100,7 @@ fn ask_all(bootstrap: &Bootstrap, view: &View) -> Result<LogDirsByBroker> {
 }
 
 /// The bytes of the largest replica of each partition.
-fn sizes(view: &View, answers: &LogDirsByBroker) -> Vec<i64> {
+fn sizes(view: &ClusterView, answers: &LogDirsByBroker) -> Vec<i64> {
     let mut largest = BTreeMap::<_, i64>::new();
     for topic in answers.values().flatten().flat_map(|dir| &dir.topics) {
         for replica in &topic.partitions {
@@ -113,9 +113,9 @@ fn sizes(view: &View, answers: &LogDirsByBroker) -> Vec<i64> {
 }
 
 /// The directories that take new replicas, or `None` if the broker does not tell their sizes.
-fn disks(dirs: &[DescribeLogDirsResult]) -> Option<Disks> {
+fn disks(dirs: &[DescribeLogDirsResult]) -> Option<DiskCapacity> {
     let usable = dirs.iter().filter(|dir| dir.error_code.is_none() && !dir.is_cordoned);
-    Disks::together(
-        usable.map(|it| Disks { total_bytes: it.total_bytes, free_bytes: it.usable_bytes }),
+    DiskCapacity::together(
+        usable.map(|it| DiskCapacity { total_bytes: it.total_bytes, free_bytes: it.usable_bytes }),
     )
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ringlog_client::view::{Quorum, address_of, describe_brokers};
-use ringlog_client::{Bootstrap, Client, Result};
+use ringlog_client::view::{QuorumInfo, address_of, describe_brokers};
+use ringlog_client::{BootstrapServers, BrokerClient, Result};
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::api::describe_quorum::ReplicaState;
 use ringlog_wire::api::{self, Api};
@@ -69,7 +69,7 @@ pub fn wait_until_ready(command: &CubCommand) -> Result<()> {
 /// advertised address that does not answer is no failure: it may work only outside the container.
 pub fn api_versions(server: &ServerArgs, out: &mut String) -> Result<()> {
     let bootstrap = server.bootstrap()?;
-    let mut brokers = describe_brokers(&mut Client::connect(&bootstrap)?)?.brokers;
+    let mut brokers = describe_brokers(&mut BrokerClient::connect(&bootstrap)?)?.brokers;
     brokers.retain(|broker| !broker.is_fenced);
     if brokers.is_empty() {
         return Err("no broker is ready yet".into());
@@ -87,11 +87,11 @@ pub fn api_versions(server: &ServerArgs, out: &mut String) -> Result<()> {
     Ok(())
 }
 
-fn api_lines(broker: &Bootstrap) -> Result<Vec<String>> {
+fn api_lines(broker: &BootstrapServers) -> Result<Vec<String>> {
     // Every broker answers version 0, which needs no fields.
     let oldest = Api { max: 0, ..api_versions::API };
     let response: ApiVersionsResponse =
-        Client::connect(broker)?.call(&oldest, &ApiVersionsRequest::default())?;
+        BrokerClient::connect(broker)?.call(&oldest, &ApiVersionsRequest::default())?;
     let line = |ApiVersion { api_key: key, min_version: min, max_version: max }| {
         let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
         match api::find(key) {
@@ -106,7 +106,7 @@ fn api_lines(broker: &Bootstrap) -> Result<Vec<String>> {
 pub fn quorum(args: &QuorumArgs, out: &mut String) -> Result<()> {
     let mut admin = args.server.admin()?;
     let cluster = admin.with_any(describe_brokers)?;
-    let quorum = admin.with_any(Quorum::read)?;
+    let quorum = admin.with_any(QuorumInfo::read)?;
     let state = &quorum.state;
     let leader = state.current_voters.iter().find(|it| it.replica_id == state.leader_id);
     let leader = leader.ok_or("no voter is the active controller")?;
@@ -130,7 +130,7 @@ pub fn quorum(args: &QuorumArgs, out: &mut String) -> Result<()> {
 }
 
 /// JSON with Kafka's spaces and order of fields, because scripts search it as text.
-fn replica_list(quorum: &Quorum, replicas: &[ReplicaState]) -> String {
+fn replica_list(quorum: &QuorumInfo, replicas: &[ReplicaState]) -> String {
     let object = |replica: &ReplicaState| {
         let mut fields = format!("\"id\": {}", replica.replica_id);
         if replica.replica_directory_id != Uuid::ZERO {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use ringlog_client::{Admin, Bootstrap, Error, ErrorKind, Result, now};
+use ringlog_client::{Admin, BootstrapServers, Error, ErrorKind, Result, now};
 
 use crate::connect;
 use crate::output::warn;
@@ -26,7 +26,7 @@ pub struct ServerArgs {
 
 impl ServerArgs {
     /// The brokers that the flags name.
-    pub fn bootstrap(&self) -> Result<Bootstrap> {
+    pub fn bootstrap(&self) -> Result<BootstrapServers> {
         connect::bootstrap(&self.bootstrap_server, self.command_config.as_deref())
     }
 
@@ -37,7 +37,7 @@ impl ServerArgs {
 }
 
 /// Connects as soon as `count` brokers run. A refused login ends the wait.
-pub fn wait_for_brokers(bootstrap: &Bootstrap, count: usize, timeout: Duration) -> Result<Admin> {
+pub fn wait_for_brokers(bootstrap: &BootstrapServers, count: usize, timeout: Duration) -> Result<Admin> {
     let deadline = now() + timeout;
     let bootstrap = bootstrap.clone().with_timeout(timeout);
     let attempt = || {

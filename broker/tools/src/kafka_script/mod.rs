@@ -28,7 +28,7 @@ pub struct KafkaScriptArgs {
 #[derive(Parser)]
 #[command(multicall = true, infer_long_args = true, propagate_version = true)]
 #[command(version = concat!("of Ringlog ", env!("CARGO_PKG_VERSION")))]
-enum Script {
+enum KafkaScript {
     /// List, create, describe, grow or delete topics
     KafkaTopics(topics::TopicsArgs),
     /// Change the settings of a topic
@@ -64,11 +64,11 @@ pub fn run(args: &KafkaScriptArgs, out: &mut String) -> Result<()> {
     let (path, arguments) = args.words.split_first().expect("clap demands a script");
     let name = path.rsplit('/').next().unwrap_or(path).trim_end_matches(".sh");
     let advice = format!("Use {}.", replacement(name));
-    if Script::command().find_subcommand(name).is_none() {
+    if KafkaScript::command().find_subcommand(name).is_none() {
         return Err(format!("Ringlog does not have {name}. {advice}").into());
     }
     let words = std::iter::once(name).chain(arguments.iter().map(String::as_str));
-    match Script::try_parse_from(words) {
+    match KafkaScript::try_parse_from(words) {
         // An error without a kind has the exit code 1.
         Ok(script) => serve(&script, out).map_err(|error| Error::from(error.message)),
         Err(help) if !help.use_stderr() => {
@@ -84,19 +84,19 @@ pub fn run(args: &KafkaScriptArgs, out: &mut String) -> Result<()> {
     }
 }
 
-fn serve(script: &Script, out: &mut String) -> Result<()> {
+fn serve(script: &KafkaScript, out: &mut String) -> Result<()> {
     match script {
-        Script::KafkaTopics(args) => topics::run(args, out),
-        Script::KafkaConfigs(args) => configs::run(args, out),
-        Script::KafkaConsumerGroups { server, .. } => list_consumer_groups(server, out),
-        Script::KafkaBrokerApiVersions(server) => cluster::api_versions(server, out),
-        Script::KafkaCluster(command) => cluster::id(command, out),
-        Script::KafkaMetadataQuorum(args) => cluster::quorum(args, out),
-        Script::KafkaStorage(command) => {
+        KafkaScript::KafkaTopics(args) => topics::run(args, out),
+        KafkaScript::KafkaConfigs(args) => configs::run(args, out),
+        KafkaScript::KafkaConsumerGroups { server, .. } => list_consumer_groups(server, out),
+        KafkaScript::KafkaBrokerApiVersions(server) => cluster::api_versions(server, out),
+        KafkaScript::KafkaCluster(command) => cluster::id(command, out),
+        KafkaScript::KafkaMetadataQuorum(args) => cluster::quorum(args, out),
+        KafkaScript::KafkaStorage(command) => {
             storage::run(command, out);
             Ok(())
         }
-        Script::Cub(command) => cluster::wait_until_ready(command),
+        KafkaScript::Cub(command) => cluster::wait_until_ready(command),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 use regex::Regex;
-use ringlog_client::{Admin, Error, NewTopic, Partition, Result, Scope, SettingSource, Topic};
+use ringlog_client::{Admin, Error, NewTopic, PartitionDescription, Result, ConfigScope, SettingSource, TopicDescription};
 use ringlog_wire::ErrorCode;
 
 use super::connect::ServerArgs;
@@ -118,7 +118,7 @@ fn create(admin: &mut Admin, args: &TopicsArgs, out: &mut String) -> Result<()> 
 
 fn describe(admin: &mut Admin, args: &TopicsArgs, name: &str, out: &mut String) -> Result<()> {
     let is_filtered = args.under_replicated_partitions || args.unavailable_partitions;
-    let is_shown = |it: &&Partition| {
+    let is_shown = |it: &&PartitionDescription| {
         !is_filtered
             || (args.under_replicated_partitions && it.isr.len() < it.replicas.len())
             || (args.unavailable_partitions && it.leader.is_none())
@@ -142,9 +142,9 @@ fn describe(admin: &mut Admin, args: &TopicsArgs, name: &str, out: &mut String) 
     Ok(())
 }
 
-fn heading(admin: &mut Admin, topic: &Topic) -> Result<String> {
+fn heading(admin: &mut Admin, topic: &TopicDescription) -> Result<String> {
     let settings: Vec<String> = admin
-        .settings(&Scope::Topic(topic.name.clone()))?
+        .settings(&ConfigScope::Topic(topic.name.clone()))?
         .into_iter()
         .filter(|it| it.source != SettingSource::Default)
         .map(|it| format!("{}={}", it.name, it.value.unwrap_or_default()))

@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use ringlog_bucket::{Store, ask, contents};
-use ringlog_metadata::{Image, TopicPartition};
+use ringlog_bucket::{BucketStore, ask, contents};
+use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_partition::tier::backup::{Backup, METADATA_KEY};
-use ringlog_partition::tier::bucket::{BucketError, Request, object_in};
-use ringlog_partition::tier::layout::Keys;
+use ringlog_partition::tier::bucket::{BucketError, BucketRequest, object_in};
+use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_partition::tier::manifest::{Manifest, RemoteSegment};
-use ringlog_partition::tier::owner::{OWNER_KEY, Owner};
+use ringlog_partition::tier::owner::{OWNER_KEY, BucketOwner};
 use ringlog_partition::tier::reader::ManifestError;
 use ringlog_partition::tier::restore::{is_restored, restored_partitions};
 use ringlog_partition::tier::{backup, layout, manifest};
@@ -24,8 +24,8 @@ use ringlog_storage::remote_index::{RemoteChunk, RemoteIndex};
 use ringlog_wire::batch::Batch;
 
 use super::files::invalid;
-use super::output::{Output, fields};
-use super::records::Decoder;
+use super::output::{ReportWriter, fields};
+use super::records::RecordDecoder;
 use super::verify::LogCheck;
 use crate::time;
 
@@ -35,11 +35,11 @@ const BEYOND: &str = "it is a segment beyond the end of its manifest: its upload
     added yet, or the manifest is an old version and its records cannot be read";
 
 /// Verifies all of a bucket. The paths in the output are the keys of objects.
-pub fn run(out: &mut Output, store: &dyn Store) -> io::Result<()> {
+pub fn run(out: &mut ReportWriter, store: &dyn BucketStore) -> io::Result<()> {
     let topics = contents::topics(store).map_err(failed)?;
-    let mut check = Check { out, store };
-    let owner = check.decoded(OWNER_KEY, manifest::decode::<Owner>);
-    if let Some(Owner { cluster_id, generation }) = check.out.check(Path::new(OWNER_KEY), owner) {
+    let mut check = BucketCheck { out, store };
+    let owner = check.decoded(OWNER_KEY, manifest::decode::<BucketOwner>);
+    if let Some(BucketOwner { cluster_id, generation }) = check.out.check(Path::new(OWNER_KEY), owner) {
         check
             .out
             .line("owner", &fields![cluster_id: cluster_id, generation: u64::from(generation)]);
@@ -55,7 +55,7 @@ pub fn run(out: &mut Output, store: &dyn Store) -> io::Result<()> {
     let mut absent = Vec::new();
     for of in partitions {
         let done = check.partition(of, image.as_ref());
-        let exists = check.out.check(Path::new(&Keys::new(of.topic, of.index).prefix()), done);
+        let exists = check.out.check(Path::new(&ObjectKeys::new(of.topic, of.index).prefix()), done);
         absent.extend((exists == Some(false)).then_some(of));
     }
     if let Some(image) = image.filter(|_| !absent.is_empty()) {
@@ -73,14 +73,14 @@ fn failed(error: BucketError) -> io::Error {
 /// A key, and what is wrong with its object.
 type Finding = (String, io::Error);
 
-struct Check<'a> {
-    out: &'a mut Output,
-    store: &'a dyn Store,
+struct BucketCheck<'a> {
+    out: &'a mut ReportWriter,
+    store: &'a dyn BucketStore,
 }
 
-impl Check<'_> {
+impl BucketCheck<'_> {
     fn get(&self, key: &str) -> io::Result<Vec<u8>> {
-        let found = object_in(ask(self.store, Request::get(key.into()))).map_err(failed)?;
+        let found = object_in(ask(self.store, BucketRequest::get(key.into()))).map_err(failed)?;
         found.map(|(bytes, _)| bytes).ok_or_else(|| invalid("it is missing"))
     }
 
@@ -103,7 +103,7 @@ impl Check<'_> {
 
     /// A leader writes its manifest before it has anything to upload, so each tiered partition
     /// should have one.
-    fn report_absent(&mut self, absent: &[TopicPartition], image: &Image) {
+    fn report_absent(&mut self, absent: &[TopicPartition], image: &MetadataImage) {
         for of in absent.iter().filter(|of| is_restored(image, of.topic)) {
             let Some(topic) = image.topic(of.topic) else { continue };
             let what = format!(
@@ -111,13 +111,13 @@ impl Check<'_> {
                  leader has written it yet, or its topic was deleted after the backup",
                 topic.name, of.index
             );
-            self.out.damage(Path::new(&Keys::new(of.topic, of.index).prefix()), None, what);
+            self.out.damage(Path::new(&ObjectKeys::new(of.topic, of.index).prefix()), None, what);
         }
     }
 
     /// Returns whether the partition has a manifest or a segment.
-    fn partition(&mut self, of: TopicPartition, image: Option<&Image>) -> io::Result<bool> {
-        let keys = Keys::new(of.topic, of.index);
+    fn partition(&mut self, of: TopicPartition, image: Option<&MetadataImage>) -> io::Result<bool> {
+        let keys = ObjectKeys::new(of.topic, of.index);
         let listed = contents::names(self.store, keys.prefix()).map_err(failed)?;
         let folders = || listed.iter().filter_map(|it| layout::parse_folder(it)).map(|it| it.0);
         let manifest = match contents::manifest(self.store, &keys) {
@@ -176,7 +176,7 @@ impl Check<'_> {
     /// Checks all objects of a segment up to the first finding. Returns the number of its records.
     fn segment(
         &self,
-        keys: &Keys,
+        keys: &ObjectKeys,
         manifest: &Manifest,
         segment: &RemoteSegment,
     ) -> Result<u64, Finding> {
@@ -223,7 +223,7 @@ fn part(
         })?;
         while !rest.is_empty() {
             let (batch, later) = Batch::parse(rest).map_err(invalid)?;
-            log.batch(&batch, Decoder::Raw)?;
+            log.batch(&batch, RecordDecoder::Raw)?;
             let last = batch.header().last_offset();
             if !(chunk.base_offset..segment.end_offset).contains(&last) {
                 return Err(invalid(format!(

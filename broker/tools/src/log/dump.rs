@@ -6,11 +6,11 @@ use std::path::Path;
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Record, TimestampType};
 use ringlog_wire::value::{Fields, Value};
 
-use super::files::{self, Kind, LogFile, Target};
-use super::indexes::Entries;
-use super::output::{Output, fields};
-use super::records::{Content, Decoder, decompress};
-use super::segment::{Batches, Next};
+use super::files::{self, LogFileKind, LogFile, TargetPath};
+use super::indexes::IndexEntries;
+use super::output::{ReportWriter, fields};
+use super::records::{RecordContent, RecordDecoder, decompress};
+use super::segment::{BatchReader, SegmentItem};
 
 /// The most headers that are printed for one record. Each header takes about 100 times its size in
 /// memory.
@@ -18,45 +18,45 @@ const HEADERS_MAX: usize = 100_000;
 
 /// Prints all files under `path`.
 pub fn run(
-    out: &mut Output,
+    out: &mut ReportWriter,
     path: &Path,
     records: bool,
-    decode: Option<Decoder>,
+    decode: Option<RecordDecoder>,
 ) -> io::Result<()> {
     let mut list = |dir: &Path| out.check(dir, files::files_in(dir)).unwrap_or_default();
-    let files = match Target::of(path)? {
-        Target::File(file) => vec![file],
-        Target::Partition(dir) => list(&dir),
-        Target::Data(root, dirs) => [root].iter().chain(&dirs).flat_map(|dir| list(dir)).collect(),
+    let files = match TargetPath::of(path)? {
+        TargetPath::File(file) => vec![file],
+        TargetPath::Partition(dir) => list(&dir),
+        TargetPath::Data(root, dirs) => [root].iter().chain(&dirs).flat_map(|dir| list(dir)).collect(),
     };
     for file in files {
         out.line("file", &fields![path: file.path.display().to_string()]);
         if !out.is_open() {
             break;
         }
-        let decoder = decode.or(records.then(|| Decoder::of(&file)));
+        let decoder = decode.or(records.then(|| RecordDecoder::of(&file)));
         let done = match file.kind {
-            Kind::Segment | Kind::MetadataSnapshot => batches(out, &file.path, decoder),
-            Kind::OffsetIndex => index(out, &file, "index", "position"),
-            Kind::TimeIndex => index(out, &file, "timeindex", "timestamp"),
-            Kind::TransactionIndex => aborted(out, &file),
-            Kind::ProducerSnapshot => producers(out, &file),
+            LogFileKind::Segment | LogFileKind::MetadataSnapshot => batches(out, &file.path, decoder),
+            LogFileKind::OffsetIndex => index(out, &file, "index", "position"),
+            LogFileKind::TimeIndex => index(out, &file, "timeindex", "timestamp"),
+            LogFileKind::TransactionIndex => aborted(out, &file),
+            LogFileKind::ProducerSnapshot => producers(out, &file),
         };
         out.check(&file.path, done);
     }
     Ok(())
 }
 
-fn batches(out: &mut Output, path: &Path, decoder: Option<Decoder>) -> io::Result<()> {
-    let mut batches = Batches::open(path)?;
+fn batches(out: &mut ReportWriter, path: &Path, decoder: Option<RecordDecoder>) -> io::Result<()> {
+    let mut batches = BatchReader::open(path)?;
     let mut codecs = Codecs::new();
     while out.is_open() {
         let (position, next) = batches.read()?;
-        let Next::Batch(batch) = next else {
+        let SegmentItem::Batch(batch) = next else {
             match next {
-                Next::Zeros(bytes) => out.line("zeros", &fields![position: position, size: bytes]),
-                Next::Broken { error, .. } => out.damage(path, Some(position), error),
-                Next::Batch(_) | Next::End => {}
+                SegmentItem::Zeros(bytes) => out.line("zeros", &fields![position: position, size: bytes]),
+                SegmentItem::Broken { error, .. } => out.damage(path, Some(position), error),
+                SegmentItem::Batch(_) | SegmentItem::End => {}
             }
             break;
         };
@@ -92,9 +92,9 @@ fn batch_fields(position: u64, header: &BatchHeader) -> Fields<'static> {
 
 /// Prints a batch's records. One that cannot be decoded is printed raw, and is an error.
 fn records(
-    out: &mut Output,
+    out: &mut ReportWriter,
     batch: &Batch<'_>,
-    decoder: Decoder,
+    decoder: RecordDecoder,
     codecs: &mut Codecs,
 ) -> io::Result<()> {
     let mut result = Ok(());
@@ -102,14 +102,14 @@ fn records(
         let record = record.map_err(files::invalid)?;
         let content = decoder.decode(batch.header(), &record).unwrap_or_else(|error| {
             result = Err(files::invalid(format!("a record cannot be decoded: {error}")));
-            Content::Raw
+            RecordContent::Raw
         });
         out.line("record", &record_fields(batch.header(), &record, &content));
     }
     result
 }
 
-fn record_fields<'a>(of: &BatchHeader, record: &Record<'a>, content: &'a Content) -> Fields<'a> {
+fn record_fields<'a>(of: &BatchHeader, record: &Record<'a>, content: &'a RecordContent) -> Fields<'a> {
     let timestamp = match of.timestamp_type() {
         TimestampType::CreateTime => of.base_timestamp.wrapping_add(record.timestamp_delta),
         TimestampType::LogAppendTime => of.max_timestamp,
@@ -126,15 +126,15 @@ fn record_fields<'a>(of: &BatchHeader, record: &Record<'a>, content: &'a Content
     fields
 }
 
-fn index(out: &mut Output, file: &LogFile, kind: &str, value_name: &str) -> io::Result<()> {
-    let mut entries = Entries::open(&file.path, file.kind, file.offset)?;
+fn index(out: &mut ReportWriter, file: &LogFile, kind: &str, value_name: &str) -> io::Result<()> {
+    let mut entries = IndexEntries::open(&file.path, file.kind, file.offset)?;
     while let Some(entry) = entries.read()?.filter(|_| out.is_open()) {
         out.line(kind, &[("offset", entry.offset.into()), (value_name, entry.value.into())]);
     }
     Ok(())
 }
 
-fn aborted(out: &mut Output, file: &LogFile) -> io::Result<()> {
+fn aborted(out: &mut ReportWriter, file: &LogFile) -> io::Result<()> {
     for txn in files::read_aborted(&file.path, file.offset)? {
         let fields = fields![
             producer_id: txn.producer_id,
@@ -147,7 +147,7 @@ fn aborted(out: &mut Output, file: &LogFile) -> io::Result<()> {
     Ok(())
 }
 
-fn producers(out: &mut Output, file: &LogFile) -> io::Result<()> {
+fn producers(out: &mut ReportWriter, file: &LogFile) -> io::Result<()> {
     for (id, producer) in files::read_producers(&file.path)?.iter() {
         let fields = fields![
             producer_id: id,

@@ -17,7 +17,7 @@ const TRANSITIONS: [&str; 3] = [".cleaned", ".swap", ".deleted"];
 
 /// What a file holds, by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum LogFileKind {
     Segment,
     OffsetIndex,
     TimeIndex,
@@ -30,7 +30,7 @@ pub enum Kind {
 #[derive(Clone, Debug)]
 pub struct LogFile {
     pub path: PathBuf,
-    pub kind: Kind,
+    pub kind: LogFileKind,
     /// The offset in its name, or 0.
     pub offset: i64,
     /// One of [`TRANSITIONS`], or empty.
@@ -43,12 +43,12 @@ impl LogFile {
         let transition = TRANSITIONS.into_iter().find(|it| name.ends_with(it)).unwrap_or("");
         let (stem, suffix) = name.strip_suffix(transition)?.rsplit_once('.')?;
         let kind = match suffix {
-            "log" => Kind::Segment,
-            "index" => Kind::OffsetIndex,
-            "timeindex" => Kind::TimeIndex,
-            "txnindex" => Kind::TransactionIndex,
-            "snapshot" => Kind::ProducerSnapshot,
-            "checkpoint" => Kind::MetadataSnapshot,
+            "log" => LogFileKind::Segment,
+            "index" => LogFileKind::OffsetIndex,
+            "timeindex" => LogFileKind::TimeIndex,
+            "txnindex" => LogFileKind::TransactionIndex,
+            "snapshot" => LogFileKind::ProducerSnapshot,
+            "checkpoint" => LogFileKind::MetadataSnapshot,
             _ => return None,
         };
         let offset = stem.parse().unwrap_or(0).max(0);
@@ -63,33 +63,33 @@ impl LogFile {
 
     /// The `.log` file of the same segment.
     pub fn segment(&self) -> LogFile {
-        LogFile { path: self.sibling("log"), kind: Kind::Segment, ..*self }
+        LogFile { path: self.sibling("log"), kind: LogFileKind::Segment, ..*self }
     }
 }
 
 /// The file or directory that the user has named. Paths are absolute, so that their parent
 /// directories can be found.
-pub enum Target {
+pub enum TargetPath {
     File(LogFile),
     Partition(PathBuf),
     /// A data directory and its partitions.
     Data(PathBuf, Vec<PathBuf>),
 }
 
-impl Target {
-    pub fn of(path: &Path) -> io::Result<Target> {
+impl TargetPath {
+    pub fn of(path: &Path) -> io::Result<TargetPath> {
         let path = path.canonicalize()?;
         if !path.is_dir() {
             let expected =
                 "expected a .log, .index, .timeindex, .txnindex, .snapshot or .checkpoint";
-            return LogFile::of(path).map(Target::File).ok_or_else(|| io::Error::other(expected));
+            return LogFile::of(path).map(TargetPath::File).ok_or_else(|| io::Error::other(expected));
         }
         let mut partitions = list(&path)?;
         partitions.retain(|dir| dir.is_dir() && partition_of(dir).is_some());
         if path.join(META_PROPERTIES).exists() || !partitions.is_empty() {
-            Ok(Target::Data(path, partitions))
+            Ok(TargetPath::Data(path, partitions))
         } else if path.join(PARTITION_METADATA).exists() || !files_in(&path)?.is_empty() {
-            Ok(Target::Partition(path))
+            Ok(TargetPath::Partition(path))
         } else {
             Err(io::Error::other("not a data directory or a partition directory"))
         }

@@ -7,38 +7,38 @@ use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use ringlog_storage::index::{NO_TIMESTAMP, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
-use ringlog_storage::transaction::{AbortedTxn, Marker};
+use ringlog_storage::transaction::{AbortedTxn, TxnMarker};
 use ringlog_wire::batch::{Batch, BatchHeader};
 
-use super::files::{self, Kind, LogFile, invalid};
-use super::output::Output;
+use super::files::{self, LogFileKind, LogFile, invalid};
+use super::output::ReportWriter;
 
 /// An entry of an offset index or a time index.
 #[derive(Clone, Copy, Debug)]
-pub struct Entry {
+pub struct IndexEntry {
     pub offset: i64,
     /// A byte position or a timestamp.
     pub value: i64,
 }
 
 /// Streams an offset index or a time index.
-pub struct Entries {
+pub struct IndexEntries {
     reader: BufReader<File>,
     bytes_left: u64,
-    kind: Kind,
+    kind: LogFileKind,
     base_offset: i64,
 }
 
-impl Entries {
-    pub fn open(path: &Path, kind: Kind, base_offset: i64) -> io::Result<Entries> {
+impl IndexEntries {
+    pub fn open(path: &Path, kind: LogFileKind, base_offset: i64) -> io::Result<IndexEntries> {
         let (file, bytes_left) = files::open(path)?;
-        Ok(Entries { reader: BufReader::new(file), bytes_left, kind, base_offset })
+        Ok(IndexEntries { reader: BufReader::new(file), bytes_left, kind, base_offset })
     }
 
     /// The next entry. Zeros are skipped: Kafka preallocates the indexes of an active segment.
-    pub fn read(&mut self) -> io::Result<Option<Entry>> {
+    pub fn read(&mut self) -> io::Result<Option<IndexEntry>> {
         while self.bytes_left > 0 {
-            let (relative, value) = if self.kind == Kind::TimeIndex {
+            let (relative, value) = if self.kind == LogFileKind::TimeIndex {
                 let [timestamp @ .., a, b, c, d] = self.take::<TIME_ENTRY_BYTES>()?;
                 (u32::from_be_bytes([a, b, c, d]), i64::from_be_bytes(timestamp))
             } else {
@@ -47,7 +47,7 @@ impl Entries {
             };
             if relative != 0 || value != 0 {
                 let offset = self.base_offset.saturating_add(relative.into());
-                return Ok(Some(Entry { offset, value }));
+                return Ok(Some(IndexEntry { offset, value }));
             }
         }
         Ok(None)
@@ -62,24 +62,24 @@ impl Entries {
 }
 
 /// An offset index or a time index, read in step with its segment.
-struct Sparse {
-    entries: Entries,
-    next: Option<Entry>,
-    last: Option<Entry>,
+struct SparseIndex {
+    entries: IndexEntries,
+    next: Option<IndexEntry>,
+    last: Option<IndexEntry>,
     max_timestamp: i64,
 }
 
-impl Sparse {
-    fn open(path: &Path, kind: Kind, base_offset: i64) -> io::Result<Sparse> {
-        let mut entries = Entries::open(path, kind, base_offset)?;
-        Ok(Sparse { next: entries.read()?, entries, last: None, max_timestamp: NO_TIMESTAMP })
+impl SparseIndex {
+    fn open(path: &Path, kind: LogFileKind, base_offset: i64) -> io::Result<SparseIndex> {
+        let mut entries = IndexEntries::open(path, kind, base_offset)?;
+        Ok(SparseIndex { next: entries.read()?, entries, last: None, max_timestamp: NO_TIMESTAMP })
     }
 
     fn batch(&mut self, position: i64, header: &BatchHeader) -> io::Result<()> {
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
-        while let Some(Entry { offset, value }) = self.next {
+        while let Some(IndexEntry { offset, value }) = self.next {
             let (is_due, expected, name) = match self.entries.kind {
-                Kind::TimeIndex => {
+                LogFileKind::TimeIndex => {
                     (offset <= header.last_offset(), self.max_timestamp, "timestamp")
                 }
                 _ => (value < position + header.size() as i64, position, "position"),
@@ -111,7 +111,7 @@ impl Sparse {
         // Retention uses the timestamp of the last entry.
         let last = self.last.map_or(0, |last| last.value);
         let max = self.max_timestamp;
-        if self.entries.kind == Kind::TimeIndex && last < max {
+        if self.entries.kind == LogFileKind::TimeIndex && last < max {
             return Err(invalid(format!("no entry has the largest timestamp, {max}")));
         }
         Ok(())
@@ -123,19 +123,19 @@ fn past_the_end(offset: i64) -> io::Error {
 }
 
 /// The indexes of one segment in which no fault was found so far.
-pub struct Indexes {
-    sparse: Vec<(PathBuf, Sparse)>,
+pub struct CheckedIndexes {
+    sparse: Vec<(PathBuf, SparseIndex)>,
     aborted: Option<(PathBuf, VecDeque<AbortedTxn>)>,
 }
 
-impl Indexes {
+impl CheckedIndexes {
     /// A missing offset index or time index is no damage: a broker rebuilds it.
-    pub fn open(out: &mut Output, segment: &LogFile) -> Indexes {
+    pub fn open(out: &mut ReportWriter, segment: &LogFile) -> CheckedIndexes {
         let open = |(suffix, kind)| {
             let path = Some(segment.sibling(suffix)).filter(|path| path.exists())?;
-            out.check(&path, Sparse::open(&path, kind, segment.offset)).map(|it| (path, it))
+            out.check(&path, SparseIndex::open(&path, kind, segment.offset)).map(|it| (path, it))
         };
-        let kinds = [("index", Kind::OffsetIndex), ("timeindex", Kind::TimeIndex)];
+        let kinds = [("index", LogFileKind::OffsetIndex), ("timeindex", LogFileKind::TimeIndex)];
         let sparse = kinds.into_iter().filter_map(open).collect();
         let path = segment.sibling("txnindex");
         let aborted = if path.exists() {
@@ -143,14 +143,14 @@ impl Indexes {
         } else {
             Some(Vec::new())
         };
-        Indexes { sparse, aborted: aborted.map(|entries| (path, entries.into())) }
+        CheckedIndexes { sparse, aborted: aborted.map(|entries| (path, entries.into())) }
     }
 
     /// Checks the entries for the next batch. If that is a flushed marker, `first_offset` is the
     /// first record of its transaction that the log still has.
     pub fn batch(
         &mut self,
-        out: &mut Output,
+        out: &mut ReportWriter,
         position: u64,
         batch: &Batch<'_>,
         first_offset: Option<i64>,
@@ -164,7 +164,7 @@ impl Indexes {
     }
 
     /// Checks that the indexes of a properly closed segment end with it, before offset `end`.
-    pub fn finish(self, out: &mut Output, end: i64) {
+    pub fn finish(self, out: &mut ReportWriter, end: i64) {
         for (path, index) in self.sparse {
             out.check(&path, index.finish(end));
         }
@@ -183,7 +183,7 @@ fn check_aborted(
 ) -> io::Result<()> {
     let header = batch.header();
     let offset = batch.header().last_offset();
-    let is_abort = Marker::decode(batch).is_some_and(|marker| !marker.committed);
+    let is_abort = TxnMarker::decode(batch).is_some_and(|marker| !marker.committed);
     let Some(&entry) = entries.front().filter(|entry| entry.last_offset <= offset) else {
         return if is_abort && first_offset.is_some() {
             Err(invalid(format!("the transaction aborted at offset {offset} is missing")))

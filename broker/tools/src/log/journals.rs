@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use ringlog_storage::checkpoint::partition::PARTITION_METADATA;
 use ringlog_storage::checkpoint::{OffsetCheckpoint, PartitionMetadata};
-use ringlog_storage::journal::{self, Contents, DIR, Entry, Files, LIST};
+use ringlog_storage::journal::{self, JournalContents, DIR, JournalEntry, JournalFiles, LIST};
 use ringlog_wire::Uuid;
 
 use super::files::{files_in, name_of, parse, partition_of};
-use super::output::{Output, fields};
+use super::output::{ReportWriter, fields};
 
 /// Adds a note if `path` is in a data directory that has journals.
-pub fn note(out: &mut Output, path: &Path) {
+pub fn note(out: &mut ReportWriter, path: &Path) {
     let path = path.canonicalize().unwrap_or_default();
     if let Some(dir) = path.ancestors().take(3).map(|it| it.join(DIR)).find(|it| it.exists()) {
         let what =
@@ -25,7 +25,7 @@ pub fn note(out: &mut Output, path: &Path) {
 
 /// Verifies the journals of the data directory `data`, which has the directories `partitions`.
 pub fn verify(
-    out: &mut Output,
+    out: &mut ReportWriter,
     data: &Path,
     partitions: &[PathBuf],
     recovery_points: &OffsetCheckpoint,
@@ -39,7 +39,7 @@ pub fn verify(
         }
     }
     names.sort();
-    let files = Files::of(names, &if list.exists() { read(&list)? } else { Vec::new() });
+    let files = JournalFiles::of(names, &if list.exists() { read(&list)? } else { Vec::new() });
     for it in &files.missing {
         out.damage(&data.join(it), None, "the journal is missing");
     }
@@ -50,7 +50,7 @@ pub fn verify(
         let path = data.join(name.path("*"));
         let paths = paths.iter().map(|it| data.join(it));
         let bytes: Vec<_> = paths.filter_map(|it| out.check(&it, read(&it))).collect();
-        let Contents { logs, lost_bytes, is_torn } = Contents::parse(name, &bytes, &files.fences);
+        let JournalContents { logs, lost_bytes, is_torn } = JournalContents::parse(name, &bytes, &files.fences);
         if lost_bytes > 0 && files.is_listed {
             out.damage(&path, None, format!("{lost_bytes} bytes of the journal are unreadable"));
         } else if is_torn {
@@ -68,9 +68,9 @@ pub fn verify(
 /// Reports the missing segments of the partition in `dir` for which a journal has records. Files
 /// that cannot be read are left to the check of the partition.
 fn check_segments(
-    out: &mut Output,
+    out: &mut ReportWriter,
     dir: &Path,
-    logs: &BTreeMap<(Uuid, i32), Vec<Entry<'_>>>,
+    logs: &BTreeMap<(Uuid, i32), Vec<JournalEntry<'_>>>,
     recovery_points: &OffsetCheckpoint,
 ) -> Option<()> {
     let partition = partition_of(dir)?;

@@ -21,8 +21,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use self::output::Output;
-use self::records::Decoder;
+use self::output::ReportWriter;
+use self::records::RecordDecoder;
 
 /// The arguments of `ringlog log`.
 #[derive(Args)]
@@ -48,7 +48,7 @@ enum Command {
         /// How to decode keys and values. This implies --records [default: chosen by the name of
         /// the directory]
         #[arg(long)]
-        decode: Option<Decoder>,
+        decode: Option<RecordDecoder>,
     },
     /// Check CRCs, offsets, indexes and snapshots. No broker may be using the files, but a bucket
     /// may be in use
@@ -62,7 +62,7 @@ enum Command {
 /// Runs the command and prints its result. The environment's `variables` have the credentials for
 /// a bucket.
 pub fn run(args: &LogArgs, variables: &BTreeMap<String, String>) -> ExitCode {
-    let mut out = Output::new(args.json);
+    let mut out = ReportWriter::new(args.json);
     let (Command::Dump { paths, .. } | Command::Verify { paths }) = &args.command;
     for path in paths {
         let done = match args.command {

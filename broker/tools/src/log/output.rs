@@ -21,7 +21,7 @@ macro_rules! fields {
 pub(super) use fields;
 
 /// Standard output, and what was reported on it.
-pub struct Output {
+pub struct ReportWriter {
     writer: BufWriter<StdoutLock<'static>>,
     is_json: bool,
     /// The write error that ended the output, if any.
@@ -30,10 +30,10 @@ pub struct Output {
     unreadable: u64,
 }
 
-impl Output {
-    pub fn new(is_json: bool) -> Output {
+impl ReportWriter {
+    pub fn new(is_json: bool) -> ReportWriter {
         let writer = BufWriter::new(io::stdout().lock());
-        Output { writer, is_json, closed: None, damage: 0, unreadable: 0 }
+        ReportWriter { writer, is_json, closed: None, damage: 0, unreadable: 0 }
     }
 
     /// Whether anybody still reads the lines.

@@ -1,6 +1,6 @@
 //! Decompresses batches, and decodes the records that a broker writes itself.
 
-use ringlog_metadata::internal_topics::Kind as InternalTopic;
+use ringlog_metadata::internal_topics::CoordinatorKind as InternalTopic;
 use ringlog_metadata::names::METADATA_TOPIC;
 use ringlog_wire::DecodeError;
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Record, STREAMED_BYTES_MAX};
@@ -8,12 +8,12 @@ use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::records::{ControlRecord, GroupRecord, MetadataRecord, TransactionRecord};
 use ringlog_wire::value::Fields;
 
-use super::files::{Kind, LogFile, partition_of};
+use super::files::{LogFileKind, LogFile, partition_of};
 use super::output::fields;
 
 /// How keys and values are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Decoder {
+pub enum RecordDecoder {
     /// Do not decode them
     Raw,
     /// Decode them as records of __cluster_metadata
@@ -26,46 +26,46 @@ pub enum Decoder {
     Shares,
 }
 
-impl Decoder {
+impl RecordDecoder {
     /// The decoder that a file's name and directory call for.
-    pub fn of(file: &LogFile) -> Decoder {
+    pub fn of(file: &LogFile) -> RecordDecoder {
         let (topic, _) = file.path.parent().and_then(partition_of).unwrap_or_default();
-        if topic == METADATA_TOPIC || file.kind == Kind::MetadataSnapshot {
-            return Decoder::Metadata;
+        if topic == METADATA_TOPIC || file.kind == LogFileKind::MetadataSnapshot {
+            return RecordDecoder::Metadata;
         }
         match InternalTopic::of_topic(&topic) {
-            Some(InternalTopic::Groups) => Decoder::Groups,
-            Some(InternalTopic::Transactions) => Decoder::Transactions,
-            Some(InternalTopic::Shares) => Decoder::Shares,
-            None => Decoder::Raw,
+            Some(InternalTopic::Groups) => RecordDecoder::Groups,
+            Some(InternalTopic::Transactions) => RecordDecoder::Transactions,
+            Some(InternalTopic::Shares) => RecordDecoder::Shares,
+            None => RecordDecoder::Raw,
         }
     }
 
     /// Decodes a record. A type or version that is newer than this build stays raw.
-    pub fn decode(self, of: &BatchHeader, record: &Record<'_>) -> Result<Content, DecodeError> {
+    pub fn decode(self, of: &BatchHeader, record: &Record<'_>) -> Result<RecordContent, DecodeError> {
         let key = record.key.unwrap_or_default();
         let value = record.value.unwrap_or_default();
         let decoded = match self {
-            _ if of.is_control() => ControlRecord::decode(key, value).map(Content::Control),
-            Decoder::Raw => Ok(Content::Raw),
-            Decoder::Metadata => {
-                MetadataRecord::decode_value(value).map(|(record, _)| Content::Metadata(record))
+            _ if of.is_control() => ControlRecord::decode(key, value).map(RecordContent::Control),
+            RecordDecoder::Raw => Ok(RecordContent::Raw),
+            RecordDecoder::Metadata => {
+                MetadataRecord::decode_value(value).map(|(record, _)| RecordContent::Metadata(record))
             }
-            Decoder::Groups => GroupRecord::decode(key, record.value).map(Content::Group),
-            Decoder::Transactions => {
-                TransactionRecord::decode(key, record.value).map(Content::Transaction)
+            RecordDecoder::Groups => GroupRecord::decode(key, record.value).map(RecordContent::Group),
+            RecordDecoder::Transactions => {
+                TransactionRecord::decode(key, record.value).map(RecordContent::Transaction)
             }
-            Decoder::Shares => ShareRecord::decode(key, record.value).map(Content::Share),
+            RecordDecoder::Shares => ShareRecord::decode(key, record.value).map(RecordContent::Share),
         };
         match decoded {
-            Err(DecodeError::Unknown { .. }) => Ok(Content::Raw),
+            Err(DecodeError::Unknown { .. }) => Ok(RecordContent::Raw),
             decoded => decoded,
         }
     }
 }
 
 /// What a record means.
-pub enum Content {
+pub enum RecordContent {
     Raw,
     Control(ControlRecord),
     Metadata(MetadataRecord),
@@ -74,16 +74,16 @@ pub enum Content {
     Share(ShareRecord),
 }
 
-impl Content {
+impl RecordContent {
     /// The type, key and value of `record`, which this was decoded from.
     pub fn describe<'a>(&'a self, record: &Record<'a>) -> Fields<'a> {
         match self {
-            Content::Raw => fields![key: record.key, value: record.value],
-            Content::Control(record) => record.describe(),
-            Content::Metadata(record) => record.describe(),
-            Content::Group(record) => record.describe(),
-            Content::Transaction(record) => record.describe(),
-            Content::Share(record) => record.describe(),
+            RecordContent::Raw => fields![key: record.key, value: record.value],
+            RecordContent::Control(record) => record.describe(),
+            RecordContent::Metadata(record) => record.describe(),
+            RecordContent::Group(record) => record.describe(),
+            RecordContent::Transaction(record) => record.describe(),
+            RecordContent::Share(record) => record.describe(),
         }
     }
 }

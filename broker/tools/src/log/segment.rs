@@ -16,7 +16,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 const FROM_MAGIC: std::ops::RangeFrom<usize> = 16..;
 
 /// The next item in the file. Reading can continue only after a batch.
-pub enum Next<'a> {
+pub enum SegmentItem<'a> {
     /// A complete batch whose CRC is not checked yet.
     Batch(Batch<'a>),
     End,
@@ -29,7 +29,7 @@ pub enum Next<'a> {
     },
 }
 
-pub struct Batches {
+pub struct BatchReader {
     reader: BufReader<File>,
     size: u64,
     position: u64,
@@ -40,40 +40,40 @@ pub fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().fold(0, |all, byte| all | byte) == 0
 }
 
-impl Batches {
-    pub fn open(path: &Path) -> io::Result<Batches> {
+impl BatchReader {
+    pub fn open(path: &Path) -> io::Result<BatchReader> {
         let (file, size) = files::open(path)?;
         let reader = BufReader::with_capacity(BUFFER_BYTES, file);
-        Ok(Batches { reader, size, position: 0, body: Vec::new() })
+        Ok(BatchReader { reader, size, position: 0, body: Vec::new() })
     }
 
     /// Reads the next item, and returns it with its byte position.
-    pub fn read(&mut self) -> io::Result<(u64, Next<'_>)> {
+    pub fn read(&mut self) -> io::Result<(u64, SegmentItem<'_>)> {
         let position = self.position;
         let have = (self.size - self.position) as usize;
         let head = &mut [0; HEADER_BYTES][..have.min(HEADER_BYTES)];
         self.reader.read_exact(head)?;
         let next = match BatchHeader::parse(head) {
-            Err(_) if have == 0 => Next::End,
-            Err(_) if is_zero(head) && self.rest_is_zero()? => Next::Zeros(have as u64),
+            Err(_) if have == 0 => SegmentItem::End,
+            Err(_) if is_zero(head) && self.rest_is_zero()? => SegmentItem::Zeros(have as u64),
             Err(error) => {
                 let is_torn = have < HEADER_BYTES
                     || is_zero(&head[..OVERHEAD_BYTES])
                     || is_zero(&head[FROM_MAGIC]);
-                Next::Broken { error, is_torn }
+                SegmentItem::Broken { error, is_torn }
             }
             Ok(header) if header.size() > BATCH_BYTES_MAX => {
-                Next::Broken { error: BatchError::Length(header.batch_length), is_torn: false }
+                SegmentItem::Broken { error: BatchError::Length(header.batch_length), is_torn: false }
             }
             Ok(header) if header.size() > have => {
                 let error = BatchError::Truncated { need: header.size(), have };
-                Next::Broken { error, is_torn: true }
+                SegmentItem::Broken { error, is_torn: true }
             }
             Ok(header) => {
                 self.body.resize(header.size() - HEADER_BYTES, 0);
                 self.reader.read_exact(&mut self.body)?;
                 self.position += header.size() as u64;
-                Next::Batch(Batch::from_parts(header, &self.body))
+                SegmentItem::Batch(Batch::from_parts(header, &self.body))
             }
         };
         Ok((position, next))

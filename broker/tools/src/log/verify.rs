@@ -23,11 +23,11 @@ use ringlog_storage::epochs::EpochCache;
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs};
 use ringlog_wire::records::ControlKey;
 
-use super::files::{self, Kind, LogFile, Target, invalid};
-use super::indexes::Indexes;
-use super::output::{Output, fields};
-use super::records::{Decoder, decompress};
-use super::segment::{Batches, Next, is_zero};
+use super::files::{self, LogFileKind, LogFile, TargetPath, invalid};
+use super::indexes::CheckedIndexes;
+use super::output::{ReportWriter, fields};
+use super::records::{RecordDecoder, decompress};
+use super::segment::{BatchReader, SegmentItem, is_zero};
 
 /// The most open transactions that are tracked in one log. For further transactions, a missing
 /// entry in the transaction index is not detected.
@@ -37,26 +37,26 @@ const TRANSACTIONS_MAX: usize = 1 << 20;
 const HOLE_BYTES: usize = 256;
 
 /// Verifies all files under `path`.
-pub fn run(out: &mut Output, path: &Path) -> io::Result<()> {
+pub fn run(out: &mut ReportWriter, path: &Path) -> io::Result<()> {
     let parent = |path: &Path| path.parent().unwrap_or(path).to_owned();
-    match Target::of(path)? {
-        Target::File(file) => {
+    match TargetPath::of(path)? {
+        TargetPath::File(file) => {
             let dir = parent(&file.path);
-            let mut log = Root::read(&parent(&dir)).log(&dir);
+            let mut log = DataDirCheckpoints::read(&parent(&dir)).log(&dir);
             log.file(out, &if is_index(&file) { file.segment() } else { file });
         }
-        Target::Partition(dir) => partition(out, &Root::read(&parent(&dir)), &dir),
-        Target::Data(data, dirs) => {
+        TargetPath::Partition(dir) => partition(out, &DataDirCheckpoints::read(&parent(&dir)), &dir),
+        TargetPath::Data(data, dirs) => {
             text_file(out, &data.join(META_PROPERTIES), MetaProperties::parse);
             for name in [RECOVERY_POINT, LOG_START, HIGH_WATERMARK, "cleaner-offset-checkpoint"] {
                 text_file(out, &data.join(name), OffsetCheckpoint::parse);
             }
             for file in
-                files::files_in(&data)?.iter().filter(|it| it.kind == Kind::MetadataSnapshot)
+                files::files_in(&data)?.iter().filter(|it| it.kind == LogFileKind::MetadataSnapshot)
             {
                 LogCheck::default().file(out, file);
             }
-            let root = Root::read(&data);
+            let root = DataDirCheckpoints::read(&data);
             let journals = super::journals::verify(out, &data, &dirs, &root.recovery_points);
             out.check(&data, journals);
             for dir in &dirs {
@@ -78,10 +78,10 @@ pub fn run(out: &mut Output, path: &Path) -> io::Result<()> {
 }
 
 fn is_index(file: &LogFile) -> bool {
-    matches!(file.kind, Kind::OffsetIndex | Kind::TimeIndex | Kind::TransactionIndex)
+    matches!(file.kind, LogFileKind::OffsetIndex | LogFileKind::TimeIndex | LogFileKind::TransactionIndex)
 }
 
-fn text_file<T, E: Display>(out: &mut Output, path: &Path, parse: fn(&[u8]) -> Result<T, E>) {
+fn text_file<T, E: Display>(out: &mut ReportWriter, path: &Path, parse: fn(&[u8]) -> Result<T, E>) {
     if path.exists() {
         out.check(path, files::parse(path, parse));
     }
@@ -89,7 +89,7 @@ fn text_file<T, E: Display>(out: &mut Output, path: &Path, parse: fn(&[u8]) -> R
 
 /// How the broker of a data directory ended.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Stop {
+enum ShutdownKind {
     /// The files are not in a data directory.
     #[default]
     Unknown,
@@ -98,27 +98,27 @@ enum Stop {
 }
 
 /// What a data directory says about its logs.
-struct Root {
-    stop: Stop,
+struct DataDirCheckpoints {
+    stop: ShutdownKind,
     recovery_points: OffsetCheckpoint,
 }
 
-impl Root {
-    fn read(dir: &Path) -> Root {
+impl DataDirCheckpoints {
+    fn read(dir: &Path) -> DataDirCheckpoints {
         let stop = match [CLEAN_SHUTDOWN, META_PROPERTIES].map(|name| dir.join(name).exists()) {
-            [true, _] => Stop::Clean,
-            [false, true] => Stop::Crash,
-            [false, false] => Stop::Unknown,
+            [true, _] => ShutdownKind::Clean,
+            [false, true] => ShutdownKind::Crash,
+            [false, false] => ShutdownKind::Unknown,
         };
         let recovery_points = files::parse(&dir.join(RECOVERY_POINT), OffsetCheckpoint::parse);
-        Root { stop, recovery_points: recovery_points.unwrap_or_default() }
+        DataDirCheckpoints { stop, recovery_points: recovery_points.unwrap_or_default() }
     }
 
     /// Reports something that is missing. After a crash, a deletion may have been under way.
-    fn missing(&self, out: &mut Output, path: &Path, what: &str) {
+    fn missing(&self, out: &mut ReportWriter, path: &Path, what: &str) {
         match self.stop {
-            Stop::Clean => out.damage(path, None, what),
-            Stop::Crash | Stop::Unknown => out.note(path, None, what),
+            ShutdownKind::Clean => out.damage(path, None, what),
+            ShutdownKind::Crash | ShutdownKind::Unknown => out.note(path, None, what),
         }
     }
 
@@ -139,10 +139,10 @@ fn metadata_flushed(dir: &Path) -> Option<i64> {
     }
     let files = dir.ends_with(METADATA_DIR).then(|| files::files_in(dir).ok())??;
     let newest = |kind| files.iter().filter(|it| it.kind == kind).map(|it| it.offset).max();
-    newest(Kind::Segment).and(newest(Kind::ProducerSnapshot))
+    newest(LogFileKind::Segment).and(newest(LogFileKind::ProducerSnapshot))
 }
 
-fn partition(out: &mut Output, root: &Root, dir: &Path) {
+fn partition(out: &mut ReportWriter, root: &DataDirCheckpoints, dir: &Path) {
     let Some(files) = out.check(dir, files::files_in(dir)) else { return };
     text_file(out, &dir.join(PARTITION_METADATA), PartitionMetadata::parse);
     text_file(out, &dir.join(EPOCHS_NAME), EpochCache::parse);
@@ -159,7 +159,7 @@ fn partition(out: &mut Output, root: &Root, dir: &Path) {
         let what = format!("the log ends at offset {end}, but was flushed up to {recovery_point}");
         out.damage(dir, None, what);
     }
-    let start = files.iter().find(|file| file.kind == Kind::Segment).map_or(0, |file| file.offset);
+    let start = files.iter().find(|file| file.kind == LogFileKind::Segment).map_or(0, |file| file.offset);
     let fields = fields![
         path: dir.display().to_string(),
         start_offset: start,
@@ -173,7 +173,7 @@ fn partition(out: &mut Output, root: &Root, dir: &Path) {
 /// The check of one log, from segment to segment.
 #[derive(Default)]
 pub(super) struct LogCheck {
-    stop: Stop,
+    stop: ShutdownKind,
     recovery_point: i64,
     epochs: Option<EpochCache>,
     /// The lowest offset that the next batch may have.
@@ -187,14 +187,14 @@ pub(super) struct LogCheck {
 impl LogCheck {
     /// The check of batches that are known to be complete, and to have these leader epochs.
     pub fn with_epochs(epochs: EpochCache) -> LogCheck {
-        LogCheck { stop: Stop::Clean, epochs: Some(epochs), ..LogCheck::default() }
+        LogCheck { stop: ShutdownKind::Clean, epochs: Some(epochs), ..LogCheck::default() }
     }
 
     /// Checks a snapshot, or a segment with its indexes.
-    fn file(&mut self, out: &mut Output, file: &LogFile) {
+    fn file(&mut self, out: &mut ReportWriter, file: &LogFile) {
         let done = match file.kind {
-            Kind::ProducerSnapshot => producer_snapshot(file),
-            Kind::MetadataSnapshot => LogCheck::default().metadata_snapshot(&file.path),
+            LogFileKind::ProducerSnapshot => producer_snapshot(file),
+            LogFileKind::MetadataSnapshot => LogCheck::default().metadata_snapshot(&file.path),
             _ => self.segment(out, file),
         };
         out.check(&file.path, done);
@@ -202,12 +202,12 @@ impl LogCheck {
 
     /// Whether the next batch is known to have been flushed.
     fn is_flushed(&self) -> bool {
-        self.stop == Stop::Clean || self.end < self.recovery_point
+        self.stop == ShutdownKind::Clean || self.end < self.recovery_point
     }
 
-    fn segment(&mut self, out: &mut Output, file: &LogFile) -> io::Result<()> {
+    fn segment(&mut self, out: &mut ReportWriter, file: &LogFile) -> io::Result<()> {
         let path = &file.path;
-        let decoder = Decoder::of(file);
+        let decoder = RecordDecoder::of(file);
         if file.offset < self.end {
             out.damage(
                 path,
@@ -216,17 +216,17 @@ impl LogCheck {
             );
         }
         self.end = file.offset;
-        let mut batches = Batches::open(path)?;
-        let mut indexes = Some(Indexes::open(out, file));
+        let mut batches = BatchReader::open(path)?;
+        let mut indexes = Some(CheckedIndexes::open(out, file));
         loop {
             let (position, next) = batches.read()?;
             let at = Some(position);
             let is_flushed = self.is_flushed();
-            let may_be_torn = self.stop == Stop::Crash && !is_flushed;
+            let may_be_torn = self.stop == ShutdownKind::Crash && !is_flushed;
             let torn = "a partly written batch: a start completes it from the journal, or cuts it";
             match next {
-                Next::Batch(batch) if may_be_torn && is_torn(&batch) => out.note(path, at, torn),
-                Next::Batch(batch) => {
+                SegmentItem::Batch(batch) if may_be_torn && is_torn(&batch) => out.note(path, at, torn),
+                SegmentItem::Batch(batch) => {
                     if let Err(error) = self.batch(&batch, decoder) {
                         out.damage(path, at, error);
                         // The batch's header cannot be trusted, so the indexes cannot be checked
@@ -241,13 +241,13 @@ impl LogCheck {
                     }
                     continue;
                 }
-                Next::Broken { is_torn: true, .. } if may_be_torn => out.note(path, at, torn),
-                Next::Broken { error, .. } => out.damage(path, at, error),
-                Next::Zeros(bytes) if is_flushed => {
+                SegmentItem::Broken { is_torn: true, .. } if may_be_torn => out.note(path, at, torn),
+                SegmentItem::Broken { error, .. } => out.damage(path, at, error),
+                SegmentItem::Zeros(bytes) if is_flushed => {
                     out.damage(path, at, format!("{bytes} zero bytes in place of batches"));
                 }
-                Next::Zeros(_) => {}
-                Next::End => {
+                SegmentItem::Zeros(_) => {}
+                SegmentItem::End => {
                     if let Some(indexes) = indexes.filter(|_| is_flushed) {
                         indexes.finish(out, self.end);
                     }
@@ -261,11 +261,11 @@ impl LogCheck {
     }
 
     /// Checks the next batch and its records.
-    pub fn batch(&mut self, batch: &Batch<'_>, decoder: Decoder) -> io::Result<()> {
+    pub fn batch(&mut self, batch: &Batch<'_>, decoder: RecordDecoder) -> io::Result<()> {
         batch.verify_crc().map_err(invalid)?;
         let header = batch.header();
         // Like the base offset, the leader epoch is outside the CRC.
-        let epochs = self.epochs.as_ref().filter(|_| self.stop == Stop::Clean);
+        let epochs = self.epochs.as_ref().filter(|_| self.stop == ShutdownKind::Clean);
         let epoch = epochs.and_then(|it| it.epoch_for_offset(header.base_offset));
         let first = header.base_offset;
         let last = header.last_offset();
@@ -315,18 +315,18 @@ impl LogCheck {
 
     /// A snapshot of the metadata log is complete if it has its header and footer (KIP-630).
     fn metadata_snapshot(mut self, path: &Path) -> io::Result<()> {
-        let mut batches = Batches::open(path)?;
+        let mut batches = BatchReader::open(path)?;
         let mut last = None;
         loop {
             let (position, next) = batches.read()?;
             let fault = |what: &dyn Display| invalid(format!("at byte {position}: {what}"));
             let batch = match next {
-                Next::Batch(batch) => batch,
-                Next::End if last == Some(ControlKey::SnapshotFooter) => return Ok(()),
-                Next::End | Next::Zeros(_) => return Err(fault(&"it does not end with a footer")),
-                Next::Broken { error, .. } => return Err(fault(&error)),
+                SegmentItem::Batch(batch) => batch,
+                SegmentItem::End if last == Some(ControlKey::SnapshotFooter) => return Ok(()),
+                SegmentItem::End | SegmentItem::Zeros(_) => return Err(fault(&"it does not end with a footer")),
+                SegmentItem::Broken { error, .. } => return Err(fault(&error)),
             };
-            self.batch(&batch, Decoder::Metadata).map_err(|error| fault(&error))?;
+            self.batch(&batch, RecordDecoder::Metadata).map_err(|error| fault(&error))?;
             let control = batch.records().next().filter(|_| batch.header().is_control());
             last = control.and_then(|record| ControlKey::decode(record.ok()?.key?).ok());
             if position == 0 && last != Some(ControlKey::SnapshotHeader) {

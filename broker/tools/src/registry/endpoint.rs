@@ -10,7 +10,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
-use ringlog_client::{Bootstrap, Client, Error, ErrorKind, Result, Security, check};
+use ringlog_client::{BootstrapServers, BrokerClient, Error, ErrorKind, Result, SecurityConfig, check};
 use ringlog_config::web;
 use ringlog_registry::MEDIA_TYPE;
 use ringlog_shard::tls::ClientTls;
@@ -29,7 +29,7 @@ pub const CLUSTER_ID_PATH: &str = "/cluster-id";
 /// The longest answer in bytes. The built-in registry sends no longer one.
 const ANSWER_BYTES_MAX: u64 = 32 << 20;
 
-pub(super) struct Endpoint {
+pub(super) struct RegistryEndpoint {
     /// The address, without a login and without a slash at its end.
     url: String,
     authorization: Option<Secret>,
@@ -38,19 +38,19 @@ pub(super) struct Endpoint {
 
 /// The body of an error.
 #[derive(Deserialize)]
-struct Failure {
+struct ErrorBody {
     error_code: u32,
     message: String,
 }
 
-impl Endpoint {
+impl RegistryEndpoint {
     /// The registry at an address that may hold a percent-encoded user and password.
-    pub fn at(url: &str, tls: Option<ClientTls>, timeout: Duration) -> Result<Endpoint> {
+    pub fn at(url: &str, tls: Option<ClientTls>, timeout: Duration) -> Result<RegistryEndpoint> {
         web::check_url(url).map_err(|why| Error::invalid(why.to_string()))?;
         let (scheme, rest) = url.split_once("://").expect("the address has a scheme");
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
         let login = STANDARD.encode(Vec::from_iter(percent_decode_str(login)));
-        Ok(Endpoint {
+        Ok(RegistryEndpoint {
             url: format!("{scheme}://{}", place.trim_end_matches('/')),
             authorization: (!login.is_empty()).then(|| format!("Basic {login}").into()),
             agent: tls::agent(tls.into_iter().chain(tls::of_system(scheme)).collect(), timeout),
@@ -58,8 +58,8 @@ impl Endpoint {
     }
 
     /// The registry of the first broker that answers.
-    pub fn find(brokers: &Bootstrap) -> Result<Endpoint> {
-        let mut client = Client::connect(brokers)?;
+    pub fn find(brokers: &BootstrapServers) -> Result<RegistryEndpoint> {
+        let mut client = BrokerClient::connect(brokers)?;
         let request = DescribeClusterRequest { include_http: true, ..Default::default() };
         let cluster: DescribeClusterResponse = client.call(&describe_cluster::API, &request)?;
         check(cluster.error_code, &cluster.error_message)?;
@@ -74,7 +74,7 @@ impl Endpoint {
         let url = format!("{scheme}://{host}:{}", bound.port());
         let trusted = Vec::from_iter(security.tls.clone().or_else(|| tls::of_system(scheme)));
         let agent = tls::agent(trusted, brokers.timeout());
-        let anonymous = Endpoint { url: url.clone(), authorization: None, agent };
+        let anonymous = RegistryEndpoint { url: url.clone(), authorization: None, agent };
 
         // Behind a tunnel or a container's mapped ports, this port may be that of something else.
         match anonymous.send(&Method::GET, CLUSTER_ID_PATH, None) {
@@ -94,7 +94,7 @@ impl Endpoint {
             return Err(needs_address(&why));
         }
         let authorization = security.credentials.and_then(|it| it.http_authorization());
-        Ok(Endpoint { authorization, ..anonymous })
+        Ok(RegistryEndpoint { authorization, ..anonymous })
     }
 
     /// Sends one request, and returns the body of a successful answer.
@@ -118,7 +118,7 @@ impl Endpoint {
         if status.is_success() {
             return Ok(answer);
         }
-        Err(match serde_json::from_str::<Failure>(&answer) {
+        Err(match serde_json::from_str::<ErrorBody>(&answer) {
             Ok(failure) => refusal(status.as_u16(), failure.error_code, failure.message),
             Err(_) => refusal(status.as_u16(), 0, format!("{} answers {status}", self.url)),
         })
@@ -136,7 +136,7 @@ fn is_local(host: &str) -> bool {
 }
 
 /// Whether plain HTTP to `host` would show the network a secret that TLS or SCRAM hides from it.
-fn would_expose_login(security: &Security, host: &str) -> bool {
+fn would_expose_login(security: &SecurityConfig, host: &str) -> bool {
     let Some(credentials) = &security.credentials else { return false };
     !is_local(host) && (security.tls.is_some() || credentials.scram_user().is_some())
 }

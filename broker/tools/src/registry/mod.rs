@@ -1,7 +1,7 @@
 //! A client of Confluent's REST API, for the built-in schema registry and for outside ones.
 //!
-//! [`Registry`] has the queries that the commands share with the console. [`Rest`] sends requests
-//! over HTTP.
+//! [`RegistryReader`] has the queries that the commands share with the console. [`RestClient`]
+//! sends requests over HTTP.
 
 mod endpoint;
 mod rest;
@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use clap::Args;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use ringlog_client::{Bootstrap, Error, ErrorKind, Result};
-use ringlog_registry::{Code, Level, Reference, Registered, Schema, SchemaId};
-use ringlog_schemas::{SchemaName, Source, SourceError};
+use ringlog_client::{BootstrapServers, Error, ErrorKind, Result};
+use ringlog_registry::{RegistryErrorCode, CompatibilityLevel, SchemaReference, RegisteredSchema, Schema, SchemaId};
+use ringlog_schemas::{SchemaName, SchemaSource, SourceError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use self::endpoint::CLUSTER_ID_PATH;
-pub use self::rest::Rest;
+pub use self::rest::RestClient;
 
 /// How long a message waits for its schema. A decoder remembers a failure for longer than this.
 pub const DECODE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,18 +43,18 @@ impl RegistryArgs {
     }
 
     /// A client of the chosen registry, which has not connected yet.
-    pub fn client(&self, brokers: &Bootstrap) -> Result<Rest> {
+    pub fn client(&self, brokers: &BootstrapServers) -> Result<RestClient> {
         match self.url() {
-            Some(url) => Rest::at(url, brokers.security().tls, brokers.timeout())
+            Some(url) => RestClient::at(url, brokers.security().tls, brokers.timeout())
                 .map_err(|error| error.about("--schema-registry")),
-            None => Ok(Rest::built_in(brokers.clone())),
+            None => Ok(RestClient::built_in(brokers.clone())),
         }
     }
 }
 
 /// The number of one of a subject's versions.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Version {
+pub struct VersionNumber {
     /// The number, counted from 1.
     pub version: i32,
     /// Whether the version is soft-deleted.
@@ -63,11 +63,11 @@ pub struct Version {
 
 /// A registry that can be read. A query for something that does not exist fails with
 /// [`ErrorKind::NotFound`].
-pub trait Registry: Send + Sync {
+pub trait RegistryReader: Send + Sync {
     /// The answer to a GET request for a percent-encoded path and query.
     fn get_text(&self, target: &str) -> Result<String>;
 
-    /// Like [`Registry::get_text`], but parsed.
+    /// Like [`RegistryReader::get_text`], but parsed.
     fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T> {
         parse(&self.get_text(target)?)
     }
@@ -87,27 +87,27 @@ pub trait Registry: Send + Sync {
     }
 
     /// All versions of a subject, the oldest first.
-    fn versions(&self, subject: &str) -> Result<Vec<Version>> {
+    fn versions(&self, subject: &str) -> Result<Vec<VersionNumber>> {
         let path = versions_path(subject);
         // In this order, a version that is registered meanwhile does not look deleted.
         let all: BTreeSet<i32> = self.get(&format!("{path}?deleted=true"))?;
         let live: BTreeSet<i32> = if_found(self.get(&path))?.unwrap_or_default();
-        let describe = |version| Version { version, deleted: !live.contains(&version) };
+        let describe = |version| VersionNumber { version, deleted: !live.contains(&version) };
         Ok(all.into_iter().map(describe).collect())
     }
 
     /// The version with this number even if it is soft-deleted, or else the latest live one.
-    fn version(&self, subject: &str, number: Option<i32>) -> Result<Registered> {
+    fn version(&self, subject: &str, number: Option<i32>) -> Result<RegisteredSchema> {
         let which = number.map_or("latest".into(), |number| format!("{number}?deleted=true"));
         self.get(&format!("{}/{which}", versions_path(subject)))
     }
 
     /// The compatibility level that applies to a subject, or the global one.
-    fn level(&self, subject: Option<&str>) -> Result<Level> {
+    fn level(&self, subject: Option<&str>) -> Result<CompatibilityLevel> {
         #[derive(Deserialize)]
         struct Config {
             #[serde(rename = "compatibilityLevel")]
-            level: Level,
+            level: CompatibilityLevel,
         }
         let target = format!("{}?defaultToGlobal=true", path("config", subject));
         Ok(self.get::<Config>(&target)?.level)
@@ -115,9 +115,9 @@ pub trait Registry: Send + Sync {
 }
 
 /// Gives the schemas of a registry to a decoder or an encoder.
-pub struct Schemas<R>(pub R);
+pub struct RegistrySchemas<R>(pub R);
 
-impl<R: Registry> Source for Schemas<R> {
+impl<R: RegistryReader> SchemaSource for RegistrySchemas<R> {
     fn schema(&self, name: SchemaName) -> std::result::Result<Schema, SourceError> {
         let path = match name {
             SchemaName::Id(id) => format!("/schemas/ids/{id}"),
@@ -126,7 +126,7 @@ impl<R: Registry> Source for Schemas<R> {
         self.0.get(&path).map_err(source_error)
     }
 
-    fn referenced(&self, reference: &Reference) -> std::result::Result<Schema, SourceError> {
+    fn referenced(&self, reference: &SchemaReference) -> std::result::Result<Schema, SourceError> {
         let found = self.0.version(&reference.subject, Some(reference.version));
         found.map(|it| it.schema).map_err(source_error)
     }
@@ -152,16 +152,16 @@ fn source_error(error: Error) -> SourceError {
 
 /// The error for an answer with this HTTP status, `error_code` and message.
 pub fn refusal(status: u16, code: u32, message: String) -> Error {
-    let is = |other: Code| code == other as u32;
+    let is = |other: RegistryErrorCode| code == other as u32;
     let kind = match status {
         401 => ErrorKind::LoginFailed,
-        429 if is(Code::TooManyLogins) => ErrorKind::LoginFailed,
+        429 if is(RegistryErrorCode::TooManyLogins) => ErrorKind::LoginFailed,
         403 => ErrorKind::NotAuthorized,
         404 => ErrorKind::NotFound,
         409 => ErrorKind::Refused,
-        422 if is(Code::NotPermitted) || is(Code::Referenced) => ErrorKind::Refused,
+        422 if is(RegistryErrorCode::NotPermitted) || is(RegistryErrorCode::Referenced) => ErrorKind::Refused,
         400 | 422 => ErrorKind::InvalidInput,
-        500 if is(Code::Timeout) => ErrorKind::Unavailable,
+        500 if is(RegistryErrorCode::Timeout) => ErrorKind::Unavailable,
         429 | 502..=504 => ErrorKind::Unavailable,
         _ => ErrorKind::Other,
     };

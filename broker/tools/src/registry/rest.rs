@@ -3,47 +3,47 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use ringlog_client::{Bootstrap, ErrorKind, Result, now};
+use ringlog_client::{BootstrapServers, ErrorKind, Result, now};
 use ringlog_shard::tls::ClientTls;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::http::Method;
 
-use super::endpoint::Endpoint;
-use super::{Registry, parse};
+use super::endpoint::RegistryEndpoint;
+use super::{RegistryReader, parse};
 
 /// The pause before a request is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A client of a registry's HTTP port.
-pub struct Rest {
-    place: Place,
+pub struct RestClient {
+    place: RegistryAddress,
     timeout: Duration,
 }
 
-enum Place {
-    Given(Endpoint),
+enum RegistryAddress {
+    Given(RegistryEndpoint),
     /// The brokers are asked for the port at the first request, and again after it has failed.
     BuiltIn {
-        brokers: Bootstrap,
-        found: Mutex<Option<Endpoint>>,
+        brokers: BootstrapServers,
+        found: Mutex<Option<RegistryEndpoint>>,
     },
 }
 
-impl Rest {
+impl RestClient {
     /// A client of the registry at `url`, which logs in only with what that address holds. It
     /// trusts `tls` and the system's authorities.
     ///
     /// # Errors
     /// The address is malformed.
-    pub fn at(url: &str, tls: Option<ClientTls>, timeout: Duration) -> Result<Rest> {
-        Ok(Rest { place: Place::Given(Endpoint::at(url, tls, timeout)?), timeout })
+    pub fn at(url: &str, tls: Option<ClientTls>, timeout: Duration) -> Result<RestClient> {
+        Ok(RestClient { place: RegistryAddress::Given(RegistryEndpoint::at(url, tls, timeout)?), timeout })
     }
 
     /// A client of the brokers' own registry, with their TLS and login.
-    pub(super) fn built_in(brokers: Bootstrap) -> Rest {
+    pub(super) fn built_in(brokers: BootstrapServers) -> RestClient {
         let timeout = brokers.timeout();
-        Rest { place: Place::BuiltIn { brokers, found: Mutex::default() }, timeout }
+        RestClient { place: RegistryAddress::BuiltIn { brokers, found: Mutex::default() }, timeout }
     }
 
     pub(crate) fn post<T: DeserializeOwned>(&self, target: &str, body: &Value) -> Result<T> {
@@ -73,10 +73,10 @@ impl Rest {
 
     fn send_once(&self, method: &Method, target: &str, body: Option<&Value>) -> Result<String> {
         match &self.place {
-            Place::Given(endpoint) => endpoint.send(method, target, body),
-            Place::BuiltIn { brokers, found } => {
+            RegistryAddress::Given(endpoint) => endpoint.send(method, target, body),
+            RegistryAddress::BuiltIn { brokers, found } => {
                 let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
-                let endpoint = found.take().map_or_else(|| Endpoint::find(brokers), Ok)?;
+                let endpoint = found.take().map_or_else(|| RegistryEndpoint::find(brokers), Ok)?;
                 let answer = endpoint.send(method, target, body);
                 if !answer.as_ref().is_err_and(|error| error.kind == ErrorKind::CannotConnect) {
                     *found = Some(endpoint);
@@ -87,7 +87,7 @@ impl Rest {
     }
 }
 
-impl Registry for Rest {
+impl RegistryReader for RestClient {
     fn get_text(&self, target: &str) -> Result<String> {
         self.send(&Method::GET, target, None)
     }

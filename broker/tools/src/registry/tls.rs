@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
-use ringlog_shard::Stream;
+use ringlog_shard::MaybeTlsStream;
 use ringlog_shard::tls::ClientTls;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
@@ -56,12 +56,12 @@ impl Connector for TlsConnector {
         for tls in &self.trusted {
             let mut socket = TransportAdapter::new(open_socket()?, details.current_time.clone());
             socket.set_timeout(details.timeout);
-            match Stream::open(socket, &address, Some(tls)) {
+            match MaybeTlsStream::open(socket, &address, Some(tls)) {
                 Ok(stream) => {
                     let config = details.config;
                     let buffers =
                         LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size());
-                    return Ok(Some(Box::new(Encrypted { stream, buffers })));
+                    return Ok(Some(Box::new(TlsTransport { stream, buffers })));
                 }
                 Err(error) => first_failure = first_failure.or(Some(error)),
             }
@@ -70,12 +70,12 @@ impl Connector for TlsConnector {
     }
 }
 
-struct Encrypted {
-    stream: Stream<TransportAdapter>,
+struct TlsTransport {
+    stream: MaybeTlsStream<TransportAdapter>,
     buffers: LazyBuffers,
 }
 
-impl Transport for Encrypted {
+impl Transport for TlsTransport {
     fn buffers(&mut self) -> &mut dyn Buffers {
         &mut self.buffers
     }
@@ -102,7 +102,7 @@ impl Transport for Encrypted {
     }
 }
 
-impl fmt::Debug for Encrypted {
+impl fmt::Debug for TlsTransport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Encrypted")
     }

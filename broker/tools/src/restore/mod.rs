@@ -16,22 +16,22 @@ mod survey;
 use std::fmt::Display;
 
 use anyhow::{Context, anyhow, bail};
-use ringlog_bucket::Store;
+use ringlog_bucket::BucketStore;
 use ringlog_config::Config;
 use ringlog_config::cluster::ControllerConfig;
 use ringlog_metadata::bootstrap;
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{DataDirError, Entry, FileOperation, Identity, Kind, User};
-use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Version};
+use ringlog_partition::datadir::{DataDirError, DataDirEntry, FileOperation, DataDirIdentity, DataDirKind, DataDirUser};
+use ringlog_partition::tier::bucket::{BucketError, PutCondition, BucketRequest, ObjectVersion};
 use ringlog_partition::tier::manifest;
-use ringlog_partition::tier::owner::{OWNER_KEY, Owner};
+use ringlog_partition::tier::owner::{OWNER_KEY, BucketOwner};
 use ringlog_partition::tier::restore::{NewCluster, offsets_segment};
 use ringlog_shard::fs::DataDir;
 use ringlog_wire::Uuid;
 
-use self::survey::{BucketScan, Found, Mode};
+use self::survey::{BucketScan, BucketContents, RestoreMode};
 
 /// Performs one step in the data directory, in the same way as a node does.
 pub type CarryOut = fn(&DataDir, &FileOperation) -> std::io::Result<()>;
@@ -55,7 +55,7 @@ pub fn run(
     let data = DataDir::create(&config.data_dir).map_err(in_dir(config))?;
     let was_interrupted = check_directory(&data).map_err(in_dir(config))?;
     let (owner, version) = read_owner(store)?;
-    let Identity { cluster_id, directory } = Identity::draw(&mut random_uuid);
+    let DataDirIdentity { cluster_id, directory } = DataDirIdentity::draw(&mut random_uuid);
     let (host, port) = controller.advertised.host_port();
     let new = NewCluster {
         cluster_id: config.cluster_id.clone().unwrap_or(cluster_id),
@@ -67,7 +67,7 @@ pub fn run(
         brokers: choose_brokers(config, controller, brokers)?,
     };
     let survey = |mode| BucketScan { store, new: &new, statics: &config.statics, mode }.run();
-    let found = survey(Mode::Read)?;
+    let found = survey(RestoreMode::Read)?;
     // An interrupted restore may have written the given id already.
     if new.cluster_id == found.metadata.cluster_id
         || (new.cluster_id == owner.cluster_id && !was_interrupted)
@@ -92,7 +92,7 @@ pub fn run(
     check_directory(&data).and_then(|_| begin(&data, carry_out)).map_err(in_dir(config))?;
     let again = |why: anyhow::Error| anyhow!("{why:#}. The restore is not complete: run it again");
     take_over(store, &new, version).map_err(again)?;
-    let found = survey(Mode::Fence).map_err(again)?;
+    let found = survey(RestoreMode::Fence).map_err(again)?;
     run_steps(&data, carry_out, &final_steps(&found, &new, wall_ms))
         .map_err(in_dir(config))
         .map_err(again)?;
@@ -155,9 +155,9 @@ fn choose_brokers(
     }
 }
 
-fn list(data: &DataDir) -> anyhow::Result<Vec<Entry>> {
+fn list(data: &DataDir) -> anyhow::Result<Vec<DataDirEntry>> {
     let entries = data.list("")?;
-    Ok(entries.into_iter().map(|it| Entry { name: it.name, is_dir: it.is_dir }).collect())
+    Ok(entries.into_iter().map(|it| DataDirEntry { name: it.name, is_dir: it.is_dir }).collect())
 }
 
 /// Refuses a directory that has data. Returns whether an interrupted restore has used it.
@@ -165,10 +165,10 @@ fn check_directory(data: &DataDir) -> anyhow::Result<bool> {
     let entries = list(data)?;
     let ours = entries.iter().find(|it| it.name == datadir::RINGLOG_PROPERTIES);
     let ours = ours.map(|it| data.read_file(&it.name)).transpose()?;
-    match datadir::classify(&entries, ours.as_deref(), User::Controller) {
-        Ok(Kind::Blank) => Ok(false),
+    match datadir::classify(&entries, ours.as_deref(), DataDirUser::Controller) {
+        Ok(DataDirKind::Blank) => Ok(false),
         Err(DataDirError::Restoring) => Ok(true),
-        Ok(Kind::Ours) | Err(_) => Err(anyhow!(
+        Ok(DataDirKind::Ours) | Err(_) => Err(anyhow!(
             "it is not empty. If a restore has filled it, start the node. Otherwise move it \
              aside, or choose another one. Nothing was changed"
         )),
@@ -183,14 +183,14 @@ fn run_steps(data: &DataDir, carry_out: CarryOut, steps: &[FileOperation]) -> an
 /// Marks the directory, and removes what an earlier attempt has written.
 fn begin(data: &DataDir, carry_out: CarryOut) -> anyhow::Result<()> {
     run_steps(data, carry_out, &[datadir::restoring_step()])?;
-    for Entry { name, .. } in list(data)?.into_iter().filter(datadir::is_left_by_restore) {
+    for DataDirEntry { name, .. } in list(data)?.into_iter().filter(datadir::is_left_by_restore) {
         data.remove_dir_all(&name).with_context(|| name.clone())?;
     }
     Ok(())
 }
 
 /// The steps that write the metadata and the committed offsets, and then remove the mark.
-fn final_steps(found: &Found, new: &NewCluster, wall_ms: i64) -> Vec<FileOperation> {
+fn final_steps(found: &BucketContents, new: &NewCluster, wall_ms: i64) -> Vec<FileOperation> {
     let topic = found.seed.topic_named(OFFSETS_TOPIC);
     let filled = found.offsets.iter().filter(|it| !it.entries.is_empty());
     let segments = filled.filter_map(|it| {
@@ -200,7 +200,7 @@ fn final_steps(found: &Found, new: &NewCluster, wall_ms: i64) -> Vec<FileOperati
     datadir::restore_steps(wall_ms, &new.founder, &found.seed, segments.collect())
 }
 
-fn read_owner(store: &dyn Store) -> anyhow::Result<(Owner, Version)> {
+fn read_owner(store: &dyn BucketStore) -> anyhow::Result<(BucketOwner, ObjectVersion)> {
     let (bytes, version) = survey::get(store, OWNER_KEY)?.with_context(|| {
         format!(
             "the bucket has no object `{OWNER_KEY}`, so no cluster has used it. Check \
@@ -211,12 +211,12 @@ fn read_owner(store: &dyn Store) -> anyhow::Result<(Owner, Version)> {
 }
 
 /// Makes the new cluster the owner of the bucket, in place of the owner with this `version`.
-fn take_over(store: &dyn Store, new: &NewCluster, version: Version) -> anyhow::Result<()> {
-    let owner = Owner { cluster_id: new.cluster_id.clone(), generation: new.generation };
+fn take_over(store: &dyn BucketStore, new: &NewCluster, version: ObjectVersion) -> anyhow::Result<()> {
+    let owner = BucketOwner { cluster_id: new.cluster_id.clone(), generation: new.generation };
     let key = OWNER_KEY.to_string();
     let bytes = manifest::encode(&owner);
-    let condition = Condition::Unchanged(version);
-    match ringlog_bucket::ask(store, Request::Put { key, bytes, condition }) {
+    let condition = PutCondition::Unchanged(version);
+    match ringlog_bucket::ask(store, BucketRequest::Put { key, bytes, condition }) {
         Ok(_) => Ok(()),
         // An earlier attempt of the same put may have succeeded.
         Err(BucketError::ConditionFailed) if read_owner(store)?.0 == owner => Ok(()),

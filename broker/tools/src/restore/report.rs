@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_metadata::internal_topics::{Kind, OFFSETS_TOPIC};
+use ringlog_metadata::internal_topics::{CoordinatorKind, OFFSETS_TOPIC};
 use ringlog_metadata::{TopicImage, TopicPartition};
 use ringlog_partition::tier::backup::settings;
 use ringlog_partition::tier::restore::{NewCluster, RemoteLog, is_restored};
 
-use super::survey::{Found, FoundOffsets};
+use super::survey::{BucketContents, FoundOffsets};
 use crate::output::{numbers, or_dash};
 use crate::{table, time};
 
 /// `wall_ms` is the present time, in milliseconds since 1970.
-pub(super) fn render(found: &Found, new: &NewCluster, wall_ms: i64) -> String {
-    let Found { metadata, seed, offsets, .. } = found;
+pub(super) fn render(found: &BucketContents, new: &NewCluster, wall_ms: i64) -> String {
+    let BucketContents { metadata, seed, offsets, .. } = found;
     let users: BTreeSet<_> = seed.security.scram_credentials("").map(|it| &it.name).collect();
     let kept = || offsets.iter().filter(|it| has_place(found, it));
     let groups: BTreeSet<_> = kept().flat_map(|it| &it.entries).map(|it| &it.group).collect();
@@ -59,18 +59,18 @@ fn moment(time_ms: i64, wall_ms: i64) -> String {
 }
 
 /// Whether the new cluster has the partition of `__consumer_offsets` that these offsets are from.
-fn has_place(found: &Found, offsets: &FoundOffsets) -> bool {
+fn has_place(found: &BucketContents, offsets: &FoundOffsets) -> bool {
     let topic = found.seed.topic_named(OFFSETS_TOPIC);
     topic.is_some_and(|topic| topic.partitions.contains_key(&offsets.index))
 }
 
 /// The topics of the new cluster, without those of the coordinators.
-fn topics(found: &Found) -> impl Iterator<Item = &TopicImage> {
-    found.seed.topics_by_name().map(|it| &**it).filter(|it| Kind::of_topic(&it.name).is_none())
+fn topics(found: &BucketContents) -> impl Iterator<Item = &TopicImage> {
+    found.seed.topics_by_name().map(|it| &**it).filter(|it| CoordinatorKind::of_topic(&it.name).is_none())
 }
 
 /// One row for each tiered partition.
-fn rows(found: &Found) -> Vec<Vec<String>> {
+fn rows(found: &BucketContents) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for topic in topics(found).filter(|it| is_restored(&found.seed, it.id)) {
         for &index in topic.partitions.keys() {
@@ -92,7 +92,7 @@ fn rows(found: &Found) -> Vec<Vec<String>> {
 }
 
 /// The losses that may come from a damaged bucket, and that the operator can then still prevent.
-pub(super) fn avoidable_losses(found: &Found) -> Vec<String> {
+pub(super) fn avoidable_losses(found: &BucketContents) -> Vec<String> {
     let mut lines = Vec::new();
     if !found.absent.is_empty() {
         let named = found.absent.iter().filter_map(|TopicPartition { topic, index }| {
@@ -125,8 +125,8 @@ pub(super) fn avoidable_losses(found: &Found) -> Vec<String> {
 }
 
 /// The losses that not every restore has.
-fn losses(found: &Found, new: &NewCluster) -> Vec<String> {
-    let Found { old, seed, remote_logs, offsets, .. } = found;
+fn losses(found: &BucketContents, new: &NewCluster) -> Vec<String> {
+    let BucketContents { old, seed, remote_logs, offsets, .. } = found;
     let mut lines = Vec::new();
     let mut list = |text: &str, names: BTreeSet<String>| {
         let names = Vec::from_iter(names).join(", ");
@@ -176,7 +176,7 @@ fn losses(found: &Found, new: &NewCluster) -> Vec<String> {
             numbers(&lost)
         )
     }));
-    lines.extend(old.topic_named(Kind::Shares.topic()).map(|_| {
+    lines.extend(old.topic_named(CoordinatorKind::Shares.topic()).map(|_| {
         "The progress of share groups. They start anew as share.auto.offset.reset says: with \
          latest, which is the default, they SKIP the restored records."
             .into()

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, anyhow, bail};
-use ringlog_bucket::{Store, ask, contents};
+use ringlog_bucket::{BucketStore, ask, contents};
 use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
-use ringlog_metadata::{Image, TopicPartition};
-use ringlog_partition::tier::backup::{Backup, Head, METADATA_KEY};
-use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Version, object_in};
-use ringlog_partition::tier::layout::Keys;
+use ringlog_metadata::{MetadataImage, TopicPartition};
+use ringlog_partition::tier::backup::{Backup, BackupHeader, METADATA_KEY};
+use ringlog_partition::tier::bucket::{BucketError, PutCondition, BucketRequest, ObjectVersion, object_in};
+use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_partition::tier::manifest::Manifest;
 use ringlog_partition::tier::restore::{NewCluster, RemoteLog, RemoteLogs};
 use ringlog_partition::tier::{backup, layout, manifest, restore};
@@ -23,7 +23,7 @@ const ATTEMPTS_MAX: usize = 100;
 
 /// Whether a survey changes the bucket.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
+pub(super) enum RestoreMode {
     Read,
     Fence,
 }
@@ -40,12 +40,12 @@ pub(super) struct FoundOffsets {
 }
 
 /// What the bucket holds.
-pub(super) struct Found {
+pub(super) struct BucketContents {
     /// The head of the backup of the metadata, and its content.
-    pub metadata: Head,
-    pub old: Image,
+    pub metadata: BackupHeader,
+    pub old: MetadataImage,
     /// The metadata of the new cluster.
-    pub seed: Image,
+    pub seed: MetadataImage,
     /// The dynamic defaults with which the new cluster keeps as much as the old one.
     pub defaults: BTreeMap<String, String>,
     pub remote_logs: RemoteLogs,
@@ -58,7 +58,7 @@ pub(super) struct Found {
     pub vanished: Vec<String>,
 }
 
-/// What the bucket holds of one partition. See [`Found`].
+/// What the bucket holds of one partition. See [`BucketContents`].
 struct FoundPartition {
     topic_partition: TopicPartition,
     remote_log: Option<RemoteLog>,
@@ -69,18 +69,18 @@ struct FoundPartition {
 
 /// One pass over the bucket.
 pub(super) struct BucketScan<'a> {
-    pub store: &'a dyn Store,
+    pub store: &'a dyn BucketStore,
     pub new: &'a NewCluster,
     /// The static settings that the restore was given.
     pub statics: &'a BTreeMap<String, String>,
-    pub mode: Mode,
+    pub mode: RestoreMode,
 }
 
 /// What was learned from an object, and the bytes that replace it, if any.
 type Update<T> = anyhow::Result<(T, Option<Vec<u8>>)>;
 
 impl BucketScan<'_> {
-    pub fn run(&self) -> anyhow::Result<Found> {
+    pub fn run(&self) -> anyhow::Result<BucketContents> {
         let (metadata, old) = self.update(METADATA_KEY, |bytes| self.metadata(bytes))?;
         let refused = || format!("`{METADATA_KEY}` cannot be restored");
         let defaults =
@@ -109,7 +109,7 @@ impl BucketScan<'_> {
             let key = backup::offsets_key(*index);
             self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, &seed, &remote_logs))
         })?;
-        Ok(Found { metadata, old, seed, defaults, remote_logs, offsets, absent, beyond, vanished })
+        Ok(BucketContents { metadata, old, seed, defaults, remote_logs, offsets, absent, beyond, vanished })
     }
 
     /// Reads an object, and replaces it as `change` says unless it has changed in between.
@@ -121,11 +121,11 @@ impl BucketScan<'_> {
         for _ in 0..ATTEMPTS_MAX {
             let (bytes, version) = get(self.store, key)?.unzip();
             let (learned, successor) = change(bytes.as_deref())?;
-            let Some(bytes) = successor.filter(|_| self.mode == Mode::Fence) else {
+            let Some(bytes) = successor.filter(|_| self.mode == RestoreMode::Fence) else {
                 return Ok(learned);
             };
-            let condition = version.map_or(Condition::Absent, Condition::Unchanged);
-            match ask(self.store, Request::Put { key: key.into(), bytes, condition }) {
+            let condition = version.map_or(PutCondition::Absent, PutCondition::Unchanged);
+            match ask(self.store, BucketRequest::Put { key: key.into(), bytes, condition }) {
                 Ok(_) => return Ok(learned),
                 Err(BucketError::ConditionFailed) => {}
                 Err(error) => bail!("`{key}` cannot be written: {error}"),
@@ -140,7 +140,7 @@ impl BucketScan<'_> {
         if found > self.new.generation { Err(anyhow!(why)) } else { Ok(()) }
     }
 
-    fn metadata(&self, bytes: Option<&[u8]>) -> Update<(Head, Image)> {
+    fn metadata(&self, bytes: Option<&[u8]>) -> Update<(BackupHeader, MetadataImage)> {
         let bytes = bytes
             .with_context(|| format!("the bucket lacks `{METADATA_KEY}`, the metadata's backup"))?;
         let backup = Backup::decode(bytes).with_context(|| unreadable(METADATA_KEY))?;
@@ -155,7 +155,7 @@ impl BucketScan<'_> {
         topic_partition: TopicPartition,
         is_restored: bool,
     ) -> anyhow::Result<FoundPartition> {
-        let keys = Keys::new(topic_partition.topic, topic_partition.index);
+        let keys = ObjectKeys::new(topic_partition.topic, topic_partition.index);
         // The listing comes first, because the fence gives an absent partition a manifest.
         let entries = contents::names(self.store, keys.prefix()).map_err(cannot_list)?;
         let is_ours = |entry: &String| {
@@ -175,7 +175,7 @@ impl BucketScan<'_> {
         Ok(FoundPartition { topic_partition, remote_log, is_absent, beyond, vanished })
     }
 
-    fn remote_log(&self, keys: &Keys, is_restored: bool) -> anyhow::Result<Option<RemoteLog>> {
+    fn remote_log(&self, keys: &ObjectKeys, is_restored: bool) -> anyhow::Result<Option<RemoteLog>> {
         let attempt = || self.update(&keys.manifest(), |it| self.manifest(keys, it, is_restored));
         match attempt()? {
             // The old cluster may have written its first objects between the read and the listing.
@@ -186,7 +186,7 @@ impl BucketScan<'_> {
 
     fn manifest(
         &self,
-        keys: &Keys,
+        keys: &ObjectKeys,
         bytes: Option<&[u8]>,
         is_restored: bool,
     ) -> Update<Option<RemoteLog>> {
@@ -213,8 +213,8 @@ impl BucketScan<'_> {
         &self,
         index: i32,
         bytes: Option<&[u8]>,
-        metadata: &Head,
-        seed: &Image,
+        metadata: &BackupHeader,
+        seed: &MetadataImage,
         remote_logs: &RemoteLogs,
     ) -> Update<FoundOffsets> {
         let read = |bytes| {
@@ -239,8 +239,8 @@ impl BucketScan<'_> {
 }
 
 /// An object with its version, or `None` if there is none.
-pub(super) fn get(store: &dyn Store, key: &str) -> anyhow::Result<Option<(Vec<u8>, Version)>> {
-    object_in(ask(store, Request::get(key.into())))
+pub(super) fn get(store: &dyn BucketStore, key: &str) -> anyhow::Result<Option<(Vec<u8>, ObjectVersion)>> {
+    object_in(ask(store, BucketRequest::get(key.into())))
         .map_err(|error| anyhow!("`{key}` cannot be read: {error}"))
 }
 

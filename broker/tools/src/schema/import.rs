@@ -6,22 +6,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_client::{Error, Result, counted};
-use ringlog_registry::{Level, Mode, Registered, Request, SubjectVersion};
+use ringlog_registry::{CompatibilityLevel, RegistryMode, RegisteredSchema, RegistryRequest, SubjectVersion};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
 use super::ModeBody;
 use crate::output::{say, warn};
-use crate::registry::{Registry, Rest, Version, if_found, path, versions_path};
+use crate::registry::{RegistryReader, RestClient, VersionNumber, if_found, path, versions_path};
 
 /// The most conflicts that are printed.
 const CONFLICTS_SHOWN_MAX: usize = 20;
 
 #[derive(Deserialize)]
-struct Config {
+struct SubjectConfig {
     #[serde(rename = "compatibilityLevel")]
-    level: Option<Level>,
+    level: Option<CompatibilityLevel>,
     normalize: Option<bool>,
     #[serde(flatten)]
     other: Map<String, Value>,
@@ -29,17 +29,17 @@ struct Config {
 
 /// All that a registry's API shows.
 #[derive(Default)]
-struct Contents {
-    versions: BTreeMap<SubjectVersion, Registered>,
+struct RegistryContents {
+    versions: BTreeMap<SubjectVersion, RegisteredSchema>,
     /// By subject. The global one has none.
-    configs: BTreeMap<Option<String>, Config>,
+    configs: BTreeMap<Option<String>, SubjectConfig>,
     /// The modes that subjects have of their own.
-    modes: BTreeMap<String, Mode>,
+    modes: BTreeMap<String, RegistryMode>,
 }
 
-impl Contents {
-    fn read(registry: &Rest) -> Result<Contents> {
-        let mut contents = Contents::default();
+impl RegistryContents {
+    fn read(registry: &RestClient) -> Result<RegistryContents> {
+        let mut contents = RegistryContents::default();
         contents.configs.insert(None, registry.get("/config")?);
         for subject in registry.subjects(true)? {
             contents.read_subject(registry, &subject).map_err(|error| error.about(&subject))?;
@@ -47,15 +47,15 @@ impl Contents {
         Ok(contents)
     }
 
-    fn read_subject(&mut self, registry: &Rest, subject: &str) -> Result<()> {
-        for Version { version, deleted } in registry.versions(subject)? {
-            let found = Registered { deleted, ..registry.version(subject, Some(version))? };
+    fn read_subject(&mut self, registry: &RestClient, subject: &str) -> Result<()> {
+        for VersionNumber { version, deleted } in registry.versions(subject)? {
+            let found = RegisteredSchema { deleted, ..registry.version(subject, Some(version))? };
             self.versions.insert(name_of(&found), found);
         }
         self.read_settings(registry, subject)
     }
 
-    fn read_settings(&mut self, registry: &Rest, subject: &str) -> Result<()> {
+    fn read_settings(&mut self, registry: &RestClient, subject: &str) -> Result<()> {
         if let Some(config) = if_found(registry.get(&path("config", Some(subject))))? {
             self.configs.insert(Some(subject.into()), config);
         }
@@ -70,17 +70,17 @@ impl Contents {
     }
 }
 
-fn name_of(version: &Registered) -> SubjectVersion {
+fn name_of(version: &RegisteredSchema) -> SubjectVersion {
     SubjectVersion { subject: version.subject.clone(), version: version.version }
 }
 
-fn references_of(version: &Registered) -> impl Iterator<Item = SubjectVersion> {
+fn references_of(version: &RegisteredSchema) -> impl Iterator<Item = SubjectVersion> {
     let references = version.schema.references.iter();
     references.map(|it| SubjectVersion { subject: it.subject.clone(), version: it.version })
 }
 
 /// Why versions of the source cannot be in the target.
-fn conflicts(source: &Contents, target: &Contents) -> Vec<String> {
+fn conflicts(source: &RegistryContents, target: &RegistryContents) -> Vec<String> {
     let mut schemas = BTreeMap::from_iter(target.versions.values().map(|it| (it.id, &it.schema)));
     let only_here = target.versions.iter().filter(|(name, _)| !source.versions.contains_key(*name));
     let live = source.versions.iter().chain(only_here).filter(|(_, it)| !it.deleted);
@@ -89,7 +89,7 @@ fn conflicts(source: &Contents, target: &Contents) -> Vec<String> {
     for (name, version) in &source.versions {
         let id = version.id;
         let here = target.versions.get(name);
-        let why = if let Err(why) = Request::parse("GET", &versions_path(&name.subject), "", &[]) {
+        let why = if let Err(why) = RegistryRequest::parse("GET", &versions_path(&name.subject), "", &[]) {
             why.message
         } else if id.0 <= 0 {
             format!("its id {id} is not positive")
@@ -119,12 +119,12 @@ fn refuse(mut conflicts: Vec<String>) -> Error {
 }
 
 /// The versions, each after those that it refers to.
-fn in_order(source: &Contents) -> Result<Vec<&Registered>> {
+fn in_order(source: &RegistryContents) -> Result<Vec<&RegisteredSchema>> {
     let mut waiting = Vec::from_iter(source.versions.values());
     let mut placed = BTreeSet::new();
     let mut ordered = Vec::new();
     while !waiting.is_empty() {
-        let is_ready = |it: &mut &Registered| references_of(it).all(|name| placed.contains(&name));
+        let is_ready = |it: &mut &RegisteredSchema| references_of(it).all(|name| placed.contains(&name));
         let ready = Vec::from_iter(waiting.extract_if(.., is_ready));
         if ready.is_empty() {
             let describe = |it| format!("{}: a reference is missing or circular", name_of(it));
@@ -138,17 +138,17 @@ fn in_order(source: &Contents) -> Result<Vec<&Registered>> {
 
 /// The changes that the target needs, in their order.
 #[derive(Default)]
-struct Plan<'a> {
-    additions: Vec<&'a Registered>,
-    deletions: Vec<&'a Registered>,
+struct ImportPlan<'a> {
+    additions: Vec<&'a RegisteredSchema>,
+    deletions: Vec<&'a RegisteredSchema>,
     /// The bodies for `/config`, by subject.
     configs: BTreeMap<Option<&'a str>, Map<String, Value>>,
-    modes: BTreeMap<&'a str, Mode>,
+    modes: BTreeMap<&'a str, RegistryMode>,
 }
 
-impl<'a> Plan<'a> {
-    fn new(source: &'a Contents, target: &Contents) -> Result<Plan<'a>> {
-        let mut plan = Plan::default();
+impl<'a> ImportPlan<'a> {
+    fn new(source: &'a RegistryContents, target: &RegistryContents) -> Result<ImportPlan<'a>> {
+        let mut plan = ImportPlan::default();
         for version in in_order(source)? {
             let here = target.versions.get(&name_of(version));
             if here.is_none() {
@@ -166,7 +166,7 @@ impl<'a> Plan<'a> {
             }
         }
         for (subject, mode) in &source.modes {
-            if *mode != Mode::Import && target.modes.get(subject) != Some(mode) {
+            if *mode != RegistryMode::Import && target.modes.get(subject) != Some(mode) {
                 plan.modes.insert(subject, *mode);
             }
         }
@@ -174,10 +174,10 @@ impl<'a> Plan<'a> {
     }
 
     /// `own_modes` are the modes of the target's subjects, which override the global one.
-    fn carry_out(&self, target: &Rest, own_modes: &BTreeMap<String, Mode>) -> Result<()> {
+    fn carry_out(&self, target: &RestClient, own_modes: &BTreeMap<String, RegistryMode>) -> Result<()> {
         let write = |subject: Option<&str>, change: &dyn Fn() -> Result<()>| {
             let Some(own) = subject.and_then(|it| own_modes.get(it)) else { return change() };
-            set_mode(target, subject, Mode::Import)?;
+            set_mode(target, subject, RegistryMode::Import)?;
             change().and(set_mode(target, subject, after_import(*own)))
         };
         for version in &self.additions {
@@ -197,9 +197,9 @@ impl<'a> Plan<'a> {
     }
 }
 
-impl Config {
+impl SubjectConfig {
     /// The body of the request that gives these settings to a subject which has `old`.
-    fn changes_from(&self, old: Option<&Config>) -> Map<String, Value> {
+    fn changes_from(&self, old: Option<&SubjectConfig>) -> Map<String, Value> {
         let mut changes = Map::new();
         if self.level.is_some() && self.level != old.and_then(|it| it.level) {
             changes.insert("compatibility".into(), json!(self.level));
@@ -211,7 +211,7 @@ impl Config {
     }
 }
 
-fn warn_of_other_settings(source: &Contents) {
+fn warn_of_other_settings(source: &RegistryContents) {
     for (subject, config) in &source.configs {
         let owner = subject.as_deref().unwrap_or("the registry");
         for (name, value) in &config.other {
@@ -222,19 +222,19 @@ fn warn_of_other_settings(source: &Contents) {
     }
 }
 
-fn set_mode(registry: &Rest, subject: Option<&str>, mode: Mode) -> Result<()> {
+fn set_mode(registry: &RestClient, subject: Option<&str>, mode: RegistryMode) -> Result<()> {
     registry.put(&format!("{}?force=true", path("mode", subject)), &json!({ "mode": mode }))
 }
 
 /// The mode to go back to. IMPORT is what an interrupted run has left.
-fn after_import(before: Mode) -> Mode {
-    if before == Mode::Import { Mode::ReadWrite } else { before }
+fn after_import(before: RegistryMode) -> RegistryMode {
+    if before == RegistryMode::Import { RegistryMode::ReadWrite } else { before }
 }
 
-pub(super) fn run(source: &Rest, target: &Rest, is_dry_run: bool) -> Result<()> {
+pub(super) fn run(source: &RestClient, target: &RestClient, is_dry_run: bool) -> Result<()> {
     let ModeBody { mode } = target.get("/mode")?;
-    let wanted = Contents::read(source).map_err(|error| error.about("--from"))?;
-    let mut present = Contents::read(target)?;
+    let wanted = RegistryContents::read(source).map_err(|error| error.about("--from"))?;
+    let mut present = RegistryContents::read(target)?;
     let conflicts = conflicts(&wanted, &present);
     if !conflicts.is_empty() {
         return Err(refuse(conflicts));
@@ -243,10 +243,10 @@ pub(super) fn run(source: &Rest, target: &Rest, is_dry_run: bool) -> Result<()> 
     for subject in wanted.subjects().difference(&present.subjects()) {
         present.read_settings(target, subject)?;
     }
-    let plan = Plan::new(&wanted, &present)?;
+    let plan = ImportPlan::new(&wanted, &present)?;
     warn_of_other_settings(&wanted);
     if !is_dry_run {
-        set_mode(target, None, Mode::Import)?;
+        set_mode(target, None, RegistryMode::Import)?;
         let done = plan.carry_out(target, &present.modes);
         done.and_then(|()| set_mode(target, None, after_import(mode))).map_err(|error| {
             let advice = "the registry stays in the mode IMPORT; repeat the command, or give up \

@@ -7,15 +7,15 @@ mod show;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use ringlog_client::Result;
-use ringlog_registry::{Level, Mode};
+use ringlog_registry::{CompatibilityLevel, RegistryMode};
 use serde::Deserialize;
 use serde_json::json;
 
-use self::propose::Proposal;
+use self::propose::SchemaProposal;
 use self::show::{ListArgs, ShowArgs};
 use crate::connect::ConnectArgs;
 use crate::output::{is_confirmed, printable, say};
-use crate::registry::{Registry, RegistryArgs, Rest, path, versions_path};
+use crate::registry::{RegistryReader, RegistryArgs, RestClient, path, versions_path};
 
 /// The arguments of `ringlog schema`.
 #[derive(Args, Clone, Debug)]
@@ -35,27 +35,27 @@ enum SchemaCommand {
     /// Print a version of a subject
     Show(ShowArgs),
     /// Add a schema to a subject, unless the subject has it already
-    Register(Proposal),
+    Register(SchemaProposal),
     /// Say whether a schema is compatible with a subject. The exit code is 7 if it is not
-    Check(Proposal),
+    Check(SchemaProposal),
     /// Soft-delete a subject or one of its versions. Its messages stay readable
     Delete(DeleteArgs),
     /// Show or set the compatibility level
     Compatibility {
         #[command(flatten)]
-        scope: Scope,
+        scope: ConfigScope,
         /// The new level: none, backward, forward, full, backward_transitive, forward_transitive or
         /// full_transitive
         #[arg(long, value_name = "LEVEL")]
-        set: Option<Level>,
+        set: Option<CompatibilityLevel>,
     },
     /// Show or set which changes the registry accepts
     Mode {
         #[command(flatten)]
-        scope: Scope,
+        scope: ConfigScope,
         /// The new mode: readwrite, readonly, readonly_override or import
         #[arg(long, value_name = "MODE")]
-        set: Option<Mode>,
+        set: Option<RegistryMode>,
     },
     /// Copy a running registry with its ids, versions and settings. You can repeat this command
     Import {
@@ -70,7 +70,7 @@ enum SchemaCommand {
 
 /// Whose setting is meant.
 #[derive(Args, Clone, Debug)]
-struct Scope {
+struct ConfigScope {
     /// The subject [default: all subjects that have no setting of their own]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
@@ -97,7 +97,7 @@ struct DeleteArgs {
 /// The answer of `/mode`.
 #[derive(Deserialize)]
 struct ModeBody {
-    mode: Mode,
+    mode: RegistryMode,
 }
 
 /// Runs a command, and prints its result.
@@ -116,13 +116,13 @@ pub fn run(args: &SchemaArgs) -> Result<()> {
         SchemaCommand::Compatibility { scope, set } => compatibility(registry, scope, *set),
         SchemaCommand::Mode { scope, set } => mode(registry, scope, *set),
         SchemaCommand::Import { from, dry_run } => {
-            let source = Rest::at(from, brokers.security().tls, brokers.timeout());
+            let source = RestClient::at(from, brokers.security().tls, brokers.timeout());
             import::run(&source.map_err(|error| error.about("--from"))?, registry, *dry_run)
         }
     }
 }
 
-fn delete(registry: &Rest, args: &DeleteArgs) -> Result<()> {
+fn delete(registry: &RestClient, args: &DeleteArgs) -> Result<()> {
     let mut target = path("subjects", Some(&args.subject));
     let mut name = format!("subject {}", printable(&args.subject));
     if let Some(version) = args.version {
@@ -140,7 +140,7 @@ fn delete(registry: &Rest, args: &DeleteArgs) -> Result<()> {
     Ok(())
 }
 
-fn compatibility(registry: &Rest, scope: &Scope, set: Option<Level>) -> Result<()> {
+fn compatibility(registry: &RestClient, scope: &ConfigScope, set: Option<CompatibilityLevel>) -> Result<()> {
     let target = path("config", scope.subject.as_deref());
     if let Some(level) = set {
         registry.put(&target, &json!({ "compatibility": level }))?;
@@ -151,7 +151,7 @@ fn compatibility(registry: &Rest, scope: &Scope, set: Option<Level>) -> Result<(
     Ok(())
 }
 
-fn mode(registry: &Rest, scope: &Scope, set: Option<Mode>) -> Result<()> {
+fn mode(registry: &RestClient, scope: &ConfigScope, set: Option<RegistryMode>) -> Result<()> {
     let target = path("mode", scope.subject.as_deref());
     if let Some(mode) = set {
         registry.put(&target, &json!({ "mode": mode }))?;

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 use ringlog_client::{Error, Result};
-use ringlog_registry::{BODY_BYTES_MAX, Format, Reference, Registered, Schema, Verdict};
+use ringlog_registry::{BODY_BYTES_MAX, SchemaFormat, SchemaReference, RegisteredSchema, Schema, CompatibilityVerdict};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::output::{json_line, printable, say};
-use crate::registry::{Registry, Rest, if_found, path, versions_path};
+use crate::registry::{RegistryReader, RestClient, if_found, path, versions_path};
 
 #[derive(Args, Clone, Debug)]
-pub(super) struct Proposal {
+pub(super) struct SchemaProposal {
     /// The subject, such as orders-value for the values of the topic orders
     subject: String,
     /// The file with the schema, or - for standard input
@@ -23,11 +23,11 @@ pub(super) struct Proposal {
     /// The schema's language: avro, protobuf or json [default: by the file's ending, which is
     /// .avsc, .proto or .json]
     #[arg(long, value_parser = format)]
-    format: Option<Format>,
+    format: Option<SchemaFormat>,
     /// A schema that this one uses. NAME is an Avro type, a Protobuf import or a `$ref`. You can
     /// repeat this flag
     #[arg(long, value_name = "NAME=SUBJECT:VERSION", value_parser = reference)]
-    reference: Vec<Reference>,
+    reference: Vec<SchemaReference>,
     /// Normalise the schema first
     #[arg(long)]
     normalize: bool,
@@ -37,21 +37,21 @@ pub(super) struct Proposal {
 }
 
 /// The format with this name or this ending of a file.
-fn format(word: &str) -> anyhow::Result<Format> {
+fn format(word: &str) -> anyhow::Result<SchemaFormat> {
     match word.to_lowercase().as_str() {
-        "avro" | "avsc" => Ok(Format::Avro),
-        "protobuf" | "proto" => Ok(Format::Protobuf),
-        "json" => Ok(Format::Json),
+        "avro" | "avsc" => Ok(SchemaFormat::Avro),
+        "protobuf" | "proto" => Ok(SchemaFormat::Protobuf),
+        "json" => Ok(SchemaFormat::Json),
         _ => anyhow::bail!("expected avro, protobuf or json"),
     }
 }
 
-fn reference(text: &str) -> anyhow::Result<Reference> {
+fn reference(text: &str) -> anyhow::Result<SchemaReference> {
     const EXPECTED: &str = "expected NAME=SUBJECT:VERSION, such as shop.Address=address:1";
     let (name, target) = text.split_once('=').context(EXPECTED)?;
     let (subject, version) = target.rsplit_once(':').context(EXPECTED)?;
     let version = version.parse().context(EXPECTED)?;
-    Ok(Reference { name: name.into(), subject: subject.into(), version })
+    Ok(SchemaReference { name: name.into(), subject: subject.into(), version })
 }
 
 #[allow(clippy::disallowed_methods, reason = "this command runs no shard")]
@@ -63,7 +63,7 @@ fn read(file: &Path) -> io::Result<String> {
     if input.limit() == 0 { Err(io::Error::other("it is too large for a schema")) } else { text }
 }
 
-impl Proposal {
+impl SchemaProposal {
     fn body(&self) -> Result<Value> {
         let invalid = |why: &str| Error::invalid(why).about(self.file.display());
         let by_ending = || format(self.file.extension()?.to_str()?).ok();
@@ -78,25 +78,25 @@ impl Proposal {
         format!("{path}?normalize={}", self.normalize)
     }
 
-    pub fn register(&self, registry: &Rest) -> Result<()> {
+    pub fn register(&self, registry: &RestClient) -> Result<()> {
         let body = self.body()?;
         registry.post::<IgnoredAny>(&self.target(&versions_path(&self.subject)), &body)?;
         // Other registries answer a registration with the id alone.
-        let found: Registered =
+        let found: RegisteredSchema =
             registry.post(&self.target(&path("subjects", Some(&self.subject))), &body)?;
         if self.json {
             say(json_line(&found).trim_end());
         } else {
-            let Registered { subject, version, id, .. } = found;
+            let RegisteredSchema { subject, version, id, .. } = found;
             let subject = printable(&subject);
             say(&format!("the schema is version {version} of subject {subject}, with id {id}"));
         }
         Ok(())
     }
 
-    pub fn check(&self, registry: &Rest) -> Result<()> {
+    pub fn check(&self, registry: &RestClient) -> Result<()> {
         let target = self.target(&versions_path(&self.subject));
-        let verdict: Verdict =
+        let verdict: CompatibilityVerdict =
             registry.post(&format!("/compatibility{target}&verbose=true"), &self.body()?)?;
         let level = registry.level(Some(&self.subject))?;
         let subject = printable(&self.subject);

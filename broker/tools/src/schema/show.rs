@@ -2,10 +2,10 @@
 
 use clap::Args;
 use ringlog_client::{Error, Result};
-use ringlog_registry::{Reference, Registered, SubjectVersion};
+use ringlog_registry::{SchemaReference, RegisteredSchema, SubjectVersion};
 
 use crate::output::{json_line, numbers, printable, say};
-use crate::registry::{Registry, Rest, if_found};
+use crate::registry::{RegistryReader, RestClient, if_found};
 use crate::table;
 
 #[derive(Args, Clone, Debug)]
@@ -37,13 +37,13 @@ pub(super) struct ShowArgs {
     json: bool,
 }
 
-pub(super) fn list(registry: &Rest, args: &ListArgs) -> Result<()> {
+pub(super) fn list(registry: &RestClient, args: &ListArgs) -> Result<()> {
     let subjects = registry.subjects(args.deleted)?;
     // A subject may be deleted meanwhile.
-    let latest = || -> Result<Vec<Registered>> {
+    let latest = || -> Result<Vec<RegisteredSchema>> {
         subjects.iter().filter_map(|it| if_found(registry.version(it, None)).transpose()).collect()
     };
-    let row = |it: Registered| {
+    let row = |it: RegisteredSchema| {
         vec![it.subject, it.schema.format.to_string(), it.version.to_string(), it.id.to_string()]
     };
     let text = match (args.long, args.json) {
@@ -59,7 +59,7 @@ pub(super) fn list(registry: &Rest, args: &ListArgs) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn show(registry: &Rest, args: &ShowArgs) -> Result<()> {
+pub(super) fn show(registry: &RestClient, args: &ShowArgs) -> Result<()> {
     let found = match args.id {
         Some(id) => version_with_id(registry, id)?,
         None => registry.version(args.subject.as_deref().unwrap_or_default(), args.version)?,
@@ -68,7 +68,7 @@ pub(super) fn show(registry: &Rest, args: &ShowArgs) -> Result<()> {
         say(json_line(&found).trim_end());
         return Ok(());
     }
-    let Registered { subject, version, id, schema, .. } = found;
+    let RegisteredSchema { subject, version, id, schema, .. } = found;
     let level = registry.level(Some(&subject))?;
     let versions = registry.versions(&subject)?;
     let [live, deleted] = [false, true].map(|deleted| {
@@ -78,7 +78,7 @@ pub(super) fn show(registry: &Rest, args: &ShowArgs) -> Result<()> {
     let subject = printable(&subject);
     say(&format!("subject {subject}  compatibility {level}  versions {live}  deleted {deleted}"));
     say(&format!("version {version}  id {id}  format {}", schema.format));
-    for Reference { name, subject, version } in &schema.references {
+    for SchemaReference { name, subject, version } in &schema.references {
         say(&printable(&format!("reference {name}={subject}:{version}")));
     }
     for line in indented(&schema.text).unwrap_or(schema.text).lines() {
@@ -87,7 +87,7 @@ pub(super) fn show(registry: &Rest, args: &ShowArgs) -> Result<()> {
     Ok(())
 }
 
-fn version_with_id(registry: &Rest, id: u32) -> Result<Registered> {
+fn version_with_id(registry: &RestClient, id: u32) -> Result<RegisteredSchema> {
     let all: Vec<SubjectVersion> =
         registry.get(&format!("/schemas/ids/{id}/versions?deleted=true"))?;
     let first = all.first().ok_or_else(|| Error::not_found(format!("no subject has id {id}")))?;

@@ -2,8 +2,8 @@
 
 use ringlog_wire::TopicPartition;
 
-use crate::journal::Kind;
-use crate::{Log, Memory};
+use crate::journal::JournalKind;
+use crate::{Log, ChunkAllocator};
 
 /// The open logs of a shard.
 pub trait LogTable {
@@ -12,13 +12,13 @@ pub trait LogTable {
     /// Identifies a log directory.
     type Dir: Copy;
     /// The memory of the logs.
-    type Memory: Memory;
+    type Memory: ChunkAllocator;
 
     /// A log and its use of the journal of this kind, unless the log has left.
-    fn log(&self, key: Self::Key, kind: Kind) -> Option<(&Log<Self::Memory>, &Usage)>;
+    fn log(&self, key: Self::Key, kind: JournalKind) -> Option<(&Log<Self::Memory>, &JournalUsage)>;
 
     /// Like [`LogTable::log`], for changes.
-    fn log_mut(&mut self, key: Self::Key, kind: Kind) -> Option<LogMut<'_, Self::Memory>>;
+    fn log_mut(&mut self, key: Self::Key, kind: JournalKind) -> Option<LogMut<'_, Self::Memory>>;
 
     /// The number of logs.
     fn count(&self) -> usize;
@@ -26,8 +26,8 @@ pub trait LogTable {
     /// The logs of a directory.
     fn keys_in(&self, dir: Self::Dir) -> impl Iterator<Item = Self::Key>;
 
-    /// The sum of [`Usage::dependent_bytes`] over the logs of a directory.
-    fn dependent_bytes(&self, dir: Self::Dir, kind: Kind) -> u64;
+    /// The sum of [`JournalUsage::dependent_bytes`] over the logs of a directory.
+    fn dependent_bytes(&self, dir: Self::Dir, kind: JournalKind) -> u64;
 
     /// Has the owner route a log again in this turn, take its disk operations, and acknowledge its
     /// durable records.
@@ -35,18 +35,18 @@ pub trait LogTable {
 }
 
 /// One log of a [`LogTable`].
-pub struct LogMut<'a, M: Memory> {
+pub struct LogMut<'a, M: ChunkAllocator> {
     /// The log's partition.
     pub topic_partition: &'a TopicPartition,
     /// The log.
     pub log: &'a mut Log<M>,
     /// The log's use of one journal.
-    pub usage: &'a mut Usage,
+    pub usage: &'a mut JournalUsage,
 }
 
 /// What one journal knows about a log. The owner keeps it beside the log, which saves a lookup.
 #[derive(Default)]
-pub struct Usage {
+pub struct JournalUsage {
     /// Whether the log waits for the journal's next group.
     pub(super) is_waiting: bool,
     /// The log's pins before this number are void, because its records were copied again.

@@ -2,12 +2,13 @@
 //! have to store them in their segments.
 //!
 //! A journal only saves time. Whenever it cannot take a log's records, the log writes them at once,
-//! and the acknowledgements wait for that write. [`Bypass`] has all reasons for this.
+//! and the acknowledgements wait for that write. [`BypassReason`] has all reasons for this.
 //!
-//! In each turn, the owner calls [`Policy::begin_turn`], and then [`Policy::route`] for every log
-//! that has changed. The records of all logs that wait form a *group*, which is written in frames
-//! and acknowledged as a whole. The next group accumulates meanwhile. A group has a *setback* if
-//! there is no room or no memory for it, or if the disk fails. Its logs then bypass the journal.
+//! In each turn, the owner calls [`JournalPolicy::begin_turn`], and then [`JournalPolicy::route`]
+//! for every log that has changed. The records of all logs that wait form a *group*, which is
+//! written in frames and acknowledged as a whole. The next group accumulates meanwhile. A group has
+//! a *setback* if there is no room or no memory for it, or if the disk fails. Its logs then bypass
+//! the journal.
 //!
 //! ```text
 //!       begin_group            seal_group            last write done
@@ -34,13 +35,13 @@ mod tests;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-pub use self::logs::{LogMut, LogTable, Usage};
+pub use self::logs::{LogMut, LogTable, JournalUsage};
 use self::room::JournalSpace;
-use self::rotation::Rotation;
+use self::rotation::FileRotation;
 pub use self::rotation::{FileAction, FileJob};
-pub use self::route::{Bypass, Conditions, HeldMemory, Route};
-use super::{ENTRY_HEADER_BYTES, Fences, FrameHeader, Kind, Sizes};
-use crate::{BLOCK_BYTES, CHUNK_SIZES, Extent, Log};
+pub use self::route::{BypassReason, JournalConditions, HeldMemory, WriteRoute};
+use super::{ENTRY_HEADER_BYTES, JournalFences, FrameHeader, JournalKind, JournalSizes};
+use crate::{BLOCK_BYTES, CHUNK_SIZES, SegmentExtent, Log};
 
 /// The size of the largest frame. It stays in the CPU's cache between its copy, its checksum and
 /// its write.
@@ -98,8 +99,8 @@ pub enum WriteMode {
 impl WriteMode {
     /// The mode for a journal of this kind. io_uring would wake a thread for each buffered write,
     /// which pays only where one hanging disk must not keep the shard from its other disks.
-    pub fn of(kind: Kind, has_several_disks: bool) -> WriteMode {
-        if kind == Kind::Flushed || has_several_disks {
+    pub fn of(kind: JournalKind, has_several_disks: bool) -> WriteMode {
+        if kind == JournalKind::Flushed || has_several_disks {
             WriteMode::Submitted
         } else {
             WriteMode::Blocking
@@ -108,7 +109,7 @@ impl WriteMode {
 }
 
 /// Where and how the owner has to write a frame.
-pub struct Placement {
+pub struct FramePlacement {
     /// The position in the journal's active file.
     pub at: u64,
     /// The frame's header.
@@ -123,14 +124,14 @@ pub struct Placement {
 pub enum JournalGroupProgress {
     /// Other writes are still in flight.
     Wait,
-    /// The owner has to flush the journal, and then call [`Policy::operation_done`] again.
+    /// The owner has to flush the journal, and then call [`JournalPolicy::operation_done`] again.
     Flush,
     /// The group has ended, and its logs were woken.
     Ended,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum GroupCommitPhase {
     Idle,
     Building,
     Writing,
@@ -138,34 +139,34 @@ enum Phase {
 }
 
 /// The group that is under way, or else the last one.
-struct Group<Key> {
+struct GroupCommit<Key> {
     begun_at: Option<Instant>,
     /// The group's [`FrameHeader::needed_from`].
     needed_from: u64,
     /// The room that the group's frames take.
     bytes: u64,
-    extents: Vec<(Key, Extent)>,
+    extents: Vec<(Key, SegmentExtent)>,
     /// The failed logs whose records are copied again, each with the number of its first new pin.
     carried: Vec<(Key, u64)>,
     writes_in_flight: usize,
     /// Present if the group cannot be journaled.
-    setback: Option<Bypass>,
+    setback: Option<BypassReason>,
 }
 
 /// The time after a setback, in which the journal takes no records.
 #[derive(Clone, Copy)]
-struct Pause {
+struct JournalPause {
     until: Instant,
-    reason: Bypass,
+    reason: BypassReason,
 }
 
 /// The decisions for one journal of a shard.
-pub struct Policy<T: LogTable> {
+pub struct JournalPolicy<T: LogTable> {
     dir: T::Dir,
-    kind: Kind,
+    kind: JournalKind,
     mode: WriteMode,
     room: JournalSpace<T>,
-    rotation: Rotation,
+    rotation: FileRotation,
     /// Whether a frame has to release a file, even if there are no records.
     wants_frame: bool,
     /// The throttled logs, in the order of their arrival.
@@ -174,38 +175,38 @@ pub struct Policy<T: LogTable> {
     throttle_above: Option<u64>,
     /// The logs that wait for the next group.
     waiting: Vec<T::Key>,
-    phase: Phase,
-    group: Group<T::Key>,
+    phase: GroupCommitPhase,
+    group: GroupCommit<T::Key>,
     /// Why the journal takes no records in this turn.
-    closed: Option<Bypass>,
-    pause: Option<Pause>,
+    closed: Option<BypassReason>,
+    pause: Option<JournalPause>,
     has_failed: bool,
     next_search: Option<Instant>,
 }
 
-impl<T: LogTable> Policy<T> {
+impl<T: LogTable> JournalPolicy<T> {
     /// The policy for an empty journal, whose first file is open.
-    pub fn new(dir: T::Dir, kind: Kind, mode: WriteMode, mut sizes: Sizes) -> Policy<T> {
+    pub fn new(dir: T::Dir, kind: JournalKind, mode: WriteMode, mut sizes: JournalSizes) -> JournalPolicy<T> {
         assert!(0 < sizes.usual && sizes.usual <= sizes.burst, "a journal has room");
         sizes.usual = sizes.usual.next_multiple_of(BLOCK_BYTES);
         sizes.burst = sizes.burst.next_multiple_of(BLOCK_BYTES);
-        if kind == Kind::Flushed {
+        if kind == JournalKind::Flushed {
             // It is no faster than the disk, so it cannot absorb a burst.
             sizes.burst = sizes.usual;
         }
-        assert!(kind == Kind::Cached || mode == WriteMode::Submitted, "a flush must not block");
-        Policy {
+        assert!(kind == JournalKind::Cached || mode == WriteMode::Submitted, "a flush must not block");
+        JournalPolicy {
             dir,
             kind,
             mode,
             room: JournalSpace::new(dir, kind, sizes),
-            rotation: Rotation::new(kind, sizes.burst),
+            rotation: FileRotation::new(kind, sizes.burst),
             wants_frame: false,
             throttled: VecDeque::new(),
             throttle_above: None,
             waiting: Vec::new(),
-            phase: Phase::Idle,
-            group: Group {
+            phase: GroupCommitPhase::Idle,
+            group: GroupCommit {
                 begun_at: None,
                 needed_from: 0,
                 bytes: 0,
@@ -214,7 +215,7 @@ impl<T: LogTable> Policy<T> {
                 writes_in_flight: 0,
                 setback: None,
             },
-            closed: Some(Bypass::NoJournal),
+            closed: Some(BypassReason::NoJournal),
             pause: None,
             has_failed: false,
             next_search: None,
@@ -240,21 +241,21 @@ impl<T: LogTable> Policy<T> {
     /// Frees room, has logs store their overdue records, and decides whether the journal takes
     /// records in this turn.
     #[inline]
-    pub fn begin_turn(&mut self, now: Instant, logs: &mut T, conditions: &Conditions) {
+    pub fn begin_turn(&mut self, now: Instant, logs: &mut T, conditions: &JournalConditions) {
         let drain = conditions.reason_to_drain(self.room.sizes.usual);
         let overdue = self.room.head().saturating_sub(self.room.sizes.usual / OVERDUE_SHARE);
         self.room.release(logs);
         self.room.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
-        let stop = conditions.is_stopping.then_some(Bypass::Stopping);
-        let is_late = self.kind == Kind::Cached
-            && self.phase == Phase::Writing
+        let stop = conditions.is_stopping.then_some(BypassReason::Stopping);
+        let is_late = self.kind == JournalKind::Cached
+            && self.phase == GroupCommitPhase::Writing
             && self.group.begun_at.is_some_and(|at| at + GROUP_TIME_MAX < now);
-        if is_late && self.closed != Some(Bypass::JournalSlow) {
+        if is_late && self.closed != Some(BypassReason::JournalSlow) {
             for key in self.group.extents.iter().map(|(key, _)| key).chain(&self.waiting) {
                 logs.wake(*key);
             }
         }
-        let slow = is_late.then_some(Bypass::JournalSlow);
+        let slow = is_late.then_some(BypassReason::JournalSlow);
         self.closed = slow.or(stop).or(drain).or_else(|| self.lasting_setback(now));
         if self.closed.is_none()
             && self.room.tail() < overdue
@@ -263,8 +264,8 @@ impl<T: LogTable> Policy<T> {
             self.carry_failed_logs(now, logs);
         }
         let backlog_bytes_max = match self.kind {
-            Kind::Cached => conditions.backlog_bytes_max(),
-            Kind::Flushed => u64::MAX,
+            JournalKind::Cached => conditions.backlog_bytes_max(),
+            JournalKind::Flushed => u64::MAX,
         };
         self.room.limit_unstored(logs, backlog_bytes_max);
         self.admit_throttled(logs);
@@ -274,9 +275,9 @@ impl<T: LogTable> Policy<T> {
             match self.kind {
                 // On a full disk, the frame needs the space that it would release. If it fails
                 // again, a crash leads only to a false alarm in the log.
-                Kind::Cached => self.rotation.released = self.room.tail(),
+                JournalKind::Cached => self.rotation.released = self.room.tail(),
                 // The failed write has left a gap, which no frame may declare to be needed.
-                Kind::Flushed => self.wants_frame = self.room.used() == 0,
+                JournalKind::Flushed => self.wants_frame = self.room.used() == 0,
             }
         }
     }
@@ -286,8 +287,8 @@ impl<T: LogTable> Policy<T> {
     fn admit_throttled(&mut self, logs: &mut T) {
         let mut allowance = self.room.allowance(logs);
         while allowance > 0
-            && self.phase == Phase::Idle
-            && !self.closed.is_some_and(Bypass::is_passing)
+            && self.phase == GroupCommitPhase::Idle
+            && !self.closed.is_some_and(BypassReason::is_passing)
             && let Some(key) = self.throttled.pop_front()
         {
             let Some(LogMut { log, usage, .. }) = logs.log_mut(key, self.kind) else { continue };
@@ -302,10 +303,10 @@ impl<T: LogTable> Policy<T> {
     }
 
     #[inline]
-    fn lasting_setback(&self, now: Instant) -> Option<Bypass> {
+    fn lasting_setback(&self, now: Instant) -> Option<BypassReason> {
         // After an error, a flush may succeed although the file has lost data.
-        if self.has_failed && self.kind == Kind::Flushed {
-            return Some(Bypass::JournalFailed);
+        if self.has_failed && self.kind == JournalKind::Flushed {
+            return Some(BypassReason::JournalFailed);
         }
         self.pause.filter(|pause| now < pause.until).map(|pause| pause.reason)
     }
@@ -328,15 +329,15 @@ impl<T: LogTable> Policy<T> {
         }
     }
 
-    /// Once a second, before [`Policy::begin_turn`]: has the logs of a quiet shard complete their
-    /// segments, and all logs store the records of old files.
+    /// Once a second, before [`JournalPolicy::begin_turn`]: has the logs of a quiet shard complete
+    /// their segments, and all logs store the records of old files.
     pub fn tick(&mut self, now: Instant, logs: &mut T) {
         let pins = self.room.waiting_pins();
         if pins <= QUIET_LOGS_MAX {
             self.room.demand(logs, u64::MAX, LOGS_PER_TICK);
         }
         let (age, count) = match self.kind {
-            Kind::Cached if self.room.used() >= pins * WORTHWHILE_BYTES => (WRITE_BACK_AGE, pins),
+            JournalKind::Cached if self.room.used() >= pins * WORTHWHILE_BYTES => (WRITE_BACK_AGE, pins),
             _ => (ERASURE_AGE, pins.div_ceil(ERASURE_SHARE)),
         };
         self.room.demand(logs, self.rotation.end_of_files_older_than(now, age), count as usize);
@@ -347,10 +348,11 @@ impl<T: LogTable> Policy<T> {
     /// Returns whether the owner has to write the next frames to the file that it has opened last.
     #[inline]
     pub fn rotate(&mut self, now: Instant) -> bool {
-        self.phase == Phase::Idle && self.rotation.rotate(now, self.room.head(), self.room.used())
+        self.phase == GroupCommitPhase::Idle && self.rotation.rotate(now, self.room.head(), self.room.used())
     }
 
-    /// The next job on the journal's files. The owner reports it to [`Policy::file_job_done`].
+    /// The next job on the journal's files. The owner reports it to
+    /// [`JournalPolicy::file_job_done`].
     #[inline]
     pub fn next_file_job(&mut self, now: Instant) -> Option<FileJob> {
         self.rotation.next_job(now, self.room.head(), self.room.used())
@@ -368,41 +370,41 @@ impl<T: LogTable> Policy<T> {
         &mut self,
         key: T::Key,
         log: &Log<T::Memory>,
-        usage: &mut Usage,
+        usage: &mut JournalUsage,
         is_awaited: bool,
-    ) -> Route {
+    ) -> WriteRoute {
         if !is_awaited {
-            return Route::Segment(Bypass::NotAwaited);
+            return WriteRoute::Segment(BypassReason::NotAwaited);
         }
         if log.is_failed() {
-            return Route::Segment(Bypass::LogFailed);
+            return WriteRoute::Segment(BypassReason::LogFailed);
         }
         let backlog = log.journal_backlog(self.kind);
         // Even a closed journal protects the records that it has.
         if backlog == Ok(0) {
-            return Route::Journal;
+            return WriteRoute::Journal;
         }
         let unstored = usage.dependent_bytes + backlog.unwrap_or(0);
         match backlog.and_then(|bytes| self.admit(bytes, log, usage)) {
             Ok(()) if !usage.is_waiting && self.throttle_above.is_some_and(|it| unstored > it) => {
                 self.throttle(key, usage);
-                Route::Segment(Bypass::JournalFull)
+                WriteRoute::Segment(BypassReason::JournalFull)
             }
             Ok(()) => {
                 self.enqueue(key, usage);
-                Route::Journal
+                WriteRoute::Journal
             }
             Err(reason) => {
                 // The journal may take the records again long before the log's backlog is stored.
                 if reason.is_passing() && usage.dependent_bytes > log.config().gather_bytes {
                     self.throttle(key, usage);
                 }
-                Route::Segment(reason)
+                WriteRoute::Segment(reason)
             }
         }
     }
 
-    fn throttle(&mut self, key: T::Key, usage: &mut Usage) {
+    fn throttle(&mut self, key: T::Key, usage: &mut JournalUsage) {
         if !std::mem::replace(&mut usage.is_throttled, true) {
             self.throttled.push_back(key);
         }
@@ -410,20 +412,20 @@ impl<T: LogTable> Policy<T> {
 
     /// Checks that the journal can take this many new bytes of one log.
     #[inline]
-    fn admit(&self, bytes: u64, log: &Log<T::Memory>, usage: &Usage) -> Result<(), Bypass> {
+    fn admit(&self, bytes: u64, log: &Log<T::Memory>, usage: &JournalUsage) -> Result<(), BypassReason> {
         let usual = self.room.sizes.usual;
         let bytes_max = match self.kind {
             // A write of its own would first have to wait for the log's backlog.
-            Kind::Cached => usage.dependent_bytes.clamp(usual / LARGE_WRITE_SHARE, usual / 2),
+            JournalKind::Cached => usage.dependent_bytes.clamp(usual / LARGE_WRITE_SHARE, usual / 2),
             // The disk sees each byte of this journal twice, which a large write is not worth.
-            Kind::Flushed => log.config().gather_bytes,
+            JournalKind::Flushed => log.config().gather_bytes,
         };
         if let Some(reason) = self.closed {
             Err(reason)
         } else if self.spare() <= bytes.max(usual / FULL_SHARE) || log.is_timed_flush_late() {
-            Err(Bypass::JournalFull)
+            Err(BypassReason::JournalFull)
         } else if bytes > bytes_max {
-            Err(Bypass::LargeWrite)
+            Err(BypassReason::LargeWrite)
         } else {
             Ok(())
         }
@@ -437,7 +439,7 @@ impl<T: LogTable> Policy<T> {
     }
 
     #[inline]
-    fn enqueue(&mut self, key: T::Key, usage: &mut Usage) {
+    fn enqueue(&mut self, key: T::Key, usage: &mut JournalUsage) {
         if !usage.is_waiting {
             usage.is_waiting = true;
             self.waiting.push(key);
@@ -447,7 +449,7 @@ impl<T: LogTable> Policy<T> {
     /// Whether a group can begin: it has something to write, and the group before it has ended.
     #[inline]
     pub fn is_group_due(&self) -> bool {
-        self.phase == Phase::Idle && (self.wants_frame || !self.waiting.is_empty())
+        self.phase == GroupCommitPhase::Idle && (self.wants_frame || !self.waiting.is_empty())
     }
 
     /// Whether the owner has to write a frame for the group even if it has no entries.
@@ -457,12 +459,13 @@ impl<T: LogTable> Policy<T> {
     }
 
     /// Begins the next group if it is due, and returns whether it did. The owner then calls
-    /// [`Policy::add_log`] for each of [`Policy::waiting`], and at last [`Policy::seal_group`].
+    /// [`JournalPolicy::add_log`] for each of [`JournalPolicy::waiting`], and at last
+    /// [`JournalPolicy::seal_group`].
     #[inline]
     pub fn begin_group(&mut self, now: Instant) -> bool {
         let is_due = self.is_group_due();
         if is_due {
-            self.phase = Phase::Building;
+            self.phase = GroupCommitPhase::Building;
             self.group.begun_at = Some(now);
             self.group.needed_from = self.room.tail();
             self.group.bytes = 0;
@@ -482,11 +485,11 @@ impl<T: LogTable> Policy<T> {
     pub fn add_log(
         &mut self,
         logs: &mut T,
-        fences: &mut Fences,
+        fences: &mut JournalFences,
         key: T::Key,
-        out: &mut Vec<Extent>,
+        out: &mut Vec<SegmentExtent>,
     ) {
-        assert_eq!(self.phase, Phase::Building);
+        assert_eq!(self.phase, GroupCommitPhase::Building);
         assert!(out.is_empty(), "the extents of the previous log were taken");
         let Some(LogMut { topic_partition, log, usage }) = logs.log_mut(key, self.kind) else {
             return;
@@ -523,8 +526,8 @@ impl<T: LogTable> Policy<T> {
 
     /// Finds the place for a frame of `size` bytes. If there is none, the group has a setback.
     #[inline]
-    pub fn place_frame(&mut self, fences: &Fences, size: usize) -> Option<Placement> {
-        assert_eq!(self.phase, Phase::Building);
+    pub fn place_frame(&mut self, fences: &JournalFences, size: usize) -> Option<FramePlacement> {
+        assert_eq!(self.phase, GroupCommitPhase::Building);
         assert!(!self.has_setback(), "no frame follows a missing one");
         assert!(size <= FRAME_BYTES_MAX);
         self.wants_frame = false;
@@ -532,7 +535,7 @@ impl<T: LogTable> Policy<T> {
         let mut end = at + size as u64;
         // Only the last frame of a group is not full. Zeros behind it overlap no write in flight.
         let is_last = size + ENTRY_HEADER_BYTES < FRAME_BYTES_MAX;
-        let may_pad = is_last || self.kind == Kind::Flushed || self.mode == WriteMode::Blocking;
+        let may_pad = is_last || self.kind == JournalKind::Flushed || self.mode == WriteMode::Blocking;
         if may_pad && end > at.next_multiple_of(BLOCK_BYTES) {
             // The kernel would have to read a page that is not cached and is only partly written.
             end = end.next_multiple_of(BLOCK_BYTES);
@@ -540,10 +543,10 @@ impl<T: LogTable> Policy<T> {
         let frees_room = self.group.extents.is_empty() || !self.group.carried.is_empty();
         let room = if frees_room { self.room.free() } else { self.spare() };
         if end - at > room {
-            self.group.setback = Some(Bypass::JournalFull);
+            self.group.setback = Some(BypassReason::JournalFull);
             return None;
         }
-        if self.kind == Kind::Flushed && is_last && end > self.rotation.active_size() {
+        if self.kind == JournalKind::Flushed && is_last && end > self.rotation.active_size() {
             let growth = GROWTH_BYTES.min(self.room.sizes.usual / super::FILES as u64);
             end = end.max(at + growth.next_multiple_of(BLOCK_BYTES));
         }
@@ -553,13 +556,13 @@ impl<T: LogTable> Policy<T> {
             needed_from: self.group.needed_from,
             era: fences.era(),
         };
-        Some(Placement { at, header, padding: (end - at) as usize - size })
+        Some(FramePlacement { at, header, padding: (end - at) as usize - size })
     }
 
     /// The owner has written or submitted the frame of `size` bytes that was placed last.
     #[inline]
     pub fn frame_issued(&mut self, size: usize) {
-        assert_eq!(self.phase, Phase::Building);
+        assert_eq!(self.phase, GroupCommitPhase::Building);
         let span = self.kind.span(size);
         self.room.advance(span);
         self.group.bytes += span;
@@ -570,22 +573,22 @@ impl<T: LogTable> Policy<T> {
 
     /// The owner has found no memory for the frame that was placed last.
     pub fn frame_lacks_memory(&mut self) {
-        assert_eq!(self.phase, Phase::Building);
-        self.group.setback = Some(Bypass::NoMemory);
+        assert_eq!(self.phase, GroupCommitPhase::Building);
+        self.group.setback = Some(BypassReason::NoMemory);
     }
 
     /// A write or the flush has failed. Returns whether the journal has worked until now. A
-    /// submitted operation also needs its [`Policy::operation_done`].
+    /// submitted operation also needs its [`JournalPolicy::operation_done`].
     pub fn operation_failed(&mut self) -> bool {
-        assert_ne!(self.phase, Phase::Idle);
-        let earlier = self.group.setback.replace(Bypass::JournalFailed);
-        !self.has_failed && earlier != Some(Bypass::JournalFailed)
+        assert_ne!(self.phase, GroupCommitPhase::Idle);
+        let earlier = self.group.setback.replace(BypassReason::JournalFailed);
+        !self.has_failed && earlier != Some(BypassReason::JournalFailed)
     }
 
     /// The group has all its frames. It ends here, unless writes are in flight.
     #[inline]
     pub fn seal_group(&mut self, now: Instant, logs: &mut T) {
-        assert_eq!(self.phase, Phase::Building);
+        assert_eq!(self.phase, GroupCommitPhase::Building);
         self.waiting.clear();
         if !self.group.extents.is_empty() {
             self.rotation.note_records(now);
@@ -594,25 +597,25 @@ impl<T: LogTable> Policy<T> {
         if self.group.writes_in_flight == 0 {
             self.end_group(now, logs);
         } else {
-            self.phase = Phase::Writing;
+            self.phase = GroupCommitPhase::Writing;
         }
     }
 
     /// A submitted write or the flush has ended.
     pub fn operation_done(&mut self, now: Instant, logs: &mut T) -> JournalGroupProgress {
         match self.phase {
-            Phase::Idle | Phase::Building => panic!("only a sealed group has completions"),
-            Phase::Writing => {
+            GroupCommitPhase::Idle | GroupCommitPhase::Building => panic!("only a sealed group has completions"),
+            GroupCommitPhase::Writing => {
                 self.group.writes_in_flight -= 1;
                 if self.group.writes_in_flight > 0 {
                     return JournalGroupProgress::Wait;
                 }
-                if self.kind == Kind::Flushed && !self.has_setback() {
-                    self.phase = Phase::Flushing;
+                if self.kind == JournalKind::Flushed && !self.has_setback() {
+                    self.phase = GroupCommitPhase::Flushing;
                     return JournalGroupProgress::Flush;
                 }
             }
-            Phase::Flushing => {}
+            GroupCommitPhase::Flushing => {}
         }
         self.end_group(now, logs);
         JournalGroupProgress::Ended
@@ -620,7 +623,7 @@ impl<T: LogTable> Policy<T> {
 
     fn end_group(&mut self, now: Instant, logs: &mut T) {
         assert_eq!(self.group.writes_in_flight, 0);
-        self.phase = Phase::Idle;
+        self.phase = GroupCommitPhase::Idle;
         match self.group.setback.take() {
             None => self.confirm_group(logs),
             Some(reason) => self.abandon_group(now, logs, reason),
@@ -631,7 +634,7 @@ impl<T: LogTable> Policy<T> {
     fn confirm_group(&mut self, logs: &mut T) {
         if self.group.bytes > 0 {
             self.rotation.released = self.group.needed_from;
-            self.has_failed &= self.kind == Kind::Flushed;
+            self.has_failed &= self.kind == JournalKind::Flushed;
         }
         for (key, extent) in self.group.extents.drain(..) {
             if let Some(LogMut { log, .. }) = logs.log_mut(key, self.kind) {
@@ -647,17 +650,17 @@ impl<T: LogTable> Policy<T> {
     }
 
     /// Closes the journal for a while, so that the group's logs write their records themselves.
-    fn abandon_group(&mut self, now: Instant, logs: &mut T, reason: Bypass) {
+    fn abandon_group(&mut self, now: Instant, logs: &mut T, reason: BypassReason) {
         for (key, _) in self.group.extents.drain(..) {
             logs.wake(key);
         }
         self.group.carried.clear();
         self.wants_frame = false;
-        let is_error = reason == Bypass::JournalFailed;
+        let is_error = reason == BypassReason::JournalFailed;
         let until = now + if is_error { ERROR_PAUSE } else { SHORTAGE_PAUSE };
         self.has_failed |= is_error;
         self.closed = Some(reason);
-        self.pause = Some(Pause { until, reason });
+        self.pause = Some(JournalPause { until, reason });
     }
 }
 

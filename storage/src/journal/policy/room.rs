@@ -9,9 +9,9 @@
 
 use std::collections::VecDeque;
 
-use super::logs::{LogMut, LogTable, Usage};
-use crate::journal::{Kind, Sizes};
-use crate::{Extent, FileId};
+use super::logs::{LogMut, LogTable, JournalUsage};
+use crate::journal::{JournalKind, JournalSizes};
+use crate::{SegmentExtent, FileId};
 
 /// New records leave 1/16 of the journal free. A failed log cannot store its records, so its pin
 /// moves only if there is room for a new copy of them.
@@ -28,7 +28,7 @@ const UNSTORED_SIXTEENTHS_MAX: u64 = 11;
 const PIN_SHARE: u64 = 16;
 
 /// Keeps the journal from `sequence` on, until a segment is stored up to `position`.
-struct Pin<Key> {
+struct JournalPin<Key> {
     sequence: u64,
     key: Key,
     file: FileId,
@@ -39,8 +39,8 @@ struct Pin<Key> {
 pub struct JournalSpace<T: LogTable> {
     /// The log directory.
     dir: T::Dir,
-    kind: Kind,
-    pub sizes: Sizes,
+    kind: JournalKind,
+    pub sizes: JournalSizes,
     /// The most bytes that may depend on the journal before busy logs wait.
     unstored_max: u64,
     /// The bytes that depended on it when that limit was set.
@@ -48,7 +48,7 @@ pub struct JournalSpace<T: LogTable> {
     /// Where the next frame begins.
     head: u64,
     /// Oldest first. Pins are numbered in the order in which they are made.
-    pins: VecDeque<Pin<T::Key>>,
+    pins: VecDeque<JournalPin<T::Key>>,
     /// The number of the oldest pin.
     first: u64,
     /// The logs of the pins before this number have been told to write.
@@ -58,7 +58,7 @@ pub struct JournalSpace<T: LogTable> {
 }
 
 impl<T: LogTable> JournalSpace<T> {
-    pub fn new(dir: T::Dir, kind: Kind, sizes: Sizes) -> JournalSpace<T> {
+    pub fn new(dir: T::Dir, kind: JournalKind, sizes: JournalSizes) -> JournalSpace<T> {
         let pins = VecDeque::new();
         JournalSpace {
             dir,
@@ -137,7 +137,7 @@ impl<T: LogTable> JournalSpace<T> {
 
     /// Pins an extent that begins in the next frame.
     #[inline]
-    pub fn pin(&mut self, key: T::Key, usage: &mut Usage, extent: &Extent) {
+    pub fn pin(&mut self, key: T::Key, usage: &mut JournalUsage, extent: &SegmentExtent) {
         let sequence = self.head;
         let file = extent.file;
         let position = extent.positions.end;
@@ -149,7 +149,7 @@ impl<T: LogTable> JournalSpace<T> {
             }
             _ => {
                 usage.last_pin = Some(self.next_pin());
-                self.pins.push_back(Pin { sequence, key, file, position });
+                self.pins.push_back(JournalPin { sequence, key, file, position });
             }
         }
     }

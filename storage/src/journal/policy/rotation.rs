@@ -17,7 +17,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::journal::{FILES, Kind};
+use crate::journal::{FILES, JournalKind};
 
 /// A file is full at half of the journal's needed bytes, within these parts of the journal's size.
 /// So a journal usually has few dirty pages, and its files still suffice for a burst.
@@ -66,8 +66,8 @@ impl FileState {
 }
 
 /// The files of one journal.
-pub struct Rotation {
-    kind: Kind,
+pub struct FileRotation {
+    kind: JournalKind,
     /// The journal's largest size, in bytes.
     size: u64,
     files: [FileState; FILES],
@@ -88,9 +88,9 @@ pub struct Rotation {
     is_review_due: bool,
 }
 
-impl Rotation {
-    pub fn new(kind: Kind, size: u64) -> Rotation {
-        Rotation {
+impl FileRotation {
+    pub fn new(kind: JournalKind, size: u64) -> FileRotation {
+        FileRotation {
             kind,
             size,
             files: Default::default(),
@@ -109,8 +109,8 @@ impl Rotation {
     /// to get rid of them. A new flushed file is expensive, because it is filled with zeros.
     fn is_expired(&self, now: Instant, index: usize) -> bool {
         let seconds = match self.kind {
-            Kind::Cached => 12,
-            Kind::Flushed => 60,
+            JournalKind::Cached => 12,
+            JournalKind::Flushed => 60,
         };
         self.files[index].is_older_than(now, Duration::from_secs(seconds))
     }
@@ -163,7 +163,7 @@ impl Rotation {
             |next: &usize| !self.files[*next].has_job && position >= self.full_at(now, used);
         let Some(next) = self.next.filter(is_ready) else { return false };
         let file = &mut self.files[self.active];
-        if self.kind == Kind::Flushed && position >= file.frame_bytes {
+        if self.kind == JournalKind::Flushed && position >= file.frame_bytes {
             file.since = self.active_since.or(file.since);
         }
         file.since.get_or_insert(now);
@@ -185,12 +185,13 @@ impl Rotation {
         self.files.iter().any(|file| self.released < file.end && file.end <= tail)
     }
 
-    /// Once a second: lets [`Rotation::next_job`] empty old files, and try again after a failure.
+    /// Once a second: lets [`FileRotation::next_job`] empty old files, and try again after a
+    /// failure.
     pub fn tick(&mut self) {
         self.is_review_due = true;
     }
 
-    /// The next job, which the owner reports to [`Rotation::job_done`].
+    /// The next job, which the owner reports to [`FileRotation::job_done`].
     #[inline]
     pub fn next_job(&mut self, now: Instant, head: u64, used: u64) -> Option<FileJob> {
         // The later the next file is chosen, the more likely one can be reused.
@@ -226,7 +227,7 @@ impl Rotation {
             let spare_bytes_max =
                 if used > self.size / 2 { 0 } else { 2 * self.wanted_file_bytes(used) };
             let is_surplus = |index: usize| {
-                self.kind == Kind::Cached
+                self.kind == JournalKind::Cached
                     && self.files[index].frame_bytes > spare_bytes_max
                     && self.next != Some(index)
             };
@@ -261,7 +262,7 @@ mod tests {
     /// Returns the age of the oldest file, the most bytes of all files, and the bytes of new pages.
     #[expect(clippy::disallowed_methods, reason = "only differences from it matter")]
     fn run(rate: u64, backlog: u64) -> (Duration, u64, u64) {
-        let mut rotation = Rotation::new(Kind::Cached, SIZE);
+        let mut rotation = FileRotation::new(JournalKind::Cached, SIZE);
         let start = Instant::now();
         let (mut oldest, mut largest, mut grown) = (Duration::ZERO, 0, 0);
         for step in 1..10_000 {
@@ -300,7 +301,7 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "any moment will do")]
     fn the_large_files_of_a_burst_are_emptied_as_soon_as_its_backlog_is_stored() {
         let now = Instant::now();
-        let mut rotation = Rotation::new(Kind::Cached, SIZE);
+        let mut rotation = FileRotation::new(JournalKind::Cached, SIZE);
         let head = SIZE / 8;
         let job = rotation.next_job(now, head, head).unwrap();
         rotation.job_done(job, true);

@@ -1,6 +1,6 @@
 //! The two ways that a log's new records can take, and every reason for bypassing the journal.
 
-use crate::journal::Kind;
+use crate::journal::JournalKind;
 
 /// A journal takes as many records as the disk can store in this many seconds. So its files are
 /// empty before Linux writes them back, and a stop or a replay takes about twice that time.
@@ -13,16 +13,16 @@ const HELD_MEMORY_SHARE: u64 = 2;
 
 /// The write for which the acknowledgements of a log's new records wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Route {
+pub enum WriteRoute {
     /// The journal takes the records, and the log writes its segment later.
     Journal,
     /// The log writes its segment at once.
-    Segment(Bypass),
+    Segment(BypassReason),
 }
 
 /// Why a log's records do not go into a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bypass {
+pub enum BypassReason {
     /// The journal is turned off, could not be created, or has not begun its first turn.
     NoJournal,
     /// The broker stops. Closing the logs writes the records that the journals already have.
@@ -55,20 +55,20 @@ pub enum Bypass {
     LargeWrite,
 }
 
-impl Bypass {
+impl BypassReason {
     /// Whether the reason ends by itself as the disk stores older records.
     pub(super) fn is_passing(self) -> bool {
-        use Bypass::{JournalFull, JournalSlow, NoMemory, TooMuchUnwritten};
+        use BypassReason::{JournalFull, JournalSlow, NoMemory, TooMuchUnwritten};
         matches!(self, JournalFull | JournalSlow | NoMemory | TooMuchUnwritten)
     }
 }
 
 /// The state of a shard and of one log directory in a turn.
 #[derive(Clone, Copy, Debug)]
-pub struct Conditions {
+pub struct JournalConditions {
     /// Whether the broker stops.
     pub is_stopping: bool,
-    /// Whether the directory has [stranded logs](crate::journal::Fences::stranded).
+    /// Whether the directory has [stranded logs](crate::journal::JournalFences::stranded).
     pub has_stranded_logs: bool,
     /// The bytes by which the disk can fill up before segments are no longer preallocated.
     pub spare_disk_bytes: u64,
@@ -100,7 +100,7 @@ impl HeldMemory {
     }
 }
 
-impl Conditions {
+impl JournalConditions {
     /// The most bytes that should depend on the cached journal.
     #[inline]
     pub(super) fn backlog_bytes_max(&self) -> u64 {
@@ -110,17 +110,17 @@ impl Conditions {
 
     /// Why a journal of `journal_bytes` has to be emptied, if it has to.
     #[inline]
-    pub(super) fn reason_to_drain(&self, journal_bytes: u64) -> Option<Bypass> {
+    pub(super) fn reason_to_drain(&self, journal_bytes: u64) -> Option<BypassReason> {
         // The files of all journals may still have to grow to their usual size.
-        let growth_bytes = Kind::ALL.len() as u64 * journal_bytes * self.shards;
+        let growth_bytes = JournalKind::ALL.len() as u64 * journal_bytes * self.shards;
         if self.has_stranded_logs {
-            Some(Bypass::StrandedLog)
+            Some(BypassReason::StrandedLog)
         } else if self.spare_disk_bytes <= growth_bytes {
-            Some(Bypass::DiskNearlyFull)
+            Some(BypassReason::DiskNearlyFull)
         } else if self.is_short_of_memory {
-            Some(Bypass::NoMemory)
+            Some(BypassReason::NoMemory)
         } else if self.shard_memory.is_excessive() || self.dir_memory.is_excessive() {
-            Some(Bypass::TooMuchUnwritten)
+            Some(BypassReason::TooMuchUnwritten)
         } else {
             None
         }

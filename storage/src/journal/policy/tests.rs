@@ -8,11 +8,11 @@ use crate::sim::{SimDisk, SimMemory};
 use crate::{DiskDone, DiskError, DiskErrorKind, Durability, LogConfig, RecoveryHint};
 
 const SIZE: u64 = 1 << 20;
-const SIZES: Sizes = Sizes { usual: SIZE, burst: SIZE };
+const SIZES: JournalSizes = JournalSizes { usual: SIZE, burst: SIZE };
 const SECOND: Duration = Duration::from_secs(1);
 const HALF_HELD: HeldMemory = HeldMemory { held_bytes: 50, budget_bytes: 100 };
 /// The worst conditions in which a journal still takes records.
-const TOLERABLE: Conditions = Conditions {
+const TOLERABLE: JournalConditions = JournalConditions {
     is_stopping: false,
     has_stranded_logs: false,
     spare_disk_bytes: 6 * SIZE + 1,
@@ -26,7 +26,7 @@ const TOLERABLE: Conditions = Conditions {
 struct LocalReplica {
     topic_partition: TopicPartition,
     log: Log<SimMemory>,
-    usage: Usage,
+    usage: JournalUsage,
     disk: SimDisk,
     is_woken: bool,
 }
@@ -36,11 +36,11 @@ impl LogTable for Vec<LocalReplica> {
     type Dir = ();
     type Memory = SimMemory;
 
-    fn log(&self, key: usize, _: Kind) -> Option<(&Log<SimMemory>, &Usage)> {
+    fn log(&self, key: usize, _: JournalKind) -> Option<(&Log<SimMemory>, &JournalUsage)> {
         self.get(key).map(|it| (&it.log, &it.usage))
     }
 
-    fn log_mut(&mut self, key: usize, _: Kind) -> Option<LogMut<'_, SimMemory>> {
+    fn log_mut(&mut self, key: usize, _: JournalKind) -> Option<LogMut<'_, SimMemory>> {
         self.get_mut(key).map(|LocalReplica { topic_partition, log, usage, .. }| LogMut {
             topic_partition,
             log,
@@ -56,7 +56,7 @@ impl LogTable for Vec<LocalReplica> {
         0..self.len()
     }
 
-    fn dependent_bytes(&self, (): (), _: Kind) -> u64 {
+    fn dependent_bytes(&self, (): (), _: JournalKind) -> u64 {
         self.iter().map(|it| it.usage.dependent_bytes).sum()
     }
 
@@ -66,21 +66,21 @@ impl LogTable for Vec<LocalReplica> {
 }
 
 struct Bench {
-    policy: Policy<Vec<LocalReplica>>,
+    policy: JournalPolicy<Vec<LocalReplica>>,
     logs: Vec<LocalReplica>,
-    fences: Fences,
+    fences: JournalFences,
     memory: SimMemory,
-    conditions: Conditions,
+    conditions: JournalConditions,
     now: Instant,
 }
 
 impl Bench {
     /// An open journal, and `count` logs that have stored one record each.
-    fn new(kind: Kind, count: usize) -> Bench {
+    fn new(kind: JournalKind, count: usize) -> Bench {
         let mut bench = Bench {
-            policy: Policy::new((), kind, WriteMode::of(kind, false), SIZES),
+            policy: JournalPolicy::new((), kind, WriteMode::of(kind, false), SIZES),
             logs: Vec::new(),
-            fences: Fences::default(),
+            fences: JournalFences::default(),
             memory: SimMemory::new(64 << 20),
             conditions: TOLERABLE,
             #[expect(clippy::disallowed_methods, reason = "only differences from it matter")]
@@ -88,8 +88,8 @@ impl Bench {
         };
         for key in 0..count {
             bench.open_log(match kind {
-                Kind::Cached => Durability::Written,
-                Kind::Flushed => Durability::Synced,
+                JournalKind::Cached => Durability::Written,
+                JournalKind::Flushed => Durability::Synced,
             });
             bench.append(key, 1);
             bench.store(key);
@@ -109,7 +109,7 @@ impl Bench {
         self.logs.push(LocalReplica {
             topic_partition,
             log,
-            usage: Usage::default(),
+            usage: JournalUsage::default(),
             disk,
             is_woken: false,
         });
@@ -128,14 +128,14 @@ impl Bench {
         self.logs[key].log.append(0, &mut self.memory, &batch, 0).unwrap();
     }
 
-    fn route(&mut self, key: usize) -> Route {
+    fn route(&mut self, key: usize) -> WriteRoute {
         let LocalReplica { log, usage, .. } = &mut self.logs[key];
         let route = self.policy.route(key, log, usage, true);
-        log.write_behind(route == Route::Journal);
+        log.write_behind(route == WriteRoute::Journal);
         route
     }
 
-    fn produce(&mut self, key: usize, value_bytes: u64) -> Route {
+    fn produce(&mut self, key: usize, value_bytes: u64) -> WriteRoute {
         self.append(key, value_bytes);
         self.route(key)
     }
@@ -173,7 +173,7 @@ impl Bench {
     }
 
     /// Writes a group whose frames have `bytes` together, and returns their places.
-    fn write(&mut self, bytes: u64) -> Vec<Placement> {
+    fn write(&mut self, bytes: u64) -> Vec<FramePlacement> {
         self.begin_group();
         let mut places = Vec::new();
         for start in (0..bytes as usize).step_by(FRAME_BYTES_MAX) {
@@ -187,8 +187,8 @@ impl Bench {
     }
 
     /// Journals a small record in a group of `bytes`, as if other logs had added the rest.
-    fn journal(&mut self, key: usize, bytes: u64) -> Vec<Placement> {
-        assert_eq!(self.produce(key, 1), Route::Journal);
+    fn journal(&mut self, key: usize, bytes: u64) -> Vec<FramePlacement> {
+        assert_eq!(self.produce(key, 1), WriteRoute::Journal);
         self.write(bytes)
     }
 
@@ -223,24 +223,24 @@ impl Bench {
 
     /// Asserts that log 0 was not journaled, and bypasses the journal for exactly `pause`.
     #[track_caller]
-    fn assert_paused(&mut self, reason: Bypass, pause: Duration) {
+    fn assert_paused(&mut self, reason: BypassReason, pause: Duration) {
         let moment = Duration::from_nanos(1);
         assert!(self.logs[0].is_woken);
         assert!(!self.is_durable(0));
-        assert_eq!(self.route(0), Route::Segment(reason));
+        assert_eq!(self.route(0), WriteRoute::Segment(reason));
         self.turn(pause - moment);
-        assert_eq!(self.route(0), Route::Segment(reason));
+        assert_eq!(self.route(0), WriteRoute::Segment(reason));
         self.turn(moment);
-        assert_eq!(self.route(0), Route::Journal);
+        assert_eq!(self.route(0), WriteRoute::Journal);
     }
 }
 
 #[test]
 fn one_blocking_write_makes_the_records_of_all_logs_durable() {
-    let mut bench = Bench::new(Kind::Cached, 2);
+    let mut bench = Bench::new(JournalKind::Cached, 2);
     assert!(!bench.policy.is_group_due());
     for key in [1, 0, 1] {
-        assert_eq!(bench.produce(key, 10), Route::Journal);
+        assert_eq!(bench.produce(key, 10), WriteRoute::Journal);
         assert!(!bench.is_durable(key));
     }
     assert_eq!(bench.policy.waiting(), [1, 0]);
@@ -255,9 +255,9 @@ fn one_blocking_write_makes_the_records_of_all_logs_durable() {
 
 #[test]
 fn a_flush_follows_the_last_write_and_the_next_group_waits_for_it() {
-    let mut bench = Bench::new(Kind::Flushed, 2);
+    let mut bench = Bench::new(JournalKind::Flushed, 2);
     bench.journal(0, FRAME_BYTES_MAX as u64 + 100);
-    assert_eq!(bench.produce(1, 10), Route::Journal);
+    assert_eq!(bench.produce(1, 10), WriteRoute::Journal);
     for step in
         [JournalGroupProgress::Wait, JournalGroupProgress::Flush, JournalGroupProgress::Ended]
     {
@@ -272,9 +272,9 @@ fn a_flush_follows_the_last_write_and_the_next_group_waits_for_it() {
 
 #[test]
 fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flush() {
-    let mut bench = Bench::new(Kind::Cached, 1);
-    bench.policy = Policy::new((), Kind::Cached, WriteMode::of(Kind::Cached, true), SIZES);
-    assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::NoJournal));
+    let mut bench = Bench::new(JournalKind::Cached, 1);
+    bench.policy = JournalPolicy::new((), JournalKind::Cached, WriteMode::of(JournalKind::Cached, true), SIZES);
+    assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::NoJournal));
     bench.turn(Duration::ZERO);
     bench.journal(0, 200);
     assert_eq!(bench.done(), JournalGroupProgress::Ended);
@@ -286,50 +286,50 @@ fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flu
 fn bad_conditions_close_and_empty_the_journal() {
     let excess = HeldMemory { held_bytes: 51, ..HALF_HELD };
     for (conditions, reason) in [
-        (Conditions { has_stranded_logs: true, ..TOLERABLE }, Bypass::StrandedLog),
-        (Conditions { spare_disk_bytes: 6 * SIZE, ..TOLERABLE }, Bypass::DiskNearlyFull),
-        (Conditions { is_short_of_memory: true, ..TOLERABLE }, Bypass::NoMemory),
-        (Conditions { shard_memory: excess, ..TOLERABLE }, Bypass::TooMuchUnwritten),
-        (Conditions { dir_memory: excess, ..TOLERABLE }, Bypass::TooMuchUnwritten),
+        (JournalConditions { has_stranded_logs: true, ..TOLERABLE }, BypassReason::StrandedLog),
+        (JournalConditions { spare_disk_bytes: 6 * SIZE, ..TOLERABLE }, BypassReason::DiskNearlyFull),
+        (JournalConditions { is_short_of_memory: true, ..TOLERABLE }, BypassReason::NoMemory),
+        (JournalConditions { shard_memory: excess, ..TOLERABLE }, BypassReason::TooMuchUnwritten),
+        (JournalConditions { dir_memory: excess, ..TOLERABLE }, BypassReason::TooMuchUnwritten),
     ] {
-        let mut bench = Bench::new(Kind::Cached, 1);
+        let mut bench = Bench::new(JournalKind::Cached, 1);
         bench.journal(0, 200);
         bench.policy.begin_turn(bench.now, &mut bench.logs, &conditions);
-        assert_eq!(bench.route(0), Route::Journal, "nobody waits for the old records");
+        assert_eq!(bench.route(0), WriteRoute::Journal, "nobody waits for the old records");
         assert_eq!(bench.writers(), [0], "{reason:?}");
-        assert_eq!(bench.produce(0, 1), Route::Segment(reason));
+        assert_eq!(bench.produce(0, 1), WriteRoute::Segment(reason));
         bench.turn(Duration::ZERO);
-        assert_eq!(bench.route(0), Route::Journal);
+        assert_eq!(bench.route(0), WriteRoute::Journal);
     }
 }
 
 #[test]
 fn a_stop_closes_the_journal_and_leaves_its_records_to_the_closing_of_the_logs() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.journal(0, 200);
-    let conditions = Conditions { is_stopping: true, ..TOLERABLE };
+    let conditions = JournalConditions { is_stopping: true, ..TOLERABLE };
     bench.policy.begin_turn(bench.now, &mut bench.logs, &conditions);
-    assert_eq!(bench.route(0), Route::Journal);
+    assert_eq!(bench.route(0), WriteRoute::Journal);
     assert!(bench.writers().is_empty());
-    assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::Stopping));
+    assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::Stopping));
 }
 
 #[test]
 fn leaving_and_failed_logs_bypass_the_journal() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.journal(0, 200);
     let LocalReplica { log, usage, .. } = &mut bench.logs[0];
-    assert_eq!(bench.policy.route(0, log, usage, false), Route::Segment(Bypass::NotAwaited));
+    assert_eq!(bench.policy.route(0, log, usage, false), WriteRoute::Segment(BypassReason::NotAwaited));
     bench.fail_log(0);
-    assert_eq!(bench.route(0), Route::Segment(Bypass::LogFailed));
+    assert_eq!(bench.route(0), WriteRoute::Segment(BypassReason::LogFailed));
 }
 
 #[test]
 fn a_write_that_has_become_large_leaves_its_group() {
-    for (kind, bytes_max) in [(Kind::Cached, SIZE / 16), (Kind::Flushed, 256 << 10)] {
+    for (kind, bytes_max) in [(JournalKind::Cached, SIZE / 16), (JournalKind::Flushed, 256 << 10)] {
         let mut bench = Bench::new(kind, 1);
-        assert_eq!(bench.produce(0, bytes_max - 100), Route::Journal);
-        assert_eq!(bench.produce(0, 100), Route::Segment(Bypass::LargeWrite));
+        assert_eq!(bench.produce(0, bytes_max - 100), WriteRoute::Journal);
+        assert_eq!(bench.produce(0, 100), WriteRoute::Segment(BypassReason::LargeWrite));
         bench.write(0);
         assert!(bench.logs[0].is_woken);
         assert!(!bench.is_durable(0));
@@ -338,28 +338,28 @@ fn a_write_that_has_become_large_leaves_its_group() {
 
 #[test]
 fn the_flushed_journal_needs_a_durable_file_and_all_unflushed_bytes() {
-    let mut bench = Bench::new(Kind::Flushed, 0);
+    let mut bench = Bench::new(JournalKind::Flushed, 0);
     bench.open_log(Durability::Written);
-    assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::NewSegment));
+    assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::NewSegment));
     bench.logs[0].log.flush();
     bench.store(0);
     for _ in 0..10 {
         bench.append(0, 10_000);
     }
     bench.store(0);
-    assert_eq!(bench.route(0), Route::Journal);
+    assert_eq!(bench.route(0), WriteRoute::Journal);
     bench.logs[0].log.evict(1 << 20);
-    assert_eq!(bench.route(0), Route::Segment(Bypass::Evicted));
+    assert_eq!(bench.route(0), WriteRoute::Segment(BypassReason::Evicted));
 }
 
 #[test]
 fn a_full_journal_goes_on_when_the_segment_is_stored() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     let full = SIZE / 64 * 59;
     bench.journal(0, full - 8);
     bench.journal(0, 8);
     bench.turn(Duration::ZERO);
-    assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::JournalFull));
+    assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::JournalFull));
     bench.store(0);
     bench.tick();
     assert_eq!(bench.policy.used_bytes(), 0);
@@ -370,25 +370,25 @@ fn a_full_journal_goes_on_when_the_segment_is_stored() {
 
 #[test]
 fn a_group_without_room_or_memory_pauses_the_journal() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     assert_eq!(bench.journal(0, SIZE).len(), 3, "the fourth frame would take the reserve");
-    bench.assert_paused(Bypass::JournalFull, SHORTAGE_PAUSE);
+    bench.assert_paused(BypassReason::JournalFull, SHORTAGE_PAUSE);
     bench.begin_group();
     bench.policy.frame_lacks_memory();
     bench.seal();
-    bench.assert_paused(Bypass::NoMemory, SHORTAGE_PAUSE);
+    bench.assert_paused(BypassReason::NoMemory, SHORTAGE_PAUSE);
     assert!(!bench.policy.has_failed());
 }
 
 #[test]
 fn the_cached_journal_recovers_from_errors_and_reports_only_the_first() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.produce(0, 1);
     for is_first in [true, false] {
         bench.begin_group();
         assert_eq!(bench.policy.operation_failed(), is_first);
         bench.seal();
-        bench.assert_paused(Bypass::JournalFailed, ERROR_PAUSE);
+        bench.assert_paused(BypassReason::JournalFailed, ERROR_PAUSE);
         assert!(bench.policy.has_failed());
     }
     bench.write(200);
@@ -398,7 +398,7 @@ fn the_cached_journal_recovers_from_errors_and_reports_only_the_first() {
 #[test]
 fn the_flushed_journal_stays_closed_after_a_failed_write_or_flush() {
     for write_succeeds in [false, true] {
-        let mut bench = Bench::new(Kind::Flushed, 1);
+        let mut bench = Bench::new(JournalKind::Flushed, 1);
         bench.journal(0, 200);
         if write_succeeds {
             assert_eq!(bench.done(), JournalGroupProgress::Flush);
@@ -407,16 +407,16 @@ fn the_flushed_journal_stays_closed_after_a_failed_write_or_flush() {
         assert_eq!(bench.done(), JournalGroupProgress::Ended);
         assert!(!bench.is_durable(0));
         bench.turn(1000 * ERROR_PAUSE);
-        assert_eq!(bench.route(0), Route::Segment(Bypass::JournalFailed));
+        assert_eq!(bench.route(0), WriteRoute::Segment(BypassReason::JournalFailed));
     }
 }
 
 #[test]
 fn padding_completes_a_new_page_or_grows_the_flushed_file() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     assert_eq!(bench.journal(0, 200)[0].padding, 4096 - 200);
     assert_eq!(bench.journal(0, 200)[0].padding, 0);
-    let mut bench = Bench::new(Kind::Flushed, 1);
+    let mut bench = Bench::new(JournalKind::Flushed, 1);
     for written in [64 << 10, 4096] {
         assert_eq!(bench.journal(0, 200)[0].padding, written - 200);
         assert_eq!(
@@ -428,7 +428,7 @@ fn padding_completes_a_new_page_or_grows_the_flushed_file() {
 
 #[test]
 fn a_log_stores_what_lies_half_a_journal_back() {
-    let mut bench = Bench::new(Kind::Cached, 2);
+    let mut bench = Bench::new(JournalKind::Cached, 2);
     bench.journal(0, SIZE / 2);
     bench.turn(Duration::ZERO);
     assert!(bench.writers().is_empty());
@@ -439,7 +439,7 @@ fn a_log_stores_what_lies_half_a_journal_back() {
 
 #[test]
 fn beyond_a_quarter_the_oldest_logs_store_as_much_as_comes_in() {
-    let mut bench = Bench::new(Kind::Cached, 4);
+    let mut bench = Bench::new(JournalKind::Cached, 4);
     for key in 0..3 {
         bench.journal(key, 200);
         bench.logs[key].usage.dependent_bytes = SIZE / 16;
@@ -455,16 +455,16 @@ fn beyond_a_quarter_the_oldest_logs_store_as_much_as_comes_in() {
 
 #[test]
 fn beyond_the_backlog_busy_logs_go_on_in_order_as_the_disk_stores_and_quiet_ones_at_once() {
-    let mut bench = Bench::new(Kind::Cached, 3);
+    let mut bench = Bench::new(JournalKind::Cached, 3);
     let turn = |bench: &mut Bench, stored: u64| {
         bench.logs[0].usage.dependent_bytes = 60_000;
         bench.logs[1].usage.dependent_bytes = 60_000 - stored;
-        let slow = Conditions { stored_bytes_per_second: 10_000, ..TOLERABLE };
+        let slow = JournalConditions { stored_bytes_per_second: 10_000, ..TOLERABLE };
         bench.policy.begin_turn(bench.now, &mut bench.logs, &slow);
     };
     turn(&mut bench, 0);
     for key in [1, 0, 1] {
-        assert_eq!(bench.produce(key, 1000), Route::Segment(Bypass::JournalFull));
+        assert_eq!(bench.produce(key, 1000), WriteRoute::Segment(BypassReason::JournalFull));
     }
     bench.journal(2, 200);
     for key in [1, 0] {
@@ -477,11 +477,11 @@ fn beyond_the_backlog_busy_logs_go_on_in_order_as_the_disk_stores_and_quiet_ones
 
 #[test]
 fn a_log_with_a_backlog_returns_to_the_journal_by_itself_after_a_shortage() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.logs[0].usage.dependent_bytes = SIZE / 3;
     bench.conditions.is_short_of_memory = true;
     bench.turn(Duration::ZERO);
-    assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::NoMemory));
+    assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::NoMemory));
     for is_short_of_memory in [true, false] {
         bench.conditions.is_short_of_memory = is_short_of_memory;
         bench.turn(Duration::ZERO);
@@ -491,7 +491,7 @@ fn a_log_with_a_backlog_returns_to_the_journal_by_itself_after_a_shortage() {
 
 #[test]
 fn producers_keep_half_of_a_disk_that_has_become_slower() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.logs[0].usage.dependent_bytes = SIZE / 2;
     bench.turn(Duration::ZERO);
     bench.conditions.stored_bytes_per_second = 1000;
@@ -504,14 +504,14 @@ fn producers_keep_half_of_a_disk_that_has_become_slower() {
 
 #[test]
 fn an_idle_journal_empties_its_file_after_a_frame_has_released_it() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.journal(0, 200);
     bench.turn(15 * SECOND);
     assert_eq!(bench.tick(), [FileJob { index: 1, action: FileAction::Renew }]);
     assert!(bench.tick().is_empty() && !bench.policy.is_group_due(), "the log needs it");
     bench.store(0);
     assert!(bench.tick().is_empty() && bench.tick().is_empty());
-    let stranded = Conditions { has_stranded_logs: true, ..TOLERABLE };
+    let stranded = JournalConditions { has_stranded_logs: true, ..TOLERABLE };
     bench.policy.begin_turn(bench.now, &mut bench.logs, &stranded);
     assert!(!bench.policy.is_group_due());
     bench.tick();
@@ -523,9 +523,9 @@ fn an_idle_journal_empties_its_file_after_a_frame_has_released_it() {
 #[test]
 fn many_slow_logs_are_written_before_the_write_back_only_if_that_saves_bytes() {
     for (bytes, seconds) in [(10_000, 20), (200, 75)] {
-        let mut bench = Bench::new(Kind::Cached, 200);
-        let sizes = Sizes { usual: 8 * SIZE, burst: 8 * SIZE };
-        bench.policy = Policy::new((), Kind::Cached, WriteMode::Blocking, sizes);
+        let mut bench = Bench::new(JournalKind::Cached, 200);
+        let sizes = JournalSizes { usual: 8 * SIZE, burst: 8 * SIZE };
+        bench.policy = JournalPolicy::new((), JournalKind::Cached, WriteMode::Blocking, sizes);
         bench.conditions.spare_disk_bytes = u64::MAX;
         bench.turn(Duration::ZERO);
         for key in 0..200 {
@@ -542,7 +542,7 @@ fn many_slow_logs_are_written_before_the_write_back_only_if_that_saves_bytes() {
 #[test]
 fn a_tick_has_the_oldest_logs_written_unless_too_many_wait() {
     for (count, written) in [(128, 16), (129, 0)] {
-        let mut bench = Bench::new(Kind::Cached, count);
+        let mut bench = Bench::new(JournalKind::Cached, count);
         for key in 0..count {
             bench.journal(key, 200);
         }
@@ -553,7 +553,7 @@ fn a_tick_has_the_oldest_logs_written_unless_too_many_wait() {
 
 #[test]
 fn a_failed_log_frees_its_old_entries_only_when_their_copy_is_written() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     let all_but_the_reserve = SIZE / 16 * 15;
     bench.journal(0, all_but_the_reserve);
     bench.fail_log(0);
@@ -570,7 +570,7 @@ fn a_failed_log_frees_its_old_entries_only_when_their_copy_is_written() {
 
 #[test]
 fn a_failed_log_with_too_many_records_holds_the_journal_until_it_leaves() {
-    let mut bench = Bench::new(Kind::Cached, 1);
+    let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.produce(0, SIZE / 32);
     bench.write(SIZE / 16 * 15);
     bench.fail_log(0);
@@ -591,18 +591,18 @@ fn a_flush_is_due_a_quarter_of_a_journal_after_the_last_one() {
 
 #[test]
 fn logs_do_not_wait_for_a_late_write_to_the_page_cache() {
-    let mut bench = Bench::new(Kind::Cached, 2);
+    let mut bench = Bench::new(JournalKind::Cached, 2);
     bench.policy.mode = WriteMode::Submitted;
     bench.journal(0, 1000);
-    assert_eq!(bench.produce(1, 1), Route::Journal);
+    assert_eq!(bench.produce(1, 1), WriteRoute::Journal);
     bench.turn(2 * GROUP_TIME_MAX);
     for key in 0..2 {
         assert!(bench.logs[key].is_woken);
-        assert_eq!(bench.route(key), Route::Segment(Bypass::JournalSlow));
+        assert_eq!(bench.route(key), WriteRoute::Segment(BypassReason::JournalSlow));
         bench.store(key);
         assert!(bench.is_durable(key));
     }
     assert_eq!(bench.done(), JournalGroupProgress::Ended);
     bench.turn(Duration::ZERO);
-    assert_eq!(bench.produce(0, 1), Route::Journal);
+    assert_eq!(bench.produce(0, 1), WriteRoute::Journal);
 }

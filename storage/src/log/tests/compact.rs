@@ -3,20 +3,20 @@
 use ringlog_wire::batch::{Codecs, Compression, TimestampType};
 
 use super::*;
-use crate::cleaner::{CleanError, Cleaner, Limits, Progress, Swap};
+use crate::cleaner::{CleanError, Cleaner, CleanerLimits, CleanerProgress, SegmentSwap};
 use crate::sim::compaction::consumer::{Consumed, consume};
-use crate::transaction::Marker;
-use crate::{AbortedSearch, CleanupPolicy, Compaction, TimePlan, TimeStep};
+use crate::transaction::TxnMarker;
+use crate::{AbortedSearch, CleanupPolicy, CompactionConfig, TimePlan, TimestampLookupStep};
 
-const ROOMY: Limits = Limits { map_bytes: 1 << 20, load_factor: 0.9, step_bytes: 1 << 20 };
-const EAGER: Compaction = Compaction {
+const ROOMY: CleanerLimits = CleanerLimits { map_bytes: 1 << 20, load_factor: 0.9, step_bytes: 1 << 20 };
+const EAGER: CompactionConfig = CompactionConfig {
     dirty_ratio_min: 0.0,
     lag_ms_min: 0,
     lag_ms_max: i64::MAX,
     delete_retention_ms: 100,
 };
 
-fn compacted(compaction: Compaction) -> LogConfig {
+fn compacted(compaction: CompactionConfig) -> LogConfig {
     LogConfig { cleanup: CleanupPolicy { delete: false, compact: true }, compaction, ..config() }
 }
 
@@ -47,14 +47,14 @@ impl Bench {
         self.settle();
     }
 
-    fn cleaner(&mut self, limits: Limits) -> Option<Cleaner> {
+    fn cleaner(&mut self, limits: CleanerLimits) -> Option<Cleaner> {
         let now_ms = self.now_ms;
         let end = self.log().end_offset();
         Some(Cleaner::new(self.log().begin_cleaning(now_ms, end)?, limits, &[0; 16]))
     }
 
     /// Runs a cleaning round if one is due, and returns the offset up to which the log is clean.
-    fn clean(&mut self, limits: Limits) -> Result<Option<i64>, CleanError> {
+    fn clean(&mut self, limits: CleanerLimits) -> Result<Option<i64>, CleanError> {
         let Some(mut cleaner) = self.cleaner(limits) else { return Ok(None) };
         self.finish_round(&mut cleaner).map(Some)
     }
@@ -62,9 +62,9 @@ impl Bench {
     fn finish_round(&mut self, cleaner: &mut Cleaner) -> Result<i64, CleanError> {
         loop {
             match cleaner.step(&mut self.disk)? {
-                Progress::More => {}
-                Progress::Swap(swap) => self.swap(&swap),
-                Progress::Done(offset) => {
+                CleanerProgress::More => {}
+                CleanerProgress::Swap(swap) => self.swap(&swap),
+                CleanerProgress::Done(offset) => {
                     self.log().end_cleaning(Some(offset));
                     return Ok(offset);
                 }
@@ -72,7 +72,7 @@ impl Bench {
         }
     }
 
-    fn swap(&mut self, swap: &Swap) {
+    fn swap(&mut self, swap: &SegmentSwap) {
         if !self.log().begin_swap(swap) {
             self.settle();
         }
@@ -117,7 +117,7 @@ fn a_tombstone_stays_until_its_delete_horizon_in_every_codec() {
 fn headers_of_an_epochs_markers_stay_while_it_has_no_batch() {
     let mut bench = Bench::new(compacted(EAGER));
     let commit =
-        Marker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
+        TxnMarker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
     for now_ms in 1000..1003 {
         let log = bench.log.as_mut().unwrap();
         log.append_marker(now_ms, &mut bench.memory, &commit, 1, 0).unwrap();
@@ -135,7 +135,7 @@ fn an_aborted_transaction_goes_in_three_rounds() {
     let mut bench = Bench::new(compacted(EAGER));
     bench.put_as(BatchOptions::transactional(9, 0, 0), "a=1");
     let abort =
-        Marker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
+        TxnMarker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
     bench.log.as_mut().unwrap().append_marker(1000, &mut bench.memory, &abort, 2, 0).unwrap();
     let mut round = || {
         bench.now_ms += 1000;
@@ -157,7 +157,7 @@ fn an_aborted_transaction_goes_in_three_rounds() {
 fn a_batch_with_more_keys_than_the_map_is_cleaned_in_passes() {
     let mut bench = Bench::new(compacted(EAGER));
     bench.put_segment("a=1 b=1 c=1 a=2 b=2");
-    let two_keys = Limits { map_bytes: 3 * 24, ..ROOMY };
+    let two_keys = CleanerLimits { map_bytes: 3 * 24, ..ROOMY };
     let passes: Vec<_> = std::iter::from_fn(|| bench.clean(two_keys).unwrap()).collect();
     assert_eq!(passes, [2, 4, 5]);
     assert_eq!(bench.offsets_left(), [2, 3, 4]);
@@ -182,7 +182,7 @@ fn batches_of_which_nothing_stays_are_read_only_once() {
         bench.put_segment(records);
     }
     let batch_bytes = keyed(BatchOptions::default(), 0, "a=1").len();
-    let mut cleaner = bench.cleaner(Limits { step_bytes: batch_bytes, ..ROOMY }).unwrap();
+    let mut cleaner = bench.cleaner(CleanerLimits { step_bytes: batch_bytes, ..ROOMY }).unwrap();
     bench.finish_round(&mut cleaner).unwrap();
     assert_eq!(bench.offsets_left(), [1, 6]);
     assert_eq!(bench.consumed().batches.len(), 3, "the producer's header stays too");
@@ -191,7 +191,7 @@ fn batches_of_which_nothing_stays_are_read_only_once() {
 
 #[test]
 fn the_lags_and_the_ratio_decide_when_a_round_is_due() {
-    let compaction = Compaction { dirty_ratio_min: 0.5, lag_ms_min: 10, lag_ms_max: 500, ..EAGER };
+    let compaction = CompactionConfig { dirty_ratio_min: 0.5, lag_ms_min: 10, lag_ms_max: 500, ..EAGER };
     let mut bench = Bench::new(compacted(compaction));
     bench.put_segment("a=1 b=1");
     assert_eq!(bench.clean(ROOMY), Ok(None), "younger than the minimum lag");
@@ -269,7 +269,7 @@ fn a_search_by_append_time_finds_a_record_that_is_left() {
     let TimePlan::Disk(plan) = bench.log().offset_for_timestamp(5, 0, 4) else { panic!("on disk") };
     let raw = bench.file(&plan.path);
     let step = bench.log().finish_offset_for_timestamp(&plan, 5, 0, 4, &raw);
-    assert!(matches!(step, Ok(TimeStep::Found(answer)) if answer.offset == 2), "{step:?}");
+    assert!(matches!(step, Ok(TimestampLookupStep::Found(answer)) if answer.offset == 2), "{step:?}");
 }
 
 #[test]
@@ -322,7 +322,7 @@ fn opening_decides_a_swap_that_kafka_left_after_any_rename() {
         bench.put_segment("a=1 b=1");
         bench.put_segment("a=2");
         let mut cleaner = bench.cleaner(ROOMY).unwrap();
-        while matches!(cleaner.step(&mut bench.disk), Ok(Progress::More)) {}
+        while matches!(cleaner.step(&mut bench.disk), Ok(CleanerProgress::More)) {}
         for [from, to] in &renames[..count] {
             bench.disk.rename(from, to).unwrap();
         }

@@ -150,7 +150,7 @@ fn a_truncation_tells_damage_from_a_gap() {
 
 #[test]
 fn adopted_batches_are_read_and_recovered_like_copied_ones() {
-    use crate::{Chunk, Memory};
+    use crate::{Chunk, ChunkAllocator};
     let mut leader = Bench::new(config());
     let batches = [0, 1, 2, 3].map(|at| replicate(&mut leader, at, 1).expect("appended"));
     let headers = [1, 2].map(|at| *Batch::parse(&batches[at]).expect("a batch").0.header());

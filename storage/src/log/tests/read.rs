@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::log::DiskPlan;
-use crate::{TimePlan, TimeStep, TimestampAndOffset};
+use crate::{TimePlan, TimestampLookupStep, TimestampAndOffset};
 
 #[test]
 fn memory_and_disk_give_the_same_bytes() {
@@ -149,10 +149,10 @@ fn find(bench: &mut Bench, target: i64) -> Option<TimestampAndOffset> {
                 let log = bench.log.as_ref().expect("the log is open");
                 let step = log.finish_offset_for_timestamp(&disk, target, from, upto, &raw[..read]);
                 match step {
-                    Ok(TimeStep::Found(answer)) => return Some(answer),
-                    Ok(TimeStep::NotFound) => return None,
-                    Ok(TimeStep::Open(_)) => panic!("nothing here is compressed"),
-                    Ok(TimeStep::Continue { from: next }) => {
+                    Ok(TimestampLookupStep::Found(answer)) => return Some(answer),
+                    Ok(TimestampLookupStep::NotFound) => return None,
+                    Ok(TimestampLookupStep::Open(_)) => panic!("nothing here is compressed"),
+                    Ok(TimestampLookupStep::Continue { from: next }) => {
                         assert!(next > from, "the search goes on");
                         from = next;
                         plan = log.offset_for_timestamp(target, from, upto);

@@ -1,7 +1,7 @@
 //! Checking segments, and patching them with another replica's batches.
 
 use super::*;
-use crate::{CHECK_STEP_BYTES, Checked, SegmentCheck};
+use crate::{CHECK_STEP_BYTES, SegmentCheckResult, SegmentCheck};
 
 const SEGMENT: &str = "00000000000000000000.log";
 
@@ -19,11 +19,11 @@ fn overwrite(bench: &mut Bench, at: usize, bytes: &[u8]) {
     bench.disk.write_at(&Path::new(DIR).join(SEGMENT), at as u64, bytes).expect("written");
 }
 
-fn check_from(bench: &mut Bench, offset: i64) -> (SegmentCheck, Checked) {
+fn check_from(bench: &mut Bench, offset: i64) -> (SegmentCheck, SegmentCheckResult) {
     let mut check = bench.log().check_from(offset).expect("a segment");
     loop {
         match check.step(&mut bench.disk).expect("read") {
-            Checked::More => {}
+            SegmentCheckResult::More => {}
             end => return (check, end),
         }
     }
@@ -47,11 +47,11 @@ fn every_flipped_bit_outside_the_leader_epoch_is_found_and_repaired() {
         overwrite(&mut bench, bit / 8, &[good[bit / 8] ^ (1 << (bit % 8))]);
         let (mut check, found) = check_from(&mut bench, 0);
         let batch = bit / 8 / size;
-        assert_eq!((found, check.offset()), (Checked::Damaged, batch as i64), "bit {bit}");
+        assert_eq!((found, check.offset()), (SegmentCheckResult::Damaged, batch as i64), "bit {bit}");
         assert!(patch(&mut bench, &mut check, &good[batch * size..]), "bit {bit}");
         assert!(bench.file(SEGMENT.as_ref()) == good, "bit {bit}");
     }
-    assert_eq!(check_from(&mut bench, 0).1, Checked::Intact);
+    assert_eq!(check_from(&mut bench, 0).1, SegmentCheckResult::Intact);
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_zeroed_block_across_many_batches_is_repaired() {
     overwrite(&mut bench, 16384, &[0; 4096]);
     // The check begins at an index entry inside the damage, where it can trust no offset.
     let (mut check, found) = check_from(&mut bench, 130);
-    assert_eq!((found, check.offset()), (Checked::Damaged, 16384 / (good.len() as i64 / 300)));
+    assert_eq!((found, check.offset()), (SegmentCheckResult::Damaged, 16384 / (good.len() as i64 / 300)));
     let copy = &good[check.position() as usize..];
     assert!(!patch(&mut bench, &mut check, &copy[..2000]), "the copy ends inside the damage");
     assert!(patch(&mut bench, &mut check, copy));
@@ -70,10 +70,10 @@ fn a_zeroed_block_across_many_batches_is_repaired() {
 #[test]
 fn batches_that_are_larger_than_a_step_are_checked() {
     let (mut bench, good) = sealed(3, CHECK_STEP_BYTES + 1000);
-    assert_eq!(check_from(&mut bench, 0).1, Checked::Intact);
+    assert_eq!(check_from(&mut bench, 0).1, SegmentCheckResult::Intact);
     overwrite(&mut bench, good.len() - 10, b"rot");
     let (check, found) = check_from(&mut bench, 0);
-    assert_eq!((found, check.offset()), (Checked::Damaged, 2));
+    assert_eq!((found, check.offset()), (SegmentCheckResult::Damaged, 2));
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn an_active_segment_is_sealed_before_its_patch() {
     bench.append(3, 4);
     bench.settle();
     let (check, found) = check_from(&mut bench, 0);
-    assert_eq!(found, Checked::Intact);
+    assert_eq!(found, SegmentCheckResult::Intact);
     assert!(!bench.log().begin_patch(&check));
     bench.settle();
     assert!(bench.log().begin_patch(&check));

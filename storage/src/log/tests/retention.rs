@@ -1,10 +1,10 @@
 //! Tests of retention, jitter and flush settings, for cases that the simulator does not generate.
 
 use super::*;
-use crate::{CleanupPolicy, FlushPolicy, Retention};
+use crate::{CleanupPolicy, FlushPolicy, RetentionConfig};
 
 fn one_second() -> LogConfig {
-    LogConfig { retention: Retention { ms: Some(1000), ..Retention::default() }, ..config() }
+    LogConfig { retention: RetentionConfig { ms: Some(1000), ..RetentionConfig::default() }, ..config() }
 }
 
 #[test]

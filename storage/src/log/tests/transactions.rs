@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::producer::ProducerError;
-use crate::transaction::{ABORTED_PER_SEGMENT_MAX, AbortedTxn, Marker};
+use crate::transaction::{ABORTED_PER_SEGMENT_MAX, AbortedTxn, TxnMarker};
 use crate::{AbortedPlan, AbortedSearch};
 
 impl Bench {
@@ -16,7 +16,7 @@ impl Bench {
     }
 
     fn end(&mut self, producer_id: i64, committed: bool) -> Result<i64, AppendError> {
-        let marker = Marker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
+        let marker = TxnMarker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
         let log = self.log.as_mut().expect("the log is open");
         let appended = log.append_marker(self.now_ms, &mut self.memory, &marker, 1, 0)?;
         assert_eq!(appended.base_offset, appended.last_offset);
@@ -135,7 +135,7 @@ fn a_markers_errors_are_told_and_change_nothing() {
     let mut bench = Bench::new(config());
     bench.write(7, 0, 10);
     let mut write = |producer_id, producer_epoch, version| {
-        let marker = Marker { producer_id, producer_epoch, committed: true, coordinator_epoch: 0 };
+        let marker = TxnMarker { producer_id, producer_epoch, committed: true, coordinator_epoch: 0 };
         let log = bench.log.as_mut().expect("the log is open");
         log.append_marker(1000, &mut bench.memory, &marker, version, 0)
     };

@@ -6,7 +6,7 @@ use std::path::Path;
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs};
 
 use crate::sim::{SimDisk, SimMemory};
-use crate::transaction::{AbortedTxn, Marker};
+use crate::transaction::{AbortedTxn, TxnMarker};
 use crate::{AbortedSearch, Log, ReadError, ReadPlan};
 
 /// The size of a fetch in bytes. It is small, so that most fetches begin inside a segment and use
@@ -70,7 +70,7 @@ pub fn consume(log: &mut Log<SimMemory>, disk: &SimDisk) -> Consumed {
             assert!(header.last_offset() >= from, "offsets ascend");
             let begun = aborted.extract_if(.., |txn| txn.first_offset <= header.last_offset());
             aborting.extend(begun.map(|txn| txn.producer_id));
-            if Marker::decode(&batch).is_some_and(|marker| !marker.committed) {
+            if TxnMarker::decode(&batch).is_some_and(|marker| !marker.committed) {
                 aborting.remove(&header.producer_id);
             }
             let mut records = contents(&batch, &mut codecs);

@@ -7,11 +7,11 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions, Codecs
 
 use super::consumer::{consume, contents};
 use super::model::{Entry, Model};
-use crate::cleaner::{CleanError, Cleaner, Limits, Progress, Swap};
+use crate::cleaner::{CleanError, Cleaner, CleanerLimits, CleanerProgress, SegmentSwap};
 use crate::sim::{Crash, Fault, FaultPoint, Random, SimDisk, SimMemory};
-use crate::transaction::Marker;
-use crate::{CleanupPolicy, Compaction, Disk, DiskErrorKind, Log, LogConfig};
-use crate::{RecoveryHint, Retention};
+use crate::transaction::TxnMarker;
+use crate::{CleanupPolicy, CompactionConfig, Disk, DiskErrorKind, Log, LogConfig};
+use crate::{RecoveryHint, RetentionConfig};
 
 const DIR: &str = "topic-0";
 /// Producer 0 is idempotent, the others are transactional.
@@ -32,7 +32,7 @@ pub struct World {
     log: Log<SimMemory>,
     /// The content of the simulated checkpoint files.
     hint: RecoveryHint,
-    round: Option<(Cleaner, Option<Swap>)>,
+    round: Option<(Cleaner, Option<SegmentSwap>)>,
     model: Model,
     codecs: Codecs,
     keys: u64,
@@ -51,12 +51,12 @@ impl World {
             index_interval_bytes: random.pick(&[0, 300]),
             segment_index_bytes: random.pick(&[120, 1 << 20, 1 << 20]),
             cleanup: CleanupPolicy { delete: true, compact: true },
-            retention: Retention {
+            retention: RetentionConfig {
                 ms: random.pick(&[None, Some(400), Some(1000)]),
                 bytes: random.pick(&[None, None, Some(6000)]),
                 file_delete_delay_ms: 0,
             },
-            compaction: Compaction {
+            compaction: CompactionConfig {
                 dirty_ratio_min: random.pick(&[0.0, 0.0, 0.5]),
                 lag_ms_min: random.pick(&[0, 0, 100]),
                 lag_ms_max: random.pick(&[300, i64::MAX]),
@@ -171,7 +171,7 @@ impl World {
 
     fn end_transaction(&mut self, producer_id: i64) {
         let committed = self.random.chance(2, 3);
-        let marker = Marker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
+        let marker = TxnMarker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
         let appended = self.log.append_marker(self.now_ms, &mut self.memory, &marker, 1, 0);
         let mut header = BatchHeader::parse(&marker.encode(self.now_ms)).unwrap();
         header.base_offset = appended.unwrap().base_offset;
@@ -194,7 +194,7 @@ impl World {
     /// Performs the next step of a node's log cleaner.
     fn clean(&mut self) {
         let Some((cleaner, due)) = &mut self.round else {
-            let limits = Limits {
+            let limits = CleanerLimits {
                 map_bytes: self.random.pick(&[100, 400, 1 << 20]),
                 load_factor: 0.9,
                 step_bytes: self.random.pick(&[1, 300, 2000, 1 << 20]),
@@ -211,9 +211,9 @@ impl World {
             }
         } else if due.is_none() {
             match cleaner.step(&mut self.disk) {
-                Ok(Progress::More) => {}
-                Ok(Progress::Swap(swap)) => *due = Some(swap),
-                Ok(Progress::Done(offset)) => self.end_round(Some(offset)),
+                Ok(CleanerProgress::More) => {}
+                Ok(CleanerProgress::Swap(swap)) => *due = Some(swap),
+                Ok(CleanerProgress::Done(offset)) => self.end_round(Some(offset)),
                 Err(CleanError::Disk(error)) if error.kind != DiskErrorKind::NotFound => {
                     self.abandon_round();
                 }

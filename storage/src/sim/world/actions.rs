@@ -8,10 +8,10 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 use super::model::Expected;
 use super::{TROUBLES, World};
 use crate::ops::CHUNK_SIZES;
-use crate::producer::{Origin, ProducerError, sequence_after};
+use crate::producer::{AppendOrigin, ProducerError, sequence_after};
 use crate::sim::{Crash, Fault, FaultPoint, Random, SimChunk, SimMemory};
-use crate::transaction::Marker;
-use crate::{AppendError, Appended, Chunk, Disk, LogConfig, Memory};
+use crate::transaction::TxnMarker;
+use crate::{AppendError, AppendInfo, Chunk, Disk, LogConfig, ChunkAllocator};
 
 /// The kind of batches that a sender sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,11 +209,11 @@ impl World {
     fn append(&mut self) -> Result<()> {
         let Some((sender, epoch, first, bytes)) = self.draw_batch() else {
             let bytes = self.batch(BatchOptions::default());
-            return self.offer(&bytes, Origin::Client).map(drop);
+            return self.offer(&bytes, AppendOrigin::Client).map(drop);
         };
         let origin = match self.senders[sender].kind {
-            Kind::Coordinator => Origin::Coordinator,
-            _ => Origin::Client,
+            Kind::Coordinator => AppendOrigin::Coordinator,
+            _ => AppendOrigin::Client,
         };
         let answer = self.offer(&bytes, origin)?;
         let sender = &mut self.senders[sender];
@@ -282,7 +282,7 @@ impl World {
         let version = self.random.pick(&[1, 2]);
         let bumped = if version == 2 { 1 } else { 0 };
         let change = self.random.pick(&[bumped, bumped, bumped, bumped, 0, 1, -1]);
-        let marker = Marker {
+        let marker = TxnMarker {
             producer_id,
             producer_epoch: (epoch + change).max(0),
             committed: self.random.chance(1, 2),
@@ -330,7 +330,7 @@ impl World {
 
     /// Appends a batch and compares the result with the model. Returns whether the batch was
     /// appended, or `None` if the log has failed, has no memory, or finds the batch too large.
-    fn offer(&mut self, bytes: &[u8], origin: Origin) -> Result<Option<bool>> {
+    fn offer(&mut self, bytes: &[u8], origin: AppendOrigin) -> Result<Option<bool>> {
         let (batch, _) = Batch::parse(bytes).expect("built here");
         let header = *batch.header();
         let epoch = self.model.epoch;
@@ -338,14 +338,14 @@ impl World {
         let first = header.base_sequence;
         let expected = match (id, origin) {
             (-1, _) => Expected::Append,
-            (_, Origin::Coordinator) => self.model.expected_of_coordinator(&header),
+            (_, AppendOrigin::Coordinator) => self.model.expected_of_coordinator(&header),
             _ => self.model.expected(&header),
         };
         let is_follower = expected == Expected::Append && self.random.chance(1, 3);
         let log = self.log.as_mut().expect("the log is open");
         let was_failed = log.is_failed();
         let landing = match origin {
-            Origin::Client if self.random.chance(1, 4) => {
+            AppendOrigin::Client if self.random.chance(1, 4) => {
                 let at = log.lands_at(self.now_ms, &header);
                 at.and_then(|at| chunk_of(&mut self.memory, at + bytes.len()))
             }
@@ -381,7 +381,7 @@ impl World {
                 Ok(Some(true))
             }
             (
-                Ok(Appended { base_offset, last_offset, duplicate: true, .. }),
+                Ok(AppendInfo { base_offset, last_offset, duplicate: true, .. }),
                 Expected::Duplicate(sent) | Expected::DuplicateOrRefused(sent),
             ) if (base_offset, last_offset) == (sent.base_offset, sent.last_offset) => {
                 self.figures.duplicates += 1;

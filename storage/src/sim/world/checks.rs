@@ -12,7 +12,7 @@ use crate::index::{OffsetIndex, TimeIndex};
 use crate::producer::{ProducerEntry, ProducerTable};
 use crate::sim::{SimDisk, SimMemory};
 use crate::transaction::{AbortedTxn, decode_index, encode_index};
-use crate::{AbortedSearch, DiskPlan, IndexPlan, Log, ReadError, ReadPlan, TimePlan, TimeStep};
+use crate::{AbortedSearch, DiskPlan, IndexPlan, Log, ReadError, ReadPlan, TimePlan, TimestampLookupStep};
 
 /// A read that needs more steps than this counts as stuck.
 const READ_STEPS_MAX: usize = 100;
@@ -319,14 +319,14 @@ impl World {
                 TimePlan::Disk(plan) => {
                     let raw = raw(&self.disk, &plan);
                     match log.finish_offset_for_timestamp(&plan, target, from, upto, raw) {
-                        Ok(TimeStep::Found(found)) => {
+                        Ok(TimestampLookupStep::Found(found)) => {
                             return Ok(Some((found.offset, found.timestamp)));
                         }
-                        Ok(TimeStep::NotFound) => return Ok(None),
-                        Ok(TimeStep::Open(_)) => {
+                        Ok(TimestampLookupStep::NotFound) => return Ok(None),
+                        Ok(TimestampLookupStep::Open(_)) => {
                             bail!("{what}: nothing is compressed");
                         }
-                        Ok(TimeStep::Continue { from: next }) => from = next,
+                        Ok(TimestampLookupStep::Continue { from: next }) => from = next,
                         Err(ReadError::NeedMore(plan)) => again = Some(plan),
                         Err(error) => bail!("{what}: {error:?}, {plan:?}"),
                     }

@@ -5,11 +5,11 @@ use ringlog_wire::batch::{Batch, encode_offset_and_epoch};
 
 use super::World;
 use crate::epochs::EpochEnd;
-use crate::{AppendError, Appended};
+use crate::{AppendError, AppendInfo};
 
 impl World {
     /// Appends a batch as a leader stored it. Sometimes a copy at a wrong offset comes first.
-    pub(super) fn replicate(&mut self, bytes: &[u8]) -> Result<Appended, AppendError> {
+    pub(super) fn replicate(&mut self, bytes: &[u8]) -> Result<AppendInfo, AppendError> {
         let end = self.model.end();
         if self.random.chance(1, 8) {
             let wrong = end - self.random.pick(&[1, 2]);
@@ -18,7 +18,7 @@ impl World {
         self.replicate_at(bytes, end)
     }
 
-    fn replicate_at(&mut self, bytes: &[u8], offset: i64) -> Result<Appended, AppendError> {
+    fn replicate_at(&mut self, bytes: &[u8], offset: i64) -> Result<AppendInfo, AppendError> {
         let mut bytes = bytes.to_vec();
         let head = bytes.first_chunk_mut().expect("a batch has a header");
         encode_offset_and_epoch(head, offset, self.model.epoch);

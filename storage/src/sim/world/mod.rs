@@ -28,7 +28,7 @@ use ringlog_wire::Uuid;
 use super::{Crash, Fault, FaultPoint, Random, SimDisk, SimMemory};
 use crate::ops::DiskErrorKind;
 use crate::producer::ProducerHistory;
-use crate::{Durability, Log, LogConfig, LookBack, RecoveryHint, Retention};
+use crate::{Durability, Log, LogConfig, LookBack, RecoveryHint, RetentionConfig};
 use model::Model;
 
 /// The partition's directory.
@@ -66,7 +66,7 @@ impl Plan {
 
 /// Counts the events of a run, for the report.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Figures {
+pub struct SimulationCounts {
     pub batches: u64,
     pub duplicates: u64,
     pub markers: u64,
@@ -79,8 +79,8 @@ pub struct Figures {
     pub expired: u64,
 }
 
-impl Figures {
-    pub fn add(&mut self, other: &Figures) {
+impl SimulationCounts {
+    pub fn add(&mut self, other: &SimulationCounts) {
         self.batches += other.batches;
         self.duplicates += other.duplicates;
         self.markers += other.markers;
@@ -116,12 +116,12 @@ pub struct World {
     senders: Vec<actions::Sender>,
     /// Files that were damaged on purpose. After a clean stop, the log may not notice the damage.
     damaged: BTreeSet<PathBuf>,
-    figures: Figures,
+    figures: SimulationCounts,
 }
 
 impl World {
     /// Runs a plan to its end.
-    pub fn run(plan: Plan) -> Result<Figures> {
+    pub fn run(plan: Plan) -> Result<SimulationCounts> {
         let mut world = World::new(plan);
         world.open()?;
         for _ in 0..world.plan.actions {
@@ -137,7 +137,7 @@ impl World {
         world.close()?;
         world.open()?;
         world.close()?;
-        let figures = Figures {
+        let figures = SimulationCounts {
             ops: world.disk.ops_count(),
             calls: world.disk.calls_count(),
             faults: world.disk.faults_count(),
@@ -172,7 +172,7 @@ impl World {
             now_ms: 1_000_000,
             senders,
             damaged: BTreeSet::new(),
-            figures: Figures::default(),
+            figures: SimulationCounts::default(),
         }
     }
 
@@ -398,7 +398,7 @@ fn draw_config(random: &mut Random) -> LogConfig {
         snapshot_slice: 2,
         flush_alone_bytes: random.pick(&[1, 4096, 16 << 10]),
         segment_jitter_ms: random.pick(&[0, 400]),
-        retention: Retention {
+        retention: RetentionConfig {
             ms: random.pick(&[None, Some(0), Some(500), Some(3000)]),
             bytes: random.pick(&[None, None, Some(0), Some(40_000)]),
             file_delete_delay_ms: 0,

@@ -6,7 +6,7 @@ use ringlog_wire::batch::{Batch, BatchHeader, encode_offset_and_epoch};
 
 use crate::index::SegmentIndexes;
 use crate::producer::sequence_after;
-use crate::transaction::{AbortedTxn, Marker};
+use crate::transaction::{AbortedTxn, TxnMarker};
 
 /// A batch as the log holds it.
 #[derive(Clone, Debug)]
@@ -121,7 +121,7 @@ impl Model {
     }
 
     /// The expected result of appending a marker.
-    pub fn expected_of_marker(&self, marker: &Marker, version: i8) -> Expected {
+    pub fn expected_of_marker(&self, marker: &TxnMarker, version: i8) -> Expected {
         let Some(known) = self.producers.known.get(&marker.producer_id) else {
             return Expected::Append;
         };
@@ -271,7 +271,7 @@ impl Producers {
 
     fn note_marker(&mut self, kept: &Kept) {
         let (batch, _) = Batch::parse(&kept.bytes).expect("the simulator builds good batches");
-        let marker = Marker::decode(&batch).expect("the simulator builds good markers");
+        let marker = TxnMarker::decode(&batch).expect("the simulator builds good markers");
         let at = kept.header.base_offset;
         let known = self.known.get_mut(&marker.producer_id).expect("it was just noted");
         known.coordinator_epoch = marker.coordinator_epoch;

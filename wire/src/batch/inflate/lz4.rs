@@ -15,7 +15,7 @@
 
 use twox_hash::XxHash32;
 
-use super::{BatchError, Opened};
+use super::{BatchError, DecompressedBlock};
 
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
 const VERSION_MASK: u8 = 0xc0;
@@ -29,24 +29,24 @@ const RESERVED: u8 = 0x03;
 const STORED: u32 = 0x8000_0000;
 
 /// A stream over one batch's records.
-pub struct Lz4<'a> {
+pub struct Lz4Reader<'a> {
     rest: &'a [u8],
     flags: u8,
     block_bytes_max: usize,
     ended: bool,
-    opened: Opened<'a>,
+    opened: DecompressedBlock<'a>,
 }
 
 const CORRUPT: BatchError = BatchError::Corrupt("lz4");
 
 /// One block of a frame, as it was sent.
-struct Block<'a> {
+struct Lz4Block<'a> {
     bytes: &'a [u8],
     /// Whether the block is not compressed.
     is_stored: bool,
 }
 
-impl Block<'_> {
+impl Lz4Block<'_> {
     /// Decompresses the block into `room`, which has the frame's block size. Returns its length.
     fn open_into(&self, room: &mut [u8]) -> Result<usize, BatchError> {
         if self.is_stored {
@@ -57,8 +57,8 @@ impl Block<'_> {
     }
 }
 
-impl<'a> Lz4<'a> {
-    pub fn new(body: &'a [u8], block: &'a mut Vec<u8>) -> Result<Lz4<'a>, BatchError> {
+impl<'a> Lz4Reader<'a> {
+    pub fn new(body: &'a [u8], block: &'a mut Vec<u8>) -> Result<Lz4Reader<'a>, BatchError> {
         let (magic, rest) = body.split_first_chunk::<4>().ok_or(CORRUPT)?;
         let &[flags, size, ..] = rest else { return Err(CORRUPT) };
         let head = if flags & CONTENT_SIZE == 0 { 2 } else { 2 + size_of::<u64>() };
@@ -79,7 +79,7 @@ impl<'a> Lz4<'a> {
         if !is_ours {
             return Err(CORRUPT);
         }
-        Ok(Lz4 { rest, flags, block_bytes_max, ended: false, opened: Opened::nothing(block) })
+        Ok(Lz4Reader { rest, flags, block_bytes_max, ended: false, opened: DecompressedBlock::nothing(block) })
     }
 
     /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end.
@@ -101,7 +101,7 @@ impl<'a> Lz4<'a> {
     }
 
     /// The next block, or `None` at the end of the frame.
-    fn next_block(&mut self) -> Result<Option<Block<'a>>, BatchError> {
+    fn next_block(&mut self) -> Result<Option<Lz4Block<'a>>, BatchError> {
         let size = self.word()?;
         if size == 0 {
             if self.flags & CONTENT_CHECKSUM != 0 {
@@ -120,7 +120,7 @@ impl<'a> Lz4<'a> {
         if self.flags & BLOCK_CHECKSUM != 0 && self.word()? != XxHash32::oneshot(0, block) {
             return Err(CORRUPT);
         }
-        Ok(Some(Block { bytes: block, is_stored: size & STORED != 0 }))
+        Ok(Some(Lz4Block { bytes: block, is_stored: size & STORED != 0 }))
     }
 
     /// The decompressed bytes of all blocks so far.

@@ -9,7 +9,7 @@
 //! A raw block begins with its decompressed length. An element of 3 bytes produces at most 64
 //! bytes, so a block that claims more than 22 times its own length is corrupt.
 
-use super::{BatchError, Opened};
+use super::{BatchError, DecompressedBlock};
 use crate::batch::INFLATED_BYTES_MAX;
 
 /// The header of a xerial stream.
@@ -19,20 +19,20 @@ const XERIAL_MAGIC_BYTES: usize = 8;
 const EXPANSION_MAX: usize = 22;
 
 /// A stream over one batch's records.
-pub struct Snappy<'a> {
+pub struct SnappyReader<'a> {
     rest: &'a [u8],
     framed: bool,
-    opened: Opened<'a>,
+    opened: DecompressedBlock<'a>,
     decoder: snap::raw::Decoder,
 }
 
 const CORRUPT: BatchError = BatchError::Corrupt("snappy");
 
-impl<'a> Snappy<'a> {
-    pub fn new(body: &'a [u8], block: &'a mut Vec<u8>) -> Snappy<'a> {
+impl<'a> SnappyReader<'a> {
+    pub fn new(body: &'a [u8], block: &'a mut Vec<u8>) -> SnappyReader<'a> {
         let framed = body.starts_with(&XERIAL_HEAD[..XERIAL_MAGIC_BYTES]);
-        let opened = Opened::nothing(block);
-        Snappy { rest: body, framed, opened, decoder: snap::raw::Decoder::new() }
+        let opened = DecompressedBlock::nothing(block);
+        SnappyReader { rest: body, framed, opened, decoder: snap::raw::Decoder::new() }
     }
 
     /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end. No block

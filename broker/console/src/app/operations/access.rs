@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_client::Admin;
-use ringlog_metadata::quota::Entity;
+use ringlog_metadata::quota::QuotaEntity;
 use ringlog_tools::acl::Acl;
 use ringlog_tools::{quota, user};
 use ringlog_wire::api::alter_client_quotas::OpData;
@@ -12,15 +12,15 @@ use ringlog_wire::sasl::Secret;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Call, Named, OperationResult, json};
-use crate::app::problem::{Problem, parse};
+use super::{ConsoleCall, NameParameter, OperationResult, json};
+use crate::app::problem::{ConsoleError, parse};
 
-pub(super) fn users(admin: &mut Admin, _: &Call<'_>) -> OperationResult {
+pub(super) fn users(admin: &mut Admin, _: &ConsoleCall<'_>) -> OperationResult {
     let users = admin.with_any(user::list)?.into_iter();
     json(Value::from_iter(users.map(|(name, all)| json!({"name": name, "mechanisms": all}))))
 }
 
-pub(super) fn save_user(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+pub(super) fn save_user(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Form {
         name: String,
@@ -29,7 +29,7 @@ pub(super) fn save_user(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     }
     let Form { name, password, is_new } = parse(call.body)?;
     if password.is_empty() {
-        return Err(Problem::invalid("The password must not be empty."));
+        return Err(ConsoleError::invalid("The password must not be empty."));
     }
     let password = Secret::from(password);
     admin.with_any(|client| {
@@ -42,34 +42,34 @@ pub(super) fn save_user(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     call.done(if is_new { "add a user" } else { "change a password" }, &name, ())
 }
 
-pub(super) fn delete_user(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
-    let Named { name } = parse(call.body)?;
+pub(super) fn delete_user(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
+    let NameParameter { name } = parse(call.body)?;
     admin.with_any(|client| user::delete(client, &name))?;
     call.done("delete a user", &name, ())
 }
 
-pub(super) fn add_acl(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+pub(super) fn add_acl(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let acl: Acl = parse(call.body)?;
     admin.with_any(|client| acl.add(client))?;
     call.done("add an ACL", &format!("{acl:?}"), ())
 }
 
-pub(super) fn delete_acl(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+pub(super) fn delete_acl(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let acl: Acl = parse(call.body)?;
     admin.with_any(|client| acl.delete(client))?;
     call.done("delete an ACL", &format!("{acl:?}"), ())
 }
 
 /// An entity is an object with a name for each of its types. Null stands for the type's default.
-pub(super) fn quotas(admin: &mut Admin, _: &Call<'_>) -> OperationResult {
-    let all = admin.with_any(|client| quota::describe(client, &Entity::new([])))?;
+pub(super) fn quotas(admin: &mut Admin, _: &ConsoleCall<'_>) -> OperationResult {
+    let all = admin.with_any(|client| quota::describe(client, &QuotaEntity::new([])))?;
     json(Value::from_iter(all.iter().map(|(entity, name, value)| {
         json!({"entity": BTreeMap::from_iter(entity.parts()), "name": name, "value": value})
     })))
 }
 
 /// Sets a quota, or removes it if the value is null.
-pub(super) fn change_quota(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
+pub(super) fn change_quota(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Change {
         entity: BTreeMap<String, Option<String>>,
@@ -77,7 +77,7 @@ pub(super) fn change_quota(admin: &mut Admin, call: &Call<'_>) -> OperationResul
         value: Option<f64>,
     }
     let Change { entity, name, value } = parse(call.body)?;
-    let entity = Entity::new(entity.iter().map(|(kind, name)| (kind.as_str(), name.as_deref())));
+    let entity = QuotaEntity::new(entity.iter().map(|(kind, name)| (kind.as_str(), name.as_deref())));
     let change = OpData { key: name, value: value.unwrap_or_default(), remove: value.is_none() };
     let mut words = String::new();
     admin.with_any(|client| quota::alter(client, &entity, vec![change.clone()], &mut words))?;

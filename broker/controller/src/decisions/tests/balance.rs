@@ -1,12 +1,12 @@
 //! The controller carries out an operator's plans, and those for a new broker or a full disk.
 
-use ringlog_metadata::cluster::balance::{self, Task};
-use ringlog_metadata::cluster::throttle::{self, Side};
+use ringlog_metadata::cluster::balance::{self, BalancingTask};
+use ringlog_metadata::cluster::throttle::{self, ThrottleSide};
 use ringlog_metadata::image::RESOURCE_BROKER;
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 
 use super::*;
-use crate::decisions::{Notice, Obstacle};
+use crate::decisions::{OperatorNotice, BalancingObstacle};
 
 const ALL: &[i32] = &[1, 2, 3, 4];
 const RATE: i64 = 1_000_000;
@@ -104,13 +104,13 @@ impl Cluster {
         self.controller.balancing().map(|it| it.moving_partitions)
     }
 
-    fn obstacle(&self) -> Option<Obstacle> {
+    fn obstacle(&self) -> Option<BalancingObstacle> {
         self.controller.balancing()?.obstacle
     }
 
     /// Asks for a plan as the commands do, or cancels it. Returns whether that is accepted.
     fn ask(&mut self, job: Option<&str>) -> bool {
-        let op = if job.is_some() { Op::Set } else { Op::Delete };
+        let op = if job.is_some() { AlterConfigOp::Set } else { AlterConfigOp::Delete };
         let changes = vec![(balance::PLAN.into(), op, job.map(String::from))];
         let resources =
             vec![ResourceChange { kind: RESOURCE_BROKER, name: Ok("".into()), changes }];
@@ -136,7 +136,7 @@ fn a_new_broker_gets_its_share_whenever_the_controller_changes() {
 
         let (index, _) = cluster.partitions().find(|(_, it)| it.adding == [4]).unwrap();
         let image = cluster.controller.image();
-        let rate = |follower| throttle::rate(image, Side::Leader, 1, "t", index, follower);
+        let rate = |follower| throttle::rate(image, ThrottleSide::Leader, 1, "t", index, follower);
         assert_eq!([rate(4), rate(2)], [Some(RATE + 18 * TRAFFIC), None]);
 
         cluster.catch_up();
@@ -149,7 +149,7 @@ fn a_new_broker_gets_its_share_whenever_the_controller_changes() {
 fn the_operators_rate_applies_in_place_of_the_controllers() {
     let mut cluster = joined(3, RATE);
     cluster.report(20, ALL);
-    let changes = vec![("leader.replication.throttled.rate".into(), Op::Set, Some("7".into()))];
+    let changes = vec![("leader.replication.throttled.rate".into(), AlterConfigOp::Set, Some("7".into()))];
     let resources = vec![ResourceChange { kind: RESOURCE_BROKER, name: Ok("1".into()), changes }];
     let changes = ConfigChanges { resources, ..ConfigChanges::default() };
     cluster.controller.alter_configs(0, &changes, &mut cluster.out);
@@ -157,7 +157,7 @@ fn the_operators_rate_applies_in_place_of_the_controllers() {
     let (index, _) = cluster.partitions().find(|(_, it)| it.adding == [4]).unwrap();
     let rate = |(side, id)| throttle::rate(cluster.controller.image(), side, id, "t", index, 4);
     let of_controller = Some(RATE + 18 * TRAFFIC);
-    let sides = [(Side::Leader, 1), (Side::Leader, 2), (Side::Follower, 4)];
+    let sides = [(ThrottleSide::Leader, 1), (ThrottleSide::Leader, 2), (ThrottleSide::Follower, 4)];
     assert_eq!(sides.map(rate), [Some(7), of_controller, of_controller]);
 }
 
@@ -176,12 +176,12 @@ fn nothing_moves_without_the_setting_or_for_a_broker_that_returns() {
 fn the_operator_hears_which_broker_is_in_the_way() {
     let mut cluster = joined(3, RATE);
     cluster.report(35, &[1, 2, 4]);
-    assert_eq!(cluster.obstacle(), Some(Obstacle::Unreported(3)));
+    assert_eq!(cluster.obstacle(), Some(BalancingObstacle::Unreported(3)));
     cluster.wait(15_000, &[1, 2, 4]);
     let notices = cluster.controller.sessions.notices.iter();
-    let waits: Vec<_> = notices.filter(|it| matches!(it, Notice::PlanStalls(_))).collect();
-    let expected = [Obstacle::Unreported, Obstacle::Absent];
-    let expected = expected.map(|obstacle| Notice::PlanStalls(obstacle(3)));
+    let waits: Vec<_> = notices.filter(|it| matches!(it, OperatorNotice::PlanStalls(_))).collect();
+    let expected = [BalancingObstacle::Unreported, BalancingObstacle::Absent];
+    let expected = expected.map(|obstacle| OperatorNotice::PlanStalls(obstacle(3)));
     assert_eq!((waits, cluster.share(4)), (expected.iter().collect(), (0, 0)));
     cluster.report(15, ALL);
     assert_eq!(cluster.moving(), Some(18));
@@ -221,13 +221,13 @@ fn a_decommission_and_its_throttle_end_whichever_records_survive_a_failover() {
     assert_eq!(whole.controller.plan_status().completed.as_deref(), Some("decommission 1"));
     for survivors in asked..=whole.out.len() {
         let mut cluster = joined(3, 0);
-        cluster.controller.staged = Fold::new(Image::new("cluster"));
+        cluster.controller.staged = ImageBuilder::new(MetadataImage::new("cluster"));
         cluster.controller.staged.apply_batches(&whole.out[..survivors].concat()).unwrap();
         cluster.fail_over();
         for _ in 0..2 {
             for (index, _) in cluster.partitions().filter(|(_, it)| it.adding == [4]) {
                 let image = cluster.controller.image();
-                let rate = |id| throttle::rate(image, Side::Follower, id, "t", index, id);
+                let rate = |id| throttle::rate(image, ThrottleSide::Follower, id, "t", index, id);
                 assert!(rate(4).is_some() && rate(2).is_none());
             }
             cluster.report(13, ALL);
@@ -261,7 +261,7 @@ fn moves_stall_only_while_nothing_is_copied() {
     let mut cluster = joined(3, 0);
     cluster.ask(Some("decommission 1 at 1000"));
     cluster.report(35, ALL);
-    assert_eq!(cluster.obstacle(), Some(Obstacle::NotCopying([4].into())));
+    assert_eq!(cluster.obstacle(), Some(BalancingObstacle::NotCopying([4].into())));
     for bytes in 1..4 {
         let partitions = vec![PartitionUsage { topic_id: id(900), bytes, ..Default::default() }];
         let usage = BrokerUsage { is_present: true, partitions, ..Default::default() };
@@ -294,7 +294,7 @@ fn a_full_disk_begins_a_plan_only_with_the_setting_and_not_again_at_once() {
     assert!(cluster.is_at_rest());
     cluster.controller.settings.statics.insert(balance::RATE.into(), RATE.to_string());
     cluster.report_with_full(4, ALL, &[1]);
-    assert_eq!(cluster.controller.balancing().unwrap().task, Some(Task::Relieve));
+    assert_eq!(cluster.controller.balancing().unwrap().task, Some(BalancingTask::Relieve));
     cluster.catch_up();
     cluster.report_with_full(60, ALL, &[1]);
     // A fifth of the disk holds 12.8 replicas.
@@ -328,5 +328,5 @@ fn a_broker_that_joins_during_a_decommission_gets_its_plan_after_the_removal() {
     cluster.report(30, ALL);
     assert!(cluster.is_at_rest() && cluster.share(5) == (0, 0));
     cluster.controller.unregister_broker(cluster.now_ms, 1, &mut cluster.out).unwrap();
-    assert_eq!(cluster.controller.balancing().unwrap().task, Some(Task::Grow));
+    assert_eq!(cluster.controller.balancing().unwrap().task, Some(BalancingTask::Grow));
 }

@@ -8,7 +8,7 @@ mod seeds;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_metadata::image::RESOURCE_TOPIC;
-use ringlog_metadata::{Fold, Image, PartitionImage, bootstrap, features};
+use ringlog_metadata::{ImageBuilder, MetadataImage, PartitionImage, bootstrap, features};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_partition::{
     AlterPartitionRequest, BrokerState, PartitionProposal, TopicProposal,
@@ -25,8 +25,8 @@ use ringlog_wire::api::create_topics::{
 use ringlog_wire::api::elect_leaders::{ELECTION_UNCLEAN, ElectLeadersRequest};
 use ringlog_wire::records::FeatureLevelRecord;
 
-use super::alter::{ConfigChanges, Op, ResourceChange};
-use super::{Batches, Controller, Settings};
+use super::alter::{ConfigChanges, AlterConfigOp, ResourceChange};
+use super::{Batches, Controller, ControllerSettings};
 use crate::tests::{id, ids, node, settings};
 
 /// A controller with `min.insync.replicas=2`, and the batches that it has written.
@@ -41,8 +41,8 @@ impl Cluster {
     /// A cluster at this metadata version, with an unfenced broker in each of these racks.
     fn with(level: i16, racks: &[&str]) -> Cluster {
         let statics = BTreeMap::from([("min.insync.replicas".into(), "2".into())]);
-        let settings = Settings { num_partitions: 1, replication_factor: 3, statics, ..settings() };
-        let controller = Controller::new(node(), settings, Fold::new(Image::new("cluster")), 1);
+        let settings = ControllerSettings { num_partitions: 1, replication_factor: 3, statics, ..settings() };
+        let controller = Controller::new(node(), settings, ImageBuilder::new(MetadataImage::new("cluster")), 1);
         let mut cluster = Cluster { controller, out: Vec::new(), now_ms: 0, starts: 0 };
         let old =
             FeatureLevelRecord { name: features::METADATA_VERSION.into(), feature_level: level };
@@ -139,7 +139,7 @@ impl Cluster {
 
     /// The partition, after checking that the log's bytes give the controller's own image.
     fn partition(&self) -> PartitionImage {
-        let mut fold = Fold::new(Image::new("cluster"));
+        let mut fold = ImageBuilder::new(MetadataImage::new("cluster"));
         fold.apply_batches(&self.out.concat()).unwrap();
         assert_eq!(fold.staged(), self.controller.image());
         fold.staged().topic_named("t").unwrap().partitions[&0].clone()
@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     fn set_min_isr(&mut self, value: &str) {
-        let changes = vec![("min.insync.replicas".into(), Op::Set, Some(value.into()))];
+        let changes = vec![("min.insync.replicas".into(), AlterConfigOp::Set, Some(value.into()))];
         let resources =
             vec![ResourceChange { kind: RESOURCE_TOPIC, name: Ok("t".into()), changes }];
         let changes = ConfigChanges { resources, ..ConfigChanges::default() };

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::Position;
-use ringlog_metadata::batches::{Stamp, data_batch};
+use ringlog_metadata::MetadataPosition;
+use ringlog_metadata::batches::{BatchStamp, data_batch};
 use ringlog_wire::api::found_quorum::FoundQuorumResponse;
 use ringlog_wire::records::{MetadataRecord, NoOpRecord};
 
 use super::node::address;
-use crate::quorum::founding::{Peer, Verdict, decide};
-use crate::quorum::recovery::{Scan, may_be_torn, parse_flushed, render_flushed};
+use crate::quorum::founding::{PeerStatus, FoundingVerdict, decide};
+use crate::quorum::recovery::{RecoveryScan, may_be_torn, parse_flushed, render_flushed};
 use crate::tests::id;
 
 fn empty(node_id: i32) -> FoundQuorumResponse {
@@ -21,7 +21,7 @@ fn empty(node_id: i32) -> FoundQuorumResponse {
     }
 }
 
-fn verdict(own: i32, peers: Vec<(i32, Peer)>) -> Verdict {
+fn verdict(own: i32, peers: Vec<(i32, PeerStatus)>) -> FoundingVerdict {
     let voters: BTreeMap<_, _> = (1..=3).map(|id| (id, address(id))).collect();
     decide(
         &empty(own),
@@ -31,24 +31,24 @@ fn verdict(own: i32, peers: Vec<(i32, Peer)>) -> Verdict {
     )
 }
 
-fn assert_waits(verdict: Verdict, text: &str) {
-    assert!(matches!(&verdict, Verdict::Wait(why) if why.contains(text)), "{verdict:?}");
+fn assert_waits(verdict: FoundingVerdict, text: &str) {
+    assert!(matches!(&verdict, FoundingVerdict::Wait(why) if why.contains(text)), "{verdict:?}");
 }
 
 #[test]
 fn only_the_lowest_of_all_voters_founds_a_cluster() {
-    let peer = |id| (id, Peer::Empty(empty(id)));
+    let peer = |id| (id, PeerStatus::Empty(empty(id)));
     let lowest = verdict(1, vec![peer(2), peer(3)]);
-    assert!(matches!(lowest, Verdict::Found(voters, None) if voters.len() == 3));
+    assert!(matches!(lowest, FoundingVerdict::Found(voters, None) if voters.len() == 3));
     assert_waits(verdict(2, vec![peer(1), peer(3)]), "voter 1 has not founded");
     assert_waits(verdict(1, vec![peer(2)]), "voter 3 at node:3 cannot be reached");
-    let member = (3, Peer::Member(Some("old".into())));
-    assert_eq!(verdict(1, vec![peer(2), member]), Verdict::Join("old".into()));
+    let member = (3, PeerStatus::Member(Some("old".into())));
+    assert_eq!(verdict(1, vec![peer(2), member]), FoundingVerdict::Join("old".into()));
 }
 
 #[test]
 fn voters_that_disagree_found_nothing() {
-    let with_third = |third| verdict(1, vec![(2, Peer::Empty(empty(2))), (3, Peer::Empty(third))]);
+    let with_third = |third| verdict(1, vec![(2, PeerStatus::Empty(empty(2))), (3, PeerStatus::Empty(third))]);
     assert_waits(with_third(empty(2)), "has node id 2");
     assert_waits(
         with_third(FoundQuorumResponse { voters: "other".into(), ..empty(3) }),
@@ -59,7 +59,7 @@ fn voters_that_disagree_found_nothing() {
 fn segment(epochs: &[i32]) -> Vec<u8> {
     let record = [MetadataRecord::NoOp(NoOpRecord::default())];
     let batch =
-        |(base_offset, &epoch)| data_batch(Stamp { base_offset, epoch, now_ms: 0 }, &record);
+        |(base_offset, &epoch)| data_batch(BatchStamp { base_offset, epoch, now_ms: 0 }, &record);
     (0..).zip(epochs).flat_map(batch).collect()
 }
 
@@ -71,7 +71,7 @@ fn every_flipped_bit_and_every_cut_ends_the_log_before_the_damage() {
         let mut flipped = whole.clone();
         flipped[at] ^= 1;
         for (bytes, is_cut) in [(&flipped[..], false), (&whole[..at], true)] {
-            let mut scan = Scan::new(Position::START, Some(2), None);
+            let mut scan = RecoveryScan::new(MetadataPosition::START, Some(2), None);
             assert_eq!((scan.segment(0, bytes), scan.log.end_offset()), (size, 1), "byte {at}");
             assert_eq!(may_be_torn(&bytes[size..]), is_cut, "byte {at}");
         }
@@ -81,7 +81,7 @@ fn every_flipped_bit_and_every_cut_ends_the_log_before_the_damage() {
 #[test]
 fn an_epoch_that_is_too_high_for_the_mark_ends_the_log() {
     for (flipped, intact) in [([4, 4, 5], 2), ([4, 5, 4], 1)] {
-        let mut scan = Scan::new(Position::START, Some(5), Some(Position { offset: 2, epoch: 4 }));
+        let mut scan = RecoveryScan::new(MetadataPosition::START, Some(5), Some(MetadataPosition { offset: 2, epoch: 4 }));
         scan.segment(0, &segment(&flipped));
         assert_eq!(scan.log.end_offset(), intact);
     }
@@ -90,7 +90,7 @@ fn an_epoch_that_is_too_high_for_the_mark_ends_the_log() {
 #[test]
 fn a_log_continues_a_snapshot_only_if_it_has_the_snapshots_last_record() {
     let read = |offset, epoch| {
-        let mut scan = Scan::new(Position { offset, epoch }, None, None);
+        let mut scan = RecoveryScan::new(MetadataPosition { offset, epoch }, None, None);
         scan.segment(0, &segment(&[1, 1, 3]));
         (scan.reaches_snapshot(), scan.log.end_offset())
     };
@@ -99,7 +99,7 @@ fn a_log_continues_a_snapshot_only_if_it_has_the_snapshots_last_record() {
 
 #[test]
 fn a_damaged_mark_is_not_believed() {
-    let last = Position { offset: 41, epoch: 7 };
+    let last = MetadataPosition { offset: 41, epoch: 7 };
     let mut bytes = render_flushed(last, Default::default());
     assert_eq!(parse_flushed(&bytes), Some(last));
     bytes[19] ^= 1;

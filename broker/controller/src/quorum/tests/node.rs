@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringlog_metadata::image::Voter;
 use ringlog_metadata::snapshot::SnapshotId;
-use ringlog_metadata::{Fold, Image, bootstrap, snapshot};
+use ringlog_metadata::{ImageBuilder, MetadataImage, bootstrap, snapshot};
 use ringlog_wire::api::fetch::{FetchRequest, FetchResponse};
 use ringlog_wire::api::fetch_snapshot::FetchSnapshotResponse;
 use ringlog_wire::api::quorum::EpochResponse;
@@ -44,8 +44,8 @@ pub struct Message {
 /// What survives a crash.
 #[derive(Clone, Default)]
 pub struct Disk {
-    pub stored: Stored,
-    image: Option<Image>,
+    pub stored: StoredRaftState,
+    image: Option<MetadataImage>,
 }
 
 impl Disk {
@@ -79,7 +79,7 @@ impl Disk {
 /// The state of a running process.
 pub struct Process {
     pub quorum: Quorum,
-    pub fold: Fold,
+    pub fold: ImageBuilder,
     /// The writes in progress, and when they end.
     work: Option<(DiskWork, i64)>,
     /// The request in flight on each link: its number, receiver, deadline and content. The key is
@@ -118,7 +118,7 @@ impl Node {
         };
         self.process = Some(Process {
             quorum: Quorum::new(now_ms, config, self.disk.stored.clone(), seed),
-            fold: Fold::new(self.disk.image.clone().unwrap_or_else(|| Image::new(CLUSTER_ID))),
+            fold: ImageBuilder::new(self.disk.image.clone().unwrap_or_else(|| MetadataImage::new(CLUSTER_ID))),
             work: None,
             calls: BTreeMap::new(),
             responses: Vec::new(),
@@ -160,7 +160,7 @@ impl Node {
         }
         it.quorum.poll(now_ms);
         if let Some(image) = it.quorum.take_installed() {
-            it.fold = Fold::new(image);
+            it.fold = ImageBuilder::new(image);
         }
         if let Some(work) = it.quorum.take_disk_work() {
             it.work = Some((work, now_ms + self.disk_ms));

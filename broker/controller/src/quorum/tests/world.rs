@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::batches::{Stamp, control_batch, data_batch};
-use ringlog_metadata::{Position, bootstrap};
+use ringlog_metadata::batches::{BatchStamp, control_batch, data_batch};
+use ringlog_metadata::{MetadataPosition, bootstrap};
 use ringlog_wire::records::{MetadataRecord, NoOpRecord};
 
 use super::node::{Body, Disk, Message, Node};
@@ -35,7 +35,7 @@ pub struct World {
     starts: BTreeMap<i32, u64>,
     /// Each committed batch by its base offset, with the epoch in which it was first seen
     /// committed.
-    committed: BTreeMap<i64, (Entry, i32)>,
+    committed: BTreeMap<i64, (LogEntry, i32)>,
 }
 
 impl World {
@@ -125,10 +125,10 @@ impl World {
     }
 
     /// Has a node append a record if it leads. Returns the record's position.
-    pub fn append(&mut self, id: i32) -> Option<Position> {
+    pub fn append(&mut self, id: i32) -> Option<MetadataPosition> {
         let now_ms = self.now_ms;
         let quorum = &mut self.node(id).process.as_mut().filter(|it| it.quorum.is_leader())?.quorum;
-        let stamp = Stamp { base_offset: quorum.log().end_offset(), epoch: quorum.epoch(), now_ms };
+        let stamp = BatchStamp { base_offset: quorum.log().end_offset(), epoch: quorum.epoch(), now_ms };
         quorum.append(now_ms, &data_batch(stamp, &[MetadataRecord::NoOp(NoOpRecord::default())]));
         Some(quorum.log().last())
     }
@@ -138,12 +138,12 @@ impl World {
         let now_ms = self.now_ms;
         let quorum = &mut self.node(id).process.as_mut().expect("the node runs").quorum;
         let voters = quorum.plan_voters(now_ms, change).map_err(|error| error.code)?;
-        let stamp = Stamp { base_offset: quorum.log().end_offset(), epoch: quorum.epoch(), now_ms };
+        let stamp = BatchStamp { base_offset: quorum.log().end_offset(), epoch: quorum.epoch(), now_ms };
         quorum.append(now_ms, &control_batch(stamp, &[bootstrap::voters(&voters)]));
         Ok(())
     }
 
-    pub fn is_committed(&self, position: Position) -> bool {
+    pub fn is_committed(&self, position: MetadataPosition) -> bool {
         self.committed.get(&position.offset).is_some_and(|(entry, _)| entry.last == position)
     }
 
@@ -214,7 +214,7 @@ impl World {
     }
 
     /// Asserts that no voter without the record at `last` would get the votes of a majority.
-    fn check_protected(&self, voters: &[Voter], last: Position) {
+    fn check_protected(&self, voters: &[Voter], last: MetadataPosition) {
         let rank = |node: &Node| {
             let known = [node.disk.stored.log.last()].into_iter().chain(node.disk.stored.flushed);
             known.map(|it| (it.epoch, it.offset)).max()

@@ -13,7 +13,7 @@ use super::{GroupSpec, Partitions, still_subscribed};
 /// need several passes. Each pass roughly halves the imbalance.
 const ROUNDS_MAX: usize = 16;
 
-struct Builder<'a> {
+struct AssignmentBuilder<'a> {
     group: &'a GroupSpec,
     ids: Vec<&'a String>,
     /// The subscribers of each topic, as ascending indexes into `ids`.
@@ -25,14 +25,14 @@ struct Builder<'a> {
 }
 
 pub(super) fn assign(group: &GroupSpec) -> BTreeMap<String, Partitions> {
-    let mut builder = Builder::new(group);
+    let mut builder = AssignmentBuilder::new(group);
     builder.assign_remaining();
     builder.balance();
     builder.finish()
 }
 
-impl<'a> Builder<'a> {
-    fn new(group: &'a GroupSpec) -> Builder<'a> {
+impl<'a> AssignmentBuilder<'a> {
+    fn new(group: &'a GroupSpec) -> AssignmentBuilder<'a> {
         let ids: Vec<&String> = group.members.keys().collect();
         let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         for (index, member) in group.members.values().enumerate() {
@@ -58,7 +58,7 @@ impl<'a> Builder<'a> {
                 }
             }
         }
-        Builder { group, ids, subscribers, owners, sizes }
+        AssignmentBuilder { group, ids, subscribers, owners, sizes }
     }
 
     /// Sorts topics by most partitions per subscriber, then by fewest subscribers, then by id.
@@ -78,7 +78,7 @@ impl<'a> Builder<'a> {
     fn assign_remaining(&mut self) {
         let with_free = self.owners.iter().filter(|(_, owners)| owners.contains(&None));
         for topic in self.in_order(with_free.map(|(topic, _)| *topic)) {
-            let mut balancer = Balancer::new(&self.subscribers[&topic], &self.sizes);
+            let mut balancer = SubscriberBalancer::new(&self.subscribers[&topic], &self.sizes);
             for partition in 0..self.owners[&topic].len() {
                 if self.owners[&topic][partition].is_none() {
                     let member = balancer.next_least_loaded(&self.sizes);
@@ -115,7 +115,7 @@ impl<'a> Builder<'a> {
 
     /// Moves partitions of one topic between its subscribers. Returns the number of moves.
     fn balance_topic(&mut self, topic: Uuid) -> usize {
-        let mut balancer = Balancer::new(&self.subscribers[&topic], &self.sizes);
+        let mut balancer = SubscriberBalancer::new(&self.subscribers[&topic], &self.sizes);
         if balancer.imbalance <= 1 {
             return 0;
         }
@@ -164,7 +164,7 @@ impl<'a> Builder<'a> {
 /// sorted: | least loaded -> |     ...     | <- most loaded | nothing to give up |
 ///         0             least_end     most_start        most_end
 /// ```
-struct Balancer {
+struct SubscriberBalancer {
     sorted: Vec<usize>,
     /// The highest load minus the lowest, before any partition has moved.
     imbalance: i64,
@@ -179,14 +179,14 @@ struct Balancer {
     most_next: usize,
 }
 
-impl Balancer {
-    fn new(members: &[usize], sizes: &[i64]) -> Balancer {
+impl SubscriberBalancer {
+    fn new(members: &[usize], sizes: &[i64]) -> SubscriberBalancer {
         let mut sorted = members.to_vec();
         sorted.sort_by_key(|&member| (sizes[member], member));
         let least = sizes[*sorted.first().expect("a topic with subscribers")];
         let most = sizes[*sorted.last().expect("a topic with subscribers")];
         let end = sorted.len();
-        Balancer {
+        SubscriberBalancer {
             sorted,
             imbalance: most - least,
             least_end: 0,

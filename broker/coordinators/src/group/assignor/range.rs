@@ -9,7 +9,7 @@ use ringlog_wire::Uuid;
 use super::{GroupSpec, MemberSpec, Partitions};
 
 /// The progress of assigning one topic's partitions.
-struct Cut {
+struct RangeCursor {
     /// The minimum number of partitions for each subscriber.
     quota: i32,
     /// How many of the remaining subscribers get 1 partition more than `quota`.
@@ -23,10 +23,10 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<String, Partitions> {
     for topic in group.members.values().flat_map(|member| &member.subscribed) {
         *subscribers.entry(*topic).or_default() += 1;
     }
-    let mut cuts: BTreeMap<Uuid, Cut> = BTreeMap::new();
+    let mut cuts: BTreeMap<Uuid, RangeCursor> = BTreeMap::new();
     for (topic, members) in subscribers {
         let count = group.topics[&topic];
-        cuts.insert(topic, Cut { quota: count / members, extra: count % members, next: 0 });
+        cuts.insert(topic, RangeCursor { quota: count / members, extra: count % members, next: 0 });
     }
     let mut assignment = BTreeMap::new();
     for (id, member) in in_order(group) {

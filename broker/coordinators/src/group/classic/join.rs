@@ -9,34 +9,34 @@ use ringlog_wire::api::join_group::{
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::member::protocols_bytes;
-use super::{ClassicGroup, Member, State, Turn, subscription};
-use crate::Ticket;
-use crate::group::any::Client;
+use super::{ClassicGroup, ClassicGroupMember, ClassicGroupState, ClassicContext, subscription};
+use crate::RequestTicket;
+use crate::group::any::ClientInfo;
 use crate::group::config::{GroupConfig, MEMBER_ID_BYTES_MAX};
-use crate::group::timers::Timer;
+use crate::group::timers::GroupTimer;
 
 /// From this JoinGroup version on, a new dynamic member first gets its id with MEMBER_ID_REQUIRED,
 /// and must join again with that id.
 const VERSION_MEMBER_ID_REQUIRED: i16 = 4;
 
 /// A JoinGroup request being processed.
-pub(crate) struct Joining {
-    pub to: Ticket,
-    pub client: Client,
+pub(crate) struct JoiningMember {
+    pub to: RequestTicket,
+    pub client: ClientInfo,
     pub version: i16,
     pub request: JoinGroupRequest,
 }
 
-impl Joining {
+impl JoiningMember {
     /// Normalizes the request as Kafka does. Version 0 uses the session timeout as the rebalance
     /// timeout, and duplicate protocols are dropped.
-    pub fn new(to: Ticket, client: Client, version: i16, mut request: JoinGroupRequest) -> Joining {
+    pub fn new(to: RequestTicket, client: ClientInfo, version: i16, mut request: JoinGroupRequest) -> JoiningMember {
         if version == 0 {
             request.rebalance_timeout_ms = request.session_timeout_ms;
         }
         let mut seen = BTreeSet::new();
         request.protocols.retain(|protocol| seen.insert(protocol.name.clone()));
-        Joining { to, client, version, request }
+        JoiningMember { to, client, version, request }
     }
 
     /// The number of topics that the preferred protocol subscribes to, if it is a consumer's.
@@ -93,7 +93,7 @@ fn remove_support(supported: &mut BTreeMap<String, usize>, protocols: &[JoinGrou
 
 impl ClassicGroup {
     /// Handles a JoinGroup from a new or returning member.
-    pub fn join(&mut self, turn: &mut Turn, join: Joining, ids: &mut dyn FnMut() -> Uuid) {
+    pub fn join(&mut self, turn: &mut ClassicContext, join: JoiningMember, ids: &mut dyn FnMut() -> Uuid) {
         let id = join.request.member_id.clone();
         if !self.has_room_for(&id, turn.config) {
             self.remove(turn, &id, ErrorCode::GroupMaxSizeReached);
@@ -119,7 +119,7 @@ impl ClassicGroup {
                     return self.add_and_rebalance(turn, join, new_id);
                 }
                 let due_ms = turn.now_ms + i64::from(join.request.session_timeout_ms.max(1));
-                turn.timers.set(Timer::Member(self.id.clone(), new_id.clone()), due_ms);
+                turn.timers.set(GroupTimer::Member(self.id.clone(), new_id.clone()), due_ms);
                 turn.join_error(join.to, &new_id, ErrorCode::MemberIdRequired);
                 self.pending_joins.insert(new_id);
             }
@@ -131,12 +131,12 @@ impl ClassicGroup {
     fn has_room_for(&self, id: &str, config: &GroupConfig) -> bool {
         let member = self.members.get(id);
         match self.state {
-            State::Empty => true,
-            State::PreparingRebalance => {
+            ClassicGroupState::Empty => true,
+            ClassicGroupState::PreparingRebalance => {
                 member.is_some_and(|member| member.join.is_some())
                     || self.joining < config.members_max
             }
-            State::CompletingRebalance | State::Stable => {
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
                 member.is_some() || self.members.len() < config.members_max
             }
         }
@@ -144,7 +144,7 @@ impl ClassicGroup {
 
     /// Whether one of these protocols is supported by all members.
     fn supports(&self, protocol_type: &str, protocols: &[JoinGroupRequestProtocol]) -> bool {
-        if self.state == State::Empty {
+        if self.state == ClassicGroupState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         let common =
@@ -154,7 +154,7 @@ impl ClassicGroup {
     }
 
     /// Handles a JoinGroup that carries a member id.
-    fn join_known(&mut self, turn: &mut Turn, join: Joining) {
+    fn join_known(&mut self, turn: &mut ClassicContext, join: JoiningMember) {
         let request = &join.request;
         if let Some(id) = self.pending_joins.get(&*request.member_id).cloned() {
             if request.group_instance_id.is_some() {
@@ -177,19 +177,19 @@ impl ClassicGroup {
         }
         let same = self.members[&*request.member_id].protocols == request.protocols;
         match self.state {
-            State::PreparingRebalance => self.update_and_rebalance(turn, join),
-            State::CompletingRebalance if same => {
+            ClassicGroupState::PreparingRebalance => self.update_and_rebalance(turn, join),
+            ClassicGroupState::CompletingRebalance if same => {
                 // The member is retrying because its response was lost.
                 let response = self.generation_for(&request.member_id);
                 turn.join_reply(join.to, response);
             }
-            State::Stable if same && !self.is_leader(&request.member_id) => {
+            ClassicGroupState::Stable if same && !self.is_leader(&request.member_id) => {
                 let response = self.generation_for(&request.member_id);
                 turn.join_reply(join.to, response);
             }
             // A leader rejoins to request a rebalance, because the input of its assignment changed.
-            State::CompletingRebalance | State::Stable => self.update_and_rebalance(turn, join),
-            State::Empty => {
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => self.update_and_rebalance(turn, join),
+            ClassicGroupState::Empty => {
                 turn.join_error(join.to, &request.member_id, ErrorCode::UnknownMemberId);
             }
         }
@@ -210,7 +210,7 @@ impl ClassicGroup {
 
     pub(super) fn members_for_leader(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol_name.as_deref().unwrap_or_default();
-        let describe = |member: &Member| JoinGroupResponseMember {
+        let describe = |member: &ClassicGroupMember| JoinGroupResponseMember {
             member_id: member.id.to_string(),
             group_instance_id: member.instance_id.clone(),
             metadata: member.metadata(protocol).to_vec(),
@@ -219,12 +219,12 @@ impl ClassicGroup {
     }
 
     /// Adds a member and starts a rebalance.
-    fn add_and_rebalance(&mut self, turn: &mut Turn, join: Joining, id: Arc<str>) {
-        let Joining { to, client, request, .. } = join;
-        if self.state == State::PreparingRebalance && self.from_empty {
+    fn add_and_rebalance(&mut self, turn: &mut ClassicContext, join: JoiningMember, id: Arc<str>) {
+        let JoiningMember { to, client, request, .. } = join;
+        if self.state == ClassicGroupState::PreparingRebalance && self.from_empty {
             self.newcomers = true;
         }
-        let member = Member {
+        let member = ClassicGroupMember {
             id: id.clone(),
             instance_id: request.group_instance_id,
             client_id: client.id,
@@ -241,19 +241,19 @@ impl ClassicGroup {
         // A new member cannot send heartbeats yet, so only this timeout detects its failure. A
         // member that is alive will retry.
         let due_ms = turn.now_ms + GroupConfig::NEW_MEMBER_TIMEOUT_MS;
-        turn.timers.set(Timer::Member(self.id.clone(), id), due_ms);
+        turn.timers.set(GroupTimer::Member(self.id.clone(), id), due_ms);
         self.rebalance_or_complete(turn);
     }
 
-    fn update_and_rebalance(&mut self, turn: &mut Turn, join: Joining) {
-        let Joining { to, request, .. } = join;
+    fn update_and_rebalance(&mut self, turn: &mut ClassicContext, join: JoiningMember) {
+        let JoiningMember { to, request, .. } = join;
         let id = request.member_id.clone();
         self.update(turn, &id, request, to);
         self.rebalance_or_complete(turn);
     }
 
     /// Adds a member to the group and its indexes, without starting a rebalance.
-    pub(super) fn add(&mut self, member: Member, protocol_type: &str) {
+    pub(super) fn add(&mut self, member: ClassicGroupMember, protocol_type: &str) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.to_owned());
         }
@@ -274,10 +274,10 @@ impl ClassicGroup {
     /// Kafka drops it, but here every request is answered.
     pub(super) fn update(
         &mut self,
-        turn: &mut Turn,
+        turn: &mut ClassicContext,
         id: &str,
         request: JoinGroupRequest,
-        to: Ticket,
+        to: RequestTicket,
     ) {
         let Some(member) = self.members.get_mut(id) else { unreachable!("only members update") };
         let old_ticket = member.join.replace(to);
@@ -293,13 +293,13 @@ impl ClassicGroup {
     }
 
     /// Removes a member or a pending member id, and fails its pending requests with `error`.
-    pub(super) fn remove(&mut self, turn: &mut Turn, id: &str, error: ErrorCode) {
+    pub(super) fn remove(&mut self, turn: &mut ClassicContext, id: &str, error: ErrorCode) {
         if let Some(pending) = self.pending_joins.take(id) {
-            turn.timers.cancel(Timer::Member(self.id.clone(), pending));
+            turn.timers.cancel(GroupTimer::Member(self.id.clone(), pending));
         }
         self.pending_syncs.remove(id);
         let Some(member) = self.members.remove(id) else { return };
-        turn.timers.cancel(Timer::Member(self.id.clone(), member.id));
+        turn.timers.cancel(GroupTimer::Member(self.id.clone(), member.id));
         remove_support(&mut self.supported, &member.protocols);
         if let Some(instance_id) = &member.instance_id {
             self.instances.remove(instance_id);

@@ -6,13 +6,13 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::JoinGroupRequestProtocol;
 use ringlog_wire::records::group::ClassicProtocol;
 
-use super::{ClassicGroup, Member, State, Turn};
+use super::{ClassicGroup, ClassicGroupMember, ClassicGroupState, ClassicContext};
 use crate::group::consumer::{ClassicMember, ClassicSnapshot};
 
 impl ClassicGroup {
     /// A snapshot of the group, from which a consumer group can be built.
     pub fn snapshot(&self) -> ClassicSnapshot {
-        let tell = |member: &Member| ClassicMember {
+        let tell = |member: &ClassicGroupMember| ClassicMember {
             member_id: member.id.to_string(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
@@ -33,7 +33,7 @@ impl ClassicGroup {
 
     /// Prepares for replacement by another group: cancels timers and tells waiting members to
     /// rejoin.
-    pub fn retire(&self, turn: &mut Turn) {
+    pub fn retire(&self, turn: &mut ClassicContext) {
         for member in self.members() {
             if let Some(ticket) = member.join {
                 turn.join_error(ticket, &member.id, ErrorCode::RebalanceInProgress);
@@ -52,7 +52,7 @@ impl ClassicGroup {
         let kind = protocol_type.unwrap_or_default();
         let mut classic = ClassicGroup::new(id, Some(now_ms));
         for member in members {
-            let member = Member {
+            let member = ClassicGroupMember {
                 id: Arc::from(member.member_id),
                 instance_id: member.instance_id,
                 client_id: member.client_id,
@@ -67,7 +67,7 @@ impl ClassicGroup {
             };
             classic.add(member, &kind);
         }
-        classic.state = State::Stable;
+        classic.state = ClassicGroupState::Stable;
         classic.protocol_name = protocol_name;
         classic.generation = generation;
         classic.subscribed = classic.read_subscriptions();
@@ -75,7 +75,7 @@ impl ClassicGroup {
     }
 
     /// Starts the group after a downgrade: restarts sessions, and rebalances if necessary.
-    pub fn start_after_downgrade(&mut self, turn: &mut Turn, rebalance: bool) {
+    pub fn start_after_downgrade(&mut self, turn: &mut ClassicContext, rebalance: bool) {
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in &ids {
             self.restart_session(turn, id);

@@ -4,11 +4,11 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::leave_group::{LeaveGroupResponse, MemberIdentity, MemberResponse};
 
-use super::{ClassicGroup, State, Turn};
+use super::{ClassicGroup, ClassicGroupState, ClassicContext};
 
 impl ClassicGroup {
     /// Handles a Heartbeat.
-    pub fn heartbeat(&mut self, turn: &mut Turn, request: &HeartbeatRequest) -> ErrorCode {
+    pub fn heartbeat(&mut self, turn: &mut ClassicContext, request: &HeartbeatRequest) -> ErrorCode {
         let instance_id = request.group_instance_id.as_deref();
         if let Err(error) = self.check_member(&request.member_id, instance_id) {
             return error;
@@ -18,14 +18,14 @@ impl ClassicGroup {
         }
         self.restart_session(turn, &request.member_id);
         match self.state {
-            State::Empty => ErrorCode::UnknownMemberId,
-            State::PreparingRebalance => ErrorCode::RebalanceInProgress,
-            State::CompletingRebalance | State::Stable => ErrorCode::None,
+            ClassicGroupState::Empty => ErrorCode::UnknownMemberId,
+            ClassicGroupState::PreparingRebalance => ErrorCode::RebalanceInProgress,
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => ErrorCode::None,
         }
     }
 
     /// Handles a LeaveGroup, which names members by member id or instance id.
-    pub fn leave(&mut self, turn: &mut Turn, who: Vec<MemberIdentity>) -> LeaveGroupResponse {
+    pub fn leave(&mut self, turn: &mut ClassicContext, who: Vec<MemberIdentity>) -> LeaveGroupResponse {
         let mut members = Vec::with_capacity(who.len());
         for MemberIdentity { member_id, group_instance_id, .. } in who {
             let instance_id = group_instance_id.as_deref();
@@ -41,9 +41,9 @@ impl ClassicGroup {
         }
         if members.iter().any(|member| member.error_code.is_none()) {
             match self.state {
-                State::Stable | State::CompletingRebalance => self.prepare_rebalance(turn),
-                State::PreparingRebalance => self.complete_if_all_joined(turn),
-                State::Empty => {}
+                ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => self.prepare_rebalance(turn),
+                ClassicGroupState::PreparingRebalance => self.complete_if_all_joined(turn),
+                ClassicGroupState::Empty => {}
             }
         }
         LeaveGroupResponse { members, ..Default::default() }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringlog_wire::api::join_group::JoinGroupRequestProtocol;
 
-use crate::Ticket;
+use crate::RequestTicket;
 
 /// The memory overhead of a member in bytes, excluding its strings and byte arrays.
 const MEMBER_OVERHEAD: usize = 512;
@@ -14,7 +14,7 @@ const PROTOCOL_OVERHEAD: usize = 64;
 
 /// A member's identity, protocols, assignment and pending requests.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Member {
+pub(crate) struct ClassicGroupMember {
     /// The member id, which is also the member's key in the group.
     pub id: Arc<str>,
     /// The `group.instance.id` of a static member.
@@ -35,12 +35,12 @@ pub(crate) struct Member {
     /// member alive.
     pub is_new: bool,
     /// The pending JoinGroup.
-    pub join: Option<Ticket>,
+    pub join: Option<RequestTicket>,
     /// The pending SyncGroup.
-    pub sync: Option<Ticket>,
+    pub sync: Option<RequestTicket>,
 }
 
-impl Member {
+impl ClassicGroupMember {
     /// The member's metadata for a protocol; empty if it does not support it.
     pub fn metadata(&self, protocol: &str) -> &[u8] {
         let found = self.protocols.iter().find(|known| known.name == protocol);

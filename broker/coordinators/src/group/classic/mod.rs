@@ -33,18 +33,18 @@ mod sync;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(crate) use join::Joining;
-pub(crate) use member::{Member, protocols_bytes};
+pub(crate) use join::JoiningMember;
+pub(crate) use member::{ClassicGroupMember, protocols_bytes};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::JoinGroupResponse;
 use ringlog_wire::api::sync_group::SyncGroupResponse;
 use subscription::CONSUMER;
 
 use super::config::GroupConfig;
-use super::event::{Output, Response};
+use super::event::{GroupOutput, GroupResponse};
 use super::kind::empty_bytes;
-use super::timers::{Timer, Timers};
-use crate::Ticket;
+use super::timers::{GroupTimer, GroupTimers};
+use crate::RequestTicket;
 use crate::memory::{heap_bytes, release_if_empty};
 
 /// The bytes of the first nodes of the trees that a group with members has.
@@ -56,7 +56,7 @@ const PENDING_OVERHEAD: usize = 384;
 
 /// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum ClassicGroupState {
     /// The group has no members.
     Empty,
     /// The group waits for its members to join.
@@ -67,45 +67,45 @@ pub(crate) enum State {
     Stable,
 }
 
-impl State {
+impl ClassicGroupState {
     /// Kafka's name for the state.
     pub fn name(self) -> &'static str {
         match self {
-            State::Empty => "Empty",
-            State::PreparingRebalance => "PreparingRebalance",
-            State::CompletingRebalance => "CompletingRebalance",
-            State::Stable => "Stable",
+            ClassicGroupState::Empty => "Empty",
+            ClassicGroupState::PreparingRebalance => "PreparingRebalance",
+            ClassicGroupState::CompletingRebalance => "CompletingRebalance",
+            ClassicGroupState::Stable => "Stable",
         }
     }
 }
 
 /// The context of one step of a classic group.
-pub(crate) struct Turn<'a> {
+pub(crate) struct ClassicContext<'a> {
     /// The current time in milliseconds.
     pub now_ms: i64,
     /// The broker's group settings.
     pub config: &'a GroupConfig,
     /// All groups' timers.
-    pub timers: &'a mut Timers,
+    pub timers: &'a mut GroupTimers,
     /// Collects the records and replies that the step produces.
-    pub out: &'a mut Output,
+    pub out: &'a mut GroupOutput,
 }
 
-impl Turn<'_> {
-    fn join_reply(&mut self, to: Ticket, response: JoinGroupResponse) {
-        self.out.respond(to, Response::Join(response));
+impl ClassicContext<'_> {
+    fn join_reply(&mut self, to: RequestTicket, response: JoinGroupResponse) {
+        self.out.respond(to, GroupResponse::Join(response));
     }
 
-    fn sync_reply(&mut self, to: Ticket, response: SyncGroupResponse) {
-        self.out.respond(to, Response::Sync(response));
+    fn sync_reply(&mut self, to: RequestTicket, response: SyncGroupResponse) {
+        self.out.respond(to, GroupResponse::Sync(response));
     }
 
-    fn join_error(&mut self, to: Ticket, member_id: &str, error_code: ErrorCode) {
+    fn join_error(&mut self, to: RequestTicket, member_id: &str, error_code: ErrorCode) {
         let member_id = member_id.to_owned();
         self.join_reply(to, JoinGroupResponse { member_id, error_code, ..Default::default() });
     }
 
-    fn sync_error(&mut self, to: Ticket, error_code: ErrorCode) {
+    fn sync_error(&mut self, to: RequestTicket, error_code: ErrorCode) {
         self.sync_reply(to, SyncGroupResponse { error_code, ..Default::default() });
     }
 }
@@ -121,14 +121,14 @@ struct InitialWait {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
-    state: State,
+    state: ClassicGroupState,
     /// The time of the last state change, if known.
     state_since_ms: Option<i64>,
     protocol_type: Option<String>,
     protocol_name: Option<String>,
     generation: i32,
     leader: Option<Arc<str>>,
-    members: BTreeMap<Arc<str>, Member>,
+    members: BTreeMap<Arc<str>, ClassicGroupMember>,
     instances: BTreeMap<String, Arc<str>>,
     /// Member ids that were issued but not yet used to join.
     pending_joins: BTreeSet<Arc<str>>,
@@ -149,7 +149,7 @@ impl ClassicGroup {
     pub fn new(id: Arc<str>, since_ms: Option<i64>) -> ClassicGroup {
         ClassicGroup {
             id,
-            state: State::Empty,
+            state: ClassicGroupState::Empty,
             state_since_ms: since_ms,
             protocol_type: None,
             protocol_name: None,
@@ -168,7 +168,7 @@ impl ClassicGroup {
         }
     }
 
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> ClassicGroupState {
         self.state
     }
 
@@ -188,11 +188,11 @@ impl ClassicGroup {
         self.protocol_name.as_deref()
     }
 
-    pub fn members(&self) -> impl Iterator<Item = &Member> {
+    pub fn members(&self) -> impl Iterator<Item = &ClassicGroupMember> {
         self.members.values()
     }
 
-    pub fn member(&self, id: &str) -> Option<&Member> {
+    pub fn member(&self, id: &str) -> Option<&ClassicGroupMember> {
         self.members.get(id)
     }
 
@@ -252,7 +252,7 @@ impl ClassicGroup {
         generation: i32,
         transactional: bool,
     ) -> Result<(), ErrorCode> {
-        if generation < 0 && self.state == State::Empty {
+        if generation < 0 && self.state == ClassicGroupState::Empty {
             return Ok(());
         }
         if generation >= 0 || !id.is_empty() || instance_id.is_some() {
@@ -260,27 +260,27 @@ impl ClassicGroup {
             if generation != self.generation {
                 return Err(ErrorCode::IllegalGeneration);
             }
-        } else if !transactional && self.state != State::Empty {
+        } else if !transactional && self.state != ClassicGroupState::Empty {
             return Err(ErrorCode::UnknownMemberId);
         }
-        if !transactional && self.state == State::CompletingRebalance {
+        if !transactional && self.state == ClassicGroupState::CompletingRebalance {
             return Err(ErrorCode::RebalanceInProgress);
         }
         Ok(())
     }
 
     /// Counts a commit as a heartbeat, except while members wait for their assignment.
-    pub fn committed(&self, turn: &mut Turn, id: &str) {
-        if matches!(self.state, State::Stable | State::PreparingRebalance) {
+    pub fn committed(&self, turn: &mut ClassicContext, id: &str) {
+        if matches!(self.state, ClassicGroupState::Stable | ClassicGroupState::PreparingRebalance) {
             self.restart_session(turn, id);
         }
     }
 
     /// Restarts a member's session timer.
-    fn restart_session(&self, turn: &mut Turn, id: &str) {
+    fn restart_session(&self, turn: &mut ClassicContext, id: &str) {
         let Some(member) = self.members.get(id) else { return };
         let due_ms = turn.now_ms.saturating_add(i64::from(member.session_timeout_ms.max(1)));
-        turn.timers.set(Timer::Member(self.id.clone(), member.id.clone()), due_ms);
+        turn.timers.set(GroupTimer::Member(self.id.clone(), member.id.clone()), due_ms);
     }
 
     /// The approximate memory use of the group, in bytes.
@@ -292,7 +292,7 @@ impl ClassicGroup {
         empty_bytes::<ClassicGroup>(&self.id)
             + nodes
             + protocol.map(|name| heap_bytes(name.len())).sum::<usize>()
-            + self.members().map(Member::bytes).sum::<usize>()
+            + self.members().map(ClassicGroupMember::bytes).sum::<usize>()
             + pending.sum::<usize>()
             + subscribed.sum::<usize>()
     }
@@ -307,11 +307,11 @@ impl ClassicGroup {
     }
 
     /// Cancels the group's timers before its removal, and returns its unanswered requests.
-    pub fn end(&self, timers: &mut Timers) -> Vec<Ticket> {
-        timers.cancel(Timer::Join(self.id.clone()));
-        timers.cancel(Timer::Sync(self.id.clone()));
+    pub fn end(&self, timers: &mut GroupTimers) -> Vec<RequestTicket> {
+        timers.cancel(GroupTimer::Join(self.id.clone()));
+        timers.cancel(GroupTimer::Sync(self.id.clone()));
         for id in self.members.keys().chain(&self.pending_joins) {
-            timers.cancel(Timer::Member(self.id.clone(), id.clone()));
+            timers.cancel(GroupTimer::Member(self.id.clone(), id.clone()));
         }
         self.members().flat_map(|member| [member.join, member.sync]).flatten().collect()
     }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_wire::ErrorCode;
 
 use super::subscription::{self, CONSUMER};
-use super::{ClassicGroup, InitialWait, State, Turn};
+use super::{ClassicGroup, InitialWait, ClassicGroupState, ClassicContext};
 use crate::group::records;
-use crate::group::timers::Timer;
+use crate::group::timers::GroupTimer;
 
 /// The most memory in bytes for the names of a group's topics, which is enough for 20,000 of them.
 /// A group with more counts as subscribed to all topics, so it keeps all its offsets.
@@ -15,8 +15,8 @@ const SUBSCRIBED_BYTES_MAX: usize = 3 << 20;
 
 impl ClassicGroup {
     /// Starts a rebalance, or completes the join phase of the current rebalance if all have joined.
-    pub(super) fn rebalance_or_complete(&mut self, turn: &mut Turn) {
-        if self.state == State::PreparingRebalance {
+    pub(super) fn rebalance_or_complete(&mut self, turn: &mut ClassicContext) {
+        if self.state == ClassicGroupState::PreparingRebalance {
             self.complete_if_all_joined(turn);
         } else {
             self.prepare_rebalance(turn);
@@ -25,31 +25,31 @@ impl ClassicGroup {
 
     /// Completes the join phase if all members have joined. A group that was empty always waits for
     /// the whole initial delay instead.
-    pub(super) fn complete_if_all_joined(&mut self, turn: &mut Turn) {
-        let may = self.state == State::PreparingRebalance && !self.from_empty;
+    pub(super) fn complete_if_all_joined(&mut self, turn: &mut ClassicContext) {
+        let may = self.state == ClassicGroupState::PreparingRebalance && !self.from_empty;
         if may && self.all_joined() {
             self.complete_join(turn);
         }
     }
 
     /// Starts a rebalance, in which all members must rejoin.
-    pub(super) fn prepare_rebalance(&mut self, turn: &mut Turn) {
-        assert!(self.state != State::PreparingRebalance, "a rebalance is prepared once");
-        if self.state == State::CompletingRebalance {
+    pub(super) fn prepare_rebalance(&mut self, turn: &mut ClassicContext) {
+        assert!(self.state != ClassicGroupState::PreparingRebalance, "a rebalance is prepared once");
+        if self.state == ClassicGroupState::CompletingRebalance {
             for member in self.members.values_mut() {
                 member.assignment = Vec::new();
             }
             self.answer_syncs(turn, ErrorCode::RebalanceInProgress);
         }
         self.pending_syncs.clear();
-        turn.timers.cancel(Timer::Sync(self.id.clone()));
-        self.from_empty = self.state == State::Empty;
-        self.enter(State::PreparingRebalance, turn.now_ms);
+        turn.timers.cancel(GroupTimer::Sync(self.id.clone()));
+        self.from_empty = self.state == ClassicGroupState::Empty;
+        self.enter(ClassicGroupState::PreparingRebalance, turn.now_ms);
         if self.from_empty {
             let delay_ms = i64::from(turn.config.initial_rebalance_delay_ms.max(0));
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
             self.initial_wait = Some(InitialWait { delay_ms, remaining_ms });
-            turn.timers.set(Timer::Join(self.id.clone()), turn.now_ms + delay_ms);
+            turn.timers.set(GroupTimer::Join(self.id.clone()), turn.now_ms + delay_ms);
         } else if self.all_joined() {
             self.complete_join(turn);
         } else {
@@ -57,15 +57,15 @@ impl ClassicGroup {
         }
     }
 
-    fn wait_for_joins(&mut self, turn: &mut Turn) {
+    fn wait_for_joins(&mut self, turn: &mut ClassicContext) {
         self.initial_wait = None;
         let due_ms = turn.now_ms + self.rebalance_timeout_ms().max(1);
-        turn.timers.set(Timer::Join(self.id.clone()), due_ms);
+        turn.timers.set(GroupTimer::Join(self.id.clone()), due_ms);
     }
 
-    /// Handles [`Timer::Join`]: extends the initial delay, or ends the join phase.
-    pub fn join_due(&mut self, turn: &mut Turn) {
-        if self.state != State::PreparingRebalance {
+    /// Handles [`GroupTimer::Join`]: extends the initial delay, or ends the join phase.
+    pub fn join_due(&mut self, turn: &mut ClassicContext) {
+        if self.state != ClassicGroupState::PreparingRebalance {
             return;
         }
         match self.initial_wait {
@@ -76,16 +76,16 @@ impl ClassicGroup {
                 let delay_ms = initial_ms.min(wait.remaining_ms);
                 let remaining_ms = (wait.remaining_ms - wait.delay_ms).max(0);
                 self.initial_wait = Some(InitialWait { delay_ms, remaining_ms });
-                turn.timers.set(Timer::Join(self.id.clone()), turn.now_ms + delay_ms);
+                turn.timers.set(GroupTimer::Join(self.id.clone()), turn.now_ms + delay_ms);
             }
             _ => self.complete_join(turn),
         }
     }
 
     /// Starts the next generation, removing dynamic members that did not rejoin.
-    pub(super) fn complete_join(&mut self, turn: &mut Turn) {
-        assert!(self.state == State::PreparingRebalance, "members join while a rebalance prepares");
-        turn.timers.cancel(Timer::Join(self.id.clone()));
+    pub(super) fn complete_join(&mut self, turn: &mut ClassicContext) {
+        assert!(self.state == ClassicGroupState::PreparingRebalance, "members join while a rebalance prepares");
+        turn.timers.cancel(GroupTimer::Join(self.id.clone()));
         self.initial_wait = None;
         let late = self.members().filter(|m| m.join.is_none() && m.instance_id.is_none());
         let late: Vec<_> = late.map(|member| member.id.clone()).collect();
@@ -97,7 +97,7 @@ impl ClassicGroup {
             return self.wait_for_joins(turn);
         }
         self.next_generation(turn.now_ms);
-        if self.state == State::Empty {
+        if self.state == ClassicGroupState::Empty {
             turn.out.records.push(records::group(&self.id, Some(self.written())));
             return;
         }
@@ -114,7 +114,7 @@ impl ClassicGroup {
             self.pending_syncs.insert(id);
         }
         let due_ms = turn.now_ms + self.rebalance_timeout_ms().max(1);
-        turn.timers.set(Timer::Sync(self.id.clone()), due_ms);
+        turn.timers.set(GroupTimer::Sync(self.id.clone()), due_ms);
     }
 
     /// Replaces a leader that has not rejoined with a member that has. Returns false if no member
@@ -135,10 +135,10 @@ impl ClassicGroup {
         self.pending_syncs.clear();
         if self.members.is_empty() {
             self.protocol_name = None;
-            self.enter(State::Empty, now_ms);
+            self.enter(ClassicGroupState::Empty, now_ms);
         } else {
             self.protocol_name = Some(self.select_protocol());
-            self.enter(State::CompletingRebalance, now_ms);
+            self.enter(ClassicGroupState::CompletingRebalance, now_ms);
         }
         self.subscribed = self.read_subscriptions();
     }
@@ -180,14 +180,14 @@ impl ClassicGroup {
         Some(all.into_iter().map(str::to_owned).collect())
     }
 
-    pub(super) fn enter(&mut self, state: State, now_ms: i64) {
+    pub(super) fn enter(&mut self, state: ClassicGroupState, now_ms: i64) {
         self.state = state;
         self.state_since_ms = Some(now_ms);
     }
 
-    /// Handles [`Timer::Sync`]: removes members that did not send SyncGroup.
-    pub fn sync_due(&mut self, turn: &mut Turn) {
-        let waits = matches!(self.state, State::CompletingRebalance | State::Stable);
+    /// Handles [`GroupTimer::Sync`]: removes members that did not send SyncGroup.
+    pub fn sync_due(&mut self, turn: &mut ClassicContext) {
+        let waits = matches!(self.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);
         if !waits || self.pending_syncs.is_empty() {
             return;
         }
@@ -197,12 +197,12 @@ impl ClassicGroup {
         self.prepare_rebalance(turn);
     }
 
-    /// Handles a session timeout ([`Timer::Member`]). A member with a pending request counts as
-    /// alive, unless it has never been part of a generation.
-    pub fn member_due(&mut self, turn: &mut Turn, id: &str) {
+    /// Handles a session timeout ([`GroupTimer::Member`]). A member with a pending request counts
+    /// as alive, unless it has never been part of a generation.
+    pub fn member_due(&mut self, turn: &mut ClassicContext, id: &str) {
         if self.pending_joins.contains(id) {
             self.remove(turn, id, ErrorCode::UnknownMemberId);
-            if self.state == State::PreparingRebalance && self.all_joined() {
+            if self.state == ClassicGroupState::PreparingRebalance && self.all_joined() {
                 self.complete_join(turn);
             }
             return;
@@ -213,14 +213,14 @@ impl ClassicGroup {
         }
         self.remove(turn, id, ErrorCode::UnknownMemberId);
         match self.state {
-            State::Stable | State::CompletingRebalance => self.prepare_rebalance(turn),
-            State::PreparingRebalance if self.all_joined() => self.complete_join(turn),
-            State::PreparingRebalance | State::Empty => {}
+            ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => self.prepare_rebalance(turn),
+            ClassicGroupState::PreparingRebalance if self.all_joined() => self.complete_join(turn),
+            ClassicGroupState::PreparingRebalance | ClassicGroupState::Empty => {}
         }
     }
 
     /// Restarts sessions after the replay, and rebalances if the group is too large.
-    pub fn loaded(&mut self, turn: &mut Turn) {
+    pub fn loaded(&mut self, turn: &mut ClassicContext) {
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in &ids {
             self.restart_session(turn, id);

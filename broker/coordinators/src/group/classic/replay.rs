@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use ringlog_wire::api::join_group::JoinGroupRequestProtocol;
 
-use super::{ClassicGroup, Member, State};
+use super::{ClassicGroup, ClassicGroupMember, ClassicGroupState};
 use crate::group::records::{GroupMetadataValue, MemberMetadata};
 
 impl ClassicGroup {
     /// The group's log record. It holds each member's metadata only for the selected protocol.
     pub fn written(&self) -> GroupMetadataValue {
         let protocol = self.protocol_name.as_deref().unwrap_or_default();
-        let write = |member: &Member| MemberMetadata {
+        let write = |member: &ClassicGroupMember| MemberMetadata {
             member_id: member.id.to_string(),
             group_instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
@@ -48,7 +48,7 @@ impl ClassicGroup {
         for member in value.members {
             group.read_member(member, &value.protocol_type, &protocol);
         }
-        group.state = if group.members.is_empty() { State::Empty } else { State::Stable };
+        group.state = if group.members.is_empty() { ClassicGroupState::Empty } else { ClassicGroupState::Stable };
         group.protocol_type = Some(value.protocol_type).filter(|kind| !kind.is_empty());
         group.protocol_name = value.protocol;
         group.generation = value.generation;
@@ -70,7 +70,7 @@ impl ClassicGroup {
             timeout_ms => timeout_ms,
         };
         let name = protocol.to_owned();
-        let member = Member {
+        let member = ClassicGroupMember {
             id: Arc::from(member.member_id),
             instance_id: member.group_instance_id,
             client_id: member.client_id,

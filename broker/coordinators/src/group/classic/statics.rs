@@ -5,10 +5,10 @@ use std::sync::Arc;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::JoinGroupResponse;
 
-use super::join::Joining;
-use super::{ClassicGroup, State, Turn};
+use super::join::JoiningMember;
+use super::{ClassicGroup, ClassicGroupState, ClassicContext};
 use crate::group::records;
-use crate::group::timers::Timer;
+use crate::group::timers::GroupTimer;
 
 /// From this JoinGroup version on, the response can tell a leader to skip the assignment.
 const VERSION_SKIP_ASSIGNMENT: i16 = 9;
@@ -18,22 +18,22 @@ impl ClassicGroup {
     /// the selected protocol would change.
     pub(super) fn replace_static(
         &mut self,
-        turn: &mut Turn,
-        join: Joining,
+        turn: &mut ClassicContext,
+        join: JoiningMember,
         old_id: Arc<str>,
         new_id: Arc<str>,
     ) {
         let leader_before = self.leader.clone();
-        if self.state == State::Stable && !self.replacement_fits(turn, &join, &old_id, &new_id) {
+        if self.state == ClassicGroupState::Stable && !self.replacement_fits(turn, &join, &old_id, &new_id) {
             return turn.join_error(join.to, "", ErrorCode::UnknownServerError);
         }
         self.rename(turn, &old_id, &new_id);
-        let Joining { to, version, request, .. } = join;
+        let JoiningMember { to, version, request, .. } = join;
         self.update(turn, &new_id, request, to);
         // Kafka uses the previous instance's session timeout here, which may be shorter.
         self.restart_session(turn, &new_id);
         match self.state {
-            State::Stable if self.protocol_name == Some(self.select_protocol()) => {
+            ClassicGroupState::Stable if self.protocol_name == Some(self.select_protocol()) => {
                 turn.out.records.push(records::group(&self.id, Some(self.written())));
                 let response = self.same_generation(&new_id, leader_before, version);
                 let Some(member) = self.members.get_mut(&new_id) else { unreachable!("renamed") };
@@ -43,14 +43,14 @@ impl ClassicGroup {
             }
             // A leader that is still assigning knows only the old id, so the new id would get no
             // assignment.
-            State::Stable | State::CompletingRebalance => self.prepare_rebalance(turn),
-            State::PreparingRebalance => self.complete_if_all_joined(turn),
-            State::Empty => unreachable!("an empty group has no static members"),
+            ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => self.prepare_rebalance(turn),
+            ClassicGroupState::PreparingRebalance => self.complete_if_all_joined(turn),
+            ClassicGroupState::Empty => unreachable!("an empty group has no static members"),
         }
     }
 
     /// Whether the group's record still fits into a batch with the member's new id and metadata.
-    fn replacement_fits(&self, turn: &Turn, join: &Joining, old: &str, new: &str) -> bool {
+    fn replacement_fits(&self, turn: &ClassicContext, join: &JoiningMember, old: &str, new: &str) -> bool {
         let record = records::group(&self.id, Some(self.written()));
         let chosen = self.protocol_name.as_deref().unwrap_or_default();
         let protocols = &join.request.protocols;
@@ -62,11 +62,11 @@ impl ClassicGroup {
     }
 
     /// Gives a member a new id. Requests pending under the old id get FENCED_INSTANCE_ID.
-    fn rename(&mut self, turn: &mut Turn, old_id: &str, new_id: &Arc<str>) {
+    fn rename(&mut self, turn: &mut ClassicContext, old_id: &str, new_id: &Arc<str>) {
         let Some(mut member) = self.members.remove(old_id) else {
             unreachable!("a static name belongs to a member")
         };
-        turn.timers.cancel(Timer::Member(self.id.clone(), member.id.clone()));
+        turn.timers.cancel(GroupTimer::Member(self.id.clone(), member.id.clone()));
         if let Some(ticket) = member.join.take() {
             self.joining -= 1;
             let fenced = JoinGroupResponse {

@@ -5,15 +5,15 @@ use std::collections::HashMap;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-use super::{ClassicGroup, State, Turn};
-use crate::Ticket;
+use super::{ClassicGroup, ClassicGroupState, ClassicContext};
+use crate::RequestTicket;
 use crate::group::records;
-use crate::group::timers::Timer;
+use crate::group::timers::GroupTimer;
 
 impl ClassicGroup {
     /// The most bytes that a SyncGroup adds to the group.
     pub fn growth_by(&self, request: &SyncGroupRequest) -> usize {
-        if self.state != State::CompletingRebalance || !self.is_leader(&request.member_id) {
+        if self.state != ClassicGroupState::CompletingRebalance || !self.is_leader(&request.member_id) {
             return 0;
         }
         let after: usize = request.assignments.iter().map(|part| part.assignment.len()).sum();
@@ -22,15 +22,15 @@ impl ClassicGroup {
 
     /// Handles a SyncGroup. The leader's request carries all assignments, which are refused unless
     /// the memory `has_room` for them.
-    pub fn sync(&mut self, turn: &mut Turn, to: Ticket, request: SyncGroupRequest, has_room: bool) {
+    pub fn sync(&mut self, turn: &mut ClassicContext, to: RequestTicket, request: SyncGroupRequest, has_room: bool) {
         if let Err(error) = self.check_sync(&request) {
             return turn.sync_error(to, error);
         }
         let id = request.member_id.as_str();
         match self.state {
-            State::Empty => turn.sync_error(to, ErrorCode::UnknownMemberId),
-            State::PreparingRebalance => turn.sync_error(to, ErrorCode::RebalanceInProgress),
-            State::CompletingRebalance => {
+            ClassicGroupState::Empty => turn.sync_error(to, ErrorCode::UnknownMemberId),
+            ClassicGroupState::PreparingRebalance => turn.sync_error(to, ErrorCode::RebalanceInProgress),
+            ClassicGroupState::CompletingRebalance => {
                 let Some(member) = self.members.get_mut(id) else { unreachable!("checked") };
                 if let Some(ticket) = member.sync.replace(to) {
                     turn.sync_error(ticket, ErrorCode::RebalanceInProgress);
@@ -40,7 +40,7 @@ impl ClassicGroup {
                     self.assign(turn, request, has_room);
                 }
             }
-            State::Stable => {
+            ClassicGroupState::Stable => {
                 self.synced(turn, id);
                 turn.sync_reply(to, self.part_of(id));
             }
@@ -62,10 +62,10 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn synced(&mut self, turn: &mut Turn, id: &str) {
+    fn synced(&mut self, turn: &mut ClassicContext, id: &str) {
         self.pending_syncs.remove(id);
         if self.pending_syncs.is_empty() {
-            turn.timers.cancel(Timer::Sync(self.id.clone()));
+            turn.timers.cancel(GroupTimer::Sync(self.id.clone()));
         }
     }
 
@@ -79,7 +79,7 @@ impl ClassicGroup {
     }
 
     /// Stores the leader's assignment, writes the group to the log and makes the group stable.
-    fn assign(&mut self, turn: &mut Turn, request: SyncGroupRequest, has_room: bool) {
+    fn assign(&mut self, turn: &mut ClassicContext, request: SyncGroupRequest, has_room: bool) {
         let parts = request.assignments.into_iter();
         let mut parts: HashMap<String, Vec<u8>> =
             parts.map(|part| (part.member_id, part.assignment)).collect();
@@ -88,7 +88,7 @@ impl ClassicGroup {
         }
         let before = self.state;
         let before_ms = self.state_since_ms;
-        self.enter(State::Stable, turn.now_ms);
+        self.enter(ClassicGroupState::Stable, turn.now_ms);
         let record = records::group(&self.id, Some(self.written()));
         let fits = records::fit(std::slice::from_ref(&record), turn.config.batch_bytes_max);
         if fits && has_room {
@@ -109,7 +109,7 @@ impl ClassicGroup {
 
     /// Answers every pending SyncGroup with the member's assignment or with `error`, and restarts
     /// those members' session timers.
-    pub(super) fn answer_syncs(&mut self, turn: &mut Turn, error: ErrorCode) {
+    pub(super) fn answer_syncs(&mut self, turn: &mut ClassicContext, error: ErrorCode) {
         let waiting = self.members.values_mut();
         let waiting = waiting.filter_map(|m| m.sync.take().map(|ticket| (m.id.clone(), ticket)));
         let waiting: Vec<_> = waiting.collect();

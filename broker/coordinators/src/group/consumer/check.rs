@@ -5,7 +5,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, EPOCH_JOIN, EPOCH_LEAVE, EPOCH_LEAVE_STATIC, TopicPartitions,
 };
 
-use super::member::{Epochs, Member};
+use super::member::{Epochs, ConsumerGroupMember};
 use super::{ConsumerGroup, ConsumerGroupConfig, GroupError};
 use crate::group::rules::{invalid, not_blank, not_long};
 
@@ -64,11 +64,11 @@ impl ConsumerGroup {
 
     /// The member that a request names. Fails with UNKNOWN_MEMBER_ID, or with FENCED_INSTANCE_ID if
     /// another member has taken over the instance id.
-    pub(super) fn identify(&self, id: &str, instance: Option<&str>) -> Result<&Member, GroupError> {
+    pub(super) fn identify(&self, id: &str, instance: Option<&str>) -> Result<&ConsumerGroupMember, GroupError> {
         let Some(instance) = instance else { return self.member(id) };
         match self.static_member(instance) {
             Some(member) if member.id == id => Ok(member),
-            Some(Member { id: other, .. }) => {
+            Some(ConsumerGroupMember { id: other, .. }) => {
                 let message = format!(
                     "Static member {id} with instance id {instance} was fenced by member {other}."
                 );
@@ -109,7 +109,7 @@ pub(super) fn lists_only(owned: Option<&[TopicPartitions]>, assigned: &Epochs) -
 
 /// Fails with UNRELEASED_INSTANCE_ID if the member that holds the instance id has not left.
 pub(super) fn instance_released(
-    member: &Member,
+    member: &ConsumerGroupMember,
     received_id: &str,
     instance_id: &str,
 ) -> Result<(), GroupError> {

@@ -13,9 +13,9 @@ use ringlog_wire::records::group::{ClassicMemberMetadata, ClassicProtocol};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::heartbeat::MemberUpdate;
-use super::member::{Member, MemberState};
-use super::step::Context;
-use super::{Client, ConsumerGroup, GroupError, GroupOutcome, MigrationPolicy, migrate};
+use super::member::{ConsumerGroupMember, MemberState};
+use super::step::ConsumerGroupContext;
+use super::{ClientInfo, ConsumerGroup, GroupError, GroupOutcome, MigrationPolicy, migrate};
 use crate::group::deadlines::TimerKind;
 use crate::group::membership::GroupMember;
 use crate::group::rules;
@@ -24,9 +24,9 @@ use crate::group::rules;
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 
 /// A classic member's parsed JoinGroup.
-struct Join<'a> {
+struct ClassicJoin<'a> {
     request: &'a JoinGroupRequest,
-    client: &'a Client,
+    client: &'a ClientInfo,
     subscription: ConsumerProtocolSubscription,
     owned: Vec<TopicPartitions>,
     rebalance_timeout_ms: i32,
@@ -39,8 +39,8 @@ impl ConsumerGroup {
     /// FENCED_INSTANCE_ID.
     pub fn classic_join(
         &mut self,
-        at: &Context<'_>,
-        client: &Client,
+        at: &ConsumerGroupContext<'_>,
+        client: &ClientInfo,
         version: i16,
         request: &JoinGroupRequest,
         ids: &mut dyn FnMut() -> Uuid,
@@ -60,7 +60,7 @@ impl ConsumerGroup {
         }
         let mut records = Vec::new();
         let before = match instance_id {
-            None => self.members.get(&id).cloned().unwrap_or_else(|| Member::new(&id)),
+            None => self.members.get(&id).cloned().unwrap_or_else(|| ConsumerGroupMember::new(&id)),
             Some(instance) if is_new => {
                 self.joining_static_member(&id, instance, true, &mut records)?
             }
@@ -82,7 +82,7 @@ impl ConsumerGroup {
         Ok(GroupOutcome { records, response: join_response(&member), downgrade: None })
     }
 
-    fn check_join(&self, at: &Context<'_>, request: &JoinGroupRequest) -> Result<(), GroupError> {
+    fn check_join(&self, at: &ConsumerGroupContext<'_>, request: &JoinGroupRequest) -> Result<(), GroupError> {
         if at.config.migration_policy != MigrationPolicy::Disabled {
             return Ok(());
         }
@@ -105,7 +105,7 @@ impl ConsumerGroup {
         Err(GroupError::new(ErrorCode::InconsistentGroupProtocol, message))
     }
 
-    fn expect_classic(&mut self, now_ms: i64, member: &Member, join: &Join<'_>) {
+    fn expect_classic(&mut self, now_ms: i64, member: &ConsumerGroupMember, join: &ClassicJoin<'_>) {
         let sync_ms = i64::from(join.rebalance_timeout_ms);
         self.deadlines.cancel(&member.id, TimerKind::Join);
         self.deadlines.cancel(&member.id, TimerKind::Rebalance { epoch: 0 });
@@ -117,7 +117,7 @@ impl ConsumerGroup {
     /// with the classic protocol.
     fn join_and_downgrade(
         &mut self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         update: MemberUpdate<'_>,
     ) -> Result<GroupOutcome<JoinGroupResponse>, GroupError> {
         let subscribed = self.subscribe(at, &update)?;
@@ -154,7 +154,7 @@ impl ConsumerGroup {
     /// REBALANCE_IN_PROGRESS.
     pub fn classic_sync(
         &mut self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         request: &SyncGroupRequest,
     ) -> Result<SyncGroupResponse, GroupError> {
         let member =
@@ -188,7 +188,7 @@ impl ConsumerGroup {
     /// rejoin. Fails with UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID or ILLEGAL_GENERATION.
     pub fn classic_heartbeat(
         &mut self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         request: &HeartbeatRequest,
     ) -> Result<HeartbeatResponse, GroupError> {
         let member =
@@ -214,7 +214,7 @@ impl ConsumerGroup {
     /// Handles a LeaveGroup, which can name several members (only 1 up to version 2).
     pub fn classic_leave(
         &mut self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         identities: &[MemberIdentity],
     ) -> Result<GroupOutcome<Vec<MemberResponse>>, GroupError> {
         let mut leaving = BTreeSet::new();
@@ -236,7 +236,7 @@ impl ConsumerGroup {
         })
     }
 
-    fn leaving_member(&self, identity: &MemberIdentity) -> Result<&Member, GroupError> {
+    fn leaving_member(&self, identity: &MemberIdentity) -> Result<&ConsumerGroupMember, GroupError> {
         let instance = identity.group_instance_id.as_deref();
         match instance.and_then(|instance| self.static_member(instance)) {
             // An operator removes a static member by its instance id alone.
@@ -245,7 +245,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn classic_member(&self, id: &str, instance: Option<&str>) -> Result<&Member, GroupError> {
+    fn classic_member(&self, id: &str, instance: Option<&str>) -> Result<&ConsumerGroupMember, GroupError> {
         let member = self.identify(id, instance)?;
         if member.is_classic() {
             return Ok(member);
@@ -254,18 +254,18 @@ impl ConsumerGroup {
         Err(GroupError::new(ErrorCode::UnknownMemberId, message))
     }
 
-    fn expect_join(&mut self, now_ms: i64, member: &Member) {
+    fn expect_join(&mut self, now_ms: i64, member: &ConsumerGroupMember) {
         let at_ms = now_ms + i64::from(member.rebalance_timeout_ms);
         self.deadlines.set_if_absent(&member.id, TimerKind::Join, at_ms);
     }
 
-    fn expect_session(&mut self, now_ms: i64, member: &Member) {
+    fn expect_session(&mut self, now_ms: i64, member: &ConsumerGroupMember) {
         let classic = member.classic.as_ref().expect("a member of the classic protocol");
         self.renew_session(now_ms, &member.id, classic.session_timeout_ms);
     }
 
     /// Whether another member still owns a partition that the target assigns to `member`.
-    fn is_waiting(&self, member: &Member) -> bool {
+    fn is_waiting(&self, member: &ConsumerGroupMember) -> bool {
         let target = self.target.get(&member.id).into_iter().flatten();
         target.flat_map(|(topic, of)| of.iter().map(move |p| (*topic, *p))).any(
             |(topic, partition)| {
@@ -277,10 +277,10 @@ impl ConsumerGroup {
 }
 
 fn read_join<'a>(
-    at: &Context<'_>,
-    client: &'a Client,
+    at: &ConsumerGroupContext<'_>,
+    client: &'a ClientInfo,
     request: &'a JoinGroupRequest,
-) -> Result<Join<'a>, GroupError> {
+) -> Result<ClassicJoin<'a>, GroupError> {
     let metadata = request.protocols.first().map_or(&[][..], |protocol| &protocol.metadata);
     let subscription = ConsumerProtocolSubscription::from_bytes(metadata).map_err(|_| {
         GroupError::new(
@@ -298,10 +298,10 @@ fn read_join<'a>(
         -1 => request.session_timeout_ms,
         timeout_ms => timeout_ms,
     };
-    Ok(Join { request, client, subscription, owned, rebalance_timeout_ms })
+    Ok(ClassicJoin { request, client, subscription, owned, rebalance_timeout_ms })
 }
 
-fn joined(before: &Member, join: &Join<'_>) -> Member {
+fn joined(before: &ConsumerGroupMember, join: &ClassicJoin<'_>) -> ConsumerGroupMember {
     let mut member = before.clone();
     member.instance_id = join.request.group_instance_id.clone().or(member.instance_id);
     let rack_id = join.subscription.rack_id.clone().filter(|rack| !rack.is_empty());
@@ -324,11 +324,11 @@ fn joined(before: &Member, join: &Join<'_>) -> Member {
     member
 }
 
-fn first_protocol(member: &Member) -> Option<&ClassicProtocol> {
+fn first_protocol(member: &ConsumerGroupMember) -> Option<&ClassicProtocol> {
     member.classic.as_ref()?.supported_protocols.first()
 }
 
-fn join_response(member: &Member) -> JoinGroupResponse {
+fn join_response(member: &ConsumerGroupMember) -> JoinGroupResponse {
     JoinGroupResponse {
         member_id: member.id.clone(),
         generation_id: member.epoch,
@@ -338,7 +338,7 @@ fn join_response(member: &Member) -> JoinGroupResponse {
     }
 }
 
-fn check_generation(member: &Member, generation: i32) -> Result<(), GroupError> {
+fn check_generation(member: &ConsumerGroupMember, generation: i32) -> Result<(), GroupError> {
     if member.epoch == generation {
         return Ok(());
     }
@@ -349,7 +349,7 @@ fn check_generation(member: &Member, generation: i32) -> Result<(), GroupError> 
     Err(GroupError::new(ErrorCode::IllegalGeneration, message))
 }
 
-fn check_same_protocol(member: &Member, request: &SyncGroupRequest) -> Result<(), GroupError> {
+fn check_same_protocol(member: &ConsumerGroupMember, request: &SyncGroupRequest) -> Result<(), GroupError> {
     let id = &member.id;
     let name = first_protocol(member).map_or("", |protocol| &protocol.name);
     let message = match (&request.protocol_type, &request.protocol_name) {

@@ -7,8 +7,8 @@ use ringlog_wire::api::consumer_group_describe::{
 };
 
 use super::ConsumerGroup;
-use super::Context;
-use super::member::Member;
+use super::ConsumerGroupContext;
+use super::member::ConsumerGroupMember;
 use crate::group::assignor::Partitions;
 use crate::group::membership::GroupMember;
 use crate::group::rules::described_assignment;
@@ -16,7 +16,7 @@ use crate::group::rules::described_assignment;
 impl ConsumerGroup {
     /// The group, its members, and their current and target assignments. Topics that are gone are
     /// left out.
-    pub fn describe(&self, at: &Context<'_>) -> DescribedGroup {
+    pub fn describe(&self, at: &ConsumerGroupContext<'_>) -> DescribedGroup {
         let default = *at.config.assignors.first().expect("there is at least one assignor");
         DescribedGroup {
             group_id: self.id.to_string(),
@@ -29,7 +29,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn described(&self, member: &Member, at: &Context<'_>) -> DescribedMember {
+    fn described(&self, member: &ConsumerGroupMember, at: &ConsumerGroupContext<'_>) -> DescribedMember {
         // Partitions pending revocation still belong to the member.
         let mut held: Partitions = BTreeMap::new();
         for (topic, of_topic) in member.assigned.iter().chain(&member.revoking) {

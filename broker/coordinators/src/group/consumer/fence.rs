@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::step::Context;
+use super::step::ConsumerGroupContext;
 use super::{ConsumerGroup, GroupError, GroupOutcome, records};
 use crate::group::any::AnyGroup;
-use crate::group::counts::Counts;
+use crate::group::counts::NameCounts;
 use crate::group::membership::GroupMember;
 use crate::group::rules;
 
@@ -14,7 +14,7 @@ impl ConsumerGroup {
     /// settings allow it, the group becomes a classic group.
     pub(super) fn fence(
         &mut self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         ids: &BTreeSet<String>,
     ) -> Result<GroupOutcome<()>, GroupError> {
         if ids.is_empty() {
@@ -27,7 +27,7 @@ impl ConsumerGroup {
             }
         }
         let mut records = Vec::new();
-        let mut regexes = Counts::default();
+        let mut regexes = NameCounts::default();
         let mut after = self.own.topics.clone();
         for id in ids {
             records.extend(records::remove_member(&self.id, id));
@@ -60,7 +60,7 @@ impl ConsumerGroup {
     /// Fences all members whose timers have expired, with a single new group epoch. If none has
     /// expired, continues to resolve regular expressions. Members whose records do not fit into one
     /// batch stay due for the next call.
-    pub fn timer(&mut self, at: &Context<'_>) -> GroupOutcome<()> {
+    pub fn timer(&mut self, at: &ConsumerGroupContext<'_>) -> GroupOutcome<()> {
         let due = self.expired(at.now_ms, at.config.batch_bytes_max);
         if due.is_empty() {
             return GroupOutcome {

@@ -10,34 +10,34 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 };
 use ringlog_wire::records::group::GroupRecord;
 
-use super::member::Member;
-use super::reconcile::Goal;
-use super::resolving::Resolving;
-use super::step::Context;
-use super::target::Change;
-use super::{Client, ConsumerGroup, GroupError, GroupOutcome, check, records};
+use super::member::ConsumerGroupMember;
+use super::reconcile::ReconciliationInput;
+use super::resolving::RegexResolution;
+use super::step::ConsumerGroupContext;
+use super::target::MemberChange;
+use super::{ClientInfo, ConsumerGroup, GroupError, GroupOutcome, check, records};
 use crate::group::assignor::Partitions;
 use crate::group::deadlines::TimerKind;
 use crate::group::membership::GroupMember;
 use crate::group::rules;
 
 /// The result of a heartbeat or join, computed but not yet applied to the group.
-pub(super) struct Decided {
+pub(super) struct HeartbeatDecision {
     pub records: Vec<GroupRecord>,
     /// The member's state after the step.
-    pub member: Member,
+    pub member: ConsumerGroupMember,
     /// Whether the member's assignment changed.
     pub assignment_changed: bool,
     /// Whether `records` contains a new current assignment for the member.
     pub reconciled: bool,
-    pub resolve: Option<Resolving>,
+    pub resolve: Option<RegexResolution>,
 }
 
 /// A requested change to a member, with the partitions that it reports as owned.
 pub(super) struct MemberUpdate<'a> {
-    pub client: &'a Client,
-    pub before: Member,
-    pub after: Member,
+    pub client: &'a ClientInfo,
+    pub before: ConsumerGroupMember,
+    pub after: ConsumerGroupMember,
     pub owned: Option<&'a [TopicPartitions]>,
     /// Records that must precede the update's own.
     pub records: Vec<GroupRecord>,
@@ -47,13 +47,13 @@ pub(super) struct MemberUpdate<'a> {
 }
 
 /// The result of applying a member's subscription, which is the first part of a step.
-pub(super) struct Subscribed {
+pub(super) struct SubscriptionUpdate {
     pub records: Vec<GroupRecord>,
     /// The group's epoch after the step.
     pub epoch: i32,
     /// Whether the member's subscription changed.
     pub changed: bool,
-    pub resolve: Option<Resolving>,
+    pub resolve: Option<RegexResolution>,
 }
 
 impl ConsumerGroup {
@@ -61,8 +61,8 @@ impl ConsumerGroup {
     /// member ids for version 0.
     pub fn heartbeat(
         &mut self,
-        at: &Context<'_>,
-        client: &Client,
+        at: &ConsumerGroupContext<'_>,
+        client: &ClientInfo,
         request: &ConsumerGroupHeartbeatRequest,
         ids: &mut dyn FnMut() -> Uuid,
     ) -> Result<GroupOutcome<ConsumerGroupHeartbeatResponse>, GroupError> {
@@ -85,9 +85,9 @@ impl ConsumerGroup {
                 if instance.is_some() {
                     self.identify(&id, instance)?;
                 }
-                let lists_only_own = |it: &Member| check::lists_only(owned, &it.assigned);
+                let lists_only_own = |it: &ConsumerGroupMember| check::lists_only(owned, &it.assigned);
                 let known = self.sender(&id, request.member_epoch, lists_only_own)?;
-                known.cloned().unwrap_or_else(|| Member::new(&id))
+                known.cloned().unwrap_or_else(|| ConsumerGroupMember::new(&id))
             }
         };
         let after = updated(&before, client, request);
@@ -125,12 +125,12 @@ impl ConsumerGroup {
     /// Computes the records of an update: subscription, group epoch, target and current assignment.
     pub(super) fn decide(
         &self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         update: MemberUpdate<'_>,
-    ) -> Result<Decided, GroupError> {
+    ) -> Result<HeartbeatDecision, GroupError> {
         let MemberUpdate { before, after, owned, .. } = &update;
-        let change = Change { before, after };
-        let Subscribed { mut records, epoch, changed, resolve } = self.subscribe(at, &update)?;
+        let change = MemberChange { before, after };
+        let SubscriptionUpdate { mut records, epoch, changed, resolve } = self.subscribe(at, &update)?;
         let (target_epoch, target) = self.update_target(at, epoch, change, &mut records);
         let member = self.reconcile(at, after, target_epoch, &target, changed, *owned)?;
         let reconciled = member != *after;
@@ -138,16 +138,16 @@ impl ConsumerGroup {
             records.push(records::assignment(&self.id, &member.id, Some(&member)));
         }
         let assignment_changed = before.assigned != member.assigned;
-        Ok(Decided { records, member, assignment_changed, reconciled, resolve })
+        Ok(HeartbeatDecision { records, member, assignment_changed, reconciled, resolve })
     }
 
     /// Computes the records for a changed subscription and for the new group epoch.
     pub(super) fn subscribe(
         &self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         update: &MemberUpdate<'_>,
-    ) -> Result<Subscribed, GroupError> {
-        let change = Change { before: &update.before, after: &update.after };
+    ) -> Result<SubscriptionUpdate, GroupError> {
+        let change = MemberChange { before: &update.before, after: &update.after };
         let mut records = update.records.clone();
         if update.before != update.after {
             records.push(records::member_metadata(&self.id, &update.after.id, Some(&update.after)));
@@ -157,22 +157,22 @@ impl ConsumerGroup {
         let regex_bumps = if update.regex_bumps { regex.changed } else { regex.resolved };
         let epoch = self.bump_epoch(at, change, names_changed || regex_bumps, &mut records);
         let changed = names_changed || regex.changed;
-        Ok(Subscribed { records, epoch, changed, resolve: regex.resolve })
+        Ok(SubscriptionUpdate { records, epoch, changed, resolve: regex.resolve })
     }
 
     pub(super) fn reconcile(
         &self,
-        at: &Context<'_>,
-        member: &Member,
+        at: &ConsumerGroupContext<'_>,
+        member: &ConsumerGroupMember,
         target_epoch: i32,
         target: &Partitions,
         subscription_changed: bool,
         owned: Option<&[TopicPartitions]>,
-    ) -> Result<Member, GroupError> {
+    ) -> Result<ConsumerGroupMember, GroupError> {
         if !subscription_changed && member.is_reconciled_to(target_epoch) {
             return Ok(member.clone());
         }
-        let goal = Goal {
+        let goal = ReconciliationInput {
             epoch: target_epoch,
             target,
             subscribed: self.subscribed_topics(member, at.topics).into_keys().collect(),
@@ -186,10 +186,10 @@ impl ConsumerGroup {
     /// Applies a decided step and updates the rebalance timer. The caller sets the session timer.
     pub(super) fn apply_step(
         &mut self,
-        at: &Context<'_>,
-        decided: Decided,
-    ) -> (Vec<GroupRecord>, Member) {
-        let Decided { records, member, reconciled, resolve, .. } = decided;
+        at: &ConsumerGroupContext<'_>,
+        decided: HeartbeatDecision,
+    ) -> (Vec<GroupRecord>, ConsumerGroupMember) {
+        let HeartbeatDecision { records, member, reconciled, resolve, .. } = decided;
         self.apply(&records);
         self.compared_version = Some(at.topics.version());
         self.own.resolving = self.own.resolving.take().or(resolve);
@@ -214,9 +214,9 @@ impl ConsumerGroup {
         instance_id: &str,
         classic: bool,
         records: &mut Vec<GroupRecord>,
-    ) -> Result<Member, GroupError> {
+    ) -> Result<ConsumerGroupMember, GroupError> {
         let Some(existing) = self.static_member(instance_id) else {
-            return Ok(self.members.get(id).cloned().unwrap_or_else(|| Member::new(id)));
+            return Ok(self.members.get(id).cloned().unwrap_or_else(|| ConsumerGroupMember::new(id)));
         };
         if !classic && !existing.is_classic() {
             check::instance_released(existing, id, instance_id)?;
@@ -235,7 +235,7 @@ impl ConsumerGroup {
 
     fn leave(
         &mut self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<GroupOutcome<ConsumerGroupHeartbeatResponse>, GroupError> {
         let member = self.identify(&request.member_id, request.instance_id.as_deref())?;
@@ -258,7 +258,7 @@ impl ConsumerGroup {
 
 /// The state of a static member after it leaves temporarily. The member keeps its assigned
 /// partitions, and releases the partitions that were pending revocation.
-fn after_static_leave(member: &Member) -> Member {
+fn after_static_leave(member: &ConsumerGroupMember) -> ConsumerGroupMember {
     let mut gone = member.clone();
     gone.epoch = EPOCH_LEAVE_STATIC;
     gone.revoking.clear();
@@ -268,7 +268,7 @@ fn after_static_leave(member: &Member) -> Member {
     gone
 }
 
-fn updated(before: &Member, client: &Client, request: &ConsumerGroupHeartbeatRequest) -> Member {
+fn updated(before: &ConsumerGroupMember, client: &ClientInfo, request: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupMember {
     let mut member = before.clone();
     let or_before = |sent: &Option<String>, before: Option<String>| sent.clone().or(before);
     member.instance_id = or_before(&request.instance_id, member.instance_id);
@@ -289,7 +289,7 @@ fn updated(before: &Member, client: &Client, request: &ConsumerGroupHeartbeatReq
 
 /// The member's assignment, without the topics that `rights` hide. Its regular expression may have
 /// been resolved, or its group upgraded, with the rights of another member.
-fn assignment(at: &Context<'_>, member: &Member, rights: Option<&KeptRights>) -> Assignment {
+fn assignment(at: &ConsumerGroupContext<'_>, member: &ConsumerGroupMember, rights: Option<&KeptRights>) -> Assignment {
     let is_visible =
         |id| at.topics.with_id(id).is_some_and(|(name, _)| rules::may_see(rights, name));
     let shown = member.assigned.iter().filter(|(id, _)| rights.is_none() || is_visible(**id));

@@ -3,9 +3,9 @@
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::ConsumerGroup;
-use crate::group::any::{AnyGroup, Committer};
+use crate::group::any::{AnyGroup, OffsetCommitter};
 use crate::group::kind::empty_bytes;
-use crate::group::records::{GroupRecord, Kind};
+use crate::group::records::{GroupRecord, ModernGroupKind};
 use crate::memory::name_bytes;
 
 /// The bytes of the first nodes of the trees that a group with members has.
@@ -13,7 +13,7 @@ pub(super) const NODES_BYTES: usize = 7_168;
 
 impl AnyGroup for ConsumerGroup {
     fn kind(&self) -> &'static str {
-        Kind::Consumer.name()
+        ModernGroupKind::Consumer.name()
     }
 
     fn state_name(&self) -> &'static str {
@@ -28,13 +28,13 @@ impl AnyGroup for ConsumerGroup {
         self.own.topics.of(topic) > 0
     }
 
-    fn check_commit(&self, who: Committer) -> Result<(), ErrorCode> {
+    fn check_commit(&self, who: OffsetCommitter) -> Result<(), ErrorCode> {
         self.stale_committer(who).map(drop)
     }
 
     fn check_commit_of(
         &self,
-        who: Committer,
+        who: OffsetCommitter,
         _: &str,
         topic: Uuid,
         partition: i32,

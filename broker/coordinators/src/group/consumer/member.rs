@@ -9,7 +9,7 @@ use ringlog_wire::records::group::{
     ConsumerGroupMemberMetadataValue, TopicPartitions,
 };
 
-use crate::group::membership::{GroupMember, Progress};
+use crate::group::membership::{GroupMember, ReconciliationProgress};
 
 /// For each topic and partition, the member epoch at which the partition was assigned.
 pub type Epochs = BTreeMap<Uuid, BTreeMap<i32, i32>>;
@@ -51,7 +51,7 @@ impl MemberState {
 
 /// A member's metadata and current assignment, as stored in the log.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Member {
+pub struct ConsumerGroupMember {
     /// The member id.
     pub id: String,
     /// The member epoch, or [`EPOCH_LEAVE_STATIC`] for a static member that left temporarily.
@@ -85,9 +85,9 @@ pub struct Member {
     pub classic: Option<ClassicMemberMetadata>,
 }
 
-impl GroupMember for Member {
-    fn new(id: &str) -> Member {
-        Member {
+impl GroupMember for ConsumerGroupMember {
+    fn new(id: &str) -> ConsumerGroupMember {
+        ConsumerGroupMember {
             id: id.to_string(),
             epoch: 0,
             previous_epoch: -1,
@@ -114,9 +114,9 @@ impl GroupMember for Member {
         self.regex.as_deref().filter(|regex| !regex.is_empty())
     }
 
-    fn progress(&self) -> Progress {
+    fn progress(&self) -> ReconciliationProgress {
         let must_revoke = self.state == MemberState::UnrevokedPartitions;
-        Progress {
+        ReconciliationProgress {
             epoch: self.epoch,
             previous_epoch: self.previous_epoch,
             is_stable: self.state == MemberState::Stable,
@@ -141,7 +141,7 @@ impl GroupMember for Member {
     }
 }
 
-impl Member {
+impl ConsumerGroupMember {
     /// Whether this is a static member that has left temporarily.
     pub fn is_away(&self) -> bool {
         self.epoch == EPOCH_LEAVE_STATIC

@@ -11,13 +11,13 @@ use ringlog_wire::consumer_protocol::{
 };
 use ringlog_wire::records::group::{ClassicMemberMetadata, ClassicProtocol, GroupRecord};
 
-use super::member::{Epochs, Member, pairs};
-use super::snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
-use super::step::Context;
+use super::member::{Epochs, ConsumerGroupMember, pairs};
+use super::snapshot::{ClassicMember, ClassicSnapshot, DowngradedGroup};
+use super::step::ConsumerGroupContext;
 use super::{ConsumerGroup, GroupError, records};
 use crate::TopicsView;
 use crate::group::assignor::Partitions;
-use crate::group::counts::Counts;
+use crate::group::counts::NameCounts;
 use crate::group::membership::GroupMember;
 use crate::group::records::batch_bytes;
 use crate::group::{hash, rules};
@@ -30,7 +30,7 @@ impl ConsumerGroup {
     /// `rights` are those of the client that causes the upgrade. It must be allowed to describe all
     /// topics that the members name, because the new assignments show which of them exist.
     pub fn from_classic(
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         rights: Option<&KeptRights>,
         classic: &ClassicSnapshot,
     ) -> Result<(ConsumerGroup, Vec<GroupRecord>), GroupError> {
@@ -64,7 +64,7 @@ impl ConsumerGroup {
 
     /// Whether the group must be downgraded when the members `ids` leave: only classic members
     /// remain, and the settings allow the downgrade.
-    pub(super) fn becomes_classic_without(&self, at: &Context<'_>, ids: &BTreeSet<String>) -> bool {
+    pub(super) fn becomes_classic_without(&self, at: &ConsumerGroupContext<'_>, ids: &BTreeSet<String>) -> bool {
         let classic = ids.iter().filter(|id| self.members[*id].is_classic()).count();
         let left = self.members.len() - ids.len();
         left > 0
@@ -75,7 +75,7 @@ impl ConsumerGroup {
 
     /// Whether the group must be downgraded when a classic member replaces `replaced`: only classic
     /// members remain, and the settings allow the downgrade.
-    pub(super) fn becomes_classic_with(&self, at: &Context<'_>, replaced: &Member) -> bool {
+    pub(super) fn becomes_classic_with(&self, at: &ConsumerGroupContext<'_>, replaced: &ConsumerGroupMember) -> bool {
         !replaced.is_classic()
             && self.own.classic_members == self.members.len() - 1
             && at.config.migration_policy.allows_downgrade()
@@ -88,13 +88,13 @@ impl ConsumerGroup {
     /// large.
     pub(super) fn downgraded(
         &self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         leaving: &BTreeSet<String>,
-        joining: Option<&Member>,
+        joining: Option<&ConsumerGroupMember>,
         tombstones: &[GroupRecord],
-    ) -> Option<Downgrade> {
+    ) -> Option<DowngradedGroup> {
         let is_replaced =
-            |member: &Member| joining.is_some_and(|new| new.instance_id == member.instance_id);
+            |member: &ConsumerGroupMember| joining.is_some_and(|new| new.instance_id == member.instance_id);
         let staying = self.members.values().filter(|m| !leaving.contains(&m.id) && !is_replaced(m));
         let mut members = Vec::new();
         for member in staying.chain(joining) {
@@ -121,7 +121,7 @@ impl ConsumerGroup {
             protocol_name: Some(protocol),
             members,
         };
-        Some(Downgrade { group, rebalance: true })
+        Some(DowngradedGroup { group, rebalance: true })
     }
 }
 
@@ -139,7 +139,7 @@ fn about_bytes(member: &ClassicMember) -> usize {
     names + protocols + member.assignment.len() + 64
 }
 
-fn check_upgrade(at: &Context<'_>, classic: &ClassicSnapshot) -> Result<(), GroupError> {
+fn check_upgrade(at: &ConsumerGroupContext<'_>, classic: &ClassicSnapshot) -> Result<(), GroupError> {
     let why = if !at.config.migration_policy.allows_upgrade() {
         "online upgrade is disabled."
     } else if classic.protocol_type.as_deref() != Some(PROTOCOL_TYPE) {
@@ -168,11 +168,11 @@ fn check_describe(rights: Option<&KeptRights>, topic: &str) -> Result<(), GroupE
 
 /// Converts a classic member into a stable member with its assignment of the last generation.
 fn upgraded(
-    at: &Context<'_>,
+    at: &ConsumerGroupContext<'_>,
     rights: Option<&KeptRights>,
     classic: &ClassicSnapshot,
     old: &ClassicMember,
-) -> Result<Member, GroupError> {
+) -> Result<ConsumerGroupMember, GroupError> {
     let malformed = || cannot_upgrade(classic, "the embedded consumer protocol is malformed.");
     let agreed = classic.protocol_name.as_ref();
     let protocol = agreed.and_then(|name| old.protocols.iter().find(|own| own.name == *name));
@@ -201,7 +201,7 @@ fn upgraded(
             }
         }
     }
-    let mut member = Member::new(&old.member_id);
+    let mut member = ConsumerGroupMember::new(&old.member_id);
     member.epoch = classic.generation;
     member.previous_epoch = classic.generation;
     member.instance_id = old.instance_id.clone();
@@ -218,7 +218,7 @@ fn upgraded(
     Ok(member)
 }
 
-fn classic_member(member: &Member) -> Option<ClassicMember> {
+fn classic_member(member: &ConsumerGroupMember) -> Option<ClassicMember> {
     let classic = member.classic.as_ref()?;
     Some(ClassicMember {
         member_id: member.id.clone(),
@@ -234,8 +234,8 @@ fn classic_member(member: &Member) -> Option<ClassicMember> {
 
 /// The most preferred protocol among those that all members support.
 fn select_protocol(members: &[ClassicMember]) -> Option<String> {
-    let mut supporters = Counts::default();
-    let mut votes = Counts::default();
+    let mut supporters = NameCounts::default();
+    let mut votes = NameCounts::default();
     for member in members {
         supporters.add(BTreeSet::from_iter(member.protocols.iter().map(|it| &it.name)));
     }

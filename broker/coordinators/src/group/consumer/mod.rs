@@ -47,32 +47,32 @@ use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 
-use super::counts::Counts;
-use super::membership::Membership;
-use super::{Client, GroupError};
-use resolving::Resolving;
+use super::counts::NameCounts;
+use super::membership::ModernGroup;
+use super::{ClientInfo, GroupError};
+use resolving::RegexResolution;
 
 pub use config::{ConsumerGroupConfig, MigrationPolicy};
-pub(super) use member::{Member, MemberState};
+pub(super) use member::{ConsumerGroupMember, MemberState};
 pub(super) use routing::refused;
-pub(super) use snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
-pub(super) use step::{Context, GroupOutcome};
+pub(super) use snapshot::{ClassicMember, ClassicSnapshot, DowngradedGroup};
+pub(super) use step::{ConsumerGroupContext, GroupOutcome};
 
 /// The topics that a regular expression matched when it was last resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Resolved {
+pub(crate) struct ResolvedRegex {
     topics: BTreeSet<String>,
     version: i64,
     timestamp: i64,
 }
 
 /// The state machine of one consumer group.
-pub(super) type ConsumerGroup = Membership<Consumer>;
+pub(super) type ConsumerGroup = ModernGroup<ConsumerGroupData>;
 
 /// The state that only a consumer group has.
 #[derive(Debug, Default)]
-pub(super) struct Consumer {
-    resolved: BTreeMap<String, Resolved>,
+pub(super) struct ConsumerGroupData {
+    resolved: BTreeMap<String, ResolvedRegex>,
     /// Whether the log has a partition metadata record from Kafka before 4.1, which must be
     /// deleted.
     has_partition_metadata: bool,
@@ -82,15 +82,15 @@ pub(super) struct Consumer {
     /// The member that owns each partition, including partitions pending revocation.
     owners: HashMap<Uuid, BTreeMap<i32, Arc<str>>>,
     /// For each topic, the members that name it plus the regular expressions that match it.
-    topics: Counts,
-    regexes: Counts,
-    assignors: Counts,
+    topics: NameCounts,
+    regexes: NameCounts,
+    assignors: NameCounts,
     classic_members: usize,
     /// The number of classic members that support each protocol.
-    classic_protocols: Counts,
+    classic_protocols: NameCounts,
 
     // State that is not stored in the log.
-    resolving: Option<Resolving>,
+    resolving: Option<RegexResolution>,
 }
 
 impl ConsumerGroup {
@@ -99,7 +99,7 @@ impl ConsumerGroup {
         self.own.owners.get(&topic)?.get(&partition).map(|id| &**id)
     }
 
-    fn static_member(&self, instance_id: &str) -> Option<&Member> {
+    fn static_member(&self, instance_id: &str) -> Option<&ConsumerGroupMember> {
         let id = self.own.static_members.get(instance_id)?;
         Some(self.members.get(id).expect("a static member is a member"))
     }

@@ -15,11 +15,11 @@ use ringlog_wire::api::consumer_group_heartbeat::TopicPartitions;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::GroupError;
-use super::member::{Epochs, Member, MemberState};
+use super::member::{Epochs, ConsumerGroupMember, MemberState};
 use crate::group::assignor::Partitions;
 
 /// The inputs for reconciling one member.
-pub(super) struct Goal<'a> {
+pub(super) struct ReconciliationInput<'a> {
     /// The target's epoch.
     pub epoch: i32,
     /// The member's part of the target.
@@ -34,10 +34,10 @@ pub(super) struct Goal<'a> {
     pub is_held: &'a dyn Fn(Uuid, i32) -> bool,
 }
 
-impl Goal<'_> {
+impl ReconciliationInput<'_> {
     /// Reconciles a member that is behind its target or has changed its subscription. Fails with
     /// FENCED_MEMBER_EPOCH if its state is unknown and it still owns partitions.
-    pub fn reconcile(&self, member: &Member) -> Result<Member, GroupError> {
+    pub fn reconcile(&self, member: &ConsumerGroupMember) -> Result<ConsumerGroupMember, GroupError> {
         Ok(match member.state {
             MemberState::Stable if member.epoch != self.epoch => self.next(member),
             MemberState::Stable => self.drop_unsubscribed(member),
@@ -80,7 +80,7 @@ impl Goal<'_> {
 
     /// Revokes the partitions of topics that the member no longer subscribes to. All other changes
     /// wait for the next target.
-    fn drop_unsubscribed(&self, member: &Member) -> Member {
+    fn drop_unsubscribed(&self, member: &ConsumerGroupMember) -> ConsumerGroupMember {
         let mut next = member.clone();
         next.assigned.retain(|topic, of| {
             let subscribed = self.subscribed.contains(topic);
@@ -102,7 +102,7 @@ impl Goal<'_> {
         next
     }
 
-    fn next(&self, member: &Member) -> Member {
+    fn next(&self, member: &ConsumerGroupMember) -> ConsumerGroupMember {
         let none = BTreeSet::new();
         let mut keeps = Epochs::new();
         let mut gives_up = Epochs::new();
@@ -132,7 +132,7 @@ impl Goal<'_> {
     }
 
     /// Assigns the member's target partitions that are free; returns whether others remain.
-    fn take_free(&self, member: &Member, assigned: &mut Epochs) -> bool {
+    fn take_free(&self, member: &ConsumerGroupMember, assigned: &mut Epochs) -> bool {
         let mut waits = false;
         for (topic, partitions) in self.target {
             if !self.subscribed.contains(topic) {

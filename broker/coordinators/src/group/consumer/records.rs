@@ -9,8 +9,8 @@ use ringlog_wire::records::group::{
     GroupRecord,
 };
 
-use super::member::Member;
-use super::{ConsumerGroup, Resolved};
+use super::member::ConsumerGroupMember;
+use super::{ConsumerGroup, ResolvedRegex};
 use crate::group::assignor::Partitions;
 use crate::group::records::stored_partitions;
 
@@ -27,11 +27,11 @@ pub(super) fn partition_metadata_tombstone(group: &str) -> GroupRecord {
     GroupRecord::ConsumerGroupPartitionMetadata { key, value: None }
 }
 
-pub(super) fn member_metadata(group: &str, member: &str, value: Option<&Member>) -> GroupRecord {
+pub(super) fn member_metadata(group: &str, member: &str, value: Option<&ConsumerGroupMember>) -> GroupRecord {
     let group_id = group.to_string();
     let member_id = member.to_string();
     let key = ConsumerGroupMemberMetadataKey { group_id, member_id };
-    let value = value.map(Member::metadata_value);
+    let value = value.map(ConsumerGroupMember::metadata_value);
     GroupRecord::ConsumerGroupMemberMetadata { key, value }
 }
 
@@ -53,15 +53,15 @@ pub(super) fn target(group: &str, member: &str, value: Option<&Partitions>) -> G
     GroupRecord::ConsumerGroupTargetAssignmentMember { key, value }
 }
 
-pub(super) fn assignment(group: &str, member: &str, value: Option<&Member>) -> GroupRecord {
+pub(super) fn assignment(group: &str, member: &str, value: Option<&ConsumerGroupMember>) -> GroupRecord {
     let group_id = group.to_string();
     let member_id = member.to_string();
     let key = ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id };
-    let value = value.map(Member::assignment_value);
+    let value = value.map(ConsumerGroupMember::assignment_value);
     GroupRecord::ConsumerGroupCurrentMemberAssignment { key, value }
 }
 
-pub(super) fn regex(group: &str, regex: &str, value: Option<&Resolved>) -> GroupRecord {
+pub(super) fn regex(group: &str, regex: &str, value: Option<&ResolvedRegex>) -> GroupRecord {
     let group_id = group.to_string();
     let regular_expression = regex.to_string();
     let key = ConsumerGroupRegularExpressionKey { group_id, regular_expression };

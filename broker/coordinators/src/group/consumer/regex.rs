@@ -66,12 +66,12 @@ pub enum RegexError {
 
 /// A compiled expression.
 #[derive(Clone, Debug)]
-pub struct Expression {
+pub struct CompiledRegex {
     regex: Regex,
     states: usize,
 }
 
-impl Expression {
+impl CompiledRegex {
     /// Whether the whole of a topic's name or of a transactional id matches.
     pub fn is_match(&self, name: &str) -> bool {
         self.regex.is_match(name.as_bytes())
@@ -84,7 +84,7 @@ impl Expression {
 }
 
 /// Compiles an expression that a whole name has to match.
-pub fn compile(pattern: &str) -> Result<Expression, RegexError> {
+pub fn compile(pattern: &str) -> Result<CompiledRegex, RegexError> {
     if pattern.len() > REGEX_BYTES_MAX {
         return Err(RegexError::TooLong);
     }
@@ -96,7 +96,7 @@ pub fn compile(pattern: &str) -> Result<Expression, RegexError> {
         builder.unicode(!ignores_case);
         builder.octal(true).size_limit(program_bytes).dfa_size_limit(DFA_BYTES_MAX);
         match builder.build() {
-            Ok(regex) => return Ok(Expression { regex, states: program_bytes / STATE_BYTES }),
+            Ok(regex) => return Ok(CompiledRegex { regex, states: program_bytes / STATE_BYTES }),
             Err(::regex::Error::CompiledTooBig(_)) => {}
             Err(error) => {
                 // The last line describes the error. The earlier lines only show its position.

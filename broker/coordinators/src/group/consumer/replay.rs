@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use ringlog_wire::records::group::GroupRecord;
 
-use super::member::{ENTRY_BYTES, Member, pairs, texts};
-use super::{Consumer, ConsumerGroup, Resolved};
+use super::member::{ENTRY_BYTES, ConsumerGroupMember, pairs, texts};
+use super::{ConsumerGroupData, ConsumerGroup, ResolvedRegex};
 use crate::group::assignor::Partitions;
-use crate::group::membership::{GroupMember, Protocol};
-use crate::group::records::{Kind, read_partitions};
+use crate::group::membership::{GroupMember, GroupProtocol};
+use crate::group::records::{ModernGroupKind, read_partitions};
 use crate::memory::release_if_empty;
 
 impl ConsumerGroup {
@@ -43,10 +43,10 @@ impl ConsumerGroup {
             GroupRecord::ConsumerGroupCurrentMemberAssignment { key, value: None }
                 if self.members.contains_key(&key.member_id) =>
             {
-                self.change_member(&key.member_id, Member::clear_assignment);
+                self.change_member(&key.member_id, ConsumerGroupMember::clear_assignment);
             }
             GroupRecord::ConsumerGroupRegularExpression { key, value } => {
-                let resolved = value.as_ref().map(|value| Resolved {
+                let resolved = value.as_ref().map(|value| ResolvedRegex {
                     topics: value.topics.iter().cloned().collect(),
                     version: value.version,
                     timestamp: value.timestamp,
@@ -57,7 +57,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn put_resolved(&mut self, regex: &str, resolved: Option<Resolved>) {
+    fn put_resolved(&mut self, regex: &str, resolved: Option<ResolvedRegex>) {
         if let Some(old) = self.own.resolved.remove(regex) {
             self.bytes -= resolved_bytes(regex, &old);
             self.own.topics.remove(&old.topics);
@@ -71,16 +71,16 @@ impl ConsumerGroup {
     }
 }
 
-fn resolved_bytes(regex: &str, resolved: &Resolved) -> usize {
+fn resolved_bytes(regex: &str, resolved: &ResolvedRegex) -> usize {
     regex.len() + ENTRY_BYTES + 2 * texts(&resolved.topics)
 }
 
-impl Protocol for Consumer {
-    const KIND: Kind = Kind::Consumer;
-    type Member = Member;
+impl GroupProtocol for ConsumerGroupData {
+    const KIND: ModernGroupKind = ModernGroupKind::Consumer;
+    type Member = ConsumerGroupMember;
     type Target = Partitions;
 
-    fn index(&mut self, _: &str, member: &Member) {
+    fn index(&mut self, _: &str, member: &ConsumerGroupMember) {
         self.topics.add(&member.topics);
         self.regexes.add(member.regex());
         self.assignors.add(&member.assignor);
@@ -97,7 +97,7 @@ impl Protocol for Consumer {
         }
     }
 
-    fn unindex(&mut self, _: &str, member: &Member) {
+    fn unindex(&mut self, _: &str, member: &ConsumerGroupMember) {
         self.topics.remove(&member.topics);
         self.regexes.remove(member.regex());
         self.assignors.remove(&member.assignor);

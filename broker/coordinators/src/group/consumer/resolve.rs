@@ -10,18 +10,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::group::GroupRecord;
 
-use super::resolving::{Begun, Current, Resolving};
-use super::step::Context;
-use super::target::Change;
-use super::{ConsumerGroup, GroupError, Resolved, records, regex};
-use crate::group::any::Client;
+use super::resolving::{ResolutionStart, CurrentRegex, RegexResolution};
+use super::step::ConsumerGroupContext;
+use super::target::MemberChange;
+use super::{ConsumerGroup, GroupError, ResolvedRegex, records, regex};
+use crate::group::any::ClientInfo;
 use crate::group::membership::GroupMember;
 use crate::group::rules;
 
 /// The minimum time between two resolutions of a group's regular expressions, in milliseconds.
 const REFRESH_MS_MIN: i64 = 10_000;
-/// The matching budget of one timer call, in steps ([`regex::Expression::steps`]). It takes about
-/// 10 ms in the worst case, and usually much less.
+/// The matching budget of one timer call, in steps ([`regex::CompiledRegex::steps`]). It takes
+/// about 10 ms in the worst case, and usually much less.
 const STEPS_PER_CALL: usize = 4_000_000;
 
 /// The effect of a step on the group's regular expressions.
@@ -32,7 +32,7 @@ pub(super) struct RegexChange {
     /// Whether the new expression is already resolved, or absent.
     pub resolved: bool,
     /// The resolution to start, if the expressions must be resolved.
-    pub resolve: Option<Resolving>,
+    pub resolve: Option<RegexResolution>,
 }
 
 impl ConsumerGroup {
@@ -40,9 +40,9 @@ impl ConsumerGroup {
     /// compile.
     pub(super) fn change_regex(
         &self,
-        at: &Context<'_>,
-        client: &Client,
-        change: Change<'_>,
+        at: &ConsumerGroupContext<'_>,
+        client: &ClientInfo,
+        change: MemberChange<'_>,
         records: &mut Vec<GroupRecord>,
     ) -> Result<RegexChange, GroupError> {
         let old = change.before.regex();
@@ -72,12 +72,12 @@ impl ConsumerGroup {
 
     fn refresh(
         &self,
-        at: &Context<'_>,
-        client: &Client,
+        at: &ConsumerGroupContext<'_>,
+        client: &ClientInfo,
         old: Option<&str>,
         new: Option<&str>,
         must: bool,
-    ) -> Option<Resolving> {
+    ) -> Option<RegexResolution> {
         if (!must && self.own.regexes.names().next().is_none()) || self.own.resolving.is_some() {
             return None;
         }
@@ -103,25 +103,25 @@ impl ConsumerGroup {
         let since_ms = at.now_ms;
         let rights = client.rights.clone();
         let resolving =
-            Resolving { since_ms, rights, todo, current: None, done: BTreeMap::new(), begun: None };
+            RegexResolution { since_ms, rights, todo, current: None, done: BTreeMap::new(), begun: None };
         (refresh && !resolving.todo.is_empty()).then_some(resolving)
     }
 
     /// Does one turn's share of the resolution. When the last expression is resolved, applies and
     /// returns the resulting records.
-    pub(super) fn resolve_turn(&mut self, at: &Context<'_>) -> Vec<GroupRecord> {
+    pub(super) fn resolve_turn(&mut self, at: &ConsumerGroupContext<'_>) -> Vec<GroupRecord> {
         let Some(mut resolving) = self.own.resolving.take() else { return Vec::new() };
         let now = at.topics.version();
-        let begun = resolving.begun.get_or_insert(Begun { version: now, at_ms: at.now_ms });
+        let begun = resolving.begun.get_or_insert(ResolutionStart { version: now, at_ms: at.now_ms });
         if begun.version != now {
             // Topics that changed meanwhile may be missed. Version 0 forces a new resolution.
             begun.version = 0;
         }
-        let Begun { version, at_ms: begun_ms } = *begun;
+        let ResolutionStart { version, at_ms: begun_ms } = *begun;
         let mut steps = STEPS_PER_CALL;
         loop {
             let current = resolving.current.take();
-            let next = || Some(Current::new(resolving.todo.pop_first()?, &mut steps));
+            let next = || Some(CurrentRegex::new(resolving.todo.pop_first()?, &mut steps));
             let Some(mut current) = current.or_else(next) else { break };
             if current.advance(at, resolving.rights.as_deref(), &mut steps) {
                 resolving.done.insert(current.pattern, current.topics);
@@ -145,7 +145,7 @@ impl ConsumerGroup {
 
     fn resolved_records(
         &self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         done: BTreeMap<String, BTreeSet<String>>,
         version: i64,
         timestamp: i64,
@@ -164,7 +164,7 @@ impl ConsumerGroup {
                 after.remove(old);
                 after.add(&topics);
             }
-            let resolved = Resolved { topics, version, timestamp };
+            let resolved = ResolvedRegex { topics, version, timestamp };
             records.push(records::regex(&self.id, &pattern, Some(&resolved)));
         }
         self.write_epoch(at, &after, bump, &mut records);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringlog_metadata::access::KeptRights;
 
 use super::regex;
-use super::step::Context;
+use super::step::ConsumerGroupContext;
 use crate::group::rules;
 
 /// The cost of compiling 1 byte of a regular expression, in matching steps.
@@ -15,47 +15,47 @@ const COMPILE_STEPS_PER_BYTE: usize = 1_000;
 
 /// A resolution in progress: the regular expressions that are waiting, being matched, and done.
 #[derive(Clone, Debug)]
-pub(super) struct Resolving {
+pub(super) struct RegexResolution {
     /// When the resolution was requested.
     pub since_ms: i64,
     /// The rights of the member who requested it, if the broker has an authorizer.
     pub rights: Option<Arc<KeptRights>>,
     pub todo: BTreeSet<String>,
-    pub current: Option<Current>,
+    pub current: Option<CurrentRegex>,
     pub done: BTreeMap<String, BTreeSet<String>>,
-    pub begun: Option<Begun>,
+    pub begun: Option<ResolutionStart>,
 }
 
 /// The version of the topic metadata and the time at which matching began.
 #[derive(Clone, Debug)]
-pub(super) struct Begun {
+pub(super) struct ResolutionStart {
     pub version: i64,
     pub at_ms: i64,
 }
 
 /// The regular expression that is being matched.
 #[derive(Clone, Debug)]
-pub(super) struct Current {
+pub(super) struct CurrentRegex {
     pub pattern: String,
     /// `None` if the pattern does not compile. Such a pattern matches no topic.
-    regex: Option<regex::Expression>,
+    regex: Option<regex::CompiledRegex>,
     pub topics: BTreeSet<String>,
     /// The number of topic names that have been tested so far.
     position: usize,
 }
 
-impl Current {
-    pub fn new(pattern: String, steps: &mut usize) -> Current {
+impl CurrentRegex {
+    pub fn new(pattern: String, steps: &mut usize) -> CurrentRegex {
         *steps = steps.saturating_sub(pattern.len() * COMPILE_STEPS_PER_BYTE);
         // Ringlog validates a pattern on subscription, but one from Kafka's log may not compile.
         let regex = regex::compile(&pattern).ok();
-        Current { pattern, regex, topics: BTreeSet::new(), position: 0 }
+        CurrentRegex { pattern, regex, topics: BTreeSet::new(), position: 0 }
     }
 
     /// Tests topic names until `steps` is used up. Returns true if all names have been tested.
     pub fn advance(
         &mut self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         rights: Option<&KeptRights>,
         steps: &mut usize,
     ) -> bool {

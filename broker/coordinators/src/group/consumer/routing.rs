@@ -17,15 +17,15 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 
 use super::kind::NODES_BYTES;
 use super::member::texts;
-use super::{ConsumerGroup, Context, Downgrade, GroupError, GroupOutcome, Member};
+use super::{ConsumerGroup, ConsumerGroupContext, DowngradedGroup, GroupError, GroupOutcome, ConsumerGroupMember};
 use crate::group::any::AnyGroup;
-use crate::group::any::Client;
+use crate::group::any::ClientInfo;
 use crate::group::classic::ClassicGroup;
-use crate::group::event::Output;
+use crate::group::event::GroupOutput;
 use crate::group::kind::Group;
-use crate::group::records::{self, Kind};
+use crate::group::records::{self, ModernGroupKind};
 use crate::group::rules;
-use crate::group::{ConsumerHeartbeat, Groups, Now};
+use crate::group::{ConsumerHeartbeat, GroupCoordinator, EventContext};
 
 /// The memory use of a new group with one member in bytes, excluding its subscription.
 const NEW_MEMBER_BYTES: usize = NODES_BYTES + 2_048;
@@ -43,7 +43,7 @@ impl ConsumerHeartbeat {
 }
 
 /// The approximate size of a member's stored subscription.
-fn known_bytes(member: &Member) -> usize {
+fn known_bytes(member: &ConsumerGroupMember) -> usize {
     let others = [&member.instance_id, &member.rack_id, &member.regex, &member.assignor];
     texts(member.topics.iter().chain(others.into_iter().flatten()))
 }
@@ -55,13 +55,13 @@ pub(in crate::group) fn refused(error: GroupError) -> ConsumerGroupHeartbeatResp
     ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
 }
 
-impl Groups {
+impl GroupCoordinator {
     pub(in crate::group) fn consumer_heartbeat(
         &mut self,
-        now: Now<'_>,
+        now: EventContext<'_>,
         call: &ConsumerHeartbeat,
         ids: &mut dyn FnMut() -> Uuid,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
         let ConsumerHeartbeat { client, version, request } = call;
         ConsumerGroup::check_heartbeat(*version, request, &self.config.consumer)?;
@@ -74,7 +74,7 @@ impl Groups {
             Some(Group::Consumer(_)) => self
                 .on_consumer(now, id, out, |group, at| group.heartbeat(at, client, request, ids)),
             Some(Group::Classic(_)) | None if joins => self.begin_consumers(now, call, ids, out),
-            _ => Err(self.no_group_for_heartbeat(Kind::Consumer, id, request.member_epoch)),
+            _ => Err(self.no_group_for_heartbeat(ModernGroupKind::Consumer, id, request.member_epoch)),
         }
     }
 
@@ -93,7 +93,7 @@ impl Groups {
         match known.map(|member| COPIES * known_bytes(member)) {
             Some(before) => self.admit(&request.group_id, subscription.saturating_sub(before)),
             None => {
-                let Client { id, host, .. } = &call.client;
+                let ClientInfo { id, host, .. } = &call.client;
                 let names = request.group_id.len() + request.member_id.len();
                 let bytes = NEW_MEMBER_BYTES + subscription + 8 * names + id.len() + host.len();
                 self.admit(&request.group_id, bytes)
@@ -105,15 +105,15 @@ impl Groups {
     /// group, or upgrades a classic group that has members.
     fn begin_consumers(
         &mut self,
-        now: Now<'_>,
+        now: EventContext<'_>,
         call: &ConsumerHeartbeat,
         ids: &mut dyn FnMut() -> Uuid,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
         let ConsumerHeartbeat { client, request, .. } = call;
         let id = request.group_id.as_str();
         let config = &self.config.consumer.for_group(id, now.topics);
-        let at = Context { now_ms: now.now_ms, topics: now.topics, config };
+        let at = ConsumerGroupContext { now_ms: now.now_ms, topics: now.topics, config };
         let (mut group, mut records) = match self.groups.get(id) {
             Some(Group::Classic(classic)) if !AnyGroup::is_empty(&**classic) => {
                 let rights = client.rights.as_deref();
@@ -146,17 +146,17 @@ impl Groups {
     /// count.
     pub(in crate::group) fn on_consumer<R>(
         &mut self,
-        now: Now<'_>,
+        now: EventContext<'_>,
         id: &str,
-        out: &mut Output,
-        what: impl FnOnce(&mut ConsumerGroup, &Context<'_>) -> Result<GroupOutcome<R>, GroupError>,
+        out: &mut GroupOutput,
+        what: impl FnOnce(&mut ConsumerGroup, &ConsumerGroupContext<'_>) -> Result<GroupOutcome<R>, GroupError>,
     ) -> Result<R, GroupError> {
-        let Groups { config, groups, timers, .. } = self;
+        let GroupCoordinator { config, groups, timers, .. } = self;
         let Some(Group::Consumer(group)) = groups.get_mut(id) else {
             unreachable!("it was looked up")
         };
         let config = &config.consumer.for_group(id, now.topics);
-        let at = Context { now_ms: now.now_ms, topics: now.topics, config };
+        let at = ConsumerGroupContext { now_ms: now.now_ms, topics: now.topics, config };
         let bytes = group.bytes();
         let answer = what(group, &at);
         self.meter.resize(id, bytes, group.bytes());
@@ -172,9 +172,9 @@ impl Groups {
 
     /// Replaces a consumer group with a classic group. `out` already has the old group's
     /// tombstones.
-    fn downgrade(&mut self, now_ms: i64, id: Arc<str>, downgrade: Downgrade, out: &mut Output) {
+    fn downgrade(&mut self, now_ms: i64, id: Arc<str>, downgrade: DowngradedGroup, out: &mut GroupOutput) {
         self.remove_group(&id);
-        let Downgrade { group, rebalance } = downgrade;
+        let DowngradedGroup { group, rebalance } = downgrade;
         let group = ClassicGroup::downgraded(id.clone(), group, now_ms);
         out.records.push(records::group(&id, Some(group.written())));
         self.position += 1;
@@ -187,16 +187,16 @@ impl Groups {
     /// Describes one group for ConsumerGroupDescribe.
     pub(in crate::group) fn describe_consumers(
         &self,
-        now: Now<'_>,
+        now: EventContext<'_>,
         group_id: String,
     ) -> DescribedGroup {
         if let Some(Group::Consumer(group)) = self.groups.get(group_id.as_str())
             && !group_id.is_empty()
         {
-            let Now { now_ms, topics } = now;
-            return group.describe(&Context { now_ms, topics, config: &self.config.consumer });
+            let EventContext { now_ms, topics } = now;
+            return group.describe(&ConsumerGroupContext { now_ms, topics, config: &self.config.consumer });
         }
-        let (error_code, error_message) = self.no_description(Kind::Consumer, &group_id);
+        let (error_code, error_message) = self.no_description(ModernGroupKind::Consumer, &group_id);
         DescribedGroup { group_id, error_code, error_message, ..Default::default() }
     }
 }

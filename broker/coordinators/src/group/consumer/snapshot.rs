@@ -40,7 +40,7 @@ pub struct ClassicMember {
 
 /// The result of a downgrade: a stable classic group whose members have their target assignments.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Downgrade {
+pub struct DowngradedGroup {
     /// The classic group. The caller must still write its record.
     pub group: ClassicSnapshot,
     /// Whether the members must rejoin, because the target assignment is out of date.

@@ -3,12 +3,12 @@
 use ringlog_wire::records::group::GroupRecord;
 
 use super::config::ConsumerGroupConfig;
-use super::snapshot::Downgrade;
+use super::snapshot::DowngradedGroup;
 use crate::TopicsView;
 
 /// The time, metadata and settings that a step works with.
 #[derive(Clone, Copy)]
-pub struct Context<'a> {
+pub struct ConsumerGroupContext<'a> {
     /// The time, in milliseconds since 1970.
     pub now_ms: i64,
     /// The current topic metadata.
@@ -26,7 +26,7 @@ pub struct GroupOutcome<R> {
     pub response: R,
     /// The classic group that replaces this group, if any. `records` then delete the consumer
     /// group.
-    pub downgrade: Option<Downgrade>,
+    pub downgrade: Option<DowngradedGroup>,
 }
 
 impl<R> GroupOutcome<R> {

@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use ringlog_wire::Uuid;
 use ringlog_wire::records::group::GroupRecord;
 
-use super::member::Member;
-use super::step::Context;
+use super::member::ConsumerGroupMember;
+use super::step::ConsumerGroupContext;
 use super::{ConsumerGroup, records};
 use crate::TopicsView;
 use crate::group::assignor::{Assignor, GroupSpec, MemberSpec, Partitions};
-use crate::group::counts::Counts;
+use crate::group::counts::NameCounts;
 use crate::group::hash;
 use crate::group::membership::GroupMember;
 
 /// A member's state before and after a change.
 #[derive(Clone, Copy)]
-pub(super) struct Change<'a> {
-    pub before: &'a Member,
-    pub after: &'a Member,
+pub(super) struct MemberChange<'a> {
+    pub before: &'a ConsumerGroupMember,
+    pub after: &'a ConsumerGroupMember,
 }
 
 impl ConsumerGroup {
@@ -26,8 +26,8 @@ impl ConsumerGroup {
     /// group's epoch.
     pub(super) fn bump_epoch(
         &self,
-        at: &Context<'_>,
-        change: Change<'_>,
+        at: &ConsumerGroupContext<'_>,
+        change: MemberChange<'_>,
         subscription_changed: bool,
         records: &mut Vec<GroupRecord>,
     ) -> i32 {
@@ -54,8 +54,8 @@ impl ConsumerGroup {
     /// group's epoch.
     pub(super) fn write_epoch(
         &self,
-        at: &Context<'_>,
-        topics: &Counts,
+        at: &ConsumerGroupContext<'_>,
+        topics: &NameCounts,
         bump: bool,
         records: &mut Vec<GroupRecord>,
     ) -> i32 {
@@ -72,9 +72,9 @@ impl ConsumerGroup {
     /// group epoch is newer and the assignment interval has passed.
     pub(super) fn update_target(
         &self,
-        at: &Context<'_>,
+        at: &ConsumerGroupContext<'_>,
         group_epoch: i32,
-        change: Change<'_>,
+        change: MemberChange<'_>,
         records: &mut Vec<GroupRecord>,
     ) -> (i32, Partitions) {
         if self.target_epoch >= group_epoch
@@ -98,14 +98,14 @@ impl ConsumerGroup {
     }
 
     /// Whether `member` is a static member that replaces a member with the same instance id.
-    fn replaced_by(&self, member: &Member) -> bool {
+    fn replaced_by(&self, member: &ConsumerGroupMember) -> bool {
         let instance = member.instance_id.as_ref();
         let holder = instance.and_then(|instance| self.own.static_members.get(instance));
         holder.is_some_and(|holder| *holder != member.id)
     }
 
     /// The target of a member. A static member that replaces another inherits that member's target.
-    pub(super) fn target_of(&self, member: &Member) -> Partitions {
+    pub(super) fn target_of(&self, member: &ConsumerGroupMember) -> Partitions {
         let id = match &member.instance_id {
             None => Some(&member.id),
             Some(instance) => self.own.static_members.get(instance),
@@ -117,7 +117,7 @@ impl ConsumerGroup {
     /// expression that is not resolved yet matches no topic.
     pub(super) fn subscribed_topics(
         &self,
-        member: &Member,
+        member: &ConsumerGroupMember,
         view: &dyn TopicsView,
     ) -> BTreeMap<Uuid, i32> {
         let by_regex = member.regex().into_iter().flat_map(|regex| self.matched_by(regex));
@@ -129,7 +129,7 @@ impl ConsumerGroup {
         self.own.resolved.get(regex).into_iter().flat_map(|resolved| &resolved.topics)
     }
 
-    fn group_spec(&self, at: &Context<'_>, changed: &Member) -> GroupSpec {
+    fn group_spec(&self, at: &ConsumerGroupContext<'_>, changed: &ConsumerGroupMember) -> GroupSpec {
         let replaced =
             changed.instance_id.as_ref().and_then(|instance| self.own.static_members.get(instance));
         let others = self
@@ -152,7 +152,7 @@ impl ConsumerGroup {
 
     /// The assignor that most members prefer. Falls back to the default if no member has a
     /// preference or the preferred assignor is not configured.
-    fn preferred_assignor(&self, at: &Context<'_>, change: Change<'_>) -> Assignor {
+    fn preferred_assignor(&self, at: &ConsumerGroupContext<'_>, change: MemberChange<'_>) -> Assignor {
         let mut wanted = self.own.assignors.clone();
         wanted.remove(&change.before.assignor);
         wanted.add(&change.after.assignor);

@@ -10,16 +10,16 @@ use ringlog_wire::api::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 
-use crate::Ticket;
+use crate::RequestTicket;
 use crate::group::rules::assignment_bytes;
-use crate::group::{Client, GroupError};
+use crate::group::{ClientInfo, GroupError};
 use crate::share::state::{StateError, StateRequest};
 
 /// The result of each request of a [`StateCall`].
 pub type StateResults = BTreeMap<TopicPartition, Result<(), StateError>>;
 
 /// Requests to the share coordinator. The runtime answers all of them with one
-/// [`Event::StateAnswered`], unless it unloads the group coordinator first.
+/// [`ShareGroupEvent::StateAnswered`], unless it unloads the group coordinator first.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StateCall {
     /// The group id.
@@ -31,12 +31,12 @@ pub struct StateCall {
 /// An input for a share group.
 #[allow(missing_docs, reason = "a request is described at its type")]
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
-    Heartbeat(Ticket, Heartbeat),
-    Describe(Ticket, Describe),
-    Initialized(Ticket, Initialized),
-    AlterOffsets(Ticket, AlterOffsets),
-    DeleteOffsets(Ticket, DeleteOffsets),
+pub enum ShareGroupEvent {
+    Heartbeat(RequestTicket, ShareHeartbeat),
+    Describe(RequestTicket, DescribeShareGroup),
+    Initialized(RequestTicket, ListInitializedPartitions),
+    AlterOffsets(RequestTicket, AlterOffsets),
+    DeleteOffsets(RequestTicket, DeleteOffsets),
     /// The share coordinator has answered a [`StateCall`]. This event gets no reply.
     StateAnswered {
         /// The group id.
@@ -48,23 +48,23 @@ pub enum Event {
 
 /// ShareGroupHeartbeat.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Heartbeat {
+pub struct ShareHeartbeat {
     /// The request's sender.
-    pub client: Client,
+    pub client: ClientInfo,
     /// The request.
     pub request: ShareGroupHeartbeatRequest,
 }
 
 /// One group of a ShareGroupDescribe.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Describe {
+pub struct DescribeShareGroup {
     /// The group id.
     pub group_id: String,
 }
 
 /// Asks which partitions of a group have a state, for DescribeShareGroupOffsets.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Initialized {
+pub struct ListInitializedPartitions {
     /// The group id.
     pub group_id: Arc<str>,
 }
@@ -87,16 +87,16 @@ pub struct DeleteOffsets {
     pub topics: Vec<Uuid>,
 }
 
-impl Event {
+impl ShareGroupEvent {
     /// Whether the event changes nothing.
     pub fn is_query(&self) -> bool {
-        matches!(self, Event::Describe(..) | Event::Initialized(..))
+        matches!(self, ShareGroupEvent::Describe(..) | ShareGroupEvent::Initialized(..))
     }
 }
 
-/// The response to an [`Event`].
+/// The response to an [`ShareGroupEvent`].
 #[derive(Clone, Debug, PartialEq)]
-pub enum Response {
+pub enum ShareGroupResponse {
     /// The response to ShareGroupHeartbeat.
     Heartbeat(ShareGroupHeartbeatResponse),
     /// The result for one group of a ShareGroupDescribe.
@@ -107,11 +107,11 @@ pub enum Response {
     Offsets(Result<StateResults, GroupError>),
 }
 
-impl Response {
+impl ShareGroupResponse {
     /// The approximate memory use of a description, in bytes. Other responses count as 0.
     pub fn bytes(&self) -> usize {
         match self {
-            Response::Describe(group) => group.members.iter().map(described_bytes).sum(),
+            ShareGroupResponse::Describe(group) => group.members.iter().map(described_bytes).sum(),
             _ => 0,
         }
     }

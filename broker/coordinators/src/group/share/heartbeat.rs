@@ -11,17 +11,17 @@ use ringlog_wire::api::share_group_heartbeat::{
 
 use super::assignor::{self, Assignable, Subscriber};
 use super::replay::partitions_bytes;
-use super::states::States;
-use super::{Current, Member, Metadata, ShareGroup, records};
+use super::states::StatePartitionMetadata;
+use super::{CurrentAssignment, ShareGroupMember, MemberMetadata, ShareGroup, records};
 use crate::TopicsView;
 use crate::group::assignor::Partitions;
 use crate::group::membership::GroupMember;
-use crate::group::{Client, GroupError, GroupRecord, Now, hash, rules};
+use crate::group::{ClientInfo, GroupError, GroupRecord, EventContext, hash, rules};
 use crate::share::state::{NO_START_OFFSET, StateRequest};
 
 /// A change to a group that is decided, but not yet applied.
 #[derive(Default)]
-pub(super) struct Change {
+pub(super) struct ShareGroupChange {
     pub records: Vec<GroupRecord>,
     /// By how many bytes the group's memory grows.
     pub growth: isize,
@@ -29,13 +29,13 @@ pub(super) struct Change {
     pub requests: Vec<(TopicPartition, StateRequest)>,
 }
 
-impl Change {
+impl ShareGroupChange {
     fn resize(&mut self, before: usize, after: usize) {
         self.growth += after as isize - before as isize;
     }
 
     /// Adds the record that replaces the group's states, if they differ.
-    pub fn set_states(&mut self, group: &ShareGroup, states: &States) {
+    pub fn set_states(&mut self, group: &ShareGroup, states: &StatePartitionMetadata) {
         if *states != group.own.states {
             self.resize(group.own.states.bytes(), states.bytes());
             self.records.push(records::states(&group.id, Some(states)));
@@ -62,13 +62,13 @@ impl ShareGroup {
     /// Decides the heartbeat of a member that joins or stays.
     pub(super) fn stay(
         &self,
-        now: Now<'_>,
+        now: EventContext<'_>,
         settings: &ShareSettings,
-        client: &Client,
+        client: &ClientInfo,
         request: &ShareGroupHeartbeatRequest,
-    ) -> Result<(Change, ShareGroupHeartbeatResponse), GroupError> {
+    ) -> Result<(ShareGroupChange, ShareGroupHeartbeatResponse), GroupError> {
         let id = request.member_id.as_str();
-        let new = Member::default();
+        let new = ShareGroupMember::default();
         self.check_capacity(id, settings.max_size)?;
         let known = self.sender(id, request.member_epoch, |_| true)?;
         if known.is_none() {
@@ -76,14 +76,14 @@ impl ShareGroup {
         }
         let before = known.unwrap_or(&new);
         let named = request.subscribed_topic_names.as_ref();
-        let metadata = Metadata {
+        let metadata = MemberMetadata {
             rack_id: request.rack_id.clone().or_else(|| before.metadata.rack_id.clone()),
             client_id: client.id.clone(),
             client_host: client.host.clone(),
             topics: named
                 .map_or_else(|| before.metadata.topics.clone(), |it| it.iter().cloned().collect()),
         };
-        let mut change = Change::default();
+        let mut change = ShareGroupChange::default();
         if metadata != before.metadata {
             change.records.push(records::metadata(&self.id, id, Some(&metadata)));
         }
@@ -125,7 +125,7 @@ impl ShareGroup {
             assignment: sends_assignment.then(|| assignment(&current.assigned)),
             ..Default::default()
         };
-        change.resize(known.map_or(0, |it| it.bytes(id)), Member { metadata, current }.bytes(id));
+        change.resize(known.map_or(0, |it| it.bytes(id)), ShareGroupMember { metadata, current }.bytes(id));
         Ok((change, response))
     }
 
@@ -133,10 +133,10 @@ impl ShareGroup {
     /// one. Returns the group epoch, and the partitions to initialize now.
     fn update_epoch(
         &self,
-        now: Now<'_>,
+        now: EventContext<'_>,
         before: &BTreeSet<String>,
         after: &BTreeSet<String>,
-        change: &mut Change,
+        change: &mut ShareGroupChange,
     ) -> (i32, Vec<TopicPartition>) {
         let is_retry_due = self.own.retry_ms.is_some_and(|at_ms| at_ms <= now.now_ms);
         if before == after && self.is_compared(now.topics) && !is_retry_due {
@@ -198,11 +198,11 @@ impl ShareGroup {
     /// Returns that member's target.
     fn update_target(
         &self,
-        now: Now<'_>,
+        now: EventContext<'_>,
         epoch: i32,
         id: &str,
         topics: &BTreeSet<String>,
-        change: &mut Change,
+        change: &mut ShareGroupChange,
     ) -> Partitions {
         let others = self.members.iter().filter(|(other, _)| *other != id);
         let others = others.map(|(other, member)| (other.as_str(), &member.metadata.topics));
@@ -231,7 +231,7 @@ impl ShareGroup {
     }
 }
 
-impl Current {
+impl CurrentAssignment {
     /// Moves to the target. An old target may have topics that the member no longer subscribes to.
     fn reconciled(
         self,
@@ -239,11 +239,11 @@ impl Current {
         target: Option<&Partitions>,
         topics: &BTreeSet<String>,
         view: &dyn TopicsView,
-    ) -> Current {
+    ) -> CurrentAssignment {
         let mut assigned = target.cloned().unwrap_or_default();
         assigned.retain(|id, _| view.with_id(*id).is_some_and(|(name, _)| topics.contains(name)));
         let previous_epoch = if epoch == self.epoch { self.previous_epoch } else { self.epoch };
-        Current { epoch, previous_epoch, assigned }
+        CurrentAssignment { epoch, previous_epoch, assigned }
     }
 }
 

@@ -32,25 +32,25 @@ mod tests;
 use std::collections::BTreeSet;
 
 pub use event::{
-    AlterOffsets, DeleteOffsets, Describe, Event, Heartbeat, Initialized, Response, StateCall,
+    AlterOffsets, DeleteOffsets, DescribeShareGroup, ShareGroupEvent, ShareHeartbeat, ListInitializedPartitions, ShareGroupResponse, StateCall,
     StateResults,
 };
 use ringlog_metadata::TopicPartition;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_group_describe::{DescribedGroup, Member as DescribedMember};
-use states::States;
+use states::StatePartitionMetadata;
 
-use super::any::{AnyGroup, Committer, Retention};
+use super::any::{AnyGroup, OffsetCommitter, RetentionStart};
 use super::assignor::Partitions;
-use super::counts::Counts;
-use super::membership::Membership;
-use super::records::Kind;
+use super::counts::NameCounts;
+use super::membership::ModernGroup;
+use super::records::ModernGroupKind;
 use super::{GroupRecord, rules};
-use crate::{Ticket, TopicsView};
+use crate::{RequestTicket, TopicsView};
 
 /// What a member has told the coordinator about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Metadata {
+struct MemberMetadata {
     rack_id: Option<String>,
     client_id: String,
     client_host: String,
@@ -59,48 +59,48 @@ struct Metadata {
 
 /// What the coordinator has told a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Current {
+struct CurrentAssignment {
     epoch: i32,
     /// A heartbeat with this epoch is accepted too, because a response may have been lost.
     previous_epoch: i32,
     assigned: Partitions,
 }
 
-impl Default for Current {
-    fn default() -> Current {
-        Current { epoch: 0, previous_epoch: -1, assigned: Partitions::new() }
+impl Default for CurrentAssignment {
+    fn default() -> CurrentAssignment {
+        CurrentAssignment { epoch: 0, previous_epoch: -1, assigned: Partitions::new() }
     }
 }
 
 /// A member. Each of the two parts is one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Member {
-    metadata: Metadata,
-    current: Current,
+pub(super) struct ShareGroupMember {
+    metadata: MemberMetadata,
+    current: CurrentAssignment,
 }
 
 /// The reason for a [`StateCall`], with the request that waits for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Purpose {
+enum StateCallPurpose {
     /// Members have subscribed to partitions that have no state.
     Subscription,
-    AlterOffsets(Ticket),
-    DeleteOffsets(Ticket),
-    DeleteGroup(Ticket),
+    AlterOffsets(RequestTicket),
+    DeleteOffsets(RequestTicket),
+    DeleteGroup(RequestTicket),
 }
 
 /// The state machine of one share group.
-pub(super) type ShareGroup = Membership<Share>;
+pub(super) type ShareGroup = ModernGroup<ShareGroupData>;
 
 /// The state that only a share group has.
 #[derive(Debug, Default)]
-pub(super) struct Share {
-    states: States,
+pub(super) struct ShareGroupData {
+    states: StatePartitionMetadata,
     /// The number of members that subscribe to each topic.
-    subscribers: Counts,
+    subscribers: NameCounts,
 
     // State that is not stored in the log.
-    in_flight: Option<Purpose>,
+    in_flight: Option<StateCallPurpose>,
     /// The number of initializations that have failed in a row.
     failures: u32,
     /// After a failure, the earliest time of the next initialization, in milliseconds.
@@ -114,17 +114,17 @@ impl ShareGroup {
     }
 
     /// The request that waits for the share coordinator, if there is one.
-    pub fn waiting(&self) -> Option<Ticket> {
+    pub fn waiting(&self) -> Option<RequestTicket> {
         match self.own.in_flight? {
-            Purpose::Subscription => None,
-            Purpose::AlterOffsets(to) | Purpose::DeleteOffsets(to) | Purpose::DeleteGroup(to) => {
+            StateCallPurpose::Subscription => None,
+            StateCallPurpose::AlterOffsets(to) | StateCallPurpose::DeleteOffsets(to) | StateCallPurpose::DeleteGroup(to) => {
                 Some(to)
             }
         }
     }
 
     fn describe(&self, topics: &dyn TopicsView) -> DescribedGroup {
-        let described = |(id, Member { metadata, current }): (&String, &Member)| DescribedMember {
+        let described = |(id, ShareGroupMember { metadata, current }): (&String, &ShareGroupMember)| DescribedMember {
             member_id: id.clone(),
             rack_id: metadata.rack_id.clone(),
             member_epoch: current.epoch,
@@ -148,7 +148,7 @@ impl ShareGroup {
 /// A share group has no committed offsets, and it never expires.
 impl AnyGroup for ShareGroup {
     fn kind(&self) -> &'static str {
-        Kind::Share.name()
+        ModernGroupKind::Share.name()
     }
 
     fn state_name(&self) -> &'static str {
@@ -163,7 +163,7 @@ impl AnyGroup for ShareGroup {
         self.own.subscribers.of(topic) > 0
     }
 
-    fn check_commit(&self, _: Committer) -> Result<(), ErrorCode> {
+    fn check_commit(&self, _: OffsetCommitter) -> Result<(), ErrorCode> {
         Err(ErrorCode::GroupIdNotFound)
     }
 
@@ -175,7 +175,7 @@ impl AnyGroup for ShareGroup {
         records::remove_group(self)
     }
 
-    fn retention(&self) -> Option<Retention> {
+    fn retention(&self) -> Option<RetentionStart> {
         None
     }
 

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_metadata::TopicPartition;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::heartbeat::Change;
-use super::{Purpose, ShareGroup, StateResults, records};
+use super::heartbeat::ShareGroupChange;
+use super::{StateCallPurpose, ShareGroup, StateResults, records};
 use crate::TopicsView;
-use crate::group::{GroupError, GroupRecord, Now, rules};
+use crate::group::{GroupError, GroupRecord, EventContext, rules};
 use crate::share::state::StateRequest;
 
 /// Milliseconds before a failed initialization is repeated. Each attempt writes records, so the
@@ -53,7 +53,7 @@ impl ShareGroup {
         view: &dyn TopicsView,
         state_epoch: i32,
         offsets: impl Iterator<Item = (TopicPartition, i64)>,
-        change: &mut Change,
+        change: &mut ShareGroupChange,
     ) -> Result<(), GroupError> {
         let mut states = self.own.states.clone();
         for (partition, start_offset) in offsets {
@@ -76,7 +76,7 @@ impl ShareGroup {
         &self,
         view: &dyn TopicsView,
         offsets: BTreeMap<TopicPartition, i64>,
-    ) -> Result<Change, GroupError> {
+    ) -> Result<ShareGroupChange, GroupError> {
         self.check_idle()?;
         let exists =
             |it: &TopicPartition| view.with_id(it.topic).is_some_and(|(_, count)| it.index < count);
@@ -84,14 +84,14 @@ impl ShareGroup {
             // The shard that has checked the request has older or newer metadata.
             return Err(try_again("A topic is being created or deleted."));
         }
-        let mut change = Change::default();
+        let mut change = ShareGroupChange::default();
         let epoch = self.epoch_after(offsets.keys().copied().collect(), &mut change);
         self.initialize(view, epoch, offsets.into_iter(), &mut change)?;
         Ok(change)
     }
 
     /// A group epoch that is higher than that of any unfinished initialization of `partitions`.
-    fn epoch_after(&self, partitions: Vec<TopicPartition>, change: &mut Change) -> i32 {
+    fn epoch_after(&self, partitions: Vec<TopicPartition>, change: &mut ShareGroupChange) -> i32 {
         if !self.is_unfinished(&partitions) {
             return self.epoch;
         }
@@ -107,9 +107,9 @@ impl ShareGroup {
         &self,
         view: &dyn TopicsView,
         topics: BTreeSet<Uuid>,
-    ) -> Result<Change, GroupError> {
+    ) -> Result<ShareGroupChange, GroupError> {
         self.check_idle()?;
-        let mut change = Change::default();
+        let mut change = ShareGroupChange::default();
         let mut states = self.own.states.clone();
         for topic in topics {
             if let Some((_, count)) = view.with_id(topic)
@@ -128,11 +128,11 @@ impl ShareGroup {
     /// Ends the call in flight. Returns its purpose and the records that note its results.
     pub(super) fn end_call(
         &mut self,
-        now: Now<'_>,
+        now: EventContext<'_>,
         results: &StateResults,
-    ) -> Option<(Purpose, Vec<GroupRecord>)> {
+    ) -> Option<(StateCallPurpose, Vec<GroupRecord>)> {
         let purpose = self.own.in_flight.take()?;
-        let mut change = Change::default();
+        let mut change = ShareGroupChange::default();
         let mut states = self.own.states.clone();
         let failed: BTreeSet<Uuid> = results
             .iter()
@@ -143,20 +143,20 @@ impl ShareGroup {
             match purpose {
                 // A topic starts as a whole. Otherwise the next attempt would take the failed
                 // partitions for added ones, and the group would get all their old records.
-                Purpose::Subscription
+                StateCallPurpose::Subscription
                     if failed.contains(&partition.topic)
                         && !states.has_started(partition.topic) => {}
-                Purpose::Subscription | Purpose::AlterOffsets(_) => {
+                StateCallPurpose::Subscription | StateCallPurpose::AlterOffsets(_) => {
                     states.end_initializing(*partition)
                 }
                 _ if failed.contains(&partition.topic) => {}
-                Purpose::DeleteOffsets(_) | Purpose::DeleteGroup(_) => {
+                StateCallPurpose::DeleteOffsets(_) | StateCallPurpose::DeleteGroup(_) => {
                     states.forget(partition.topic);
                 }
             }
         }
         self.compared_version = None;
-        if purpose == Purpose::Subscription && !failed.is_empty() {
+        if purpose == StateCallPurpose::Subscription && !failed.is_empty() {
             let most_ms = now.topics.share_settings(&self.id).initialize_retry_interval_ms;
             let pause_ms = (RETRY_MS << self.own.failures.min(32)).min(most_ms.into());
             self.own.retry_ms = Some(now.now_ms + pause_ms);
@@ -171,7 +171,7 @@ impl ShareGroup {
 
     /// The record that drops the topics which were deleted, if there are any.
     pub fn forget_deleted_topics(&self, view: &dyn TopicsView) -> Vec<GroupRecord> {
-        let mut change = Change::default();
+        let mut change = ShareGroupChange::default();
         // The share coordinator deletes the states of these topics by itself.
         let mut deleted =
             self.own.states.topics().filter(|id| view.with_id(*id).is_none()).peekable();

@@ -8,8 +8,8 @@ use ringlog_wire::records::share_group::{
     ShareGroupTargetAssignmentMetadataKey, ShareGroupTargetAssignmentMetadataValue,
 };
 
-use super::states::States;
-use super::{Current, Metadata, ShareGroup};
+use super::states::StatePartitionMetadata;
+use super::{CurrentAssignment, MemberMetadata, ShareGroup};
 use crate::group::assignor::Partitions;
 use crate::group::consumer::MemberState;
 use crate::group::records::{GroupRecord, stored_partitions};
@@ -24,7 +24,7 @@ pub(super) fn epoch(group: &str, value: Option<(i32, i64)>) -> GroupRecord {
     GroupRecord::ShareGroupMetadata { key, value }
 }
 
-pub(super) fn metadata(group: &str, member: &str, value: Option<&Metadata>) -> GroupRecord {
+pub(super) fn metadata(group: &str, member: &str, value: Option<&MemberMetadata>) -> GroupRecord {
     let key = ShareGroupMemberMetadataKey { group_id: group.into(), member_id: member.into() };
     let value = value.map(|it| ShareGroupMemberMetadataValue {
         rack_id: it.rack_id.clone(),
@@ -54,7 +54,7 @@ pub(super) fn target(group: &str, member: &str, value: Option<&Partitions>) -> G
     GroupRecord::ShareGroupTargetAssignmentMember { key, value }
 }
 
-pub(super) fn current(group: &str, member: &str, value: Option<&Current>) -> GroupRecord {
+pub(super) fn current(group: &str, member: &str, value: Option<&CurrentAssignment>) -> GroupRecord {
     let group_id = group.to_owned();
     let member_id = member.to_owned();
     let key = ShareGroupCurrentMemberAssignmentKey { group_id, member_id };
@@ -67,9 +67,9 @@ pub(super) fn current(group: &str, member: &str, value: Option<&Current>) -> Gro
     GroupRecord::ShareGroupCurrentMemberAssignment { key, value }
 }
 
-pub(super) fn states(group: &str, value: Option<&States>) -> GroupRecord {
+pub(super) fn states(group: &str, value: Option<&StatePartitionMetadata>) -> GroupRecord {
     let key = ShareGroupStatePartitionMetadataKey { group_id: group.to_owned() };
-    GroupRecord::ShareGroupStatePartitionMetadata { key, value: value.map(States::stored) }
+    GroupRecord::ShareGroupStatePartitionMetadata { key, value: value.map(StatePartitionMetadata::stored) }
 }
 
 /// The tombstones that remove a member. Apache Kafka cannot load them in another order.

@@ -4,11 +4,11 @@
 //! Invariant: no record stops the replay. A compacted log may hold tombstones for unknown keys, and
 //! a member's records in any order.
 
-use super::states::States;
-use super::{Current, Member, Metadata, Share, ShareGroup};
+use super::states::StatePartitionMetadata;
+use super::{CurrentAssignment, ShareGroupMember, MemberMetadata, ShareGroupData, ShareGroup};
 use crate::group::assignor::Partitions;
-use crate::group::membership::{GroupMember, Progress, Protocol};
-use crate::group::records::{GroupRecord, Kind, read_partitions};
+use crate::group::membership::{GroupMember, ReconciliationProgress, GroupProtocol};
+use crate::group::records::{GroupRecord, ModernGroupKind, read_partitions};
 
 /// The memory in bytes of the first nodes of a group's or a member's maps.
 pub(super) const NODES_BYTES: usize = 2_048;
@@ -24,16 +24,16 @@ pub(super) fn partitions_bytes(partitions: &Partitions) -> usize {
     partitions.values().map(|indexes| topic_bytes("", indexes.len())).sum()
 }
 
-impl Protocol for Share {
-    const KIND: Kind = Kind::Share;
-    type Member = Member;
+impl GroupProtocol for ShareGroupData {
+    const KIND: ModernGroupKind = ModernGroupKind::Share;
+    type Member = ShareGroupMember;
     type Target = Partitions;
 
-    fn index(&mut self, _: &str, member: &Member) {
+    fn index(&mut self, _: &str, member: &ShareGroupMember) {
         self.subscribers.add(&member.metadata.topics);
     }
 
-    fn unindex(&mut self, _: &str, member: &Member) {
+    fn unindex(&mut self, _: &str, member: &ShareGroupMember) {
         self.subscribers.remove(&member.metadata.topics);
     }
 
@@ -42,18 +42,18 @@ impl Protocol for Share {
     }
 }
 
-impl GroupMember for Member {
-    fn new(_: &str) -> Member {
-        Member::default()
+impl GroupMember for ShareGroupMember {
+    fn new(_: &str) -> ShareGroupMember {
+        ShareGroupMember::default()
     }
 
-    fn progress(&self) -> Progress {
-        let Current { epoch, previous_epoch, .. } = self.current;
-        Progress { epoch, previous_epoch, is_stable: true, revoke_within_ms: None }
+    fn progress(&self) -> ReconciliationProgress {
+        let CurrentAssignment { epoch, previous_epoch, .. } = self.current;
+        ReconciliationProgress { epoch, previous_epoch, is_stable: true, revoke_within_ms: None }
     }
 
     fn bytes(&self, id: &str) -> usize {
-        let Metadata { rack_id, client_id, client_host, topics } = &self.metadata;
+        let MemberMetadata { rack_id, client_id, client_host, topics } = &self.metadata;
         let texts = [client_id, client_host].into_iter().chain(rack_id).map(String::len);
         let topics = topics.iter().map(|name| 2 * (ENTRY_BYTES + name.len()));
         let assigned = partitions_bytes(&self.current.assigned);
@@ -70,7 +70,7 @@ impl ShareGroup {
                 self.metadata_hash = value.metadata_hash;
             }
             GroupRecord::ShareGroupMemberMetadata { key, value: Some(value) } => {
-                let metadata = Metadata {
+                let metadata = MemberMetadata {
                     rack_id: value.rack_id,
                     client_id: value.client_id,
                     client_host: value.client_host,
@@ -82,7 +82,7 @@ impl ShareGroup {
                 self.remove_member(&key.member_id);
             }
             GroupRecord::ShareGroupCurrentMemberAssignment { key, value: Some(value) } => {
-                let current = Current {
+                let current = CurrentAssignment {
                     epoch: value.member_epoch,
                     previous_epoch: value.previous_member_epoch,
                     assigned: read_partitions(&value.assigned_partitions),
@@ -92,7 +92,7 @@ impl ShareGroup {
             GroupRecord::ShareGroupCurrentMemberAssignment { key, value: None }
                 if self.members.contains_key(&key.member_id) =>
             {
-                let current = Current { epoch: -1, ..Current::default() };
+                let current = CurrentAssignment { epoch: -1, ..CurrentAssignment::default() };
                 self.change_member(&key.member_id, |member| member.current = current);
             }
             GroupRecord::ShareGroupTargetAssignmentMetadata { value, .. } => {
@@ -104,7 +104,7 @@ impl ShareGroup {
                 self.put_target(&key.member_id, target);
             }
             GroupRecord::ShareGroupStatePartitionMetadata { value, .. } => {
-                let states = value.map(States::read).unwrap_or_default();
+                let states = value.map(StatePartitionMetadata::read).unwrap_or_default();
                 self.bytes = self.bytes - self.own.states.bytes() + states.bytes();
                 self.own.states = states;
             }

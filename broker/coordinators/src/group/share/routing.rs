@@ -8,63 +8,63 @@ use ringlog_wire::api::share_group_heartbeat::{
     EPOCH_JOIN, EPOCH_LEAVE, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 
-use super::heartbeat::{self, Change};
+use super::heartbeat::{self, ShareGroupChange};
 use super::{
-    AlterOffsets, DeleteOffsets, Describe, Event, Heartbeat, Initialized, Purpose, Response,
+    AlterOffsets, DeleteOffsets, DescribeShareGroup, ShareGroupEvent, ShareHeartbeat, ListInitializedPartitions, StateCallPurpose, ShareGroupResponse,
     ShareGroup, StateCall, StateResults,
 };
-use crate::Ticket;
+use crate::RequestTicket;
 use crate::group::any::AnyGroup;
 use crate::group::kind::Group;
-use crate::group::records::Kind;
+use crate::group::records::ModernGroupKind;
 use crate::group::rules;
-use crate::group::{self, Client, Command, GroupError, GroupRecord, Groups, Now, Output};
+use crate::group::{self, ClientInfo, GroupCommand, GroupError, GroupRecord, GroupCoordinator, EventContext, GroupOutput};
 
-impl Groups {
+impl GroupCoordinator {
     /// Handles an event for a share group.
-    pub(in crate::group) fn share_step(&mut self, now: Now<'_>, event: Event, out: &mut Output) {
+    pub(in crate::group) fn share_step(&mut self, now: EventContext<'_>, event: ShareGroupEvent, out: &mut GroupOutput) {
         let (to, response) = match event {
-            Event::Heartbeat(to, Heartbeat { client, request }) => {
+            ShareGroupEvent::Heartbeat(to, ShareHeartbeat { client, request }) => {
                 let refused = |error: GroupError| ShareGroupHeartbeatResponse {
                     error_code: error.code,
                     error_message: Some(error.message),
                     ..Default::default()
                 };
                 let response = self.share_heartbeat(now, &client, &request, out);
-                (to, Response::Heartbeat(response.unwrap_or_else(refused)))
+                (to, ShareGroupResponse::Heartbeat(response.unwrap_or_else(refused)))
             }
-            Event::Describe(to, Describe { group_id }) => {
-                (to, Response::Describe(self.describe_share_group(now, group_id)))
+            ShareGroupEvent::Describe(to, DescribeShareGroup { group_id }) => {
+                (to, ShareGroupResponse::Describe(self.describe_share_group(now, group_id)))
             }
-            Event::Initialized(to, Initialized { group_id }) => {
+            ShareGroupEvent::Initialized(to, ListInitializedPartitions { group_id }) => {
                 let partitions = self.share_group(&group_id).map(|it| it.partitions(now.topics));
-                (to, Response::Initialized(partitions.unwrap_or_default()))
+                (to, ShareGroupResponse::Initialized(partitions.unwrap_or_default()))
             }
-            Event::AlterOffsets(to, AlterOffsets { group_id, offsets }) => {
+            ShareGroupEvent::AlterOffsets(to, AlterOffsets { group_id, offsets }) => {
                 let new = ShareGroup::new(&group_id);
                 let change = (self.share_group_or(&new))
                     .and_then(|group| group.alter_offsets(now.topics, offsets));
-                return self.operate(&group_id, Purpose::AlterOffsets(to), change, out);
+                return self.operate(&group_id, StateCallPurpose::AlterOffsets(to), change, out);
             }
-            Event::DeleteOffsets(to, DeleteOffsets { group_id, topics }) => {
+            ShareGroupEvent::DeleteOffsets(to, DeleteOffsets { group_id, topics }) => {
                 let change = (self.share_group(&group_id))
                     .and_then(|group| group.delete_states(now.topics, BTreeSet::from_iter(topics)));
-                return self.operate(&group_id, Purpose::DeleteOffsets(to), change, out);
+                return self.operate(&group_id, StateCallPurpose::DeleteOffsets(to), change, out);
             }
-            Event::StateAnswered { group_id, results } => {
+            ShareGroupEvent::StateAnswered { group_id, results } => {
                 let Some(Group::Share(group)) = self.groups.get_mut(&group_id) else { return };
                 let Some((purpose, records)) = group.end_call(now, &results) else { return };
                 self.decide(records, out);
                 return self.answer_operator(&group_id, purpose, Ok(results), out);
             }
         };
-        out.respond(to, group::Response::Share(response));
+        out.respond(to, group::GroupResponse::Share(response));
     }
 
     fn share_group(&self, id: &str) -> Result<&ShareGroup, GroupError> {
         match self.groups.get(id) {
             Some(Group::Share(group)) => Ok(group),
-            _ => Err(self.no_group(Kind::Share, id)),
+            _ => Err(self.no_group(ModernGroupKind::Share, id)),
         }
     }
 
@@ -75,10 +75,10 @@ impl Groups {
 
     fn share_heartbeat(
         &mut self,
-        now: Now<'_>,
-        client: &Client,
+        now: EventContext<'_>,
+        client: &ClientInfo,
         request: &ShareGroupHeartbeatRequest,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) -> Result<ShareGroupHeartbeatResponse, GroupError> {
         heartbeat::check(request)?;
         let id = request.group_id.as_str();
@@ -95,13 +95,13 @@ impl Groups {
             });
         }
         if request.member_epoch != EPOCH_JOIN && !self.groups.contains_key(id) {
-            return Err(self.no_group_for_heartbeat(Kind::Share, id, request.member_epoch));
+            return Err(self.no_group_for_heartbeat(ModernGroupKind::Share, id, request.member_epoch));
         }
         let new = ShareGroup::new(id);
         let settings = now.topics.share_settings(id);
         let group = self.share_group_or(&new)?;
         let (change, response) = group.stay(now, &settings, client, request)?;
-        self.change_share_group(id, Purpose::Subscription, change, out)?;
+        self.change_share_group(id, StateCallPurpose::Subscription, change, out)?;
         let Some(Group::Share(group)) = self.groups.get_mut(id) else {
             unreachable!("a group with a member has records")
         };
@@ -117,9 +117,9 @@ impl Groups {
     fn change_share_group(
         &mut self,
         id: &str,
-        purpose: Purpose,
-        Change { records, growth, requests }: Change,
-        out: &mut Output,
+        purpose: StateCallPurpose,
+        ShareGroupChange { records, growth, requests }: ShareGroupChange,
+        out: &mut GroupOutput,
     ) -> Result<(), GroupError> {
         let base = if self.groups.contains_key(id) { 0 } else { ShareGroup::new(id).bytes() };
         if growth > 0 && !self.admit(id, base + growth.unsigned_abs()) {
@@ -139,12 +139,12 @@ impl Groups {
                 group.own.in_flight.replace(purpose).is_none(),
                 "a group has one call in flight"
             );
-            out.commands.push(Command::CallState(StateCall { group: group.id.clone(), requests }));
+            out.commands.push(GroupCommand::CallState(StateCall { group: group.id.clone(), requests }));
         }
         Ok(())
     }
 
-    fn remove_share_members(&mut self, now: Now<'_>, id: &str, ids: &[&str], out: &mut Output) {
+    fn remove_share_members(&mut self, now: EventContext<'_>, id: &str, ids: &[&str], out: &mut GroupOutput) {
         if let Some(group) = self.share_group(id).ok().filter(|_| !ids.is_empty()) {
             self.decide(group.remove(ids, now.topics), out);
         }
@@ -154,44 +154,44 @@ impl Groups {
     }
 
     /// Removes the members of a share group whose sessions have expired.
-    pub(in crate::group) fn share_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) {
+    pub(in crate::group) fn share_due(&mut self, now: EventContext<'_>, id: &str, out: &mut GroupOutput) {
         let Some(Group::Share(group)) = self.groups.get_mut(id) else { return };
         let due = group.expired(now.now_ms, self.config.batch_bytes_max);
         let ids: Vec<&str> = due.keys().map(String::as_str).collect();
         self.remove_share_members(now, id, &ids, out);
     }
 
-    fn describe_share_group(&self, now: Now<'_>, group_id: String) -> DescribedGroup {
+    fn describe_share_group(&self, now: EventContext<'_>, group_id: String) -> DescribedGroup {
         if let Some(Group::Share(group)) = self.groups.get(group_id.as_str())
             && !group_id.is_empty()
         {
             return group.describe(now.topics);
         }
-        let (error_code, error_message) = self.no_description(Kind::Share, &group_id);
+        let (error_code, error_message) = self.no_description(ModernGroupKind::Share, &group_id);
         DescribedGroup { group_id, error_code, error_message, ..Default::default() }
     }
 
     /// Handles DeleteGroups for a share group. Its states are deleted first.
     pub(in crate::group) fn delete_share_group(
         &mut self,
-        now: Now<'_>,
-        to: Ticket,
+        now: EventContext<'_>,
+        to: RequestTicket,
         id: &str,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) {
         let group = self.share_group(id);
         let change =
             group.and_then(|it| it.delete_states(now.topics, it.own.states.topics().collect()));
-        self.operate(id, Purpose::DeleteGroup(to), change, out);
+        self.operate(id, StateCallPurpose::DeleteGroup(to), change, out);
     }
 
     /// Begins an operator's change. The operator is answered now, unless requests are sent.
     fn operate(
         &mut self,
         id: &str,
-        purpose: Purpose,
-        change: Result<Change, GroupError>,
-        out: &mut Output,
+        purpose: StateCallPurpose,
+        change: Result<ShareGroupChange, GroupError>,
+        out: &mut GroupOutput,
     ) {
         let waits = change.as_ref().is_ok_and(|change| !change.requests.is_empty());
         let begun = change.and_then(|it| self.change_share_group(id, purpose, it, out));
@@ -203,16 +203,16 @@ impl Groups {
     fn answer_operator(
         &mut self,
         id: &str,
-        purpose: Purpose,
+        purpose: StateCallPurpose,
         results: Result<StateResults, GroupError>,
-        out: &mut Output,
+        out: &mut GroupOutput,
     ) {
         match purpose {
-            Purpose::Subscription => {}
-            Purpose::AlterOffsets(to) | Purpose::DeleteOffsets(to) => {
-                out.respond(to, group::Response::Share(Response::Offsets(results)));
+            StateCallPurpose::Subscription => {}
+            StateCallPurpose::AlterOffsets(to) | StateCallPurpose::DeleteOffsets(to) => {
+                out.respond(to, group::GroupResponse::Share(ShareGroupResponse::Offsets(results)));
             }
-            Purpose::DeleteGroup(to) => {
+            StateCallPurpose::DeleteGroup(to) => {
                 let failure = match results {
                     Ok(results) => results.into_values().find_map(Result::err).map(|it| it.code),
                     Err(error) => Some(error.code),
@@ -224,7 +224,7 @@ impl Groups {
                     }
                     None => self.delete(group_id, out),
                 };
-                out.respond(to, group::Response::Delete(result));
+                out.respond(to, group::GroupResponse::Delete(result));
             }
         }
     }

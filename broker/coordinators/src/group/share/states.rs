@@ -17,16 +17,16 @@ use crate::TopicsView;
 
 /// Some partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Topic {
+struct TopicPartitions {
     name: String,
     indexes: BTreeSet<i32>,
 }
 
-type Topics = BTreeMap<Uuid, Topic>;
+type Topics = BTreeMap<Uuid, TopicPartitions>;
 
 /// The contents of a ShareGroupStatePartitionMetadata record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct States {
+pub(super) struct StatePartitionMetadata {
     /// The partitions whose last initialization has not succeeded yet.
     initializing: Topics,
     /// The partitions that have a state. One whose offset is being altered is also initializing.
@@ -40,17 +40,17 @@ fn has(topics: &Topics, partition: TopicPartition) -> bool {
 }
 
 fn add(topics: &mut Topics, name: &str, partition: TopicPartition) {
-    let new = || Topic { name: name.to_owned(), indexes: BTreeSet::new() };
+    let new = || TopicPartitions { name: name.to_owned(), indexes: BTreeSet::new() };
     topics.entry(partition.topic).or_insert_with(new).indexes.insert(partition.index);
 }
 
-impl States {
-    pub fn read(value: ShareGroupStatePartitionMetadataValue) -> States {
+impl StatePartitionMetadata {
+    pub fn read(value: ShareGroupStatePartitionMetadataValue) -> StatePartitionMetadata {
         let topic = |TopicPartitionsInfo { topic_id, topic_name: name, partitions }| {
-            (topic_id, Topic { name, indexes: BTreeSet::from_iter(partitions) })
+            (topic_id, TopicPartitions { name, indexes: BTreeSet::from_iter(partitions) })
         };
         let deleting = value.deleting_topics.into_iter().map(|it| (it.topic_id, it.topic_name));
-        States {
+        StatePartitionMetadata {
             initializing: value.initializing_topics.into_iter().map(topic).collect(),
             initialized: value.initialized_topics.into_iter().map(topic).collect(),
             deleting: deleting.collect(),
@@ -58,7 +58,7 @@ impl States {
     }
 
     pub fn stored(&self) -> ShareGroupStatePartitionMetadataValue {
-        let topic = |(id, Topic { name, indexes }): (&Uuid, &Topic)| TopicPartitionsInfo {
+        let topic = |(id, TopicPartitions { name, indexes }): (&Uuid, &TopicPartitions)| TopicPartitionsInfo {
             topic_id: *id,
             topic_name: name.clone(),
             partitions: indexes.iter().copied().collect(),
@@ -75,7 +75,7 @@ impl States {
     /// The approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         let topics = self.initializing.values().chain(self.initialized.values());
-        let topics = topics.map(|Topic { name, indexes }| topic_bytes(name, indexes.len()));
+        let topics = topics.map(|TopicPartitions { name, indexes }| topic_bytes(name, indexes.len()));
         topics.chain(self.deleting.values().map(|name| topic_bytes(name, 0))).sum()
     }
 
@@ -109,7 +109,7 @@ impl States {
 
     /// The existing partitions that have a state, in order.
     pub fn existing(&self, view: &dyn TopicsView) -> Vec<TopicPartition> {
-        let all = self.initialized.iter().flat_map(|(id, Topic { indexes, .. })| {
+        let all = self.initialized.iter().flat_map(|(id, TopicPartitions { indexes, .. })| {
             let count = view.with_id(*id).map_or(0, |(_, count)| count);
             indexes.range(0..count).map(move |&index| TopicPartition { topic: *id, index })
         });
@@ -125,7 +125,7 @@ impl States {
     /// Notes a successful initialization, unless the topic was forgotten meanwhile.
     pub fn end_initializing(&mut self, partition: TopicPartition) {
         let TopicPartition { topic, index } = partition;
-        let Some(Topic { name, indexes }) = self.initializing.get_mut(&topic) else { return };
+        let Some(TopicPartitions { name, indexes }) = self.initializing.get_mut(&topic) else { return };
         add(&mut self.initialized, name, partition);
         indexes.remove(&index);
         if indexes.is_empty() {

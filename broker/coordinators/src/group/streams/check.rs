@@ -7,8 +7,8 @@ use ringlog_wire::api::streams_group_heartbeat::{
 };
 
 use super::assignor::TaskCount;
-use super::member::Current;
-use super::tasks::{Owned, Task};
+use super::member::CurrentAssignment;
+use super::tasks::{OwnedTasks, Task};
 use super::topology;
 use crate::group::GroupError;
 use crate::group::rules::{invalid, not_blank, not_long};
@@ -82,8 +82,8 @@ fn joins_in_full(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupErro
 /// Fails with INVALID_REQUEST if the member reports a task that the topology does not have. A task
 /// that it was given passes, because its topic may have been replaced by a smaller one.
 pub(super) fn tasks_exist(
-    owned: Owned<'_>,
-    member: &Current,
+    owned: OwnedTasks<'_>,
+    member: &CurrentAssignment,
     counts: &BTreeMap<String, TaskCount>,
 ) -> Result<(), GroupError> {
     let foreign = owned.iter().filter(|task| member.held_since(*task).is_none());

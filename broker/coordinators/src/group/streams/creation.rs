@@ -3,10 +3,10 @@
 //! The members' heartbeats drive the creation, but do not wait for it. However many members a group
 //! has, it has one request in flight, and pauses between two requests.
 
-use ringlog_metadata::access::{Operation, Resource, Subject};
+use ringlog_metadata::access::{AclOperation, Resource, AclSubject};
 use ringlog_wire::api::create_topics::CreatableTopic;
 
-use super::{Effects, Heartbeat};
+use super::{StreamsGroupEffects, StreamsHeartbeat};
 
 /// Milliseconds after which a request without a result counts as lost. The runtime gives up sooner.
 const IN_FLIGHT_MS_MAX: i64 = 30_000;
@@ -22,13 +22,14 @@ const FORBIDDEN_NAMED: usize = 10;
 /// The most characters of a failure's reason, which may quote a long setting.
 const REASON_CHARACTERS_MAX: usize = 300;
 
-/// A request for the controller. The runtime answers with [`super::Event::TopicsCreated`].
+/// A request for the controller. The runtime answers with
+/// [`super::StreamsGroupEvent::TopicsCreated`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicCreation {
     /// The group that needs the topics.
     pub group_id: String,
     /// The client whose rights and quota the controller applies.
-    pub subject: Subject,
+    pub subject: AclSubject,
     /// That client's `client.id`.
     pub client_id: String,
     /// The topics.
@@ -37,28 +38,28 @@ pub struct TopicCreation {
 
 /// The progress of creating a group's internal topics.
 #[derive(Debug, Default)]
-pub(super) struct Creation {
+pub(super) struct InternalTopicCreation {
     /// The time before which no further request is made, in milliseconds.
     paused_until_ms: Option<i64>,
     /// The end of the status that says why the last request failed, or empty.
     failure: String,
 }
 
-impl Creation {
+impl InternalTopicCreation {
     /// Asks for the `missing` topics, if it is time and the member may create them all. Returns the
     /// end of the status, which says what stands in the way, or is empty.
     pub fn proceed(
         &mut self,
         now_ms: i64,
-        Heartbeat { client, subject, request }: &Heartbeat,
+        StreamsHeartbeat { client, subject, request }: &StreamsHeartbeat,
         missing: &[CreatableTopic],
-        effects: &mut Effects,
+        effects: &mut StreamsGroupEffects,
     ) -> String {
         if missing.is_empty() {
             return String::new();
         }
         let may_create =
-            |what| client.rights.as_ref().is_none_or(|it| it.allows(Operation::Create, what));
+            |what| client.rights.as_ref().is_none_or(|it| it.allows(AclOperation::Create, what));
         if !may_create(Resource::CLUSTER) {
             let names = missing.iter().map(|topic| topic.name.as_str());
             let forbidden: Vec<_> = names.filter(|it| !may_create(Resource::topic(it))).collect();

@@ -2,14 +2,14 @@
 
 use ringlog_wire::records::group::{GroupRecord, StreamsGroupMetadataValue};
 
-use super::{Context, StreamsGroup, records};
+use super::{StreamsGroupContext, StreamsGroup, records};
 use crate::group::{GroupError, rules};
 
 impl StreamsGroup {
     /// Takes members out of the group, with one new group epoch. Returns the applied records.
     pub(super) fn fence<'a>(
         &mut self,
-        at: &Context<'_>,
+        at: &StreamsGroupContext<'_>,
         ids: impl IntoIterator<Item = &'a String>,
     ) -> Result<Vec<GroupRecord>, GroupError> {
         let mut all: Vec<_> =
@@ -25,7 +25,7 @@ impl StreamsGroup {
 
     /// Fences the members whose timers have expired, and returns the applied records. Members whose
     /// records do not fit into one batch stay due for the next call.
-    pub(super) fn timer(&mut self, at: &Context<'_>) -> Vec<GroupRecord> {
+    pub(super) fn timer(&mut self, at: &StreamsGroupContext<'_>) -> Vec<GroupRecord> {
         let due = self.expired(at.now_ms, at.batch_bytes_max);
         if due.is_empty() {
             return Vec::new();

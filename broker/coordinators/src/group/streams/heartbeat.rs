@@ -8,30 +8,30 @@ use ringlog_wire::api::streams_group_heartbeat::{
 };
 use ringlog_wire::records::group::GroupRecord;
 
-use super::creation::Creation;
+use super::creation::InternalTopicCreation;
 use super::member::{self, Member};
-use super::reconcile::Goal;
-use super::target::Layout;
-use super::tasks::Owned;
-use super::topology::Configured;
-use super::{Backoff, Context, Effects, Heartbeat, Streams, StreamsGroup, check, records};
+use super::reconcile::ReconciliationInput;
+use super::target::UpdatedTopology;
+use super::tasks::OwnedTasks;
+use super::topology::ConfiguredTopology;
+use super::{AssignmentBackoff, StreamsGroupContext, StreamsGroupEffects, StreamsHeartbeat, StreamsGroupData, StreamsGroup, check, records};
 use crate::group::any::AnyGroup;
-use crate::group::membership::Protocol;
+use crate::group::membership::GroupProtocol;
 use crate::group::{GroupError, rules};
-use crate::memory::Claim;
+use crate::memory::MemoryClaim;
 
 /// Milliseconds until an assignment that has exceeded a limit is computed again.
 const RETRY_MS: i64 = 1_000;
 
 /// The result of a heartbeat, computed but not yet applied to the group.
 #[derive(Default)]
-struct Decided {
+struct HeartbeatDecision {
     records: Vec<GroupRecord>,
     /// The bytes of memory that the records add to the group, and those that they free.
     added: usize,
     freed: usize,
     /// How the topology fits the topics, if that was worked out anew.
-    configured: Option<Configured>,
+    configured: Option<ConfiguredTopology>,
     /// Why the target assignment has to wait.
     delay: Option<String>,
     /// Whether the member's epoch, state or tasks change.
@@ -45,9 +45,9 @@ impl StreamsGroup {
     /// which share the step's batch. It is changed only if the heartbeat is accepted.
     pub(super) fn heartbeat(
         &mut self,
-        at: &Context<'_>,
-        call: &Heartbeat,
-        effects: &mut Effects,
+        at: &StreamsGroupContext<'_>,
+        call: &StreamsHeartbeat,
+        effects: &mut StreamsGroupEffects,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         let request = &call.request;
         let id = call.request.member_id.as_str();
@@ -79,10 +79,10 @@ impl StreamsGroup {
     /// members keep their sessions and their old tasks, and the assignment is tried again later.
     fn decide_within_limits(
         &mut self,
-        at: &Context<'_>,
-        call: &Heartbeat,
+        at: &StreamsGroupContext<'_>,
+        call: &StreamsHeartbeat,
         records: &[GroupRecord],
-    ) -> Result<Decided, GroupError> {
+    ) -> Result<HeartbeatDecision, GroupError> {
         self.own.backoff.take_if(|backoff| backoff.until_ms <= at.now_ms);
         let attempt = |group: &StreamsGroup| {
             let step = group.decide(at, call, records.to_vec())?;
@@ -91,7 +91,7 @@ impl StreamsGroup {
         match attempt(self)? {
             (Err(limit), _) if self.own.backoff.is_none() => {
                 self.own.backoff =
-                    Some(Backoff { until_ms: at.now_ms + RETRY_MS, reason: limit.message });
+                    Some(AssignmentBackoff { until_ms: at.now_ms + RETRY_MS, reason: limit.message });
                 let step = attempt(self).and_then(|(fits, step)| fits.map(|()| step));
                 // A refused member must not keep tasks from the others.
                 step.inspect_err(|_| self.own.backoff = None)
@@ -102,8 +102,8 @@ impl StreamsGroup {
 
     /// Fails with COORDINATOR_NOT_AVAILABLE if the step does not fit into the memory, and as
     /// [`rules::check_batch`] does.
-    fn check_limits(&self, at: &Context<'_>, step: &Decided) -> Result<(), GroupError> {
-        let base = if at.claim == Claim::New { self.bytes() } else { 0 };
+    fn check_limits(&self, at: &StreamsGroupContext<'_>, step: &HeartbeatDecision) -> Result<(), GroupError> {
+        let base = if at.claim == MemoryClaim::New { self.bytes() } else { 0 };
         if at.meter.admit(&self.id, at.claim, (base + step.added).saturating_sub(step.freed)) {
             rules::check_batch(&step.records, at.batch_bytes_max)
         } else {
@@ -114,14 +114,14 @@ impl StreamsGroup {
     /// The member that a heartbeat comes from, or `None` if it is new.
     fn admit(
         &self,
-        at: &Context<'_>,
+        at: &StreamsGroupContext<'_>,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<Option<&Member>, GroupError> {
         if request.member_epoch == EPOCH_JOIN {
             self.check_capacity(&request.member_id, at.settings.max_size)?;
         }
         self.sender(&request.member_id, request.member_epoch, |Member { current, .. }| {
-            Owned::of(request).is_some_and(|it| it.iter().all(|it| current.assigned.contains(it)))
+            OwnedTasks::of(request).is_some_and(|it| it.iter().all(|it| current.assigned.contains(it)))
         })
     }
 
@@ -129,21 +129,21 @@ impl StreamsGroup {
     /// assignment. They follow `records`.
     fn decide(
         &self,
-        at: &Context<'_>,
-        call: &Heartbeat,
+        at: &StreamsGroupContext<'_>,
+        call: &StreamsHeartbeat,
         records: Vec<GroupRecord>,
-    ) -> Result<Decided, GroupError> {
+    ) -> Result<HeartbeatDecision, GroupError> {
         let request = &call.request;
         let member_id = call.request.member_id.as_str();
         let known = self.admit(at, request)?;
         let new = Member::default();
         let before = known.unwrap_or(&new);
         let layout = self.layout(at, request)?;
-        let owned = Owned::of(request);
+        let owned = OwnedTasks::of(request);
         if let (Some(owned), Some(counts)) = (owned, layout.configured.tasks()) {
             check::tasks_exist(owned, &before.current, counts)?;
         }
-        let mut step = Decided { records, ..Decided::default() };
+        let mut step = HeartbeatDecision { records, ..HeartbeatDecision::default() };
         let metadata = member::updated(&before.metadata, call);
         let member_changed = known.is_none() || metadata != before.metadata;
         if member_changed {
@@ -162,8 +162,8 @@ impl StreamsGroup {
         if step.delay.is_none() && epoch < group_epoch {
             let mut targets = self.changed_targets(at, &layout.configured, member_id, process_id);
             for (id, target) in &targets {
-                step.added += Streams::target_bytes(id, target);
-                step.freed += self.target.get(id).map_or(0, |old| Streams::target_bytes(id, old));
+                step.added += StreamsGroupData::target_bytes(id, target);
+                step.freed += self.target.get(id).map_or(0, |old| StreamsGroupData::target_bytes(id, old));
                 step.records.push(records::target(&self.id, id, Some(target)));
             }
             step.records.push(records::target_epoch(&self.id, Some((group_epoch, at.now_ms))));
@@ -174,7 +174,7 @@ impl StreamsGroup {
         let has_moved = process_id != before.metadata.process_id;
         let may_grow = self.own.backoff.is_none();
         let goal =
-            Goal { group: self, member_id, process_id, has_moved, may_grow, epoch, target, owned };
+            ReconciliationInput { group: self, member_id, process_id, has_moved, may_grow, epoch, target, owned };
         if let Some(next) = goal.reconcile(&before.current)? {
             step.added += next.bytes();
             step.freed += before.current.bytes();
@@ -191,10 +191,10 @@ impl StreamsGroup {
     /// Adds the records of a new topology and of a new group epoch. Returns the group's epoch.
     fn write_epoch(
         &self,
-        at: &Context<'_>,
-        layout: &Layout<'_>,
+        at: &StreamsGroupContext<'_>,
+        layout: &UpdatedTopology<'_>,
         member_changed: bool,
-        step: &mut Decided,
+        step: &mut HeartbeatDecision,
     ) -> i32 {
         if let Cow::Owned(topology) = &layout.topology {
             step.added += topology.bytes();
@@ -209,14 +209,14 @@ impl StreamsGroup {
     /// The response to an accepted heartbeat, without its statuses.
     fn response(
         &self,
-        at: &Context<'_>,
+        at: &StreamsGroupContext<'_>,
         request: &StreamsGroupHeartbeatRequest,
         assignment_changed: bool,
     ) -> StreamsGroupHeartbeatResponse {
         let current = &self.members[&request.member_id].current;
         // A client reports its tasks after a failed request. If they are not those that are
         // assigned, it may have missed the response that had the change.
-        let is_behind = Owned::of(request).is_some_and(|owned| {
+        let is_behind = OwnedTasks::of(request).is_some_and(|owned| {
             owned.iter().count() != current.assigned.iter().count()
                 || owned.iter().any(|task| !current.assigned.contains(task))
         });
@@ -242,10 +242,10 @@ impl StreamsGroup {
     /// The statuses of an accepted heartbeat. This also starts the creation of missing topics.
     fn statuses(
         &mut self,
-        at: &Context<'_>,
-        call: &Heartbeat,
+        at: &StreamsGroupContext<'_>,
+        call: &StreamsHeartbeat,
         delay: Option<String>,
-        effects: &mut Effects,
+        effects: &mut StreamsGroupEffects,
     ) -> Vec<Status> {
         let mut all = Vec::new();
         let mut add = |status_code, status_detail| all.push(Status { status_code, status_detail });
@@ -262,11 +262,11 @@ impl StreamsGroup {
             add(STATUS_ASSIGNMENT_DELAYED, detail);
         }
         match &self.own.configured {
-            Some(Configured::Waiting(waiting)) => {
+            Some(ConfiguredTopology::Waiting(waiting)) => {
                 let failure = self.own.creation.proceed(at.now_ms, call, &waiting.create, effects);
                 add(waiting.status_code, waiting.detail.clone() + &failure);
             }
-            _ => self.own.creation = Creation::default(),
+            _ => self.own.creation = InternalTopicCreation::default(),
         }
         if let Some(id) = &self.own.shutdown_by {
             let detail = format!(
@@ -290,9 +290,9 @@ impl StreamsGroup {
 
     fn leave(
         &mut self,
-        at: &Context<'_>,
+        at: &StreamsGroupContext<'_>,
         request: &StreamsGroupHeartbeatRequest,
-        effects: &mut Effects,
+        effects: &mut StreamsGroupEffects,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         self.member(&request.member_id)?;
         effects.records = self.fence(at, [&request.member_id])?;

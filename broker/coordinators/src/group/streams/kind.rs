@@ -6,15 +6,15 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::tasks::{Role, Task};
 use super::topology::Topology;
 use super::{StreamsGroup, records};
-use crate::group::any::{AnyGroup, Committer};
-use crate::group::records::Kind;
+use crate::group::any::{AnyGroup, OffsetCommitter};
+use crate::group::records::ModernGroupKind;
 
 /// The bytes of the first nodes of a group's trees.
 const NODES_BYTES: usize = 4_096;
 
 impl AnyGroup for StreamsGroup {
     fn kind(&self) -> &'static str {
-        Kind::Streams.name()
+        ModernGroupKind::Streams.name()
     }
 
     fn state_name(&self) -> &'static str {
@@ -31,13 +31,13 @@ impl AnyGroup for StreamsGroup {
         !self.members.is_empty() && self.subtopology_reading(topic).is_some()
     }
 
-    fn check_commit(&self, who: Committer) -> Result<(), ErrorCode> {
+    fn check_commit(&self, who: OffsetCommitter) -> Result<(), ErrorCode> {
         self.stale_committer(who).map(drop)
     }
 
     fn check_commit_of(
         &self,
-        who: Committer,
+        who: OffsetCommitter,
         topic: &str,
         _: Uuid,
         partition: i32,

@@ -8,9 +8,9 @@ use ringlog_wire::records::group::{
 };
 use ringlog_wire::records::streams_group::{MEMBER_STABLE, MEMBER_UNREVOKED_TASKS};
 
-use super::Heartbeat;
-use super::tasks::{Held, Task};
-use crate::group::membership::{GroupMember, Progress};
+use super::StreamsHeartbeat;
+use super::tasks::{HeldTasks, Task};
+use crate::group::membership::{GroupMember, ReconciliationProgress};
 
 /// The memory in bytes of a member and its entries in the group's tables, without texts and tasks.
 const MEMBER_BYTES: usize = 1_024;
@@ -23,7 +23,7 @@ const TAG_BYTES: usize = 96;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::group) struct Member {
     pub metadata: StreamsGroupMemberMetadataValue,
-    pub(super) current: Current,
+    pub(super) current: CurrentAssignment,
 }
 
 impl GroupMember for Member {
@@ -31,11 +31,11 @@ impl GroupMember for Member {
         Member::default()
     }
 
-    fn progress(&self) -> Progress {
-        let Current { epoch, previous_epoch, state, .. } = self.current;
+    fn progress(&self) -> ReconciliationProgress {
+        let CurrentAssignment { epoch, previous_epoch, state, .. } = self.current;
         let revoke_within_ms =
             (state == MEMBER_UNREVOKED_TASKS).then_some(self.metadata.rebalance_timeout_ms);
-        Progress { epoch, previous_epoch, is_stable: state == MEMBER_STABLE, revoke_within_ms }
+        ReconciliationProgress { epoch, previous_epoch, is_stable: state == MEMBER_STABLE, revoke_within_ms }
     }
 
     fn bytes(&self, id: &str) -> usize {
@@ -45,43 +45,43 @@ impl GroupMember for Member {
 
 /// A member's epoch and tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Current {
+pub(super) struct CurrentAssignment {
     pub epoch: i32,
     /// A heartbeat with this epoch is accepted too, because a response may have been lost.
     pub previous_epoch: i32,
     /// One of the `MEMBER_*` states, or a state that a later Kafka version has written.
     pub state: i8,
-    pub assigned: Held,
+    pub assigned: HeldTasks,
     /// The tasks that the member has been told to give up.
-    pub revoking: Held,
+    pub revoking: HeldTasks,
 }
 
-impl Default for Current {
-    fn default() -> Current {
-        Current {
+impl Default for CurrentAssignment {
+    fn default() -> CurrentAssignment {
+        CurrentAssignment {
             epoch: EPOCH_JOIN,
             previous_epoch: EPOCH_JOIN,
             state: MEMBER_STABLE,
-            assigned: Held::default(),
-            revoking: Held::default(),
+            assigned: HeldTasks::default(),
+            revoking: HeldTasks::default(),
         }
     }
 }
 
-impl Current {
-    pub fn from_record(value: &StreamsGroupCurrentMemberAssignmentValue) -> Current {
+impl CurrentAssignment {
+    pub fn from_record(value: &StreamsGroupCurrentMemberAssignmentValue) -> CurrentAssignment {
         let assigned = [&value.active_tasks, &value.standby_tasks, &value.warmup_tasks];
         let revoking = [
             &value.active_tasks_pending_revocation,
             &value.standby_tasks_pending_revocation,
             &value.warmup_tasks_pending_revocation,
         ];
-        Current {
+        CurrentAssignment {
             epoch: value.member_epoch,
             previous_epoch: value.previous_member_epoch,
             state: value.state,
-            assigned: Held::from_record(assigned.map(Vec::as_slice), value.member_epoch),
-            revoking: Held::from_record(revoking.map(Vec::as_slice), value.member_epoch),
+            assigned: HeldTasks::from_record(assigned.map(Vec::as_slice), value.member_epoch),
+            revoking: HeldTasks::from_record(revoking.map(Vec::as_slice), value.member_epoch),
         }
     }
 
@@ -113,7 +113,7 @@ impl Current {
 
     /// The approximate memory use of the tasks, in bytes.
     pub fn bytes(&self) -> usize {
-        self.assigned.bytes(&Held::default()) + self.revoking.bytes(&self.assigned)
+        self.assigned.bytes(&HeldTasks::default()) + self.revoking.bytes(&self.assigned)
     }
 }
 
@@ -130,7 +130,7 @@ pub(super) fn metadata_bytes(id: &str, metadata: &StreamsGroupMemberMetadataValu
 /// A member's metadata after its heartbeat. A null field means that nothing has changed.
 pub(super) fn updated(
     before: &StreamsGroupMemberMetadataValue,
-    Heartbeat { client, request, .. }: &Heartbeat,
+    StreamsHeartbeat { client, request, .. }: &StreamsHeartbeat,
 ) -> StreamsGroupMemberMetadataValue {
     let mut after = before.clone();
     after.client_id.clone_from(&client.id);

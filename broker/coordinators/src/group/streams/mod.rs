@@ -37,28 +37,28 @@ mod tasks;
 mod tests;
 pub mod topology;
 
-use creation::Creation;
+use creation::InternalTopicCreation;
 pub use creation::TopicCreation;
 pub(super) use describe::described_bytes;
-use ringlog_metadata::access::Subject;
+use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::group_config::StreamsSettings;
 use ringlog_wire::api::streams_group_heartbeat::{KeyValue, StreamsGroupHeartbeatRequest};
 use ringlog_wire::records::group::{GroupRecord, StreamsGroupMetadataValue};
-use tasks::Holders;
-use topology::{Configured, Topology};
+use tasks::TaskHolders;
+use topology::{ConfiguredTopology, Topology};
 
-use super::Client;
-use super::membership::Membership;
-use crate::memory::{Claim, Meter};
-use crate::{Ticket, TopicsView};
+use super::ClientInfo;
+use super::membership::ModernGroup;
+use crate::memory::{MemoryClaim, MemoryMeter};
+use crate::{RequestTicket, TopicsView};
 
 /// An input to the streams groups of one partition.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
+pub enum StreamsGroupEvent {
     /// StreamsGroupHeartbeat, with the ticket to answer.
-    Heartbeat(Ticket, Box<Heartbeat>),
+    Heartbeat(RequestTicket, Box<StreamsHeartbeat>),
     /// One group of a StreamsGroupDescribe, with the ticket to answer.
-    Describe(Ticket, Describe),
+    Describe(RequestTicket, DescribeStreamsGroup),
     /// A [`TopicCreation`] has ended. This event gets no reply.
     TopicsCreated {
         /// The group that has asked for the topics.
@@ -70,25 +70,25 @@ pub enum Event {
 
 /// One group of a StreamsGroupDescribe.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Describe {
+pub struct DescribeStreamsGroup {
     /// The group id.
     pub group_id: String,
 }
 
 /// A StreamsGroupHeartbeat, and who sent it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Heartbeat {
+pub struct StreamsHeartbeat {
     /// The sender.
-    pub client: Client,
+    pub client: ClientInfo,
     /// The sender's principal and address, under which internal topics are created.
-    pub subject: Subject,
+    pub subject: AclSubject,
     /// The request.
     pub request: StreamsGroupHeartbeatRequest,
 }
 
 /// The time, metadata and limits that a step works with.
 #[derive(Clone, Copy)]
-struct Context<'a> {
+struct StreamsGroupContext<'a> {
     /// The steady clock, in milliseconds.
     now_ms: i64,
     topics: &'a dyn TopicsView,
@@ -96,24 +96,24 @@ struct Context<'a> {
     settings: StreamsSettings,
     /// The maximum size in bytes of a batch in the offsets topic.
     batch_bytes_max: usize,
-    meter: &'a Meter,
+    meter: &'a MemoryMeter,
     /// Whether the coordinator has a group with this id already.
-    claim: Claim,
+    claim: MemoryClaim,
 }
 
 /// What a step wants done. The group has already applied the records.
 #[derive(Default)]
-struct Effects {
+struct StreamsGroupEffects {
     records: Vec<GroupRecord>,
     creation: Option<TopicCreation>,
 }
 
 /// The state machine of one streams group.
-pub(super) type StreamsGroup = Membership<Streams>;
+pub(super) type StreamsGroup = ModernGroup<StreamsGroupData>;
 
 /// The state that only a streams group has.
 #[derive(Debug, Default)]
-pub(super) struct Streams {
+pub(super) struct StreamsGroupData {
     /// The epoch of the topology, if its topics were ready when the group epoch began.
     validated_topology_epoch: Option<i32>,
     /// The settings for which the group epoch began.
@@ -122,24 +122,24 @@ pub(super) struct Streams {
     topology: Option<Topology>,
 
     // Derived from the members.
-    holders: Holders,
+    holders: TaskHolders,
     /// The wrapping sum of [`endpoints::hash`] over the members.
     endpoints_hash: u64,
 
     // State that is not stored in the log.
     /// The topology as it fits the topics that have the group's hash.
-    configured: Option<Configured>,
+    configured: Option<ConfiguredTopology>,
     /// The end of the initial rebalance delay, in milliseconds.
     delayed_until_ms: Option<i64>,
-    backoff: Option<Backoff>,
+    backoff: Option<AssignmentBackoff>,
     /// The member that has asked all members to shut down.
     shutdown_by: Option<String>,
-    creation: Creation,
+    creation: InternalTopicCreation,
 }
 
 /// A pause in which no tasks are assigned, because the last attempt has exceeded a limit.
 #[derive(Debug)]
-struct Backoff {
+struct AssignmentBackoff {
     until_ms: i64,
     /// The message that names the limit.
     reason: String,

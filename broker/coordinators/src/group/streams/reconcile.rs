@@ -15,12 +15,12 @@ use ringlog_wire::records::streams_group::{
 };
 
 use super::StreamsGroup;
-use super::member::Current;
-use super::tasks::{Held, Owned, Role, Target, Task};
+use super::member::CurrentAssignment;
+use super::tasks::{HeldTasks, OwnedTasks, Role, Target, Task};
 use crate::group::GroupError;
 
 /// The inputs for reconciling one member.
-pub(super) struct Goal<'a> {
+pub(super) struct ReconciliationInput<'a> {
     pub group: &'a StreamsGroup,
     pub member_id: &'a str,
     pub process_id: &'a str,
@@ -33,13 +33,13 @@ pub(super) struct Goal<'a> {
     /// The member's part of the target.
     pub target: &'a Target,
     /// The tasks that the member reports as owned; `None` means unchanged.
-    pub owned: Option<Owned<'a>>,
+    pub owned: Option<OwnedTasks<'a>>,
 }
 
-impl Goal<'_> {
+impl ReconciliationInput<'_> {
     /// The member's next state, or `None` if it stays as it is. Fails with FENCED_MEMBER_EPOCH if
     /// its state is unknown and it may still own tasks.
-    pub fn reconcile(&self, member: &Current) -> Result<Option<Current>, GroupError> {
+    pub fn reconcile(&self, member: &CurrentAssignment) -> Result<Option<CurrentAssignment>, GroupError> {
         let epoch_while_revoking = match member.state {
             MEMBER_STABLE if member.epoch == self.epoch && !self.has_moved => return Ok(None),
             MEMBER_STABLE | MEMBER_UNRELEASED_TASKS => member.epoch,
@@ -60,18 +60,18 @@ impl Goal<'_> {
     }
 
     /// Whether the member may still own any of these tasks.
-    fn owns_any(&self, tasks: &Held) -> bool {
+    fn owns_any(&self, tasks: &HeldTasks) -> bool {
         self.owned.is_none_or(|owned| owned.iter().any(|task| tasks.contains(task)))
     }
 
-    fn next(&self, member: &Current, epoch_while_revoking: i32) -> Current {
-        let mut next = Current { previous_epoch: member.epoch, ..Current::default() };
+    fn next(&self, member: &CurrentAssignment, epoch_while_revoking: i32) -> CurrentAssignment {
+        let mut next = CurrentAssignment { previous_epoch: member.epoch, ..CurrentAssignment::default() };
         for (task, since) in member.assigned.iter() {
             let stays = self.target.contains(task) && (!self.has_moved || self.is_free(task));
             (if stays { &mut next.assigned } else { &mut next.revoking }).insert(task, since);
         }
         if !next.revoking.is_empty() && self.owns_any(&next.revoking) {
-            return Current { epoch: epoch_while_revoking, state: MEMBER_UNREVOKED_TASKS, ..next };
+            return CurrentAssignment { epoch: epoch_while_revoking, state: MEMBER_UNREVOKED_TASKS, ..next };
         }
         for task in self.target.iter() {
             if next.assigned.contains(task) {
@@ -83,7 +83,7 @@ impl Goal<'_> {
                 next.state = MEMBER_UNRELEASED_TASKS;
             }
         }
-        Current { epoch: self.epoch, revoking: Held::default(), ..next }
+        CurrentAssignment { epoch: self.epoch, revoking: HeldTasks::default(), ..next }
     }
 
     /// Whether no other member stands in the way of this member's taking the task. The member's own

@@ -11,7 +11,7 @@ use ringlog_wire::records::group::{
 };
 
 use super::StreamsGroup;
-use super::member::Current;
+use super::member::CurrentAssignment;
 use super::tasks::Target;
 
 pub(super) fn group(group: &str, value: Option<StreamsGroupMetadataValue>) -> GroupRecord {
@@ -52,11 +52,11 @@ pub(super) fn target(group: &str, member: &str, target: Option<&Target>) -> Grou
     GroupRecord::StreamsGroupTargetAssignmentMember { key, value }
 }
 
-pub(super) fn current(group: &str, member: &str, current: Option<&Current>) -> GroupRecord {
+pub(super) fn current(group: &str, member: &str, current: Option<&CurrentAssignment>) -> GroupRecord {
     let group_id = group.into();
     let member_id = member.into();
     let key = StreamsGroupCurrentMemberAssignmentKey { group_id, member_id };
-    GroupRecord::StreamsGroupCurrentMemberAssignment { key, value: current.map(Current::record) }
+    GroupRecord::StreamsGroupCurrentMemberAssignment { key, value: current.map(CurrentAssignment::record) }
 }
 
 /// The tombstones that remove a member. An Apache coordinator loads them only in this order.

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use ringlog_wire::records::group::GroupRecord;
 
-use super::member::{Current, Member};
+use super::member::{CurrentAssignment, Member};
 use super::tasks::Target;
 use super::topology::Topology;
-use super::{Streams, StreamsGroup, endpoints};
-use crate::group::membership::Protocol;
-use crate::group::records::Kind;
+use super::{StreamsGroupData, StreamsGroup, endpoints};
+use crate::group::membership::GroupProtocol;
+use crate::group::records::ModernGroupKind;
 
 /// The memory in bytes of a member's entry in the target, without its id and its tasks.
 const TARGET_BYTES: usize = 192;
@@ -43,7 +43,7 @@ impl StreamsGroup {
             GroupRecord::StreamsGroupCurrentMemberAssignment { key, value }
                 if value.is_some() || self.members.contains_key(&key.member_id) =>
             {
-                let current = value.as_ref().map(Current::from_record).unwrap_or_default();
+                let current = value.as_ref().map(CurrentAssignment::from_record).unwrap_or_default();
                 self.change_member(&key.member_id, |member| member.current = current);
             }
             GroupRecord::StreamsGroupTargetAssignmentMetadata { value, .. } => {
@@ -62,8 +62,8 @@ impl StreamsGroup {
     }
 }
 
-impl Protocol for Streams {
-    const KIND: Kind = Kind::Streams;
+impl GroupProtocol for StreamsGroupData {
+    const KIND: ModernGroupKind = ModernGroupKind::Streams;
     type Member = Member;
     type Target = Target;
 

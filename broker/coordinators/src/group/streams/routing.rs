@@ -6,36 +6,36 @@
 use ringlog_wire::api::streams_group_describe::DescribedGroup;
 use ringlog_wire::api::streams_group_heartbeat::{EPOCH_JOIN, StreamsGroupHeartbeatResponse};
 
-use super::{Context, Describe, Effects, Event, Heartbeat, StreamsGroup, check};
+use super::{StreamsGroupContext, DescribeStreamsGroup, StreamsGroupEffects, StreamsGroupEvent, StreamsHeartbeat, StreamsGroup, check};
 use crate::group::any::AnyGroup;
 use crate::group::kind::Group;
-use crate::group::records::Kind;
-use crate::group::{Command, GroupConfig, GroupError, Groups, Now, Output, Response};
-use crate::memory::{Claim, Meter};
+use crate::group::records::ModernGroupKind;
+use crate::group::{GroupCommand, GroupConfig, GroupError, GroupCoordinator, EventContext, GroupOutput, GroupResponse};
+use crate::memory::{MemoryClaim, MemoryMeter};
 
 fn context<'a>(
-    now: Now<'a>,
+    now: EventContext<'a>,
     id: &str,
     config: &GroupConfig,
-    meter: &'a Meter,
-    claim: Claim,
-) -> Context<'a> {
-    let Now { now_ms, topics } = now;
+    meter: &'a MemoryMeter,
+    claim: MemoryClaim,
+) -> StreamsGroupContext<'a> {
+    let EventContext { now_ms, topics } = now;
     let settings = topics.streams_settings(id);
-    Context { now_ms, topics, settings, batch_bytes_max: config.batch_bytes_max, meter, claim }
+    StreamsGroupContext { now_ms, topics, settings, batch_bytes_max: config.batch_bytes_max, meter, claim }
 }
 
-impl Groups {
-    pub(in crate::group) fn streams_step(&mut self, now: Now<'_>, event: Event, out: &mut Output) {
+impl GroupCoordinator {
+    pub(in crate::group) fn streams_step(&mut self, now: EventContext<'_>, event: StreamsGroupEvent, out: &mut GroupOutput) {
         match event {
-            Event::Heartbeat(to, call) => {
+            StreamsGroupEvent::Heartbeat(to, call) => {
                 let response = self.streams_heartbeat(now, &call, out);
-                out.respond(to, Response::StreamsHeartbeat(response));
+                out.respond(to, GroupResponse::StreamsHeartbeat(response));
             }
-            Event::Describe(to, Describe { group_id }) => {
-                out.respond(to, Response::StreamsDescribe(self.describe_streams(group_id)));
+            StreamsGroupEvent::Describe(to, DescribeStreamsGroup { group_id }) => {
+                out.respond(to, GroupResponse::StreamsDescribe(self.describe_streams(group_id)));
             }
-            Event::TopicsCreated { group_id, failures } => {
+            StreamsGroupEvent::TopicsCreated { group_id, failures } => {
                 if let Some(Group::Streams(group)) = self.groups.get_mut(group_id.as_str()) {
                     let interval_ms = now.topics.streams_settings(&group_id).heartbeat_interval_ms;
                     group.own.creation.ended(now.now_ms, interval_ms, &failures);
@@ -46,9 +46,9 @@ impl Groups {
 
     fn streams_heartbeat(
         &mut self,
-        now: Now<'_>,
-        call: &Heartbeat,
-        out: &mut Output,
+        now: EventContext<'_>,
+        call: &StreamsHeartbeat,
+        out: &mut GroupOutput,
     ) -> StreamsGroupHeartbeatResponse {
         let id = call.request.group_id.as_str();
         let epoch = call.request.member_epoch;
@@ -57,10 +57,10 @@ impl Groups {
                 .on_streams(now, id, out, |group, at, effects| group.heartbeat(at, call, effects)),
             Some(old @ Group::Classic(_)) if epoch == EPOCH_JOIN && old.any().is_empty() => {
                 let records = old.any().tombstones();
-                self.begin_streams(now, call, Effects { records, creation: None }, out)
+                self.begin_streams(now, call, StreamsGroupEffects { records, creation: None }, out)
             }
-            None if epoch == EPOCH_JOIN => self.begin_streams(now, call, Effects::default(), out),
-            _ => Err(self.no_group_for_heartbeat(Kind::Streams, id, epoch)),
+            None if epoch == EPOCH_JOIN => self.begin_streams(now, call, StreamsGroupEffects::default(), out),
+            _ => Err(self.no_group_for_heartbeat(ModernGroupKind::Streams, id, epoch)),
         });
         answer.unwrap_or_else(|GroupError { code, message }| StreamsGroupHeartbeatResponse {
             error_code: code,
@@ -74,10 +74,10 @@ impl Groups {
     /// tombstone of the classic group that it replaces, if there is one.
     fn begin_streams(
         &mut self,
-        now: Now<'_>,
-        call: &Heartbeat,
-        mut effects: Effects,
-        out: &mut Output,
+        now: EventContext<'_>,
+        call: &StreamsHeartbeat,
+        mut effects: StreamsGroupEffects,
+        out: &mut GroupOutput,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         let id = &call.request.group_id;
         let mut group = StreamsGroup::new(id);
@@ -91,13 +91,13 @@ impl Groups {
     /// Runs a step on an existing streams group, and updates its timer and the memory count.
     fn on_streams<R>(
         &mut self,
-        now: Now<'_>,
+        now: EventContext<'_>,
         id: &str,
-        out: &mut Output,
-        what: impl FnOnce(&mut StreamsGroup, &Context<'_>, &mut Effects) -> R,
+        out: &mut GroupOutput,
+        what: impl FnOnce(&mut StreamsGroup, &StreamsGroupContext<'_>, &mut StreamsGroupEffects) -> R,
     ) -> R {
         let at = context(now, id, &self.config, &self.meter, self.claim(id));
-        let mut effects = Effects::default();
+        let mut effects = StreamsGroupEffects::default();
         let Some(Group::Streams(group)) = self.groups.get_mut(id) else {
             unreachable!("it was looked up")
         };
@@ -109,13 +109,13 @@ impl Groups {
         result
     }
 
-    fn emit(&mut self, Effects { records, creation }: Effects, out: &mut Output) {
+    fn emit(&mut self, StreamsGroupEffects { records, creation }: StreamsGroupEffects, out: &mut GroupOutput) {
         self.append(records, out);
-        out.commands.extend(creation.map(Command::CreateTopics));
+        out.commands.extend(creation.map(GroupCommand::CreateTopics));
     }
 
     /// Handles the timer of an existing streams group.
-    pub(in crate::group) fn streams_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) {
+    pub(in crate::group) fn streams_due(&mut self, now: EventContext<'_>, id: &str, out: &mut GroupOutput) {
         self.on_streams(now, id, out, |group, at, effects| effects.records = group.timer(at));
     }
 
@@ -126,7 +126,7 @@ impl Groups {
         {
             return group.describe();
         }
-        let (error_code, error_message) = self.no_description(Kind::Streams, &group_id);
+        let (error_code, error_message) = self.no_description(ModernGroupKind::Streams, &group_id);
         DescribedGroup { group_id, error_code, error_message, ..Default::default() }
     }
 }

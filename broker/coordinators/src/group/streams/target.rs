@@ -7,10 +7,10 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::{KeyValue, StreamsGroupHeartbeatRequest};
 use ringlog_wire::records::group::StreamsGroupMetadataValue;
 
-use super::assignor::{self, Assignment, MemberSpec, Tasks};
+use super::assignor::{self, TaskAssignment, MemberSpec, Tasks};
 use super::tasks::{NO_TARGET, Target};
-use super::topology::{Configured, Topology};
-use super::{Backoff, Context, StreamsGroup};
+use super::topology::{ConfiguredTopology, Topology};
+use super::{AssignmentBackoff, StreamsGroupContext, StreamsGroup};
 use crate::group::GroupError;
 use crate::group::rules::invalid;
 
@@ -18,9 +18,9 @@ use crate::group::rules::invalid;
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 
 /// The group's topology after a step. What is owned is new.
-pub(super) struct Layout<'a> {
+pub(super) struct UpdatedTopology<'a> {
     pub topology: Cow<'a, Topology>,
-    pub configured: Cow<'a, Configured>,
+    pub configured: Cow<'a, ConfiguredTopology>,
     /// The hash of the topology's topics.
     pub hash: i64,
 }
@@ -31,9 +31,9 @@ impl StreamsGroup {
     /// unless the epoch of its topology is older.
     pub(super) fn layout(
         &self,
-        at: &Context<'_>,
+        at: &StreamsGroupContext<'_>,
         request: &StreamsGroupHeartbeatRequest,
-    ) -> Result<Layout<'_>, GroupError> {
+    ) -> Result<UpdatedTopology<'_>, GroupError> {
         let topology =
             match (&self.own.topology, request.topology.as_ref().map(Topology::from_request)) {
                 (Some(own), Some(sent)) if sent.epoch() >= own.epoch() && sent != *own => {
@@ -55,15 +55,15 @@ impl StreamsGroup {
             Some(known) if hash == self.metadata_hash => Cow::Borrowed(known),
             _ => Cow::Owned(topology.configure(at.topics)?),
         };
-        Ok(Layout { topology, configured, hash })
+        Ok(UpdatedTopology { topology, configured, hash })
     }
 
     /// The record of the next group epoch, if the member or anything else that the assignment
     /// depends on has changed.
     pub(super) fn next_metadata(
         &self,
-        at: &Context<'_>,
-        layout: &Layout<'_>,
+        at: &StreamsGroupContext<'_>,
+        layout: &UpdatedTopology<'_>,
         member_changed: bool,
     ) -> Option<StreamsGroupMetadataValue> {
         let is_ready = layout.configured.tasks().is_some();
@@ -79,7 +79,7 @@ impl StreamsGroup {
     }
 
     /// The end of the initial rebalance delay, which the first member of an empty group starts.
-    pub(super) fn delay_end_ms(&self, at: &Context<'_>) -> Option<i64> {
+    pub(super) fn delay_end_ms(&self, at: &StreamsGroupContext<'_>) -> Option<i64> {
         if self.members.is_empty() && self.own.delayed_until_ms <= Some(at.now_ms) {
             Some(at.now_ms + i64::from(at.settings.initial_rebalance_delay_ms))
         } else {
@@ -88,9 +88,9 @@ impl StreamsGroup {
     }
 
     /// Why the target for `group_epoch` is not computed yet, as the status tells the member.
-    pub(super) fn delay(&self, at: &Context<'_>, group_epoch: i32) -> Option<String> {
+    pub(super) fn delay(&self, at: &StreamsGroupContext<'_>, group_epoch: i32) -> Option<String> {
         let interval_ms = at.settings.assignment_interval_ms;
-        if let Some(Backoff { reason, .. }) = &self.own.backoff {
+        if let Some(AssignmentBackoff { reason, .. }) = &self.own.backoff {
             Some(format!("Assignment delayed. {reason}"))
         } else if Some(at.now_ms) < self.delay_end_ms(at) {
             Some("Assignment delayed due to the configured initial rebalance delay.".into())
@@ -105,8 +105,8 @@ impl StreamsGroup {
     /// member id and process id, may be new. Nobody gets a task while topics are missing.
     pub(super) fn changed_targets(
         &self,
-        at: &Context<'_>,
-        configured: &Configured,
+        at: &StreamsGroupContext<'_>,
+        configured: &ConfiguredTopology,
         sender: &str,
         process_id: &str,
     ) -> BTreeMap<String, Target> {
@@ -120,7 +120,7 @@ impl StreamsGroup {
         let standbys = at.settings.num_standby_replicas;
         let assignments = match configured.tasks() {
             Some(counts) => assignor::assign(counts, &specs.collect::<Vec<_>>(), standbys),
-            None => vec![Assignment::default(); processes.len()],
+            None => vec![TaskAssignment::default(); processes.len()],
         };
         let targets =
             assignments.into_iter().map(|it| Target([it.active, it.standby, Tasks::new()]));

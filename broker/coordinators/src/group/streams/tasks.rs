@@ -12,7 +12,7 @@ use super::assignor::Tasks;
 const MAP_BYTES: usize = 256;
 /// The memory in bytes of one task in a target.
 const TARGET_TASK_BYTES: usize = 12;
-/// The memory in bytes of one held task: its epoch and its entry in [`Holders`].
+/// The memory in bytes of one held task: its epoch and its entry in [`TaskHolders`].
 const HELD_TASK_BYTES: usize = 128;
 
 /// What a member does with a task. The order is that of the lists in Kafka's messages.
@@ -40,14 +40,14 @@ pub(in crate::group) struct Task<'a> {
 
 /// The tasks that a heartbeat reports as owned, by role.
 #[derive(Clone, Copy)]
-pub(super) struct Owned<'a>([&'a [TaskIds]; 3]);
+pub(super) struct OwnedTasks<'a>([&'a [TaskIds]; 3]);
 
-impl<'a> Owned<'a> {
+impl<'a> OwnedTasks<'a> {
     /// The tasks of a request, or `None` if it says that they have not changed.
-    pub fn of(request: &'a StreamsGroupHeartbeatRequest) -> Option<Owned<'a>> {
+    pub fn of(request: &'a StreamsGroupHeartbeatRequest) -> Option<OwnedTasks<'a>> {
         let active = request.active_tasks.as_ref()?;
         let standby = request.standby_tasks.as_ref()?;
-        Some(Owned([active, standby, request.warmup_tasks.as_ref()?]))
+        Some(OwnedTasks([active, standby, request.warmup_tasks.as_ref()?]))
     }
 
     pub fn iter(self) -> impl Iterator<Item = Task<'a>> {
@@ -71,7 +71,7 @@ pub(super) static NO_TARGET: Target = Target([Tasks::new(), Tasks::new(), Tasks:
 impl Target {
     pub fn from_lists(lists: [&[TaskIds]; 3]) -> Target {
         let mut target = Target::default();
-        for Task { role, subtopology, partition } in Owned(lists).iter() {
+        for Task { role, subtopology, partition } in OwnedTasks(lists).iter() {
             entry(&mut target.0[role as usize], subtopology).insert(partition);
         }
         target
@@ -108,13 +108,13 @@ impl Target {
 /// The tasks that a member holds: by role, subtopology and partition, the member epoch at which an
 /// active task was assigned. Other roles have no such epoch, and get 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Held(pub [BTreeMap<String, BTreeMap<i32, i32>>; 3]);
+pub(super) struct HeldTasks(pub [BTreeMap<String, BTreeMap<i32, i32>>; 3]);
 
-impl Held {
+impl HeldTasks {
     /// Reads a record's lists. Those of older Kafka versions have no epochs, so the member epoch is
     /// used instead.
-    pub fn from_record(lists: [&[OwnedTaskIds]; 3], member_epoch: i32) -> Held {
-        let mut held = Held::default();
+    pub fn from_record(lists: [&[OwnedTaskIds]; 3], member_epoch: i32) -> HeldTasks {
+        let mut held = HeldTasks::default();
         for (role, list) in Role::ALL.into_iter().zip(lists) {
             for OwnedTaskIds { subtopology_id: subtopology, partitions, assignment_epochs } in list
             {
@@ -177,10 +177,10 @@ impl Held {
         self.0.iter().all(BTreeMap::is_empty)
     }
 
-    /// The approximate memory use in bytes, including the entries in [`Holders`]. A subtopology is
-    /// counted for its assigned and its revoked tasks at once, so that a revocation never needs
+    /// The approximate memory use in bytes, including the entries in [`TaskHolders`]. A subtopology
+    /// is counted for its assigned and its revoked tasks at once, so that a revocation never needs
     /// more memory. The subtopologies in `counted` are not counted again.
-    pub fn bytes(&self, counted: &Held) -> usize {
+    pub fn bytes(&self, counted: &HeldTasks) -> usize {
         let mut bytes = 0;
         for (tasks, counted) in self.0.iter().zip(&counted.0) {
             for (id, of) in tasks {
@@ -194,7 +194,7 @@ impl Held {
 
 /// A member that holds the task of a partition.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Holder {
+struct TaskHolder {
     partition: i32,
     role: Role,
     member: Arc<str>,
@@ -203,16 +203,16 @@ struct Holder {
 /// The members that hold each task, also while they revoke it, by subtopology. In the middle of a
 /// compacted log a task can have two active holders, so each has an entry of its own.
 #[derive(Debug, Default)]
-pub(super) struct Holders(BTreeMap<String, BTreeSet<Holder>>);
+pub(super) struct TaskHolders(BTreeMap<String, BTreeSet<TaskHolder>>);
 
-impl Holders {
+impl TaskHolders {
     pub fn insert(&mut self, Task { role, subtopology, partition }: Task<'_>, member: &Arc<str>) {
-        entry(&mut self.0, subtopology).insert(Holder { partition, role, member: member.clone() });
+        entry(&mut self.0, subtopology).insert(TaskHolder { partition, role, member: member.clone() });
     }
 
     pub fn remove(&mut self, Task { role, subtopology, partition }: Task<'_>, member: &Arc<str>) {
         let Some(holders) = self.0.get_mut(subtopology) else { return };
-        holders.remove(&Holder { partition, role, member: member.clone() });
+        holders.remove(&TaskHolder { partition, role, member: member.clone() });
         if holders.is_empty() {
             self.0.remove(subtopology);
         }
@@ -222,7 +222,7 @@ impl Holders {
     pub fn of(&self, task: Task<'_>) -> impl Iterator<Item = (Role, &str)> {
         let holders = self.0.get(task.subtopology).into_iter();
         let partition = task.partition;
-        let first = move || Holder { partition, role: Role::Active, member: Arc::default() };
+        let first = move || TaskHolder { partition, role: Role::Active, member: Arc::default() };
         let from = holders.flat_map(move |it| it.range(first()..));
         from.take_while(move |it| it.partition == partition).map(|it| (it.role, &*it.member))
     }

@@ -1,12 +1,12 @@
 //! The way of committed offsets into a restored log, and from there into the next backup.
 
 use ringlog_metadata::defaults::BrokerDefaults;
-use ringlog_metadata::internal_topics::{CommittedOffsets, Kind};
+use ringlog_metadata::internal_topics::{CommittedOffsets, CoordinatorKind};
 use ringlog_partition::tier::restore::offsets_segment;
 use ringlog_wire::batch::Codecs;
 
 use super::*;
-use crate::{Clock, Machine};
+use crate::{ClockReadings, CoordinatorMachine};
 
 #[test]
 fn the_pages_of_a_backup_have_each_restored_offset_once() {
@@ -20,10 +20,10 @@ fn the_pages_of_a_backup_have_each_restored_offset_once() {
     let mut entries: Vec<_> = (0..300).flat_map(of_group).collect();
     let segment = offsets_segment(&entries, 7, 1);
     assert!(segment.len() > 64 << 10, "it has several batches");
-    let mut machine = Machine::new(
-        Kind::Groups,
+    let mut machine = CoordinatorMachine::new(
+        CoordinatorKind::Groups,
         &BrokerDefaults::default(),
-        Clock::default(),
+        ClockReadings::default(),
         &Default::default(),
     );
     crate::replay(&mut machine, &mut Codecs::new(), &segment, 0).unwrap();
@@ -35,7 +35,7 @@ fn the_pages_of_a_backup_have_each_restored_offset_once() {
         let mut found = Vec::new();
         let mut after = None;
         loop {
-            let (page, next) = groups.page_of_offsets(after.as_ref(), offsets_max, &Topics::new());
+            let (page, next) = groups.page_of_offsets(after.as_ref(), offsets_max, &TestTopics::new());
             assert!(page.len() <= offsets_max);
             found.extend(page);
             after = next;
@@ -57,14 +57,14 @@ fn long_strings_make_a_page_shorter() {
             partitions: vec![(0, 0, "x".repeat(note_bytes))],
         };
         let segment = offsets_segment(&[entry(1), entry(2)], 7, 1);
-        let mut machine = Machine::new(
-            Kind::Groups,
+        let mut machine = CoordinatorMachine::new(
+            CoordinatorKind::Groups,
             &BrokerDefaults::default(),
-            Clock::default(),
+            ClockReadings::default(),
             &Default::default(),
         );
         crate::replay(&mut machine, &mut Codecs::new(), &segment, 0).unwrap();
-        let (page, next) = machine.groups().unwrap().page_of_offsets(None, 100, &Topics::new());
+        let (page, next) = machine.groups().unwrap().page_of_offsets(None, 100, &TestTopics::new());
         assert_eq!((page.len(), next.is_some()), (1, true));
     }
 }

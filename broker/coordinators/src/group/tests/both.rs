@@ -21,8 +21,8 @@ const SEEDS: u64 = 10;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Phase {
     Out,
-    Joins(Ticket),
-    Syncs(Ticket),
+    Joins(RequestTicket),
+    Syncs(RequestTicket),
     In,
 }
 

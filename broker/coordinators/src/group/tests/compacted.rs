@@ -84,7 +84,7 @@ impl Cleaning {
 /// The state that a coordinator serves after loading the entries at these offsets.
 fn load(log: &[Entry], offsets: Vec<usize>) -> impl PartialEq + std::fmt::Debug {
     let mut groups = read_at(&GroupConfig::default(), log, offsets);
-    groups.loaded(0, &Topics::new());
+    groups.loaded(0, &TestTopics::new());
     groups.offsets.check();
     // A group without a group metadata record disappears with its last offset.
     let implied = Some(ClassicGroup::new("".into(), None).written());

@@ -117,7 +117,7 @@ impl Bench {
         let types_filter = texts(kinds);
         let states_filter = texts(states);
         let request = ListGroupsRequest { types_filter, states_filter };
-        let told = ask!(self, List { filters: Arc::new(Filters::of(&request)) });
+        let told = ask!(self, ListGroups { filters: Arc::new(GroupFilters::of(&request)) });
         told.groups.into_iter().map(|group| (group.group_id, group.group_state)).collect()
     }
 }
@@ -254,7 +254,7 @@ fn rule_74_each_kind_has_its_own_description() {
         (6, ErrorCode::GroupIdNotFound, "Dead", Some("Group g is not a classic group.")),
         (5, NONE, "Dead", None),
     ] {
-        let told = ask!(bench, Describe { version, group_id: "g".to_owned() });
+        let told = ask!(bench, DescribeGroup { version, group_id: "g".to_owned() });
         assert_eq!((told.error_code, told.group_state.as_str()), (code, state), "{version}");
         assert_eq!(told.error_message.as_deref(), words);
     }
@@ -364,7 +364,7 @@ fn offsets_of_deleted_topics_go_from_groups_with_members() {
     bench.good_beat(&first("one", &["a"]));
     bench.commit(9, commit_of("one", 2, "a", 0));
     let id = bench.topics.delete("a");
-    bench.step(Event::TopicsDeleted(vec![DeletedTopic { name: "a".to_owned(), id }]));
+    bench.step(GroupEvent::TopicsDeleted(vec![DeletedTopic { name: "a".to_owned(), id }]));
     bench.pass(1);
     assert_eq!(bench.fetch("a", &[0], true), [(-1, NONE)]);
     assert_eq!(bench.kind(), Some("consumer"));

@@ -78,8 +78,8 @@ fn in_a_stable_group_only_what_nobody_reads_expires() {
     // While a group rebalances nothing expires.
     commit_as(&mut bench, &members[0], "b");
     bench.newcomer();
-    let now = Now { now_ms: bench.now_ms + 5_000, topics: &bench.topics };
-    bench.groups.sweep(now, &mut Output::default());
+    let now = EventContext { now_ms: bench.now_ms + 5_000, topics: &bench.topics };
+    bench.groups.sweep(now, &mut GroupOutput::default());
     assert_eq!(bench.fetch("b", &[0], true), [(7, NONE)]);
 }
 
@@ -88,17 +88,17 @@ fn rule_40_what_an_open_transaction_has_does_not_expire() {
     let mut bench = Bench::new();
     bench.groups.config.offsets_retention_ms = 1_000;
     bench.commit(8, commits("a", &[(0, 7), (1, 7)]));
-    let value = Committed { position: 9, offset: 8, ..committed() };
+    let value = CommittedOffset { position: 9, offset: 8, ..committed() };
     bench.groups.offsets.commit(&Arc::from("g"), "a", 0, value, Some(1), &mut bench.groups.meter);
     bench.pass(2 * CHECK);
     assert_eq!(bench.fetch("a", &[0, 1], false), [(7, NONE), (-1, NONE)]);
-    bench.step(Event::EndTransaction { producer_id: 1, producer_epoch: 0, committed: false });
+    bench.step(GroupEvent::EndTransaction { producer_id: 1, producer_epoch: 0, committed: false });
     bench.pass(CHECK);
     assert!(bench.groups.groups.is_empty());
 }
 
-fn committed() -> Committed {
-    Committed {
+fn committed() -> CommittedOffset {
+    CommittedOffset {
         position: 0,
         offset: 0,
         leader_epoch: -1,
@@ -124,7 +124,7 @@ fn offsets_of_deleted_topics_go_in_bounded_batches() {
     let mut by_id = commits("", &[(0, 4)]);
     by_id.topics[0].topic_id = uuid(1);
     bench.commit(10, by_id);
-    bench.step(Event::TopicsDeleted(vec![
+    bench.step(GroupEvent::TopicsDeleted(vec![
         DeletedTopic { name: "a".to_owned(), id: uuid(77) },
         DeletedTopic { name: "nowhere".to_owned(), id: uuid(78) },
     ]));
@@ -150,7 +150,7 @@ fn what_was_committed_since_a_topic_was_deleted_is_of_another() {
     bench.topics.put("a", Uuid::ZERO, 4);
     bench.commit(8, commits("a", &[(0, 7), (1, 7)]));
     let deleted = DeletedTopic { name: "a".to_owned(), id: uuid(1) };
-    bench.step(Event::TopicsDeleted(vec![deleted]));
+    bench.step(GroupEvent::TopicsDeleted(vec![deleted]));
     bench.commit(8, commits("a", &[(0, 1)]));
     bench.pass(1);
     assert_eq!(bench.fetch("a", &[0, 1], true), [(1, NONE), (-1, NONE)]);
@@ -163,11 +163,11 @@ fn rule_40_what_a_transaction_has_for_the_topic_made_again_stays() {
     let mut bench = Bench::new();
     bench.commit(8, commits("a", &[(0, 7)]));
     let deleted = DeletedTopic { name: "a".to_owned(), id: uuid(1) };
-    let old = Committed { position: bench.groups.position, offset: 8, ..committed() };
+    let old = CommittedOffset { position: bench.groups.position, offset: 8, ..committed() };
     bench.groups.offsets.commit(&Arc::from("g"), "a", 2, old, Some(1), &mut bench.groups.meter);
-    bench.step(Event::TopicsDeleted(vec![deleted]));
+    bench.step(GroupEvent::TopicsDeleted(vec![deleted]));
     for at in [0, 1] {
-        let new = Committed { position: bench.groups.position + 1, offset: 2, ..committed() };
+        let new = CommittedOffset { position: bench.groups.position + 1, offset: 2, ..committed() };
         bench.groups.offsets.commit(
             &Arc::from("g"),
             "a",
@@ -178,7 +178,7 @@ fn rule_40_what_a_transaction_has_for_the_topic_made_again_stays() {
         );
     }
     bench.pass(1);
-    bench.step(Event::EndTransaction { producer_id: 1, producer_epoch: 0, committed: true });
+    bench.step(GroupEvent::EndTransaction { producer_id: 1, producer_epoch: 0, committed: true });
     assert_eq!(bench.fetch("a", &[0, 1, 2], true), [(2, NONE), (2, NONE), (-1, NONE)]);
 }
 

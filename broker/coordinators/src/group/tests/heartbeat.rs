@@ -15,7 +15,7 @@ fn leave(bench: &mut Bench, version: i16, who: &[(&str, Option<&str>)]) -> Leave
         member_id: who[0].0.to_owned(),
         members: who.iter().map(member).collect(),
     };
-    ask!(bench, Leave { version, request })
+    ask!(bench, LeaveGroup { version, request })
 }
 
 fn codes(response: LeaveGroupResponse) -> Vec<ErrorCode> {

@@ -14,7 +14,7 @@ use ringlog_wire::records::group::{
 
 use super::consumers::{alive, first};
 use super::*;
-use crate::group::{ConsumerDescribe, Delete, Describe};
+use crate::group::{ConsumerDescribe, DeleteGroup, DescribeGroup};
 
 const RECORDS: usize = 60;
 
@@ -47,7 +47,7 @@ impl Random {
     }
 
     fn topic(&mut self) -> Uuid {
-        let known = Topics::new().by_name;
+        let known = TestTopics::new().by_name;
         self.of(&[Uuid::ZERO, uuid(77), known.values().next().expect("a topic").0])
     }
 
@@ -199,13 +199,13 @@ fn whatever_a_log_says_nothing_breaks() {
         bench.pass(1_000);
         bench.beat(&first("e", &["a"]));
         let to = bench.ticket();
-        bench.step(Event::ConsumerDescribe(to, ConsumerDescribe { group_id: "g".to_owned() }));
+        bench.step(GroupEvent::ConsumerDescribe(to, ConsumerDescribe { group_id: "g".to_owned() }));
         let to = bench.ticket();
-        bench.step(Event::Describe(to, Describe { version: 6, group_id: "g".to_owned() }));
+        bench.step(GroupEvent::Describe(to, DescribeGroup { version: 6, group_id: "g".to_owned() }));
         bench.pass(700_000);
         for group in ["g", "h", ""] {
             let to = bench.ticket();
-            bench.step(Event::Delete(to, Delete { group_id: group.to_owned() }));
+            bench.step(GroupEvent::Delete(to, DeleteGroup { group_id: group.to_owned() }));
         }
         bench.restart();
     }

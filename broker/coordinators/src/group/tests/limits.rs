@@ -1,7 +1,7 @@
 //! Bad input: a million group ids, members that never come back, endless metadata.
 
 use super::*;
-use crate::group::{Fetch, Join, TxnCommit};
+use crate::group::{FetchOffsets, JoinGroup, TxnCommit};
 use crate::memory::with_reserve;
 
 const LIMIT: usize = 1 << 20;
@@ -132,7 +132,7 @@ fn offsets_in_transactions_are_counted() {
         let Bench { groups, topics, now_ms, .. } = &mut bench;
         let out = groups.step(
             *now_ms,
-            Event::TxnCommit(to, TxnCommit { version: 3, request }),
+            GroupEvent::TxnCommit(to, TxnCommit { version: 3, request }),
             topics,
             &mut || unreachable!("nobody joins"),
         );
@@ -164,10 +164,10 @@ fn a_partition_named_endlessly_is_not_told_endlessly() {
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    bench.step(Event::Fetch(to, Fetch { version: 8, require_stable: false, group }));
+    bench.step(GroupEvent::Fetch(to, FetchOffsets { version: 8, require_stable: false, group }));
     let told = bench.answers.remove(&to).expect("it is answered");
     assert!(told.bytes() < 1_000);
-    let Response::Fetch(told) = told else { panic!("{told:?}") };
+    let GroupResponse::Fetch(told) = told else { panic!("{told:?}") };
     assert_eq!((told.error_code, told.topics.len()), (ErrorCode::UnknownServerError, 0));
 }
 
@@ -179,8 +179,8 @@ fn long_ids_are_refused_and_none_is_given_out() {
     assert_eq!(bench.join_error(asks("").instance(&long)), ErrorCode::InvalidRequest);
     // A client with a very long client id still gets a usable member id.
     let to = bench.ticket();
-    let client = Client { id: "\u{e9}".repeat(16_000), host: String::new(), rights: None };
-    bench.step(Event::Join(to, Join { client, version: 9, request: asks("").request }));
+    let client = ClientInfo { id: "\u{e9}".repeat(16_000), host: String::new(), rights: None };
+    bench.step(GroupEvent::Join(to, JoinGroup { client, version: 9, request: asks("").request }));
     let told = bench.joined(to);
     assert_eq!(told.error_code, ErrorCode::MemberIdRequired);
     let waits = bench.join(asks(&told.member_id));

@@ -235,7 +235,7 @@ fn without_leave_to_go_back_a_consumer_group_stays_one() {
         members: members.iter().map(leaves).collect(),
         ..Default::default()
     };
-    let told = ask!(bench, Leave { version: 3, request });
+    let told = ask!(bench, LeaveGroup { version: 3, request });
     assert!(told.members.iter().all(|told| told.error_code.is_none()) && told.members.len() == 2);
     assert_eq!(bench.consumers().state(), "Empty");
     assert_eq!(bench.join_error(asks("")), ErrorCode::MemberIdRequired);
@@ -281,7 +281,7 @@ fn who_is_not_of_a_consumer_group_is_told_so() {
     let group_id = "g".to_owned();
     let member_id = "who".to_owned();
     let request = LeaveGroupRequest { group_id, member_id, ..Default::default() };
-    let told = ask!(bench, Leave { version: 2, request });
+    let told = ask!(bench, LeaveGroup { version: 2, request });
     assert_eq!(told.error_code, ErrorCode::UnknownMemberId);
     bench.check_log();
 }

@@ -21,7 +21,7 @@ mod txn;
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::access::{Principal, Subject};
+use ringlog_metadata::access::{Principal, AclSubject};
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::join_group::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
@@ -43,17 +43,17 @@ use super::classic::ClassicGroup;
 use super::kind::Group;
 use super::records::GroupMetadataValue;
 use super::*;
-use crate::group::{Join, SyncGroup};
-pub(super) use crate::test_topics::{Topics, uuid};
+use crate::group::{JoinGroup, SyncGroup};
+pub(super) use crate::test_topics::{TestTopics, uuid};
 
 /// Sends the event of this name, and returns the response of the same name, which must come at
 /// once.
 macro_rules! ask {
     ($bench:expr, $name:ident { $($fields:tt)* }) => {
         match $bench.ask(|to| {
-            $crate::group::Event::$name(to, $crate::group::$name { $($fields)* })
+            $crate::group::GroupEvent::$name(to, $crate::group::$name { $($fields)* })
         }) {
-            $crate::group::Response::$name(response) => response,
+            $crate::group::GroupResponse::$name(response) => response,
             other => panic!("{other:?} answers another request"),
         }
     };
@@ -79,7 +79,7 @@ impl Entry {
 }
 
 /// Replays a whole log.
-pub(super) fn read(config: &GroupConfig, log: &[Entry]) -> Groups {
+pub(super) fn read(config: &GroupConfig, log: &[Entry]) -> GroupCoordinator {
     read_at(config, log, 0..log.len())
 }
 
@@ -88,8 +88,8 @@ fn read_at(
     config: &GroupConfig,
     log: &[Entry],
     offsets: impl IntoIterator<Item = usize>,
-) -> Groups {
-    let mut groups = Groups::new(config.clone(), &Default::default());
+) -> GroupCoordinator {
+    let mut groups = GroupCoordinator::new(config.clone(), &Default::default());
     for offset in offsets {
         match log[offset].clone() {
             Entry::Record(record, producer) => groups.replay(*record, producer, offset as i64),
@@ -102,7 +102,7 @@ fn read_at(
 }
 
 /// Returns the durable state of each classic group, or `None` for a group that is rebalancing.
-pub(super) fn written(groups: &Groups) -> BTreeMap<String, Option<GroupMetadataValue>> {
+pub(super) fn written(groups: &GroupCoordinator) -> BTreeMap<String, Option<GroupMetadataValue>> {
     let tell = |group: &Group| match group {
         Group::Classic(group) => {
             let told = matches!(group.state().name(), "Empty" | "Stable");
@@ -114,7 +114,7 @@ pub(super) fn written(groups: &Groups) -> BTreeMap<String, Option<GroupMetadataV
 }
 
 /// Returns the durable state of each group that is not classic, as text.
-pub(super) fn durable_states(groups: &Groups) -> BTreeMap<String, String> {
+pub(super) fn durable_states(groups: &GroupCoordinator) -> BTreeMap<String, String> {
     let tell = |group: &Group| match group {
         Group::Streams(group) => Some((group.id.to_string(), group.durable())),
         Group::Consumer(group) => Some((group.id.to_string(), group.durable())),
@@ -124,7 +124,7 @@ pub(super) fn durable_states(groups: &Groups) -> BTreeMap<String, String> {
     groups.groups.values().filter_map(tell).collect()
 }
 
-impl<P: membership::Protocol> Membership<P> {
+impl<P: membership::GroupProtocol> ModernGroup<P> {
     /// Formats the common state that survives a restart, together with `own`.
     pub fn durable_with(&self, own: impl std::fmt::Debug) -> String {
         let epochs = (self.epoch, self.metadata_hash, self.target_epoch, self.target_ms);
@@ -133,20 +133,20 @@ impl<P: membership::Protocol> Membership<P> {
 }
 
 /// The request and the response of a command that must be a reply.
-pub(super) fn reply(command: Command) -> (Ticket, Response) {
+pub(super) fn reply(command: GroupCommand) -> (RequestTicket, GroupResponse) {
     match command {
-        Command::Respond { to, response } => (to, response),
+        GroupCommand::Respond { to, response } => (to, response),
         other => panic!("{other:?} is not a reply"),
     }
 }
 
 /// The group coordinator of one partition, without a broker around it.
 pub(super) struct Bench {
-    pub groups: Groups,
-    pub topics: Topics,
+    pub groups: GroupCoordinator,
+    pub topics: TestTopics,
     pub now_ms: i64,
     pub log: Vec<Entry>,
-    pub answers: BTreeMap<Ticket, Response>,
+    pub answers: BTreeMap<RequestTicket, GroupResponse>,
     /// A share group's call to the share coordinator that is in flight.
     pub call: Option<share::StateCall>,
     /// The requests of streams groups for their internal topics.
@@ -162,8 +162,8 @@ impl Bench {
 
     pub fn with(config: GroupConfig) -> Bench {
         let mut bench = Bench {
-            groups: Groups::new(config, &Default::default()),
-            topics: Topics::new(),
+            groups: GroupCoordinator::new(config, &Default::default()),
+            topics: TestTopics::new(),
             now_ms: 1_000_000,
             log: Vec::new(),
             answers: BTreeMap::new(),
@@ -184,7 +184,7 @@ impl Bench {
         bench
     }
 
-    fn take(&mut self, out: Output) {
+    fn take(&mut self, out: GroupOutput) {
         let producer = out.transactional;
         assert!(producer.is_none() || !out.records.is_empty(), "a transaction of nothing");
         assert!(records::fit(&out.records, self.groups.config.batch_bytes_max));
@@ -192,9 +192,9 @@ impl Bench {
         assert_eq!(self.groups.position, self.log.len() as i64 - 1);
         for command in out.commands {
             match command {
-                Command::CallState(call) => assert_eq!(self.call.replace(call), None),
-                Command::CreateTopics(creation) => self.creations.push(creation),
-                Command::Respond { to, response } => {
+                GroupCommand::CallState(call) => assert_eq!(self.call.replace(call), None),
+                GroupCommand::CreateTopics(creation) => self.creations.push(creation),
+                GroupCommand::Respond { to, response } => {
                     assert!(to.0 <= self.tickets, "{to:?} was never given out");
                     assert_eq!(self.answers.insert(to, response), None, "{to:?} is answered twice");
                 }
@@ -210,13 +210,13 @@ impl Bench {
         assert_eq!(bytes + self.groups.offsets.bytes(), self.groups.bytes(), "groups are weighed");
     }
 
-    pub fn ticket(&mut self) -> Ticket {
+    pub fn ticket(&mut self) -> RequestTicket {
         self.tickets += 1;
-        Ticket(self.tickets)
+        RequestTicket(self.tickets)
     }
 
-    pub fn step(&mut self, event: Event) {
-        if let Event::EndTransaction { producer_id, committed, .. } = event {
+    pub fn step(&mut self, event: GroupEvent) {
+        if let GroupEvent::EndTransaction { producer_id, committed, .. } = event {
             self.log.push(Entry::Marker(producer_id, committed));
         }
         let Bench { groups, topics, now_ms, ids, .. } = self;
@@ -229,14 +229,14 @@ impl Bench {
     }
 
     /// Sends a request that may have to wait.
-    pub fn send(&mut self, event: impl FnOnce(Ticket) -> Event) -> Ticket {
+    pub fn send(&mut self, event: impl FnOnce(RequestTicket) -> GroupEvent) -> RequestTicket {
         let to = self.ticket();
         self.step(event(to));
         to
     }
 
     /// Sends a request that must be answered at once.
-    pub fn ask(&mut self, event: impl FnOnce(Ticket) -> Event) -> Response {
+    pub fn ask(&mut self, event: impl FnOnce(RequestTicket) -> GroupEvent) -> GroupResponse {
         let to = self.send(event);
         self.answers.remove(&to).expect("the request is answered at once")
     }
@@ -276,14 +276,14 @@ impl Bench {
         assert_eq!(durable_states(&self.groups), before, "the replay equals the memory");
     }
 
-    pub fn join(&mut self, JoinBuilder { version, request }: JoinBuilder) -> Ticket {
-        self.send(|to| Event::Join(to, Join { client: client(), version, request }))
+    pub fn join(&mut self, JoinBuilder { version, request }: JoinBuilder) -> RequestTicket {
+        self.send(|to| GroupEvent::Join(to, JoinGroup { client: client(), version, request }))
     }
 
     /// The answer to a JoinGroup.
-    pub fn joined(&mut self, ticket: Ticket) -> JoinGroupResponse {
+    pub fn joined(&mut self, ticket: RequestTicket) -> JoinGroupResponse {
         match self.answers.remove(&ticket) {
-            Some(Response::Join(response)) => response,
+            Some(GroupResponse::Join(response)) => response,
             other => panic!("{ticket:?} waits for its generation, and has {other:?}"),
         }
     }
@@ -293,11 +293,11 @@ impl Bench {
         self.joined(ticket).error_code
     }
 
-    pub fn waits(&self, ticket: Ticket) -> bool {
+    pub fn waits(&self, ticket: RequestTicket) -> bool {
         !self.answers.contains_key(&ticket)
     }
 
-    pub fn sync(&mut self, who: &JoinGroupResponse, parts: &[(&str, &str)]) -> Ticket {
+    pub fn sync(&mut self, who: &JoinGroupResponse, parts: &[(&str, &str)]) -> RequestTicket {
         let part = |(id, part): &(&str, &str)| SyncGroupRequestAssignment {
             member_id: (*id).to_owned(),
             assignment: part.as_bytes().to_vec(),
@@ -311,32 +311,32 @@ impl Bench {
         })
     }
 
-    pub fn sync_of(&mut self, request: SyncGroupRequest) -> Ticket {
-        self.send(|to| Event::Sync(to, SyncGroup { request }))
+    pub fn sync_of(&mut self, request: SyncGroupRequest) -> RequestTicket {
+        self.send(|to| GroupEvent::Sync(to, SyncGroup { request }))
     }
 
     /// The answer to a SyncGroup.
-    pub fn synced(&mut self, ticket: Ticket) -> SyncGroupResponse {
+    pub fn synced(&mut self, ticket: RequestTicket) -> SyncGroupResponse {
         match self.answers.remove(&ticket) {
-            Some(Response::Sync(response)) => response,
+            Some(GroupResponse::Sync(response)) => response,
             other => panic!("{ticket:?} waits for its part, and has {other:?}"),
         }
     }
 
     /// Joins a new member with JoinGroup version 3, which needs no second request.
-    pub fn newcomer(&mut self) -> Ticket {
+    pub fn newcomer(&mut self) -> RequestTicket {
         self.join(asks("").version(3))
     }
 
     /// Creates a stable group `g` of `count` members. Returns their join responses, leader first.
     pub fn stable(&mut self, count: usize) -> Vec<JoinGroupResponse> {
-        let tickets: Vec<Ticket> = (0..count).map(|_| self.newcomer()).collect();
+        let tickets: Vec<RequestTicket> = (0..count).map(|_| self.newcomer()).collect();
         self.pass(6_000);
         let mut told: Vec<_> = tickets.into_iter().map(|ticket| self.joined(ticket)).collect();
         told.sort_by_key(|member| member.leader != member.member_id);
         let ids: Vec<String> = told.iter().map(|member| member.member_id.clone()).collect();
         let parts: Vec<_> = ids.iter().map(|id| (id.as_str(), id.as_str())).collect();
-        let syncs: Vec<Ticket> = told.iter().map(|member| self.sync(member, &parts)).collect();
+        let syncs: Vec<RequestTicket> = told.iter().map(|member| self.sync(member, &parts)).collect();
         for (ticket, id) in syncs.into_iter().zip(&ids) {
             assert_eq!(self.synced(ticket).assignment, id.as_bytes());
         }
@@ -362,19 +362,19 @@ impl Bench {
             member_id: who.member_id.clone(),
             ..Default::default()
         };
-        ask!(self, Heartbeat { request }).error_code
+        ask!(self, ClassicHeartbeat { request }).error_code
     }
 
     /// Commits offsets and returns the error code of each partition.
     pub fn commit(&mut self, version: i16, request: OffsetCommitRequest) -> Vec<(i32, ErrorCode)> {
-        let response = ask!(self, Commit { version, request });
+        let response = ask!(self, CommitOffsets { version, request });
         let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
         partitions.map(|told| (told.partition_index, told.error_code)).collect()
     }
 
     /// Deletes group `g`.
     pub fn delete(&mut self) -> ErrorCode {
-        ask!(self, Delete { group_id: "g".to_owned() }).error_code
+        ask!(self, DeleteGroup { group_id: "g".to_owned() }).error_code
     }
 
     /// Fetches all offsets of group `g` as the member with this id and epoch.
@@ -387,7 +387,7 @@ impl Bench {
         let group_id = "g".into();
         let member_id = member_id.map(String::from);
         let group = OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics: None };
-        ask!(self, Fetch { version: 9, require_stable, group })
+        ask!(self, FetchOffsets { version: 9, require_stable, group })
     }
 
     /// Fetches the committed offset and the error code of each of `partitions`.
@@ -407,7 +407,7 @@ impl Bench {
             topics: Some(vec![topic]),
             ..Default::default()
         };
-        let response = ask!(self, Fetch { version: 8, require_stable: stable, group });
+        let response = ask!(self, FetchOffsets { version: 8, require_stable: stable, group });
         let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
         partitions.map(|told| (told.committed_offset, told.error_code)).collect()
     }
@@ -479,12 +479,12 @@ pub(super) fn commit_of(member: &str, epoch: i32, topic: &str, at: i32) -> Offse
     }
 }
 
-pub(super) fn client() -> Client {
-    Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned(), rights: None }
+pub(super) fn client() -> ClientInfo {
+    ClientInfo { id: "client".to_owned(), host: "/127.0.0.1".to_owned(), rights: None }
 }
 
-pub(super) fn streams_heartbeat(to: Ticket, request: StreamsGroupHeartbeatRequest) -> Event {
-    let subject = Subject { principal: Principal::ANONYMOUS, host: [127, 0, 0, 1].into() };
-    let heartbeat = streams::Heartbeat { client: client(), subject, request };
-    Event::Streams(streams::Event::Heartbeat(to, Box::new(heartbeat)))
+pub(super) fn streams_heartbeat(to: RequestTicket, request: StreamsGroupHeartbeatRequest) -> GroupEvent {
+    let subject = AclSubject { principal: Principal::ANONYMOUS, host: [127, 0, 0, 1].into() };
+    let heartbeat = streams::StreamsHeartbeat { client: client(), subject, request };
+    GroupEvent::Streams(streams::StreamsGroupEvent::Heartbeat(to, Box::new(heartbeat)))
 }

@@ -5,7 +5,7 @@ use ringlog_wire::api::txn_offset_commit::{
 };
 
 use super::*;
-use crate::group::Delete;
+use crate::group::DeleteGroup;
 
 const UNSTABLE: (i64, ErrorCode) = (-1, ErrorCode::UnstableOffsetCommit);
 
@@ -34,7 +34,7 @@ fn commit(bench: &mut Bench, version: i16, request: TxnOffsetCommitRequest) -> V
 }
 
 fn end(bench: &mut Bench, producer_id: i64, committed: bool) {
-    bench.step(Event::EndTransaction { producer_id, producer_epoch: 0, committed });
+    bench.step(GroupEvent::EndTransaction { producer_id, producer_epoch: 0, committed });
 }
 
 fn both_ways(bench: &mut Bench, expected: &[(i64, ErrorCode)], stable: &[(i64, ErrorCode)]) {
@@ -141,7 +141,7 @@ fn what_is_deleted_takes_its_open_transactions_along() {
     let mut bench = Bench::new();
     commit(&mut bench, 3, request(1, &[(0, 6), (1, 6)]));
     let to = bench.ticket();
-    bench.step(Event::Delete(to, Delete { group_id: "g".to_owned() }));
+    bench.step(GroupEvent::Delete(to, DeleteGroup { group_id: "g".to_owned() }));
     assert_eq!(bench.groups.bytes(), 0);
     end(&mut bench, 1, true);
     assert_eq!(bench.fetch("a", &[0], true), [(-1, ErrorCode::None)]);

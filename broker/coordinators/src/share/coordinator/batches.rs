@@ -5,19 +5,19 @@ use crate::share::state::StateBatch;
 /// Ranges of offsets in ascending order. They are not empty and do not overlap, and two ranges that
 /// touch differ in their state or count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Batches(Vec<StateBatch>);
+pub(super) struct StateBatches(Vec<StateBatch>);
 
-impl Batches {
+impl StateBatches {
     /// Merges ranges that may be in any order and may overlap, in O(n log n).
-    pub fn new(mut batches: Vec<StateBatch>) -> Batches {
+    pub fn new(mut batches: Vec<StateBatch>) -> StateBatches {
         batches.retain(|it| it.first_offset <= it.last_offset);
         let is_apart =
             |a: &StateBatch, b: &StateBatch| a.last_offset < b.first_offset && !continues(a, b);
         if batches.is_sorted_by(is_apart) {
-            return Batches(batches);
+            return StateBatches(batches);
         }
-        let second = Batches::new(batches.split_off(batches.len() / 2));
-        Batches(merged(&Batches::new(batches).0, &second.0))
+        let second = StateBatches::new(batches.split_off(batches.len() / 2));
+        StateBatches(merged(&StateBatches::new(batches).0, &second.0))
     }
 
     pub fn as_slice(&self) -> &[StateBatch] {
@@ -37,7 +37,7 @@ impl Batches {
     }
 
     /// Merges `new` in. Only the ranges that lie within its span, or touch it, are visited.
-    pub fn add(&mut self, new: &Batches) {
+    pub fn add(&mut self, new: &StateBatches) {
         if let Some((first, last)) = new.0.first().zip(new.0.last()) {
             let low = first.first_offset;
             let high = last.last_offset;
@@ -63,7 +63,7 @@ fn continues(batch: &StateBatch, next: &StateBatch) -> bool {
     batch.last_offset.checked_add(1) == Some(next.first_offset) && rank(batch) == rank(next)
 }
 
-/// Merges two lists that both keep the invariant of [`Batches`], in one pass.
+/// Merges two lists that both keep the invariant of [`StateBatches`], in one pass.
 fn merged(old: &[StateBatch], new: &[StateBatch]) -> Vec<StateBatch> {
     let mut out: Vec<StateBatch> = Vec::with_capacity(old.len() + new.len() + 1);
     let mut old = old.iter().copied();

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::batches::Batches;
-use super::stored::{Stored, Update, key_of, tombstone};
-use crate::memory::{Claim, Memory, Meter};
+use super::batches::StateBatches;
+use super::stored::{StoredShareState, ShareStateUpdate, key_of, tombstone};
+use crate::memory::{MemoryClaim, CoordinatorMemory, MemoryMeter};
 use crate::share::state::{
     NO_START_OFFSET, ShareKey, StateBatch, StateError, StateRequest, StateResult, StoredState,
 };
-use crate::{Clock, TopicsView};
+use crate::{ClockReadings, TopicsView};
 
 /// The most state batches of one share partition. Each takes 20 bytes in a snapshot, which must fit
 /// into the 1 MiB that an Apache broker allows for a batch of records.
@@ -41,9 +41,9 @@ pub struct ShareCoordinatorConfig {
 
 /// What a step of the coordinator needs to know.
 #[derive(Clone, Copy)]
-pub struct Environment<'a> {
+pub struct ShareCoordinatorContext<'a> {
     /// What time it is.
-    pub clock: Clock,
+    pub clock: ClockReadings,
     /// The offset that the step's first record gets.
     pub end_offset: i64,
     /// The topics.
@@ -52,7 +52,7 @@ pub struct Environment<'a> {
 
 /// What the timer has decided.
 #[derive(Debug, Default)]
-pub struct Upkeep {
+pub struct MaintenanceActions {
     /// The records to append.
     pub records: Vec<ShareRecord>,
     /// The log may start at this offset, once all of its present records and these are durable.
@@ -66,8 +66,8 @@ type Served = Result<(Option<ShareRecord>, StoredState), StateError>;
 #[derive(Debug)]
 pub struct ShareStates {
     config: ShareCoordinatorConfig,
-    pub(super) states: BTreeMap<ShareKey, Stored>,
-    pub(super) meter: Meter,
+    pub(super) states: BTreeMap<ShareKey, StoredShareState>,
+    pub(super) meter: MemoryMeter,
     /// The log end offset after the last round of cold snapshots. A snapshot below it is cold.
     cold_below: i64,
     /// When the next round of cold snapshots is due, on the steady clock.
@@ -89,7 +89,7 @@ fn uninitialized(operation: &str) -> StateError {
     refusal(ErrorCode::InvalidRequest, &message)
 }
 
-fn check_leader_epoch(stored: &Stored, epoch: i32) -> Result<(), StateError> {
+fn check_leader_epoch(stored: &StoredShareState, epoch: i32) -> Result<(), StateError> {
     if epoch != ANY_EPOCH && epoch < stored.leader_epoch {
         let message = "The leader epoch in the request is older than the epoch on the broker.";
         return Err(refusal(ErrorCode::FencedLeaderEpoch, message));
@@ -106,7 +106,7 @@ fn check_state_epoch(epoch: i32, allowed: RangeInclusive<i32>) -> Result<(), Sta
     Ok(())
 }
 
-fn check_exists(env: Environment<'_>, key: &ShareKey) -> Result<(), StateError> {
+fn check_exists(env: ShareCoordinatorContext<'_>, key: &ShareKey) -> Result<(), StateError> {
     if env.topics.with_id(key.topic).is_none_or(|(_, partitions)| partitions <= key.partition) {
         let message = "This server does not host this topic-partition.";
         return Err(refusal(ErrorCode::UnknownTopicOrPartition, message));
@@ -121,11 +121,11 @@ pub(super) fn weight(key: &ShareKey, batches: usize) -> usize {
 
 impl ShareStates {
     /// An empty coordinator, ready to replay its log.
-    pub fn new(config: ShareCoordinatorConfig, memory: &Memory) -> ShareStates {
+    pub fn new(config: ShareCoordinatorConfig, memory: &CoordinatorMemory) -> ShareStates {
         ShareStates {
             config,
             states: BTreeMap::new(),
-            meter: Meter::new(Kind::Shares, memory),
+            meter: MemoryMeter::new(CoordinatorKind::Shares, memory),
             cold_below: 0,
             cold_at_ms: i64::MAX,
             prune_at_ms: i64::MAX,
@@ -146,14 +146,14 @@ impl ShareStates {
             }
             ShareRecord::ShareSnapshot { key, value: None } => drop(self.remove(&key_of(key))),
             ShareRecord::ShareUpdate { key, value: Some(value) } => {
-                self.change(&key_of(key), offset, |it| it.apply(&mut Update::of(&value)));
+                self.change(&key_of(key), offset, |it| it.apply(&mut ShareStateUpdate::of(&value)));
             }
             ShareRecord::ShareUpdate { value: None, .. } | ShareRecord::Unknown { .. } => {}
         }
     }
 
     /// Ends the replay, and starts the timers.
-    pub fn loaded(&mut self, env: Environment<'_>) {
+    pub fn loaded(&mut self, env: ShareCoordinatorContext<'_>) {
         self.meter.loaded();
         self.cold_below = env.end_offset;
         self.cold_at_ms = env.clock.now_ms + self.config.cold_snapshot_interval_ms;
@@ -161,10 +161,10 @@ impl ShareStates {
     }
 
     /// Changes a share partition's state, which the record at `offset` creates if there is none.
-    fn change<T>(&mut self, key: &ShareKey, offset: i64, how: impl FnOnce(&mut Stored) -> T) -> T {
+    fn change<T>(&mut self, key: &ShareKey, offset: i64, how: impl FnOnce(&mut StoredShareState) -> T) -> T {
         let stored = self.states.entry(key.clone()).or_insert_with(|| {
             self.meter.insert(&key.group, weight(key, 0));
-            Stored::empty(offset)
+            StoredShareState::empty(offset)
         });
         let before = weight(key, stored.batches.len());
         let result = how(stored);
@@ -182,7 +182,7 @@ impl ShareStates {
     /// earlier records are durable. The checks come in Kafka's order.
     pub fn request(
         &mut self,
-        env: Environment<'_>,
+        env: ShareCoordinatorContext<'_>,
         key: &ShareKey,
         request: StateRequest,
     ) -> (Option<ShareRecord>, StateResult) {
@@ -197,7 +197,7 @@ impl ShareStates {
             StateRequest::Read { leader_epoch } => self.read(env, key, leader_epoch),
             StateRequest::Write(change) => self.write(env, key, change),
             StateRequest::Summary => check_exists(env, key)
-                .map(|()| (None, self.states.get(key).unwrap_or(&Stored::empty(0)).summary())),
+                .map(|()| (None, self.states.get(key).unwrap_or(&StoredShareState::empty(0)).summary())),
             StateRequest::Delete => {
                 check_exists(env, key).map(|()| (self.remove(key), StoredState::default()))
             }
@@ -208,7 +208,7 @@ impl ShareStates {
     /// Unlike Kafka's, the snapshot keeps the leader epoch. Otherwise pruning would lift the fence.
     fn initialize(
         &mut self,
-        env: Environment<'_>,
+        env: ShareCoordinatorContext<'_>,
         key: &ShareKey,
         state_epoch: i32,
         start_offset: i64,
@@ -216,7 +216,7 @@ impl ShareStates {
         let known = self.states.get(key);
         known.map_or(Ok(()), |it| check_state_epoch(state_epoch, it.state_epoch..=i32::MAX))?;
         check_exists(env, key)?;
-        if known.is_none() && !self.meter.admit(&key.group, Claim::New, weight(key, 0)) {
+        if known.is_none() && !self.meter.admit(&key.group, MemoryClaim::New, weight(key, 0)) {
             return Err(out_of_memory());
         }
         let state_epoch = known.map_or(state_epoch, |it| it.state_epoch.max(state_epoch));
@@ -224,14 +224,14 @@ impl ShareStates {
             stored.state_epoch = state_epoch;
             stored.start_offset = start_offset;
             stored.delivery_complete_count = if start_offset == NO_START_OFFSET { -1 } else { 0 };
-            stored.batches = Batches::default();
+            stored.batches = StateBatches::default();
             stored.create_timestamp = env.clock.wall_ms;
             stored.snapshot(key, env.end_offset, env.clock.wall_ms)
         });
         Ok((Some(record), StoredState::default()))
     }
 
-    fn read(&mut self, env: Environment<'_>, key: &ShareKey, leader_epoch: i32) -> Served {
+    fn read(&mut self, env: ShareCoordinatorContext<'_>, key: &ShareKey, leader_epoch: i32) -> Served {
         let stored = self.states.get(key).ok_or_else(|| uninitialized("Read"))?;
         check_leader_epoch(stored, leader_epoch)?;
         check_exists(env, key)?;
@@ -245,29 +245,29 @@ impl ShareStates {
         if leader_epoch <= stored.leader_epoch {
             return Ok((None, state));
         }
-        let update = Update {
+        let update = ShareStateUpdate {
             leader_epoch,
             start_offset: stored.start_offset,
             delivery_complete_count: stored.delivery_complete_count,
-            batches: Batches::default(),
+            batches: StateBatches::default(),
         };
         Ok((Some(self.update(env, key, update)), state))
     }
 
     /// As in Kafka, a write raises neither epoch. Unlike in Kafka, a write that arrives late cannot
     /// move the start offset back, which would deliver finished records again.
-    fn write(&mut self, env: Environment<'_>, key: &ShareKey, change: StoredState) -> Served {
+    fn write(&mut self, env: ShareCoordinatorContext<'_>, key: &ShareKey, change: StoredState) -> Served {
         let stored = self.states.get(key).ok_or_else(|| uninitialized("Write"))?;
         check_leader_epoch(stored, change.leader_epoch)?;
         // Kafka accepts a higher epoch. But a leader has only the epoch that it has read, so a
         // higher one belongs to a group of the same id that was deleted since.
         check_state_epoch(change.state_epoch, stored.state_epoch..=stored.state_epoch)?;
         check_exists(env, key)?;
-        let mut update = Update {
+        let mut update = ShareStateUpdate {
             leader_epoch: stored.leader_epoch,
             start_offset: change.start_offset,
             delivery_complete_count: change.delivery_complete_count,
-            batches: Batches::new(change.batches),
+            batches: StateBatches::new(change.batches),
         };
         if update.start_offset != NO_START_OFFSET && update.start_offset < stored.start_offset {
             update.start_offset = stored.start_offset;
@@ -281,14 +281,14 @@ impl ShareStates {
     fn check_room(
         &self,
         key: &ShareKey,
-        stored: &Stored,
-        update: &mut Update,
+        stored: &StoredShareState,
+        update: &mut ShareStateUpdate,
     ) -> Result<(), StateError> {
         let held = stored.batches.len();
         let new = update.batches.len();
         let size = weight(key, held);
         let growth = |count| weight(key, count).saturating_sub(size);
-        let claim = Claim::Existing(size);
+        let claim = MemoryClaim::Existing(size);
         // Each batch has two ends, and a merged batch begins at one of those.
         let most = 2 * (held + new);
         if most <= BATCHES_MAX && self.meter.has_room(claim, growth(most)) {
@@ -307,7 +307,7 @@ impl ShareStates {
     }
 
     /// Applies an update. Returns its record, or a snapshot if enough updates have been written.
-    fn update(&mut self, env: Environment<'_>, key: &ShareKey, mut update: Update) -> ShareRecord {
+    fn update(&mut self, env: ShareCoordinatorContext<'_>, key: &ShareKey, mut update: ShareStateUpdate) -> ShareRecord {
         let updates_max = self.config.updates_per_snapshot;
         self.change(key, env.end_offset, |stored| {
             stored.apply(&mut update);
@@ -328,7 +328,7 @@ impl ShareStates {
 
     /// The first keys that `is_wanted` accepts and whose records fit into one batch. Also says
     /// whether these are all.
-    fn page(&self, is_wanted: impl Fn(&ShareKey, &Stored) -> bool) -> (Vec<ShareKey>, bool) {
+    fn page(&self, is_wanted: impl Fn(&ShareKey, &StoredShareState) -> bool) -> (Vec<ShareKey>, bool) {
         let mut keys = Vec::new();
         let mut bytes = 0;
         for (key, stored) in self.states.iter().filter(|(key, it)| is_wanted(key, it)) {
@@ -347,8 +347,8 @@ impl ShareStates {
     }
 
     /// Writes cold snapshots and prunes the log, as far as these are due.
-    pub fn timer(&mut self, env: Environment<'_>) -> Upkeep {
-        let mut upkeep = Upkeep::default();
+    pub fn timer(&mut self, env: ShareCoordinatorContext<'_>) -> MaintenanceActions {
+        let mut upkeep = MaintenanceActions::default();
         if self.cold_at_ms <= env.clock.now_ms {
             upkeep.records = self.snapshot_cold(env);
         }
@@ -360,13 +360,13 @@ impl ShareStates {
     }
 
     /// The offset of the first record that a load needs.
-    fn first_needed(&self, env: Environment<'_>) -> i64 {
+    fn first_needed(&self, env: ShareCoordinatorContext<'_>) -> i64 {
         self.states.values().map(|it| it.snapshot_offset).min().unwrap_or(env.end_offset)
     }
 
     /// Repeats old snapshots, which would keep the log from being pruned. It also deletes the share
     /// partitions whose topics were deleted while no coordinator was loaded.
-    fn snapshot_cold(&mut self, env: Environment<'_>) -> Vec<ShareRecord> {
+    fn snapshot_cold(&mut self, env: ShareCoordinatorContext<'_>) -> Vec<ShareRecord> {
         let has_garbage = env.end_offset - self.first_needed(env) > self.states.len() as i64;
         let is_gone = |key: &ShareKey| env.topics.with_id(key.topic).is_none();
         let (keys, is_all) = self.page(|key, stored| {

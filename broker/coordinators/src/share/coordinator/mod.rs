@@ -11,7 +11,7 @@
 //! the log up to the oldest snapshot that is still in use.
 //!
 //! Invariant: replaying the log gives the coordinator's state, from any offset up to the last
-//! [`Upkeep::prune_before`]. `broker/KRAFT.md` describes the records.
+//! [`MaintenanceActions::prune_before`]. `broker/KRAFT.md` describes the records.
 
 mod batches;
 mod machine;
@@ -21,4 +21,4 @@ mod stored;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub use machine::{Environment, ShareCoordinatorConfig, ShareStates, Upkeep};
+pub use machine::{ShareCoordinatorContext, ShareCoordinatorConfig, ShareStates, MaintenanceActions};

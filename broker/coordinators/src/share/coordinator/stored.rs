@@ -4,12 +4,12 @@ use ringlog_wire::records::share::{
     SharePartitionKey, ShareRecord, ShareSnapshotValue, ShareUpdateValue,
 };
 
-use super::batches::Batches;
+use super::batches::StateBatches;
 use crate::share::state::{NO_START_OFFSET, ShareKey, StoredState, converted};
 
 /// A share partition's last snapshot, with the later updates applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Stored {
+pub(super) struct StoredShareState {
     /// Counts the snapshots from 0. Nothing depends on it, but Kafka's records have it.
     pub snapshot_epoch: i32,
     /// The offset of the first record that a load needs, which is the last snapshot.
@@ -23,22 +23,22 @@ pub(super) struct Stored {
     pub leader_epoch: i32,
     pub start_offset: i64,
     pub delivery_complete_count: i32,
-    pub batches: Batches,
+    pub batches: StateBatches,
 }
 
 /// What an update record changes.
-pub(super) struct Update {
+pub(super) struct ShareStateUpdate {
     pub leader_epoch: i32,
     /// [`NO_START_OFFSET`] keeps the start offset.
     pub start_offset: i64,
     pub delivery_complete_count: i32,
-    pub batches: Batches,
+    pub batches: StateBatches,
 }
 
-impl Stored {
+impl StoredShareState {
     /// The state of a share partition before its first record, which is at `offset`.
-    pub fn empty(offset: i64) -> Stored {
-        Stored {
+    pub fn empty(offset: i64) -> StoredShareState {
+        StoredShareState {
             snapshot_epoch: -1,
             snapshot_offset: offset,
             updates: 0,
@@ -47,7 +47,7 @@ impl Stored {
             leader_epoch: 0,
             start_offset: NO_START_OFFSET,
             delivery_complete_count: -1,
-            batches: Batches::default(),
+            batches: StateBatches::default(),
         }
     }
 
@@ -63,7 +63,7 @@ impl Stored {
     }
 
     /// Applies an update, and cuts it down to the offsets that it has changed.
-    pub fn apply(&mut self, update: &mut Update) {
+    pub fn apply(&mut self, update: &mut ShareStateUpdate) {
         if update.start_offset != NO_START_OFFSET {
             self.start_offset = update.start_offset;
         }
@@ -78,7 +78,7 @@ impl Stored {
     /// Applies the snapshot at `offset`. Kafka writes the leader epoch 0 when it resets a share
     /// partition, and still fences by the earlier epoch.
     pub fn replace(&mut self, value: &ShareSnapshotValue, offset: i64) {
-        *self = Stored {
+        *self = StoredShareState {
             snapshot_epoch: value.snapshot_epoch,
             snapshot_offset: offset,
             updates: 0,
@@ -87,7 +87,7 @@ impl Stored {
             leader_epoch: self.leader_epoch.max(value.leader_epoch),
             start_offset: value.start_offset,
             delivery_complete_count: value.delivery_complete_count,
-            batches: Batches::new(converted(&value.state_batches)),
+            batches: StateBatches::new(converted(&value.state_batches)),
         };
     }
 
@@ -110,7 +110,7 @@ impl Stored {
     }
 
     /// The record of the update that was applied last.
-    pub fn update_record(&self, key: &ShareKey, update: &Update) -> ShareRecord {
+    pub fn update_record(&self, key: &ShareKey, update: &ShareStateUpdate) -> ShareRecord {
         let value = ShareUpdateValue {
             snapshot_epoch: self.snapshot_epoch,
             leader_epoch: self.leader_epoch,
@@ -122,13 +122,13 @@ impl Stored {
     }
 }
 
-impl Update {
-    pub fn of(value: &ShareUpdateValue) -> Update {
-        Update {
+impl ShareStateUpdate {
+    pub fn of(value: &ShareUpdateValue) -> ShareStateUpdate {
+        ShareStateUpdate {
             leader_epoch: value.leader_epoch,
             start_offset: value.start_offset,
             delivery_complete_count: value.delivery_complete_count,
-            batches: Batches::new(converted(&value.state_batches)),
+            batches: StateBatches::new(converted(&value.state_batches)),
         }
     }
 }

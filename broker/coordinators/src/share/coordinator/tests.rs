@@ -7,15 +7,15 @@ use ringlog_wire::ErrorCode::{
 use ringlog_wire::Uuid;
 use ringlog_wire::records::share::ShareRecord;
 
-use super::batches::Batches;
+use super::batches::StateBatches;
 use super::machine::{BATCHES_MAX, BATCHES_RESERVED, weight};
-use super::{Environment, ShareCoordinatorConfig, ShareStates};
+use super::{ShareCoordinatorContext, ShareCoordinatorConfig, ShareStates};
 use crate::share::state::StateRequest::{self, Delete, Initialize, Read, Summary, Write};
 use crate::share::state::{
     ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, StateBatch, StateResult, StoredState,
 };
-use crate::test_topics::Topics;
-use crate::{Clock, partition_of};
+use crate::test_topics::TestTopics;
+use crate::{ClockReadings, partition_of};
 
 /// The interval of both timers, in milliseconds.
 pub const INTERVAL_MS: i64 = 1000;
@@ -27,7 +27,7 @@ pub struct Bench {
     config: ShareCoordinatorConfig,
     pub machine: ShareStates,
     pub log: Vec<ShareRecord>,
-    pub topics: Topics,
+    pub topics: TestTopics,
     now_ms: i64,
 }
 
@@ -39,7 +39,7 @@ impl Bench {
             cold_snapshot_interval_ms: INTERVAL_MS,
         };
         let machine = ShareStates::new(config, &Default::default());
-        let mut topics = Topics::default();
+        let mut topics = TestTopics::default();
         for id in &TOPICS {
             topics.put(&id.to_string(), *id, 100);
         }
@@ -52,9 +52,9 @@ impl Bench {
         self.log.len() as i64
     }
 
-    fn step<T>(&mut self, step: impl FnOnce(&mut ShareStates, Environment<'_>) -> T) -> T {
-        let clock = Clock { now_ms: self.now_ms, wall_ms: self.now_ms + 7 };
-        let env = Environment { clock, end_offset: self.end(), topics: &self.topics };
+    fn step<T>(&mut self, step: impl FnOnce(&mut ShareStates, ShareCoordinatorContext<'_>) -> T) -> T {
+        let clock = ClockReadings { now_ms: self.now_ms, wall_ms: self.now_ms + 7 };
+        let env = ShareCoordinatorContext { clock, end_offset: self.end(), topics: &self.topics };
         step(&mut self.machine, env)
     }
 
@@ -132,7 +132,7 @@ fn scattered(first: i64, count: usize) -> Vec<StateBatch> {
 
 #[test]
 fn the_higher_count_wins_and_then_the_higher_state() {
-    let merged = Batches::new(vec![
+    let merged = StateBatches::new(vec![
         batch(8, 12, ACKNOWLEDGED, 1),
         batch(0, 9, AVAILABLE, 1),
         batch(3, 4, AVAILABLE, 2),

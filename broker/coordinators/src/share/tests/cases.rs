@@ -6,7 +6,7 @@ use ringlog_metadata::group_config::ShareSettings;
 use ringlog_wire::ErrorCode;
 
 use crate::share::partition::{
-    Acknowledgement, Demand, Holder, LogBatch, OVERSHOOT_MAX, SharePartition, Tally, Turn, Verdict,
+    Acknowledgement, FetchDemand, AcquisitionLockHolder, LogBatch, OVERSHOOT_MAX, SharePartition, DeliveryCounts, SharePartitionContext, AcknowledgeType,
 };
 use crate::share::state::{ARCHIVED, AVAILABLE, StateBatch, StoredState};
 
@@ -14,7 +14,7 @@ use crate::share::state::{ARCHIVED, AVAILABLE, StateBatch, StoredState};
 struct Queue {
     machine: SharePartition,
     settings: ShareSettings,
-    tally: Tally,
+    tally: DeliveryCounts,
     /// The log's batches all have so many offsets.
     batch_offsets: i64,
     log_end: i64,
@@ -24,7 +24,7 @@ impl Queue {
     fn new(batch_offsets: i64, log_end: i64) -> Queue {
         let machine = SharePartition::load(&StoredState::default());
         let settings = Default::default();
-        Queue { machine, settings, tally: Tally::default(), batch_offsets, log_end }
+        Queue { machine, settings, tally: DeliveryCounts::default(), batch_offsets, log_end }
     }
 
     /// Returns the offsets that the member gets, which must be consecutive.
@@ -33,10 +33,10 @@ impl Queue {
         let size = self.batch_offsets;
         let batch = |at| LogBatch { offsets: at * size..(at + 1) * size, is_deliverable: true };
         let batches = (from / size..self.log_end / size).map(batch);
-        let mut turn = Turn { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
-        let holder = Holder { member: "m".into(), session: 1 };
+        let mut turn = SharePartitionContext { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
+        let holder = AcquisitionLockHolder { member: "m".into(), session: 1 };
         let mut acquired = Vec::new();
-        let demand = &mut Demand { records, is_exact, range_records: i64::MAX };
+        let demand = &mut FetchDemand { records, is_exact, range_records: i64::MAX };
         self.machine.acquire(&mut turn, &holder, demand, from, batches, &mut acquired);
         assert!(acquired.is_sorted_by(|a, b| a.offsets.end == b.offsets.start), "{acquired:?}");
         Some(acquired.first()?.offsets.start..acquired.last()?.offsets.end)
@@ -44,7 +44,7 @@ impl Queue {
 
     /// Returns the write that follows, if there is one.
     fn acknowledge(&mut self, all: &[Acknowledgement]) -> Result<Option<StoredState>, ErrorCode> {
-        let mut turn = Turn { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
+        let mut turn = SharePartitionContext { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
         self.machine.acknowledge(&mut turn, "m", all).map_err(|(code, _)| code)?;
         let write = self.machine.begin_write(0);
         if write.is_some() {
@@ -63,7 +63,7 @@ fn a_record_that_fails_every_delivery_takes_no_other_record_with_it() {
         while let Some(offsets) = queue.fetch(500, false) {
             let fails = offsets.contains(&poison);
             sizes.extend(fails.then_some(offsets.end - offsets.start));
-            let verdict = if fails { Verdict::Release } else { Verdict::Accept };
+            let verdict = if fails { AcknowledgeType::Release } else { AcknowledgeType::Accept };
             queue.acknowledge(&[(offsets, verdict)]).unwrap();
         }
         assert_eq!((queue.tally.accepted, queue.tally.exhausted), (99, 1), "{sizes:?}");
@@ -81,7 +81,7 @@ fn only_a_strict_limit_splits_a_batch() {
     assert_eq!(queue.fetch(11, false), Some(20..40));
     assert_eq!(queue.fetch(13, true), Some(40..53));
     assert_eq!(queue.fetch(1, false), Some(53..60));
-    queue.acknowledge(&[(5..35, Verdict::Release)]).unwrap();
+    queue.acknowledge(&[(5..35, AcknowledgeType::Release)]).unwrap();
     assert_eq!(queue.fetch(6, false), Some(5..20));
     assert_eq!(queue.fetch(6, true), Some(20..26));
 }
@@ -91,11 +91,11 @@ fn a_million_records_wait_in_the_log_behind_one_that_is_not_acknowledged() {
     let mut queue = Queue::new(1, 1_000_000);
     assert_eq!(queue.fetch(1, false), Some(0..1));
     while let Some(offsets) = queue.fetch(7, false) {
-        let write = queue.acknowledge(&[(offsets, Verdict::Accept)]).unwrap().unwrap();
+        let write = queue.acknowledge(&[(offsets, AcknowledgeType::Accept)]).unwrap().unwrap();
         assert_eq!((write.start_offset, write.batches.len()), (0, 1));
     }
     assert_eq!((queue.machine.in_flight(), queue.machine.run_count()), (0..2000, 2));
-    let write = queue.acknowledge(&[(0..1, Verdict::Accept)]).unwrap().unwrap();
+    let write = queue.acknowledge(&[(0..1, AcknowledgeType::Accept)]).unwrap().unwrap();
     assert_eq!((write.start_offset, write.batches.len()), (2000, 0));
     assert_eq!(queue.fetch(i32::MAX.into(), false), Some(2000..4000));
     assert_eq!(queue.machine.run_count(), 1);
@@ -112,17 +112,17 @@ fn a_batch_of_a_million_records_is_delivered_in_parts() {
 fn a_write_counts_the_finished_records_behind_the_start_offset() {
     let mut queue = Queue::new(10, 10);
     queue.fetch(10, false);
-    let all = [(0..2, Verdict::Accept), (3..5, Verdict::Reject), (5..6, Verdict::Release)];
+    let all = [(0..2, AcknowledgeType::Accept), (3..5, AcknowledgeType::Reject), (5..6, AcknowledgeType::Release)];
     let write = queue.acknowledge(&all).unwrap().unwrap();
     assert_eq!((write.start_offset, write.delivery_complete_count), (2, 2));
-    assert_eq!(queue.acknowledge(&[(2..3, Verdict::Renew)]), Ok(None));
+    assert_eq!(queue.acknowledge(&[(2..3, AcknowledgeType::Renew)]), Ok(None));
 }
 
 #[test]
 fn extreme_offsets_cause_no_panic() {
     let mut queue = Queue::new(10, 10);
     queue.fetch(10, false);
-    assert_eq!(queue.acknowledge(&[(-1..i64::MAX, Verdict::Gap)]), Err(ErrorCode::InvalidRequest));
+    assert_eq!(queue.acknowledge(&[(-1..i64::MAX, AcknowledgeType::Gap)]), Err(ErrorCode::InvalidRequest));
     let batch = |first_offset, last_offset, delivery_state, delivery_count| StateBatch {
         first_offset,
         last_offset,
@@ -139,7 +139,7 @@ fn extreme_offsets_cause_no_panic() {
     queue.machine = SharePartition::load(&StoredState { batches, ..StoredState::default() });
     for offset in 0..2 {
         assert_eq!(queue.fetch(10, false), Some(offset..offset + 1));
-        queue.acknowledge(&[(offset..offset + 1, Verdict::Accept)]).unwrap();
+        queue.acknowledge(&[(offset..offset + 1, AcknowledgeType::Accept)]).unwrap();
     }
     assert_eq!(queue.fetch(10, false), None);
 }

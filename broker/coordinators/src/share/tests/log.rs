@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use fastrand::Rng;
-use ringlog_metadata::Isolation;
+use ringlog_metadata::IsolationLevel;
 
 use crate::share::partition::LogBatch;
 
@@ -67,13 +67,13 @@ impl Log {
     }
 
     /// Up to `count` batches that have offsets from `from` on.
-    pub fn read(&self, from: i64, count: usize, isolation: Isolation) -> Vec<LogBatch> {
+    pub fn read(&self, from: i64, count: usize, isolation: IsolationLevel) -> Vec<LogBatch> {
         let first = self.batches.partition_point(|(offsets, _)| offsets.end <= from);
         let batch = |(offsets, content): &(Range<i64>, Content)| LogBatch {
             offsets: offsets.clone(),
             is_deliverable: match content {
                 Content::Records => true,
-                Content::Aborted => isolation != Isolation::Committed,
+                Content::Aborted => isolation != IsolationLevel::Committed,
                 Content::Nothing => false,
             },
         };

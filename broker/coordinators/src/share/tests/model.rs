@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use ringlog_metadata::group_config::ShareSettings;
 
-use crate::share::partition::{Acknowledgement, Acquired, Holder, LogBatch, Tally, Verdict};
+use crate::share::partition::{Acknowledgement, AcquiredOffsets, AcquisitionLockHolder, LogBatch, DeliveryCounts, AcknowledgeType};
 use crate::share::state::NO_START_OFFSET;
 
 /// The part of a record's state that outlives a crash. Of two values, the greater one is kept.
@@ -32,7 +32,7 @@ enum Saving {
 struct Record {
     progress: Progress,
     /// The holder, and the end of its lock.
-    lock: Option<(Holder, i64)>,
+    lock: Option<(AcquisitionLockHolder, i64)>,
     saving: Saving,
     stored: Progress,
     /// Whether a read has shown that the offset has nothing to deliver. It may be archived since.
@@ -49,14 +49,14 @@ pub struct Model {
     /// The offsets in flight at the last [`Model::follow`].
     in_flight: Range<i64>,
     pub stored_start: i64,
-    pub tally: Tally,
+    pub tally: DeliveryCounts,
 }
 
 impl Model {
     /// The model of a state that was just initialized.
     pub fn new(stored_start: i64, log_end: i64) -> Model {
         let records = vec![Record::default(); log_end as usize];
-        Model { records, in_flight: 0..0, stored_start, tally: Tally::default() }
+        Model { records, in_flight: 0..0, stored_start, tally: DeliveryCounts::default() }
     }
 
     /// The log has grown.
@@ -118,7 +118,7 @@ impl Model {
     }
 
     /// Checks a delivery, and locks its records.
-    pub fn deliver(&mut self, acquired: &Acquired, holder: &Holder, until_ms: i64) {
+    pub fn deliver(&mut self, acquired: &AcquiredOffsets, holder: &AcquisitionLockHolder, until_ms: i64) {
         assert_ne!(self.stored_start, NO_START_OFFSET, "S5: {acquired:?}");
         for offset in acquired.offsets.clone() {
             let record = self.at(offset);
@@ -140,7 +140,7 @@ impl Model {
                 let lock = self.records.get(offset as usize).and_then(|it| it.lock.as_ref());
                 std::mem::replace(&mut previous, offset) < offset
                     && lock.is_some_and(|(holder, _)| *holder.member == *member)
-                    && (*verdict != Verdict::Renew || settings.renew_acknowledge_enable)
+                    && (*verdict != AcknowledgeType::Renew || settings.renew_acknowledge_enable)
             })
         })
     }
@@ -149,23 +149,23 @@ impl Model {
     pub fn acknowledge(
         &mut self,
         offsets: &Range<i64>,
-        verdict: Verdict,
+        verdict: AcknowledgeType,
         settings: &ShareSettings,
         now_ms: i64,
     ) {
         for offset in offsets.start.max(self.in_flight.start)..offsets.end {
             match verdict {
-                Verdict::Gap => {}
-                Verdict::Accept => self.tally.accepted += 1,
-                Verdict::Release => self.tally.released += 1,
-                Verdict::Reject => self.tally.rejected += 1,
-                Verdict::Renew => self.tally.renewed += 1,
+                AcknowledgeType::Gap => {}
+                AcknowledgeType::Accept => self.tally.accepted += 1,
+                AcknowledgeType::Release => self.tally.released += 1,
+                AcknowledgeType::Reject => self.tally.rejected += 1,
+                AcknowledgeType::Renew => self.tally.renewed += 1,
             }
             match (verdict, &mut self.at(offset).lock) {
-                (Verdict::Renew, Some((_, until_ms))) => {
+                (AcknowledgeType::Renew, Some((_, until_ms))) => {
                     *until_ms = now_ms + i64::from(settings.record_lock_duration_ms);
                 }
-                _ => self.end_delivery(offset, verdict != Verdict::Release, settings),
+                _ => self.end_delivery(offset, verdict != AcknowledgeType::Release, settings),
             }
         }
     }
@@ -174,7 +174,7 @@ impl Model {
     pub fn release(
         &mut self,
         settings: &ShareSettings,
-        is_over: impl Fn(&(Holder, i64)) -> bool,
+        is_over: impl Fn(&(AcquisitionLockHolder, i64)) -> bool,
     ) -> u64 {
         let mut count = 0;
         for offset in self.in_flight.clone() {
@@ -197,8 +197,8 @@ impl Model {
     }
 
     /// The member is told that this acknowledgement has succeeded. Checks S4.
-    pub fn confirm(&mut self, offsets: &Range<i64>, verdict: Verdict) {
-        if matches!(verdict, Verdict::Release | Verdict::Renew) {
+    pub fn confirm(&mut self, offsets: &Range<i64>, verdict: AcknowledgeType) {
+        if matches!(verdict, AcknowledgeType::Release | AcknowledgeType::Renew) {
             return;
         }
         for offset in offsets.start.max(self.stored_start)..offsets.end {

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use fastrand::Rng;
-use ringlog_metadata::Isolation;
+use ringlog_metadata::IsolationLevel;
 use ringlog_metadata::group_config::ShareSettings;
 use ringlog_simulation::seeds;
 
@@ -15,7 +15,7 @@ use super::log::{BATCH_OFFSETS_MAX, Log};
 use super::model::Model;
 use super::store::{Store, Write};
 use crate::share::partition::{
-    Acknowledgement, Acquired, Demand, Holder, LogBatch, SharePartition, Tally, Turn, Verdict,
+    Acknowledgement, AcquiredOffsets, FetchDemand, AcquisitionLockHolder, LogBatch, SharePartition, DeliveryCounts, SharePartitionContext, AcknowledgeType,
 };
 use crate::share::state::NO_START_OFFSET;
 
@@ -34,7 +34,7 @@ struct Leader {
 }
 
 struct Member {
-    holder: Holder,
+    holder: AcquisitionLockHolder,
     /// What it has got and not acknowledged, in ascending order. The locks may be gone.
     records: Vec<Range<i64>>,
 }
@@ -48,7 +48,7 @@ struct World {
     log: Log,
     store: Store,
     model: Model,
-    tally: Tally,
+    tally: DeliveryCounts,
     leader: Option<Leader>,
     leader_epoch: i32,
     members: Vec<Member>,
@@ -58,7 +58,7 @@ impl World {
     fn new(seed: u64) -> World {
         let mut random = Rng::with_seed(seed);
         let member = |id: u8| Member {
-            holder: Holder { member: id.to_string().into(), session: 0 },
+            holder: AcquisitionLockHolder { member: id.to_string().into(), session: 0 },
             records: Vec::new(),
         };
         let mut world = World {
@@ -68,7 +68,7 @@ impl World {
             log: Log::default(),
             store: Store::new([0, 3, 500][random.usize(..3)]),
             model: Model::new(NO_START_OFFSET, 0),
-            tally: Tally::default(),
+            tally: DeliveryCounts::default(),
             leader: None,
             leader_epoch: 0,
             members: (0..random.u8(1..5)).map(member).collect(),
@@ -89,16 +89,16 @@ impl World {
             delivery_count_limit: self.pick(&[2, 3, 5, 10]),
             partition_max_record_locks: self.pick(&[5, 30, 150]),
             renew_acknowledge_enable: self.random.u8(..4) > 0,
-            isolation_level: self.pick(&[Isolation::Committed, Isolation::Uncommitted]),
+            isolation_level: self.pick(&[IsolationLevel::Committed, IsolationLevel::Uncommitted]),
             ..self.settings
         };
         self.locks_max = self.locks_max.max(self.settings.partition_max_record_locks);
     }
 
     /// Runs `change` on the share partition, if there is a leader.
-    fn run<T>(&mut self, change: impl FnOnce(&mut SharePartition, &mut Turn) -> T) -> Option<T> {
+    fn run<T>(&mut self, change: impl FnOnce(&mut SharePartition, &mut SharePartitionContext) -> T) -> Option<T> {
         let mut turn =
-            Turn { now_ms: self.now_ms, settings: &self.settings, tally: &mut self.tally };
+            SharePartitionContext { now_ms: self.now_ms, settings: &self.settings, tally: &mut self.tally };
         Some(change(&mut self.leader.as_mut()?.machine, &mut turn))
     }
 
@@ -149,7 +149,7 @@ impl World {
         let start = self.pick(&[anywhere, NO_START_OFFSET]);
         self.store.initialize(start);
         self.model = Model::new(start, self.log.end);
-        self.tally = Tally::default();
+        self.tally = DeliveryCounts::default();
     }
 
     fn end_write(&mut self, succeeds: bool) {
@@ -174,7 +174,7 @@ impl World {
         self.now_ms += ms;
         self.store.wait(ms);
         let now_ms = self.now_ms;
-        let expire = |machine: &mut SharePartition, turn: &mut Turn| {
+        let expire = |machine: &mut SharePartition, turn: &mut SharePartitionContext| {
             if machine.expiry_ms().is_some_and(|at_ms| at_ms <= now_ms) {
                 machine.expire(turn);
             }
@@ -207,7 +207,7 @@ impl World {
         }
         let count = self.pick(&[1, 3, 20, 300]);
         let batches = self.log.read(from, count, self.settings.isolation_level);
-        let asked = Demand {
+        let asked = FetchDemand {
             records: self.pick(&[1, 4, 20, 500]),
             is_exact: self.random.bool(),
             range_records: 10,
@@ -245,7 +245,7 @@ impl World {
     }
 
     /// Cuts some of a member's records into pieces, and gives most of those one of the verdicts.
-    fn judge(&mut self, member: usize, verdicts: &[Verdict]) -> Vec<Acknowledgement> {
+    fn judge(&mut self, member: usize, verdicts: &[AcknowledgeType]) -> Vec<Acknowledgement> {
         let mut all = Vec::new();
         let piece_max = self.pick(&[1, 3, 100]);
         let kept_percent = self.pick(&[0, 0, 30, 80]);
@@ -254,7 +254,7 @@ impl World {
                 let end = offsets.end.min(offsets.start + self.random.i64(1..=piece_max));
                 let piece = std::mem::replace(&mut offsets.start, end)..end;
                 let verdict = (self.random.u8(..100) >= kept_percent).then(|| self.pick(verdicts));
-                if verdict.is_none_or(|verdict| verdict == Verdict::Renew) {
+                if verdict.is_none_or(|verdict| verdict == AcknowledgeType::Renew) {
                     self.members[member].records.push(piece.clone());
                 }
                 all.extend(verdict.map(|verdict| (piece, verdict)));
@@ -269,7 +269,7 @@ impl World {
         let count = self.random.u8(1..3);
         let any = |_| {
             let first = self.random.i64((near.start - 3).max(0)..near.end + 3);
-            let verdict = self.pick(&[Verdict::Accept, Verdict::Release, Verdict::Renew]);
+            let verdict = self.pick(&[AcknowledgeType::Accept, AcknowledgeType::Release, AcknowledgeType::Renew]);
             (first..first + self.pick(&[1, 1, 2, 10]), verdict)
         };
         (0..count).map(any).collect()
@@ -308,7 +308,7 @@ impl World {
     }
 
     /// Something that happens every day.
-    fn work(&mut self, verdicts: &[Verdict], failing_percent: u8) {
+    fn work(&mut self, verdicts: &[AcknowledgeType], failing_percent: u8) {
         let member = self.random.usize(..self.members.len());
         match self.random.u8(..20) {
             0..2 => {
@@ -379,7 +379,7 @@ impl World {
             self.fetch(0);
             self.settle();
             let records = std::mem::take(&mut self.members[0].records);
-            self.acknowledge(0, records.into_iter().map(|it| (it, Verdict::Accept)).collect());
+            self.acknowledge(0, records.into_iter().map(|it| (it, AcknowledgeType::Accept)).collect());
         }
         self.crash(true);
         self.store.crash();
@@ -391,9 +391,9 @@ impl World {
 /// Checks that a fetch has got offsets of deliverable batches, in ascending order, and no more than
 /// its demand and S6 allow. Offsets from `new_from` on are new, and there is room below `full_at`.
 fn check_amount(
-    acquired: &[Acquired],
+    acquired: &[AcquiredOffsets],
     batches: &[LogBatch],
-    asked: Demand,
+    asked: FetchDemand,
     new_from: i64,
     full_at: i64,
 ) {
@@ -414,12 +414,12 @@ fn check_amount(
 }
 
 fn simulate(seed: u64) {
-    use Verdict::*;
+    use AcknowledgeType::*;
     let mut world = World::new(seed);
     let kinds: Vec<u8> = (0..14).filter(|_| world.random.u8(..3) > 0).collect();
     let fault_percent = world.pick(&[2, 10, 25]);
     let failing_percent = world.pick(&[0, 10, 50]);
-    let verdicts = world.pick::<&[Verdict]>(&[
+    let verdicts = world.pick::<&[AcknowledgeType]>(&[
         &[Accept, Accept, Accept, Accept, Accept, Release, Reject, Renew, Gap],
         &[Accept, Release, Reject, Renew],
         &[Accept, Release, Release, Release, Release],

@@ -7,9 +7,9 @@ use ringlog_wire::records::TransactionRecord;
 use ringlog_wire::records::txn::TransactionLogKey;
 
 use super::world::World;
-use crate::Ticket;
+use crate::RequestTicket;
 use crate::txn::state::{NO_PRODUCER_EPOCH, Transaction};
-use crate::txn::{Command, Transactions};
+use crate::txn::{TxnCommand, TransactionCoordinator};
 
 impl World {
     pub(super) fn crash(&mut self) {
@@ -22,10 +22,10 @@ impl World {
         let parked = self.machine.unload();
         let dropped = std::mem::take(&mut self.pending).into_iter().flat_map(|(_, all)| all);
         let waiting = dropped.filter_map(|command| match command {
-            Command::Respond { to, .. } => Some(to),
-            Command::WriteMarkers(_) => None,
+            TxnCommand::Respond { to, .. } => Some(to),
+            TxnCommand::WriteMarkers(_) => None,
         });
-        let waiting: Vec<Ticket> = waiting.chain(parked).collect();
+        let waiting: Vec<RequestTicket> = waiting.chain(parked).collect();
         for to in waiting {
             self.answer(to, ErrorCode::NotCoordinator, None);
         }
@@ -41,8 +41,8 @@ impl World {
         self.put(output);
     }
 
-    fn replayed<'a>(&self, log: impl Iterator<Item = &'a TransactionRecord>) -> Transactions {
-        let mut machine = Transactions::new(self.config.clone(), &Default::default());
+    fn replayed<'a>(&self, log: impl Iterator<Item = &'a TransactionRecord>) -> TransactionCoordinator {
+        let mut machine = TransactionCoordinator::new(self.config.clone(), &Default::default());
         for record in log {
             let mut key = Vec::new();
             let mut value = Vec::new();
@@ -114,7 +114,7 @@ fn key_of(record: &TransactionRecord) -> &str {
 }
 
 /// Returns the part of a coordinator's state that the log stores.
-fn states(machine: &Transactions) -> BTreeMap<String, Transaction> {
+fn states(machine: &TransactionCoordinator) -> BTreeMap<String, Transaction> {
     let kept =
         |at: &Transaction| Transaction { last_producer_epoch: NO_PRODUCER_EPOCH, ..at.clone() };
     machine.iter().map(|(id, at)| (id.to_owned(), kept(&at))).collect()

@@ -10,8 +10,8 @@ use ringlog_wire::api::init_producer_id::InitProducerIdRequest;
 use ringlog_wire::error::ErrorCode;
 
 use super::partitions::{OFFSETS, PARTITIONS, Write};
-use crate::Ticket;
-use crate::txn::{AddOffsets, AddPartitions, EndTxn, Event, InitProducerId, Verify};
+use crate::RequestTicket;
+use crate::txn::{AddOffsets, AddPartitions, EndTxn, TxnEvent, InitProducerId, VerifyPartitions};
 
 /// The transaction timeout, in milliseconds.
 pub(super) const TIMEOUT_MS: i32 = 400;
@@ -34,7 +34,7 @@ pub(super) enum What {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum ProducerStep {
     Add(usize),
     Write(usize),
 }
@@ -42,7 +42,7 @@ enum Step {
 #[derive(Clone, Debug)]
 struct Txn {
     number: usize,
-    steps: Vec<Step>,
+    steps: Vec<ProducerStep>,
     at: usize,
     committed: bool,
 }
@@ -52,7 +52,7 @@ pub(super) struct Producer {
     pub(super) id: usize,
     /// Whether the producer uses transaction version 2.
     pub(super) second: bool,
-    pub(super) waits_for: Option<Ticket>,
+    pub(super) waits_for: Option<RequestTicket>,
     pub(super) dead: bool,
     has_identity: bool,
     recovers: bool,
@@ -92,16 +92,16 @@ impl Producer {
             for _ in 0..1 + rng.index(4) {
                 let partition = rng.index(PARTITIONS.len());
                 if !second {
-                    steps.push(Step::Add(partition));
+                    steps.push(ProducerStep::Add(partition));
                 }
-                steps.push(Step::Write(partition));
+                steps.push(ProducerStep::Write(partition));
             }
             Txn { number: *txns, steps, at: 0, committed: !rng.chance(1, 4) }
         });
         match txn.steps.get(txn.at) {
             None => What::End { txn: txn.number, committed: txn.committed },
-            Some(&Step::Add(partition)) => What::Add { partition },
-            Some(&Step::Write(partition)) => What::Write(Write {
+            Some(&ProducerStep::Add(partition)) => What::Add { partition },
+            Some(&ProducerStep::Write(partition)) => What::Write(Write {
                 partition,
                 producer_id: self.producer_id,
                 producer_epoch: self.producer_epoch,
@@ -113,7 +113,7 @@ impl Producer {
     }
 
     /// Builds the coordinator event for a request.
-    pub(super) fn event(&self, to: Ticket, what: What) -> Event {
+    pub(super) fn event(&self, to: RequestTicket, what: What) -> TxnEvent {
         let transactional_id = id_name(self.id);
         let producer_id = self.producer_id;
         let producer_epoch = self.producer_epoch;
@@ -128,9 +128,9 @@ impl Producer {
                     producer_id,
                     producer_epoch,
                 };
-                Event::InitProducerId(to, InitProducerId { version: 5, request })
+                TxnEvent::InitProducerId(to, InitProducerId { version: 5, request })
             }
-            What::Add { partition: OFFSETS } => Event::AddOffsets(
+            What::Add { partition: OFFSETS } => TxnEvent::AddOffsets(
                 to,
                 AddOffsets {
                     version: 3,
@@ -154,16 +154,16 @@ impl Producer {
                     verify_only: false,
                     topics: vec![topic],
                 };
-                Event::AddPartitions(
+                TxnEvent::AddPartitions(
                     to,
                     AddPartitions { version: 3, transaction, refused: Default::default() },
                 )
             }
             What::Write(write) => {
                 let (topic, index) = PARTITIONS[write.partition];
-                Event::Verify(
+                TxnEvent::Verify(
                     to,
-                    Verify {
+                    VerifyPartitions {
                         transactional_id,
                         producer_id: write.producer_id,
                         producer_epoch: write.producer_epoch,
@@ -176,7 +176,7 @@ impl Producer {
                 let version = if self.second { 5 } else { 4 };
                 let request =
                     EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
-                Event::EndTxn(to, EndTxn { version, request })
+                TxnEvent::EndTxn(to, EndTxn { version, request })
             }
         }
     }

@@ -18,29 +18,29 @@ use ringlog_metadata::TopicPartition;
 use ringlog_simulation::{Random, seeds};
 use ringlog_storage::epochs::EpochCache;
 use ringlog_storage::producer::{ProducerBatch, ProducerTable};
-use ringlog_storage::transaction::Marker;
+use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::api::list_transactions::Question;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::partitions::{PARTITIONS, Write};
 use super::producers::{Producer, What};
 use super::world::read;
-use crate::Ticket;
-use crate::txn::settle::{Case, Finding, LeaderLog};
+use crate::RequestTicket;
+use crate::txn::settle::{HangingTxnCandidate, OpenTxnFinding, LeaderLog};
 use crate::txn::{
-    Command, Describe, Event, Inquire, MarkerWritten, Markers, Output, Response, TransactionRecord,
-    Transactions, TxnConfig,
+    TxnCommand, DescribeTransaction, TxnEvent, QueryTxnOutcomes, MarkerWritten, TxnMarkers, TxnOutput, TxnResponse, TransactionRecord,
+    TransactionCoordinator, TxnConfig,
 };
 
 const PRODUCERS: usize = 2;
 const STEPS: usize = 1000;
 /// The ticket of a leader's question. The other tickets are the indexes of producers.
-const LEADER: Ticket = Ticket(u64::MAX);
+const LEADER: RequestTicket = RequestTicket(u64::MAX);
 
 #[derive(Clone)]
 enum Batch {
     Records(ProducerBatch, usize),
-    Marker(Marker),
+    Marker(TxnMarker),
 }
 
 /// The progress of a leader's question.
@@ -48,7 +48,7 @@ enum Asking {
     Idle,
     Sent(Question),
     /// The answer, and how often the coordinator had lost state until then.
-    Answered(Finding, usize),
+    Answered(OpenTxnFinding, usize),
 }
 
 struct Leader {
@@ -56,7 +56,7 @@ struct Leader {
     epochs: EpochCache,
     log: Vec<Batch>,
     table: ProducerTable,
-    cases: BTreeMap<i64, (Case, Asking)>,
+    cases: BTreeMap<i64, (HangingTxnCandidate, Asking)>,
     /// The latest transaction in the log, by producer id.
     latest: BTreeMap<i64, usize>,
 }
@@ -135,9 +135,9 @@ struct World {
     is_apache: bool,
     /// Whether markers are acknowledged without a fingerprint, as repeated ones are.
     loses_fingerprints: bool,
-    coordinator: Transactions,
+    coordinator: TransactionCoordinator,
     coordinator_epoch: i32,
-    deposed: Option<Transactions>,
+    deposed: Option<TransactionCoordinator>,
     log: Vec<Vec<TransactionRecord>>,
     state_losses: usize,
     has_lost_batches: bool,
@@ -147,12 +147,12 @@ struct World {
     /// Each producer, with its request in flight.
     producers: Vec<(Producer, Option<What>)>,
     /// The markers in flight, each for one partition.
-    markers: Vec<Markers>,
+    markers: Vec<TxnMarkers>,
     /// The leader of each partition, followed by the previous leader of each.
     leaders: Vec<Leader>,
     transactions: usize,
     truth: BTreeMap<usize, Truth>,
-    settled: Vec<Finding>,
+    settled: Vec<OpenTxnFinding>,
 }
 
 impl World {
@@ -168,7 +168,7 @@ impl World {
             loses_fingerprints: rng.chance(1, 4),
             rng,
             now_ms: 1_000_000,
-            coordinator: Transactions::new(config.clone(), &Default::default()),
+            coordinator: TransactionCoordinator::new(config.clone(), &Default::default()),
             config,
             coordinator_epoch: 0,
             deposed: None,
@@ -187,7 +187,7 @@ impl World {
     }
 
     /// Returns the finding behind each settlement.
-    fn run(mut self) -> Vec<Finding> {
+    fn run(mut self) -> Vec<OpenTxnFinding> {
         self.producers = (0..PRODUCERS).map(|id| (self.new_producer(id), None)).collect();
         let loses_markers = self.rng.chance(3, 4);
         let loses_state = self.rng.chance(1, 3);
@@ -256,7 +256,7 @@ impl World {
                 it.is_aborted_by_leader = false;
             }
         }
-        let mut next = Transactions::new(self.config.clone(), &Default::default());
+        let mut next = TransactionCoordinator::new(self.config.clone(), &Default::default());
         for it in self.log.iter().flatten() {
             next.replay(it.clone()).expect("a state");
         }
@@ -273,27 +273,27 @@ impl World {
     }
 
     /// Returns the response for a leader, if there is one.
-    fn carry_out(&mut self, output: Output) -> Option<Response> {
+    fn carry_out(&mut self, output: TxnOutput) -> Option<TxnResponse> {
         self.log.extend(Some(output.records).filter(|it| !it.is_empty()));
         let mut for_leader = None;
         for command in output.commands {
             match command {
-                Command::Respond { to: LEADER, response } => for_leader = Some(response),
-                Command::Respond { to, response } => {
+                TxnCommand::Respond { to: LEADER, response } => for_leader = Some(response),
+                TxnCommand::Respond { to, response } => {
                     let (code, identity) = read(response);
                     self.tell(to.0 as usize, code, identity);
                 }
-                Command::WriteMarkers(all) => {
+                TxnCommand::WriteMarkers(all) => {
                     let each = all.partitions.chunks(1);
                     self.markers
-                        .extend(each.map(|it| Markers { partitions: it.into(), ..all.clone() }));
+                        .extend(each.map(|it| TxnMarkers { partitions: it.into(), ..all.clone() }));
                 }
             }
         }
         for_leader
     }
 
-    fn step(&mut self, event: Event) -> Output {
+    fn step(&mut self, event: TxnEvent) -> TxnOutput {
         self.next_producer_id += 1;
         self.coordinator.step(self.now_ms, event, &mut || Some(self.next_producer_id))
     }
@@ -316,7 +316,7 @@ impl World {
             // A leader does not verify a batch of an open transaction.
             return self.tell(who, ErrorCode::None, None);
         }
-        let event = producer.event(Ticket(who as u64), what);
+        let event = producer.event(RequestTicket(who as u64), what);
         let output = self.step(event);
         if let What::End { txn, committed: true } = what {
             let truth = self.truth.entry(txn).or_default();
@@ -365,8 +365,8 @@ impl World {
             return;
         }
         let mut sent = self.markers.swap_remove(self.rng.index(self.markers.len()));
-        let Markers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = sent;
-        let marker = Marker { producer_id, producer_epoch, coordinator_epoch, committed };
+        let TxnMarkers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = sent;
+        let marker = TxnMarker { producer_id, producer_epoch, coordinator_epoch, committed };
         let (topic, partition) = sent.partitions.remove(0);
         let at = PARTITIONS.iter().position(|it| *it == (&*topic, partition)).expect("it exists");
         let leader = &mut self.leaders[at];
@@ -392,7 +392,7 @@ impl World {
             leader.append(Batch::Marker(marker));
             ErrorCode::None
         };
-        let output = self.step(Event::MarkerWritten(MarkerWritten {
+        let output = self.step(TxnEvent::MarkerWritten(MarkerWritten {
             transactional_id: sent.transactional_id,
             producer_id,
             producer_epoch,
@@ -409,7 +409,7 @@ impl World {
     fn leader_acts(&mut self, at: usize) {
         let Leader { table, cases, .. } = &mut self.leaders[at];
         for (_, id) in table.open_transactions() {
-            let new = || (Case::open(self.now_ms, table, id).expect("it is open"), Asking::Idle);
+            let new = || (HangingTxnCandidate::open(self.now_ms, table, id).expect("it is open"), Asking::Idle);
             cases.entry(id).or_insert_with(new);
         }
         for (id, (mut case, asking)) in std::mem::take(cases) {
@@ -434,18 +434,18 @@ impl World {
         }
     }
 
-    fn answer(&mut self, at: usize, question: Question) -> Finding {
+    fn answer(&mut self, at: usize, question: Question) -> OpenTxnFinding {
         let deposed = self.deposed.as_mut().filter(|_| self.rng.chance(1, 3));
         let questions = vec![question.clone()];
         let leader_epochs = vec![Some(self.leaders[at].epoch)];
-        let mut event = Event::Inquire(LEADER, Inquire { questions, leader_epochs });
+        let mut event = TxnEvent::Inquire(LEADER, QueryTxnOutcomes { questions, leader_epochs });
         if self.is_apache {
             let mut listed = deposed.as_deref().unwrap_or(&self.coordinator).iter();
             match listed.find(|(_, it)| it.producer_id == question.producer_id) {
                 // An ACL hides one of the ids.
-                None | Some(("t0", _)) => return Finding::Unproven,
+                None | Some(("t0", _)) => return OpenTxnFinding::Unproven,
                 Some((id, _)) => {
-                    event = Event::Describe(LEADER, Describe { transactional_id: id.into() })
+                    event = TxnEvent::Describe(LEADER, DescribeTransaction { transactional_id: id.into() })
                 }
             }
         }
@@ -455,19 +455,19 @@ impl World {
             Some(_) => {
                 // Its records are never committed, so it answers nothing any more.
                 self.deposed = None;
-                return Finding::NoAnswer;
+                return OpenTxnFinding::NoAnswer;
             }
         };
         let has_lost = self.has_lost_batches || self.state_losses > 0;
         assert!(output.records.len() <= 1 || has_lost, "{question:?} fences a live producer");
         match self.carry_out(output) {
-            Some(Response::Findings(findings)) => findings[0],
-            Some(Response::Describe(it)) => Finding::of_description(&question, &it),
+            Some(TxnResponse::Findings(findings)) => findings[0],
+            Some(TxnResponse::Describe(it)) => OpenTxnFinding::of_description(&question, &it),
             other => panic!("a leader gets {other:?}"),
         }
     }
 
-    fn settle(&mut self, at: usize, case: &Case, marker: Marker, finding: Finding, losses: usize) {
+    fn settle(&mut self, at: usize, case: &HangingTxnCandidate, marker: TxnMarker, finding: OpenTxnFinding, losses: usize) {
         let leader = &mut self.leaders[at];
         // After the loss of a marker, a fenced producer can add a transaction that gets no marker.
         let has_lost_marker = matches!(&leader.log[case.first_offset as usize],
@@ -497,7 +497,7 @@ impl World {
 #[test]
 fn no_live_transaction_is_settled_and_none_hangs() {
     let chosen = seeds::chosen(200);
-    let mut counts = BTreeMap::<Finding, u64>::new();
+    let mut counts = BTreeMap::<OpenTxnFinding, u64>::new();
     seeds::run(chosen.clone(), |seed| {
         for it in World::new(seed).run() {
             *counts.entry(it).or_default() += 1;

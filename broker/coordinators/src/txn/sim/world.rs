@@ -8,11 +8,11 @@ use ringlog_wire::records::TransactionRecord;
 
 use super::partitions::{DELETED, Marker, PARTITIONS, Partition, Write};
 use super::producers::{Producer, What, id_name};
-use crate::Ticket;
+use crate::RequestTicket;
 use crate::txn::record::record_of;
 use crate::txn::state::Transaction;
 use crate::txn::{
-    Command, Event, MarkerWritten, Markers, Output, Response, Transactions, TxnConfig,
+    TxnCommand, TxnEvent, MarkerWritten, TxnMarkers, TxnOutput, TxnResponse, TransactionCoordinator, TxnConfig,
 };
 
 const IDS: usize = 3;
@@ -70,14 +70,14 @@ pub(super) struct World {
     pub(super) rng: Random,
     pub(super) now_ms: i64,
     pub(super) config: TxnConfig,
-    pub(super) machine: Transactions,
+    pub(super) machine: TransactionCoordinator,
     pub(super) coordinator_epoch: i32,
     pub(super) log: Vec<Vec<TransactionRecord>>,
     pub(super) durable: usize,
-    pub(super) pending: VecDeque<(usize, Vec<Command>)>,
-    pub(super) requests: Vec<(Ticket, Event)>,
+    pub(super) pending: VecDeque<(usize, Vec<TxnCommand>)>,
+    pub(super) requests: Vec<(RequestTicket, TxnEvent)>,
     pub(super) markers: Vec<Marker>,
-    pub(super) results: Vec<Event>,
+    pub(super) results: Vec<TxnEvent>,
     pub(super) asked: Vec<SentRequest>,
     pub(super) partitions: Vec<Partition>,
     pub(super) producers: Vec<Producer>,
@@ -109,7 +109,7 @@ impl World {
         let mut world = World {
             rng,
             now_ms: 1000,
-            machine: Transactions::new(config.clone(), &Default::default()),
+            machine: TransactionCoordinator::new(config.clone(), &Default::default()),
             config,
             coordinator_epoch: 0,
             durable: log.len(),
@@ -209,7 +209,7 @@ impl World {
             }
             what => what,
         };
-        let to = Ticket(self.asked.len() as u64);
+        let to = RequestTicket(self.asked.len() as u64);
         let asked = SentRequest { who, what, stepped: false, answered: false, zombie: false };
         self.asked.push(asked);
         let producer = &mut self.producers[who];
@@ -230,16 +230,16 @@ impl World {
         self.step(event);
     }
 
-    fn step(&mut self, event: Event) {
+    fn step(&mut self, event: TxnEvent) {
         let World { machine, rng, next_id, now_ms, .. } = self;
-        let may_wait = matches!(event, Event::Verify(..));
+        let may_wait = matches!(event, TxnEvent::Verify(..));
         let output = machine.step(*now_ms, event, &mut || producer_id(rng, next_id));
         self.figures.waits += usize::from(may_wait && output.commands.is_empty());
         self.put(output);
     }
 
-    pub(super) fn put(&mut self, output: Output) {
-        let Output { records, commands } = output;
+    pub(super) fn put(&mut self, output: TxnOutput) {
+        let TxnOutput { records, commands } = output;
         if !records.is_empty() {
             self.log.push(records);
         }
@@ -256,13 +256,13 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, command: Command) {
+    fn carry_out(&mut self, command: TxnCommand) {
         match command {
-            Command::Respond { to, response } => {
+            TxnCommand::Respond { to, response } => {
                 let (code, identity) = read(response);
                 self.answer(to, code, identity);
             }
-            Command::WriteMarkers(Markers {
+            TxnCommand::WriteMarkers(TxnMarkers {
                 transactional_id,
                 producer_id,
                 producer_epoch,
@@ -289,7 +289,7 @@ impl World {
         }
     }
 
-    pub(super) fn answer(&mut self, to: Ticket, code: ErrorCode, identity: Option<(i64, i16)>) {
+    pub(super) fn answer(&mut self, to: RequestTicket, code: ErrorCode, identity: Option<(i64, i16)>) {
         let asked = &mut self.asked[to.0 as usize];
         assert!(!asked.answered, "a ticket is answered twice: {:?}", asked.what);
         asked.answered = true;
@@ -350,7 +350,7 @@ impl World {
             result = ErrorCode::RequestTimedOut;
         }
         let (topic, partition) = PARTITIONS[marker.partition];
-        self.results.push(Event::MarkerWritten(MarkerWritten {
+        self.results.push(TxnEvent::MarkerWritten(MarkerWritten {
             transactional_id: marker.transactional_id,
             producer_id: marker.producer_id,
             producer_epoch: marker.producer_epoch,
@@ -387,7 +387,7 @@ impl World {
         self.partitions[DELETED].deleted = true;
         // Without this event, the coordinator learns of the deletion from the markers' results.
         if self.rng.chance(1, 2) {
-            self.step(Event::TopicsDeleted { topics: vec!["gone".to_owned()] });
+            self.step(TxnEvent::TopicsDeleted { topics: vec!["gone".to_owned()] });
         }
     }
 }
@@ -399,19 +399,19 @@ fn producer_id(rng: &mut Random, next_id: &mut i64) -> Option<i64> {
     })
 }
 
-pub(super) fn read(response: Response) -> (ErrorCode, Option<(i64, i16)>) {
+pub(super) fn read(response: TxnResponse) -> (ErrorCode, Option<(i64, i16)>) {
     match response {
-        Response::InitProducerId(told) => {
+        TxnResponse::InitProducerId(told) => {
             (told.error_code, Some((told.producer_id, told.producer_epoch)))
         }
-        Response::AddPartitions(told) => {
+        TxnResponse::AddPartitions(told) => {
             let first = told.topic_results.first().and_then(|it| it.results_by_partition.first());
             (first.expect("the partition").partition_error_code, None)
         }
-        Response::AddOffsets(told) => (told.error_code, None),
-        Response::EndTxn(told) => (told.error_code, Some((told.producer_id, told.producer_epoch))),
-        Response::Verify(told) => (told.first().expect("the partition").2, None),
-        Response::Describe(_) | Response::List(_) | Response::Findings(_) => {
+        TxnResponse::AddOffsets(told) => (told.error_code, None),
+        TxnResponse::EndTxn(told) => (told.error_code, Some((told.producer_id, told.producer_epoch))),
+        TxnResponse::Verify(told) => (told.first().expect("the partition").2, None),
+        TxnResponse::Describe(_) | TxnResponse::List(_) | TxnResponse::Findings(_) => {
             unreachable!("nobody asks")
         }
     }

@@ -13,17 +13,17 @@ fn rule_33_partitions_are_added_by_request() {
     let there = "AddPartitions a-0:NONE";
     let waits = "AddPartitions a-0:CONCURRENT_TRANSACTIONS";
     let table = [
-        (State::Empty, begins),
-        (State::Ongoing, there),
-        (State::PrepareCommit, waits),
-        (State::PrepareAbort, waits),
-        (State::CompleteCommit, begins),
-        (State::CompleteAbort, begins),
+        (TxnState::Empty, begins),
+        (TxnState::Ongoing, there),
+        (TxnState::PrepareCommit, waits),
+        (TxnState::PrepareAbort, waits),
+        (TxnState::CompleteCommit, begins),
+        (TxnState::CompleteAbort, begins),
     ];
     check(&table, at, |fixture| fixture.add(3, producer(PID, 5), &[("a", 0)]));
     let more = "t: Ongoing 100/5 [a-0 a-1 b-7] v0; AddPartitions a-0:NONE a-1:NONE b-7:NONE";
     let wanted = [("b", 7), ("a", 1), ("a", 0), ("a", 1)];
-    assert_eq!(Fixture::of(at(State::Ongoing)).add(3, producer(PID, 5), &wanted), more);
+    assert_eq!(Fixture::of(at(TxnState::Ongoing)).add(3, producer(PID, 5), &wanted), more);
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn rule_33_who_is_not_the_producer_adds_nothing() {
     assert_eq!(told, "AddPartitions a-0:INVALID_PRODUCER_ID_MAPPING");
     let mut request = adding(3, producer(PID, 5), &[("a", 0)], false);
     request.transaction.transactional_id.clear();
-    let told = Fixture::new().step(Event::AddPartitions(TICKET, request));
+    let told = Fixture::new().step(TxnEvent::AddPartitions(TICKET, request));
     assert_eq!(told, "AddPartitions a-0:INVALID_REQUEST");
 }
 
@@ -57,17 +57,17 @@ fn rule_33_a_leader_looks_whether_its_partition_was_added() {
     let absent = "Verify a-0:TRANSACTION_ABORTABLE a-1:TRANSACTION_ABORTABLE";
     let waits = "Verify a-0:CONCURRENT_TRANSACTIONS a-1:CONCURRENT_TRANSACTIONS";
     let table = [
-        (State::Empty, absent),
-        (State::Ongoing, "Verify a-0:NONE a-1:TRANSACTION_ABORTABLE"),
-        (State::PrepareCommit, waits),
-        (State::PrepareAbort, waits),
-        (State::CompleteCommit, absent),
-        (State::CompleteAbort, absent),
+        (TxnState::Empty, absent),
+        (TxnState::Ongoing, "Verify a-0:NONE a-1:TRANSACTION_ABORTABLE"),
+        (TxnState::PrepareCommit, waits),
+        (TxnState::PrepareAbort, waits),
+        (TxnState::CompleteCommit, absent),
+        (TxnState::CompleteAbort, absent),
     ];
     check(&table, at, |fixture| fixture.verify(producer(PID, 5), &[("a", 0), ("a", 1)], false));
     let by_request = |fixture: &mut Fixture| {
         let request = adding(4, producer(PID, 5), &[("a", 0), ("a", 1)], true);
-        let told = fixture.step(Event::AddPartitions(TICKET, request));
+        let told = fixture.step(TxnEvent::AddPartitions(TICKET, request));
         told.replace("AddPartitions", "Verify")
     };
     check(&table, at, by_request);
@@ -78,21 +78,21 @@ fn rule_34_a_leader_adds_its_partition() {
     let begins = "t: Ongoing 100/5 [a-0] v2; Verify a-0:NONE";
     let waits = "";
     let table = [
-        (State::Empty, begins),
-        (State::Ongoing, "Verify a-0:NONE"),
-        (State::PrepareCommit, waits),
-        (State::PrepareAbort, waits),
-        (State::CompleteCommit, begins),
-        (State::CompleteAbort, begins),
+        (TxnState::Empty, begins),
+        (TxnState::Ongoing, "Verify a-0:NONE"),
+        (TxnState::PrepareCommit, waits),
+        (TxnState::PrepareAbort, waits),
+        (TxnState::CompleteCommit, begins),
+        (TxnState::CompleteAbort, begins),
     ];
     check(&table, second, |fixture| fixture.verify(producer(PID, 5), &[("a", 0)], true));
-    let told = Fixture::of(at(State::Empty)).add(4, producer(PID, 5), &[("a", 0)]);
+    let told = Fixture::of(at(TxnState::Empty)).add(4, producer(PID, 5), &[("a", 0)]);
     assert_eq!(told, "t: Ongoing 100/5 [a-0] v2; AddPartitions a-0:NONE");
 }
 
 #[test]
 fn rule_34_a_leader_that_came_early_waits_for_the_markers() {
-    let mut fixture = Fixture::of(second(State::Ongoing));
+    let mut fixture = Fixture::of(second(TxnState::Ongoing));
     fixture.end(5, producer(PID, 5), true);
     assert_eq!(fixture.verify(producer(PID, 6), &[("b", 0), ("b", 1)], true), "");
     let told = fixture.written(producer(PID, 6), "a", 0, ErrorCode::None);
@@ -114,7 +114,7 @@ fn rule_34_a_leader_that_came_early_waits_for_the_markers() {
 
 #[test]
 fn rule_34_the_new_id_waits_too() {
-    let ongoing = Transaction { producer_epoch: i16::MAX - 1, ..second(State::Ongoing) };
+    let ongoing = Transaction { producer_epoch: i16::MAX - 1, ..second(TxnState::Ongoing) };
     let mut fixture = Fixture::of(ongoing);
     let ends = fixture.end(5, producer(PID, i16::MAX - 1), true);
     assert!(ends.ends_with("EndTxn NONE 200/0"), "{ends}");
@@ -127,13 +127,13 @@ fn rule_34_the_new_id_waits_too() {
 
 #[test]
 fn rule_37_one_bad_partition_and_none_is_added() {
-    let mut fixture = Fixture::of(at(State::Empty));
+    let mut fixture = Fixture::of(at(TxnState::Empty));
     let request = adding(3, producer(PID, 5), &[("a", 0), ("a", 1), ("b", 0)], false);
     let refused = Refused::from([
         ("a".to_owned(), [(1, ErrorCode::UnknownTopicOrPartition)].into()),
         ("b".to_owned(), [(0, ErrorCode::TopicAuthorizationFailed)].into()),
     ]);
-    let told = fixture.step(Event::AddPartitions(TICKET, AddPartitions { refused, ..request }));
+    let told = fixture.step(TxnEvent::AddPartitions(TICKET, AddPartitions { refused, ..request }));
     let expected = "AddPartitions a-0:OPERATION_NOT_ATTEMPTED a-1:UNKNOWN_TOPIC_OR_PARTITION \
                     b-0:TOPIC_AUTHORIZATION_FAILED";
     assert_eq!(told, expected);
@@ -146,7 +146,7 @@ fn rule_37_one_bad_partition_and_none_is_added() {
 fn rule_37_many_bad_partitions_take_no_time() {
     let name = "a".repeat(i16::MAX as usize);
     let indexes = 0..100_000;
-    let mut fixture = Fixture::of(at(State::Empty));
+    let mut fixture = Fixture::of(at(TxnState::Empty));
     let mut request = adding(3, producer(PID, 5), &[], false);
     let AddPartitions { transaction, refused, .. } = &mut request;
     let partitions = indexes.clone().collect();
@@ -155,9 +155,9 @@ fn rule_37_many_bad_partitions_take_no_time() {
     refused.insert(name, indexes.clone().map(|index| (index, code)).collect());
     let began = Instant::now();
     let output =
-        fixture.machine.step(fixture.now_ms, Event::AddPartitions(TICKET, request), &mut || None);
+        fixture.machine.step(fixture.now_ms, TxnEvent::AddPartitions(TICKET, request), &mut || None);
     assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
-    let [Command::Respond { response: Response::AddPartitions(told), .. }] = &output.commands[..]
+    let [TxnCommand::Respond { response: TxnResponse::AddPartitions(told), .. }] = &output.commands[..]
     else {
         panic!("{output:?}")
     };
@@ -175,25 +175,25 @@ fn rule_40_a_groups_offsets_are_a_partition_of_the_transaction() {
     let more = "t: Ongoing 100/5 [__consumer_offsets-12 a-0] v0; AddOffsets NONE";
     let waits = "AddOffsets CONCURRENT_TRANSACTIONS";
     let table = [
-        (State::Empty, begins),
-        (State::Ongoing, more),
-        (State::PrepareCommit, waits),
-        (State::PrepareAbort, waits),
-        (State::CompleteCommit, begins),
-        (State::CompleteAbort, begins),
+        (TxnState::Empty, begins),
+        (TxnState::Ongoing, more),
+        (TxnState::PrepareCommit, waits),
+        (TxnState::PrepareAbort, waits),
+        (TxnState::CompleteCommit, begins),
+        (TxnState::CompleteAbort, begins),
     ];
     check(&table, at, |fixture| fixture.add_offsets(3, producer(PID, 5)));
     // The offsets partition gets a marker like any other, after a commit, an abort or a timeout.
     let all = "[__consumer_offsets-12 a-0]";
-    let mut fixture = Fixture::of(at(State::Ongoing));
+    let mut fixture = Fixture::of(at(TxnState::Ongoing));
     fixture.add_offsets(3, producer(PID, 5));
     let told = fixture.end(4, producer(PID, 5), true);
     assert!(told.contains(&format!("markers commit t 100/5 v0 {all}")));
-    let mut fixture = Fixture::of(at(State::Ongoing));
+    let mut fixture = Fixture::of(at(TxnState::Ongoing));
     fixture.add_offsets(3, producer(PID, 5));
     let told = fixture.end(4, producer(PID, 5), false);
     assert!(told.contains(&format!("markers abort t 100/5 v0 {all}")));
-    let mut fixture = Fixture::of(at(State::Ongoing));
+    let mut fixture = Fixture::of(at(TxnState::Ongoing));
     fixture.add_offsets(3, producer(PID, 5));
     assert!(fixture.ring().contains(&format!("markers abort t 100/6 v2 {all}")));
 }
@@ -201,7 +201,7 @@ fn rule_40_a_groups_offsets_are_a_partition_of_the_transaction() {
 #[test]
 fn rule_42_old_clients_know_no_producer_fenced() {
     for (version, code) in [(1, "INVALID_PRODUCER_EPOCH"), (2, "PRODUCER_FENCED")] {
-        let mut fixture = Fixture::of(at(State::Empty));
+        let mut fixture = Fixture::of(at(TxnState::Empty));
         let told = fixture.add(version, producer(PID, 4), &[("a", 0)]);
         assert_eq!(told, format!("AddPartitions a-0:{code}"));
         assert_eq!(fixture.add_offsets(version, producer(PID, 4)), format!("AddOffsets {code}"));

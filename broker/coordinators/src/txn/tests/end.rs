@@ -9,7 +9,7 @@ const STATE: &str = "EndTxn INVALID_TXN_STATE -1/-1";
 const WAITS: &str = "EndTxn CONCURRENT_TRANSACTIONS -1/-1";
 
 /// Pairs each of the six states with its expected outcome.
-fn rows(outcomes: [&str; 6]) -> Vec<(State, &str)> {
+fn rows(outcomes: [&str; 6]) -> Vec<(TxnState, &str)> {
     ALL.into_iter().zip(outcomes).collect()
 }
 
@@ -65,7 +65,7 @@ fn rule_34_a_retry_is_known_by_its_epoch() {
 #[test]
 fn rule_34_used_up_epochs_give_a_new_id() {
     let last = i16::MAX - 1;
-    let mut fixture = Fixture::of(Transaction { producer_epoch: last, ..second(State::Ongoing) });
+    let mut fixture = Fixture::of(Transaction { producer_epoch: last, ..second(TxnState::Ongoing) });
     fixture.ids = vec![];
     let none = "EndTxn COORDINATOR_LOAD_IN_PROGRESS -1/-1";
     assert_eq!(fixture.end(5, producer(PID, last), true), none);
@@ -94,7 +94,7 @@ fn rule_34_used_up_epochs_give_a_new_id() {
 
 #[test]
 fn rule_34_a_restart_keeps_the_id_that_comes_next() {
-    let mut fixture = Fixture::of(Transaction { producer_epoch: 32766, ..second(State::Ongoing) });
+    let mut fixture = Fixture::of(Transaction { producer_epoch: 32766, ..second(TxnState::Ongoing) });
     fixture.end(5, producer(PID, 32766), false);
     let mut after = Fixture::new();
     for record in &fixture.log {
@@ -116,7 +116,7 @@ fn rule_34_who_is_not_the_producer_ends_nothing() {
         check(&table, second, |fixture| fixture.end(version, producer(PID + 1, 5), true));
         assert_eq!(Fixture::new().end(version, producer(PID, 5), true), mapping);
         let request = EndTxnRequest::default();
-        let told = Fixture::new().step(Event::EndTxn(TICKET, EndTxn { version, request }));
+        let told = Fixture::new().step(TxnEvent::EndTxn(TICKET, EndTxn { version, request }));
         assert_eq!(told, "EndTxn INVALID_REQUEST -1/-1");
     }
 }
@@ -124,7 +124,7 @@ fn rule_34_who_is_not_the_producer_ends_nothing() {
 #[test]
 fn rule_42_old_clients_know_no_producer_fenced() {
     for (version, code) in [(1, "INVALID_PRODUCER_EPOCH"), (2, "PRODUCER_FENCED")] {
-        let told = Fixture::of(at(State::Ongoing)).end(version, producer(PID, 4), true);
+        let told = Fixture::of(at(TxnState::Ongoing)).end(version, producer(PID, 4), true);
         assert_eq!(told, format!("EndTxn {code} -1/-1"));
     }
 }

@@ -8,7 +8,7 @@ use super::*;
 fn rule_30_a_producer_without_transactional_id_gets_a_new_id_always() {
     let mut fixture = Fixture::new();
     let request = |producer_id, producer_epoch| {
-        Event::InitProducerId(
+        TxnEvent::InitProducerId(
             TICKET,
             InitProducerId {
                 version: 5,
@@ -62,7 +62,7 @@ fn rule_32_what_is_asked_for_wrongly() {
             ..InitProducerIdRequest::default()
         };
         let told = Fixture::new()
-            .step(Event::InitProducerId(TICKET, InitProducerId { version: 5, request }));
+            .step(TxnEvent::InitProducerId(TICKET, InitProducerId { version: 5, request }));
         assert_eq!(told, format!("InitProducerId {code} -1/-1"), "{id:?} {transaction_timeout_ms}");
     }
 }
@@ -74,12 +74,12 @@ fn rule_32_a_new_instance_fences_aborts_and_waits() {
     let aborts = "t: PrepareAbort 100/6 [a-0] v2; markers abort t 100/6 v2 [a-0]; \
                   InitProducerId CONCURRENT_TRANSACTIONS -1/-1";
     let table = [
-        (State::Empty, given),
-        (State::Ongoing, aborts),
-        (State::PrepareCommit, waits),
-        (State::PrepareAbort, waits),
-        (State::CompleteCommit, given),
-        (State::CompleteAbort, given),
+        (TxnState::Empty, given),
+        (TxnState::Ongoing, aborts),
+        (TxnState::PrepareCommit, waits),
+        (TxnState::PrepareAbort, waits),
+        (TxnState::CompleteCommit, given),
+        (TxnState::CompleteAbort, given),
     ];
     check(&table, at, |fixture| fixture.init(5, None));
     // Repeat with the producer's current id and epoch in the request.
@@ -88,7 +88,7 @@ fn rule_32_a_new_instance_fences_aborts_and_waits() {
 
 #[test]
 fn rule_32_the_client_that_waited_gets_the_epoch_after_the_abort() {
-    let mut fixture = Fixture::of(at(State::Ongoing));
+    let mut fixture = Fixture::of(at(TxnState::Ongoing));
     fixture.init(5, None);
     assert_eq!(fixture.init(5, None), "InitProducerId CONCURRENT_TRANSACTIONS -1/-1");
     let done = fixture.written(producer(PID, 6), "a", 0, ErrorCode::None);
@@ -105,7 +105,7 @@ fn rule_32_the_client_that_waited_gets_the_epoch_after_the_abort() {
 #[test]
 fn rule_32_under_the_first_transaction_version_the_fence_is_the_bump() {
     let mut fixture = Fixture::with(TxnConfig { transaction_version: 1, ..TxnConfig::default() });
-    fixture.know("t", at(State::Ongoing));
+    fixture.know("t", at(TxnState::Ongoing));
     let aborts = "t: PrepareAbort 100/6 [a-0] v0; markers abort t 100/6 v0 [a-0]; \
                   InitProducerId CONCURRENT_TRANSACTIONS -1/-1";
     assert_eq!(fixture.init(5, None), aborts);
@@ -115,7 +115,7 @@ fn rule_32_under_the_first_transaction_version_the_fence_is_the_bump() {
 fn rule_30_kip_360_a_producer_goes_on_after_an_error() {
     let bumped = "t: Empty 100/6 [] v0; InitProducerId NONE 100/6";
     let fenced = "InitProducerId PRODUCER_FENCED -1/-1";
-    let mut fixture = Fixture::of(at(State::CompleteAbort));
+    let mut fixture = Fixture::of(at(TxnState::CompleteAbort));
     assert_eq!(fixture.init(5, Some((PID, 4))), fenced, "an epoch of before");
     assert_eq!(fixture.init(5, Some((PID, 6))), fenced, "an epoch that nobody was given");
     assert_eq!(fixture.init(5, Some((PID + 1, 5))), fenced, "somebody else's id");
@@ -134,7 +134,7 @@ fn rule_30_kip_360_a_producer_goes_on_after_an_error() {
 #[test]
 fn rule_32_a_fenced_instance_leaves_the_transaction_of_the_next_alone() {
     let fenced = "InitProducerId PRODUCER_FENCED -1/-1";
-    let ongoing = Transaction { last_producer_epoch: 4, ..at(State::Ongoing) };
+    let ongoing = Transaction { last_producer_epoch: 4, ..at(TxnState::Ongoing) };
     let mut fixture = Fixture::of(Transaction { previous_producer_id: 99, ..ongoing });
     for stale in [(PID, 3), (PID, 4), (PID, 6), (99, i16::MAX - 1), (99, i16::MAX)] {
         assert_eq!(fixture.init(5, Some(stale)), fenced, "{stale:?}");
@@ -149,31 +149,31 @@ fn rule_30_used_up_epochs_give_a_new_id() {
     let rotated = "t: Empty 200/0 [] v0 before 100; InitProducerId NONE 200/0";
     let last = i16::MAX - 1;
     for expected in [None, Some((PID, last))] {
-        let mut fixture = Fixture::of(exhausted(State::CompleteCommit));
+        let mut fixture = Fixture::of(exhausted(TxnState::CompleteCommit));
         assert_eq!(fixture.init(5, expected), rotated);
     }
     // The response with the new id was lost. A retry gets that id unless another instance started.
-    let mut fixture = Fixture::of(exhausted(State::Empty));
+    let mut fixture = Fixture::of(exhausted(TxnState::Empty));
     assert_eq!(fixture.init(5, Some((PID, last))), rotated);
     let again = "t: Empty 200/0 [] v0; InitProducerId NONE 200/0";
     assert_eq!(fixture.init(5, Some((PID, last))), again);
     assert_eq!(fixture.init(5, Some((PID, 3))), "InitProducerId PRODUCER_FENCED -1/-1");
-    let mut fixture = Fixture::of(exhausted(State::Empty));
+    let mut fixture = Fixture::of(exhausted(TxnState::Empty));
     assert_eq!(fixture.init(5, None), rotated);
     assert_eq!(fixture.init(5, Some((PID, last))), "InitProducerId PRODUCER_FENCED -1/-1");
     // If no producer id is available, the request fails and changes nothing.
-    let mut fixture = Fixture::of(exhausted(State::Empty));
+    let mut fixture = Fixture::of(exhausted(TxnState::Empty));
     fixture.ids.clear();
     assert_eq!(fixture.init(5, None), "InitProducerId COORDINATOR_LOAD_IN_PROGRESS -1/-1");
     // 32766 is the last epoch that a producer gets. 32767 is reserved for fencing that producer.
-    let mut fixture = Fixture::of(Transaction { producer_epoch: i16::MAX - 2, ..at(State::Empty) });
+    let mut fixture = Fixture::of(Transaction { producer_epoch: i16::MAX - 2, ..at(TxnState::Empty) });
     let max = "t: Empty 100/32766 [] v0; InitProducerId NONE 100/32766";
     assert_eq!(fixture.init(5, None), max);
 }
 
 #[test]
 fn rule_32_a_fence_at_the_last_epoch_rotates_the_id() {
-    let ongoing = Transaction { producer_epoch: i16::MAX - 1, ..second(State::Ongoing) };
+    let ongoing = Transaction { producer_epoch: i16::MAX - 1, ..second(TxnState::Ongoing) };
     let mut fixture = Fixture::of(ongoing);
     let aborts = "t: PrepareAbort 100/32767 [a-0] v2 next 200; \
                   markers abort t 100/32767 v2 [a-0]; \
@@ -190,7 +190,7 @@ fn rule_32_a_fence_at_the_last_epoch_rotates_the_id() {
 #[test]
 fn rule_42_old_clients_know_no_producer_fenced() {
     for (version, code) in [(3, "INVALID_PRODUCER_EPOCH"), (4, "PRODUCER_FENCED")] {
-        let told = Fixture::of(at(State::Empty)).init(version, Some((PID, 1)));
+        let told = Fixture::of(at(TxnState::Empty)).init(version, Some((PID, 1)));
         assert_eq!(told, format!("InitProducerId {code} -1/-1"));
     }
 }

@@ -11,10 +11,10 @@ fn a_coordinator_that_is_full_takes_no_new_id() {
     let full = "InitProducerId COORDINATOR_NOT_AVAILABLE -1/-1";
     let mut fixture = Fixture::new();
     fixture.machine.meter.memory.set_limit(180);
-    fixture.know("other", at(State::Empty));
+    fixture.know("other", at(TxnState::Empty));
     assert_eq!(fixture.init(5, None), full);
     assert_eq!(fixture.ids.len(), 20, "no producer id was spent");
-    let other = Event::InitProducerId(
+    let other = TxnEvent::InitProducerId(
         TICKET,
         InitProducerId {
             version: 5,
@@ -33,7 +33,7 @@ fn a_coordinator_that_is_full_takes_no_new_id() {
 
 #[test]
 fn the_bytes_of_the_state_are_bounded() {
-    let mut fixture = Fixture::of(at(State::Empty));
+    let mut fixture = Fixture::of(at(TxnState::Empty));
     fixture.machine.meter.memory.set_limit(100_000);
     let told = fixture.add(3, producer(PID, 5), &[(&"x".repeat(140_000), 0)]);
     assert!(told.ends_with("-0:COORDINATOR_NOT_AVAILABLE"), "{told}");
@@ -43,7 +43,7 @@ fn the_bytes_of_the_state_are_bounded() {
             transaction_timeout_ms: 1,
             ..InitProducerIdRequest::default()
         };
-        let event = Event::InitProducerId(TICKET, InitProducerId { version: 5, request });
+        let event = TxnEvent::InitProducerId(TICKET, InitProducerId { version: 5, request });
         let records = fixture.machine.step(START_MS, event, &mut || Some(1)).records;
         fixture.log.extend(records.clone());
         !records.is_empty()
@@ -61,11 +61,11 @@ fn the_bytes_of_the_state_are_bounded() {
 fn a_transaction_has_so_many_partitions_and_no_more() {
     let wanted: Vec<(&str, i32)> =
         (0..=PARTITIONS_PER_TRANSACTION_MAX as i32).map(|index| ("a", index)).collect();
-    let mut fixture = Fixture::of(at(State::Empty));
+    let mut fixture = Fixture::of(at(TxnState::Empty));
     let told = fixture.verify(producer(PID, 5), &wanted, true);
     assert!(told.starts_with("Verify a-0:TRANSACTION_ABORTABLE a-1:TRANSACTION_ABORTABLE"));
     let reported = fixture.machine.meter.memory.take_refusal().map(|it| it.reason);
-    assert_eq!(reported, Some(crate::memory::Reason::TooManyPartitions));
+    assert_eq!(reported, Some(crate::memory::RefusalReason::TooManyPartitions));
     let told = fixture.add(3, producer(PID, 5), &wanted);
     assert!(told.starts_with("AddPartitions a-0:UNKNOWN_SERVER_ERROR"));
     let told = fixture.add(3, producer(PID, 5), &wanted[1..]);
@@ -75,7 +75,7 @@ fn a_transaction_has_so_many_partitions_and_no_more() {
 
 #[test]
 fn so_many_wait_for_the_markers_and_no_more() {
-    let mut fixture = Fixture::of(second(State::PrepareCommit));
+    let mut fixture = Fixture::of(second(TxnState::PrepareCommit));
     for _ in 0..PARKED_PER_TRANSACTION_MAX {
         assert_eq!(fixture.verify(producer(PID, 5), &[("a", 0)], true), "");
     }
@@ -86,9 +86,9 @@ fn so_many_wait_for_the_markers_and_no_more() {
 
 #[test]
 fn records_that_cannot_be_are_refused_and_strange_ones_read_over() {
-    let mut fixture = Fixture::of(at(State::Ongoing));
+    let mut fixture = Fixture::of(at(TxnState::Ongoing));
     let TransactionRecord::TransactionLog { key, value: Some(mut value) } =
-        record_of("t", &at(State::Ongoing))
+        record_of("t", &at(TxnState::Ongoing))
     else {
         unreachable!("it is one")
     };
@@ -110,9 +110,9 @@ fn records_that_cannot_be_are_refused_and_strange_ones_read_over() {
 /// The expected bytes are those that Kafka 4.3 writes.
 #[test]
 fn records_are_kafkas_bytes() {
-    let ongoing = Transaction { start_ms: 2, update_ms: 3, ..second(State::Ongoing) };
+    let ongoing = Transaction { start_ms: 2, update_ms: 3, ..second(TxnState::Ongoing) };
     let prepared = Transaction {
-        state: State::PrepareCommit,
+        state: TxnState::PrepareCommit,
         previous_producer_id: PID,
         next_producer_id: 200,
         ..ongoing
@@ -137,7 +137,7 @@ fn records_are_kafkas_bytes() {
     expected.extend(b"\x02\x02\0\x02");
     assert_eq!(value, expected);
     // The partition list is null before the first transaction, and empty after a transaction.
-    for (state, partitions) in [(State::Empty, 0), (State::CompleteAbort, 1)] {
+    for (state, partitions) in [(TxnState::Empty, 0), (TxnState::CompleteAbort, 1)] {
         value.clear();
         record_of("t", &at(state)).encode(&mut Vec::new(), &mut value);
         assert_eq!(value[17], partitions, "{state:?}");

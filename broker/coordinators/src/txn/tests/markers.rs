@@ -6,7 +6,7 @@ use super::*;
 
 /// A committed transaction of three partitions whose markers are in flight.
 fn committed() -> Fixture {
-    let mut fixture = Fixture::of(second(State::Ongoing));
+    let mut fixture = Fixture::of(second(TxnState::Ongoing));
     fixture.verify(producer(PID, 5), &[("a", 1), ("b", 0)], true);
     let told = fixture.end(5, producer(PID, 5), true);
     assert!(told.contains("markers commit t 100/6 v2 [a-0 a-1 b-0]"), "{told}");
@@ -82,7 +82,7 @@ fn a_partition_whose_topic_is_gone_needs_no_marker() {
     let mut fixture = committed();
     fixture.written(producer(PID, 6), "b", 0, ErrorCode::None);
     let topics = vec!["a".to_owned(), "c".to_owned()];
-    let done = fixture.step(Event::TopicsDeleted { topics });
+    let done = fixture.step(TxnEvent::TopicsDeleted { topics });
     assert_eq!(done, "t: CompleteCommit 100/6 [] v2");
     // No deletion was announced, so the first failure may come from a shard with stale metadata.
     let mut fixture = committed();
@@ -118,13 +118,13 @@ fn markers_of_another_transaction_say_nothing() {
 
 #[test]
 fn rule_35_a_restart_sends_every_marker_again() {
-    let first = Transaction { client_version: 0, ..at(State::PrepareAbort) };
+    let first = Transaction { client_version: 0, ..at(TxnState::PrepareAbort) };
     let cases = [
-        (second(State::PrepareCommit), "markers commit t 100/5 v2 [a-0]"),
-        (second(State::PrepareAbort), "markers abort t 100/5 v2 [a-0]"),
+        (second(TxnState::PrepareCommit), "markers commit t 100/5 v2 [a-0]"),
+        (second(TxnState::PrepareAbort), "markers abort t 100/5 v2 [a-0]"),
         (first, "markers abort t 100/5 v0 [a-0]"),
-        (second(State::Ongoing), ""),
-        (second(State::CompleteCommit), ""),
+        (second(TxnState::Ongoing), ""),
+        (second(TxnState::CompleteCommit), ""),
     ];
     for (transaction, expected) in cases {
         let mut fixture = Fixture::new();
@@ -135,6 +135,6 @@ fn rule_35_a_restart_sends_every_marker_again() {
         assert_eq!(fixture.tell(output), expected, "{transaction:?}");
     }
     // A prepared transaction without partitions completes at the next run of the timer.
-    let nothing = Transaction { partitions: Default::default(), ..second(State::PrepareAbort) };
+    let nothing = Transaction { partitions: Default::default(), ..second(TxnState::PrepareAbort) };
     assert_eq!(Fixture::of(nothing).ring_now(), "t: CompleteAbort 100/5 [] v2");
 }

@@ -24,23 +24,23 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::TransactionRecord;
 
 use super::record::{record_of, transaction_of};
-use super::state::{NO_PRODUCER_ID, State, Transaction, by_topic, pairs};
+use super::state::{NO_PRODUCER_ID, TxnState, Transaction, by_topic, pairs};
 use super::{
-    AddOffsets, AddPartitions, Command, Describe, EndTxn, Event, InitProducerId, List,
-    MarkerWritten, Markers, Output, Response, Transactions, TxnConfig, Verify,
+    AddOffsets, AddPartitions, TxnCommand, DescribeTransaction, EndTxn, TxnEvent, InitProducerId, ListTransactions,
+    MarkerWritten, TxnMarkers, TxnOutput, TxnResponse, TransactionCoordinator, TxnConfig, VerifyPartitions,
 };
-use crate::Ticket;
+use crate::RequestTicket;
 
 const START_MS: i64 = 1_000_000;
 const PID: i64 = 100;
-const TICKET: Ticket = Ticket(9);
-const ALL: [State; 6] = [
-    State::Empty,
-    State::Ongoing,
-    State::PrepareCommit,
-    State::PrepareAbort,
-    State::CompleteCommit,
-    State::CompleteAbort,
+const TICKET: RequestTicket = RequestTicket(9);
+const ALL: [TxnState; 6] = [
+    TxnState::Empty,
+    TxnState::Ongoing,
+    TxnState::PrepareCommit,
+    TxnState::PrepareAbort,
+    TxnState::CompleteCommit,
+    TxnState::CompleteAbort,
 ];
 
 /// The id and the epoch that a request claims.
@@ -56,7 +56,7 @@ fn producer(id: i64, epoch: i16) -> Producer {
 
 /// A coordinator under test, with its clock and its supply of producer ids.
 struct Fixture {
-    machine: Transactions,
+    machine: TransactionCoordinator,
     now_ms: i64,
     /// The available producer ids. The last one is used next.
     ids: Vec<i64>,
@@ -71,7 +71,7 @@ impl Fixture {
     fn with(config: TxnConfig) -> Fixture {
         let ids = (0..20).map(|at| 219 - at).collect();
         Fixture {
-            machine: Transactions::new(config, &Default::default()),
+            machine: TransactionCoordinator::new(config, &Default::default()),
             now_ms: START_MS,
             ids,
             log: Vec::new(),
@@ -95,7 +95,7 @@ impl Fixture {
         self.machine.loaded(self.now_ms, 7);
     }
 
-    fn step(&mut self, event: Event) -> String {
+    fn step(&mut self, event: TxnEvent) -> String {
         let Fixture { machine, ids, .. } = self;
         let output = machine.step(self.now_ms, event, &mut || ids.pop());
         self.tell(output)
@@ -113,7 +113,7 @@ impl Fixture {
         self.tell(output)
     }
 
-    fn tell(&mut self, output: Output) -> String {
+    fn tell(&mut self, output: TxnOutput) -> String {
         let records = output.records.iter().map(show_record);
         let told = records.chain(output.commands.iter().map(show_command));
         let told = told.collect::<Vec<_>>().join("; ");
@@ -124,7 +124,7 @@ impl Fixture {
 
     /// Asserts that replaying the log reproduces the coordinator's state.
     fn check_replayed(&self) {
-        let mut replayed = Transactions::new(TxnConfig::default(), &Default::default());
+        let mut replayed = TransactionCoordinator::new(TxnConfig::default(), &Default::default());
         for record in &self.log {
             replayed.replay(record.clone()).expect("a state");
         }
@@ -137,7 +137,7 @@ impl Fixture {
 
     fn init(&mut self, version: i16, expected: Option<(i64, i16)>) -> String {
         let (producer_id, producer_epoch) = expected.unwrap_or((-1, -1));
-        self.step(Event::InitProducerId(
+        self.step(TxnEvent::InitProducerId(
             TICKET,
             InitProducerId {
                 version,
@@ -152,7 +152,7 @@ impl Fixture {
     }
 
     fn add(&mut self, version: i16, producer: Producer, wanted: &[(&str, i32)]) -> String {
-        self.step(Event::AddPartitions(TICKET, adding(version, producer, wanted, false)))
+        self.step(TxnEvent::AddPartitions(TICKET, adding(version, producer, wanted, false)))
     }
 
     fn add_offsets(&mut self, version: i16, producer: Producer) -> String {
@@ -162,7 +162,7 @@ impl Fixture {
             producer_epoch: producer.epoch,
             group_id: "g".to_owned(),
         };
-        self.step(Event::AddOffsets(TICKET, AddOffsets { version, request, offsets_partition: 12 }))
+        self.step(TxnEvent::AddOffsets(TICKET, AddOffsets { version, request, offsets_partition: 12 }))
     }
 
     fn end(&mut self, version: i16, producer: Producer, committed: bool) -> String {
@@ -172,13 +172,13 @@ impl Fixture {
             producer_epoch: producer.epoch,
             committed,
         };
-        self.step(Event::EndTxn(TICKET, EndTxn { version, request }))
+        self.step(TxnEvent::EndTxn(TICKET, EndTxn { version, request }))
     }
 
     fn verify(&mut self, producer: Producer, wanted: &[(&str, i32)], add: bool) -> String {
-        self.step(Event::Verify(
+        self.step(TxnEvent::Verify(
             TICKET,
-            Verify {
+            VerifyPartitions {
                 transactional_id: "t".to_owned(),
                 producer_id: producer.id,
                 producer_epoch: producer.epoch,
@@ -206,7 +206,7 @@ impl Fixture {
         partition: i32,
         result: ErrorCode,
     ) -> String {
-        self.step(Event::MarkerWritten(MarkerWritten {
+        self.step(TxnEvent::MarkerWritten(MarkerWritten {
             transactional_id: "t".to_owned(),
             producer_id: producer.id,
             producer_epoch: producer.epoch,
@@ -244,20 +244,20 @@ fn adding(
 }
 
 /// The transaction of "t" in `state`, with epoch 5. It has partition a-0 if the state allows that.
-fn at(state: State) -> Transaction {
-    let has_partitions = state == State::Ongoing || state.is_prepared();
+fn at(state: TxnState) -> Transaction {
+    let has_partitions = state == TxnState::Ongoing || state.is_prepared();
     Transaction {
         state,
         previous_producer_id: PID,
         producer_epoch: 5,
         partitions: by_topic(has_partitions.then(|| ("a".to_owned(), 0))),
-        start_ms: if state == State::Empty { -1 } else { START_MS },
+        start_ms: if state == TxnState::Empty { -1 } else { START_MS },
         ..Transaction::new(PID, 60_000, START_MS)
     }
 }
 
 /// Like [`at`], for a client of transaction version 2.
-fn second(state: State) -> Transaction {
+fn second(state: TxnState) -> Transaction {
     Transaction { client_version: 2, ..at(state) }
 }
 
@@ -287,12 +287,12 @@ fn show_record(record: &TransactionRecord) -> String {
     told
 }
 
-fn show_command(command: &Command) -> String {
+fn show_command(command: &TxnCommand) -> String {
     match command {
-        Command::Respond { response, .. } => show_response(response),
-        Command::WriteMarkers(markers) => {
-            let Markers { transactional_id, producer_id, producer_epoch, .. } = markers;
-            let Markers { committed, transaction_version, partitions, .. } = markers;
+        TxnCommand::Respond { response, .. } => show_response(response),
+        TxnCommand::WriteMarkers(markers) => {
+            let TxnMarkers { transactional_id, producer_id, producer_epoch, .. } = markers;
+            let TxnMarkers { committed, transaction_version, partitions, .. } = markers;
             assert_eq!(markers.coordinator_epoch, 7);
             let what = if *committed { "commit" } else { "abort" };
             let partitions = show_partitions(partitions);
@@ -304,17 +304,17 @@ fn show_command(command: &Command) -> String {
     }
 }
 
-fn show_response(response: &Response) -> String {
+fn show_response(response: &TxnResponse) -> String {
     match response {
-        Response::Findings(it) => format!("Findings {it:?}"),
-        Response::InitProducerId(it) => {
+        TxnResponse::Findings(it) => format!("Findings {it:?}"),
+        TxnResponse::InitProducerId(it) => {
             format!("InitProducerId {} {}/{}", it.error_code, it.producer_id, it.producer_epoch)
         }
-        Response::EndTxn(it) => {
+        TxnResponse::EndTxn(it) => {
             format!("EndTxn {} {}/{}", it.error_code, it.producer_id, it.producer_epoch)
         }
-        Response::AddOffsets(it) => format!("AddOffsets {}", it.error_code),
-        Response::AddPartitions(it) => {
+        TxnResponse::AddOffsets(it) => format!("AddOffsets {}", it.error_code),
+        TxnResponse::AddPartitions(it) => {
             let mut told = "AddPartitions".to_owned();
             for topic in &it.topic_results {
                 for result in &topic.results_by_partition {
@@ -325,21 +325,21 @@ fn show_response(response: &Response) -> String {
             }
             told
         }
-        Response::Verify(it) => {
+        TxnResponse::Verify(it) => {
             let show = |(topic, index, code): &(String, i32, ErrorCode)| {
                 format!(" {topic}-{index}:{code}")
             };
             format!("Verify{}", it.iter().map(show).collect::<String>())
         }
-        Response::Describe(it) => format!("{it:?}"),
-        Response::List(it) => format!("{it:?}"),
+        TxnResponse::Describe(it) => format!("{it:?}"),
+        TxnResponse::List(it) => format!("{it:?}"),
     }
 }
 
 /// Applies `event` in each state of `table`, and compares the outcome with the table's text.
 fn check(
-    table: &[(State, &str)],
-    of: impl Fn(State) -> Transaction,
+    table: &[(TxnState, &str)],
+    of: impl Fn(TxnState) -> Transaction,
     event: impl Fn(&mut Fixture) -> String,
 ) {
     assert_eq!(table.len(), ALL.len(), "every state has a row");

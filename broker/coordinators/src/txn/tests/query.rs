@@ -6,22 +6,22 @@ use std::sync::Arc;
 
 use ringlog_wire::api::describe_transactions::{TopicData, TransactionState};
 
-use super::super::{Filters, IdFilter, states_named};
+use super::super::{TxnFilters, IdFilter, states_named};
 use super::*;
 
 fn describe(fixture: &mut Fixture, id: &str) -> TransactionState {
-    let event = Event::Describe(TICKET, Describe { transactional_id: id.to_owned() });
+    let event = TxnEvent::Describe(TICKET, DescribeTransaction { transactional_id: id.to_owned() });
     let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
     assert!(output.records.is_empty());
     match &output.commands[..] {
-        [Command::Respond { to: TICKET, response: Response::Describe(state) }] => state.clone(),
+        [TxnCommand::Respond { to: TICKET, response: TxnResponse::Describe(state) }] => state.clone(),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn rule_43_a_transaction_is_described() {
-    let mut fixture = Fixture::of(second(State::Ongoing));
+    let mut fixture = Fixture::of(second(TxnState::Ongoing));
     fixture.verify(producer(PID, 5), &[("a", 4), ("b", 0)], true);
     let topic = |topic: &str, partitions: &[i32]| TopicData {
         topic: topic.to_owned(),
@@ -61,10 +61,10 @@ fn rule_43_transactions_are_listed_by_what_is_asked_for() {
         fixture.know(&format!("t{place}"), Transaction { producer_id, ..at(state) });
     }
     fixture.now_ms += 500;
-    let mut check = |filters: Filters, ids: &str| {
-        let event = Event::List(TICKET, List { filters: Arc::new(filters.clone()) });
+    let mut check = |filters: TxnFilters, ids: &str| {
+        let event = TxnEvent::List(TICKET, ListTransactions { filters: Arc::new(filters.clone()) });
         let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
-        let [Command::Respond { to: TICKET, response: Response::List(listed) }] =
+        let [TxnCommand::Respond { to: TICKET, response: TxnResponse::List(listed) }] =
             &output.commands[..]
         else {
             panic!("{output:?}")
@@ -83,20 +83,20 @@ fn rule_43_transactions_are_listed_by_what_is_asked_for() {
     let all = "t0 t1 t2 t3 t4 t5";
     let states =
         |names: &[&str]| states_named(names.iter().map(|&name| name.to_owned()).collect()).0;
-    let none = Filters::default();
+    let none = TxnFilters::default();
     check(none.clone(), all);
-    check(Filters { states: states(&["Ongoing", "CompleteAbort"]), ..none.clone() }, "t1 t5");
+    check(TxnFilters { states: states(&["Ongoing", "CompleteAbort"]), ..none.clone() }, "t1 t5");
     let strange = states(&["ongoing", "PrepareCommit", "X"]);
-    check(Filters { states: strange, ..none.clone() }, "t2");
-    check(Filters { states: states(&["X"]), ..none.clone() }, "");
-    check(Filters { states: states(&["Dead", "PrepareEpochFence"]), ..none.clone() }, "");
-    check(Filters { producer_ids: [4, 0, 77].into(), ..none.clone() }, "t0 t4");
-    check(Filters { duration_ms: Some(-1), ..none.clone() }, all);
-    check(Filters { duration_ms: Some(499), ..none.clone() }, all);
+    check(TxnFilters { states: strange, ..none.clone() }, "t2");
+    check(TxnFilters { states: states(&["X"]), ..none.clone() }, "");
+    check(TxnFilters { states: states(&["Dead", "PrepareEpochFence"]), ..none.clone() }, "");
+    check(TxnFilters { producer_ids: [4, 0, 77].into(), ..none.clone() }, "t0 t4");
+    check(TxnFilters { duration_ms: Some(-1), ..none.clone() }, all);
+    check(TxnFilters { duration_ms: Some(499), ..none.clone() }, all);
     // As in Kafka, a transaction that has never begun matches every duration filter.
-    check(Filters { duration_ms: Some(500), ..none.clone() }, "t0");
+    check(TxnFilters { duration_ms: Some(500), ..none.clone() }, "t0");
     let even = IdFilter(Arc::new(|id| id.ends_with(['0', '2', '4'])));
-    let even = Filters { id: Some(even), producer_ids: [2, 3].into(), ..none };
+    let even = TxnFilters { id: Some(even), producer_ids: [2, 3].into(), ..none };
     check(even, "t2");
 }
 
@@ -105,18 +105,18 @@ fn names_of_states_are_read_once_and_unknown_ones_told_once() {
     let names = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect::<Vec<_>>();
     assert_eq!(states_named(Vec::new()), (None, Vec::new()), "no filter");
     let asked = names(&["X", "ongoing", "Ongoing", "X", "Ongoing", "Empty"]);
-    let states = [State::Ongoing, State::Empty].into();
+    let states = [TxnState::Ongoing, TxnState::Empty].into();
     assert_eq!(states_named(asked), (Some(states), names(&["X", "ongoing"])));
     assert_eq!(states_named(names(&["X"])), (Some([].into()), names(&["X"])), "nothing passes");
 }
 
 #[test]
 fn states_are_named_and_numbered_as_kafka_does_it() {
-    for (id, state) in State::ALL.into_iter().enumerate() {
-        assert_eq!(State::from_id(id as i8), Some(state));
-        assert_eq!(State::from_name(state.name()), Some(state));
+    for (id, state) in TxnState::ALL.into_iter().enumerate() {
+        assert_eq!(TxnState::from_id(id as i8), Some(state));
+        assert_eq!(TxnState::from_name(state.name()), Some(state));
         assert_eq!(state.name(), format!("{state:?}"));
     }
-    assert_eq!(State::from_id(8), None);
-    assert_eq!(State::from_id(-1), None);
+    assert_eq!(TxnState::from_id(8), None);
+    assert_eq!(TxnState::from_id(-1), None);
 }

@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn rule_42_a_transaction_that_is_not_ended_is_aborted() {
-    let mut fixture = Fixture::of(second(State::Ongoing));
+    let mut fixture = Fixture::of(second(TxnState::Ongoing));
     let aborts = "t: PrepareAbort 100/6 [a-0] v2; markers abort t 100/6 v2 [a-0]";
     assert_eq!(fixture.ring(), aborts);
     // The abort happens at the first check after the timeout. Checks run every 10 seconds.
@@ -25,7 +25,7 @@ fn rule_42_a_client_of_the_first_version_is_shut_out_by_the_timeout() {
     for (transaction_version, version) in [(2, 2), (1, 0), (0, 0)] {
         let config = TxnConfig { transaction_version, ..TxnConfig::default() };
         let mut fixture = Fixture::with(config);
-        fixture.know("t", at(State::Ongoing));
+        fixture.know("t", at(TxnState::Ongoing));
         let aborts = format!(
             "t: PrepareAbort 100/6 [a-0] v{version}; markers abort t 100/6 v{version} [a-0]"
         );
@@ -40,7 +40,7 @@ fn rule_42_a_client_of_the_first_version_is_shut_out_by_the_timeout() {
 
 #[test]
 fn rule_42_the_timeout_counts_from_the_first_partition() {
-    let mut fixture = Fixture::of(at(State::Empty));
+    let mut fixture = Fixture::of(at(TxnState::Empty));
     fixture.now_ms += 30_000;
     fixture.add(3, producer(PID, 5), &[("a", 0)]);
     fixture.now_ms += 30_000;
@@ -55,7 +55,7 @@ fn rule_42_the_timeout_counts_from_the_first_partition() {
 #[test]
 fn rule_42_an_abort_without_a_producer_id_at_hand_is_tried_again() {
     let last = i16::MAX - 1;
-    let mut fixture = Fixture::of(Transaction { producer_epoch: last, ..second(State::Ongoing) });
+    let mut fixture = Fixture::of(Transaction { producer_epoch: last, ..second(TxnState::Ongoing) });
     fixture.ids.clear();
     assert_eq!(fixture.ring(), "");
     let before_ms = fixture.now_ms;
@@ -68,7 +68,7 @@ fn rule_42_an_abort_without_a_producer_id_at_hand_is_tried_again() {
 #[test]
 fn rule_42_the_very_last_epoch_is_not_passed() {
     let mut fixture = Fixture::with(TxnConfig { transaction_version: 0, ..TxnConfig::default() });
-    fixture.know("t", Transaction { producer_epoch: i16::MAX, ..at(State::Ongoing) });
+    fixture.know("t", Transaction { producer_epoch: i16::MAX, ..at(TxnState::Ongoing) });
     let aborts = "t: PrepareAbort 100/32767 [a-0] v0; markers abort t 100/32767 v0 [a-0]";
     assert_eq!(fixture.ring(), aborts);
 }
@@ -76,7 +76,7 @@ fn rule_42_the_very_last_epoch_is_not_passed() {
 #[test]
 fn rule_42_an_idle_id_is_forgotten() {
     const WEEK_MS: i64 = 7 * 24 * 3_600_000;
-    for state in [State::Empty, State::CompleteCommit, State::CompleteAbort] {
+    for state in [TxnState::Empty, TxnState::CompleteCommit, TxnState::CompleteAbort] {
         let mut fixture = Fixture::of(at(state));
         // The expiry check runs every hour.
         let hour_ms = 3_600_000;
@@ -91,7 +91,7 @@ fn rule_42_an_idle_id_is_forgotten() {
         assert_eq!(fixture.end(4, producer(PID, 5), true), unknown);
         assert_eq!(fixture.init(5, None), "t: Empty 200/0 [] v0; InitProducerId NONE 200/0");
     }
-    for state in [State::PrepareCommit, State::PrepareAbort] {
+    for state in [TxnState::PrepareCommit, TxnState::PrepareAbort] {
         assert_eq!(Fixture::of(at(state)).machine.next_deadline_ms(), None, "{state:?}");
     }
 }
@@ -114,7 +114,7 @@ fn a_pass_is_bounded_and_the_next_one_follows_at_once() {
     for at_id in 0..3000 {
         fixture
             .machine
-            .replay(record_of(&format!("t{at_id}"), &at(State::Ongoing)))
+            .replay(record_of(&format!("t{at_id}"), &at(TxnState::Ongoing)))
             .expect("a state");
     }
     fixture.machine.loaded(START_MS, 7);
@@ -131,7 +131,7 @@ fn a_pass_is_bounded_and_the_next_one_follows_at_once() {
 
 #[test]
 fn an_idle_id_stays_while_expiration_is_suspended() {
-    let mut fixture = Fixture::of(at(State::CompleteCommit));
+    let mut fixture = Fixture::of(at(TxnState::CompleteCommit));
     fixture.machine.suspend_expiration(true);
     assert_eq!([fixture.ring(), fixture.ring()], ["", ""]);
     fixture.machine.suspend_expiration(false);
@@ -144,7 +144,7 @@ fn idle_ids_expire_in_bounded_steps_and_each_at_its_time() {
     let mut machine = Fixture::new().machine;
     for id in 0..20_000 {
         let update_ms = if id % 100 == 0 { 0 } else { DAY_MS };
-        let idle = Transaction { update_ms, ..at(State::Empty) };
+        let idle = Transaction { update_ms, ..at(TxnState::Empty) };
         machine.replay(record_of(&format!("t{id}"), &idle)).expect("a state");
     }
     machine.loaded(DAY_MS, 7);

@@ -2,7 +2,7 @@
 //! [`REFUSAL`] as a challenge, confirms it, and then gets the error.
 
 use super::exchange::{
-    Credentials, Identity, Progress, Refusal, check_authorization_id, split_header,
+    ListenerCredentials, AuthenticatedIdentity, SaslProgress, LoginRefusal, check_authorization_id, split_header,
 };
 use crate::access::Principal;
 
@@ -11,20 +11,20 @@ pub(super) const REFUSAL: &str = r#"{"status":"invalid_token"}"#;
 
 /// Checks the client's first message.
 pub(super) fn check(
-    credentials: &Credentials,
+    credentials: &ListenerCredentials,
     wall_ms: i64,
     message: &[u8],
-) -> Result<Progress, Refusal> {
+) -> Result<SaslProgress, LoginRefusal> {
     let (requested, token) =
-        parse(message).ok_or_else(|| Refusal::public("The OAUTHBEARER message is malformed"))?;
+        parse(message).ok_or_else(|| LoginRefusal::public("The OAUTHBEARER message is malformed"))?;
     let rules = credentials.jwt.as_ref().ok_or("the listener has no keys");
     match rules.and_then(|rules| rules.validate(wall_ms, token)) {
-        Err(why) => Ok(Progress::TokenRefused(why.into())),
+        Err(why) => Ok(SaslProgress::TokenRefused(why.into())),
         Ok((subject, expires_ms)) => {
             check_authorization_id(&requested, &subject)?;
             let principal = Principal::user(subject);
             let expires_ms = Some(expires_ms);
-            Ok(Progress::Done(Identity { principal, expires_ms }, Vec::new()))
+            Ok(SaslProgress::Done(AuthenticatedIdentity { principal, expires_ms }, Vec::new()))
         }
     }
 }

@@ -15,7 +15,7 @@ const QUOTED_CHARS_MAX: usize = 100;
 
 /// The part of a listener's configuration that says who may log in.
 #[derive(Clone, Debug, Default)]
-pub struct Credentials {
+pub struct ListenerCredentials {
     /// The passwords for PLAIN, by user name.
     pub passwords: BTreeMap<String, Secret>,
     /// `delegation.token.secret.key`. Without it, nobody can log in with a delegation token.
@@ -42,42 +42,42 @@ pub struct LoginContext<'a> {
 
 /// Who has logged in.
 #[derive(Debug)]
-pub(super) struct Identity {
+pub(super) struct AuthenticatedIdentity {
     pub principal: Principal,
     /// When the client's token expires, in milliseconds since 1970.
     pub expires_ms: Option<i64>,
 }
 
 /// The result of a message that does not end the connection.
-pub(super) enum Progress {
+pub(super) enum SaslProgress {
     /// The client has to answer this message.
     Challenge(Vec<u8>),
     /// An OAUTHBEARER token is not valid, for this reason.
     TokenRefused(String),
     /// The client has proved who it is, and gets this last message.
-    Done(Identity, Vec<u8>),
+    Done(AuthenticatedIdentity, Vec<u8>),
 }
 
 /// Why a login fails.
-pub(super) struct Refusal {
+pub(super) struct LoginRefusal {
     /// This text must not tell whether a user exists.
     pub for_client: String,
     pub for_log: String,
 }
 
-impl Refusal {
+impl LoginRefusal {
     /// A refusal whose reason the client may know.
-    pub fn public(why: &str) -> Refusal {
-        Refusal { for_client: format!("Authentication failed: {why}"), for_log: why.into() }
+    pub fn public(why: &str) -> LoginRefusal {
+        LoginRefusal { for_client: format!("Authentication failed: {why}"), for_log: why.into() }
     }
 }
 
 /// Refuses a client that asks to act as somebody else. An empty authorization id asks for nothing.
-pub(super) fn check_authorization_id(requested: &str, name: &str) -> Result<(), Refusal> {
+pub(super) fn check_authorization_id(requested: &str, name: &str) -> Result<(), LoginRefusal> {
     if requested.is_empty() || requested == name {
         Ok(())
     } else {
-        Err(Refusal::public("The authorization id differs from the user's name"))
+        Err(LoginRefusal::public("The authorization id differs from the user's name"))
     }
 }
 

@@ -1,5 +1,5 @@
 //! The server's side of a SASL login (KIP-43, KIP-152, KIP-368). The listeners of brokers and of
-//! controllers run the same [`Login`] for each connection.
+//! controllers run the same [`ServerLogin`] for each connection.
 //!
 //! ```text
 //! ApiVersions (optional) ─► SaslHandshake ─► the mechanism's messages ─► requests
@@ -7,13 +7,13 @@
 //!                                 └─── re-authentication, if the session has a lifetime
 //! ```
 //!
-//! The caller asks [`Login::admits`] for each frame. An admitted frame goes to its API's handler,
-//! and every other frame goes to [`Login::advance`].
+//! The caller asks [`ServerLogin::admits`] for each frame. An admitted frame goes to its API's
+//! handler, and every other frame goes to [`ServerLogin::advance`].
 //!
 //! Invariants:
 //! - Before the login and during a re-authentication, no request but ApiVersions is admitted.
 //! - A connection never changes its principal or its mechanism, and gets one attempt to log in.
-//! - An [`Event`] names users, but never contains a password or a token.
+//! - An [`LoginEvent`] names users, but never contains a password or a token.
 
 mod bearer;
 mod exchange;
@@ -31,11 +31,11 @@ use ringlog_wire::api::sasl_handshake::{self, SaslHandshakeRequest, SaslHandshak
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::Mechanism;
+use ringlog_wire::sasl::SaslMechanism;
 use ringlog_wire::{ErrorCode, frame};
 
-pub use self::exchange::{Credentials, LoginContext};
-use self::exchange::{Identity, Progress, Refusal};
+pub use self::exchange::{ListenerCredentials, LoginContext};
+use self::exchange::{AuthenticatedIdentity, SaslProgress, LoginRefusal};
 use super::Principal;
 
 /// The shortest time between two re-authentications of a connection, in milliseconds, as in Kafka.
@@ -50,9 +50,9 @@ pub struct LoginSettings {
     /// The listener's name, for log lines.
     pub listener: String,
     /// `sasl.enabled.mechanisms`; not empty.
-    pub mechanisms: Vec<Mechanism>,
+    pub mechanisms: Vec<SaslMechanism>,
     /// `connections.max.reauth.ms` for each mechanism for which it is above 0.
-    pub lifetimes_ms: BTreeMap<Mechanism, i64>,
+    pub lifetimes_ms: BTreeMap<SaslMechanism, i64>,
     /// `sasl.server.max.receive.size`: the largest frame before the login, in bytes.
     pub frame_bytes_max: u32,
     /// `connection.failed.authentication.delay.ms`. It is the same for all listeners.
@@ -60,12 +60,12 @@ pub struct LoginSettings {
     /// How long a login or a re-authentication may take, in milliseconds.
     pub login_ms_max: i64,
     /// What the configuration says about who may log in.
-    pub credentials: Credentials,
+    pub credentials: ListenerCredentials,
 }
 
 /// Something that the caller logs and counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum LoginEvent {
     /// The client has logged in. Its requests now have this principal.
     LoggedIn(Principal),
     /// The client has re-authenticated.
@@ -87,27 +87,27 @@ pub struct LoginOutcome {
     /// [`LoginSettings::failure_delay_ms`], sends the reply and closes the connection.
     pub closes: bool,
     /// What to log and count.
-    pub event: Option<Event>,
+    pub event: Option<LoginEvent>,
 }
 
 /// Which message of its mechanism the client sends next.
 #[derive(Debug)]
-enum Expected {
+enum ExpectedSaslMessage {
     First,
-    ScramProof(Box<scram::Challenge>),
+    ScramProof(Box<scram::ScramChallenge>),
     /// The confirmation that an OAUTHBEARER client has read the refusal of its token.
     Confirmation,
 }
 
 #[derive(Debug)]
-enum State {
+enum LoginState {
     /// The client may send ApiVersions or SaslHandshake. It has sent this many of the former.
     Connected(u8),
     /// The client must send SaslHandshake.
     KnowsVersions,
     /// The client sends its mechanism's messages. After a SaslHandshake v0 they are bare: they have
     /// a length, but no request around them.
-    Exchanging { mechanism: Mechanism, are_bare: bool, expected: Expected },
+    Exchanging { mechanism: SaslMechanism, are_bare: bool, expected: ExpectedSaslMessage },
     /// The client sends requests.
     LoggedIn,
     /// The connection is about to be closed.
@@ -116,8 +116,8 @@ enum State {
 
 /// The result of the last successful login. The times are on the steady clock.
 #[derive(Debug)]
-struct Session {
-    mechanism: Mechanism,
+struct SaslSession {
+    mechanism: SaslMechanism,
     principal: Principal,
     ends_ms: Option<i64>,
     renewable_from_ms: i64,
@@ -125,18 +125,18 @@ struct Session {
 
 /// The login of one connection.
 #[derive(Debug)]
-pub struct Login {
+pub struct ServerLogin {
     settings: Arc<LoginSettings>,
-    state: State,
-    session: Option<Session>,
-    /// When [`Login::check_time`] first saw the login that is in progress.
+    state: LoginState,
+    session: Option<SaslSession>,
+    /// When [`ServerLogin::check_time`] first saw the login that is in progress.
     waiting_since_ms: Option<i64>,
 }
 
-impl Login {
+impl ServerLogin {
     /// The login of a connection that has just been accepted.
-    pub fn new(settings: Arc<LoginSettings>) -> Login {
-        Login { settings, state: State::Connected(0), session: None, waiting_since_ms: None }
+    pub fn new(settings: Arc<LoginSettings>) -> ServerLogin {
+        ServerLogin { settings, state: LoginState::Connected(0), session: None, waiting_since_ms: None }
     }
 
     /// The settings of the connection's listener.
@@ -146,13 +146,13 @@ impl Login {
 
     /// Whether the client has logged in, and is not re-authenticating.
     pub fn is_complete(&self) -> bool {
-        matches!(self.state, State::LoggedIn)
+        matches!(self.state, LoginState::LoggedIn)
     }
 
     /// The client's name, if it has logged in as a SCRAM user.
     pub fn scram_user(&self) -> Option<&str> {
-        let Session { mechanism, principal, .. } = self.session.as_ref()?;
-        (matches!(mechanism, Mechanism::Scram(_)) && !principal.is_token)
+        let SaslSession { mechanism, principal, .. } = self.session.as_ref()?;
+        (matches!(mechanism, SaslMechanism::Scram(_)) && !principal.is_token)
             .then_some(&*principal.name)
     }
 
@@ -161,14 +161,14 @@ impl Login {
         (!self.is_complete()).then_some(self.settings.frame_bytes_max)
     }
 
-    /// Whether `frame`, without its size, goes to its API's handler. Call [`Login::served`] when
-    /// the handler has taken it.
+    /// Whether `frame`, without its size, goes to its API's handler. Call [`ServerLogin::served`]
+    /// when the handler has taken it.
     pub fn admits(&self, now_ms: i64, frame: &[u8]) -> bool {
         let key = header::parse_prefix(frame).ok().map(|prefix| prefix.key);
         match (&self.state, &self.session) {
-            (State::Connected(_), _) => key == Some(api_versions::API.key),
-            (State::LoggedIn, Some(Session { ends_ms: None, .. })) => true,
-            (State::LoggedIn, Some(Session { ends_ms: Some(ends_ms), renewable_from_ms, .. })) => {
+            (LoginState::Connected(_), _) => key == Some(api_versions::API.key),
+            (LoginState::LoggedIn, Some(SaslSession { ends_ms: None, .. })) => true,
+            (LoginState::LoggedIn, Some(SaslSession { ends_ms: Some(ends_ms), renewable_from_ms, .. })) => {
                 let renews = key == Some(sasl_handshake::API.key) && now_ms >= *renewable_from_ms;
                 now_ms < *ends_ms && !renews
             }
@@ -179,25 +179,25 @@ impl Login {
     /// Notes that an admitted frame has been handled. A client may repeat ApiVersions only if its
     /// version was not served, and only a few times.
     pub fn served(&mut self, frame: &[u8]) {
-        let State::Connected(requests) = &mut self.state else { return };
+        let LoginState::Connected(requests) = &mut self.state else { return };
         *requests += 1;
         if *requests == VERSION_REQUESTS_MAX
             || header::parse_prefix(frame).is_ok_and(|it| api_versions::API.serves(it.version))
         {
-            self.state = State::KnowsVersions;
+            self.state = LoginState::KnowsVersions;
         }
     }
 
-    /// Handles a frame, without its size, that [`Login::admits`] has not admitted.
+    /// Handles a frame, without its size, that [`ServerLogin::admits`] has not admitted.
     pub fn advance(&mut self, context: &mut LoginContext<'_>, frame: &[u8]) -> LoginOutcome {
         let prefix = header::parse_prefix(frame).ok();
         let is_handshake = prefix.is_some_and(|it| it.key == sasl_handshake::API.key);
-        match (std::mem::replace(&mut self.state, State::Ended), &self.session) {
-            (State::Ended, _) => LoginOutcome { closes: true, ..LoginOutcome::default() },
-            (State::Exchanging { mechanism, are_bare: true, expected }, _) => {
+        match (std::mem::replace(&mut self.state, LoginState::Ended), &self.session) {
+            (LoginState::Ended, _) => LoginOutcome { closes: true, ..LoginOutcome::default() },
+            (LoginState::Exchanging { mechanism, are_bare: true, expected }, _) => {
                 self.exchange(context, mechanism, expected, None, frame)
             }
-            (State::Exchanging { mechanism, expected, .. }, _) => {
+            (LoginState::Exchanging { mechanism, expected, .. }, _) => {
                 match read::<SaslAuthenticateRequest>(&sasl_authenticate::API, frame) {
                     Some(request) => {
                         self.exchange(context, mechanism, expected, prefix, &request.auth_bytes)
@@ -208,10 +208,10 @@ impl Login {
                     ),
                 }
             }
-            (State::LoggedIn, Some(session))
+            (LoginState::LoggedIn, Some(session))
                 if !is_handshake || context.now_ms < session.renewable_from_ms =>
             {
-                let event = Some(Event::SessionExpired(session.principal.clone()));
+                let event = Some(LoginEvent::SessionExpired(session.principal.clone()));
                 LoginOutcome { reply: Vec::new(), closes: true, event }
             }
             _ => match prefix.zip(read(&sasl_handshake::API, frame)) {
@@ -229,34 +229,34 @@ impl Login {
 
     /// Returns a failure if the login takes too long. The caller then closes the connection at
     /// once. Call this about once a second while the connection's input is being read.
-    pub fn check_time(&mut self, now_ms: i64) -> Option<Event> {
-        if matches!(self.state, State::LoggedIn | State::Ended) {
+    pub fn check_time(&mut self, now_ms: i64) -> Option<LoginEvent> {
+        if matches!(self.state, LoginState::LoggedIn | LoginState::Ended) {
             return None;
         }
         let limit_ms = self.settings.login_ms_max;
         if now_ms - *self.waiting_since_ms.get_or_insert(now_ms) < limit_ms {
             return None;
         }
-        self.state = State::Ended;
+        self.state = LoginState::Ended;
         Some(self.failure(format!("the client has not logged in within {limit_ms} ms")))
     }
 
     fn handshake(&mut self, prefix: RequestPrefix, request: &SaslHandshakeRequest) -> LoginOutcome {
         let offered = &self.settings.mechanisms;
         let reply = |error_code| {
-            let mechanisms = offered.iter().map(Mechanism::to_string).collect();
+            let mechanisms = offered.iter().map(SaslMechanism::to_string).collect();
             respond(&sasl_handshake::API, prefix, &SaslHandshakeResponse { error_code, mechanisms })
         };
         let Some(mechanism) =
-            Mechanism::named(&request.mechanism).filter(|it| offered.contains(it))
+            SaslMechanism::named(&request.mechanism).filter(|it| offered.contains(it))
         else {
             let requested = exchange::quoted(&request.mechanism);
             let why = format!("the mechanism {requested} is not in sasl.enabled.mechanisms");
             return self.fail(reply(ErrorCode::UnsupportedSaslMechanism), why);
         };
         let are_bare = prefix.version == 0;
-        let expected = Expected::First;
-        self.state = State::Exchanging { mechanism, are_bare, expected };
+        let expected = ExpectedSaslMessage::First;
+        self.state = LoginState::Exchanging { mechanism, are_bare, expected };
         LoginOutcome { reply: reply(ErrorCode::None), ..LoginOutcome::default() }
     }
 
@@ -264,8 +264,8 @@ impl Login {
     fn exchange(
         &mut self,
         context: &mut LoginContext<'_>,
-        mechanism: Mechanism,
-        expected: Expected,
+        mechanism: SaslMechanism,
+        expected: ExpectedSaslMessage,
         request: Option<RequestPrefix>,
         message: &[u8],
     ) -> LoginOutcome {
@@ -282,37 +282,37 @@ impl Login {
         let credentials = &self.settings.credentials;
         let progress = match (mechanism, expected) {
             _ if self.session.as_ref().is_some_and(|it| it.mechanism != mechanism) => {
-                Err(Refusal::public("A re-authentication cannot change the SASL mechanism"))
+                Err(LoginRefusal::public("A re-authentication cannot change the SASL mechanism"))
             }
-            (_, Expected::Confirmation) => {
+            (_, ExpectedSaslMessage::Confirmation) => {
                 return LoginOutcome {
                     reply: refuse(bearer::REFUSAL.into()),
                     closes: true,
                     event: None,
                 };
             }
-            (_, Expected::ScramProof(challenge)) => challenge.check(context, message),
-            (Mechanism::Plain, Expected::First) => plain::check(credentials, message),
-            (Mechanism::Scram(hash), Expected::First) => {
+            (_, ExpectedSaslMessage::ScramProof(challenge)) => challenge.check(context, message),
+            (SaslMechanism::Plain, ExpectedSaslMessage::First) => plain::check(credentials, message),
+            (SaslMechanism::Scram(hash), ExpectedSaslMessage::First) => {
                 scram::begin(credentials, context, hash, message).map(|(challenge, bytes)| {
                     let are_bare = request.is_none();
-                    let expected = Expected::ScramProof(challenge);
-                    self.state = State::Exchanging { mechanism, are_bare, expected };
-                    Progress::Challenge(bytes)
+                    let expected = ExpectedSaslMessage::ScramProof(challenge);
+                    self.state = LoginState::Exchanging { mechanism, are_bare, expected };
+                    SaslProgress::Challenge(bytes)
                 })
             }
-            (Mechanism::OAuthBearer, Expected::First) => {
+            (SaslMechanism::OAuthBearer, ExpectedSaslMessage::First) => {
                 bearer::check(credentials, context.wall_ms, message)
             }
         };
         let refusal = match progress {
-            Ok(Progress::Challenge(bytes)) => {
+            Ok(SaslProgress::Challenge(bytes)) => {
                 return LoginOutcome { reply: reply(bytes, 0), ..LoginOutcome::default() };
             }
-            Ok(Progress::TokenRefused(why)) => {
+            Ok(SaslProgress::TokenRefused(why)) => {
                 let are_bare = request.is_none();
-                let expected = Expected::Confirmation;
-                self.state = State::Exchanging { mechanism, are_bare, expected };
+                let expected = ExpectedSaslMessage::Confirmation;
+                self.state = LoginState::Exchanging { mechanism, are_bare, expected };
                 let event = Some(self.failure(format!("{mechanism}: {why}")));
                 return LoginOutcome {
                     reply: reply(bearer::REFUSAL.into(), 0),
@@ -320,7 +320,7 @@ impl Login {
                     event,
                 };
             }
-            Ok(Progress::Done(identity, bytes)) => match self.begin(context, mechanism, identity) {
+            Ok(SaslProgress::Done(identity, bytes)) => match self.begin(context, mechanism, identity) {
                 Ok((event, lifetime_ms)) => {
                     let reply = reply(bytes, lifetime_ms);
                     return LoginOutcome { reply, closes: false, event: Some(event) };
@@ -336,16 +336,16 @@ impl Login {
     fn begin(
         &mut self,
         context: &LoginContext<'_>,
-        mechanism: Mechanism,
-        Identity { principal, expires_ms }: Identity,
-    ) -> Result<(Event, i64), Refusal> {
+        mechanism: SaslMechanism,
+        AuthenticatedIdentity { principal, expires_ms }: AuthenticatedIdentity,
+    ) -> Result<(LoginEvent, i64), LoginRefusal> {
         let (event, renewable_from_ms) = match &self.session {
-            None => (Event::LoggedIn(principal.clone()), context.now_ms),
+            None => (LoginEvent::LoggedIn(principal.clone()), context.now_ms),
             Some(session) if session.principal == principal => {
-                (Event::Renewed, context.now_ms + REAUTHENTICATION_INTERVAL_MS_MIN)
+                (LoginEvent::Renewed, context.now_ms + REAUTHENTICATION_INTERVAL_MS_MIN)
             }
             Some(_) => {
-                return Err(Refusal::public("A re-authentication cannot change the principal"));
+                return Err(LoginRefusal::public("A re-authentication cannot change the principal"));
             }
         };
         let of_token = expires_ms.map(|at_ms| at_ms.saturating_sub(context.wall_ms).max(1));
@@ -355,14 +355,14 @@ impl Login {
         // A session that is shorter than the interval must still be renewable before it ends.
         let halfway_ms = lifetime_ms.map_or(i64::MAX, |it| context.now_ms.saturating_add(it / 2));
         let renewable_from_ms = renewable_from_ms.min(halfway_ms);
-        self.session = Some(Session { mechanism, principal, ends_ms, renewable_from_ms });
-        self.state = State::LoggedIn;
+        self.session = Some(SaslSession { mechanism, principal, ends_ms, renewable_from_ms });
+        self.state = LoginState::LoggedIn;
         self.waiting_since_ms = None;
         Ok((event, lifetime_ms.unwrap_or(0)))
     }
 
-    fn failure(&self, why: String) -> Event {
-        if self.session.is_some() { Event::RenewalFailed(why) } else { Event::Failed(why) }
+    fn failure(&self, why: String) -> LoginEvent {
+        if self.session.is_some() { LoginEvent::RenewalFailed(why) } else { LoginEvent::Failed(why) }
     }
 
     fn fail(&self, reply: Vec<u8>, why: String) -> LoginOutcome {

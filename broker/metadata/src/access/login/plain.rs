@@ -2,14 +2,14 @@
 
 use ringlog_wire::sasl::Secret;
 
-use super::exchange::{Credentials, Identity, Progress, Refusal, check_authorization_id, quoted};
+use super::exchange::{ListenerCredentials, AuthenticatedIdentity, SaslProgress, LoginRefusal, check_authorization_id, quoted};
 use crate::access::Principal;
 
 /// Checks the client's only message.
-pub(super) fn check(credentials: &Credentials, message: &[u8]) -> Result<Progress, Refusal> {
+pub(super) fn check(credentials: &ListenerCredentials, message: &[u8]) -> Result<SaslProgress, LoginRefusal> {
     let parts: Vec<&str> = str::from_utf8(message).unwrap_or_default().splitn(4, '\0').collect();
     let [requested, name, password] = parts[..] else {
-        return Err(Refusal::public("The PLAIN message is malformed"));
+        return Err(LoginRefusal::public("The PLAIN message is malformed"));
     };
     let known = credentials.passwords.get(name);
     // The comparison also runs for an unknown user, so that the time does not tell the difference.
@@ -22,9 +22,9 @@ pub(super) fn check(credentials: &Credentials, message: &[u8]) -> Result<Progres
         }
         Some(_) => {
             check_authorization_id(requested, name)?;
-            let identity = Identity { principal: Principal::user(name), expires_ms: None };
-            return Ok(Progress::Done(identity, Vec::new()));
+            let identity = AuthenticatedIdentity { principal: Principal::user(name), expires_ms: None };
+            return Ok(SaslProgress::Done(identity, Vec::new()));
         }
     };
-    Err(Refusal { for_log, ..Refusal::public("Invalid username or password") })
+    Err(LoginRefusal { for_log, ..LoginRefusal::public("Invalid username or password") })
 }

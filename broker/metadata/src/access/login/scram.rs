@@ -8,11 +8,11 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_wire::sasl::Mechanism;
-use ringlog_wire::sasl::scram::{Hash, ITERATIONS, Keys};
+use ringlog_wire::sasl::SaslMechanism;
+use ringlog_wire::sasl::scram::{ScramHash, ITERATIONS, ScramKeys};
 
 use super::exchange::{
-    Credentials, Identity, LoginContext, Progress, Refusal, check_authorization_id, quoted,
+    ListenerCredentials, AuthenticatedIdentity, LoginContext, SaslProgress, LoginRefusal, check_authorization_id, quoted,
     split_header, unescape,
 };
 use crate::access::{Principal, tokens};
@@ -21,10 +21,10 @@ use crate::access::{Principal, tokens};
 const MESSAGE_BYTES_MAX: usize = 4096;
 
 /// What the server remembers between the client's two messages.
-pub(super) struct Challenge {
-    hash: Hash,
+pub(super) struct ScramChallenge {
+    hash: ScramHash,
     /// `None` if there is no such user.
-    user: Option<(Identity, Keys)>,
+    user: Option<(AuthenticatedIdentity, ScramKeys)>,
     /// The name of the user, or the id of the token.
     name: String,
     /// The GS2 header in base64, which the client has to repeat.
@@ -36,7 +36,7 @@ pub(super) struct Challenge {
     transcript: String,
 }
 
-impl fmt::Debug for Challenge {
+impl fmt::Debug for ScramChallenge {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let identity = self.user.as_ref().map(|(identity, _)| identity);
         out.debug_struct("Challenge").field("identity", &identity).finish_non_exhaustive()
@@ -44,7 +44,7 @@ impl fmt::Debug for Challenge {
 }
 
 /// The client's first message.
-struct First<'a> {
+struct ClientFirstMessage<'a> {
     header: &'a str,
     /// The message without its header.
     bare: &'a str,
@@ -54,8 +54,8 @@ struct First<'a> {
     is_token: bool,
 }
 
-impl First<'_> {
-    fn parse(message: &[u8]) -> Option<First<'_>> {
+impl ClientFirstMessage<'_> {
+    fn parse(message: &[u8]) -> Option<ClientFirstMessage<'_>> {
         let text = text_of(message)?;
         let (authorization_id, bare) = split_header(text)?;
         let mut attributes = bare.split(',');
@@ -63,7 +63,7 @@ impl First<'_> {
         let nonce = attributes.next()?.strip_prefix("r=").filter(|it| !it.is_empty())?;
         let is_token = attributes.any(|it| it.eq_ignore_ascii_case("tokenauth=true"));
         let header = &text[..text.len() - bare.len()];
-        Some(First { header, bare, authorization_id, name, nonce, is_token })
+        Some(ClientFirstMessage { header, bare, authorization_id, name, nonce, is_token })
     }
 }
 
@@ -72,19 +72,19 @@ fn text_of(message: &[u8]) -> Option<&str> {
 }
 
 /// Every refusal gives the client the same text.
-fn refusal(hash: Hash, why: impl Into<String>) -> Refusal {
-    let text = format!("Invalid credentials with SASL mechanism {}", Mechanism::Scram(hash));
-    Refusal { for_log: why.into(), ..Refusal::public(&text) }
+fn refusal(hash: ScramHash, why: impl Into<String>) -> LoginRefusal {
+    let text = format!("Invalid credentials with SASL mechanism {}", SaslMechanism::Scram(hash));
+    LoginRefusal { for_log: why.into(), ..LoginRefusal::public(&text) }
 }
 
 /// Answers the client's first message.
 pub(super) fn begin(
-    credentials: &Credentials,
+    credentials: &ListenerCredentials,
     context: &mut LoginContext<'_>,
-    hash: Hash,
+    hash: ScramHash,
     message: &[u8],
-) -> Result<(Box<Challenge>, Vec<u8>), Refusal> {
-    let first = First::parse(message);
+) -> Result<(Box<ScramChallenge>, Vec<u8>), LoginRefusal> {
+    let first = ClientFirstMessage::parse(message);
     let first = first.ok_or_else(|| refusal(hash, "the first message is malformed"))?;
     check_authorization_id(&first.authorization_id, &first.name)?;
     // This is computed for every name, so that the time of the answer tells nothing either.
@@ -96,20 +96,20 @@ pub(super) fn begin(
             refusal(hash, "the delegation token is unknown or has expired, or tokens are off")
         })?;
         let principal = Principal { is_token: true, ..tokens::principal(&token.owner) };
-        let identity = Identity { principal, expires_ms: Some(token.expiration_timestamp) };
+        let identity = AuthenticatedIdentity { principal, expires_ms: Some(token.expiration_timestamp) };
         let keys = context.token_keys.get(key, &token.token_id, hash);
         (Some((identity, keys)), token.token_id.as_bytes(), tokens::ITERATIONS as i32)
     } else if let Some(user) = context.security.scram_credential(&first.name, hash.id()) {
         let keys =
-            Keys { stored_key: user.stored_key.clone(), server_key: user.server_key.clone() };
-        let identity = Identity { principal: Principal::user(&user.name), expires_ms: None };
+            ScramKeys { stored_key: user.stored_key.clone(), server_key: user.server_key.clone() };
+        let identity = AuthenticatedIdentity { principal: Principal::user(&user.name), expires_ms: None };
         (Some((identity, keys)), &user.salt[..], user.iterations)
     } else {
         (None, &made_up.0[..], made_up.1)
     };
     let nonce = format!("{}{:032x}", first.nonce, u128::from_be_bytes((context.random)().0));
     let reply = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
-    let challenge = Challenge {
+    let challenge = ScramChallenge {
         hash,
         user,
         name: first.name,
@@ -126,9 +126,9 @@ pub(super) fn begin(
 ///
 /// The key is the cluster's id, which no client learns before its login. A key that depends on a
 /// password would let attackers test guesses of that password offline.
-fn made_up_salt(context: &LoginContext<'_>, hash: Hash, name: &str) -> (Vec<u8>, i32) {
+fn made_up_salt(context: &LoginContext<'_>, hash: ScramHash, name: &str) -> (Vec<u8>, i32) {
     let message = format!("{} {name}", hash.id());
-    let mut salt = Hash::Sha512.hmac(context.cluster_id.as_bytes(), message.as_bytes());
+    let mut salt = ScramHash::Sha512.hmac(context.cluster_id.as_bytes(), message.as_bytes());
     let model = context.security.scram_credentials("").next();
     salt.truncate(model.map_or(16, |it| it.salt.len()));
     // Kafka's tools write a salt as a number in base 36.
@@ -141,13 +141,13 @@ fn made_up_salt(context: &LoginContext<'_>, hash: Hash, name: &str) -> (Vec<u8>,
     (salt, model.map_or(*ITERATIONS.start() as i32, |it| it.iterations))
 }
 
-impl Challenge {
+impl ScramChallenge {
     /// Checks the client's second message.
     pub(super) fn check(
         self,
         context: &LoginContext<'_>,
         message: &[u8],
-    ) -> Result<Progress, Refusal> {
+    ) -> Result<SaslProgress, LoginRefusal> {
         let hash = self.hash;
         let parse = || {
             let (proved, proof) = text_of(message)?.rsplit_once(",p=")?;
@@ -183,6 +183,6 @@ impl Challenge {
             return Err(refusal(hash, format!("the {what} of {name} is wrong")));
         }
         let signature = STANDARD.encode(hash.hmac(&keys.server_key, &transcript));
-        Ok(Progress::Done(identity, format!("v={signature}").into_bytes()))
+        Ok(SaslProgress::Done(identity, format!("v={signature}").into_bytes()))
     }
 }

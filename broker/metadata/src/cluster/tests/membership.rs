@@ -7,7 +7,7 @@ use ringlog_wire::api::broker_registration::{
 use ringlog_wire::records::{BrokerEndpoint, RegisterBrokerRecord};
 
 use super::*;
-use crate::cluster::membership::{Membership, Phase, RegistrationError, Request};
+use crate::cluster::membership::{BrokerLifecycle, BrokerPhase, RegistrationError, LifecycleRequest};
 use crate::ids::next_incarnation;
 
 const OWN: Uuid = Uuid([1; 16]);
@@ -44,8 +44,8 @@ fn caught_up() -> BrokerHeartbeatResponse {
 }
 
 struct Broker {
-    membership: Membership,
-    image: Image,
+    membership: BrokerLifecycle,
+    image: MetadataImage,
     now_ms: i64,
 }
 
@@ -57,7 +57,7 @@ impl Broker {
             previous_broker_epoch: PREVIOUS_EPOCH,
             ..Default::default()
         };
-        let membership = Membership::new(registration, INTERVAL_MS);
+        let membership = BrokerLifecycle::new(registration, INTERVAL_MS);
         Broker { membership, image: image_of(records), now_ms: 0 }
     }
 
@@ -79,7 +79,7 @@ impl Broker {
 
     /// Answers the pending registration. Returns the request's incarnation id and previous epoch.
     fn register(&mut self, error_code: ErrorCode) -> Result<(Uuid, i64), RegistrationError> {
-        let Request::Register(sent) = self.membership.request(self.now_ms, &self.image, APPLIED)
+        let LifecycleRequest::Register(sent) = self.membership.request(self.now_ms, &self.image, APPLIED)
         else {
             panic!("a registration is due")
         };
@@ -90,7 +90,7 @@ impl Broker {
     }
 
     fn heartbeat(&mut self, response: BrokerHeartbeatResponse) -> BrokerHeartbeatRequest {
-        let Request::Heartbeat(sent) = self.membership.request(self.now_ms, &self.image, APPLIED)
+        let LifecycleRequest::Heartbeat(sent) = self.membership.request(self.now_ms, &self.image, APPLIED)
         else {
             panic!("a heartbeat is due")
         };
@@ -98,7 +98,7 @@ impl Broker {
         sent
     }
 
-    fn see(&mut self, registration: RegisterBrokerRecord) -> Result<Phase, RegistrationError> {
+    fn see(&mut self, registration: RegisterBrokerRecord) -> Result<BrokerPhase, RegistrationError> {
         self.image = image_of(&[registration.into()]);
         self.membership.observe(&self.image).map(|()| self.membership.phase())
     }
@@ -109,8 +109,8 @@ fn logs_are_opened_only_when_the_metadata_shows_the_broker_fenced() {
     let mut broker = Broker::restarted(&[]);
     assert_eq!(broker.register(ErrorCode::None), Ok((OWN, PREVIOUS_EPOCH)));
     assert!(broker.heartbeat(caught_up()).want_fence);
-    assert_eq!(broker.see(unfenced(OWN)), Ok(Phase::Starting));
-    assert_eq!(broker.see(fenced()), Ok(Phase::Loading));
+    assert_eq!(broker.see(unfenced(OWN)), Ok(BrokerPhase::Starting));
+    assert_eq!(broker.see(fenced()), Ok(BrokerPhase::Loading));
     assert!(broker.heartbeat(caught_up()).want_fence);
 }
 
@@ -171,7 +171,7 @@ fn a_starting_broker_registers_again_after_its_predecessors_late_registration() 
     broker.register(ErrorCode::None).unwrap();
     let late =
         RegisterBrokerRecord { broker_epoch: EPOCH + 1, incarnation_id: PREDECESSOR, ..fenced() };
-    assert_eq!(broker.see(late), Ok(Phase::Starting));
+    assert_eq!(broker.see(late), Ok(BrokerPhase::Starting));
     assert_eq!(broker.register(ErrorCode::None), Ok((OWN, -1)));
 }
 

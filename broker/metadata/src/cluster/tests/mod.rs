@@ -8,8 +8,8 @@ mod switching;
 use ringlog_wire::records::{FeatureLevelRecord, MetadataRecord};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::batches::{Stamp, data_batch};
-use crate::{Fold, Image};
+use crate::batches::{BatchStamp, data_batch};
+use crate::{ImageBuilder, MetadataImage};
 
 const CLUSTER: &str = "the-cluster";
 const NODE: i32 = 4;
@@ -20,12 +20,12 @@ fn feature(name: &str, feature_level: i16) -> MetadataRecord {
 }
 
 fn batch(base_offset: i64, epoch: i32, records: &[MetadataRecord]) -> Vec<u8> {
-    data_batch(Stamp { base_offset, epoch, now_ms: 0 }, records)
+    data_batch(BatchStamp { base_offset, epoch, now_ms: 0 }, records)
 }
 
 /// Returns the image of a cluster at metadata version 27 after applying `records`.
-fn image_of(records: &[MetadataRecord]) -> Image {
-    let mut fold = Fold::new(Image::new(CLUSTER));
+fn image_of(records: &[MetadataRecord]) -> MetadataImage {
+    let mut fold = ImageBuilder::new(MetadataImage::new(CLUSTER));
     let records = [&[feature("metadata.version", 27)], records].concat();
     fold.apply_batches(&batch(0, 1, &records)).expect("valid records");
     fold.published().clone()

@@ -8,11 +8,11 @@ use ringlog_wire::api::fetch::{
 use ringlog_wire::api::fetch_snapshot::{FetchSnapshotResponse, PartitionResponse, TopicResponse};
 
 use super::*;
-use crate::cluster::observer::{Observed, Observer, ObserverError};
+use crate::cluster::observer::{ObserverOutcome, MetadataObserver, ObserverError};
 
 const EPOCH: i32 = 3;
 const LEADER: i32 = 100;
-const NOTHING_NEW: Result<Observed, ObserverError> = Ok(Observed::Leader(None));
+const NOTHING_NEW: Result<ObserverOutcome, ObserverError> = Ok(ObserverOutcome::Leader(None));
 
 fn response(leader_epoch: i32, data: PartitionData) -> FetchResponse {
     let current_leader = LeaderIdAndEpoch { leader_id: LEADER, leader_epoch };
@@ -39,8 +39,8 @@ fn quorum_of(voters: &[i32], error_code: ErrorCode) -> DescribeQuorumResponse {
 }
 
 /// Returns an observer that has applied offset 0.
-fn observer() -> Observer {
-    let mut observer = Observer::new(CLUSTER, NODE, DIRECTORY);
+fn observer() -> MetadataObserver {
+    let mut observer = MetadataObserver::new(CLUSTER, NODE, DIRECTORY);
     assert!(!observer.is_caught_up());
     observer.fetched(&response(EPOCH, committed(0, 27))).unwrap();
     observer.voters_request().unwrap();
@@ -49,7 +49,7 @@ fn observer() -> Observer {
     observer
 }
 
-fn next_offset(observer: &Observer) -> i64 {
+fn next_offset(observer: &MetadataObserver) -> i64 {
     observer.fetch_request(18).topics[0].partitions[0].fetch_offset
 }
 
@@ -62,7 +62,7 @@ fn a_record_is_applied_when_the_high_watermark_passes_it() {
     );
     let observed = observer
         .fetched(&response(EPOCH, PartitionData { high_watermark: 2, ..Default::default() }));
-    let Ok(Observed::Leader(Some(delta))) = observed else { panic!("{observed:?}") };
+    let Ok(ObserverOutcome::Leader(Some(delta))) = observed else { panic!("{observed:?}") };
     assert_eq!(delta.new.metadata_version(), Some(30));
 }
 
@@ -94,7 +94,7 @@ fn a_stale_epoch_a_gap_and_a_damaged_batch_change_nothing() {
         ("damaged", response(EPOCH, damaged), ErrorCode::CorruptMessage),
     ] {
         let mut observer = observer();
-        assert_eq!(observer.fetched(&response), Ok(Observed::Refused(code)), "{case}");
+        assert_eq!(observer.fetched(&response), Ok(ObserverOutcome::Refused(code)), "{case}");
         assert_eq!(next_offset(&observer), 1, "{case}");
     }
 }
@@ -103,9 +103,9 @@ fn a_stale_epoch_a_gap_and_a_damaged_batch_change_nothing() {
 fn another_cluster_and_an_unknown_metadata_version_are_fatal() {
     let refusal =
         FetchResponse { error_code: ErrorCode::InconsistentClusterId, ..Default::default() };
-    let mut new = Observer::new("the-cluster", 1, ringlog_wire::Uuid::ZERO);
+    let mut new = MetadataObserver::new("the-cluster", 1, ringlog_wire::Uuid::ZERO);
     assert_fails(new.fetched(&refusal), "do not belong to cluster the-cluster");
-    let skipped = Observed::Refused(ErrorCode::InconsistentClusterId);
+    let skipped = ObserverOutcome::Refused(ErrorCode::InconsistentClusterId);
     assert_eq!(observer().fetched(&refusal), Ok(skipped), "it has found its cluster before");
     assert_fails(
         observer().fetched(&response(EPOCH, committed(1, 99))),
@@ -132,10 +132,10 @@ fn a_bad_part_ends_the_download_of_a_snapshot() {
         observed
     };
     let of_size = |size| PartitionResponse { size, ..Default::default() };
-    assert_eq!(download(PartitionResponse { position: 5, ..of_size(200) }), Ok(Observed::Again));
+    assert_eq!(download(PartitionResponse { position: 5, ..of_size(200) }), Ok(ObserverOutcome::Again));
     assert_eq!(
         download(PartitionResponse { error_code: ErrorCode::SnapshotNotFound, ..of_size(200) }),
-        Ok(Observed::Again)
+        Ok(ObserverOutcome::Again)
     );
     assert_fails(download(of_size(i64::MAX)), "limit of 1 GiB");
     assert_fails(download(of_size(100)), "the controller's snapshot");
@@ -143,8 +143,8 @@ fn a_bad_part_ends_the_download_of_a_snapshot() {
 
 #[test]
 fn a_broker_fetches_without_its_id_until_it_knows_that_no_voter_has_it() {
-    let replica_id = |observer: &Observer| observer.fetch_request(18).replica_state.replica_id;
-    let mut unchecked = Observer::new(CLUSTER, NODE, DIRECTORY);
+    let replica_id = |observer: &MetadataObserver| observer.fetch_request(18).replica_state.replica_id;
+    let mut unchecked = MetadataObserver::new(CLUSTER, NODE, DIRECTORY);
     unchecked.fetched(&response(EPOCH, committed(0, 27))).unwrap();
     unchecked.voters_request().unwrap();
     let deposed = quorum_of(&[], ErrorCode::NotLeaderOrFollower);

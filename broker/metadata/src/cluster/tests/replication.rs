@@ -7,8 +7,8 @@ use ringlog_wire::records::{ConfigRecord, PartitionRecord, TopicRecord};
 
 use super::*;
 use crate::TopicPartition;
-use crate::cluster::directories::{DIRECTORY_LOST, Directories};
-use crate::cluster::throttle::{self, Side, Throttle};
+use crate::cluster::directories::{DIRECTORY_LOST, DirAssignmentTracker};
+use crate::cluster::throttle::{self, ThrottleSide, ReplicationThrottle};
 use crate::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::topic_config::ConfigSources;
 
@@ -18,16 +18,16 @@ fn topic() -> MetadataRecord {
     TopicRecord { name: "t".into(), topic_id: FIRST.topic }.into()
 }
 
-fn sources_of(image: &Image) -> ConfigSources<'_> {
+fn sources_of(image: &MetadataImage) -> ConfigSources<'_> {
     static STATICS: BTreeMap<String, String> = BTreeMap::new();
     ConfigSources { image, statics: &STATICS, node_id: NODE }
 }
 
-fn leading(directory: Uuid, isr: &[i32]) -> Image {
+fn leading(directory: Uuid, isr: &[i32]) -> MetadataImage {
     led_by(NODE, directory, isr)
 }
 
-fn led_by(leader: i32, directory: Uuid, isr: &[i32]) -> Image {
+fn led_by(leader: i32, directory: Uuid, isr: &[i32]) -> MetadataImage {
     let partition = PartitionRecord {
         partition_id: 0,
         topic_id: FIRST.topic,
@@ -44,9 +44,9 @@ fn led_by(leader: i32, directory: Uuid, isr: &[i32]) -> Image {
 
 #[test]
 fn a_replaced_disk_and_a_lasting_failure_are_reported() {
-    let mut directories = Directories::new(NODE, vec![DIRECTORY], false);
+    let mut directories = DirAssignmentTracker::new(NODE, vec![DIRECTORY], false);
     directories.watch(FIRST);
-    let mut reported = |now_ms, image: &Image, is_offline| {
+    let mut reported = |now_ms, image: &MetadataImage, is_offline| {
         directories
             .missing(now_ms, sources_of(image), |_| is_offline, |_| Some(DirIndex::FIRST))
             .first()
@@ -63,9 +63,9 @@ fn a_replaced_disk_and_a_lasting_failure_are_reported() {
 
 #[test]
 fn a_failed_follower_is_reported_while_it_is_in_sync() {
-    let mut directories = Directories::new(NODE, vec![DIRECTORY], false);
+    let mut directories = DirAssignmentTracker::new(NODE, vec![DIRECTORY], false);
     directories.watch(FIRST);
-    let mut reported = |now_ms, image: &Image, is_offline| {
+    let mut reported = |now_ms, image: &MetadataImage, is_offline| {
         directories
             .missing(now_ms, sources_of(image), |_| is_offline, |_| Some(DirIndex::FIRST))
             .first()
@@ -95,7 +95,7 @@ fn a_tiered_replica_is_reported_at_once_if_another_one_is_eligible() {
         let topic =
             std::sync::Arc::make_mut(image.topics.get_mut(&FIRST.topic).expect("it is there"));
         topic.partitions.get_mut(&0).expect("it is there").elr = elr;
-        let mut directories = Directories::new(NODE, vec![DIRECTORY], false);
+        let mut directories = DirAssignmentTracker::new(NODE, vec![DIRECTORY], false);
         directories.watch(FIRST);
         assert_eq!(
             directories
@@ -124,14 +124,14 @@ fn a_throttle_applies_to_the_listed_replicas_and_side() {
         config(RESOURCE_TOPIC, "t", "replicas", "1:5, 0:4"),
         config(RESOURCE_BROKER, "4", "rate", "1000"),
     ]);
-    assert_eq!(throttle::rate(&image, Side::Leader, NODE, "t", 0, NODE), Some(1000));
-    assert_eq!(throttle::rate(&image, Side::Leader, NODE, "t", 1, NODE), None);
-    assert_eq!(throttle::rate(&image, Side::Follower, NODE, "t", 0, NODE), None);
+    assert_eq!(throttle::rate(&image, ThrottleSide::Leader, NODE, "t", 0, NODE), Some(1000));
+    assert_eq!(throttle::rate(&image, ThrottleSide::Leader, NODE, "t", 1, NODE), None);
+    assert_eq!(throttle::rate(&image, ThrottleSide::Follower, NODE, "t", 0, NODE), None);
 }
 
 #[test]
 fn a_throttle_saves_up_one_second_and_never_blocks_for_long() {
-    let throttle = Throttle::default();
+    let throttle = ReplicationThrottle::default();
     let bytes_per_second = 1000;
     throttle.record(60_000, 3000, bytes_per_second);
     assert!(

@@ -13,13 +13,13 @@ use ringlog_wire::records::{
 };
 
 use super::*;
-use crate::cluster::admission::{self, Applicant};
-use crate::cluster::holds::{Guarded, Holds};
+use crate::cluster::admission::{self, JoiningBroker};
+use crate::cluster::holds::{GuardedRetentionSetting, RetentionHolds};
 use crate::cluster::survey::{RetentionCheck, RetentionReports};
 use crate::defaults::BrokerDefaults;
 use crate::image::{DIRECTORY_MIGRATING, RESOURCE_BROKER, RESOURCE_TOPIC};
-use crate::internal_topics::Kind;
-use crate::quota::{Entity, IP, Quotas};
+use crate::internal_topics::CoordinatorKind;
+use crate::quota::{QuotaEntity, IP, ClientQuotas};
 use crate::rules;
 use crate::topic_config::ConfigSources;
 
@@ -53,9 +53,9 @@ fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> Metadat
     ConfigRecord { resource_type, resource_name, name, value }.into()
 }
 
-fn applicant() -> Applicant {
+fn applicant() -> JoiningBroker {
     let listener = "PLAINTEXT".into();
-    Applicant { node_id: NODE, directories: vec![DIRECTORY], listener, ..Applicant::default() }
+    JoiningBroker { node_id: NODE, directories: vec![DIRECTORY], listener, ..JoiningBroker::default() }
 }
 
 #[test]
@@ -74,9 +74,9 @@ fn a_missing_replica_is_refused_if_it_may_be_in_another_directory() {
     ] {
         let records = [&[broker(NODE, registered).into()][..], &replica(NODE, recorded)].concat();
         let image = image_of(&records);
-        let applicant = Applicant { is_takeover, ..applicant() };
+        let applicant = JoiningBroker { is_takeover, ..applicant() };
         assert_eq!(admission::check(&image, &applicant).is_err(), is_refused, "{case}");
-        let complete = Applicant { partitions: [("t".into(), 0)].into(), ..applicant };
+        let complete = JoiningBroker { partitions: [("t".into(), 0)].into(), ..applicant };
         assert_eq!(admission::check(&image, &complete), Ok(()), "{case}, with the replica");
     }
 }
@@ -104,7 +104,7 @@ fn what_does_not_work_is_warned_about() {
     let others = [
         config(RESOURCE_TOPIC, "t", "remote.storage.enable", " True"),
         config(RESOURCE_BROKER, "", "num.io.threads", "5"),
-        Quotas::record(&Entity::new([(IP, Some("db"))]), "connection_creation_rate", Some(1.0))
+        ClientQuotas::record(&QuotaEntity::new([(IP, Some("db"))]), "connection_creation_rate", Some(1.0))
             .into(),
     ];
     let image = Arc::new(image_of(&[&replica(NODE, DIRECTORY)[..], &others].concat()));
@@ -136,15 +136,15 @@ fn answered_with(configs: Vec<DescribeConfigsResourceResult>) -> RetentionCheck 
 
 /// Returns whether each kind of deletion still runs for topic `t` under `holds`: retention,
 /// compaction, and the expiration of producers, groups and transactions.
-fn running(holds: &Holds, sources: ConfigSources<'_>) -> [bool; 5] {
+fn running(holds: &RetentionHolds, sources: ConfigSources<'_>) -> [bool; 5] {
     let mut log: LogConfig = rules::log_config(sources, &BrokerDefaults::default(), "t");
     holds.restrain(sources, "t", &mut log);
     [
         log.cleanup.delete && log.retention.ms.is_some(),
         log.compaction.lag_ms_min < i64::MAX,
         log.producer_expiration_ms < i64::MAX,
-        !holds.suspends_expiration(sources, Kind::Groups),
-        !holds.suspends_expiration(sources, Kind::Transactions),
+        !holds.suspends_expiration(sources, CoordinatorKind::Groups),
+        !holds.suspends_expiration(sources, CoordinatorKind::Transactions),
     ]
 }
 
@@ -170,7 +170,7 @@ fn each_default_that_keeps_less_is_held_until_it_is_set() {
         ("log.message.timestamp.type", "LogAppendTime", "CreateTime", None),
         ("min.insync.replicas", "2", "1", None),
     ] {
-        assert_eq!(surveyed(&[(name, not_more)]).holds(0, &image), Holds::default(), "{name}");
+        assert_eq!(surveyed(&[(name, not_more)]).holds(0, &image), RetentionHolds::default(), "{name}");
         let mut survey = surveyed(&[(name, more)]);
         let saved = RetentionReports::parse(survey.answers().render().as_bytes());
         assert_eq!(saved.as_ref(), Ok(survey.answers()), "{name}");
@@ -189,7 +189,7 @@ fn each_default_that_keeps_less_is_held_until_it_is_set() {
 #[test]
 fn the_first_synonym_with_a_value_counts() {
     let mut survey = surveyed(&[("log.retention.hours", "336"), ("log.retention.ms", "1000")]);
-    assert_eq!(survey.holds(0, &image_of(&[])), Holds::default());
+    assert_eq!(survey.holds(0, &image_of(&[])), RetentionHolds::default());
 }
 
 #[test]
@@ -207,14 +207,14 @@ fn a_cluster_wide_value_is_not_remembered_but_a_static_one_behind_it_is() {
             ..Default::default()
         }]);
         let findings = survey.holds(0, &image_of(&[])).findings;
-        assert_eq!(findings.contains_key(&Guarded::RetentionTime), is_held);
+        assert_eq!(findings.contains_key(&GuardedRetentionSetting::RetentionTime), is_held);
     }
 }
 
 #[test]
 fn a_topics_setting_and_a_dynamic_default_are_not_held() {
     let holds = surveyed(&[("log.retention.hours", "336")]).holds(0, &image_of(&[]));
-    assert!(holds.findings.contains_key(&Guarded::RetentionTime));
+    assert!(holds.findings.contains_key(&GuardedRetentionSetting::RetentionTime));
     for setting in [
         config(RESOURCE_TOPIC, "t", "retention.ms", "1000"),
         config(RESOURCE_BROKER, "", "log.retention.ms", "1000"),
@@ -235,7 +235,7 @@ fn brokers_take_turns_and_silent_ones_are_waited_for() {
         [0; 3].map(|now_ms| survey.choose(now_ms, &image).map(|it| it.id)),
         [1, 2, 1].map(Some)
     );
-    assert_eq!(survey.holds(0, &image), Holds::before_survey());
+    assert_eq!(survey.holds(0, &image), RetentionHolds::before_survey());
 
     let refusal = DescribeConfigsResult {
         resource_name: "2".into(),

@@ -1,8 +1,9 @@
 //! A shard's journals. They turn the appends of all logs in a turn into one write, for which the
 //! acknowledgements wait. The logs write their segments later, in large pieces.
 //!
-//! Each journal has a [`Policy`](ringlog_storage::journal::Policy), which makes all decisions. This
-//! module tells it the shard's state, and [`writing`] does the writes that it asks for.
+//! Each journal has a [`JournalPolicy`](ringlog_storage::journal::JournalPolicy), which makes all
+//! decisions. This module tells it the shard's state, and [`writing`] does the writes that it asks
+//! for.
 
 mod writing;
 
@@ -12,13 +13,13 @@ use std::time::Instant;
 use ringlog_ids::DirIndex;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
-use ringlog_storage::journal::{Bypass, Conditions, FileJob, HeldMemory, Kind, Name, Route};
+use ringlog_storage::journal::{BypassReason, JournalConditions, FileJob, HeldMemory, JournalKind, JournalName, WriteRoute};
 
 use self::writing::Journal;
 use crate::context::Context;
 use crate::disk::space_monitor::PREALLOCATION_KEEP_BYTES;
 
-/// The journals of a shard, by their log directory and their [`Kind`].
+/// The journals of a shard, by their log directory and their [`JournalKind`].
 #[derive(Default)]
 pub struct Journals(Vec<[Option<Journal>; 2]>);
 
@@ -29,7 +30,7 @@ impl Journals {
     }
 
     /// Begins to use an empty journal.
-    pub fn open(&mut self, cx: &Context<'_>, dir: DirIndex, name: Name, file: File) {
+    pub fn open(&mut self, cx: &Context<'_>, dir: DirIndex, name: JournalName, file: File) {
         self.0[dir][name.kind as usize] = Some(Journal::new(&cx.shared.dirs, dir, name, file));
     }
 
@@ -51,7 +52,7 @@ impl Journals {
         };
         for (dir, journals) in DirIndex::enumerate(&mut self.0) {
             let available = cx.shared.dirs.open[dir].space.available();
-            let conditions = Conditions {
+            let conditions = JournalConditions {
                 is_stopping: cx.metadata.stopping,
                 has_stranded_logs: !cx.disk.dirs[dir].fences.stranded.is_empty(),
                 spare_disk_bytes: available.saturating_sub(PREALLOCATION_KEEP_BYTES),
@@ -88,9 +89,9 @@ impl Journals {
             Some(journal) => {
                 journal.policy.route(log_key, log, &mut replica.journals[kind], is_awaited)
             }
-            None => Route::Segment(Bypass::NoJournal),
+            None => WriteRoute::Segment(BypassReason::NoJournal),
         };
-        log.write_behind(route == Route::Journal);
+        log.write_behind(route == WriteRoute::Journal);
     }
 
     /// Writes what was offered, unless it has to wait. Returns whether anything was done.
@@ -107,7 +108,7 @@ impl Journals {
         &mut self,
         cx: &mut Context<'_>,
         dir: DirIndex,
-        kind: Kind,
+        kind: JournalKind,
         result: io::Result<()>,
     ) {
         let journal = self.0[dir][kind as usize].as_mut().expect("it began the operation");
@@ -119,7 +120,7 @@ impl Journals {
         &mut self,
         cx: &Context<'_>,
         dir: DirIndex,
-        kind: Kind,
+        kind: JournalKind,
         job: FileJob,
         result: io::Result<Option<File>>,
     ) {
@@ -128,7 +129,7 @@ impl Journals {
     }
 
     /// A helper has ended its write-back for a journal.
-    pub fn written_back(&mut self, dir: DirIndex, kind: Kind) {
+    pub fn written_back(&mut self, dir: DirIndex, kind: JournalKind) {
         self.0[dir][kind as usize].as_mut().expect("it began the job").is_writing_back = false;
     }
 

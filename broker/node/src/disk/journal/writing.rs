@@ -4,30 +4,30 @@ use std::io;
 
 use ringlog_dirs::journal_files;
 use ringlog_dirs::log_dirs::LogDirs;
-use ringlog_dirs::scheduler::Class;
+use ringlog_dirs::scheduler::IoClass;
 use ringlog_ids::DirIndex;
 use ringlog_metrics::DiskKindOf;
 use ringlog_partition::slab::LogKey;
-use ringlog_shard::Queue;
+use ringlog_shard::JobQueue;
 use ringlog_shard::fs::File;
-use ringlog_storage::Extent;
+use ringlog_storage::SegmentExtent;
 use ringlog_storage::journal::{
-    ENTRY_HEADER_BYTES, Entry, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FileAction, FileJob,
-    FrameBuilder, JournalGroupProgress, Name, Placement, Policy, WriteMode,
+    ENTRY_HEADER_BYTES, JournalEntry, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FileAction, FileJob,
+    FrameBuilder, JournalGroupProgress, JournalName, FramePlacement, JournalPolicy, WriteMode,
 };
 
 use crate::context::Context;
 use crate::context::disk::DiskWork;
-use crate::context::logs::Logs;
+use crate::context::logs::OpenLogs;
 use crate::memory::pool::piece_sizes;
-use crate::message::Completion;
+use crate::message::JobCompletion;
 
 /// One journal of a shard.
 pub struct Journal {
-    pub policy: Policy<Logs>,
+    pub policy: JournalPolicy<OpenLogs>,
     /// The log directory.
     dir: DirIndex,
-    name: Name,
+    name: JournalName,
     /// The active file.
     file: File,
     /// The next file once it is open, and until then the previous one.
@@ -36,13 +36,13 @@ pub struct Journal {
     pub is_writing_back: bool,
     frame: FrameBuilder,
     /// A buffer for one log's extents; only its capacity is kept.
-    extents: Vec<Extent>,
+    extents: Vec<SegmentExtent>,
 }
 
 impl Journal {
-    pub fn new(dirs: &LogDirs, dir: DirIndex, name: Name, file: File) -> Journal {
+    pub fn new(dirs: &LogDirs, dir: DirIndex, name: JournalName, file: File) -> Journal {
         let mode = WriteMode::of(name.kind, dirs.are_several());
-        let policy = Policy::new(dir, name.kind, mode, dirs.open[dir].journal_sizes);
+        let policy = JournalPolicy::new(dir, name.kind, mode, dirs.open[dir].journal_sizes);
         let frame = FrameBuilder::default();
         Journal {
             policy,
@@ -78,8 +78,8 @@ impl Journal {
         true
     }
 
-    fn add_extent(&mut self, cx: &mut Context<'_>, log_key: LogKey, extent: &Extent) {
-        let Extent { file, base_offset, end_offset, .. } = *extent;
+    fn add_extent(&mut self, cx: &mut Context<'_>, log_key: LogKey, extent: &SegmentExtent) {
+        let SegmentExtent { file, base_offset, end_offset, .. } = *extent;
         let mut left = extent.positions.clone();
         while !left.is_empty() && !self.policy.has_setback() {
             let room = FRAME_BYTES_MAX.saturating_sub(self.frame.size() + ENTRY_HEADER_BYTES);
@@ -93,7 +93,7 @@ impl Journal {
             let topic = replica.topic_partition.topic;
             let partition = replica.topic_partition.index;
             let position = left.start as u32;
-            self.frame.push(&Entry { topic, partition, base_offset, end_offset, position, bytes });
+            self.frame.push(&JournalEntry { topic, partition, base_offset, end_offset, position, bytes });
             left.start += bytes.len() as u64;
         }
     }
@@ -109,7 +109,7 @@ impl Journal {
     fn write_frame(&mut self, cx: &mut Context<'_>) {
         let size = self.frame.size();
         let placement = self.policy.place_frame(&cx.disk.dirs[self.dir].fences, size);
-        let Some(Placement { at, header, padding }) = placement else { return };
+        let Some(FramePlacement { at, header, padding }) = placement else { return };
         let bytes = self.frame.finish(self.name.salt, header, padding);
         match self.policy.mode() {
             WriteMode::Blocking => {
@@ -135,7 +135,7 @@ impl Journal {
 
     fn begin_operation(&self, cx: &mut Context<'_>, kind: DiskKindOf) -> u64 {
         let begun = cx.counters.disk_begun(kind, cx.core.read_clock());
-        let ticket = cx.disk.dirs[self.dir].scheduler.begin(cx.core.now(), Class::Commit, 0);
+        let ticket = cx.disk.dirs[self.dir].scheduler.begin(cx.core.now(), IoClass::Commit, 0);
         cx.disk.in_flight.insert(DiskWork::Journal(self.name.kind, begun, ticket)).to_u64()
     }
 
@@ -169,16 +169,16 @@ impl Journal {
                 // This waits for the disk, which the next file must not.
                 self.is_writing_back = true;
                 let data = data.clone();
-                cx.spawn(dir, Queue::Unordered, move || {
+                cx.spawn(dir, JobQueue::Unordered, move || {
                     journal_files::keep_dirty_share(&data, name, &previous);
-                    Completion::JournalWrittenBack(dir, name.kind)
+                    JobCompletion::JournalWrittenBack(dir, name.kind)
                 });
             }
-            cx.spawn(dir, Queue::Urgent, move || {
+            cx.spawn(dir, JobQueue::Urgent, move || {
                 // Closing a file can wait for the file system too.
                 drop(previous);
                 let result = journal_files::run(&data, name, job, is_buffered);
-                Completion::JournalFile(dir, name.kind, job, result)
+                JobCompletion::JournalFile(dir, name.kind, job, result)
             });
         }
     }
@@ -208,7 +208,7 @@ impl Journal {
     fn report(&self, cx: &Context<'_>, error: &io::Error) {
         let what = "a journal cannot be written, so producers are slower: check the disk";
         let dir = &cx.shared.dirs.open[self.dir].path;
-        let Name { shard, kind, .. } = self.name;
+        let JournalName { shard, kind, .. } = self.name;
         tracing::error!(dir, shard, kind = kind.name(), %error, "{what}");
     }
 }

@@ -7,14 +7,14 @@
 
 use std::io;
 
-use ringlog_dirs::scheduler::Class;
+use ringlog_dirs::scheduler::IoClass;
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
 use ringlog_storage::{DiskPlan, ReadError, ReadPlan};
 
 use super::{DiskReader, end_read, read_handle};
 use crate::context::Context;
 use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read};
-use crate::files::read_cache::{RunEnd, Segment, SegmentOffset};
+use crate::files::read_cache::{RunEnd, SegmentKey, SegmentOffset};
 
 /// The most reads that wait for one disk read. Further fetches try again later. Without a limit,
 /// the reads of abandoned fetches would pile up behind a disk that hangs.
@@ -71,7 +71,7 @@ impl DiskReader {
         };
         let is_idle = cx.disk.dirs[cx.logs.dir_of(read.log_key)]
             .scheduler
-            .is_free(cx.core.now(), Class::Read);
+            .is_free(cx.core.now(), IoClass::Read);
         if !is_idle || !may_read_ahead(cx) || cx.metadata.stopping {
             return;
         }
@@ -80,7 +80,7 @@ impl DiskReader {
         // The first read of another segment opens it.
         let Ok(ReadPlan::Disk(plan)) = plan else { return };
         let Some(file) = read_handle(cx, read.log_key, plan.file) else { return };
-        let start = Segment { log_key: read.log_key, file: plan.file }.at(next);
+        let start = SegmentKey { log_key: read.log_key, file: plan.file }.at(next);
         let plan = sequential_plan(cx, start, plan);
         if cx.disk.read_cache.find(start).is_none()
             && self.in_flight_for(start, &plan).is_none()

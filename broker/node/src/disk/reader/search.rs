@@ -2,7 +2,7 @@
 
 use ringlog_partition::replica::read_error;
 use ringlog_storage::{
-    DiskPlan, OpenBatch, ReadError, ReadPlan, TimePlan, TimeStep, TimestampAndOffset,
+    DiskPlan, OpenBatch, ReadError, ReadPlan, TimePlan, TimestampLookupStep, TimestampAndOffset,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{BatchError, Codecs};
@@ -10,8 +10,8 @@ use ringlog_wire::batch::{BatchError, Codecs};
 use super::{DiskReader, end_read};
 use crate::context::Context;
 use crate::files::read::{BlockingRead, ColdRead, ReadFor};
-use crate::message::Completion;
-use crate::message::event::Event;
+use crate::message::JobCompletion;
+use crate::message::event::ShardEvent;
 
 /// The most compressed batches that a shard decompresses at once for timestamp searches.
 const SEARCHES_MAX: usize = 2;
@@ -38,7 +38,7 @@ impl DiskReader {
                 return self.start_read(cx, read);
             }
         };
-        cx.emit(Event::SearchDone { request, at, found });
+        cx.emit(ShardEvent::SearchDone { request, at, found });
     }
 
     /// Bytes for a search by time came.
@@ -55,15 +55,15 @@ impl DiskReader {
         };
         let log = &replica.partition.log;
         match log.finish_offset_for_timestamp(plan, target, from, upto, raw) {
-            Ok(TimeStep::Found(answer)) => {
+            Ok(TimestampLookupStep::Found(answer)) => {
                 let found = Some((answer.offset, answer.timestamp, answer.leader_epoch));
-                cx.emit(Event::SearchDone { request, at, found });
+                cx.emit(ShardEvent::SearchDone { request, at, found });
             }
-            Ok(TimeStep::Open(batch)) => self.search_batch(cx, read, batch),
-            Ok(TimeStep::NotFound) => cx.emit(Event::SearchDone { request, at, found: None }),
-            Ok(TimeStep::Continue { from }) => {
+            Ok(TimestampLookupStep::Open(batch)) => self.search_batch(cx, read, batch),
+            Ok(TimestampLookupStep::NotFound) => cx.emit(ShardEvent::SearchDone { request, at, found: None }),
+            Ok(TimestampLookupStep::Continue { from }) => {
                 read.purpose = ReadFor::Offsets { request, at, target, from, upto };
-                cx.emit(Event::Search(read));
+                cx.emit(ShardEvent::Search(read));
             }
             Err(ReadError::NeedMore(plan)) => {
                 read.plan = ReadPlan::Disk(plan);
@@ -71,9 +71,9 @@ impl DiskReader {
             }
             Err(ReadError::Continue { from }) => {
                 read.purpose = ReadFor::Offsets { request, at, target, from, upto };
-                cx.emit(Event::Search(read));
+                cx.emit(ShardEvent::Search(read));
             }
-            Err(ReadError::Stale) => cx.emit(Event::Search(read)),
+            Err(ReadError::Stale) => cx.emit(ShardEvent::Search(read)),
             Err(error) => {
                 self.corruptions.report(cx, read.log_key, &error);
                 end_read(cx, read.purpose, Err(read_error(error)));
@@ -91,7 +91,7 @@ impl DiskReader {
         }
         self.searches_running += 1;
         let job = move || BlockingRead::Searched(batch.search(&mut Codecs::new()));
-        cx.spawn_unordered(move || Completion::Read(read, job()));
+        cx.spawn_unordered(move || JobCompletion::Read(read, job()));
     }
 
     /// A compressed batch was opened for a search by time.
@@ -107,11 +107,11 @@ impl DiskReader {
             Ok(Ok(answer)) => {
                 let found = (answer.offset, answer.timestamp, answer.leader_epoch);
                 let found = Some(found).filter(|_| answer.offset < upto);
-                cx.emit(Event::SearchDone { request, at, found });
+                cx.emit(ShardEvent::SearchDone { request, at, found });
             }
             Ok(Err(from)) => {
                 read.purpose = ReadFor::Offsets { request, at, target, from, upto };
-                cx.emit(Event::Search(read));
+                cx.emit(ShardEvent::Search(read));
             }
             // The batch is corrupt: its topic validates only headers, so it was stored unchecked.
             Err(_) => end_read(cx, read.purpose, Err(ErrorCode::CorruptMessage)),

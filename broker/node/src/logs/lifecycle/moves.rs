@@ -21,25 +21,25 @@ use std::time::{Duration, Instant};
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_config::random_uuid;
 use ringlog_dirs::blocking::disk_error;
-use ringlog_dirs::log_dirs::{LogDirs, Visit};
+use ringlog_dirs::log_dirs::{LogDirs, CrossDiskPermit};
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::move_rate;
-use ringlog_metrics::offline::Cause;
-use ringlog_partition::datadir::assignments::{DirAssignment, Future};
+use ringlog_metrics::offline::OfflineCause;
+use ringlog_partition::datadir::assignments::{DirAssignment, FutureReplica};
 use ringlog_partition::datadir::several::MoveNames;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
-use ringlog_shard::Queue;
-use ringlog_storage::{CopyError, Disk, DiskError, DiskErrorKind, Log, LogCopy, Stored};
+use ringlog_shard::JobQueue;
+use ringlog_storage::{CopyError, Disk, DiskError, DiskErrorKind, Log, LogCopy, StoredBatches};
 use ringlog_wire::ErrorCode;
 
-use super::{Lifecycle, REOPEN_AFTER_MS, fence, take_out};
+use super::{LogManager, REOPEN_AFTER_MS, fence, take_out};
 use crate::context::Context;
 use crate::context::logs::MoveStep;
 use crate::memory::pool::LogMemory;
-use crate::message::event::Event;
-use crate::message::{AfterCheckpoint, Completion, Message, MoveJob, Route};
+use crate::message::event::ShardEvent;
+use crate::message::{AfterCheckpoint, JobCompletion, BusMessage, MoveJob, LogMovePaths};
 
 /// The most bytes that one step copies. The log is closed when its copy lacks less than a step.
 const STEP_BYTES_MAX: u64 = 4 << 20;
@@ -53,7 +53,7 @@ const THROTTLE_POLL: Duration = Duration::from_millis(20);
 const SETTLING_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum MoveStage {
     /// The log is in service, and no job runs.
     Idle,
     /// The log is in service, and a job copies some of it.
@@ -73,33 +73,33 @@ enum Stage {
     Stuck,
 }
 
-impl Stage {
+impl MoveStage {
     fn is_switching(self) -> bool {
-        matches!(self, Stage::Saving(_) | Stage::Switching | Stage::Decided)
+        matches!(self, MoveStage::Saving(_) | MoveStage::Switching | MoveStage::Decided)
     }
 }
 
-struct Move {
-    route: Route,
+struct LogDirMove {
+    route: LogMovePaths,
     log_key: LogKey,
     copy: LogCopy,
-    stage: Stage,
+    stage: MoveStage,
     /// Present while a helper of one directory works, or is about to work, in the other one.
-    visit: Option<Visit>,
+    visit: Option<CrossDiskPermit>,
 }
 
 /// The moves of one shard.
 #[derive(Default)]
-pub(super) struct Moves {
+pub(super) struct LogDirMoves {
     /// The replicas that are not in the directory that was asked for them.
     wanted: BTreeSet<TopicPartition>,
     /// The number of requests that `wanted` reflects.
     requests_seen: u64,
-    running: BTreeMap<TopicPartition, Move>,
+    running: BTreeMap<TopicPartition, LogDirMove>,
     throttled_until: Option<Instant>,
 }
 
-impl Moves {
+impl LogDirMoves {
     /// Once a second: finds the new requests, and goes on with all moves.
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
         let assignments = cx.shared.dirs.assignments();
@@ -122,8 +122,8 @@ impl Moves {
         }
         let wanted: Vec<_> = self.wanted.iter().copied().collect();
         // A job on a disk that is down may never end, and must not hold up the other moves.
-        let is_working = |it: &&Move| {
-            !matches!(it.stage, Stage::Idle | Stage::Stuck) && it.route.is_up(&cx.shared.dirs)
+        let is_working = |it: &&LogDirMove| {
+            !matches!(it.stage, MoveStage::Idle | MoveStage::Stuck) && it.route.is_up(&cx.shared.dirs)
         };
         let mut free_steps =
             STEPS_MAX.saturating_sub(self.running.values().filter(is_working).count());
@@ -140,14 +140,14 @@ impl Moves {
     /// Lets a log drain once its batches are verified and acknowledged.
     fn settle(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
         let Some(it) = self.running.get_mut(&topic_partition) else { return };
-        let Stage::Settling(until) = it.stage else { return };
+        let MoveStage::Settling(until) = it.stage else { return };
         let replica = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
         let is_busy = replica.partition.has_waiters() || replica.partition.is_verifying();
         if is_busy && cx.core.now() < until {
             self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
             return;
         }
-        it.stage = Stage::Draining;
+        it.stage = MoveStage::Draining;
         replica.move_step = Some(MoveStep::Switching);
         cx.logs.touch(it.log_key);
     }
@@ -171,7 +171,7 @@ impl Moves {
         let log_key =
             log_key.filter(|it| cx.logs.get(*it).is_some_and(|it| !it.partition.log.is_failed()));
         match self.running.get(&topic_partition) {
-            Some(it) if it.stage.is_switching() || it.stage == Stage::Stuck => return false,
+            Some(it) if it.stage.is_switching() || it.stage == MoveStage::Stuck => return false,
             Some(it)
                 if log_key == Some(it.log_key)
                     && assignment.is_some_and(|h| h.wanted == it.route.target) =>
@@ -201,7 +201,7 @@ impl Moves {
         let names = MoveNames::new(&topic.name, topic_partition.index, random_uuid());
         let names = names.expect("a request for a topic with so long a name is refused");
         let route =
-            Route { topic_partition, source: assignment.dir, target: assignment.wanted, names };
+            LogMovePaths { topic_partition, source: assignment.dir, target: assignment.wanted, names };
         if !route.is_up(&cx.shared.dirs) {
             return false;
         }
@@ -210,11 +210,11 @@ impl Moves {
         cx.shared
             .dirs
             .assignments()
-            .set_future(topic_partition, Some(Future { dir: route.target, ..Future::default() }));
+            .set_future(topic_partition, Some(FutureReplica { dir: route.target, ..FutureReplica::default() }));
         start_step(cx, &route, copy.clone(), None, 0);
         self.running.insert(
             topic_partition,
-            Move { route, log_key, copy, stage: Stage::Copying, visit: None },
+            LogDirMove { route, log_key, copy, stage: MoveStage::Copying, visit: None },
         );
         true
     }
@@ -223,7 +223,7 @@ impl Moves {
     fn advance(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) -> bool {
         let dirs = &cx.shared.dirs;
         let now_ms = cx.core.steady_ms();
-        let is_ready = |it: &&mut Move| it.stage == Stage::Idle && it.route.is_up(dirs);
+        let is_ready = |it: &&mut LogDirMove| it.stage == MoveStage::Idle && it.route.is_up(dirs);
         let Some(it) = self.running.get_mut(&topic_partition).filter(is_ready) else {
             return false;
         };
@@ -252,11 +252,11 @@ impl Moves {
             dirs.move_throttle.record(now_ms, missing.min(step_bytes) as usize, rate);
         }
         if is_last {
-            it.stage = Stage::Settling(cx.core.now() + SETTLING_MAX);
+            it.stage = MoveStage::Settling(cx.core.now() + SETTLING_MAX);
             replica.move_step = Some(MoveStep::Settling);
             return true;
         }
-        it.stage = Stage::Copying;
+        it.stage = MoveStage::Copying;
         start_step(cx, &it.route, it.copy.clone(), it.copy.next(&segments), step_bytes);
         true
     }
@@ -264,15 +264,15 @@ impl Moves {
     fn copied(
         &mut self,
         cx: &mut Context<'_>,
-        route: &Route,
-        segment: Option<Stored>,
+        route: &LogMovePaths,
+        segment: Option<StoredBatches>,
         result: Result<LogCopy, CopyError>,
     ) {
         let Some(it) = self.running.get_mut(&route.topic_partition).filter(|it| it.route == *route)
         else {
             return discard(cx, route.clone());
         };
-        it.stage = Stage::Idle;
+        it.stage = MoveStage::Idle;
         it.visit = None;
         // Without its log, the next poll gives the move up.
         let Some(log) = cx.logs.get(it.log_key).map(|replica| &replica.partition.log) else {
@@ -288,12 +288,12 @@ impl Moves {
         }
         let bytes = it.copy.bytes(&segments);
         let end_offset = it.copy.end_offset;
-        let future = Future { dir: route.target, bytes, end_offset };
+        let future = FutureReplica { dir: route.target, bytes, end_offset };
         cx.shared.dirs.assignments().set_future(route.topic_partition, Some(future));
     }
 
     /// Gives up a move that has failed, and its request.
-    fn cancel(&mut self, cx: &mut Context<'_>, route: &Route, why: &dyn Display) {
+    fn cancel(&mut self, cx: &mut Context<'_>, route: &LogMovePaths, why: &dyn Display) {
         let partition = &route.names.live;
         let to = &cx.shared.dirs.open[route.target].path;
         tracing::error!(partition, to, %why, "the replica cannot be moved, and stays where it is");
@@ -311,7 +311,7 @@ impl Moves {
     /// Ends a move, and has what it leaves removed. A decided move may only end once its log is
     /// open or deleted.
     pub(super) fn abandon(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
-        let Some(Move { route, log_key, stage, .. }) = self.running.remove(&topic_partition) else {
+        let Some(LogDirMove { route, log_key, stage, .. }) = self.running.remove(&topic_partition) else {
             return;
         };
         cx.shared.dirs.assignments().set_future(topic_partition, None);
@@ -320,7 +320,7 @@ impl Moves {
             cx.logs.touch(log_key);
         }
         // A job that is running does that when it has ended.
-        if !matches!(stage, Stage::Copying | Stage::Switching) {
+        if !matches!(stage, MoveStage::Copying | MoveStage::Switching) {
             discard(cx, route);
         }
     }
@@ -335,13 +335,13 @@ impl Moves {
         let it =
             self.running.get_mut(&topic_partition).expect("a log that is dropped leaves the queue");
         let is_saved =
-            std::mem::replace(&mut it.stage, Stage::Switching) == Stage::Saving(Some(true));
+            std::mem::replace(&mut it.stage, MoveStage::Switching) == MoveStage::Saving(Some(true));
         let route = it.route.clone();
         let mut copy = it.copy.clone();
         let dirs = Arc::clone(&cx.shared.dirs);
         let fences = [route.target, route.source]
             .map(|dir| fence(cx, dir, topic_partition, route.names.live.clone(), 0));
-        cx.spawn(route.source, Queue::Unordered, move || {
+        cx.spawn(route.source, JobQueue::Unordered, move || {
             let source = &dirs.open[route.source];
             let segments = log.segments_when_closed();
             let mut disk = source.blocking();
@@ -364,21 +364,21 @@ impl Moves {
                 }
                 Ok(decided)
             });
-            Completion::Move(Box::new(MoveJob::Switched(route, result)))
+            JobCompletion::Move(Box::new(MoveJob::Switched(route, result)))
         });
     }
 
     /// The move whose copy has to be given the log's name before the log is opened, if any.
-    pub(super) fn decided(&self, topic_partition: TopicPartition) -> Option<Route> {
+    pub(super) fn decided(&self, topic_partition: TopicPartition) -> Option<LogMovePaths> {
         self.running
             .get(&topic_partition)
-            .filter(|it| it.stage == Stage::Decided)
+            .filter(|it| it.stage == MoveStage::Decided)
             .map(|it| it.route.clone())
     }
 
     /// A log has been opened. That completes its move, if one was decided.
     pub(super) fn opened(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
-        let Some(Route { target, names, .. }) = self.decided(topic_partition) else { return };
+        let Some(LogMovePaths { target, names, .. }) = self.decided(topic_partition) else { return };
         tracing::info!(
             partition = names.live,
             to = cx.shared.dirs.open[target].path,
@@ -390,8 +390,8 @@ impl Moves {
     }
 }
 
-impl Lifecycle {
-    /// When [`Lifecycle::resume_moves`] has something to do.
+impl LogManager {
+    /// When [`LogManager::resume_moves`] has something to do.
     pub fn moves_deadline(&self) -> Option<Instant> {
         self.moves.throttled_until
     }
@@ -410,47 +410,47 @@ impl Lifecycle {
 
     /// Takes a drained log out of service, and saves its offsets in the directory that gets it.
     pub(super) fn begin_switch(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        cx.emit(Event::Resigned(log_key));
+        cx.emit(ShardEvent::Resigned(log_key));
         let Some(mut replica) = take_out(cx, log_key, ErrorCode::NotLeaderOrFollower) else {
             return;
         };
         let (topic_partition, end) = replica.report_offsets();
         let it = self.moves.running.get_mut(&topic_partition).expect("only a move drains a log");
-        it.stage = Stage::Saving(None);
+        it.stage = MoveStage::Saving(None);
         self.closed[replica.dir].switch(topic_partition, replica.partition);
-        cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(topic_partition, end)]));
+        cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(vec![(topic_partition, end)]));
         cx.post(
             ShardId::FIRST,
-            Message::SaveCheckpoints(it.route.target, AfterCheckpoint::Move(log_key)),
+            BusMessage::SaveCheckpoints(it.route.target, AfterCheckpoint::Move(log_key)),
         );
     }
 
     /// Takes the result of the checkpoint write for which the log that had `log_key` has waited. If
     /// that has failed, the log is closed and opened again where it is.
     pub fn move_prepared(&mut self, cx: &mut Context<'_>, log_key: LogKey, is_saved: bool) {
-        let waits = |it: &&mut Move| it.log_key == log_key && it.stage == Stage::Saving(None);
+        let waits = |it: &&mut LogDirMove| it.log_key == log_key && it.stage == MoveStage::Saving(None);
         let Some(it) = self.moves.running.values_mut().find(waits) else { return };
-        it.stage = Stage::Saving(Some(is_saved));
-        let Route { topic_partition, source, .. } = it.route;
+        it.stage = MoveStage::Saving(Some(is_saved));
+        let LogMovePaths { topic_partition, source, .. } = it.route;
         self.checkpoints_saved(cx, source, topic_partition, is_saved);
     }
 
     /// Keeps the logs from waiting for a target that is down. A stop does not wait for any target.
     pub(super) fn leave_failed_targets(&mut self, cx: &mut Context<'_>) {
-        let is_down = |it: &&Move| cx.shared.dirs.open[it.route.target].is_down();
+        let is_down = |it: &&LogDirMove| cx.shared.dirs.open[it.route.target].is_down();
         let affected = self.moves.running.values().filter(|it| cx.metadata.stopping || is_down(it));
         let affected: Vec<_> =
             affected.map(|it| (it.route.topic_partition, it.log_key, it.stage)).collect();
         for (topic_partition, log_key, stage) in affected {
             match stage {
-                Stage::Settling(_) | Stage::Draining => self.moves.abandon(cx, topic_partition),
-                Stage::Saving(None) => self.move_prepared(cx, log_key, false),
+                MoveStage::Settling(_) | MoveStage::Draining => self.moves.abandon(cx, topic_partition),
+                MoveStage::Saving(None) => self.move_prepared(cx, log_key, false),
                 // The job cannot be taken back, so another broker has to lead.
-                Stage::Switching if !cx.metadata.stopping => {
+                MoveStage::Switching if !cx.metadata.stopping => {
                     self.outages.went_offline(
                         cx,
                         topic_partition,
-                        Cause::Io,
+                        OfflineCause::Io,
                         &"the target of its move hangs",
                     );
                 }
@@ -464,7 +464,7 @@ impl Lifecycle {
         self.moves
             .running
             .values()
-            .any(|it| matches!(it.stage, Stage::Saving(_) | Stage::Switching))
+            .any(|it| matches!(it.stage, MoveStage::Saving(_) | MoveStage::Switching))
     }
 
     /// A job of a move has ended.
@@ -482,10 +482,10 @@ impl Lifecycle {
     fn switched(
         &mut self,
         cx: &mut Context<'_>,
-        route: Route,
+        route: LogMovePaths,
         result: Result<Result<(), CopyError>, (DiskError, bool)>,
     ) {
-        let Route { topic_partition, source, target, .. } = route;
+        let LogMovePaths { topic_partition, source, target, .. } = route;
         self.end_attempt(cx, source, topic_partition);
         let Some(it) = self.moves.running.get_mut(&topic_partition).filter(|it| it.route == route)
         else {
@@ -493,11 +493,11 @@ impl Lifecycle {
             self.closed[source].forget(topic_partition);
             return discard(cx, route);
         };
-        it.stage = Stage::Idle;
+        it.stage = MoveStage::Idle;
         it.visit = None;
         match result {
             Ok(Ok(())) => {
-                it.stage = Stage::Decided;
+                it.stage = MoveStage::Decided;
                 let both = self.closed.get_disjoint_mut([source.index(), target.index()]);
                 let [from, to] = both.expect("a move has two directories");
                 from.switched(topic_partition, Some(to));
@@ -512,15 +512,15 @@ impl Lifecycle {
             }
             Err((error, true)) => {
                 self.moves.cancel(cx, &route, &error);
-                self.outages.went_offline(cx, topic_partition, Cause::of_error(error), &error);
+                self.outages.went_offline(cx, topic_partition, OfflineCause::of_error(error), &error);
                 let retry_ms = cx.core.steady_ms() + REOPEN_AFTER_MS;
                 self.closed[source].fail(topic_partition, Default::default(), Some(retry_ms));
                 cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
             }
             Err((error, false)) => {
-                it.stage = Stage::Stuck;
+                it.stage = MoveStage::Stuck;
                 cx.counters.faults.moves_failed += 1;
-                self.outages.went_offline(cx, topic_partition, Cause::FlushFailed, &error);
+                self.outages.went_offline(cx, topic_partition, OfflineCause::FlushFailed, &error);
                 self.closed[source].fail(topic_partition, Default::default(), None);
                 cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
             }
@@ -531,40 +531,40 @@ impl Lifecycle {
 /// Starts a job that copies from `segment`. Without a segment, it makes the move's directories.
 fn start_step(
     cx: &mut Context<'_>,
-    route: &Route,
+    route: &LogMovePaths,
     mut copy: LogCopy,
-    segment: Option<Stored>,
+    segment: Option<StoredBatches>,
     bytes: u64,
 ) {
     let route = route.clone();
     let dirs = Arc::clone(&cx.shared.dirs);
-    cx.spawn(route.target, Queue::Unordered, move || {
+    cx.spawn(route.target, JobQueue::Unordered, move || {
         let [mut source, mut target] =
             [route.source, route.target].map(|it| dirs.open[it].blocking());
         let result = match segment {
             Some(segment) => copy.step(&mut source, &mut target, segment, bytes),
             None => route.prepare(&dirs).map_err(|error| disk_error(&error).into()),
         };
-        Completion::Move(Box::new(MoveJob::Copied(route, segment, result.map(|()| copy))))
+        JobCompletion::Move(Box::new(MoveJob::Copied(route, segment, result.map(|()| copy))))
     });
 }
 
 /// Has the directories removed that a move leaves: the copy of one that was given up, and the old
 /// log of one that was decided.
-fn discard(cx: &mut Context<'_>, route: Route) {
+fn discard(cx: &mut Context<'_>, route: LogMovePaths) {
     let dirs = Arc::clone(&cx.shared.dirs);
-    cx.spawn(route.target, Queue::Ordered, move || {
+    cx.spawn(route.target, JobQueue::Ordered, move || {
         let names = &route.names;
         let target = &dirs.open[route.target];
         target.deleted.remove(&names.future, names.given_up(random_uuid()));
         target.deleted.sweep(names.discarded.clone());
         dirs.open[route.source].deleted.sweep(names.discarded.clone());
-        Completion::Move(Box::new(MoveJob::Discarded))
+        JobCompletion::Move(Box::new(MoveJob::Discarded))
     });
 }
 
 /// The steps on the disks, which all block. [`MoveNames`] numbers them.
-impl Route {
+impl LogMovePaths {
     fn is_up(&self, dirs: &LogDirs) -> bool {
         !dirs.open[self.source].is_down() && dirs.open[self.target].takes_logs()
     }

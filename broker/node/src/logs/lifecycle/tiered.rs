@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use ringlog_ids::DirIndex;
 use ringlog_metadata::image::RESOURCE_TOPIC;
-use ringlog_metadata::{Delta, TopicPartition, tiering};
-use ringlog_metrics::offline::Cause;
+use ringlog_metadata::{MetadataDelta, TopicPartition, tiering};
+use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::topics::PartitionLocation;
-use ringlog_shard::Queue;
+use ringlog_shard::JobQueue;
 use ringlog_storage::RecoveryHint;
 use ringlog_wire::ErrorCode;
 
-use super::Lifecycle;
+use super::LogManager;
 use crate::context::Context;
 use crate::context::logs::LocalReplica;
-use crate::message::Completion;
+use crate::message::JobCompletion;
 
 /// Whether the partition's topic has tiered storage that this broker cannot use.
 pub(super) fn is_withheld(cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
@@ -28,7 +28,7 @@ pub(super) fn is_withheld(cx: &Context<'_>, topic_partition: TopicPartition) -> 
     })
 }
 
-impl Lifecycle {
+impl LogManager {
     /// Takes a replica offline without opening its log. `hint` describes its files.
     pub(super) fn withhold(
         &mut self,
@@ -44,7 +44,7 @@ impl Lifecycle {
         self.outages.went_offline(
             cx,
             topic_partition,
-            Cause::Tiered,
+            OfflineCause::Tiered,
             &"Ringlog cannot read remote segments",
         );
         cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
@@ -52,7 +52,7 @@ impl Lifecycle {
 
     /// Follows the topics for which `delta` switches tiered storage on or off. A broker that cannot
     /// read their remote segments closes their logs, and opens them when the segments are given up.
-    pub fn apply_tiering(&mut self, cx: &mut Context<'_>, delta: &Delta) {
+    pub fn apply_tiering(&mut self, cx: &mut Context<'_>, delta: &MetadataDelta) {
         for (_, name) in delta.changed_configs().iter().filter(|(kind, _)| *kind == RESOURCE_TOPIC)
         {
             let Some(topic) = cx.metadata.topics.named(name).map(Arc::clone) else { continue };
@@ -96,8 +96,8 @@ impl Lifecycle {
         let topic_partition = replica.topic_partition;
         let log = replica.partition.log;
         let mut disk = cx.shared.dirs.open[dir].blocking();
-        cx.spawn(dir, Queue::Ordered, move || {
-            Completion::LogClosed(dir, topic_partition, log.close(&mut disk))
+        cx.spawn(dir, JobQueue::Ordered, move || {
+            JobCompletion::LogClosed(dir, topic_partition, log.close(&mut disk))
         });
     }
 

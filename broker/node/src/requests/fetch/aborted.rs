@@ -6,25 +6,25 @@
 
 use std::io;
 
-use ringlog_api::fetch::{Fetched, PartitionFetch, Tiered};
-use ringlog_metadata::Isolation;
+use ringlog_api::fetch::{FetchedPartition, PartitionFetch, RecordTier};
+use ringlog_metadata::IsolationLevel;
 use ringlog_partition::replica::read_error;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
-use ringlog_shard::Queue;
+use ringlog_shard::JobQueue;
 use ringlog_storage::{AbortedPlan, AbortedSearch};
 use ringlog_wire::error::ErrorCode;
 
-use super::Fetches;
+use super::PendingFetches;
 use super::enough::end_of;
 use crate::context::Context;
 use crate::files::read::FetchEntry;
-use crate::message::Completion;
+use crate::message::JobCompletion;
 
 /// The next step of a search.
 pub type Next = (AbortedSearch, AbortedPlan);
 
-impl Fetches {
+impl PendingFetches {
     /// Adds the aborted transactions that overlap the records just read. Returns the next step of
     /// the search if an index must be read from the disk.
     pub fn add_aborted(
@@ -32,11 +32,11 @@ impl Fetches {
         cx: &Context<'_>,
         fetch: &PartitionFetch,
         location: Result<PartitionLocation, ErrorCode>,
-        isolation: Isolation,
-        fetched: &mut Fetched,
+        isolation: IsolationLevel,
+        fetched: &mut FetchedPartition,
     ) -> Option<Next> {
-        let Tiered::Local(from) = fetched.tiered else { return None };
-        if isolation != Isolation::Committed || fetched.bytes() == 0 {
+        let RecordTier::Local(from) = fetched.tiered else { return None };
+        if isolation != IsolationLevel::Committed || fetched.bytes() == 0 {
             return None;
         }
         let upto = end_of(fetched).expect("records have an end");
@@ -56,7 +56,7 @@ impl Fetches {
         match found {
             Ok(Some(plan)) => return Some((search, plan)),
             Ok(None) => fetched.aborted = search.found(),
-            Err(code) => *fetched = Fetched::error(fetch, code),
+            Err(code) => *fetched = FetchedPartition::error(fetch, code),
         }
         None
     }
@@ -151,7 +151,7 @@ impl Fetches {
         };
         match found {
             Ok(aborted) => pending.results[at].aborted = aborted,
-            Err(code) => pending.results[at] = Fetched::error(&pending.fetches[at].0, code),
+            Err(code) => pending.results[at] = FetchedPartition::error(&pending.fetches[at].0, code),
         }
         self.entry_read(cx, request, at);
     }
@@ -162,8 +162,8 @@ pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: FetchEntry, log_key: L
     let (search, plan) = step;
     let path = cx.logs.get(log_key).map(|it| it.partition.log.dir().join(&plan.path));
     let data = cx.log_dir(log_key).data.clone();
-    cx.spawn(cx.logs.dir_of(log_key), Queue::Ordered, move || {
+    cx.spawn(cx.logs.dir_of(log_key), JobQueue::Ordered, move || {
         let bytes = path.map_or(Err(io::ErrorKind::NotFound.into()), |path| data.read_file(path));
-        Completion::AbortedIndex { entry_ref, log_key, search, plan, bytes }
+        JobCompletion::AbortedIndex { entry_ref, log_key, search, plan, bytes }
     });
 }

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use ringlog_api::fetch::{Fetched, PartitionFetch, Tiered};
-use ringlog_metadata::Isolation;
+use ringlog_api::fetch::{FetchedPartition, PartitionFetch, RecordTier};
+use ringlog_metadata::IsolationLevel;
 use ringlog_partition::slab::FetchKey;
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
 use ringlog_partition::topics::PartitionLocation;
@@ -12,11 +12,11 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::end_offset;
 
 use super::state::{MissedLogs, PassSummary};
-use super::{FetchSessionMode, Fetches, Origin, PendingFetch};
+use super::{FetchSessionMode, PendingFetches, FetchOrigin, PendingFetch};
 use crate::context::Context;
 use crate::requests::opening;
 
-impl Fetches {
+impl PendingFetches {
     /// What the complete pass of the fetch `key` has found.
     pub(super) fn summarize(&mut self, cx: &Context<'_>, key: FetchKey) -> PassSummary {
         let missed_logs = self.pending[key].find_missed_logs(cx);
@@ -38,13 +38,13 @@ impl Fetches {
     /// Whether a fetch waits for the bucket even if it has other records. Only a slow consumer
     /// waits, because the cache may evict the download before that consumer's next fetch.
     fn awaits_bucket(&self, pending: &PendingFetch) -> bool {
-        let Origin::Client(to) = pending.origin else { return false };
+        let FetchOrigin::Client(to) = pending.origin else { return false };
         let is_due =
-            |it: &Fetched| it.is_urgent() || (it.tiered == Tiered::Bucket && it.bytes() > 0);
+            |it: &FetchedPartition| it.is_urgent() || (it.tiered == RecordTier::Bucket && it.bytes() > 0);
         let began_at = pending.machine.began_at();
         let is_recent = |at: &Instant| began_at < *at + Duration::from_millis(EXPECTED_MS as u64);
-        pending.results.iter().any(|it| it.tiered == Tiered::Awaited)
-            && pending.isolation != Isolation::Replica
+        pending.results.iter().any(|it| it.tiered == RecordTier::Awaited)
+            && pending.isolation != IsolationLevel::Replica
             && !pending.results.iter().any(is_due)
             && !self.bucket_readers.get(&to.conn).is_some_and(is_recent)
     }
@@ -65,17 +65,17 @@ impl PendingFetch {
         }
         // Producers of other partitions wait for a follower's fetch.
         let is_of_consumer =
-            self.isolation != Isolation::Replica && !matches!(self.origin, Origin::Share(_));
+            self.isolation != IsolationLevel::Replica && !matches!(self.origin, FetchOrigin::Share(_));
         if is_of_consumer { missed } else { MissedLogs::None }
     }
 
     /// Whether the results are enough for a response. The cheap checks come first.
     fn is_enough(&self) -> bool {
-        let bytes: usize = self.results.iter().map(Fetched::bytes).sum();
-        if bytes >= self.bytes_min || self.results.iter().any(Fetched::is_urgent) {
+        let bytes: usize = self.results.iter().map(FetchedPartition::bytes).sum();
+        if bytes >= self.bytes_min || self.results.iter().any(FetchedPartition::is_urgent) {
             return true;
         }
-        if self.isolation == Isolation::Replica {
+        if self.isolation == IsolationLevel::Replica {
             // Bytes that a throttle holds back do not count towards `min_bytes`.
             return false;
         }
@@ -89,10 +89,10 @@ impl PendingFetch {
 /// The bytes of a partition that count towards `min_bytes`: those available, up to its limit. This
 /// can exceed `fetched`, which holds only whole batches, so a consumer never waits for bytes that
 /// would not fit.
-fn bytes_available(fetch: &PartitionFetch, fetched: &Fetched, isolation: Isolation) -> usize {
+fn bytes_available(fetch: &PartitionFetch, fetched: &FetchedPartition, isolation: IsolationLevel) -> usize {
     let bytes = fetched.bytes();
     let upto = end_of(fetched).unwrap_or(fetch.offset);
-    let is_readable = fetched.error.is_none() && fetched.tiered != Tiered::Awaited;
+    let is_readable = fetched.error.is_none() && fetched.tiered != RecordTier::Awaited;
     if is_readable && upto < fetched.readable(isolation) {
         bytes.max(fetch.bytes_max)
     } else {
@@ -101,6 +101,6 @@ fn bytes_available(fetch: &PartitionFetch, fetched: &Fetched, isolation: Isolati
 }
 
 /// The offset after the last batch that was fetched.
-pub(super) fn end_of(fetched: &Fetched) -> Option<i64> {
+pub(super) fn end_of(fetched: &FetchedPartition) -> Option<i64> {
     end_offset(fetched.slices.iter().map(|slice| &slice[..]))
 }

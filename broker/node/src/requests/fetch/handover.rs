@@ -4,7 +4,7 @@
 //! the client gets FETCH_SESSION_ID_NOT_FOUND and begins a new session, as after an eviction.
 
 use ringlog_api::ResponseTarget;
-use ringlog_api::fetch::{FetchPrincipal, Grant};
+use ringlog_api::fetch::{FetchPrincipal, FetchQuotaGrant};
 use ringlog_ids::ShardId;
 use ringlog_partition::fetch_session::{EPOCH_FIRST, EPOCH_LAST, FetchSession};
 use ringlog_partition::slab::HandoverKey;
@@ -12,33 +12,33 @@ use ringlog_shard::ConnId;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::RequestView;
 
-use super::{Fetches, Origin, PASS_WAIT_MIN, respond_empty};
+use super::{PendingFetches, FetchOrigin, PASS_WAIT_MIN, respond_empty};
 use crate::context::Context;
-use crate::message::{Handover, Message};
+use crate::message::{FetchSessionHandover, BusMessage};
 
 /// The largest request that is copied to wait for its session, in bytes. It has room for about
 /// 2,000 changed partitions. A larger request ends its session.
 const PARKED_BYTES_MAX: usize = 64 << 10;
 
 /// The sender of a fetch, with its rights and its quota.
-pub(super) struct Client {
+pub(super) struct FetchClient {
     pub to: ResponseTarget,
     pub principal: Option<Box<FetchPrincipal>>,
-    pub grant: Grant,
+    pub grant: FetchQuotaGrant,
 }
 
 /// A fetch that waits for its session.
-pub(super) struct Parked {
-    client: Client,
+pub(super) struct ParkedFetch {
+    client: FetchClient,
     body: Vec<u8>,
 }
 
-impl Fetches {
+impl PendingFetches {
     /// Begins a fetch that names a session which this shard does not have.
     pub(super) fn ask_for_session(
         &mut self,
         cx: &mut Context<'_>,
-        client: Client,
+        client: FetchClient,
         view: &RequestView<'_>,
         body: &[u8],
     ) {
@@ -51,33 +51,33 @@ impl Fetches {
         let id = view.session_id();
         for shard in ShardId::all(shards).filter(|shard| *shard != here) {
             let subject = client.principal.as_ref().map(|it| it.subject.clone());
-            cx.post(shard, Message::Handover(Box::new(Handover::Ask { request, id, subject })));
+            cx.post(shard, BusMessage::Handover(Box::new(FetchSessionHandover::Ask { request, id, subject })));
         }
         if !waits {
             return self.begin_here(cx, client, view);
         }
-        let key = self.parked.insert(Parked { client, body: body.to_vec() });
+        let key = self.parked.insert(ParkedFetch { client, body: body.to_vec() });
         self.parked.add_parts(key, shards - 1);
         self.parked.set_deadline(key, cx.core.now() + PASS_WAIT_MIN);
     }
 
     /// Handles a message from shard `from` about a session that moves.
-    pub fn hand_over(&mut self, cx: &mut Context<'_>, from: ShardId, message: Handover) {
+    pub fn hand_over(&mut self, cx: &mut Context<'_>, from: ShardId, message: FetchSessionHandover) {
         match message {
-            Handover::Ask { request, id, subject } => {
+            FetchSessionHandover::Ask { request, id, subject } => {
                 let is_allowed = self.sessions.is_of(id, subject.as_ref());
                 let session = if is_allowed { self.give_up_session(cx, id) } else { None };
                 if let Some(request) = request {
-                    let answer = Handover::Answer { request, session };
-                    cx.post(from, Message::Handover(Box::new(answer)));
+                    let answer = FetchSessionHandover::Answer { request, session };
+                    cx.post(from, BusMessage::Handover(Box::new(answer)));
                 }
             }
-            Handover::Answer { request, session: Some(session) } => {
+            FetchSessionHandover::Answer { request, session: Some(session) } => {
                 self.count_sessions(cx);
                 self.sessions.adopt(cx.core.steady_ms(), *session);
                 self.unpark(cx, request);
             }
-            Handover::Answer { request, session: None } => {
+            FetchSessionHandover::Answer { request, session: None } => {
                 if self.parked.part_done(request) {
                     self.unpark(cx, request);
                 }
@@ -89,7 +89,7 @@ impl Fetches {
     fn give_up_session(&mut self, cx: &mut Context<'_>, id: i32) -> Option<Box<FetchSession>> {
         let mut session = self.sessions.close(id)?;
         let waiting = session.waiting.take().and_then(|key| self.pending.get(key));
-        if let Some(Origin::Client(to)) = waiting.map(|it| it.origin) {
+        if let Some(FetchOrigin::Client(to)) = waiting.map(|it| it.origin) {
             self.disconnected(cx, to.conn);
             respond_empty(cx, to, ErrorCode::None, id);
         }
@@ -98,7 +98,7 @@ impl Fetches {
 
     /// Begins a parked fetch, whether or not its session has arrived.
     pub(super) fn unpark(&mut self, cx: &mut Context<'_>, key: HandoverKey) {
-        let Some(Parked { client, body }) = self.parked.remove(key) else { return };
+        let Some(ParkedFetch { client, body }) = self.parked.remove(key) else { return };
         let view = RequestView::parse(client.to.version, &body).expect("it was parsed before");
         self.begin_here(cx, client, &view);
     }

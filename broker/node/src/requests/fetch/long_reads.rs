@@ -9,12 +9,12 @@ use std::time::Instant;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::{FileId, ReadPlan};
-use ringlog_wire::batch::{Outline, outlines};
+use ringlog_wire::batch::{BatchOutline, outlines};
 use ringlog_wire::error::ErrorCode;
 
 use crate::context::Context;
 use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadFor, within_a_read};
-use crate::files::read_cache::Segment;
+use crate::files::read_cache::SegmentKey;
 
 /// A read that may need several buffers.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl LongRead {
     }
 
     /// Plans the read behind the batch `last`, unless another such batch would not fit.
-    fn next(&mut self, cx: &Context<'_>, last: &Outline) -> Option<ColdRead> {
+    fn next(&mut self, cx: &Context<'_>, last: &BatchOutline) -> Option<ColdRead> {
         let ReadFor::Fetch { from, upto, bytes_max, .. } = &mut self.purpose else { return None };
         *from = last.offsets.end;
         *bytes_max = bytes_max.checked_sub(last.bytes.end).filter(|it| *it >= last.bytes.len())?;
@@ -59,7 +59,7 @@ impl LongRead {
         deadline: Instant,
     ) -> LongReadProgress {
         let is_first = self.slices.is_empty();
-        if !is_first && cx.logs.is_retired(Segment { log_key: self.log_key, file: self.file }) {
+        if !is_first && cx.logs.is_retired(SegmentKey { log_key: self.log_key, file: self.file }) {
             return LongReadProgress::Done(Ok(Vec::new()));
         }
         let wanted = self.purpose.range().map_or(0, |(.., bytes_max)| bytes_max);

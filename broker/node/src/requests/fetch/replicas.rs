@@ -1,9 +1,9 @@
 //! The replication side of Fetch. A follower's fetch acknowledges records. A
 //! consumer's fetch may be redirected to a nearer replica.
 
-use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
-use ringlog_metadata::Image;
-use ringlog_partition::replica::{FetchPosition, FollowerFetch, Replica};
+use ringlog_api::fetch::{FetchedPartition, PartitionFetch, FetchRequester};
+use ringlog_metadata::MetadataImage;
+use ringlog_partition::replica::{FetchPosition, FollowerFetch, RemoteReplica};
 use ringlog_partition::slab::LogKey;
 use ringlog_wire::ErrorCode;
 
@@ -15,25 +15,25 @@ pub(super) fn admit(
     cx: &mut Context<'_>,
     log_key: LogKey,
     ask: &PartitionFetch,
-    requester: Requester,
-) -> Result<Fetched, ErrorCode> {
+    requester: FetchRequester,
+) -> Result<FetchedPartition, ErrorCode> {
     let replica = cx.logs.get_mut(log_key).filter(|replica| !replica.deleted);
     let replica = replica.ok_or(ErrorCode::NotLeaderOrFollower)?;
     let partition = &mut replica.partition;
-    let mut result = Fetched {
+    let mut result = FetchedPartition {
         partition_epoch: replica.partition_epoch,
         high_watermark: partition.high_watermark(),
         last_stable: partition.last_stable_offset(),
         log_start: partition.log.log_start_offset(),
         durable: partition.log.durable_offset(),
         bucket_wakes: partition.bucket_wakes(),
-        ..Fetched::error(ask, ErrorCode::None)
+        ..FetchedPartition::error(ask, ErrorCode::None)
     };
     let &PartitionFetch { leader_epoch, offset, last_fetched_epoch: last_epoch, log_start, .. } =
         ask;
     let image = &cx.metadata.image;
     match (requester, partition.check_epoch(leader_epoch)) {
-        (Requester::Follower(replica_id, broker_epoch), _) => {
+        (FetchRequester::Follower(replica_id, broker_epoch), _) => {
             let position = FetchPosition { leader_epoch, offset, last_epoch, log_start };
             let broker = image.brokers.get(&replica_id);
             let fetch = FollowerFetch { replica_id, broker_epoch, broker, position };
@@ -44,12 +44,12 @@ pub(super) fn admit(
             }
             cx.logs.touch(log_key);
         }
-        (Requester::Consumer(_) | Requester::Repairer, Err(ErrorCode::NotLeaderOrFollower))
+        (FetchRequester::Consumer(_) | FetchRequester::Repairer, Err(ErrorCode::NotLeaderOrFollower))
             if is_readable(cx.metadata, ask) => {}
         (_, checked) => {
             checked?;
             result.diverging = partition.diverging(last_epoch, offset);
-            if let Requester::Consumer(Some((neighbour, listener))) = requester {
+            if let FetchRequester::Consumer(Some((neighbour, listener))) = requester {
                 let leader = cx.shared.config.node_id;
                 let followers = partition.followers().iter();
                 let reachable = followers.filter(|it| !cx.metadata.lacks_listener(it.id, listener));
@@ -72,8 +72,8 @@ fn is_readable(metadata: &ringlog_api::MetadataCache, fetch: &PartitionFetch) ->
 /// The most advanced in-sync follower that has `offset` and is in the rack of `neighbour`, unless
 /// the leader is in that rack too.
 fn nearest<'a>(
-    image: &Image,
-    followers: impl Iterator<Item = &'a Replica>,
+    image: &MetadataImage,
+    followers: impl Iterator<Item = &'a RemoteReplica>,
     [leader, neighbour]: [i32; 2],
     offset: i64,
 ) -> Option<i32> {

@@ -1,6 +1,6 @@
 //! The limit on the bytes of a fetch's response, and its metrics.
 
-use ringlog_api::fetch::{Fetched, PartitionFetch, Requester, Tiered};
+use ringlog_api::fetch::{FetchedPartition, PartitionFetch, FetchRequester, RecordTier};
 use ringlog_ids::ShardId;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::PendingFetch;
 use crate::context::Context;
-use crate::memory::readers::Payload;
+use crate::memory::readers::RecordsSize;
 
 /// The least that a shard may read for a fetch, in bytes. A fetch with a lower limit is filled in
 /// the order of its request, as in Kafka, however many shards it has.
@@ -39,7 +39,7 @@ pub(super) fn bytes_per_shard(
 /// least one batch (rule 47 of `wire/PROTOCOL.md`). A pass can exceed the limit when several shards
 /// read in parallel, and the limit can fall during the pass.
 fn trim(
-    results: &mut [Fetched],
+    results: &mut [FetchedPartition],
     fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
     bytes_max: usize,
 ) {
@@ -69,13 +69,13 @@ impl PendingFetch {
         self.bytes_max = self.bytes_max.min(cx.readers.bytes_max(conn, pinnable));
         self.bytes_min = self.bytes_min.min(self.bytes_max);
         trim(&mut self.results, &self.fetches, self.bytes_max);
-        let records = Payload::of(self.results.iter().flat_map(|result| &result.slices));
+        let records = RecordsSize::of(self.results.iter().flat_map(|result| &result.slices));
         // Producers wait for followers, so slow consumers must not hold those up.
-        let is_follower = matches!(self.requester, Requester::Follower(..));
+        let is_follower = matches!(self.requester, FetchRequester::Follower(..));
         if is_follower || cx.readers.admit(cx.core.now(), conn, records, pinnable) {
             return Ok(());
         }
-        self.results.iter_mut().for_each(Fetched::clear);
+        self.results.iter_mut().for_each(FetchedPartition::clear);
         Err(records.bytes)
     }
 }
@@ -83,15 +83,15 @@ impl PendingFetch {
 /// Adds the answer to a fetch to the metrics.
 pub(super) fn count_fetched(
     cx: &mut Context<'_>,
-    requester: Requester,
+    requester: FetchRequester,
     fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
-    results: &[Fetched],
+    results: &[FetchedPartition],
 ) {
-    let from_bucket = results.iter().filter(|result| result.tiered == Tiered::Bucket);
-    cx.counters.tier_reads.served_bytes += from_bucket.map(Fetched::bytes).sum::<usize>() as u64;
-    if let Requester::Follower(..) = requester {
+    let from_bucket = results.iter().filter(|result| result.tiered == RecordTier::Bucket);
+    cx.counters.tier_reads.served_bytes += from_bucket.map(FetchedPartition::bytes).sum::<usize>() as u64;
+    if let FetchRequester::Follower(..) = requester {
         cx.counters.replication.bytes_out +=
-            results.iter().map(Fetched::bytes).sum::<usize>() as u64;
+            results.iter().map(FetchedPartition::bytes).sum::<usize>() as u64;
         return;
     }
     for ((fetch, location), result) in fetches.iter().zip(results) {

@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use ringlog_api::fetch::{Fetched, Groups, PartitionFetch, Planned, topic_name};
-use ringlog_metadata::access::Subject;
+use ringlog_api::fetch::{FetchedPartition, Groups, PartitionFetch, Planned, topic_name};
+use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::names::TOPIC_NAME_BYTES_MAX;
-use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_partition::fetch_session::{
-    EPOCH_FIRST, EPOCH_LAST, Named, Owner, RequestedPartition, Seen, Wanted,
+    EPOCH_FIRST, EPOCH_LAST, TopicNameOrId, SessionOwner, RequestedPartition, PartitionReadState, PartitionFetchParams,
 };
 use ringlog_partition::replica::SessionWatcher;
 use ringlog_partition::slab::{FetchKey, SessionKey};
@@ -18,13 +18,13 @@ use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 
-use super::{FetchSessionMode, Fetches, PendingFetch, group};
+use super::{FetchSessionMode, PendingFetches, PendingFetch, group};
 use crate::context::Context;
-use crate::memory::account::Use;
+use crate::memory::account::MemoryCategory;
 
 /// Converts a partition's fetch result into the summary that the session tracks.
-fn seen(fetched: &Fetched) -> Seen {
-    Seen {
+fn seen(fetched: &FetchedPartition) -> PartitionReadState {
+    PartitionReadState {
         has_records: fetched.bytes() > 0,
         must_be_sent: fetched.is_urgent(),
         is_catching_up: fetched.is_catching_up,
@@ -33,19 +33,19 @@ fn seen(fetched: &Fetched) -> Seen {
     }
 }
 
-fn named(by_id: bool, name: &str, id: ringlog_wire::Uuid) -> Named {
-    if by_id { Named::Id(id) } else { Named::Name(name.into()) }
+fn named(by_id: bool, name: &str, id: ringlog_wire::Uuid) -> TopicNameOrId {
+    if by_id { TopicNameOrId::Id(id) } else { TopicNameOrId::Name(name.into()) }
 }
 
-impl Fetches {
+impl PendingFetches {
     /// Charges the sessions to the account, and sets their limit. Consumers can do without a
     /// session, so these take only half of what share groups leave.
     pub fn count_sessions(&mut self, cx: &Context<'_>) {
         let charge =
-            self.sessions_charge.get_or_insert_with(|| cx.account.charge(Use::Sessions, 0));
+            self.sessions_charge.get_or_insert_with(|| cx.account.charge(MemoryCategory::Sessions, 0));
         charge.set(self.sessions.bytes());
-        let others = cx.account.used(Use::Sessions) - charge.bytes();
-        self.sessions.bytes_max = cx.account.limit(Use::Sessions).saturating_sub(others) / 2;
+        let others = cx.account.used(MemoryCategory::Sessions) - charge.bytes();
+        self.sessions.bytes_max = cx.account.limit(MemoryCategory::Sessions).saturating_sub(others) / 2;
     }
 
     /// Closes or continues the session that a request names.
@@ -56,7 +56,7 @@ impl Fetches {
         &mut self,
         cx: &mut Context<'_>,
         view: &RequestView<'_>,
-        subject: Option<&Subject>,
+        subject: Option<&AclSubject>,
     ) -> Result<FetchSessionMode, ErrorCode> {
         // A name that no topic can have is not cached in a session.
         let is_odd = view.topics().any(|topic| topic.name.len() > TOPIC_NAME_BYTES_MAX);
@@ -86,7 +86,7 @@ impl Fetches {
         &mut self,
         cx: &mut Context<'_>,
         view: &RequestView<'_>,
-        subject: Option<&Subject>,
+        subject: Option<&AclSubject>,
     ) -> Result<Option<SessionKey>, ErrorCode> {
         if !self.sessions.is_of(view.session_id(), subject) {
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -103,7 +103,7 @@ impl Fetches {
             let named = named(by_id, topic.name, topic.topic_id);
             let name = topic_name(cx.metadata, &topic, by_id);
             for partition in topic.partitions() {
-                let wanted = Wanted {
+                let wanted = PartitionFetchParams {
                     leader_epoch: partition.current_leader_epoch,
                     offset: partition.fetch_offset,
                     last_fetched_epoch: partition.last_fetched_epoch,
@@ -163,7 +163,7 @@ impl Fetches {
         &self,
         cx: &Context<'_>,
         location: Result<PartitionLocation, ErrorCode>,
-        fetched: &Fetched,
+        fetched: &FetchedPartition,
     ) -> bool {
         match location {
             Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
@@ -230,8 +230,8 @@ impl Fetches {
         key: SessionKey,
         fetch: FetchKey,
         pending: &PendingFetch,
-        results: Vec<Fetched>,
-    ) -> (Groups, Vec<Fetched>, i32) {
+        results: Vec<FetchedPartition>,
+    ) -> (Groups, Vec<FetchedPartition>, i32) {
         let mut told = Vec::new();
         let mut names = Vec::new();
         let is_stale = pending.machine.pass().is_some_and(|pass| pass.is_stale);
@@ -267,13 +267,13 @@ impl Fetches {
         &mut self,
         cx: &Context<'_>,
         pending: &PendingFetch,
-        results: &[Fetched],
+        results: &[FetchedPartition],
         by_id: bool,
     ) -> i32 {
         let names =
             pending.topics.iter().flat_map(|(name, count)| std::iter::repeat_n(name, *count));
         let asked = names.zip(&pending.fetches).map(|(name, (fetch, _))| {
-            let wanted = Wanted {
+            let wanted = PartitionFetchParams {
                 leader_epoch: fetch.leader_epoch,
                 offset: fetch.offset,
                 last_fetched_epoch: fetch.last_fetched_epoch,
@@ -293,9 +293,9 @@ impl Fetches {
             u32::from_le_bytes(bytes)
         };
         // A follower's session may evict others, so a client must not get one just by asking.
-        let is_follower = pending.isolation == Isolation::Replica
+        let is_follower = pending.isolation == IsolationLevel::Replica
             && pending.principal.as_ref().is_none_or(|it| it.may_read(cx.metadata, ""));
-        let owner = Owner { by_id, is_follower };
+        let owner = SessionOwner { by_id, is_follower };
         self.count_sessions(cx);
         let created =
             self.sessions.create(cx.core.steady_ms(), &mut draw, shard, shards, owner, asked);
@@ -320,7 +320,7 @@ impl Fetches {
         {
             session.waiting = None;
             // A follower begins a new session on its next connection, perhaps on another shard.
-            if self.pending.get(fetch).is_some_and(|it| it.isolation == Isolation::Replica) {
+            if self.pending.get(fetch).is_some_and(|it| it.isolation == IsolationLevel::Replica) {
                 self.sessions.remove(key);
             }
         }

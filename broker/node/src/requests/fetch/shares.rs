@@ -1,19 +1,19 @@
 //! Reads for share partitions. They take the same path as a fetch, from memory, the disk or the
 //! bucket.
 
-use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
-use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_api::fetch::{FetchedPartition, PartitionFetch, FetchRequester};
+use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_partition::slab::{FetchKey, LogKey, SharePartitionKey};
 use ringlog_partition::topics::PartitionLocation;
 
-use super::{Fetches, Origin, PendingFetch};
+use super::{PendingFetches, FetchOrigin, PendingFetch};
 use crate::context::Context;
 use crate::message::event::ShareEvent;
 
 /// The least that a read from the disk asks for. What one fetch leaves over serves the next ones.
 const DISK_BYTES_MIN: usize = 256 << 10;
 
-impl Fetches {
+impl PendingFetches {
     /// Reads at least one batch and about `bytes_max` from `offset` on, from the leader's log in
     /// `log_key`. If that needs the disk, it returns `None`. If `waiter` names a share partition,
     /// the read begins, and that share partition gets [`DISK_BYTES_MIN`] or more by an event.
@@ -25,8 +25,8 @@ impl Fetches {
         log_key: LogKey,
         offset: i64,
         bytes_max: usize,
-        isolation: Isolation,
-    ) -> Option<Fetched> {
+        isolation: IsolationLevel,
+    ) -> Option<FetchedPartition> {
         let fetch = PartitionFetch {
             entry: 0,
             from,
@@ -38,13 +38,13 @@ impl Fetches {
             session_index: 0,
         };
         let location = Ok(PartitionLocation::Leader(log_key));
-        let requester = Requester::OldConsumer;
+        let requester = FetchRequester::OldConsumer;
         if let (fetched, None) =
             self.fetch_partition(cx, &fetch, location, requester, isolation, bytes_max, true)
         {
             return Some(fetched);
         }
-        let origin = Origin::Share(waiter?);
+        let origin = FetchOrigin::Share(waiter?);
         let fetches = vec![(fetch, location)];
         let key = self.pending.insert(PendingFetch::part(
             cx,

@@ -8,39 +8,39 @@
 //! more.
 
 use bytes::Bytes;
-use ringlog_shard::buf::Landing;
+use ringlog_shard::buf::ReceiveChunk;
 
 use crate::context::Context;
-use crate::memory::account::{Charge, Use};
+use crate::memory::account::{MemoryCharge, MemoryCategory};
 
 /// About what a copy and its entry in a message take, apart from the records.
 const COPY_OVERHEAD_BYTES: usize = 160;
 
 /// The part of a produce request that was received into pool memory.
-pub enum Landed {
+pub enum PooledProduceData {
     /// The records of its only partition, whose log may adopt the memory.
-    Records(Landing),
+    Records(ReceiveChunk),
     /// Its whole body.
     Body(Bytes),
 }
 
 /// Memory that the account counts for as long as it lives.
-struct Counted<T> {
+struct ChargedBuffer<T> {
     memory: T,
-    _charge: Charge,
+    _charge: MemoryCharge,
 }
 
-impl<T: AsRef<[u8]>> AsRef<[u8]> for Counted<T> {
+impl<T: AsRef<[u8]>> AsRef<[u8]> for ChargedBuffer<T> {
     fn as_ref(&self) -> &[u8] {
         self.memory.as_ref()
     }
 }
 
-impl Landed {
+impl PooledProduceData {
     /// Makes the body of a request shareable that was received into pool memory.
-    pub fn body(cx: &Context<'_>, body: Landing) -> Landed {
+    pub fn body(cx: &Context<'_>, body: ReceiveChunk) -> PooledProduceData {
         let chunk = body.into_chunk(&[], &[]);
-        Landed::Body(count(cx, chunk.slice(0..chunk.len()), chunk.capacity()))
+        PooledProduceData::Body(count(cx, chunk.slice(0..chunk.len()), chunk.capacity()))
     }
 }
 
@@ -56,5 +56,5 @@ pub fn copy(cx: &mut Context<'_>, bytes: &[u8]) -> Bytes {
 }
 
 fn count(cx: &Context<'_>, memory: impl AsRef<[u8]> + Send + 'static, bytes: usize) -> Bytes {
-    Bytes::from_owner(Counted { memory, _charge: cx.account.charge(Use::Bus, bytes) })
+    Bytes::from_owner(ChargedBuffer { memory, _charge: cx.account.charge(MemoryCategory::Bus, bytes) })
 }

@@ -13,25 +13,25 @@ pub const REQUEST_WORK: u64 = 16 << 20;
 const SETUP_BYTES: u64 = 4 << 10;
 
 /// What the batches of one request may still cost on this shard.
-pub struct Allowance {
+pub struct CodecAllowance {
     /// The work on the shard itself.
     pub work: u64,
     /// The effort and the allowed bytes of the check in progress.
-    granted: Option<Granted>,
+    granted: Option<GrantedWork>,
     /// The bytes that have been decompressed.
     pub inflated: u64,
 }
 
-struct Granted {
+struct GrantedWork {
     effort: u64,
     bytes: u64,
 }
 
-impl Allowance {
-    pub const WHOLE: Allowance = Allowance { work: REQUEST_WORK, granted: None, inflated: 0 };
+impl CodecAllowance {
+    pub const WHOLE: CodecAllowance = CodecAllowance { work: REQUEST_WORK, granted: None, inflated: 0 };
 
     /// Checks a batch on the shard. Returns `None` if that takes too long.
-    /// [`Allowance::settle`] must follow.
+    /// [`CodecAllowance::settle`] must follow.
     #[inline]
     pub fn check<'a>(
         &mut self,
@@ -44,7 +44,7 @@ impl Allowance {
             let Some(work) = self.work.checked_sub(least) else { return Ok(None) };
             let bytes = work / effort;
             self.work = work;
-            self.granted = Some(Granted { effort, bytes });
+            self.granted = Some(GrantedWork { effort, bytes });
             codecs.allow(bytes);
         }
         match validate::check(Some(records), context, codecs) {
@@ -60,7 +60,7 @@ impl Allowance {
     /// Subtracts what the last check has used.
     #[inline]
     pub fn settle(&mut self, codecs: &Codecs) {
-        let Some(Granted { effort, bytes }) = self.granted.take() else { return };
+        let Some(GrantedWork { effort, bytes }) = self.granted.take() else { return };
         let used = bytes - codecs.left();
         self.work -= used * effort;
         self.inflated += used;

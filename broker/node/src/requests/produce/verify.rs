@@ -10,21 +10,21 @@ use std::sync::Arc;
 
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest, txn};
 use ringlog_metadata::TopicPartition;
-use ringlog_partition::replica::{Guard, Waiter};
+use ringlog_partition::replica::{VerificationGuard, AckWaiter};
 use ringlog_partition::slab::{LogKey, VerificationKey, next_key};
 use ringlog_partition::validate::ProduceError;
-use ringlog_storage::producer::Origin;
+use ringlog_storage::producer::AppendOrigin;
 use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
 use super::{
-    AppendParams, IncomingBatch, Produces, Stage, count_refusal, fail_unacked,
+    AppendParams, IncomingBatch, PendingProduces, BatchStage, count_refusal, fail_unacked,
     is_retried_by_producer, slow,
 };
 use crate::context::Context;
-use crate::memory::account::{Charge, Use};
-use crate::message::event::Verification;
-use crate::message::{CoordinatorCaller, Message, ProduceFor, Produced};
+use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::message::event::TxnVerification;
+use crate::message::{CoordinatorCaller, BusMessage, ProduceFor, ProducedPartition};
 
 /// The first Produce version whose transactions are of version 2 (KIP-890).
 const VERSION_2_FROM: i16 = 12;
@@ -33,30 +33,30 @@ const ABORTABLE_FROM: i16 = 11;
 
 /// A batch that waits for its transaction to be verified.
 #[derive(Debug)]
-pub struct Unverified {
+pub struct UnverifiedBatch {
     log_key: LogKey,
     topic_partition: TopicPartition,
-    waiter: Waiter,
-    guard: Guard,
+    waiter: AckWaiter,
+    guard: VerificationGuard,
     producer: (i64, i16),
     /// The checked batch, as it will be stored.
     records: Vec<u8>,
-    memory: Charge,
+    memory: MemoryCharge,
 }
 
-impl Unverified {
+impl UnverifiedBatch {
     /// Copies a checked batch, and charges the copy to the shard's account.
     pub(super) fn new(
         cx: &Context<'_>,
         log_key: LogKey,
         incoming: IncomingBatch,
-        guard: Guard,
+        guard: VerificationGuard,
         batch: &Batch<'_>,
-    ) -> Unverified {
+    ) -> UnverifiedBatch {
         let header = batch.header();
         let records = slow::copy(batch);
-        let memory = cx.account.charge(Use::Batches, records.len() + size_of::<Unverified>());
-        Unverified {
+        let memory = cx.account.charge(MemoryCategory::Batches, records.len() + size_of::<UnverifiedBatch>());
+        UnverifiedBatch {
             log_key,
             topic_partition: incoming.to,
             waiter: incoming.waiter,
@@ -74,19 +74,19 @@ pub struct PendingVerification {
     transactional_id: Arc<str>,
     /// In ascending order.
     asked: Vec<TopicPartition>,
-    waiting: Vec<(Unverified, Owner)>,
+    waiting: Vec<(UnverifiedBatch, BatchOwner)>,
 }
 
 /// The request that a waiting batch belongs to.
 #[derive(Clone, Copy, Debug)]
-struct Owner {
+struct BatchOwner {
     on_behalf: ProduceFor,
     version: i16,
 }
 
 /// The checks that apply to the batches of a Produce request of this version.
-pub fn origin_of(version: i16) -> Origin {
-    if version >= VERSION_2_FROM { Origin::ClientOfVersion2 } else { Origin::Client }
+pub fn origin_of(version: i16) -> AppendOrigin {
+    if version >= VERSION_2_FROM { AppendOrigin::ClientOfVersion2 } else { AppendOrigin::Client }
 }
 
 /// The error for a producer whose transaction was not verified. Clients from before KIP-890 know
@@ -113,11 +113,11 @@ fn refusal_of(code: ErrorCode, version: i16) -> ProduceError {
     }
 }
 
-impl Produces {
+impl PendingProduces {
     /// Asks the coordinator to verify a request's waiting batches. A batch joins a verification
     /// that is already in flight for its partition, if there is one.
     pub(super) fn verify(&mut self, cx: &mut Context<'_>, params: &mut AppendParams) {
-        let owner = Owner { on_behalf: params.on_behalf, version: params.version };
+        let owner = BatchOwner { on_behalf: params.on_behalf, version: params.version };
         let Some(transactional_id) = params.transactional_id.clone() else { return };
         let key = next_key(&mut self.verifications);
         let mut asked = BTreeSet::new();
@@ -153,7 +153,7 @@ impl Produces {
                 topic_partition.index,
             )
         };
-        let verification = Verification {
+        let verification = TxnVerification {
             caller: CoordinatorCaller::Produce(key),
             transactional_id: transactional_id.to_string(),
             producer,
@@ -174,7 +174,7 @@ impl Produces {
         answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let Some(pending) = self.verifications.remove(key) else { return };
-        let answers = match answer.map(txn::Verify::response) {
+        let answers = match answer.map(txn::VerifyPartitions::response) {
             Ok(codes) => codes.into_iter().map(|(_, _, code)| code).collect(),
             Err(code) => vec![code; pending.asked.len()],
         };
@@ -191,7 +191,7 @@ impl Produces {
             if let Some(replica) = cx.logs.get_mut(batch.log_key) {
                 replica.partition.set_verifying(producer_id, epoch, batch.guard, None);
             }
-            let stage = Stage::Verified(batch.log_key, batch.guard);
+            let stage = BatchStage::Verified(batch.log_key, batch.guard);
             let incoming = IncomingBatch { to: batch.topic_partition, waiter: batch.waiter, stage };
             let appended = match code {
                 ErrorCode::None => {
@@ -229,16 +229,16 @@ impl Produces {
         refusal: ProduceError,
     ) {
         count_refusal(cx, incoming.to);
-        let Waiter { shard, entry, .. } = incoming.waiter;
+        let AckWaiter { shard, entry, .. } = incoming.waiter;
         let error = refusal.code;
         let is_here = shard == cx.metadata.shard;
         match on_behalf {
             ProduceFor::Request(request, _) => {
-                let result = Produced::failed(entry, error, Some(Box::new(refusal)));
+                let result = ProducedPartition::failed(entry, error, Some(Box::new(refusal)));
                 self.answer(cx, shard, request, result);
             }
             ProduceFor::AcksZero(conn) if is_here => fail_unacked(cx, conn, error),
-            ProduceFor::AcksZero(conn) => cx.post(shard, Message::UnackedFailed { conn, error }),
+            ProduceFor::AcksZero(conn) => cx.post(shard, BusMessage::UnackedFailed { conn, error }),
         }
     }
 }

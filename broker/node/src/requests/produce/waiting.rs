@@ -13,9 +13,9 @@ use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::outcomes::LATE;
-use ringlog_metrics::refusals::{Fault};
+use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_metrics::waits;
-use ringlog_metrics::waits::Waiting;
+use ringlog_metrics::waits::WaitingRequests;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_partition::validate;
 use ringlog_partition::validate::{BatchContext, ProduceError};
@@ -23,12 +23,12 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Codecs, INFLATED_BYTES_MAX};
 use ringlog_wire::error::ErrorCode;
 
-use super::{slow, AppendParams, IncomingBatch, NotAppended, Produces, Stage, transient_wait};
-use crate::context::turn_budget::Task;
+use super::{slow, AppendParams, IncomingBatch, NotAppended, PendingProduces, BatchStage, transient_wait};
+use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
-use crate::memory::account::{Charge, Use};
+use crate::memory::account::{MemoryCharge, MemoryCategory};
 use crate::memory::congestion;
-use crate::message::{CheckedBatch, Completion};
+use crate::message::{CheckedBatch, JobCompletion};
 
 /// The most checks of all shards at a time. The other unordered helpers stay free for the logs.
 const CHECKS_MAX: usize = 8;
@@ -37,43 +37,43 @@ const CHECKS_MAX: usize = 8;
 const STANDSTILL_MAX: Duration = Duration::from_secs(60);
 
 /// A batch that waits.
-struct Held {
+struct HeldBatch {
     incoming: IncomingBatch,
     records: Bytes,
     params: AppendParams,
     since: Instant,
-    memory: Charge,
+    memory: MemoryCharge,
 }
 
 /// The batches that wait for one partition.
-struct Queue {
+struct AppendQueue {
     /// What the first batch waits for.
     reason: ExhaustedResource,
     /// When the queue began, or when a batch last left it.
     moved_at: Instant,
     /// The batches that have already waited for their transaction. They are older than their
     /// producers' other batches, so they go first.
-    verified: VecDeque<Held>,
-    others: VecDeque<Held>,
+    verified: VecDeque<HeldBatch>,
+    others: VecDeque<HeldBatch>,
 }
 
-impl Queue {
-    fn queue_for(&mut self, stage: Stage) -> &mut VecDeque<Held> {
+impl AppendQueue {
+    fn queue_for(&mut self, stage: BatchStage) -> &mut VecDeque<HeldBatch> {
         match stage {
-            Stage::Verified(..) => &mut self.verified,
-            Stage::Received | Stage::Checked => &mut self.others,
+            BatchStage::Verified(..) => &mut self.verified,
+            BatchStage::Received | BatchStage::Checked => &mut self.others,
         }
     }
 
-    fn pop(&mut self) -> Option<Held> {
+    fn pop(&mut self) -> Option<HeldBatch> {
         self.verified.pop_front().or_else(|| self.others.pop_front())
     }
 }
 
 /// The waiting batches of one shard. Each queue is in `blocked`, in `unchecked` or at the helper.
 #[derive(Default)]
-pub struct Queues {
-    by_partition: BTreeMap<TopicPartition, Queue>,
+pub struct AppendQueues {
+    by_partition: BTreeMap<TopicPartition, AppendQueue>,
     /// The partitions that are tried again and again.
     blocked: VecDeque<TopicPartition>,
     /// The partitions whose first batch waits for the helper.
@@ -87,7 +87,7 @@ pub struct Queues {
     congested: BTreeSet<Uuid>,
 }
 
-impl Queues {
+impl AppendQueues {
     /// What the batches of a partition wait for, if any do.
     #[inline]
     pub fn reason(&self, topic_partition: TopicPartition) -> Option<ExhaustedResource> {
@@ -113,14 +113,14 @@ impl Queues {
     /// Whether the queues have to wait until transactions are verified. Their batches may grow a
     /// thousandfold when they are converted to the topic's codec.
     fn awaits_verifications(&self, cx: &Context<'_>) -> bool {
-        self.unverified_bytes > cx.account.limit(Use::Batches)
+        self.unverified_bytes > cx.account.limit(MemoryCategory::Batches)
     }
 
     fn needs_helper(&self) -> bool {
         !self.is_checking && !self.unchecked.is_empty()
     }
 
-    fn insert(&mut self, topic_partition: TopicPartition, queue: Queue) {
+    fn insert(&mut self, topic_partition: TopicPartition, queue: AppendQueue) {
         let turns =
             if queue.reason == ExhaustedResource::CodecThread { &mut self.unchecked } else { &mut self.blocked };
         turns.push_back(topic_partition);
@@ -136,7 +136,7 @@ impl Queues {
         let replica = match cx.metadata.location(topic_partition) {
             // A converted batch may be far larger, so none is made while its log cannot take it.
             Some(PartitionLocation::Leader(log_key))
-                if transient_wait(cx, log_key, Stage::Received, 0).is_none() =>
+                if transient_wait(cx, log_key, BatchStage::Received, 0).is_none() =>
             {
                 cx.logs.get(log_key)
             }
@@ -167,7 +167,7 @@ impl Queues {
             }
             let checked = validate::check(Some(&records), context, &mut codecs);
             let stored = checked.map(|batch| slow::copy(&batch));
-            Completion::BatchChecked(CheckedBatch { topic_partition, stored })
+            JobCompletion::BatchChecked(CheckedBatch { topic_partition, stored })
         });
     }
 }
@@ -179,7 +179,7 @@ fn name_of(cx: &Context<'_>, topic_partition: TopicPartition) -> String {
     }
 }
 
-impl Produces {
+impl PendingProduces {
     /// Puts a batch into its partition's queue.
     ///
     /// # Errors
@@ -195,19 +195,19 @@ impl Produces {
         reason: ExhaustedResource,
     ) -> Result<(), ProduceError> {
         let topic_partition = incoming.to;
-        if matches!(incoming.stage, Stage::Received) {
+        if matches!(incoming.stage, BatchStage::Received) {
             validate::only_batch(records, params.version)?;
         }
         // A queue grows by doubling, so an entry may take twice its size.
-        let bytes = records.len() + 2 * size_of::<Held>();
-        let limit = cx.account.limit(Use::Batches);
+        let bytes = records.len() + 2 * size_of::<HeldBatch>();
+        let limit = cx.account.limit(MemoryCategory::Batches);
         if reason == ExhaustedResource::CodecThread
             && !congestion::has_share(&self.queues.backlog, topic_partition.topic, bytes, limit)
         {
             self.remember_refusal(cx, topic_partition, records, ErrorCode::RequestTimedOut);
             cx.refused(
                 ExhaustedResource::BatchMemory,
-                Fault::Client,
+                ResponsibleParty::Client,
                 &name_of(cx, topic_partition),
             );
             let why = "Too many batches are waiting to be decompressed or compressed.";
@@ -215,13 +215,13 @@ impl Produces {
         }
         let since = cx.core.now();
         if self.queues.reason(topic_partition).is_none() {
-            let queue = Queue { reason, moved_at: since, verified: [].into(), others: [].into() };
+            let queue = AppendQueue { reason, moved_at: since, verified: [].into(), others: [].into() };
             self.queues.insert(topic_partition, queue);
         }
-        let memory = cx.account.charge(Use::Batches, bytes);
+        let memory = cx.account.charge(MemoryCategory::Batches, bytes);
         self.queues.backlog.add(&topic_partition.topic, memory.bytes());
         let records = Bytes::copy_from_slice(records);
-        let held = Held { incoming, records, params: params.for_later(), since, memory };
+        let held = HeldBatch { incoming, records, params: params.for_later(), since, memory };
         let queue = self
             .queues
             .by_partition
@@ -234,7 +234,7 @@ impl Produces {
     /// Once a turn: appends the batches that can go on, and gives a slow one to a helper.
     pub fn resume_queues(&mut self, cx: &mut Context<'_>) {
         for _ in 0..self.queues.blocked.len() {
-            if !cx.turn.has_time(Task::QueuedBatches) || !cx.turn.try_spend(Task::AppendRetries) {
+            if !cx.turn.has_time(TurnTask::QueuedBatches) || !cx.turn.try_spend(TurnTask::AppendRetries) {
                 break;
             }
             let Some(topic_partition) = self.queues.blocked.pop_front() else { break };
@@ -246,10 +246,10 @@ impl Produces {
 
     /// Tells all shards which topics are congested on this one.
     pub fn publish_congestion(&mut self, cx: &Context<'_>) {
-        if cx.account.used(Use::Batches) == 0 && self.queues.congested.is_empty() {
+        if cx.account.used(MemoryCategory::Batches) == 0 && self.queues.congested.is_empty() {
             return;
         }
-        let limit = cx.account.limit(Use::Batches);
+        let limit = cx.account.limit(MemoryCategory::Batches);
         let congested = congestion::congested_topics(&self.queues.backlog, limit);
         if congested != self.queues.congested {
             cx.shared.pressure.congestion.set(cx.metadata.shard, congested.clone());
@@ -267,7 +267,7 @@ impl Produces {
             self.queues.by_partition.remove(&topic_partition).expect("a listed partition waits");
         let location = cx.metadata.location(topic_partition);
         while let Some(mut held) = queue.pop() {
-            let work = cx.turn.units_left(Task::QueuedBatches) as u64;
+            let work = cx.turn.units_left(TurnTask::QueuedBatches) as u64;
             if work == 0 || self.queues.awaits_verifications(cx) {
                 queue.queue_for(held.incoming.stage).push_front(held);
                 self.queues.by_partition.insert(topic_partition, queue);
@@ -282,7 +282,7 @@ impl Produces {
                 &mut held.params,
                 Some(&held.records),
             );
-            cx.turn.spend(Task::QueuedBatches, (work - held.params.allowance.work) as usize);
+            cx.turn.spend(TurnTask::QueuedBatches, (work - held.params.allowance.work) as usize);
             let result = match tried {
                 Ok(()) => Ok(()),
                 Err(NotAppended::Refused(refusal)) => Err(refusal),
@@ -296,15 +296,15 @@ impl Produces {
                     };
                 }
             };
-            cx.turn.spend(Task::QueuedBatches, held.memory.bytes());
+            cx.turn.spend(TurnTask::QueuedBatches, held.memory.bytes());
             queue.moved_at = cx.core.now();
             self.finish(cx, held, result);
         }
     }
 
     /// Refuses all batches of a queue together, so that none of them overtakes another.
-    fn give_up(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, mut queue: Queue) {
-        cx.refused(ExhaustedResource::DiskTime, Fault::Broker, &name_of(cx, topic_partition));
+    fn give_up(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, mut queue: AppendQueue) {
+        cx.refused(ExhaustedResource::DiskTime, ResponsibleParty::Broker, &name_of(cx, topic_partition));
         let why = queue.reason.description().remedy;
         while let Some(held) = queue.pop() {
             self.remember_refusal(cx, topic_partition, &held.records, ErrorCode::RequestTimedOut);
@@ -316,7 +316,7 @@ impl Produces {
         }
     }
 
-    fn finish(&mut self, cx: &mut Context<'_>, mut held: Held, result: Result<(), ProduceError>) {
+    fn finish(&mut self, cx: &mut Context<'_>, mut held: HeldBatch, result: Result<(), ProduceError>) {
         self.queues.backlog.remove(&held.incoming.to.topic, held.memory.bytes());
         self.verify(cx, &mut held.params);
         if let Err(refusal) = result {
@@ -337,14 +337,14 @@ impl Produces {
         match stored {
             Ok(stored) => {
                 held.records = stored.into();
-                held.incoming.stage = Stage::Checked;
+                held.incoming.stage = BatchStage::Checked;
                 queue.others.push_front(held);
             }
             Err(refusal) => {
                 if refusal.is_over_allowance() {
                     let name = name_of(cx, topic_partition);
                     let what = format_args!("a batch for {name} that decompresses to too much");
-                    cx.refused(ExhaustedResource::FixedLimit, Fault::Client, &what);
+                    cx.refused(ExhaustedResource::FixedLimit, ResponsibleParty::Client, &what);
                 }
                 self.finish(cx, held, Err(refusal));
             }
@@ -352,7 +352,7 @@ impl Produces {
     }
 
     /// What the partitions' batches wait for.
-    pub fn waits(&self, cx: &Context<'_>) -> Vec<Waiting> {
+    pub fn waits(&self, cx: &Context<'_>) -> Vec<WaitingRequests> {
         let mut list = Vec::new();
         for (topic_partition, queue) in &self.queues.by_partition {
             if let Some(first) = queue.verified.front().or(queue.others.front()) {

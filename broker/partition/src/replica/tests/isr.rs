@@ -52,7 +52,7 @@ impl Leading {
     fn set_isr(&mut self, isr: &[i32]) {
         self.metadata.isr = isr.to_vec();
         self.metadata.partition_epoch += 1;
-        self.bench.partition.apply_metadata(1, &self.metadata, &mut Advanced::default());
+        self.bench.partition.apply_metadata(1, &self.metadata, &mut PartitionProgress::default());
     }
 
     fn try_fetch(
@@ -194,7 +194,7 @@ fn a_proposal_is_repeated_until_it_is_decided() {
 fn a_follower_that_still_has_deleted_records_is_not_proposed() {
     let mut leader = Leading::new(&[1, 2]);
     leader.fetch(2, 10);
-    leader.bench.partition.delete_records(5, &mut Advanced::default()).unwrap();
+    leader.bench.partition.delete_records(5, &mut PartitionProgress::default()).unwrap();
     leader.metadata.leader_epoch += 2;
     leader.set_isr(&[1, 2]);
     assert_eq!(leader.fetch(3, 10), None);

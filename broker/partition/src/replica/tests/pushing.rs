@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_wire::batch::Run;
-use ringlog_wire::link::{Action, Entry, Push, Terms};
+use ringlog_wire::batch::BatchRun;
+use ringlog_wire::link::{StreamAction, ReportEntry, LeaderPush, LinkTerms};
 
 use super::*;
-use crate::replica::pusher::{BUSY_PUSHES, LinkId, PushAction, Pusher};
-use crate::replica::receiver::Receiver;
-use crate::replica::schedule::Schedule;
+use crate::replica::pusher::{BUSY_PUSHES, LinkId, PushAction, ReplicaPusher};
+use crate::replica::receiver::PushReceiver;
+use crate::replica::schedule::FollowerFetchSchedule;
 
 const LINK: LinkId = LinkId { shard: ShardId(0), conn: 1 };
 const WINDOW_BYTES: u32 = 1000;
@@ -22,24 +22,24 @@ fn of(index: i32) -> TopicPartition {
 /// Partitions that node 1 leads and node 2 follows. Each has 100 unwritten records.
 struct Leading {
     benches: Vec<Bench>,
-    pusher: Pusher,
+    pusher: ReplicaPusher,
     now_ms: i64,
 }
 
 impl Leading {
     /// Starts a stream for each entry of `is_in_sync`.
     fn new(is_in_sync: &[bool]) -> Leading {
-        let mut leading = Leading { benches: Vec::new(), pusher: Pusher::default(), now_ms: 0 };
+        let mut leading = Leading { benches: Vec::new(), pusher: ReplicaPusher::default(), now_ms: 0 };
         let window_bytes = WINDOW_BYTES;
         let push_bytes_max = PUSH_BYTES as u32;
-        let terms = Terms { node_id: 2, broker_epoch: -1, window_bytes, push_bytes_max };
+        let terms = LinkTerms { node_id: 2, broker_epoch: -1, window_bytes, push_bytes_max };
         leading.pusher.open(LINK, terms);
         for (index, &is_in_sync) in (0..).zip(is_in_sync) {
             let mut bench = Bench::open(SimDisk::new(1), Durability::Written, 0);
             let isr = if is_in_sync { vec![1, 2] } else { vec![1] };
             let metadata =
                 PartitionImage { replicas: vec![1, 2], isr, ..PartitionImage::single(1, 3) };
-            bench.partition.apply_metadata(1, &metadata, &mut Advanced::default());
+            bench.partition.apply_metadata(1, &metadata, &mut PartitionProgress::default());
             (0..100).for_each(|sequence| _ = bench.append(sequence, 1).expect("appended"));
             leading.benches.push(bench);
             let leader_epoch = 3;
@@ -47,23 +47,23 @@ impl Leading {
             let last_epoch = -1;
             let log_start = 0;
             let is_single = false;
-            let start = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
+            let start = StreamAction::Start { leader_epoch, offset, last_epoch, log_start, is_single };
             assert_eq!(leading.report(index, start), None);
         }
         leading
     }
 
-    fn report(&mut self, index: i32, action: Action) -> Option<Push> {
+    fn report(&mut self, index: i32, action: StreamAction) -> Option<LeaderPush> {
         let replica =
             Ok((crate::slab::LogKey::from_u64(1), &mut self.benches[index as usize].partition));
-        let entry = Entry { stream: of(index).stream(1), action };
+        let entry = ReportEntry { stream: of(index).stream(1), action };
         let answer = self.pusher.apply(self.now_ms, LINK, entry, replica, None);
         self.pusher.partition_changed(of(index));
         answer
     }
 
-    fn confirm(&mut self, index: i32, offset: i64) -> Option<Push> {
-        self.report(index, Action::Confirm { offset, log_start: 0 })
+    fn confirm(&mut self, index: i32, offset: i64) -> Option<LeaderPush> {
+        self.report(index, StreamAction::Confirm { offset, log_start: 0 })
     }
 
     /// Pushes as much as the windows allow, one record and [`PUSH_BYTES`] at a time. Returns the
@@ -76,7 +76,7 @@ impl Leading {
                 self.pusher.step(link, id, Some(partition), false)
             {
                 let read =
-                    Ok(Some(Run { end_offset: from + 1, bytes: PUSH_BYTES, headers_crc: 0 }));
+                    Ok(Some(BatchRun { end_offset: from + 1, bytes: PUSH_BYTES, headers_crc: 0 }));
                 self.pusher
                     .read_done(self.now_ms, link, id, Some(partition), read)
                     .expect("a header");
@@ -101,7 +101,7 @@ fn a_slow_partition_leaves_half_of_the_window_to_the_others() {
 fn streams_take_turns_and_a_stopped_one_returns_its_bytes() {
     let mut leading = Leading::new(&[true; 5]);
     assert_eq!(leading.push(), [2; 5]);
-    leading.report(0, Action::Stop);
+    leading.report(0, StreamAction::Stop);
     assert_eq!(leading.push(), [0, 1, 1, 0, 0]);
     leading.confirm(1, 3);
     assert_eq!(leading.push(), [0, 1, 0, 1, 1]);
@@ -115,7 +115,7 @@ fn replicas_that_catch_up_have_a_window_of_their_own() {
 #[test]
 fn streams_gather_their_batches_only_while_the_follower_is_busy() {
     let mut leading = Leading::new(&[true, true]);
-    let terms = Terms { node_id: 2, broker_epoch: -1, window_bytes: 1 << 20, push_bytes_max: 100 };
+    let terms = LinkTerms { node_id: 2, broker_epoch: -1, window_bytes: 1 << 20, push_bytes_max: 100 };
     leading.pusher.open(LINK, terms);
     assert_eq!(leading.push(), [100, 100]);
     let append_and_push = |leading: &mut Leading, sequence| {
@@ -149,7 +149,7 @@ fn a_cursor_leads_to_the_new_batches_or_to_nothing() {
     let bytes = (bench.partition.log.size_bytes() - before) as usize;
     let read = |bench: &Bench, cursor, bytes_max| {
         let slices = bench.partition.log.read_since(cursor, bytes_max)?;
-        Run::of(slices.iter().map(AsRef::as_ref)).map(|run| (run.end_offset, run.bytes))
+        BatchRun::of(slices.iter().map(AsRef::as_ref)).map(|run| (run.end_offset, run.bytes))
     };
     assert_eq!(read(&bench, cursor, bytes), Some((6, bytes)));
     assert_eq!(read(&bench, cursor, bytes - 1), None);
@@ -197,7 +197,7 @@ fn lag_counts_from_the_last_skipped_check_even_if_the_log_is_reopened() {
 fn a_follower_cannot_confirm_what_it_was_not_sent() {
     let mut leading = Leading::new(&[true]);
     leading.push();
-    assert!(matches!(leading.confirm(0, 6), Some(Push::Refused { .. })));
+    assert!(matches!(leading.confirm(0, 6), Some(LeaderPush::Refused { .. })));
     assert_eq!(leading.benches[0].partition.followers()[0].durable_offset, 0);
 }
 
@@ -218,24 +218,24 @@ fn a_reopened_leader_appends_what_it_had_pushed_and_nothing_else() {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "any time will do")]
 fn a_stream_whose_write_stalls_is_stopped_and_starts_again_when_it_is_durable() {
-    let mut receiver = Receiver::default();
-    let mut schedule = Schedule::default();
+    let mut receiver = PushReceiver::default();
+    let mut schedule = FollowerFetchSchedule::default();
     let began = Instant::now();
     let at = |offset| FetchPosition { leader_epoch: 3, offset, last_epoch: 3, log_start: 0 };
     receiver.start(of(0), at(0), false);
     let stream = receiver.take_entries()[0].stream;
     receiver.appended(began, of(0), at(10), false);
-    let mut poll = |receiver: &mut Receiver, waits: u32, durable| {
+    let mut poll = |receiver: &mut PushReceiver, waits: u32, durable| {
         let now = began + WRITE_WAIT_MAX * waits / 2;
         receiver.stop_stalled(now);
         receiver.confirm(now, &mut schedule, of(0), |_| Some((durable, 0)));
         let actions: Vec<_> = receiver.take_entries().iter().map(|it| it.action).collect();
         (actions, schedule.has_due(now))
     };
-    let confirm = |offset| Action::Confirm { offset, log_start: 0 };
+    let confirm = |offset| StreamAction::Confirm { offset, log_start: 0 };
     assert_eq!(poll(&mut receiver, 1, 4), (vec![confirm(4)], false));
     assert_eq!(poll(&mut receiver, 2, 4), (vec![], false), "it has made progress lately");
-    assert_eq!(poll(&mut receiver, 3, 4), (vec![Action::Stop], false));
+    assert_eq!(poll(&mut receiver, 3, 4), (vec![StreamAction::Stop], false));
     assert_eq!(receiver.position(stream), None);
-    assert_eq!(poll(&mut receiver, 4, 10), (vec![confirm(10), Action::Stop], true));
+    assert_eq!(poll(&mut receiver, 4, 10), (vec![confirm(10), StreamAction::Stop], true));
 }

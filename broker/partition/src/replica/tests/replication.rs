@@ -12,7 +12,7 @@ const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
 struct Cluster {
     nodes: [Bench; 3],
     metadata: PartitionImage,
-    out: Advanced,
+    out: PartitionProgress,
     produced: u32,
 }
 
@@ -21,7 +21,7 @@ impl Cluster {
     fn new() -> Cluster {
         let nodes = ALL.map(|_| Bench::open(SimDisk::new(1), Durability::Written, 0));
         let metadata = PartitionImage { replicas: vec![0, 1, 2], ..PartitionImage::default() };
-        let mut cluster = Cluster { nodes, metadata, out: Advanced::default(), produced: 0 };
+        let mut cluster = Cluster { nodes, metadata, out: PartitionProgress::default(), produced: 0 };
         cluster.elect(0, &[0, 1, 2]);
         cluster
     }
@@ -53,7 +53,7 @@ impl Cluster {
         let Bench { memory, partition, .. } = &mut self.nodes[leader];
         let appended = partition.append(1000, memory, &Batch::parse(&bytes).unwrap().0);
         let base_offset = appended.expect("appended").base_offset;
-        partition.wait(acks, base_offset + 1, Waiter { base_offset, ..waiter(self.produced) });
+        partition.wait(acks, base_offset + 1, AckWaiter { base_offset, ..waiter(self.produced) });
         self.produced += 1;
         self.write(leader);
     }
@@ -75,7 +75,7 @@ impl Cluster {
             self.nodes[node].partition.apply_metadata(node as i32, &self.metadata, &mut self.out);
             return;
         }
-        let plan = leader.partition.read(position.offset, Isolation::Replica, 1, true);
+        let plan = leader.partition.read(position.offset, IsolationLevel::Replica, 1, true);
         let batch = leader.one_batch(position.offset, plan.expect("read"));
         partition.leader_answered(position, leader.partition.high_watermark(), 0);
         partition.append_as_follower(1000, memory, position, &batch).expect("appended");
@@ -165,7 +165,7 @@ fn acks_1_is_answered_before_consumers_see_the_record() {
     let mut cluster = Cluster::new();
     cluster.produce(Acks::Leader);
     assert_eq!(cluster.answers(), [ErrorCode::None]);
-    let read = cluster.nodes[0].partition.read(0, Isolation::Uncommitted, 1000, true);
+    let read = cluster.nodes[0].partition.read(0, IsolationLevel::Uncommitted, 1000, true);
     assert!(matches!(read, Ok(ReadPlan::Empty)));
 }
 
@@ -255,7 +255,7 @@ fn a_new_leader_knows_the_producers_and_their_open_transactions() {
     assert!(partition.append(1, memory, &batch).expect("a retry").duplicate);
     assert_eq!((partition.high_watermark(), partition.last_stable_offset()), (1, 0));
     let marker =
-        Marker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
+        TxnMarker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
     partition.append_marker(1, memory, &marker, 1, &mut cluster.out).expect("appended");
     cluster.catch_up(&ALL);
     assert!(cluster.nodes.iter().all(|node| node.partition.last_stable_offset() == 2));
@@ -338,7 +338,7 @@ fn a_shrunken_isr_releases_markers_and_the_consumers_of_a_follower() {
     cluster.nodes[0].partition.wait(
         Acks::All,
         1,
-        Waiter { what: WaitsFor::Marker(PartitionCallKey::default()), ..waiter(1) },
+        AckWaiter { what: WaitsFor::Marker(PartitionCallKey::default()), ..waiter(1) },
     );
     let consumer =
         SessionWatcher { shard: ShardId(0), session: SessionKey::default(), session_index: 0 };

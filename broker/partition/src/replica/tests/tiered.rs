@@ -4,19 +4,19 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ringlog_metadata::image::RECOVERING;
 use ringlog_storage::remote_index::RemoteIndex;
-use ringlog_storage::{Retention, Tiering};
+use ringlog_storage::{RetentionConfig, TieringConfig};
 
 use super::*;
-use crate::tier::bucket::Request;
-use crate::tier::layout::Keys;
+use crate::tier::bucket::BucketRequest;
+use crate::tier::layout::ObjectKeys;
 use crate::tier::manifest::{self, Manifest};
 use crate::tier::memory::MemoryBucket as Bucket;
-use crate::tier::reader::{ManifestReader, Read};
-use crate::tier::replica::{Problem, Reconciliation, TierContext};
+use crate::tier::reader::{ManifestReader, ManifestRead};
+use crate::tier::replica::{TierProblem, ManifestReconciliation, TierContext};
 use crate::tier::restore;
 
-fn keys() -> Keys {
-    Keys::new(Uuid([1; 16]), 0)
+fn keys() -> ObjectKeys {
+    ObjectKeys::new(Uuid([1; 16]), 0)
 }
 
 impl Bucket {
@@ -28,9 +28,9 @@ impl Bucket {
         let mut reader = ManifestReader::new(keys(), None);
         loop {
             match reader.answered(self.apply(reader.request())).unwrap() {
-                Read::More => {}
-                Read::Found(manifest, _) => return manifest,
-                Read::Missing => panic!("there is no manifest"),
+                ManifestRead::More => {}
+                ManifestRead::Found(manifest, _) => return manifest,
+                ManifestRead::Missing => panic!("there is no manifest"),
             }
         }
     }
@@ -72,8 +72,8 @@ fn config(batches_per_segment: u64, retention_bytes: Option<u64>) -> LogConfig {
     LogConfig {
         segment_bytes: batches_per_segment * 1100,
         allocate_bytes: 64 << 10,
-        retention: Retention { bytes: retention_bytes, ..Retention::default() },
-        tiering: Some(Tiering { local_bytes: Some(1), ..Tiering::default() }),
+        retention: RetentionConfig { bytes: retention_bytes, ..RetentionConfig::default() },
+        tiering: Some(TieringConfig { local_bytes: Some(1), ..TieringConfig::default() }),
         ..LogConfig::default()
     }
 }
@@ -92,7 +92,7 @@ impl Tiered {
     }
 
     fn apply(&mut self, metadata: PartitionImage) {
-        self.bench.partition.apply_metadata(1, &metadata, &mut Advanced::default());
+        self.bench.partition.apply_metadata(1, &metadata, &mut PartitionProgress::default());
         self.metadata = metadata;
     }
 
@@ -102,7 +102,7 @@ impl Tiered {
         let bytes = builder.finish();
         let Bench { partition, memory, .. } = &mut self.bench;
         let batch = Batch::parse(&bytes).unwrap().0;
-        partition.append_from(Origin::Client, 1000, memory, &batch).unwrap();
+        partition.append_from(AppendOrigin::Client, 1000, memory, &batch).unwrap();
         self.bench.settle();
         self.bench.advance();
     }
@@ -119,9 +119,9 @@ impl Tiered {
     }
 
     fn end_transaction(&mut self, producer_id: i64, committed: bool) {
-        let marker = Marker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
+        let marker = TxnMarker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
         let Bench { partition, memory, .. } = &mut self.bench;
-        partition.append_marker(1000, memory, &marker, 1, &mut Advanced::default()).unwrap();
+        partition.append_marker(1000, memory, &marker, 1, &mut PartitionProgress::default()).unwrap();
         self.append(1);
     }
 
@@ -141,7 +141,7 @@ impl Tiered {
                     random: bucket.requests,
                 };
                 let Bench { partition, disk, .. } = &mut self.bench;
-                let mut requests = partition.run_tier(&context, answer, &mut Advanced::default());
+                let mut requests = partition.run_tier(&context, answer, &mut PartitionProgress::default());
                 let tier = partition.tier.as_mut().unwrap();
                 while let Some((ticket, mut upload)) = tier.take_upload() {
                     let piece = upload.step(disk, 2500);
@@ -158,7 +158,7 @@ impl Tiered {
     /// Ends a reconciliation, runs the disk operations, and replaces the log if the tier says so.
     fn settle(&mut self) {
         let Bench { partition, memory, .. } = &mut self.bench;
-        if matches!(partition.tier.as_ref().unwrap().reconciliation(), Reconciliation::Finishing(_))
+        if matches!(partition.tier.as_ref().unwrap().reconciliation(), ManifestReconciliation::Finishing(_))
         {
             partition.finish_reconciliation(1000, memory).unwrap();
         }
@@ -179,7 +179,7 @@ impl Tiered {
         [log.log_start_offset(), log.local_start_offset(), log.end_offset()]
     }
 
-    fn problem(&self) -> Option<Problem> {
+    fn problem(&self) -> Option<TierProblem> {
         self.bench.partition.tier.as_ref()?.problem().map(|(problem, _)| problem.clone())
     }
 }
@@ -218,9 +218,9 @@ fn nothing_leaves_the_disk_while_the_bucket_is_away() {
     leader.bench.partition.reconfigure(TopicRules::default(), config(4, Some(1)));
     leader.append(10);
     leader.run(&mut bucket);
-    assert_eq!(leader.bench.partition.apply_retention(1000, &mut Advanced::default()), None);
+    assert_eq!(leader.bench.partition.apply_retention(1000, &mut PartitionProgress::default()), None);
     assert_eq!(leader.offsets(), [0, 0, 10]);
-    assert!(matches!(leader.problem(), Some(Problem::Bucket(_))));
+    assert!(matches!(leader.problem(), Some(TierProblem::Bucket(_))));
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn a_new_leader_continues_inside_its_segment_and_fences_the_old_one() {
     assert_eq!(ends, [4, 8, 14]);
     old.append(4);
     old.run(&mut bucket);
-    assert_eq!((old.offsets(), old.problem()), ([0, 8, 13], Some(Problem::Superseded(1))));
+    assert_eq!((old.offsets(), old.problem()), ([0, 8, 13], Some(TierProblem::Superseded(1))));
     new.apply(PartitionImage::single(1, 2));
     new.run(&mut bucket);
     bucket.assert_sound();
@@ -256,7 +256,7 @@ fn a_local_segment_stays_until_the_bucket_has_all_of_its_records_at_once() {
         let (key, part) = bucket.objects.remove_entry(&keys().part(&segment.name, 1)).unwrap();
         new.run(&mut bucket);
         assert_eq!(new.offsets(), [0, 0, 9]);
-        assert_eq!(new.problem(), Some(Problem::Unreadable(key.clone())));
+        assert_eq!(new.problem(), Some(TierProblem::Unreadable(key.clone())));
         bucket.objects.insert(key, part);
     }
     new.run(&mut bucket);
@@ -305,7 +305,7 @@ fn a_serving_leader_with_other_records_stops_tiering_and_keeps_them() {
     new.append(20);
     let before = bucket.objects.clone();
     new.run(&mut bucket);
-    assert_eq!((new.offsets(), new.problem()), ([0, 0, 21], Some(Problem::Diverged(8))));
+    assert_eq!((new.offsets(), new.problem()), ([0, 0, 21], Some(TierProblem::Diverged(8))));
     // Its records were acknowledged, so it keeps them also when it has to compare first.
     new.apply(unclean(2));
     new.run(&mut bucket);
@@ -320,13 +320,13 @@ fn a_topic_that_a_restore_has_left_out_never_gets_the_lost_records() {
     lost.append(9);
     lost.run(&mut bucket);
     let parked = manifest::encode(&restore::fence_manifest(bucket.manifest(), 1, false));
-    bucket.apply(Request::put(keys().manifest(), parked)).unwrap();
+    bucket.apply(BucketRequest::put(keys().manifest(), parked)).unwrap();
     let mut new = Tiered::new(4, PartitionImage::single(1, 1));
     let before = bucket.objects.clone();
     new.run(&mut bucket);
     new.append(5);
     new.run(&mut bucket);
-    let expected = Problem::NotRestored(keys().prefix());
+    let expected = TierProblem::NotRestored(keys().prefix());
     assert_eq!((new.offsets(), new.problem()), ([0, 0, 5], Some(expected)));
     assert_eq!(bucket.objects, before);
     bucket.objects.clear();
@@ -346,7 +346,7 @@ fn a_lost_manifest_is_not_taken_for_an_empty_one() {
     let mut empty = Tiered::new(4, PartitionImage::single(1, 1));
     for replica in [&mut empty, &mut leader] {
         replica.run(&mut bucket);
-        assert_eq!(replica.problem(), Some(Problem::NoManifest));
+        assert_eq!(replica.problem(), Some(TierProblem::NoManifest));
     }
     assert_eq!(leader.offsets(), [0, 8, 13]);
     assert!(before.keys().all(|key| bucket.objects.contains_key(key)));
@@ -375,7 +375,7 @@ fn deleted_records_beyond_the_bucket_do_not_stall_the_uploads() {
     let mut bucket = Bucket::default();
     leader.append(11);
     leader.run(&mut bucket);
-    leader.bench.partition.delete_records(10, &mut Advanced::default()).unwrap();
+    leader.bench.partition.delete_records(10, &mut PartitionProgress::default()).unwrap();
     leader.append(6);
     leader.run(&mut bucket);
     assert_eq!(leader.offsets(), [10, 16, 17]);

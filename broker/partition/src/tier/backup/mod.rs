@@ -5,9 +5,11 @@
 //! offsets/PARTITION     the offsets in one partition of __consumer_offsets, as JSON lines
 //! ```
 //!
-//! Each object begins with two lines that hold its [`Head`]. The head has the checksum of the rest.
+//! Each object begins with two lines that hold its [`BackupHeader`]. The head has the checksum of
+//! the rest.
 //!
-//! Invariant: a backup changes only by a conditional put, and only to one with a greater [`Stamp`].
+//! Invariant: a backup changes only by a conditional put, and only to one with a greater
+//! [`BackupVersion`].
 
 pub mod settings;
 #[cfg(test)]
@@ -16,11 +18,11 @@ mod writer;
 
 use ringlog_metadata::internal_topics::CommittedOffsets;
 use ringlog_metadata::snapshot::{SnapshotError, SnapshotId};
-use ringlog_metadata::{Image, snapshot};
+use ringlog_metadata::{MetadataImage, snapshot};
 use ringlog_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
-pub use self::writer::{Draft, Next, Problem, Sealed, Writer};
+pub use self::writer::{BackupDraft, BackupAction, BackupProblem, SealedBackup, BackupWriter};
 use super::manifest;
 
 /// The key of the backup of the metadata.
@@ -30,7 +32,8 @@ pub const OFFSETS_PREFIX: &str = "offsets/";
 /// The largest body of a backup of committed offsets, in bytes. Clients decide how many offsets
 /// there are, and a backup is built in memory.
 pub const OFFSETS_BYTES_MAX: usize = 64 << 20;
-/// The most ids in [`Head::origin`]. That keeps a head within the range that a writer reads.
+/// The most ids in [`BackupHeader::origin`]. That keeps a head within the range that a writer
+/// reads.
 const ORIGIN_IDS_MAX: usize = 32;
 
 /// The key of the backup of partition `index` of `__consumer_offsets`.
@@ -41,7 +44,7 @@ pub fn offsets_key(index: i32) -> String {
 /// Orders the backups under one key. The fields are compared in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Stamp {
+pub struct BackupVersion {
     /// The generation with which the writer owned the bucket.
     pub generation: u32,
     /// The epoch of the metadata log, or the coordinator's leader epoch. A restore writes -1.
@@ -53,9 +56,9 @@ pub struct Stamp {
 /// What a backup says about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Head {
+pub struct BackupHeader {
     /// Its place among the backups under its key.
-    pub stamp: Stamp,
+    pub stamp: BackupVersion,
     /// The cluster whose state it holds.
     pub cluster_id: String,
     /// Ids of which at least one stays the same for as long as the log lives: the directories of
@@ -69,14 +72,14 @@ pub struct Head {
     pub checksum: u64,
 }
 
-impl Head {
+impl BackupHeader {
     /// The head of a backup of `image`, without a checksum yet.
-    pub fn of_metadata(image: &Image, generation: u32, wall_ms: i64) -> Head {
+    pub fn of_metadata(image: &MetadataImage, generation: u32, wall_ms: i64) -> BackupHeader {
         let SnapshotId { end_offset: offset, epoch } = SnapshotId::of(image);
         let directories = image.quorum.voters.iter().map(|voter| voter.directory);
         let origin = directories.filter(|id| !id.is_zero()).take(ORIGIN_IDS_MAX);
-        Head {
-            stamp: Stamp { generation, epoch, offset },
+        BackupHeader {
+            stamp: BackupVersion { generation, epoch, offset },
             cluster_id: image.cluster_id.to_string(),
             origin: origin.map(|id| id.to_string()).collect(),
             taken_ms: wall_ms,
@@ -86,15 +89,15 @@ impl Head {
 
     /// The head of a backup of committed offsets, without a checksum yet. `topic` is the id of
     /// `__consumer_offsets`.
-    pub fn of_offsets(cluster_id: &str, topic: Uuid, stamp: Stamp, wall_ms: i64) -> Head {
+    pub fn of_offsets(cluster_id: &str, topic: Uuid, stamp: BackupVersion, wall_ms: i64) -> BackupHeader {
         let cluster_id = cluster_id.to_string();
         let origin = vec![topic.to_string()];
-        Head { stamp, cluster_id, origin, taken_ms: wall_ms, checksum: 0 }
+        BackupHeader { stamp, cluster_id, origin, taken_ms: wall_ms, checksum: 0 }
     }
 
     /// Reads the head at the start of `bytes`, and returns it with the bytes after it. Returns
     /// `None` if it is damaged or has a later version.
-    fn split(bytes: &[u8]) -> Option<(Head, &[u8])> {
+    fn split(bytes: &[u8]) -> Option<(BackupHeader, &[u8])> {
         let (end, _) = bytes.iter().enumerate().filter(|(_, byte)| **byte == b'\n').nth(1)?;
         Some((manifest::decode(&bytes[..end])?, &bytes[end + 1..]))
     }
@@ -104,15 +107,15 @@ impl Head {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     /// What it says about itself.
-    pub head: Head,
+    pub head: BackupHeader,
     /// The snapshot, or the lines of [`CommittedOffsets`].
     pub body: Vec<u8>,
 }
 
 impl Backup {
     /// Puts the checksum of `body` into `head`.
-    pub fn new(head: Head, body: Vec<u8>) -> Backup {
-        Backup { head: Head { checksum: twox_hash::XxHash3_64::oneshot(&body), ..head }, body }
+    pub fn new(head: BackupHeader, body: Vec<u8>) -> Backup {
+        Backup { head: BackupHeader { checksum: twox_hash::XxHash3_64::oneshot(&body), ..head }, body }
     }
 
     /// The bytes of the object.
@@ -122,12 +125,12 @@ impl Backup {
 
     /// Reads an object. Returns `None` if it is damaged or has a later version.
     pub fn decode(bytes: &[u8]) -> Option<Backup> {
-        let (head, body) = Head::split(bytes)?;
+        let (head, body) = BackupHeader::split(bytes)?;
         Some(Backup::new(head.clone(), body.to_vec())).filter(|it| it.head == head)
     }
 
     /// The body of a backup of `image`. Equal metadata in the same epoch gives equal bytes.
-    pub fn body_of_metadata(image: &Image) -> Vec<u8> {
+    pub fn body_of_metadata(image: &MetadataImage) -> Vec<u8> {
         snapshot::encode(image, 0)
     }
 
@@ -135,7 +138,7 @@ impl Backup {
     ///
     /// # Errors
     /// The body is no snapshot that this build can read.
-    pub fn image(&self) -> Result<Image, SnapshotError> {
+    pub fn image(&self) -> Result<MetadataImage, SnapshotError> {
         snapshot::decode(&self.head.cluster_id, SnapshotId { end_offset: 0, epoch: 0 }, &self.body)
     }
 

@@ -9,11 +9,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::cluster::holds::Holds;
-use ringlog_metadata::config_value::{Kind, list_items, trim};
+use ringlog_metadata::cluster::holds::RetentionHolds;
+use ringlog_metadata::config_value::{ConfigType, list_items, trim};
 use ringlog_metadata::image::RESOURCE_BROKER;
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{Image, broker_config, tiering, topic_config};
+use ringlog_metadata::{MetadataImage, broker_config, tiering, topic_config};
 
 type Settings = BTreeMap<String, String>;
 
@@ -55,7 +55,7 @@ fn is_set(sources: ConfigSources<'_>, name: &str) -> bool {
 
 /// The metadata that a broker with these settings backs up. `holds` has what it knows about the
 /// settings of the other brokers.
-pub fn image_to_back_up(own: ConfigSources<'_>, holds: &Holds) -> Image {
+pub fn image_to_back_up(own: ConfigSources<'_>, holds: &RetentionHolds) -> MetadataImage {
     let mut image = own.image.clone();
     let found: Settings =
         holds.findings.values().map(|it| (it.name.to_string(), it.value.clone())).collect();
@@ -79,7 +79,7 @@ pub fn image_to_back_up(own: ConfigSources<'_>, holds: &Holds) -> Image {
 }
 
 /// The dynamic settings of each broker id. The empty id has the defaults of the cluster.
-fn of_brokers(image: &Image) -> impl Iterator<Item = (&str, &Settings)> {
+fn of_brokers(image: &MetadataImage) -> impl Iterator<Item = (&str, &Settings)> {
     let all =
         image.configs.iter().filter(|((kind, id), _)| *kind == RESOURCE_BROKER && id != NOTES);
     all.map(|((_, id), settings)| (id.as_str(), &**settings))
@@ -87,7 +87,7 @@ fn of_brokers(image: &Image) -> impl Iterator<Item = (&str, &Settings)> {
 
 /// An unknown setting could be a password. Certificates are public, although Kafka hides them.
 fn is_secret(name: &str) -> bool {
-    broker_config::kind_of(name).is_none_or(|kind| kind == Kind::Password)
+    broker_config::kind_of(name).is_none_or(|kind| kind == ConfigType::Password)
         && !name.ends_with("ssl.truststore.certificates")
 }
 
@@ -99,7 +99,7 @@ fn store_of(name: &str) -> &str {
 }
 
 /// The names of the dynamic settings that the backup with the image `old` has left out.
-pub fn omitted(old: &Image) -> impl Iterator<Item = &str> {
+pub fn omitted(old: &MetadataImage) -> impl Iterator<Item = &str> {
     let notes = old.configs_of(RESOURCE_BROKER, NOTES).into_iter();
     notes.flat_map(|it| it.keys()).filter_map(|name| name.strip_prefix(OMITTED))
 }
@@ -133,7 +133,7 @@ pub enum SettingNeeded {
 ///
 /// # Errors
 /// The operator has to give a setting, because the backup lacks it or it cannot be dynamic.
-pub fn defaults_to_restore(old: &Image, statics: &Settings) -> Result<Settings, SettingNeeded> {
+pub fn defaults_to_restore(old: &MetadataImage, statics: &Settings) -> Result<Settings, SettingNeeded> {
     let mut image = old.clone();
     let none = Settings::new();
     let notes = old.configs_of(RESOURCE_BROKER, NOTES).map_or(&none, |it| &**it);
@@ -166,7 +166,7 @@ pub fn defaults_to_restore(old: &Image, statics: &Settings) -> Result<Settings, 
 }
 
 /// Removes the notes from the `image` of a backup, and makes `defaults` apply to all brokers.
-pub fn restore(image: &mut Image, defaults: &Settings) {
+pub fn restore(image: &mut MetadataImage, defaults: &Settings) {
     image.configs.remove(&(RESOURCE_BROKER, NOTES.to_string()));
     let brokers: Vec<String> = of_brokers(image).map(|(id, _)| id.to_string()).collect();
     for (name, value) in defaults {
@@ -179,9 +179,9 @@ pub fn restore(image: &mut Image, defaults: &Settings) {
 
 #[cfg(test)]
 mod tests {
-    use ringlog_metadata::cluster::holds::{Finding, Guarded};
+    use ringlog_metadata::cluster::holds::{RetentionMismatch, GuardedRetentionSetting};
     use ringlog_metadata::image::RESOURCE_TOPIC;
-    use ringlog_metadata::{Fold, Position};
+    use ringlog_metadata::{ImageBuilder, MetadataPosition};
     use ringlog_wire::Uuid;
     use ringlog_wire::records::{FeatureLevelRecord, RegisterBrokerRecord, TopicRecord};
 
@@ -193,13 +193,13 @@ mod tests {
     }
 
     /// A cluster with a tiered topic, in which broker 1 has these `dynamic` settings.
-    fn cluster(dynamic: &str) -> Image {
-        let mut fold = Fold::new(Image::new("old"));
+    fn cluster(dynamic: &str) -> MetadataImage {
+        let mut fold = ImageBuilder::new(MetadataImage::new("old"));
         let version = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 27 };
-        fold.apply(&version.into(), Position { offset: 0, epoch: 1 }).unwrap();
+        fold.apply(&version.into(), MetadataPosition { offset: 0, epoch: 1 }).unwrap();
         let broker = RegisterBrokerRecord { broker_id: 1, ..Default::default() };
-        fold.apply(&broker.into(), Position { offset: 1, epoch: 1 }).unwrap();
-        let at = Position { offset: fold.staged().applied.offset + 1, epoch: 1 };
+        fold.apply(&broker.into(), MetadataPosition { offset: 1, epoch: 1 }).unwrap();
+        let at = MetadataPosition { offset: fold.staged().applied.offset + 1, epoch: 1 };
         fold.apply(&TopicRecord { name: "t".into(), topic_id: Uuid([1; 16]) }.into(), at).unwrap();
         let mut image = fold.published().clone();
         image.set_config(RESOURCE_TOPIC, "t", "remote.storage.enable", Some("true"));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     /// The backup that broker 2 takes.
-    fn backup(dynamic: &str, statics: &str, holds: &Holds) -> Image {
+    fn backup(dynamic: &str, statics: &str, holds: &RetentionHolds) -> MetadataImage {
         let image = &cluster(dynamic);
         let statics = &parse(statics);
         image_to_back_up(ConfigSources { image, statics, node_id: 2 }, holds)
@@ -229,12 +229,12 @@ mod tests {
             ("", "log.cleanup.policy=", "", "log.cleanup.policy="),
             ("log.retention.ms=-1", "", "", "log.retention.ms=-1"),
         ] {
-            let old = backup(dynamic, lost, &Holds::default());
+            let old = backup(dynamic, lost, &RetentionHolds::default());
             assert_eq!(defaults_to_restore(&old, &parse(given)), Ok(parse(expected)), "{lost}");
         }
-        let finding = Finding { broker: 1, name: "log.retention.hours", value: "-1".into() };
-        let findings = [(Guarded::RetentionTime, finding)].into();
-        let old = backup("", "", &Holds { findings, ..Holds::default() });
+        let finding = RetentionMismatch { broker: 1, name: "log.retention.hours", value: "-1".into() };
+        let findings = [(GuardedRetentionSetting::RetentionTime, finding)].into();
+        let old = backup("", "", &RetentionHolds { findings, ..RetentionHolds::default() });
         assert_eq!(defaults_to_restore(&old, &parse("")), Ok(parse("log.retention.ms=-1")));
     }
 
@@ -243,8 +243,8 @@ mod tests {
         let offsets = "offsets.retention.minutes=99999";
         for (old, setting) in [
             (cluster(""), "log.retention.hours=168"),
-            (backup("", "", &Holds::before_survey()), "log.retention.hours=168"),
-            (backup("", offsets, &Holds::default()), offsets),
+            (backup("", "", &RetentionHolds::before_survey()), "log.retention.hours=168"),
+            (backup("", offsets, &RetentionHolds::default()), offsets),
         ] {
             assert!(
                 defaults_to_restore(&old, &parse("")).unwrap_err().to_string().contains(setting)
@@ -260,7 +260,7 @@ mod tests {
                     listener.name.b.ssl.keystore.location=x";
         let secret = "listener.name.a.ssl.key.password=x listener.name.a.ssl.keystore.type=JKS \
                       listener.name.a.plain.sasl.jaas.config=x";
-        let mut old = backup(&format!("{kept} {secret}"), "", &Holds::default());
+        let mut old = backup(&format!("{kept} {secret}"), "", &RetentionHolds::default());
         assert!(omitted(&old).eq(parse(secret).keys().map(String::as_str)));
         restore(&mut old, &parse(""));
         assert_eq!(old.configs, cluster(kept).configs);

@@ -1,5 +1,5 @@
 use super::*;
-use crate::tier::bucket::{BucketError, BucketResult, Condition, Request, Response, Version};
+use crate::tier::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
 
 const INTERVAL_MS: i64 = 30_000;
 
@@ -11,35 +11,35 @@ struct Bucket {
 }
 
 impl Bucket {
-    fn answer(&mut self, request: Request) -> BucketResult {
-        let version = Version(self.puts.to_string());
+    fn answer(&mut self, request: BucketRequest) -> BucketResult {
+        let version = ObjectVersion(self.puts.to_string());
         match request {
-            Request::Get { .. } => {
-                Ok(Response::Object(self.object.clone().ok_or(BucketError::NotFound)?, version))
+            BucketRequest::Get { .. } => {
+                Ok(BucketResponse::Object(self.object.clone().ok_or(BucketError::NotFound)?, version))
             }
-            Request::Put { bytes, condition, .. } => {
-                let holds = self.object.as_ref().map(|_| Condition::Unchanged(version));
-                if condition != holds.unwrap_or(Condition::Absent) {
+            BucketRequest::Put { bytes, condition, .. } => {
+                let holds = self.object.as_ref().map(|_| PutCondition::Unchanged(version));
+                if condition != holds.unwrap_or(PutCondition::Absent) {
                     return Err(BucketError::ConditionFailed);
                 }
                 self.object = Some(bytes);
                 self.puts += 1;
-                Ok(Response::Stored(Version(self.puts.to_string())))
+                Ok(BucketResponse::Stored(ObjectVersion(self.puts.to_string())))
             }
             other => panic!("a writer never sends {other:?}"),
         }
     }
 
     /// Runs a round up to its put, if it has one.
-    fn prepare(&mut self, writer: &mut Writer, own: Head, body: &str) -> Option<Request> {
-        let Next::Ask(get) = writer.begin(0, INTERVAL_MS, own) else { panic!("it reads first") };
-        let Next::Encode(draft) = writer.answered(0, self.answer(get)) else { return None };
-        let Next::Ask(put) = writer.sealed(draft.seal(body.into())) else { return None };
+    fn prepare(&mut self, writer: &mut BackupWriter, own: BackupHeader, body: &str) -> Option<BucketRequest> {
+        let BackupAction::Ask(get) = writer.begin(0, INTERVAL_MS, own) else { panic!("it reads first") };
+        let BackupAction::Encode(draft) = writer.answered(0, self.answer(get)) else { return None };
+        let BackupAction::Ask(put) = writer.sealed(draft.seal(body.into())) else { return None };
         Some(put)
     }
 
     /// Runs a round, and returns the body that the bucket has afterwards.
-    fn round(&mut self, writer: &mut Writer, own: Head, body: &str) -> String {
+    fn round(&mut self, writer: &mut BackupWriter, own: BackupHeader, body: &str) -> String {
         if let Some(put) = self.prepare(writer, own, body) {
             writer.answered(0, self.answer(put));
         }
@@ -47,17 +47,17 @@ impl Bucket {
     }
 }
 
-fn head(generation: u32, epoch: i32, offset: i64) -> Head {
-    Head::of_offsets("cluster", Uuid([7; 16]), Stamp { generation, epoch, offset }, 0)
+fn head(generation: u32, epoch: i32, offset: i64) -> BackupHeader {
+    BackupHeader::of_offsets("cluster", Uuid([7; 16]), BackupVersion { generation, epoch, offset }, 0)
 }
 
-fn writer() -> Writer {
-    Writer::new("key".into(), 0)
+fn writer() -> BackupWriter {
+    BackupWriter::new("key".into(), 0)
 }
 
 #[test]
 fn an_older_writer_never_replaces_a_newer_backup() {
-    let recreated = Head { origin: vec!["another".into()], ..head(2, 9, 900) };
+    let recreated = BackupHeader { origin: vec!["another".into()], ..head(2, 9, 900) };
     for (own, report) in [
         (head(2, 5, 99), None),
         (head(2, 4, 900), None),
@@ -124,9 +124,9 @@ fn failed_requests_are_repeated_soon_and_reported_when_they_last() {
 fn a_backup_that_is_too_large_is_reported_until_one_fits() {
     let mut bucket = Bucket::default();
     let mut writer = writer();
-    let Next::Ask(get) = writer.begin(0, INTERVAL_MS, head(1, 0, 1)) else { panic!("it reads") };
-    assert!(matches!(writer.answered(0, bucket.answer(get)), Next::Encode(_)));
-    assert!(matches!(writer.too_large(0), Next::Done));
+    let BackupAction::Ask(get) = writer.begin(0, INTERVAL_MS, head(1, 0, 1)) else { panic!("it reads") };
+    assert!(matches!(writer.answered(0, bucket.answer(get)), BackupAction::Encode(_)));
+    assert!(matches!(writer.too_large(0), BackupAction::Done));
     assert!(writer.report(0).is_some_and(|it| it.contains("more than 64 MiB")));
     assert_eq!(bucket.round(&mut writer, head(1, 0, 2), "small"), "small");
     assert_eq!(writer.report(0), None);

@@ -5,8 +5,8 @@
 //! new backup from somebody else leaves this round to that writer. So one broker does the work, and
 //! another takes over within two rounds when it dies or loses its access to the bucket.
 
-use super::{Backup, Head, OFFSETS_BYTES_MAX};
-use crate::tier::bucket::{BucketError, BucketResult, Condition, Request, Response, Version};
+use super::{Backup, BackupHeader, OFFSETS_BYTES_MAX};
+use crate::tier::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
 
 /// How many task intervals lie between two rounds. That is a minute by default.
 const ROUND_INTERVALS: i64 = 2;
@@ -19,98 +19,99 @@ const HEAD_BYTES_MAX: u64 = 4096;
 
 /// Why a backup is not replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Problem {
+pub enum BackupProblem {
     /// A request has failed.
     Bucket(BucketError),
     /// The backup in the bucket is damaged, or from a later version of Ringlog.
     Unreadable,
     /// `ringlog restore` has given the bucket to another cluster.
     Restored,
-    /// The backup in the bucket comes from another log; see [`Head::origin`].
+    /// The backup in the bucket comes from another log; see [`BackupHeader::origin`].
     OtherOrigin,
     /// The committed offsets take more than [`OFFSETS_BYTES_MAX`].
     TooLarge,
 }
 
-/// What the caller has to do next for a [`Writer`].
+/// What the caller has to do next for a [`BackupWriter`].
 #[derive(Debug)]
-pub enum Next {
-    /// Send the request, and pass its answer to [`Writer::answered`].
-    Ask(Request),
-    /// Encode the state, call [`Draft::seal`], and pass the result to [`Writer::sealed`].
-    Encode(Box<Draft>),
+pub enum BackupAction {
+    /// Send the request, and pass its answer to [`BackupWriter::answered`].
+    Ask(BucketRequest),
+    /// Encode the state, call [`BackupDraft::seal`], and pass the result to
+    /// [`BackupWriter::sealed`].
+    Encode(Box<BackupDraft>),
     /// The round has ended.
     Done,
 }
 
 /// A backup that lacks only its body.
 #[derive(Debug)]
-pub struct Draft {
+pub struct BackupDraft {
     key: String,
-    head: Head,
-    replaces: Option<(Head, Version)>,
+    head: BackupHeader,
+    replaces: Option<(BackupHeader, ObjectVersion)>,
 }
 
 /// The put of a new backup, or nothing if the bucket has the same state already.
 #[derive(Debug)]
-pub struct Sealed(Option<(Head, Request)>);
+pub struct SealedBackup(Option<(BackupHeader, BucketRequest)>);
 
-impl Draft {
+impl BackupDraft {
     /// Completes the backup. This takes time in proportion to `body`, so a shard must not call it.
-    pub fn seal(self, body: Vec<u8>) -> Sealed {
+    pub fn seal(self, body: Vec<u8>) -> SealedBackup {
         let backup = Backup::new(self.head, body);
         let condition = match self.replaces {
-            None => Condition::Absent,
+            None => PutCondition::Absent,
             // In a new epoch the same state is written again, because that fences the old writer.
             Some((old, _))
                 if is_same_epoch(&old, &backup.head) && old.checksum == backup.head.checksum =>
             {
-                return Sealed(None);
+                return SealedBackup(None);
             }
-            Some((_, version)) => Condition::Unchanged(version),
+            Some((_, version)) => PutCondition::Unchanged(version),
         };
-        let put = Request::Put { key: self.key, bytes: backup.encode(), condition };
-        Sealed(Some((backup.head, put)))
+        let put = BucketRequest::Put { key: self.key, bytes: backup.encode(), condition };
+        SealedBackup(Some((backup.head, put)))
     }
 }
 
-fn is_same_epoch(one: &Head, other: &Head) -> bool {
+fn is_same_epoch(one: &BackupHeader, other: &BackupHeader) -> bool {
     (one.stamp.generation, one.stamp.epoch) == (other.stamp.generation, other.stamp.epoch)
 }
 
 /// What a writer waits for. The head is that of its own state.
 #[derive(Debug)]
-enum Phase {
+enum BackupPhase {
     Idle,
-    Reading(Head),
+    Reading(BackupHeader),
     Encoding,
-    Writing(Head),
+    Writing(BackupHeader),
 }
 
 /// Keeps one backup up to date. All times are milliseconds of the steady clock.
 #[derive(Debug)]
-pub struct Writer {
+pub struct BackupWriter {
     key: String,
-    phase: Phase,
+    phase: BackupPhase,
     /// When the last round began, and the pause between two rounds at that time.
     begun_ms: i64,
     pause_ms: i64,
     /// The head that this writer has last read or written.
-    seen: Option<Head>,
+    seen: Option<BackupHeader>,
     /// When the last successful round began.
     confirmed_ms: i64,
     /// The failure of the last round.
-    problem: Option<Problem>,
+    problem: Option<BackupProblem>,
     /// The time from which that failure is reported.
     report_from_ms: i64,
 }
 
-impl Writer {
+impl BackupWriter {
     /// A writer of the backup under `key`, whose first round is due at once.
-    pub fn new(key: String, now_ms: i64) -> Writer {
-        Writer {
+    pub fn new(key: String, now_ms: i64) -> BackupWriter {
+        BackupWriter {
             key,
-            phase: Phase::Idle,
+            phase: BackupPhase::Idle,
             begun_ms: now_ms,
             pause_ms: 0,
             seen: None,
@@ -132,7 +133,7 @@ impl Writer {
 
     /// Whether the last round has failed. Losing a race against another writer does not count.
     pub fn has_failed(&self) -> bool {
-        let is_race = |it: &Problem| *it == Problem::Bucket(BucketError::ConditionFailed);
+        let is_race = |it: &BackupProblem| *it == BackupProblem::Bucket(BucketError::ConditionFailed);
         self.problem.as_ref().is_some_and(|problem| !is_race(problem))
     }
 
@@ -143,23 +144,23 @@ impl Writer {
         }
         let problem = self.problem.as_ref()?;
         let why = match problem {
-            Problem::Bucket(error) => format!(
+            BackupProblem::Bucket(error) => format!(
                 "A request to the bucket has failed ({error}). Check the bucket and the \
                  credentials; the backups resume by themselves"
             ),
-            Problem::Unreadable => "It is damaged, or from a later version of Ringlog. Delete the \
+            BackupProblem::Unreadable => "It is damaged, or from a later version of Ringlog. Delete the \
                  object, and a new one is written"
                 .into(),
-            Problem::Restored => "Another cluster was restored from the bucket and owns it now. \
+            BackupProblem::Restored => "Another cluster was restored from the bucket and owns it now. \
                  Move the clients to that cluster, and stop this one"
                 .into(),
-            Problem::OtherOrigin => {
+            BackupProblem::OtherOrigin => {
                 "It comes from an earlier cluster with the same id, or from an \
                  earlier __consumer_offsets. If that cluster was lost, stop this one and run \
                  `ringlog restore`. Otherwise delete the object, and a new one is written"
                     .into()
             }
-            Problem::TooLarge => format!(
+            BackupProblem::TooLarge => format!(
                 "The offsets in that partition of __consumer_offsets take more than {} MiB. \
                  Delete groups that are not needed, above all those with very long ids",
                 OFFSETS_BYTES_MAX >> 20
@@ -169,54 +170,55 @@ impl Writer {
     }
 
     /// Begins a round for the state that `own` describes. `interval_ms` is the task interval.
-    pub fn begin(&mut self, now_ms: i64, interval_ms: i64, own: Head) -> Next {
+    pub fn begin(&mut self, now_ms: i64, interval_ms: i64, own: BackupHeader) -> BackupAction {
         self.begun_ms = now_ms;
         self.pause_ms = ROUND_INTERVALS * interval_ms;
-        self.phase = Phase::Reading(own);
-        Next::Ask(Request::Get { key: self.key.clone(), range: Some(0..HEAD_BYTES_MAX) })
+        self.phase = BackupPhase::Reading(own);
+        BackupAction::Ask(BucketRequest::Get { key: self.key.clone(), range: Some(0..HEAD_BYTES_MAX) })
     }
 
-    /// Takes the answer to a [`Next::Ask`].
-    pub fn answered(&mut self, now_ms: i64, answer: BucketResult) -> Next {
-        match (std::mem::replace(&mut self.phase, Phase::Idle), answer) {
-            (Phase::Reading(own), Ok(Response::Object(bytes, version))) => {
-                match Head::split(&bytes) {
+    /// Takes the answer to a [`BackupAction::Ask`].
+    pub fn answered(&mut self, now_ms: i64, answer: BucketResult) -> BackupAction {
+        match (std::mem::replace(&mut self.phase, BackupPhase::Idle), answer) {
+            (BackupPhase::Reading(own), Ok(BucketResponse::Object(bytes, version))) => {
+                match BackupHeader::split(&bytes) {
                     Some((found, _)) => self.compare(now_ms, own, found, version),
-                    None => self.fail(now_ms, Problem::Unreadable),
+                    None => self.fail(now_ms, BackupProblem::Unreadable),
                 }
             }
-            (Phase::Reading(own), Err(BucketError::NotFound)) => self.encode(own, None),
-            (Phase::Writing(own), Ok(_)) => {
+            (BackupPhase::Reading(own), Err(BucketError::NotFound)) => self.encode(own, None),
+            (BackupPhase::Writing(own), Ok(_)) => {
                 self.seen = Some(own);
                 self.succeed()
             }
-            (_, Err(error)) => self.fail(now_ms, Problem::Bucket(error)),
+            (_, Err(error)) => self.fail(now_ms, BackupProblem::Bucket(error)),
             (phase, Ok(_)) => unreachable!("the bucket's response does not fit {phase:?}"),
         }
     }
 
-    /// Takes the result of a [`Next::Encode`].
-    pub fn sealed(&mut self, Sealed(put): Sealed) -> Next {
+    /// Takes the result of a [`BackupAction::Encode`].
+    pub fn sealed(&mut self, SealedBackup(put): SealedBackup) -> BackupAction {
         let Some((own, request)) = put else { return self.succeed() };
-        self.phase = Phase::Writing(own);
-        Next::Ask(request)
+        self.phase = BackupPhase::Writing(own);
+        BackupAction::Ask(request)
     }
 
-    /// Ends a [`Next::Encode`] whose body has passed [`OFFSETS_BYTES_MAX`]. The old backup stays.
-    pub fn too_large(&mut self, now_ms: i64) -> Next {
-        self.phase = Phase::Idle;
-        self.fail(now_ms, Problem::TooLarge)
+    /// Ends a [`BackupAction::Encode`] whose body has passed [`OFFSETS_BYTES_MAX`]. The old backup
+    /// stays.
+    pub fn too_large(&mut self, now_ms: i64) -> BackupAction {
+        self.phase = BackupPhase::Idle;
+        self.fail(now_ms, BackupProblem::TooLarge)
     }
 
-    fn compare(&mut self, now_ms: i64, own: Head, found: Head, version: Version) -> Next {
+    fn compare(&mut self, now_ms: i64, own: BackupHeader, found: BackupHeader, version: ObjectVersion) -> BackupAction {
         let is_related = own.origin.is_empty()
             || found.origin.is_empty()
             || own.origin.iter().any(|id| found.origin.contains(id));
         let has_other_writer = self.seen.replace(found.clone()).is_some_and(|seen| seen != found);
         if found.stamp.generation > own.stamp.generation {
-            self.fail(now_ms, Problem::Restored)
+            self.fail(now_ms, BackupProblem::Restored)
         } else if !is_related {
-            self.fail(now_ms, Problem::OtherOrigin)
+            self.fail(now_ms, BackupProblem::OtherOrigin)
         } else if found.stamp >= own.stamp || (has_other_writer && is_same_epoch(&found, &own)) {
             self.succeed()
         } else {
@@ -224,21 +226,21 @@ impl Writer {
         }
     }
 
-    fn encode(&mut self, head: Head, replaces: Option<(Head, Version)>) -> Next {
-        self.phase = Phase::Encoding;
-        Next::Encode(Box::new(Draft { key: self.key.clone(), head, replaces }))
+    fn encode(&mut self, head: BackupHeader, replaces: Option<(BackupHeader, ObjectVersion)>) -> BackupAction {
+        self.phase = BackupPhase::Encoding;
+        BackupAction::Encode(Box::new(BackupDraft { key: self.key.clone(), head, replaces }))
     }
 
-    fn succeed(&mut self) -> Next {
-        self.phase = Phase::Idle;
+    fn succeed(&mut self) -> BackupAction {
+        self.phase = BackupPhase::Idle;
         self.confirmed_ms = self.begun_ms;
         self.problem = None;
-        Next::Done
+        BackupAction::Done
     }
 
-    fn fail(&mut self, now_ms: i64, problem: Problem) -> Next {
+    fn fail(&mut self, now_ms: i64, problem: BackupProblem) -> BackupAction {
         let mut from_ms = now_ms;
-        if matches!(problem, Problem::Bucket(_)) {
+        if matches!(problem, BackupProblem::Bucket(_)) {
             self.begun_ms = now_ms;
             self.pause_ms = self.pause_ms.min(RETRY_MS_MAX);
             from_ms = if self.problem.is_some() {
@@ -249,6 +251,6 @@ impl Writer {
         }
         self.problem = Some(problem);
         self.report_from_ms = from_ms;
-        Next::Done
+        BackupAction::Done
     }
 }

@@ -7,13 +7,13 @@ use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
 
 /// A verified chunk.
 #[derive(Debug)]
-pub struct Batches<S> {
+pub struct VerifiedBatches<S> {
     pub(super) pieces: Vec<S>,
     /// The aborted transactions that overlap the chunk. With them, a reader needs no index.
     pub(super) aborted: Vec<AbortedTxn>,
 }
 
-impl<S: AsRef<[u8]>> Batches<S> {
+impl<S: AsRef<[u8]>> VerifiedBatches<S> {
     /// The parts of the pieces that hold these bytes of the chunk.
     pub(super) fn parts(&self, bytes: Range<usize>) -> impl Iterator<Item = (&S, Range<usize>)> {
         let mut end = 0;

@@ -7,9 +7,9 @@ use ringlog_metadata::TopicPartition;
 use ringlog_storage::remote_index::{RemoteChunk, RemoteIndex};
 use ringlog_storage::transaction::AbortedTxn;
 
-use super::batches::Batches;
-use crate::tier::bucket::{BucketError, BucketResult, Request, Response, object_in};
-use crate::tier::layout::Keys;
+use super::batches::VerifiedBatches;
+use crate::tier::bucket::{BucketError, BucketResult, BucketRequest, BucketResponse, object_in};
+use crate::tier::layout::ObjectKeys;
 use crate::tier::manifest::{self, Manifest, RemoteSegment};
 
 /// Identifies an index or a chunk.
@@ -37,7 +37,7 @@ impl ItemId {
 
 /// Why a download has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum DownloadFault {
     /// The request has failed, and may succeed later.
     Unavailable(BucketError),
     /// The records have expired since the replica has read its manifest.
@@ -48,45 +48,45 @@ pub enum Fault {
 
 /// What a download has brought.
 #[derive(Debug)]
-pub enum Content<S> {
+pub enum DownloadedContent<S> {
     /// A segment's index.
     Index(RemoteIndex),
     /// A chunk.
-    Chunk(Batches<S>),
+    Chunk(VerifiedBatches<S>),
 }
 
 /// The download of an index or a chunk.
 #[derive(Debug)]
-pub struct Download {
+pub struct RemoteDownload {
     /// What is downloaded.
     pub id: ItemId,
     /// The key of the object.
     pub key: String,
     /// The offsets that are looked up in the index or the chunk.
     pub offsets: Range<i64>,
-    keys: Keys,
+    keys: ObjectKeys,
     chunk: Option<(RemoteChunk, Vec<AbortedTxn>)>,
 }
 
-impl Download {
-    pub(super) fn of_index(id: ItemId, keys: &Keys, segment: &RemoteSegment) -> Download {
+impl RemoteDownload {
+    pub(super) fn of_index(id: ItemId, keys: &ObjectKeys, segment: &RemoteSegment) -> RemoteDownload {
         let key = keys.index(&segment.name);
         let offsets = segment.base_offset..segment.end_offset;
-        Download { id, key, offsets, keys: keys.clone(), chunk: None }
+        RemoteDownload { id, key, offsets, keys: keys.clone(), chunk: None }
     }
 
     /// The download of chunk `number` in the `index` of the segment with this name.
     pub(super) fn of_chunk(
         id: ItemId,
-        keys: &Keys,
+        keys: &ObjectKeys,
         name: &str,
         index: &RemoteIndex,
         number: usize,
-    ) -> Download {
+    ) -> RemoteDownload {
         let chunk = index.chunks[number];
         let end = index.chunks.get(number + 1).map_or(index.offsets.end, |next| next.base_offset);
         let aborted = index.aborted.iter().filter(|it| it.overlaps(chunk.base_offset, end));
-        Download {
+        RemoteDownload {
             id,
             key: keys.part(name, chunk.part),
             offsets: chunk.base_offset..end,
@@ -101,59 +101,60 @@ impl Download {
     }
 
     /// The request for the bucket.
-    pub fn request(&self) -> Request {
+    pub fn request(&self) -> BucketRequest {
         let range = self.chunk.as_ref().map(|(chunk, _)| chunk.range());
-        Request::Get { key: self.key.clone(), range }
+        BucketRequest::Get { key: self.key.clone(), range }
     }
 
-    /// Checks the answer to [`Download::request`]. `keep` copies a chunk's bytes into the memory
-    /// that they stay in.
+    /// Checks the answer to [`RemoteDownload::request`]. `keep` copies a chunk's bytes into the
+    /// memory that they stay in.
     ///
     /// # Errors
-    /// See [`Fault`]. After [`BucketError::NotFound`], send [`Download::manifest_request`].
+    /// See [`DownloadFault`]. After [`BucketError::NotFound`], send
+    /// [`RemoteDownload::manifest_request`].
     pub fn verify<S: AsRef<[u8]>>(
         &mut self,
         answer: BucketResult,
         keep: impl FnOnce(&[u8]) -> Vec<S>,
-    ) -> Result<Content<S>, Fault> {
-        let Response::Object(bytes, _) = answer.map_err(Fault::Unavailable)? else {
-            return Err(Fault::Damaged);
+    ) -> Result<DownloadedContent<S>, DownloadFault> {
+        let BucketResponse::Object(bytes, _) = answer.map_err(DownloadFault::Unavailable)? else {
+            return Err(DownloadFault::Damaged);
         };
         let Some((chunk, aborted)) = &mut self.chunk else {
             let index = RemoteIndex::decode(self.offsets.clone(), &bytes);
             return index
                 .filter(RemoteIndex::is_consistent)
-                .map(Content::Index)
-                .ok_or(Fault::Damaged);
+                .map(DownloadedContent::Index)
+                .ok_or(DownloadFault::Damaged);
         };
         if !chunk.matches(&bytes) {
-            return Err(Fault::Damaged);
+            return Err(DownloadFault::Damaged);
         }
-        let batches = Batches { pieces: keep(&bytes), aborted: std::mem::take(aborted) };
+        let batches = VerifiedBatches { pieces: keep(&bytes), aborted: std::mem::take(aborted) };
         // A reader would take bytes that are no batches for a gap, and skip them.
         let end = batches.headers().try_fold(0, |_, (bytes, header)| {
             let last = header.base_offset.checked_add(header.last_offset_delta.into())?;
             self.offsets.contains(&last).then_some(bytes.end)
         });
-        if end == Some(bytes.len()) { Ok(Content::Chunk(batches)) } else { Err(Fault::Damaged) }
+        if end == Some(bytes.len()) { Ok(DownloadedContent::Chunk(batches)) } else { Err(DownloadFault::Damaged) }
     }
 
     /// The request that shows why the object is missing. The replica's own manifest cannot show
     /// that, because it may be outdated even on a leader that has not heard of its successor yet.
-    pub fn manifest_request(&self) -> Request {
-        Request::get(self.keys.manifest())
+    pub fn manifest_request(&self) -> BucketRequest {
+        BucketRequest::get(self.keys.manifest())
     }
 
-    /// Why the object is missing, according to the answer to [`Download::manifest_request`].
-    pub fn explain(&self, answer: BucketResult) -> Fault {
+    /// Why the object is missing, according to the answer to [`RemoteDownload::manifest_request`].
+    pub fn explain(&self, answer: BucketResult) -> DownloadFault {
         let manifest = match object_in(answer) {
             Ok(found) => found.and_then(|(bytes, _)| manifest::decode::<Manifest>(&bytes)),
-            Err(error) => return Fault::Unavailable(error),
+            Err(error) => return DownloadFault::Unavailable(error),
         };
         match manifest {
-            Some(manifest) if manifest.log_start >= self.offsets.end => Fault::Expired,
-            Some(_) => Fault::Damaged,
-            None => Fault::Unavailable(BucketError::NotFound),
+            Some(manifest) if manifest.log_start >= self.offsets.end => DownloadFault::Expired,
+            Some(_) => DownloadFault::Damaged,
+            None => DownloadFault::Unavailable(BucketError::NotFound),
         }
     }
 }

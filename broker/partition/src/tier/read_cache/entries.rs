@@ -6,8 +6,8 @@ use std::sync::Arc;
 use ringlog_metadata::TopicPartition;
 use ringlog_storage::remote_index::RemoteIndex;
 
-use super::batches::Batches;
-use super::download::{Content, Download, Fault, ItemId};
+use super::batches::VerifiedBatches;
+use super::download::{DownloadedContent, RemoteDownload, DownloadFault, ItemId};
 
 /// How long an entry stays that nobody uses, in milliseconds.
 const UNUSED_MS_MAX: i64 = 30_000;
@@ -28,7 +28,7 @@ const ENTRIES_MAX: usize = 16_384;
 
 /// The memory of a cache, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct CacheLimits {
     /// For chunks, from the moment at which their download begins.
     pub chunk_bytes: usize,
     /// For indexes.
@@ -41,27 +41,27 @@ pub struct Limits {
 
 /// Why a read has found nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Miss {
+pub enum CacheMiss {
     /// A download is queued or in flight.
     Loading,
     /// The manifest ends before the local segments begin.
     Outdated,
     /// The download has failed a moment ago.
-    Failed(Fault),
+    Failed(DownloadFault),
 }
 
 #[derive(Debug)]
-pub(super) enum State<S> {
-    Queued(Box<Download>),
+pub(super) enum CacheEntryState<S> {
+    Queued(Box<RemoteDownload>),
     Loading,
     Index(Arc<RemoteIndex>),
-    Chunk(Batches<S>),
-    Failed(Fault),
+    Chunk(VerifiedBatches<S>),
+    Failed(DownloadFault),
 }
 
 #[derive(Debug)]
-pub(super) struct Entry<S> {
-    pub state: State<S>,
+pub(super) struct CacheEntry<S> {
+    pub state: CacheEntryState<S>,
     /// The offset after those that are looked up in it.
     pub end_offset: i64,
     /// The memory that is charged to its eviction list.
@@ -82,9 +82,9 @@ struct EvictionList {
 }
 
 #[derive(Debug)]
-pub(super) struct Entries<S> {
-    pub limits: Limits,
-    all: BTreeMap<ItemId, Entry<S>>,
+pub(super) struct CacheEntries<S> {
+    pub limits: CacheLimits,
+    all: BTreeMap<ItemId, CacheEntry<S>>,
     indexes: EvictionList,
     chunks: EvictionList,
     /// The downloads that readers wait for. Both queues may hold ids that are no longer queued.
@@ -98,9 +98,9 @@ pub(super) struct Entries<S> {
     in_flight_bytes: usize,
 }
 
-impl<S> Entries<S> {
-    pub fn new(limits: Limits) -> Entries<S> {
-        Entries {
+impl<S> CacheEntries<S> {
+    pub fn new(limits: CacheLimits) -> CacheEntries<S> {
+        CacheEntries {
             limits,
             all: BTreeMap::new(),
             indexes: EvictionList::default(),
@@ -117,7 +117,7 @@ impl<S> Entries<S> {
         if id.chunk.is_some() { &mut self.chunks } else { &mut self.indexes }
     }
 
-    pub fn get(&self, id: ItemId) -> Option<&Entry<S>> {
+    pub fn get(&self, id: ItemId) -> Option<&CacheEntry<S>> {
         self.all.get(&id)
     }
 
@@ -141,15 +141,15 @@ impl<S> Entries<S> {
 
     /// Notes that a reader will probably come for `id`. If there is no such entry, queues the
     /// download that `plan` returns.
-    pub fn expect(&mut self, now_ms: i64, id: ItemId, plan: impl FnOnce() -> Download) {
+    pub fn expect(&mut self, now_ms: i64, id: ItemId, plan: impl FnOnce() -> RemoteDownload) {
         if let Some(entry) = self.all.get(&id) {
             return self.keep(now_ms, id, entry.kept_until_ms.max(now_ms + EXPECTED_MS));
         }
         if self.all.len() < ENTRIES_MAX || self.evict_chunk(now_ms) {
             let download = Box::new(plan());
-            let entry = Entry {
+            let entry = CacheEntry {
                 end_offset: download.offsets.end,
-                state: State::Queued(download),
+                state: CacheEntryState::Queued(download),
                 weight: 0,
                 is_awaited: false,
                 used_ms: now_ms,
@@ -161,25 +161,25 @@ impl<S> Entries<S> {
     }
 
     /// Returns an entry that has arrived. Otherwise notes that a reader waits for it.
-    pub fn demand(&mut self, now_ms: i64, id: ItemId) -> Result<&Entry<S>, Miss> {
-        let entry = self.all.get_mut(&id).ok_or(Miss::Loading)?;
+    pub fn demand(&mut self, now_ms: i64, id: ItemId) -> Result<&CacheEntry<S>, CacheMiss> {
+        let entry = self.all.get_mut(&id).ok_or(CacheMiss::Loading)?;
         entry.used_ms = now_ms;
-        entry.is_awaited = !matches!(entry.state, State::Index(_) | State::Chunk(_));
+        entry.is_awaited = !matches!(entry.state, CacheEntryState::Index(_) | CacheEntryState::Chunk(_));
         match &entry.state {
-            State::Index(_) | State::Chunk(_) => Ok(entry),
-            State::Failed(fault) => Err(Miss::Failed(fault.clone())),
-            State::Queued(_) if !self.urgent.contains_key(&id.topic_partition) => {
+            CacheEntryState::Index(_) | CacheEntryState::Chunk(_) => Ok(entry),
+            CacheEntryState::Failed(fault) => Err(CacheMiss::Failed(fault.clone())),
+            CacheEntryState::Queued(_) if !self.urgent.contains_key(&id.topic_partition) => {
                 self.urgent.insert(id.topic_partition, id);
                 self.demanded.push_back(id);
-                Err(Miss::Loading)
+                Err(CacheMiss::Loading)
             }
-            State::Queued(_) | State::Loading => Err(Miss::Loading),
+            CacheEntryState::Queued(_) | CacheEntryState::Loading => Err(CacheMiss::Loading),
         }
     }
 
     /// Notes a use of an entry, and sets the time until which it is kept.
     pub fn keep(&mut self, now_ms: i64, id: ItemId, until_ms: i64) {
-        let Some(entry) = self.all.get_mut(&id).filter(|it| !matches!(it.state, State::Failed(_)))
+        let Some(entry) = self.all.get_mut(&id).filter(|it| !matches!(it.state, CacheEntryState::Failed(_)))
         else {
             return;
         };
@@ -220,7 +220,7 @@ impl<S> Entries<S> {
         for queue in [&mut self.demanded, &mut self.expected] {
             while let Some(id) = queue.front() {
                 match self.all.get(id).map(|entry| &entry.state) {
-                    Some(State::Queued(download)) => return Some((*id, download.bytes())),
+                    Some(CacheEntryState::Queued(download)) => return Some((*id, download.bytes())),
                     _ => queue.pop_front(),
                 };
             }
@@ -242,11 +242,11 @@ impl<S> Entries<S> {
         Some(bytes)
     }
 
-    pub fn begin_download(&mut self) -> Box<Download> {
+    pub fn begin_download(&mut self) -> Box<RemoteDownload> {
         let (id, bytes) = self.first_queued().expect("room was made for a download");
         self.end_urgency(id);
         let entry = self.all.get_mut(&id).expect("it is queued");
-        let State::Queued(download) = std::mem::replace(&mut entry.state, State::Loading) else {
+        let CacheEntryState::Queued(download) = std::mem::replace(&mut entry.state, CacheEntryState::Loading) else {
             unreachable!("it is queued")
         };
         entry.weight = (self.limits.weight)(bytes);
@@ -259,8 +259,8 @@ impl<S> Entries<S> {
     pub fn ended(
         &mut self,
         now_ms: i64,
-        download: &Download,
-        result: Result<Content<S>, Fault>,
+        download: &RemoteDownload,
+        result: Result<DownloadedContent<S>, DownloadFault>,
     ) -> bool {
         self.requests -= 1;
         self.in_flight_bytes -= download.bytes();
@@ -269,25 +269,25 @@ impl<S> Entries<S> {
         self.chunks.bytes -= entry.weight;
         let kept_ms = match &result {
             Ok(_) => EXPECTED_MS,
-            Err(Fault::Unavailable(_)) => UNAVAILABLE_MS,
-            Err(Fault::Expired | Fault::Damaged) => DAMAGED_MS,
+            Err(DownloadFault::Unavailable(_)) => UNAVAILABLE_MS,
+            Err(DownloadFault::Expired | DownloadFault::Damaged) => DAMAGED_MS,
         };
         entry.used_ms = now_ms;
         entry.kept_until_ms = now_ms + kept_ms;
         (entry.weight, entry.state) = match result {
-            Ok(Content::Chunk(batches)) => (entry.weight, State::Chunk(batches)),
-            Ok(Content::Index(index)) => {
+            Ok(DownloadedContent::Chunk(batches)) => (entry.weight, CacheEntryState::Chunk(batches)),
+            Ok(DownloadedContent::Index(index)) => {
                 let weight = size_of_val(&index.chunks[..]) + size_of_val(&index.aborted[..]);
                 while self.indexes.bytes + weight > self.limits.index_bytes
                     && let Some(&(_, oldest)) = self.indexes.order.first()
                 {
                     self.remove(oldest);
                 }
-                (weight, State::Index(Arc::new(index)))
+                (weight, CacheEntryState::Index(Arc::new(index)))
             }
-            Err(fault) => (0, State::Failed(fault)),
+            Err(fault) => (0, CacheEntryState::Failed(fault)),
         };
-        if !matches!(entry.state, State::Failed(_)) {
+        if !matches!(entry.state, CacheEntryState::Failed(_)) {
             let list = self.list(download.id);
             list.order.insert((entry.kept_until_ms, download.id));
             list.bytes += entry.weight;
@@ -298,11 +298,11 @@ impl<S> Entries<S> {
 
     pub fn expire(&mut self, now_ms: i64) -> Vec<TopicPartition> {
         let has_room = self.all.len() < ENTRIES_MAX / 2;
-        let is_over = |(id, entry): &(&ItemId, &Entry<S>)| match entry.state {
-            State::Loading => false,
-            State::Failed(_) => entry.kept_until_ms <= now_ms,
-            State::Queued(_) if !self.is_urgent(**id) => entry.kept_until_ms <= now_ms,
-            State::Index(_) | State::Chunk(_) if entry.is_awaited && has_room => {
+        let is_over = |(id, entry): &(&ItemId, &CacheEntry<S>)| match entry.state {
+            CacheEntryState::Loading => false,
+            CacheEntryState::Failed(_) => entry.kept_until_ms <= now_ms,
+            CacheEntryState::Queued(_) if !self.is_urgent(**id) => entry.kept_until_ms <= now_ms,
+            CacheEntryState::Index(_) | CacheEntryState::Chunk(_) if entry.is_awaited && has_room => {
                 entry.used_ms + AWAITED_MS_MAX <= now_ms
             }
             _ => entry.used_ms + UNUSED_MS_MAX <= now_ms,
@@ -311,13 +311,13 @@ impl<S> Entries<S> {
         let mut retries = Vec::new();
         for id in over {
             let entry = &self.all[&id];
-            if entry.is_awaited && matches!(entry.state, State::Failed(_) | State::Queued(_)) {
+            if entry.is_awaited && matches!(entry.state, CacheEntryState::Failed(_) | CacheEntryState::Queued(_)) {
                 retries.push(id.topic_partition);
             }
             self.remove(id);
         }
         let is_queued =
-            |id: &ItemId| self.all.get(id).is_some_and(|it| matches!(it.state, State::Queued(_)));
+            |id: &ItemId| self.all.get(id).is_some_and(|it| matches!(it.state, CacheEntryState::Queued(_)));
         self.demanded.retain(is_queued);
         self.expected.retain(is_queued);
         retries.dedup();

@@ -17,7 +17,7 @@ const IDLE_MS_MAX: i64 = 5000;
 const READERS_MAX: usize = 4096;
 
 #[derive(Debug)]
-struct Reader {
+struct SequentialReader {
     /// Where its last read began. A fetch may discard that read and repeat it.
     from: i64,
     /// The bytes that it has read in order before its last read, and in that read.
@@ -27,14 +27,14 @@ struct Reader {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Readers {
+pub(super) struct SequentialReaders {
     /// By the offset at which each is expected next.
-    all: BTreeMap<(TopicPartition, i64), Reader>,
+    all: BTreeMap<(TopicPartition, i64), SequentialReader>,
     /// How many of them have continued a read.
     sequential: usize,
 }
 
-impl Readers {
+impl SequentialReaders {
     /// Notes a read of `bytes` at these `offsets`, which are empty after a miss. Returns how many
     /// bytes to read ahead, if all readers together may have `shared_bytes`.
     pub fn note(
@@ -58,14 +58,14 @@ impl Readers {
         };
         self.remove(topic_partition, offsets.end);
         let reader =
-            Reader { from: offsets.start, earlier_bytes, last_bytes: bytes, used_ms: now_ms };
+            SequentialReader { from: offsets.start, earlier_bytes, last_bytes: bytes, used_ms: now_ms };
         self.all.insert((topic_partition, offsets.end), reader);
         self.sequential += usize::from(earlier_bytes > 0);
         let share = shared_bytes / self.sequential.max(1);
         earlier_bytes.saturating_mul(AHEAD_FACTOR).min(AHEAD_BYTES_MAX).min(share)
     }
 
-    fn remove(&mut self, topic_partition: TopicPartition, offset: i64) -> Option<Reader> {
+    fn remove(&mut self, topic_partition: TopicPartition, offset: i64) -> Option<SequentialReader> {
         let reader = self.all.remove(&(topic_partition, offset))?;
         self.sequential -= usize::from(reader.earlier_bytes > 0);
         Some(reader)

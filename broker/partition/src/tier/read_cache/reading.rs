@@ -9,11 +9,11 @@ use ringlog_storage::OpenBatch;
 use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::transaction::AbortedTxn;
 
-use super::batches::Batches;
-use super::download::{Content, Download, Fault, ItemId};
-use super::entries::{EXPECTED_MS, Entries, Limits, Miss, State};
-use super::readers::Readers;
-use crate::tier::layout::Keys;
+use super::batches::VerifiedBatches;
+use super::download::{DownloadedContent, RemoteDownload, DownloadFault, ItemId};
+use super::entries::{EXPECTED_MS, CacheEntries, CacheLimits, CacheMiss, CacheEntryState};
+use super::readers::SequentialReaders;
+use crate::tier::layout::ObjectKeys;
 use crate::tier::manifest::{Manifest, RemoteSegment};
 
 /// The most segments that are read ahead of one reader. It matters only if they are tiny.
@@ -25,11 +25,11 @@ const REPORT_INTERVAL_MS: i64 = 30_000;
 
 /// The replica that reads.
 #[derive(Clone, Copy, Debug)]
-pub struct Source<'a> {
+pub struct ReadingReplica<'a> {
     /// Its partition.
     pub topic_partition: TopicPartition,
     /// The keys of its objects.
-    pub keys: &'a Keys,
+    pub keys: &'a ObjectKeys,
     /// Its manifest. No read may begin below the manifest's log start offset.
     pub manifest: &'a Manifest,
     /// The offset from which the replica has the records on its disk.
@@ -38,21 +38,21 @@ pub struct Source<'a> {
     pub now_ms: i64,
 }
 
-impl<'a> Source<'a> {
+impl<'a> ReadingReplica<'a> {
     /// The segments that hold the offsets from `from` to the local start offset.
     fn segments(&self, from: i64) -> impl Iterator<Item = &'a RemoteSegment> + use<'a> {
         let end = if from < self.local_start { self.local_start } else { i64::MIN };
         self.manifest.segments_from(from).take_while(move |it| it.base_offset < end)
     }
 
-    fn check_complete(&self) -> Result<(), Miss> {
-        if self.manifest.end_offset < self.local_start { Err(Miss::Outdated) } else { Ok(()) }
+    fn check_complete(&self) -> Result<(), CacheMiss> {
+        if self.manifest.end_offset < self.local_start { Err(CacheMiss::Outdated) } else { Ok(()) }
     }
 }
 
 /// Whole batches from the cache.
 #[derive(Debug)]
-pub struct Records<S> {
+pub struct RemoteRecords<S> {
     /// The batches' bytes in order, each as a range of a piece of memory.
     pub parts: Vec<(S, Range<usize>)>,
     /// The total length of the parts.
@@ -66,27 +66,27 @@ pub struct Records<S> {
 
 /// An index or a chunk that was found damaged.
 #[derive(Debug)]
-struct Damage {
+struct DamagedObject {
     key: String,
     end_offset: i64,
 }
 
 /// A shard's cache of the bucket. `S` is a piece of memory that is cheap to clone.
 #[derive(Debug)]
-pub struct Cache<S> {
-    entries: Entries<S>,
-    readers: Readers,
-    damaged: BTreeMap<ItemId, Damage>,
+pub struct RemoteReadCache<S> {
+    entries: CacheEntries<S>,
+    readers: SequentialReaders,
+    damaged: BTreeMap<ItemId, DamagedObject>,
     next_report_ms: i64,
 }
 
-impl<S: AsRef<[u8]> + Clone> Cache<S> {
+impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
     /// An empty cache.
-    pub fn new(limits: Limits) -> Cache<S> {
-        let entries = Entries::new(limits);
-        Cache {
+    pub fn new(limits: CacheLimits) -> RemoteReadCache<S> {
+        let entries = CacheEntries::new(limits);
+        RemoteReadCache {
             entries,
-            readers: Readers::default(),
+            readers: SequentialReaders::default(),
             damaged: BTreeMap::new(),
             next_report_ms: i64::MIN,
         }
@@ -94,7 +94,7 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
 
     /// The bytes that indexes and chunks take now, and their limit.
     pub fn memory(&self) -> (usize, usize) {
-        let Limits { chunk_bytes, index_bytes, .. } = self.entries.limits;
+        let CacheLimits { chunk_bytes, index_bytes, .. } = self.entries.limits;
         (self.entries.memory_bytes(), chunk_bytes + index_bytes)
     }
 
@@ -114,9 +114,9 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         self.entries.make_room(now_ms)
     }
 
-    /// Begins the download for which [`Cache::make_room`] has just made room. The caller must pass
-    /// its result to [`Cache::ended`].
-    pub fn begin_download(&mut self) -> Box<Download> {
+    /// Begins the download for which [`RemoteReadCache::make_room`] has just made room. The caller
+    /// must pass its result to [`RemoteReadCache::ended`].
+    pub fn begin_download(&mut self) -> Box<RemoteDownload> {
         self.entries.begin_download()
     }
 
@@ -129,15 +129,15 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
     pub fn ended(
         &mut self,
         now_ms: i64,
-        download: &Download,
-        result: Result<Content<S>, Fault>,
+        download: &RemoteDownload,
+        result: Result<DownloadedContent<S>, DownloadFault>,
     ) -> bool {
         match result {
             Ok(_) => drop(self.damaged.remove(&download.id)),
-            Err(Fault::Damaged) if self.damaged.len() < DAMAGED_MAX => {
+            Err(DownloadFault::Damaged) if self.damaged.len() < DAMAGED_MAX => {
                 self.damaged.insert(
                     download.id,
-                    Damage { key: download.key.clone(), end_offset: download.offsets.end },
+                    DamagedObject { key: download.key.clone(), end_offset: download.offsets.end },
                 );
             }
             Err(_) => {}
@@ -173,13 +173,13 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
 
     fn index(
         &mut self,
-        source: &Source<'_>,
+        source: &ReadingReplica<'_>,
         segment: &RemoteSegment,
-    ) -> Result<Arc<RemoteIndex>, Miss> {
+    ) -> Result<Arc<RemoteIndex>, CacheMiss> {
         let id = ItemId::index(source.topic_partition, segment);
         let now_ms = source.now_ms;
-        self.entries.expect(now_ms, id, || Download::of_index(id, source.keys, segment));
-        let State::Index(index) = &self.entries.demand(now_ms, id)?.state else {
+        self.entries.expect(now_ms, id, || RemoteDownload::of_index(id, source.keys, segment));
+        let CacheEntryState::Index(index) = &self.entries.demand(now_ms, id)?.state else {
             unreachable!("the id is that of an index")
         };
         let index = Arc::clone(index);
@@ -189,22 +189,22 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
 
     fn expect_chunk(
         &mut self,
-        source: &Source<'_>,
+        source: &ReadingReplica<'_>,
         segment: &RemoteSegment,
         index: &RemoteIndex,
         number: usize,
     ) -> ItemId {
         let id = ItemId::index(source.topic_partition, segment)
             .chunk_at(index.chunks[number].base_offset);
-        let plan = || Download::of_chunk(id, source.keys, &segment.name, index, number);
+        let plan = || RemoteDownload::of_chunk(id, source.keys, &segment.name, index, number);
         self.entries.expect(source.now_ms, id, plan);
         id
     }
 
     /// The batches of a chunk that a reader needs, and the offset after the chunk.
-    fn chunk(&mut self, source: &Source<'_>, id: ItemId) -> Result<(&Batches<S>, i64), Miss> {
+    fn chunk(&mut self, source: &ReadingReplica<'_>, id: ItemId) -> Result<(&VerifiedBatches<S>, i64), CacheMiss> {
         let entry = self.entries.demand(source.now_ms, id)?;
-        let State::Chunk(batches) = &entry.state else { unreachable!("the id is that of a chunk") };
+        let CacheEntryState::Chunk(batches) = &entry.state else { unreachable!("the id is that of a chunk") };
         Ok((batches, entry.end_offset))
     }
 
@@ -216,16 +216,16 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
     /// The first batch is not in the cache.
     pub fn read(
         &mut self,
-        source: &Source<'_>,
+        source: &ReadingReplica<'_>,
         offsets: Range<i64>,
         bytes_max: usize,
         min_one: bool,
-    ) -> Result<Records<S>, Miss> {
+    ) -> Result<RemoteRecords<S>, CacheMiss> {
         let from = offsets.start;
         let mut records =
-            Records { parts: Vec::new(), bytes: 0, aborted: Vec::new(), next_offset: from };
+            RemoteRecords { parts: Vec::new(), bytes: 0, aborted: Vec::new(), next_offset: from };
         let filled = self.fill(source, &mut records, offsets.end, bytes_max, min_one);
-        if matches!(filled, Ok(()) | Err(Miss::Loading)) {
+        if matches!(filled, Ok(()) | Err(CacheMiss::Loading)) {
             let read = from..records.next_offset;
             // The other half of the memory is for the chunks that readers wait for.
             let shared_bytes = self.entries.limits.chunk_bytes / 2;
@@ -246,12 +246,12 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
     /// Adds the batches of one chunk after the other. Only the first batch is worth waiting for.
     fn fill(
         &mut self,
-        source: &Source<'_>,
-        records: &mut Records<S>,
+        source: &ReadingReplica<'_>,
+        records: &mut RemoteRecords<S>,
         upto: i64,
         bytes_max: usize,
         min_one: bool,
-    ) -> Result<(), Miss> {
+    ) -> Result<(), CacheMiss> {
         while records.next_offset < upto.min(source.local_start) {
             let from = records.next_offset;
             let segment = source.segments(records.next_offset).next();
@@ -259,10 +259,10 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
                 self.entries.chunk_for(ItemId::index(source.topic_partition, it), from)
             });
             let entry = known.and_then(|id| self.entries.get(id));
-            if records.bytes > 0 && !entry.is_some_and(|it| matches!(it.state, State::Chunk(_))) {
+            if records.bytes > 0 && !entry.is_some_and(|it| matches!(it.state, CacheEntryState::Chunk(_))) {
                 break;
             }
-            let segment = segment.ok_or(Miss::Outdated)?;
+            let segment = segment.ok_or(CacheMiss::Outdated)?;
             let Some(id) = known else {
                 let index = self.index(source, segment)?;
                 match index.chunk_for(from) {
@@ -289,15 +289,15 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
     }
 
     /// Queues the downloads of the chunks from offset `from` on, as far as they fit into `bytes`.
-    fn read_ahead(&mut self, source: &Source<'_>, from: i64, mut bytes: usize) {
+    fn read_ahead(&mut self, source: &ReadingReplica<'_>, from: i64, mut bytes: usize) {
         let weight = self.entries.limits.weight;
         for segment in source.segments(from).take(AHEAD_SEGMENTS_MAX) {
             if bytes == 0 {
                 return;
             }
             let id = ItemId::index(source.topic_partition, segment);
-            self.entries.expect(source.now_ms, id, || Download::of_index(id, source.keys, segment));
-            let Some(State::Index(index)) = self.entries.get(id).map(|entry| &entry.state) else {
+            self.entries.expect(source.now_ms, id, || RemoteDownload::of_index(id, source.keys, segment));
+            let Some(CacheEntryState::Index(index)) = self.entries.get(id).map(|entry| &entry.state) else {
                 bytes = bytes.saturating_sub(segment.bytes as usize);
                 continue;
             };
@@ -321,10 +321,10 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
     /// Something is not in the cache.
     pub fn batch_for_timestamp(
         &mut self,
-        source: &Source<'_>,
+        source: &ReadingReplica<'_>,
         target: i64,
         from: i64,
-    ) -> Result<Option<OpenBatch>, Miss> {
+    ) -> Result<Option<OpenBatch>, CacheMiss> {
         for segment in source.segments(from).filter(|it| it.max_timestamp >= target) {
             let index = self.index(source, segment)?;
             let numbers = index.chunk_for(from).unwrap_or(0)..index.chunks.len();
@@ -351,10 +351,10 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
     /// Something is not in the cache.
     pub fn max_timestamp(
         &mut self,
-        source: &Source<'_>,
+        source: &ReadingReplica<'_>,
         from: i64,
         known: i64,
-    ) -> Result<i64, Miss> {
+    ) -> Result<i64, CacheMiss> {
         source.check_complete()?;
         let whole = source.segments(from).filter(|it| it.base_offset >= from);
         let max = whole.map(|it| it.max_timestamp).fold(known, i64::max);
@@ -376,10 +376,10 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
     }
 }
 
-impl<S: AsRef<[u8]> + Clone> Records<S> {
-    /// Adds the next batches of a chunk within the limits of [`Cache::read`]. Returns whether the
-    /// chunk has no more.
-    fn take(&mut self, batches: &Batches<S>, upto: i64, bytes_max: usize, min_one: bool) -> bool {
+impl<S: AsRef<[u8]> + Clone> RemoteRecords<S> {
+    /// Adds the next batches of a chunk within the limits of [`RemoteReadCache::read`]. Returns
+    /// whether the chunk has no more.
+    fn take(&mut self, batches: &VerifiedBatches<S>, upto: i64, bytes_max: usize, min_one: bool) -> bool {
         let from = self.next_offset;
         let mut rest = batches.headers().skip_while(|(_, it)| it.last_offset() < from).peekable();
         let start = rest.peek().map_or(0, |(bytes, _)| bytes.start);

@@ -8,8 +8,8 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 
 use super::*;
-use crate::tier::bucket::{BucketError, BucketResult, Request, Response, Version};
-use crate::tier::layout::Keys;
+use crate::tier::bucket::{BucketError, BucketResult, BucketRequest, BucketResponse, ObjectVersion};
+use crate::tier::layout::ObjectKeys;
 use crate::tier::manifest::{self, Manifest, RemoteSegment};
 
 /// The memory that each chunk takes, whatever its size. A chunk of 4 batches has nearly as much.
@@ -25,8 +25,8 @@ fn batch(offset: i64, timestamp: i64) -> Vec<u8> {
 
 /// A cache, and a bucket that answers when it is told to. All partitions have the same objects.
 struct World {
-    cache: Cache<Vec<u8>>,
-    keys: Keys,
+    cache: RemoteReadCache<Vec<u8>>,
+    keys: ObjectKeys,
     manifest: Manifest,
     objects: BTreeMap<String, Vec<u8>>,
     local_start: i64,
@@ -41,10 +41,10 @@ impl World {
     fn new(chunks: usize) -> World {
         let weight = |bytes| if bytes == 0 { 0 } else { WEIGHT };
         let chunk_bytes = chunks * WEIGHT;
-        let limits = Limits { chunk_bytes, index_bytes: 1 << 20, in_flight_bytes: 1 << 20, weight };
+        let limits = CacheLimits { chunk_bytes, index_bytes: 1 << 20, in_flight_bytes: 1 << 20, weight };
         World {
-            cache: Cache::new(limits),
-            keys: Keys::new(Uuid::ZERO, 0),
+            cache: RemoteReadCache::new(limits),
+            keys: ObjectKeys::new(Uuid::ZERO, 0),
             manifest: Manifest::default(),
             objects: BTreeMap::new(),
             local_start: 0,
@@ -102,14 +102,14 @@ impl World {
         self.objects.insert(self.keys.manifest(), manifest::encode(&self.manifest));
     }
 
-    fn answer(&self, request: Request) -> BucketResult {
-        let Request::Get { key, range } = request else { panic!("a reader only gets") };
+    fn answer(&self, request: BucketRequest) -> BucketResult {
+        let BucketRequest::Get { key, range } = request else { panic!("a reader only gets") };
         if self.is_down {
             return Err(BucketError::Failed("down".into()));
         }
         let bytes = self.objects.get(&key).ok_or(BucketError::NotFound)?;
         let range = range.map_or(0..bytes.len(), |it| it.start as usize..it.end as usize);
-        Ok(Response::Object(bytes[range].to_vec(), Version::default()))
+        Ok(BucketResponse::Object(bytes[range].to_vec(), ObjectVersion::default()))
     }
 
     /// Begins all downloads that may begin, and then ends them. Returns how many there were.
@@ -132,32 +132,32 @@ impl World {
         count
     }
 
-    fn ask<T>(&mut self, index: i32, ask: impl Fn(&mut Cache<Vec<u8>>, &Source<'_>) -> T) -> T {
+    fn ask<T>(&mut self, index: i32, ask: impl Fn(&mut RemoteReadCache<Vec<u8>>, &ReadingReplica<'_>) -> T) -> T {
         let World { keys, manifest, local_start, now_ms, cache, .. } = self;
         let topic_partition = TopicPartition { topic: Uuid::ZERO, index };
         let local_start = *local_start;
-        ask(cache, &Source { topic_partition, keys, manifest, local_start, now_ms: *now_ms })
+        ask(cache, &ReadingReplica { topic_partition, keys, manifest, local_start, now_ms: *now_ms })
     }
 
     /// Repeats a question about partition 0 until no download is missing.
     fn wait<T>(
         &mut self,
-        ask: impl Fn(&mut Cache<Vec<u8>>, &Source<'_>) -> Result<T, Miss>,
-    ) -> Result<T, Miss> {
+        ask: impl Fn(&mut RemoteReadCache<Vec<u8>>, &ReadingReplica<'_>) -> Result<T, CacheMiss>,
+    ) -> Result<T, CacheMiss> {
         loop {
             match self.ask(0, &ask) {
-                Err(Miss::Loading) => assert!(self.round_trip() > 0, "the reader waits in vain"),
+                Err(CacheMiss::Loading) => assert!(self.round_trip() > 0, "the reader waits in vain"),
                 result => return result,
             }
         }
     }
 
     /// One attempt to read a chunk's worth of batches. Returns their offsets.
-    fn try_read(&mut self, index: i32, from: i64) -> Result<Vec<i64>, Miss> {
+    fn try_read(&mut self, index: i32, from: i64) -> Result<Vec<i64>, CacheMiss> {
         self.ask(index, |cache, it| cache.read(it, from..i64::MAX, WEIGHT, true)).map(offsets)
     }
 
-    fn read(&mut self, range: Range<i64>, bytes_max: usize) -> Result<Vec<i64>, Miss> {
+    fn read(&mut self, range: Range<i64>, bytes_max: usize) -> Result<Vec<i64>, CacheMiss> {
         self.wait(|cache, it| cache.read(it, range.clone(), bytes_max, true)).map(offsets)
     }
 
@@ -167,7 +167,7 @@ impl World {
     }
 }
 
-fn offsets(records: Records<Vec<u8>>) -> Vec<i64> {
+fn offsets(records: RemoteRecords<Vec<u8>>) -> Vec<i64> {
     let bytes: Vec<u8> =
         records.parts.iter().flat_map(|(piece, part)| &piece[part.clone()]).copied().collect();
     assert_eq!(bytes.len(), records.bytes);
@@ -199,7 +199,7 @@ fn a_read_returns_whole_batches_within_its_limits() {
 fn readers_share_a_download_and_a_sample_reads_nothing_ahead() {
     let mut world = World::dense(8, 1);
     for _ in 0..2 {
-        assert_eq!([4, 7].map(|from| world.try_read(0, from)), [const { Err(Miss::Loading) }; 2]);
+        assert_eq!([4, 7].map(|from| world.try_read(0, from)), [const { Err(CacheMiss::Loading) }; 2]);
         assert_eq!(world.round_trip(), 1);
     }
     assert_eq!(world.try_read(0, 4), Ok(vec![4, 5, 6, 7]));
@@ -252,11 +252,11 @@ fn readers_share_the_memory_fairly_even_if_they_outnumber_its_chunks() {
 fn a_missed_chunk_stays_for_its_reader_even_if_it_exceeds_the_limit() {
     let mut world = World::dense(0, 1);
     for _ in 0..2 {
-        assert_eq!(world.try_read(0, 0), Err(Miss::Loading));
+        assert_eq!(world.try_read(0, 0), Err(CacheMiss::Loading));
         world.round_trip();
     }
     world.pass(1999);
-    assert_eq!((world.try_read(0, 20), world.round_trip()), (Err(Miss::Loading), 0));
+    assert_eq!((world.try_read(0, 20), world.round_trip()), (Err(CacheMiss::Loading), 0));
     world.pass(1);
     assert_eq!(world.read(20..21, 1), Ok(vec![20]));
     world.pass(30_000);
@@ -293,7 +293,7 @@ fn gaps_and_segments_without_chunks_are_passed() {
     let rest = world.wait(|cache, it| cache.read(it, 26..99, usize::MAX, true)).unwrap();
     assert_eq!((rest.bytes, rest.next_offset), (0, 40));
     world.local_start = 50;
-    assert_eq!(world.read(26..99, 1), Err(Miss::Outdated), "a short manifest is no gap");
+    assert_eq!(world.read(26..99, 1), Err(CacheMiss::Outdated), "a short manifest is no gap");
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn a_read_lists_each_overlapping_aborted_transaction_once() {
 fn a_failed_download_is_repeated_after_a_pause() {
     let mut world = World::dense(8, 1);
     world.is_down = true;
-    assert!(matches!(world.read(0..1, 1), Err(Miss::Failed(Fault::Unavailable(_)))));
+    assert!(matches!(world.read(0..1, 1), Err(CacheMiss::Failed(DownloadFault::Unavailable(_)))));
     assert_eq!((world.pass(1).len(), world.round_trip()), (0, 0));
     world.is_down = false;
     assert_eq!(world.pass(1000).len(), 1, "the reader is woken");
@@ -329,7 +329,7 @@ fn a_failed_download_is_repeated_after_a_pause() {
 #[test]
 fn only_the_latest_manifest_tells_damage_from_expiry() {
     let mut world = World::dense(8, 3);
-    let damaged = Err(Miss::Failed(Fault::Damaged));
+    let damaged = Err(CacheMiss::Failed(DownloadFault::Damaged));
     let [first, second, third] = ["s0", "s40", "s80"].map(|name| world.keys.part(name, 0));
     let mut latest = world.manifest.clone();
     latest.advance_log_start(40);
@@ -338,7 +338,7 @@ fn only_the_latest_manifest_tells_damage_from_expiry() {
     let bytes = world.objects.remove(&second).unwrap();
     // The batch's own CRC does not cover its offset.
     world.objects.get_mut(&third).unwrap()[7] ^= 1;
-    assert_eq!(world.read(0..99, 1), Err(Miss::Failed(Fault::Expired)));
+    assert_eq!(world.read(0..99, 1), Err(CacheMiss::Failed(DownloadFault::Expired)));
     assert_eq!((world.read(40..99, 1), world.read(80..99, 1)), (damaged.clone(), damaged));
     assert_eq!(world.read(84..99, 1), Ok(vec![84]), "the other chunks of the object are intact");
     assert_eq!(world.cache.damaged().count(), 2);

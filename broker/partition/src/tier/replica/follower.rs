@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use ringlog_storage::Memory;
+use ringlog_storage::ChunkAllocator;
 
-use super::problem::Problem;
-use super::state::{Relation, Replica, Task, producers_in};
+use super::problem::TierProblem;
+use super::state::{ManifestRelation, TieringReplica, TierTask, producers_in};
 use crate::tier::bucket::BucketResult;
 use crate::tier::manifest::Manifest;
-use crate::tier::reader::Read;
+use crate::tier::reader::ManifestRead;
 
-impl<M: Memory> Replica<'_, M> {
+impl<M: ChunkAllocator> TieringReplica<'_, M> {
     pub(super) fn poll_follower(&mut self) {
         self.log.roll_for_upload(self.context.wall_ms, self.high_watermark);
         if !self.is_free() {
@@ -31,17 +31,17 @@ impl<M: Memory> Replica<'_, M> {
 
     pub(super) fn continue_follower(
         &mut self,
-        task: Task,
+        task: TierTask,
         answer: BucketResult,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), TierProblem> {
         match task {
-            Task::ReadManifest(reader) => match self.read_on(reader, answer)? {
-                Read::More => return Ok(()),
-                Read::Missing if self.log.starts_remotely() => return Err(Problem::NoManifest),
-                Read::Missing => self.tier.problem = None,
-                Read::Found(manifest, _) => self.follow(&Arc::new(manifest)),
+            TierTask::ReadManifest(reader) => match self.read_on(reader, answer)? {
+                ManifestRead::More => return Ok(()),
+                ManifestRead::Missing if self.log.starts_remotely() => return Err(TierProblem::NoManifest),
+                ManifestRead::Missing => self.tier.problem = None,
+                ManifestRead::Found(manifest, _) => self.follow(&Arc::new(manifest)),
             },
-            Task::ReadProducers => {
+            TierTask::ReadProducers => {
                 // Without the producers, this replica could not recognise duplicates as a leader.
                 let found = self.tier.manifest.clone().zip(producers_in(answer)?);
                 if let Some((manifest, producers)) = found.filter(|(it, _)| self.may_skip(it)) {
@@ -70,7 +70,7 @@ impl<M: Memory> Replica<'_, M> {
     /// Frees the disk. The caller has just read the manifest, or checked one of its segments.
     pub(super) fn free_as_follower(&mut self) {
         if let Some(manifest) = self.tier.manifest.clone()
-            && self.relation(&manifest) == Relation::Agrees
+            && self.relation(&manifest) == ManifestRelation::Agrees
             && self.free_local(&manifest)
         {
             self.tier.note_progress();
@@ -80,7 +80,7 @@ impl<M: Memory> Replica<'_, M> {
     /// Only the present leader's claim proves that its log continues the bucket's. Without that
     /// proof, the leader might have the follower truncate again after each skip.
     fn may_skip(&self, manifest: &Manifest) -> bool {
-        self.relation(manifest) == Relation::Behind
+        self.relation(manifest) == ManifestRelation::Behind
             && !self.tier.role.is_in_sync
             && manifest.leader_epoch == self.tier.role.leader_epoch
             && self.lacks_more_than_it_has(manifest)

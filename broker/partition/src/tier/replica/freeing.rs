@@ -7,14 +7,14 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_storage::Memory;
+use ringlog_storage::ChunkAllocator;
 
-use super::problem::Problem;
-use super::state::{Check, Command, Failure, PAUSE_MS_MIN, Purpose, Replica, Ticket};
-use crate::tier::bucket::{BucketResult, Request, Response};
+use super::problem::TierProblem;
+use super::state::{RemoteSegmentCheck, TierCommand, TierFailure, PAUSE_MS_MIN, TierRequestPurpose, TieringReplica, TierRequestTicket};
+use crate::tier::bucket::{BucketResult, BucketRequest, BucketResponse};
 use crate::tier::manifest::Manifest;
 
-impl<M: Memory> Replica<'_, M> {
+impl<M: ChunkAllocator> TieringReplica<'_, M> {
     /// Deletes the local segments that have passed their local retention and are checked, and
     /// begins the next check. `manifest` must agree with the log. Returns whether any were deleted.
     pub(super) fn free_local(&mut self, manifest: &Manifest) -> bool {
@@ -32,9 +32,9 @@ impl<M: Memory> Replica<'_, M> {
             && checks.in_flight.is_none()
             && checks.resumes_ms <= context.now_ms
         {
-            let ticket = Ticket { purpose: Purpose::Check, ..self.tier.ticket() };
-            let request = Request::get(self.tier.keys.index(&segment.name));
-            self.ask_for_check(Check { ticket, segment: segment.clone(), parts: None }, request);
+            let ticket = TierRequestTicket { purpose: TierRequestPurpose::Check, ..self.tier.ticket() };
+            let request = BucketRequest::get(self.tier.keys.index(&segment.name));
+            self.ask_for_check(RemoteSegmentCheck { ticket, segment: segment.clone(), parts: None }, request);
         }
         let checked = unchecked.map_or(excess, |it| it.base_offset);
         let has_freed = self.log.free_local(context.wall_ms, checked);
@@ -42,13 +42,13 @@ impl<M: Memory> Replica<'_, M> {
         has_freed
     }
 
-    fn ask_for_check(&mut self, check: Check, request: Request) {
-        self.out.push(Command::Ask(check.ticket, request));
+    fn ask_for_check(&mut self, check: RemoteSegmentCheck, request: BucketRequest) {
+        self.out.push(TierCommand::Ask(check.ticket, request));
         self.tier.checks.in_flight = Some(check);
     }
 
     /// Takes the answer to a request of a check. A failure stops no upload.
-    pub(super) fn check_answered(&mut self, ticket: Ticket, answer: BucketResult) {
+    pub(super) fn check_answered(&mut self, ticket: TierRequestTicket, answer: BucketResult) {
         if let Some(check) = self.tier.checks.in_flight.take_if(|it| it.ticket == ticket)
             && let Err(problem) = self.continue_check(check, answer)
         {
@@ -56,28 +56,28 @@ impl<M: Memory> Replica<'_, M> {
             let now_ms = self.context.now_ms;
             let since_ms = checks.problem.take().map_or(now_ms, |it| it.since_ms);
             let pause_ms = (now_ms - since_ms).max(PAUSE_MS_MIN).min(self.context.interval_ms);
-            checks.problem = Some(Failure { problem, since_ms });
+            checks.problem = Some(TierFailure { problem, since_ms });
             checks.resumes_ms = now_ms + pause_ms;
             // The failure may last for days, and the earlier results would be outdated by then.
             checks.passed_below = 0;
         }
     }
 
-    fn continue_check(&mut self, check: Check, answer: BucketResult) -> Result<(), Problem> {
+    fn continue_check(&mut self, check: RemoteSegmentCheck, answer: BucketResult) -> Result<(), TierProblem> {
         let keys = &self.tier.keys;
         let name = &check.segment.name;
         let prefix = keys.folder(name);
         let Some(parts) = check.parts else {
             let index = self.index_in(&check.segment, answer)?;
             let parts = Some(index.chunks.last().map_or(0, |last| last.part.saturating_add(1)));
-            self.ask_for_check(Check { parts, ..check }, Request::List { prefix });
+            self.ask_for_check(RemoteSegmentCheck { parts, ..check }, BucketRequest::List { prefix });
             return Ok(());
         };
-        let Response::Names(entries) = answer? else { unreachable!("a listing gives names") };
+        let BucketResponse::Names(entries) = answer? else { unreachable!("a listing gives names") };
         let listed = BTreeSet::from_iter(entries.iter().map(|entry| format!("{prefix}{entry}")));
         let mut needed = (0..parts).map(|number| keys.part(name, number));
         if let Some(key) = needed.find(|key| !listed.contains(key)) {
-            return Err(Problem::Unreadable(key));
+            return Err(TierProblem::Unreadable(key));
         }
         self.tier.checks.passed_below = check.segment.end_offset;
         Ok(())

@@ -3,26 +3,26 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringlog_storage::Memory;
-use ringlog_storage::transaction::{AbortedTxn, Marker};
+use ringlog_storage::ChunkAllocator;
+use ringlog_storage::transaction::{AbortedTxn, TxnMarker};
 
-use super::problem::Problem;
+use super::problem::TierProblem;
 use super::state::{
-    Command, Purpose, Reconciliation, Relation, Replica, Task, Ticket, Uploading, producers_in,
+    TierCommand, TierRequestPurpose, ManifestReconciliation, ManifestRelation, TieringReplica, TierTask, TierRequestTicket, UploadProgress, producers_in,
 };
-use crate::tier::bucket::{BucketResult, Condition, Request, Response, Version};
+use crate::tier::bucket::{BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
 use crate::tier::layout;
-use crate::tier::manifest::{self, Manifest, Page};
-use crate::tier::reader::Read;
+use crate::tier::manifest::{self, Manifest, ManifestPage};
+use crate::tier::reader::ManifestRead;
 use crate::tier::settings::{SECOND_SWEEP_INTERVALS, SWEEP_INTERVALS};
 
 /// The most missing keys that a leader remembers for the log and `/health`.
 const MISSING_KEYS_MAX: usize = 8;
 
-impl<M: Memory> Replica<'_, M> {
+impl<M: ChunkAllocator> TieringReplica<'_, M> {
     pub(super) fn poll_leader(&mut self) {
         let claimed = self.tier.manifest.clone().zip(self.tier.claim.clone());
-        let claimed = claimed.filter(|_| self.tier.reconciliation == Reconciliation::Done);
+        let claimed = claimed.filter(|_| self.tier.reconciliation == ManifestReconciliation::Done);
         if let Some((manifest, _)) = &claimed {
             self.log.advance_log_start(manifest.log_start.min(self.high_watermark));
             self.free_local(manifest);
@@ -32,41 +32,41 @@ impl<M: Memory> Replica<'_, M> {
             && let Some(name) = self.tier.deletions.names.pop_front()
         {
             self.tier.deletions.is_in_flight = true;
-            let ticket = Ticket { purpose: Purpose::Deletion, ..self.tier.ticket() };
+            let ticket = TierRequestTicket { purpose: TierRequestPurpose::Deletion, ..self.tier.ticket() };
             let prefix = self.tier.keys.folder(&name);
-            self.out.push(Command::Ask(ticket, Request::DeleteAll { prefix }));
+            self.out.push(TierCommand::Ask(ticket, BucketRequest::DeleteAll { prefix }));
         }
         match claimed {
             _ if !self.is_free()
-                || matches!(self.tier.reconciliation, Reconciliation::Finishing(_)) => {}
+                || matches!(self.tier.reconciliation, ManifestReconciliation::Finishing(_)) => {}
             Some((manifest, version)) => self.begin_task(&manifest, version),
             None => self.begin_reading(),
         }
     }
 
     /// Begins the most urgent task of a leader that has claimed `manifest`.
-    fn begin_task(&mut self, manifest: &Manifest, version: Version) {
+    fn begin_task(&mut self, manifest: &Manifest, version: ObjectVersion) {
         let context = self.context;
         let epoch = self.tier.role.leader_epoch;
         let log_start = self.log.log_start_offset().max(self.expired_below(manifest));
         let stable = self.log.last_stable_offset(self.high_watermark);
         let is_paused = self.log.config().tiering.is_none_or(|tiering| tiering.is_paused);
         if self.tier.uploaded.is_some() || log_start > manifest.log_start {
-            self.write_changes(manifest.clone(), log_start, Condition::Unchanged(version));
+            self.write_changes(manifest.clone(), log_start, PutCondition::Unchanged(version));
         } else if self.tier.deletions.next_sweep_ms <= context.now_ms {
-            let request = Request::List { prefix: self.tier.keys.prefix() };
-            self.ask(Task::ListOrphans(context.now_ms), request);
+            let request = BucketRequest::List { prefix: self.tier.keys.prefix() };
+            self.ask(TierTask::ListOrphans(context.now_ms), request);
         } else if manifest.recent.len() > context.page_segments {
             let segments = &manifest.recent[..context.page_segments];
             let name = layout::new_name(segments[0].base_offset, epoch, context.random);
-            let request = Request::put(self.tier.keys.page(&name), manifest::encode(segments));
-            self.ask(Task::WritePage(Page::new(name, segments.into())), request);
+            let request = BucketRequest::put(self.tier.keys.page(&name), manifest::encode(segments));
+            self.ask(TierTask::WritePage(ManifestPage::new(name, segments.into())), request);
         } else if !is_paused && let Some(upload) = self.log.plan_upload(manifest.end_offset, stable)
         {
             let name = layout::new_name(manifest.end_offset, epoch, context.random);
             let upload = Some(Box::new(upload));
-            let uploading = Uploading { name, upload, puts_in_flight: 0, segment: None };
-            self.tier.task = Task::Upload(Box::new(uploading));
+            let uploading = UploadProgress { name, upload, puts_in_flight: 0, segment: None };
+            self.tier.task = TierTask::Upload(Box::new(uploading));
         } else {
             self.tier.note_progress();
         }
@@ -92,7 +92,7 @@ impl<M: Memory> Replica<'_, M> {
     }
 
     /// Writes a manifest that agrees with the log, with the uploaded segment and `log_start`.
-    fn write_changes(&mut self, mut manifest: Manifest, log_start: i64, condition: Condition) {
+    fn write_changes(&mut self, mut manifest: Manifest, log_start: i64, condition: PutCondition) {
         // If the segment does not fit, an earlier put has added it already, or it is an orphan.
         self.tier.uploaded.take_if(|segment| segment.base_offset != manifest.end_offset);
         if let Some(segment) = self.tier.uploaded.clone() {
@@ -104,54 +104,54 @@ impl<M: Memory> Replica<'_, M> {
 
     pub(super) fn continue_leader(
         &mut self,
-        task: Task,
+        task: TierTask,
         answer: BucketResult,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), TierProblem> {
         match (task, answer) {
-            (Task::ReadManifest(reader), answer) => match self.read_on(reader, answer)? {
-                Read::More => {}
-                Read::Missing if self.log.starts_remotely() => return Err(Problem::NoManifest),
-                Read::Missing => {
-                    self.ask(Task::ProveEmpty, Request::List { prefix: self.tier.keys.prefix() })
+            (TierTask::ReadManifest(reader), answer) => match self.read_on(reader, answer)? {
+                ManifestRead::More => {}
+                ManifestRead::Missing if self.log.starts_remotely() => return Err(TierProblem::NoManifest),
+                ManifestRead::Missing => {
+                    self.ask(TierTask::ProveEmpty, BucketRequest::List { prefix: self.tier.keys.prefix() })
                 }
-                Read::Found(manifest, version) => self.claim(manifest, version)?,
+                ManifestRead::Found(manifest, version) => self.claim(manifest, version)?,
             },
-            (Task::ProveEmpty, Ok(Response::Names(names))) => {
+            (TierTask::ProveEmpty, Ok(BucketResponse::Names(names))) => {
                 if names.iter().any(|entry| layout::parse_folder(entry).is_some()) {
-                    return Err(Problem::NoManifest);
+                    return Err(TierProblem::NoManifest);
                 }
                 let manifest = Manifest::starting_at(self.log.local_start_offset());
-                self.write(manifest, Vec::new(), Condition::Absent);
+                self.write(manifest, Vec::new(), PutCondition::Absent);
             }
-            (Task::WriteManifest(manifest, gone), Ok(Response::Stored(version))) => {
+            (TierTask::WriteManifest(manifest, gone), Ok(BucketResponse::Stored(version))) => {
                 self.written(Arc::from(manifest), version, gone)
             }
-            (Task::WritePage(page), Ok(_)) => {
+            (TierTask::WritePage(page), Ok(_)) => {
                 if let Some((manifest, version)) =
                     self.tier.manifest.clone().zip(self.tier.claim.clone())
                 {
                     let mut manifest = Manifest::clone(&manifest);
                     manifest.recent.drain(..page.segments.len());
                     manifest.pages.push(page);
-                    self.write(manifest, Vec::new(), Condition::Unchanged(version));
+                    self.write(manifest, Vec::new(), PutCondition::Unchanged(version));
                 }
             }
-            (Task::ListOrphans(asked_ms), Ok(Response::Names(names))) => {
+            (TierTask::ListOrphans(asked_ms), Ok(BucketResponse::Names(names))) => {
                 if !names.iter().any(|entry| entry == layout::MANIFEST) {
-                    return Err(Problem::NoManifest);
+                    return Err(TierProblem::NoManifest);
                 }
                 self.sweep(&names, asked_ms)
             }
-            (Task::ListOrphans(_), Err(error)) => self.tier.postpone_deletions(self.context, error),
-            (Task::Upload(mut uploading), Ok(_)) => {
+            (TierTask::ListOrphans(_), Err(error)) => self.tier.postpone_deletions(self.context, error),
+            (TierTask::Upload(mut uploading), Ok(_)) => {
                 uploading.puts_in_flight -= 1;
                 if uploading.puts_in_flight == 0 && uploading.segment.is_some() {
                     self.tier.uploaded = uploading.segment;
                 } else {
-                    self.tier.task = Task::Upload(uploading);
+                    self.tier.task = TierTask::Upload(uploading);
                 }
             }
-            (Task::ReadProducers, answer) => {
+            (TierTask::ReadProducers, answer) => {
                 // A partition without its producers is better than one that stays offline.
                 let producers = producers_in(answer)?;
                 let manifest = self.tier.manifest.clone();
@@ -163,7 +163,7 @@ impl<M: Memory> Replica<'_, M> {
                     self.tier.claim = None;
                 }
             }
-            (Task::ReadIndex, answer) => self.read_outcomes(answer)?,
+            (TierTask::ReadIndex, answer) => self.read_outcomes(answer)?,
             (_, Err(error)) => return Err(error.into()),
             (task, Ok(_)) => unreachable!("the bucket's response does not fit {task:?}"),
         }
@@ -171,30 +171,30 @@ impl<M: Memory> Replica<'_, M> {
     }
 
     fn is_reconciling(&self) -> bool {
-        matches!(self.tier.reconciliation, Reconciliation::Required | Reconciliation::BestEffort)
+        matches!(self.tier.reconciliation, ManifestReconciliation::Required | ManifestReconciliation::BestEffort)
     }
 
     /// Rule T1: writes this leader's epoch into the manifest that it has just read.
-    fn claim(&mut self, manifest: Manifest, version: Version) -> Result<(), Problem> {
+    fn claim(&mut self, manifest: Manifest, version: ObjectVersion) -> Result<(), TierProblem> {
         // Readers may use the manifest even if this leader may not change it.
         self.tier.manifest = Some(Arc::new(manifest.clone()));
         if manifest.leader_epoch > self.tier.role.leader_epoch {
-            return Err(Problem::Superseded(manifest.leader_epoch));
+            return Err(TierProblem::Superseded(manifest.leader_epoch));
         }
         if manifest.was_given_up && manifest.end_offset == manifest.log_start {
             // A janitor may be deleting the objects of an upload from before this claim.
             self.tier.uploaded = None;
         }
-        let condition = Condition::Unchanged(version);
-        if self.relation(&manifest) != Relation::Agrees {
+        let condition = PutCondition::Unchanged(version);
+        if self.relation(&manifest) != ManifestRelation::Agrees {
             // A leader has served since the last claim, so this log may have acknowledged records
             // that are newer than the bucket's. Nothing may replace those.
             let last_epoch = self.log.epochs().epoch_for_offset(self.log.end_offset() - 1);
             if !self.is_reconciling() || last_epoch > Some(manifest.leader_epoch) {
-                return Err(Problem::Diverged(manifest.end_offset));
+                return Err(TierProblem::Diverged(manifest.end_offset));
             }
             // The log is known to be wrong now, so it must not serve even if the bucket fails.
-            self.tier.reconciliation = Reconciliation::Required;
+            self.tier.reconciliation = ManifestReconciliation::Required;
             self.write(manifest, Vec::new(), condition);
             return Ok(());
         }
@@ -204,7 +204,7 @@ impl<M: Memory> Replica<'_, M> {
             // Either the records in between are lost, or they were deleted while the topic was not
             // tiered.
             if self.log.starts_remotely() && !manifest.was_given_up {
-                return Err(Problem::Gap(manifest.end_offset));
+                return Err(TierProblem::Gap(manifest.end_offset));
             }
             log_start = local_start;
         }
@@ -212,7 +212,7 @@ impl<M: Memory> Replica<'_, M> {
         Ok(())
     }
 
-    fn written(&mut self, manifest: Arc<Manifest>, version: Version, gone: Vec<String>) {
+    fn written(&mut self, manifest: Arc<Manifest>, version: ObjectVersion, gone: Vec<String>) {
         if self.tier.claim.replace(version).is_none() {
             let deletions = &mut self.tier.deletions;
             deletions.next_sweep_ms = i64::MIN;
@@ -231,7 +231,7 @@ impl<M: Memory> Replica<'_, M> {
 
     /// Rule T4. No earlier leader can change the claimed `manifest` any more.
     fn reconcile(&mut self, manifest: &Manifest) {
-        if self.relation(manifest) != Relation::Agrees {
+        if self.relation(manifest) != ManifestRelation::Agrees {
             if !self.ask_for_producers(manifest) {
                 self.resume_after(manifest, None);
             }
@@ -242,13 +242,13 @@ impl<M: Memory> Replica<'_, M> {
         let open = self.log.producers().first_unstable_offset();
         match manifest.segments().next_back() {
             Some(last) if open.is_some_and(|first| first < manifest.end_offset) => {
-                self.ask(Task::ReadIndex, Request::get(self.tier.keys.index(&last.name)))
+                self.ask(TierTask::ReadIndex, BucketRequest::get(self.tier.keys.index(&last.name)))
             }
-            _ => self.tier.reconciliation = Reconciliation::Finishing(Vec::new()),
+            _ => self.tier.reconciliation = ManifestReconciliation::Finishing(Vec::new()),
         }
     }
 
-    fn read_outcomes(&mut self, answer: BucketResult) -> Result<(), Problem> {
+    fn read_outcomes(&mut self, answer: BucketResult) -> Result<(), TierProblem> {
         let manifest = self.tier.manifest.clone().filter(|_| self.is_reconciling());
         let Some(last) = manifest.as_ref().and_then(|it| it.segments().next_back()) else {
             return Ok(());
@@ -261,14 +261,14 @@ impl<M: Memory> Replica<'_, M> {
             let is_this = |it: &AbortedTxn| {
                 it.producer_id == producer_id && it.overlaps(first_offset, first_offset + 1)
             };
-            Some(Marker {
+            Some(TxnMarker {
                 producer_id,
                 producer_epoch: entry.epoch,
                 committed: !index.aborted.iter().any(is_this),
                 coordinator_epoch: entry.coordinator_epoch.max(0),
             })
         });
-        self.tier.reconciliation = Reconciliation::Finishing(markers.collect());
+        self.tier.reconciliation = ManifestReconciliation::Finishing(markers.collect());
         Ok(())
     }
 

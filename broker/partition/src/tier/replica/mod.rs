@@ -1,5 +1,6 @@
-//! The tiered storage of one replica, as a state machine. [`Tier::poll`] begins the next task,
-//! and [`Tier::answered`] continues it. `leader.rs` and `follower.rs` have the rules of each role.
+//! The tiered storage of one replica, as a state machine. [`TieringState::poll`] begins the next
+//! task, and [`TieringState::answered`] continues it. `leader.rs` and `follower.rs` have the rules
+//! of each role.
 //!
 //! Invariants: a replica works on one task at a time. Only two things run beside it: the deletion
 //! of objects that no manifest can name any more, and the checks of `freeing.rs`. After a task has
@@ -12,51 +13,51 @@ mod leader;
 mod problem;
 mod state;
 
-pub use self::problem::Problem;
-pub use self::state::{Command, Purpose, Reconciliation, ReplicaRole, Ticket, Tier, TierContext};
+pub use self::problem::TierProblem;
+pub use self::state::{TierCommand, TierRequestPurpose, ManifestReconciliation, ReplicaRole, TierRequestTicket, TieringState, TierContext};
 
-use ringlog_storage::{Log, Memory};
+use ringlog_storage::{Log, ChunkAllocator};
 
-use self::state::{Replica, Task};
+use self::state::{TieringReplica, TierTask};
 use super::bucket::BucketResult;
 
-impl Tier {
+impl TieringState {
     /// Begins whatever is due. Call it about once a second, and after each answer.
-    pub fn poll<M: Memory>(
+    pub fn poll<M: ChunkAllocator>(
         &mut self,
         context: &TierContext,
         log: &mut Log<M>,
         high_watermark: i64,
-        out: &mut Vec<Command>,
+        out: &mut Vec<TierCommand>,
     ) {
-        let mut replica = Replica { tier: self, context, log, high_watermark, out };
+        let mut replica = TieringReplica { tier: self, context, log, high_watermark, out };
         if replica.tier.role.leads { replica.poll_leader() } else { replica.poll_follower() }
     }
 
-    /// Takes the bucket's answer to a [`Command::Ask`].
-    pub fn answered<M: Memory>(
+    /// Takes the bucket's answer to a [`TierCommand::Ask`].
+    pub fn answered<M: ChunkAllocator>(
         &mut self,
         context: &TierContext,
         log: &mut Log<M>,
         high_watermark: i64,
-        ticket: Ticket,
+        ticket: TierRequestTicket,
         answer: BucketResult,
-        out: &mut Vec<Command>,
+        out: &mut Vec<TierCommand>,
     ) {
         let leads = self.role.leads;
-        let mut replica = Replica { tier: self, context, log, high_watermark, out };
+        let mut replica = TieringReplica { tier: self, context, log, high_watermark, out };
         match ticket.purpose {
-            Purpose::Deletion => self.deleted(context, answer),
-            Purpose::Check => {
+            TierRequestPurpose::Deletion => self.deleted(context, answer),
+            TierRequestPurpose::Check => {
                 replica.check_answered(ticket, answer);
                 // A leader frees its disk in each poll.
                 if !leads && replica.tier.problem.is_none() {
                     replica.free_as_follower();
                 }
             }
-            Purpose::Task if ticket.serial != replica.tier.serial => {}
-            Purpose::Task => {
-                let task = std::mem::replace(&mut replica.tier.task, Task::None);
+            TierRequestPurpose::Task if ticket.serial != replica.tier.serial => {}
+            TierRequestPurpose::Task => {
+                let task = std::mem::replace(&mut replica.tier.task, TierTask::None);
                 let result = if leads {
                     replica.continue_leader(task, answer)
                 } else {

@@ -14,7 +14,7 @@ const GIVE_UP: &str = "To give up the topic's records in the bucket, set \
 
 /// Why a replica's last task has failed. The replica deletes nothing, and tries again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Problem {
+pub enum TierProblem {
     /// A request has failed.
     Bucket(BucketError),
     /// The object with this key is missing or damaged.
@@ -36,62 +36,62 @@ pub enum Problem {
     Gap(i64),
 }
 
-impl From<BucketError> for Problem {
-    fn from(error: BucketError) -> Problem {
-        Problem::Bucket(error)
+impl From<BucketError> for TierProblem {
+    fn from(error: BucketError) -> TierProblem {
+        TierProblem::Bucket(error)
     }
 }
 
-impl From<ManifestError> for Problem {
-    fn from(error: ManifestError) -> Problem {
+impl From<ManifestError> for TierProblem {
+    fn from(error: ManifestError) -> TierProblem {
         match error {
-            ManifestError::Bucket(error) => Problem::Bucket(error),
-            ManifestError::Unreadable(key) => Problem::Unreadable(key),
+            ManifestError::Bucket(error) => TierProblem::Bucket(error),
+            ManifestError::Unreadable(key) => TierProblem::Unreadable(key),
         }
     }
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for TierProblem {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Problem::Bucket(error) => write!(
+            TierProblem::Bucket(error) => write!(
                 out,
                 "A request to the bucket has failed ({error}). Check the bucket and the \
                  credentials; tiering resumes by itself"
             ),
-            Problem::Unreadable(key) => write!(
+            TierProblem::Unreadable(key) => write!(
                 out,
                 "The object {key} is missing, damaged, or from a later version of Ringlog. Put it \
                  back if the bucket keeps old versions"
             ),
-            Problem::Local(error) => {
+            TierProblem::Local(error) => {
                 write!(out, "A segment cannot be uploaded ({error}). Check the disk")
             }
-            Problem::Restored => out.write_str(
+            TierProblem::Restored => out.write_str(
                 "Another cluster was restored from the bucket and owns it now. Move the clients to \
                  that cluster, and stop this one",
             ),
-            Problem::NotRestored(prefix) => write!(
+            TierProblem::NotRestored(prefix) => write!(
                 out,
                 "The objects under {prefix} are from before the restore, which has left this topic \
                  out. Move or delete them, and tiering begins"
             ),
-            Problem::Superseded(epoch) => write!(
+            TierProblem::Superseded(epoch) => write!(
                 out,
                 "A later leader, of epoch {epoch}, owns the manifest. Check that this broker can \
                  reach the controllers"
             ),
-            Problem::NoManifest => write!(
+            TierProblem::NoManifest => write!(
                 out,
                 "The partition has records in the bucket, but its manifest is missing. Check \
                  --remote-storage, or put the manifest back. {GIVE_UP}"
             ),
-            Problem::Diverged(end) => write!(
+            TierProblem::Diverged(end) => write!(
                 out,
                 "The leader's log does not have the records that the bucket has before offset \
                  {end}. {GIVE_UP}"
             ),
-            Problem::Gap(end) => write!(
+            TierProblem::Gap(end) => write!(
                 out,
                 "The manifest ends at offset {end}, before the local segments begin. Put its \
                  latest version back. {GIVE_UP}"

@@ -1,18 +1,18 @@
-//! The state of a [`Tier`], and the steps that leaders and followers share.
+//! The state of a [`TieringState`], and the steps that leaders and followers share.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ringlog_storage::producer::ProducerTable;
 use ringlog_storage::remote_index::RemoteIndex;
-use ringlog_storage::transaction::Marker;
-use ringlog_storage::{Log, Memory, Piece, Resume, Upload, UploadError};
+use ringlog_storage::transaction::TxnMarker;
+use ringlog_storage::{Log, ChunkAllocator, UploadPiece, RemoteLogState, SegmentUpload, UploadError};
 
-use super::problem::Problem;
-use crate::tier::bucket::{BucketError, BucketResult, Condition, Request, Version, object_in};
-use crate::tier::layout::Keys;
-use crate::tier::manifest::{self, Manifest, Page, RemoteSegment};
-use crate::tier::reader::{ManifestReader, Read};
+use super::problem::TierProblem;
+use crate::tier::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, ObjectVersion, object_in};
+use crate::tier::layout::ObjectKeys;
+use crate::tier::manifest::{self, Manifest, ManifestPage, RemoteSegment};
+use crate::tier::reader::{ManifestReader, ManifestRead};
 
 /// The pause after the first failure, in milliseconds. It doubles up to the task interval.
 pub(super) const PAUSE_MS_MIN: i64 = 250;
@@ -51,7 +51,7 @@ pub struct ReplicaRole {
 
 /// How far a new leader has come in reconciling its log with the manifest (rule T4).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Reconciliation {
+pub enum ManifestReconciliation {
     /// Nothing is left to reconcile. Only in this state does a leader serve.
     #[default]
     Done,
@@ -62,21 +62,21 @@ pub enum Reconciliation {
     BestEffort,
     /// The leader has yet to append these markers. They end transactions whose outcome only the
     /// bucket knows.
-    Finishing(Vec<Marker>),
+    Finishing(Vec<TxnMarker>),
 }
 
 /// Connects an answer with its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ticket {
+pub struct TierRequestTicket {
     pub(super) serial: u64,
     /// What the request is for.
-    pub purpose: Purpose,
+    pub purpose: TierRequestPurpose,
 }
 
 /// What a request is for. A replica has at most one deletion and one check in flight, and the
 /// caller may put both off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum TierRequestPurpose {
     /// The replica's present task, such as a claim or an upload.
     Task,
     /// It deletes objects that nobody needs.
@@ -85,28 +85,28 @@ pub enum Purpose {
     Check,
 }
 
-/// What the caller has to do for a [`Tier`].
+/// What the caller has to do for a [`TieringState`].
 #[derive(Debug)]
-pub enum Command {
-    /// Send the request, and pass its answer to [`Tier::answered`].
-    Ask(Ticket, Request),
+pub enum TierCommand {
+    /// Send the request, and pass its answer to [`TieringState::answered`].
+    Ask(TierRequestTicket, BucketRequest),
     /// Replace the log with an empty one that continues where the bucket's records end.
-    Resume(Arc<Resume>),
+    Resume(Arc<RemoteLogState>),
 }
 
 /// The latest problem in a series of failures, and the steady time at which the series began.
 #[derive(Debug)]
-pub(super) struct Failure {
-    pub problem: Problem,
+pub(super) struct TierFailure {
+    pub problem: TierProblem,
     pub since_ms: i64,
 }
 
 /// The upload of one segment.
 #[derive(Debug)]
-pub(super) struct Uploading {
+pub(super) struct UploadProgress {
     pub name: String,
     /// `None` while a helper thread reads the next part, and after the last one.
-    pub upload: Option<Box<Upload>>,
+    pub upload: Option<Box<SegmentUpload>>,
     pub puts_in_flight: usize,
     /// The entry for the manifest, once all objects are on their way.
     pub segment: Option<RemoteSegment>,
@@ -114,17 +114,17 @@ pub(super) struct Uploading {
 
 /// What a replica waits for.
 #[derive(Debug)]
-pub(super) enum Task {
+pub(super) enum TierTask {
     None,
     ReadManifest(ManifestReader),
     /// A listing must show that the partition has no objects, before its manifest is created.
     ProveEmpty,
     /// The manifest is being written. The objects with these names may be deleted afterwards.
     WriteManifest(Box<Manifest>, Vec<String>),
-    WritePage(Page),
+    WritePage(ManifestPage),
     /// The listing for a sweep, which was asked for at this time.
     ListOrphans(i64),
-    Upload(Box<Uploading>),
+    Upload(Box<UploadProgress>),
     /// The producer snapshot of the last segment, for a log that has to continue there.
     ReadProducers,
     /// The index of the last segment, for the outcome of open transactions.
@@ -133,20 +133,20 @@ pub(super) enum Task {
 
 /// The deletion of objects that no manifest can name any more.
 #[derive(Debug, Default)]
-pub(super) struct Deletions {
+pub(super) struct ObjectDeletions {
     pub names: VecDeque<String>,
     pub is_in_flight: bool,
     /// When the leader next lists its prefix to find orphans.
     pub next_sweep_ms: i64,
     /// When the puts that were sent before the claim can no longer arrive.
     pub settled_ms: i64,
-    pub problem: Option<Problem>,
+    pub problem: Option<TierProblem>,
 }
 
 /// The check that the bucket still has a segment, before its records leave the disk.
 #[derive(Debug)]
-pub(super) struct Check {
-    pub ticket: Ticket,
+pub(super) struct RemoteSegmentCheck {
+    pub ticket: TierRequestTicket,
     pub segment: RemoteSegment,
     /// The number of its parts, once the index is read.
     pub parts: Option<u32>,
@@ -154,17 +154,17 @@ pub(super) struct Check {
 
 /// The progress of a replica's checks.
 #[derive(Debug, Default)]
-pub(super) struct Checks {
-    pub in_flight: Option<Check>,
+pub(super) struct RemoteSegmentChecks {
+    pub in_flight: Option<RemoteSegmentCheck>,
     /// The segments below this offset have just passed their checks.
     pub passed_below: i64,
     /// No check begins before this time.
     pub resumes_ms: i64,
     /// The failures since a segment has left the disk.
-    pub problem: Option<Failure>,
+    pub problem: Option<TierFailure>,
 }
 
-impl Checks {
+impl RemoteSegmentChecks {
     /// Nothing is left to delete. The results would be outdated by the time of the next deletion.
     pub fn forget(&mut self) {
         self.passed_below = 0;
@@ -174,14 +174,14 @@ impl Checks {
 
 /// The tiered storage of one replica.
 #[derive(Debug)]
-pub struct Tier {
-    pub(super) keys: Keys,
+pub struct TieringState {
+    pub(super) keys: ObjectKeys,
     pub(super) role: ReplicaRole,
-    pub(super) reconciliation: Reconciliation,
+    pub(super) reconciliation: ManifestReconciliation,
     pub(super) manifest: Option<Arc<Manifest>>,
     /// The version of the manifest that this leader has written last, unless it must claim again.
-    pub(super) claim: Option<Version>,
-    pub(super) task: Task,
+    pub(super) claim: Option<ObjectVersion>,
+    pub(super) task: TierTask,
     /// Answers with another serial number belong to a task that was abandoned.
     pub(super) serial: u64,
     /// Whether the replica has not been polled in its present role yet.
@@ -191,36 +191,36 @@ pub struct Tier {
     /// How many pauses there have been since the last progress.
     pub(super) pauses: u32,
     /// The failures since the last progress.
-    pub(super) problem: Option<Failure>,
+    pub(super) problem: Option<TierFailure>,
     /// A segment whose objects are complete, and that the manifest may not name yet.
     pub(super) uploaded: Option<RemoteSegment>,
-    pub(super) deletions: Deletions,
-    pub(super) checks: Checks,
+    pub(super) deletions: ObjectDeletions,
+    pub(super) checks: RemoteSegmentChecks,
     pub(super) missing: Vec<String>,
     pub(super) next_expiry_ms: i64,
     /// Whether a reader has found a follower's manifest outdated.
     pub(super) wants_manifest: bool,
 }
 
-impl Tier {
+impl TieringState {
     /// The state of a replica that has not read its manifest yet. `number` must differ from that of
     /// any earlier `Tier` whose answers may still arrive.
-    pub fn new(keys: Keys, number: u32) -> Tier {
-        Tier {
+    pub fn new(keys: ObjectKeys, number: u32) -> TieringState {
+        TieringState {
             keys,
             role: ReplicaRole { leader_epoch: -1, ..ReplicaRole::default() },
-            reconciliation: Reconciliation::Done,
+            reconciliation: ManifestReconciliation::Done,
             manifest: None,
             claim: None,
-            task: Task::None,
+            task: TierTask::None,
             serial: u64::from(number) << 32,
             is_new: true,
             resumes_ms: i64::MIN,
             pauses: 0,
             problem: None,
             uploaded: None,
-            deletions: Deletions::default(),
-            checks: Checks::default(),
+            deletions: ObjectDeletions::default(),
+            checks: RemoteSegmentChecks::default(),
             missing: Vec::new(),
             next_expiry_ms: i64::MIN,
             wants_manifest: false,
@@ -228,7 +228,7 @@ impl Tier {
     }
 
     /// The keys of the partition's objects.
-    pub fn keys(&self) -> &Keys {
+    pub fn keys(&self) -> &ObjectKeys {
         &self.keys
     }
 
@@ -252,7 +252,7 @@ impl Tier {
 
     /// What has failed since the replica last made progress, with the steady time in milliseconds
     /// at which the failures began.
-    pub fn problem(&self) -> Option<(&Problem, i64)> {
+    pub fn problem(&self) -> Option<(&TierProblem, i64)> {
         let deletion = self.deletions.problem.as_ref().map(|problem| (problem, i64::MIN));
         let failure = self.problem.as_ref().or(self.checks.problem.as_ref());
         failure.map(|it| (&it.problem, it.since_ms)).or(deletion)
@@ -265,24 +265,24 @@ impl Tier {
     }
 
     /// Whether an elected leader may serve.
-    pub fn reconciliation(&self) -> &Reconciliation {
+    pub fn reconciliation(&self) -> &ManifestReconciliation {
         &self.reconciliation
     }
 
     /// Lets the leader serve. The caller has appended the markers, or has given up waiting for a
-    /// [best-effort](Reconciliation::BestEffort) reconciliation.
+    /// [best-effort](ManifestReconciliation::BestEffort) reconciliation.
     pub fn finish_reconciliation(&mut self) {
-        assert!(self.reconciliation != Reconciliation::Required, "the manifest must be read");
-        self.reconciliation = Reconciliation::Done;
+        assert!(self.reconciliation != ManifestReconciliation::Required, "the manifest must be read");
+        self.reconciliation = ManifestReconciliation::Done;
     }
 
     /// Takes the replica's role from the metadata. A new role or epoch abandons the present task,
     /// and a leader then begins the reconciliation that `needed` returns.
-    pub fn set_role(&mut self, role: ReplicaRole, needed: impl FnOnce() -> Reconciliation) {
+    pub fn set_role(&mut self, role: ReplicaRole, needed: impl FnOnce() -> ManifestReconciliation) {
         let before = std::mem::replace(&mut self.role, role);
         if (before.leader_epoch, before.leads) != (role.leader_epoch, role.leads) {
             self.abandon();
-            self.reconciliation = if role.leads { needed() } else { Reconciliation::Done };
+            self.reconciliation = if role.leads { needed() } else { ManifestReconciliation::Done };
             self.resumes_ms = i64::MIN;
             self.pauses = 0;
             self.problem = None;
@@ -300,18 +300,18 @@ impl Tier {
     }
 
     fn abandon(&mut self) {
-        self.task = Task::None;
+        self.task = TierTask::None;
         self.claim = None;
         self.serial += 1;
         self.checks.passed_below = 0;
     }
 
-    pub(super) fn ticket(&self) -> Ticket {
-        Ticket { serial: self.serial, purpose: Purpose::Task }
+    pub(super) fn ticket(&self) -> TierRequestTicket {
+        TierRequestTicket { serial: self.serial, purpose: TierRequestPurpose::Task }
     }
 
     pub(super) fn pause(&mut self, context: &TierContext) {
-        let longest = if self.reconciliation == Reconciliation::Done {
+        let longest = if self.reconciliation == ManifestReconciliation::Done {
             i64::MAX
         } else {
             RECONCILING_PAUSE_MS_MAX
@@ -326,22 +326,22 @@ impl Tier {
         self.problem = None;
     }
 
-    pub(super) fn fail(&mut self, context: &TierContext, problem: Problem) {
+    pub(super) fn fail(&mut self, context: &TierContext, problem: TierProblem) {
         self.abandon();
         self.pause(context);
         let is_waiting_in_vain = match problem {
-            Problem::Bucket(BucketError::ConditionFailed) => false,
+            TierProblem::Bucket(BucketError::ConditionFailed) => false,
             // The log does not continue this manifest, and must not be replaced either.
-            Problem::NotRestored(_) | Problem::Diverged(_) => {
-                self.reconciliation != Reconciliation::Done
+            TierProblem::NotRestored(_) | TierProblem::Diverged(_) => {
+                self.reconciliation != ManifestReconciliation::Done
             }
-            _ => self.reconciliation == Reconciliation::BestEffort,
+            _ => self.reconciliation == ManifestReconciliation::BestEffort,
         };
         if is_waiting_in_vain {
-            self.reconciliation = Reconciliation::Finishing(Vec::new());
+            self.reconciliation = ManifestReconciliation::Finishing(Vec::new());
         }
         let since_ms = self.problem.take().map_or(context.now_ms, |it| it.since_ms);
-        self.problem = Some(Failure { problem, since_ms });
+        self.problem = Some(TierFailure { problem, since_ms });
     }
 
     /// A listing or a deletion has failed. That stops no upload, and the next sweep catches up.
@@ -361,35 +361,35 @@ impl Tier {
 
     /// Whether a segment is being uploaded.
     pub fn is_uploading(&self) -> bool {
-        matches!(self.task, Task::Upload(_))
+        matches!(self.task, TierTask::Upload(_))
     }
 
-    /// Whether [`Tier::take_upload`] would return something.
+    /// Whether [`TieringState::take_upload`] would return something.
     pub fn has_part_to_read(&self) -> bool {
-        matches!(&self.task, Task::Upload(uploading) if uploading.upload.is_some())
+        matches!(&self.task, TierTask::Upload(uploading) if uploading.upload.is_some())
     }
 
-    /// Takes the upload whose next part can be read now. The caller runs [`Upload::step`] on a
-    /// helper thread, and passes the result to [`Tier::stepped`].
-    pub fn take_upload(&mut self) -> Option<(Ticket, Box<Upload>)> {
+    /// Takes the upload whose next part can be read now. The caller runs [`SegmentUpload::step`] on
+    /// a helper thread, and passes the result to [`TieringState::stepped`].
+    pub fn take_upload(&mut self) -> Option<(TierRequestTicket, Box<SegmentUpload>)> {
         let ticket = self.ticket();
-        let Task::Upload(uploading) = &mut self.task else { return None };
+        let TierTask::Upload(uploading) = &mut self.task else { return None };
         Some((ticket, uploading.upload.take()?))
     }
 
-    /// Takes the result of a step of the upload from [`Tier::take_upload`]. Returns the puts that
-    /// the caller sends with the same `ticket`.
+    /// Takes the result of a step of the upload from [`TieringState::take_upload`]. Returns the
+    /// puts that the caller sends with the same `ticket`.
     pub fn stepped(
         &mut self,
         context: &TierContext,
-        ticket: Ticket,
-        upload: Box<Upload>,
-        piece: Result<Piece, UploadError>,
-    ) -> Vec<Request> {
+        ticket: TierRequestTicket,
+        upload: Box<SegmentUpload>,
+        piece: Result<UploadPiece, UploadError>,
+    ) -> Vec<BucketRequest> {
         if ticket.serial != self.serial {
             return Vec::new();
         }
-        let Task::Upload(uploading) = &mut self.task else {
+        let TierTask::Upload(uploading) = &mut self.task else {
             return Vec::new();
         };
         let mut puts = Vec::new();
@@ -397,15 +397,15 @@ impl Tier {
         let name = &uploading.name;
         let mut put = |key, bytes| {
             uploading.puts_in_flight += 1;
-            puts.push(Request::put(key, bytes));
+            puts.push(BucketRequest::put(key, bytes));
         };
         match piece {
-            Ok(Piece::Skipped) => uploading.upload = Some(upload),
-            Ok(Piece::Part(number, bytes)) => {
+            Ok(UploadPiece::Skipped) => uploading.upload = Some(upload),
+            Ok(UploadPiece::Part(number, bytes)) => {
                 put(keys.part(name, number), bytes);
                 uploading.upload = Some(upload);
             }
-            Ok(Piece::End(end)) => {
+            Ok(UploadPiece::End(end)) => {
                 let chunks = || end.index.chunks.iter();
                 uploading.segment = Some(RemoteSegment {
                     name: name.clone(),
@@ -421,7 +421,7 @@ impl Tier {
                     put(keys.producers(name), bytes);
                 }
             }
-            Err(error) => self.fail(context, Problem::Local(error)),
+            Err(error) => self.fail(context, TierProblem::Local(error)),
         }
         puts
     }
@@ -429,7 +429,7 @@ impl Tier {
 
 /// How a replica's log relates to a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Relation {
+pub(super) enum ManifestRelation {
     /// The log continues the records in the bucket.
     Agrees,
     /// The log ends before the manifest does.
@@ -438,33 +438,33 @@ pub(super) enum Relation {
     Diverged,
 }
 
-/// A [`Tier`] with all that it works on during one call.
-pub(super) struct Replica<'a, M: Memory> {
-    pub tier: &'a mut Tier,
+/// A [`TieringState`] with all that it works on during one call.
+pub(super) struct TieringReplica<'a, M: ChunkAllocator> {
+    pub tier: &'a mut TieringState,
     pub context: &'a TierContext,
     pub log: &'a mut Log<M>,
     pub high_watermark: i64,
-    pub out: &'a mut Vec<Command>,
+    pub out: &'a mut Vec<TierCommand>,
 }
 
-impl<M: Memory> Replica<'_, M> {
+impl<M: ChunkAllocator> TieringReplica<'_, M> {
     /// Whether a new task may begin.
     pub fn is_free(&mut self) -> bool {
         self.tier.is_new = false;
-        matches!(self.tier.task, Task::None)
+        matches!(self.tier.task, TierTask::None)
             && self.tier.resumes_ms <= self.context.now_ms
             && !self.log.is_failed()
     }
 
-    pub fn ask(&mut self, task: Task, request: Request) {
+    pub fn ask(&mut self, task: TierTask, request: BucketRequest) {
         self.tier.task = task;
-        self.out.push(Command::Ask(self.tier.ticket(), request));
+        self.out.push(TierCommand::Ask(self.tier.ticket(), request));
     }
 
     pub fn begin_reading(&mut self) {
         let reader = ManifestReader::new(self.tier.keys.clone(), self.tier.manifest.as_deref());
         let request = reader.request();
-        self.ask(Task::ReadManifest(reader), request);
+        self.ask(TierTask::ReadManifest(reader), request);
     }
 
     /// Takes an answer for `reader`, and sends its next request if it needs one.
@@ -472,31 +472,31 @@ impl<M: Memory> Replica<'_, M> {
         &mut self,
         mut reader: ManifestReader,
         answer: BucketResult,
-    ) -> Result<Read, Problem> {
+    ) -> Result<ManifestRead, TierProblem> {
         let read = reader.answered(answer)?;
         match &read {
-            Read::More => {
+            ManifestRead::More => {
                 let request = reader.request();
-                self.ask(Task::ReadManifest(reader), request);
+                self.ask(TierTask::ReadManifest(reader), request);
             }
-            Read::Found(found, _) if found.generation > self.context.generation => {
-                return Err(Problem::Restored);
+            ManifestRead::Found(found, _) if found.generation > self.context.generation => {
+                return Err(TierProblem::Restored);
             }
-            Read::Found(found, _) if found.metadata_offset == manifest::NOT_RESTORED => {
-                return Err(Problem::NotRestored(self.tier.keys.prefix()));
+            ManifestRead::Found(found, _) if found.metadata_offset == manifest::NOT_RESTORED => {
+                return Err(TierProblem::NotRestored(self.tier.keys.prefix()));
             }
-            Read::Found(..) | Read::Missing => {}
+            ManifestRead::Found(..) | ManifestRead::Missing => {}
         }
         Ok(read)
     }
 
     /// Two logs that have the same leader epoch at an offset are equal up to that offset.
-    pub fn relation(&self, manifest: &Manifest) -> Relation {
+    pub fn relation(&self, manifest: &Manifest) -> ManifestRelation {
         let own = self.log.epochs().epoch_for_offset(manifest.end_offset - 1);
         match own.zip(manifest.last_epoch()) {
-            _ if self.log.end_offset() < manifest.end_offset => Relation::Behind,
-            Some((own, last)) if own != last => Relation::Diverged,
-            _ => Relation::Agrees,
+            _ if self.log.end_offset() < manifest.end_offset => ManifestRelation::Behind,
+            Some((own, last)) if own != last => ManifestRelation::Diverged,
+            _ => ManifestRelation::Agrees,
         }
     }
 
@@ -505,29 +505,29 @@ impl<M: Memory> Replica<'_, M> {
         &self,
         segment: &RemoteSegment,
         answer: BucketResult,
-    ) -> Result<RemoteIndex, Problem> {
+    ) -> Result<RemoteIndex, TierProblem> {
         let offsets = segment.base_offset..segment.end_offset;
         let index = object_in(answer)?.and_then(|(bytes, _)| RemoteIndex::decode(offsets, &bytes));
-        index.ok_or_else(|| Problem::Unreadable(self.tier.keys.index(&segment.name)))
+        index.ok_or_else(|| TierProblem::Unreadable(self.tier.keys.index(&segment.name)))
     }
 
     /// Asks for the producer snapshot at the end of `manifest`. Returns false if it has none.
     pub fn ask_for_producers(&mut self, manifest: &Manifest) -> bool {
         let last = manifest.segments().next_back().filter(|last| last.has_producers);
         let key = last.map(|last| self.tier.keys.producers(&last.name));
-        key.map(|key| self.ask(Task::ReadProducers, Request::get(key))).is_some()
+        key.map(|key| self.ask(TierTask::ReadProducers, BucketRequest::get(key))).is_some()
     }
 
     /// Has the log replaced with one that continues `manifest`. This `Tier` ends with the old log.
     pub fn resume_after(&mut self, manifest: &Manifest, producers: Option<Vec<u8>>) {
         let offsets = manifest.log_start..manifest.end_offset;
-        let resume = Resume { offsets, epochs: manifest.epoch_cache(), producers };
-        self.out.push(Command::Resume(Arc::new(resume)));
+        let resume = RemoteLogState { offsets, epochs: manifest.epoch_cache(), producers };
+        self.out.push(TierCommand::Resume(Arc::new(resume)));
         self.tier.pause(self.context);
     }
 
     /// Writes `manifest` as the successor of the version in `condition`.
-    pub fn write(&mut self, mut manifest: Manifest, gone: Vec<String>, condition: Condition) {
+    pub fn write(&mut self, mut manifest: Manifest, gone: Vec<String>, condition: PutCondition) {
         manifest.generation = self.context.generation;
         manifest.leader_epoch = self.tier.role.leader_epoch;
         manifest.counter = manifest.counter.wrapping_add(1);
@@ -535,14 +535,14 @@ impl<M: Memory> Replica<'_, M> {
         let key = self.tier.keys.manifest();
         let bytes = manifest::encode(&manifest);
         self.ask(
-            Task::WriteManifest(manifest.into(), gone),
-            Request::Put { key, bytes, condition },
+            TierTask::WriteManifest(manifest.into(), gone),
+            BucketRequest::Put { key, bytes, condition },
         );
     }
 }
 
 /// The producer snapshot in `answer`, or `None` if the object is missing or damaged.
-pub(super) fn producers_in(answer: BucketResult) -> Result<Option<Vec<u8>>, Problem> {
+pub(super) fn producers_in(answer: BucketResult) -> Result<Option<Vec<u8>>, TierProblem> {
     let bytes = object_in(answer)?.map(|(bytes, _)| bytes);
     Ok(bytes.filter(|bytes| ProducerTable::decode_snapshot(bytes, 1).is_ok()))
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::kafka::CLUSTER_ID;
 use ringlog_testkit::process::Signal;
 use ringlog_testkit::workspace::Workspace;
@@ -140,7 +140,7 @@ fn damaged_leader(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<
     chattr("+i")?;
     let appended = leader.append("damaged", batch.finish());
     let failed = eventually(|| {
-        let fetched = leader.fetch("damaged", 0, Isolation::ReadUncommitted, 1, 0)?;
+        let fetched = leader.fetch("damaged", 0, IsolationLevel::ReadUncommitted, 1, 0)?;
         require(!fetched.error_code.is_none(), "the write did not fail")
     });
     chattr("-i")?;
@@ -150,7 +150,7 @@ fn damaged_leader(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<
     cluster.start_broker(1, Kind::Ringlog)?;
     cluster.elect_preferred()?;
     let mut leader = Connection::open(cluster.address(1))?;
-    let end = eventually(|| leader.end_offset("damaged", Isolation::ReadUncommitted))?;
+    let end = eventually(|| leader.end_offset("damaged", IsolationLevel::ReadUncommitted))?;
     promises.exactly("records after damage to the leader's", end as u64, RECORDS + 1);
     Ok(())
 }

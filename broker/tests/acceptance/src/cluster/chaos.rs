@@ -144,7 +144,7 @@ enum Fault {
     KillS3AndBroker,
 }
 
-struct Step {
+struct ChaosStep {
     fault: Fault,
     victim: u8,
     duration: Duration,
@@ -206,7 +206,7 @@ pub fn run(
 }
 
 /// Returns an endless sequence of rounds. Each round has every selected fault once.
-fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
+fn schedule(arguments: &Arguments) -> impl Iterator<Item = ChaosStep> {
     let mut random = Rng::with_seed(arguments.seed);
     let mut round = Vec::new();
     std::iter::repeat_with(move || {
@@ -215,7 +215,7 @@ fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
             round.retain(|it| arguments.faults.is_empty() || arguments.faults.contains(it));
             round.retain(|it| arguments.lacks(*it).is_none());
         }
-        Step {
+        ChaosStep {
             fault: round.swap_remove(random.usize(..round.len())),
             victim: 1 + random.u64(..arguments.topology.brokers.len() as u64) as u8,
             duration: Duration::from_millis(
@@ -250,7 +250,7 @@ fn play(
     topology: &Topology,
     secrets: Option<Rc<Secrets>>,
     mut s3: Option<S3>,
-    steps: impl Iterator<Item = Step>,
+    steps: impl Iterator<Item = ChaosStep>,
     promises: &mut Promises,
 ) -> Result<Stalls, Failure> {
     let uses_names = arguments.lacks(Fault::NewAddresses).is_none();
@@ -267,7 +267,7 @@ fn play(
     let mut stalls = Stalls::new();
     let busy_loops = BusyLoops::start(arguments.busy_loops);
     for step in steps {
-        let Step { fault, victim, duration } = step;
+        let ChaosStep { fault, victim, duration } = step;
         println!("  {fault:?}, {:?} {victim}, {duration:.1?}", cluster.kind(victim));
         let began = now_ms() as u64;
         inject(&mut cluster, &mut workload, s3.as_mut(), &step)?;
@@ -320,9 +320,9 @@ fn inject(
     cluster: &mut Cluster<'_>,
     workload: &mut Workload,
     s3: Option<&mut S3>,
-    step: &Step,
+    step: &ChaosStep,
 ) -> Result<(), Failure> {
-    let Step { fault, victim, duration } = *step;
+    let ChaosStep { fault, victim, duration } = *step;
     let next = victim % cluster.ids().len() as u8 + 1;
     let addresses = |id| cluster.sandbox().addresses(id);
     let [from, to] = ["saddr", "daddr"].map(|field| format!("ip {field} {}", addresses(victim)));
@@ -381,7 +381,7 @@ fn inject(
 fn await_takeover(
     cluster: &mut Cluster<'_>,
     workload: &mut Workload,
-    step: &Step,
+    step: &ChaosStep,
     witness: u8,
 ) -> Result<(), Failure> {
     let took = cluster.wait_until("the other brokers lead all partitions", |cluster| {
@@ -421,7 +421,7 @@ fn swap_addresses(cluster: &mut Cluster<'_>, ids: [u8; 2]) -> Result<(), Failure
     ids.into_iter().try_for_each(|id| cluster.await_serving(id).map(drop))
 }
 
-fn inject_into_s3(cluster: &mut Cluster<'_>, s3: &mut S3, step: &Step) -> Result<(), Failure> {
+fn inject_into_s3(cluster: &mut Cluster<'_>, s3: &mut S3, step: &ChaosStep) -> Result<(), Failure> {
     if step.fault == Fault::PauseS3 {
         s3.server().signal(Signal::STOP)?;
         sleep(step.duration);

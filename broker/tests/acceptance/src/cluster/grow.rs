@@ -6,7 +6,7 @@
 
 use std::time::Instant;
 
-use ringlog_client::{Bootstrap, Client};
+use ringlog_client::{BootstrapServers, BrokerClient};
 use ringlog_testkit::metrics::Page;
 use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
@@ -83,7 +83,7 @@ pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure
 
 /// The size of all replicas of a broker.
 fn stored_bytes(cluster: &Cluster<'_>, id: u8) -> Result<f64, Failure> {
-    let mut client = Client::connect(&Bootstrap::new(&cluster.address(id).to_string()))?;
+    let mut client = BrokerClient::connect(&BootstrapServers::new(&cluster.address(id).to_string()))?;
     let response: DescribeLogDirsResponse =
         client.call(&describe_log_dirs::API, &DescribeLogDirsRequest { topics: None })?;
     let topics = response.results.iter().flat_map(|dir| &dir.topics);

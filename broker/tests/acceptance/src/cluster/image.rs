@@ -13,13 +13,13 @@ use super::harness::{
 use super::tools::{self, CONFIGS, ELECTION, FEATURES, TOPICS};
 use crate::promises::Promises;
 
-type Step = (&'static str, fn(&mut Cluster<'_>) -> Result<(), Failure>);
+type MetadataStep = (&'static str, fn(&mut Cluster<'_>) -> Result<(), Failure>);
 
 /// The fields whose values differ between any two clusters.
 const RANDOM_FIELDS: [&str; 5] =
     ["topicId=", "incarnationId=", "brokerEpoch=", "logDirs=[", "directories=["];
 
-const STEPS: [Step; 14] = [
+const STEPS: [MetadataStep; 14] = [
     ("brokers register", |_| Ok(())),
     ("topics are created", |it| {
         it.create_topic("a", "--replica-assignment 1:2:3,2:3:1,3:1:2")?;

@@ -8,7 +8,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ringlog_client::requests;
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, eventually, now_ms, process};
@@ -131,7 +131,7 @@ impl Producer {
     /// How many records a consumer with `read_committed` gets.
     fn visible(&mut self) -> Result<u64, Failure> {
         let mut count = 0;
-        self.leader.read(TOPIC, Isolation::ReadCommitted, 1 << 20, |batches, aborted| {
+        self.leader.read(TOPIC, IsolationLevel::ReadCommitted, 1 << 20, |batches, aborted| {
             count += keep_committed(batches, aborted).len() as u64;
             Ok(())
         })?;

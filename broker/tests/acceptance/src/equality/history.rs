@@ -22,7 +22,7 @@ const CODECS: [Compression; 5] = [
 ];
 
 /// One append.
-pub enum Step {
+pub enum HistoryStep {
     /// A producer's batch.
     Batch(Vec<u8>),
     /// The end of the transaction of a producer.
@@ -80,7 +80,7 @@ impl History {
     }
 
     /// The appends between two cleanings. Some rounds leave transactions open.
-    pub fn round(&mut self) -> Result<Vec<Step>, Failure> {
+    pub fn round(&mut self) -> Result<Vec<HistoryStep>, Failure> {
         let mut steps = Vec::new();
         for _ in 0..ROLLS {
             for _ in 0..4 + self.random.u64(..12) {
@@ -97,7 +97,7 @@ impl History {
         Ok(steps)
     }
 
-    fn step(&mut self) -> Result<Step, Failure> {
+    fn step(&mut self) -> Result<HistoryStep, Failure> {
         let count = 1 + self.random.u64(..6) as i32;
         let index = self.random.usize(..=self.producers.len());
         let Some(producer) = self.producers.get_mut(index) else {
@@ -129,21 +129,21 @@ impl History {
         self.batch(options, count)
     }
 
-    fn marker(&mut self, index: usize) -> Step {
+    fn marker(&mut self, index: usize) -> HistoryStep {
         let producer = &mut self.producers[index];
         producer.is_open = false;
         // Version 2 of the transaction protocol bumps the epoch with each marker (KIP-890).
         if self.random.bool() {
             producer.bump_epoch();
         }
-        Step::Marker {
+        HistoryStep::Marker {
             producer_id: producer.id,
             epoch: producer.epoch,
             committed: self.random.u64(..3) != 0,
         }
     }
 
-    fn batch(&mut self, options: BatchOptions, count: i32) -> Result<Step, Failure> {
+    fn batch(&mut self, options: BatchOptions, count: i32) -> Result<HistoryStep, Failure> {
         let Self { random, contents, .. } = self;
         let mut builder = BatchBuilder::new(options);
         for _ in 0..count {
@@ -163,10 +163,10 @@ impl History {
         let plain = builder.finish();
         let codec = CODECS[random.usize(..CODECS.len())];
         if codec == Compression::None || contents.large_values {
-            return Ok(Step::Batch(plain));
+            return Ok(HistoryStep::Batch(plain));
         }
         let mut codecs = Codecs::new();
         let (_, header) = Batch::parse(&plain)?.0.recompress(&mut codecs, codec, 1, usize::MAX)?;
-        Ok(Step::Batch([&header.encode()[..], codecs.body()].concat()))
+        Ok(HistoryStep::Batch([&header.encode()[..], codecs.body()].concat()))
     }
 }

@@ -6,7 +6,7 @@
 use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::Failure;
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Compression};
 
@@ -45,18 +45,18 @@ impl View {
     pub fn read(connection: &mut Connection, topic: &str) -> Result<Self, Failure> {
         let bounds = [
             connection.start_offset(topic)?,
-            connection.end_offset(topic, Isolation::ReadCommitted)?,
-            connection.end_offset(topic, Isolation::ReadUncommitted)?,
+            connection.end_offset(topic, IsolationLevel::ReadCommitted)?,
+            connection.end_offset(topic, IsolationLevel::ReadUncommitted)?,
         ];
         let mut view = View { bounds, batches: Vec::new(), committed: Vec::new() };
         let mut codecs = Codecs::new();
-        connection.read(topic, Isolation::ReadUncommitted, 1 << 20, |batches, _| {
+        connection.read(topic, IsolationLevel::ReadUncommitted, 1 << 20, |batches, _| {
             for batch in batches {
                 view.batches.push(ReadBatch::of(batch, &mut codecs)?);
             }
             Ok(())
         })?;
-        let isolation = Isolation::ReadCommitted;
+        let isolation = IsolationLevel::ReadCommitted;
         connection.read(topic, isolation, COMMITTED_FETCH_BYTES, |batches, aborted| {
             for batch in keep_committed(batches, aborted) {
                 view.committed.extend(ReadBatch::of(batch, &mut codecs)?.records);

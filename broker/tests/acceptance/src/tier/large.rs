@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::Failure;
 use ringlog_testkit::metrics::Page;
 use ringlog_testkit::workspace::Workspace;
@@ -137,11 +137,11 @@ impl<'a> Large<'a> {
         let mut connection = self.connect_to_leader(1)?;
         promises.exactly("the log's start", connection.start_offset(TOPIC)?.try_into()?, 0);
         let local = connection.offset_at(TOPIC, EARLIEST_LOCAL)?;
-        let end = connection.end_offset(TOPIC, Isolation::ReadUncommitted)?;
+        let end = connection.end_offset(TOPIC, IsolationLevel::ReadUncommitted)?;
         promises.note("offsets that are only in the bucket", format!("{local} of {end}"));
         for (what, isolation) in [
-            ("batches verified from the beginning", Isolation::ReadUncommitted),
-            ("batches verified with read_committed", Isolation::ReadCommitted),
+            ("batches verified from the beginning", IsolationLevel::ReadUncommitted),
+            ("batches verified with read_committed", IsolationLevel::ReadCommitted),
         ] {
             let gets = self.requests("get")?;
             let began = Instant::now();
@@ -162,7 +162,7 @@ impl<'a> Large<'a> {
     pub fn connect_to_leader(&mut self, id: u8) -> Result<Connection, Failure> {
         let mut connection = self.connect(id)?;
         self.cluster.wait_until(&format!("broker {id} leads"), |_| {
-            connection.end_offset(TOPIC, Isolation::ReadCommitted).map(drop)
+            connection.end_offset(TOPIC, IsolationLevel::ReadCommitted).map(drop)
         })?;
         Ok(connection)
     }

@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::{Failure, process, wait_until};
 
 use super::large::{Large, TOPIC};
@@ -22,7 +22,7 @@ pub fn run(mut tiered: Large<'_>, promises: &mut Promises) -> Result<(), Failure
     let with = add_replica(&tiered, "with tiering", promises)?;
     tiered.connect(1)?.reassign(TOPIC, &[2])?;
     let mut connection = tiered.connect_to_leader(2)?;
-    let count = tiered.stream.check(&mut connection, Isolation::ReadCommitted)?;
+    let count = tiered.stream.check(&mut connection, IsolationLevel::ReadCommitted)?;
     let what = "batches verified with read_committed when the new replica leads";
     promises.row(what, count.to_string(), "all".into(), count > 0);
     drop(tiered);

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use fastrand::Rng;
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::{Failure, eventually, now_ms};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions};
 
@@ -134,9 +134,9 @@ impl Stream {
 
     /// Reads the log from its start. Returns the number of batches, or fails at the first one that
     /// differs from what a consumer with this isolation must get.
-    pub fn check(&self, connection: &mut Connection, isolation: Isolation) -> Result<u64, Failure> {
+    pub fn check(&self, connection: &mut Connection, isolation: IsolationLevel) -> Result<u64, Failure> {
         let start = connection.start_offset(self.topic)?;
-        let is_committed = isolation == Isolation::ReadCommitted;
+        let is_committed = isolation == IsolationLevel::ReadCommitted;
         let visible = |it: &&Written| it.offsets.end > start && !(is_committed && it.is_aborted);
         let mut expected = self.written.iter().filter(visible).map(|it| (it.offsets.start, it.crc));
         let mut count = 0;

@@ -58,7 +58,7 @@ pub(super) fn lists(owned: &Owned) -> Vec<TopicPartitions> {
     topics.into_iter().map(one).collect()
 }
 
-pub(super) fn classic_join(actor: &Actor, world: &Topics) -> JoinGroupRequest {
+pub(super) fn classic_join(actor: &Actor, world: &TestTopics) -> JoinGroupRequest {
     let owned = lists(&actor.owned).into_iter().filter_map(|topic| {
         let (name, _) = world.with_id(topic.topic_id)?;
         Some(TopicPartition { topic: name.to_string(), partitions: topic.partitions })
@@ -80,7 +80,7 @@ pub(super) fn classic_join(actor: &Actor, world: &Topics) -> JoinGroupRequest {
     }
 }
 
-pub(super) fn told_classic(assignment: &[u8], world: &Topics) -> Owned {
+pub(super) fn told_classic(assignment: &[u8], world: &TestTopics) -> Owned {
     let assignment = ConsumerProtocolAssignment::from_bytes(assignment).expect("an assignment");
     let mut told = Owned::new();
     for topic in assignment.assigned_partitions {

@@ -13,7 +13,7 @@ use ringlog_wire::consumer_protocol::{
 };
 
 use super::*;
-use crate::group::consumer::{Downgrade, GroupError, MigrationPolicy};
+use crate::group::consumer::{DowngradedGroup, GroupError, MigrationPolicy};
 
 pub(super) fn subscription(topics: &[&str], owned: &[(&str, &[i32])]) -> Vec<u8> {
     let topics = topics.iter().map(|topic| topic.to_string()).collect();
@@ -54,7 +54,7 @@ impl Fixture {
     fn classic(
         &mut self,
         request: &JoinGroupRequest,
-    ) -> Result<(JoinGroupResponse, Option<Downgrade>), GroupError> {
+    ) -> Result<(JoinGroupResponse, Option<DowngradedGroup>), GroupError> {
         let mut refused = Ok(());
         let answer = self.step(|group, at, ids| {
             group.classic_join(at, &client(), 9, request, ids).unwrap_or_else(|refusal| {
@@ -82,7 +82,7 @@ impl Fixture {
             protocol_name: Some("range".to_string()),
             ..Default::default()
         };
-        let at = Context { now_ms: self.now_ms, topics: &self.world, config: &self.config };
+        let at = ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
         let response = self.group.classic_sync(&at, &request).map_err(|refusal| refusal.code)?;
         let assignment = ConsumerProtocolAssignment::from_bytes(&response.assignment);
         Ok(assignment.expect("an assignment").assigned_partitions)
@@ -95,7 +95,7 @@ impl Fixture {
             member_id: member.to_string(),
             ..Default::default()
         };
-        let at = Context { now_ms: self.now_ms, topics: &self.world, config: &self.config };
+        let at = ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
         match self.group.classic_heartbeat(&at, &request) {
             Ok(response) => response.error_code,
             Err(refusal) => refusal.code,
@@ -241,7 +241,7 @@ fn rule_75_a_static_member_that_comes_back_as_a_classic_one_ends_the_consumer_gr
     let mut request = classic("", &["a"], &[]);
     request.group_instance_id = Some("i".to_string());
     let (response, downgrade) = fixture.classic(&request).expect("a join that is taken");
-    let Downgrade { group, rebalance } = downgrade.expect("nobody speaks the new protocol");
+    let DowngradedGroup { group, rebalance } = downgrade.expect("nobody speaks the new protocol");
     assert!(!rebalance);
     assert_eq!((response.generation_id, group.generation), (2, 2));
     let [member] = &group.members[..] else { panic!("one member") };

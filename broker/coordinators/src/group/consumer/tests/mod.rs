@@ -19,19 +19,19 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::step::Context;
+use super::step::ConsumerGroupContext;
 use super::{ConsumerGroup, ConsumerGroupConfig, GroupOutcome, routing};
 use crate::TopicsView;
 use crate::group::any::AnyGroup;
 use crate::group::membership::GroupMember;
 use crate::group::tests::consumers::{alive, first as join, kinds};
-use crate::group::tests::{Entry, Topics, client, read};
+use crate::group::tests::{Entry, TestTopics, client, read};
 
 /// One group with its log, topics, settings and clock.
 struct Fixture {
     group: ConsumerGroup,
     log: Vec<GroupRecord>,
-    world: Topics,
+    world: TestTopics,
     config: ConsumerGroupConfig,
     now_ms: i64,
     ids: u8,
@@ -44,7 +44,7 @@ impl Fixture {
     /// Creates a new group, topic "a" with 4 partitions and topic "b" with 2. The assignment
     /// interval is 0, so target assignments are computed without delay.
     fn new() -> Fixture {
-        let world = Topics::of(&[("a", 4), ("b", 2)]);
+        let world = TestTopics::of(&[("a", 4), ("b", 2)]);
         let config = ConsumerGroupConfig { assignment_interval_ms: 0, ..Default::default() };
         let group = ConsumerGroup::new("g");
         Fixture {
@@ -63,11 +63,11 @@ impl Fixture {
         &mut self,
         step: impl FnOnce(
             &mut ConsumerGroup,
-            &Context<'_>,
+            &ConsumerGroupContext<'_>,
             &mut dyn FnMut() -> Uuid,
         ) -> GroupOutcome<R>,
     ) -> GroupOutcome<R> {
-        let at = Context { now_ms: self.now_ms, topics: &self.world, config: &self.config };
+        let at = ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
         let mut ids = || {
             self.ids += 1;
             Uuid([self.ids; 16])

@@ -3,12 +3,12 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
-use crate::group::any::Committer;
+use crate::group::any::OffsetCommitter;
 
 #[test]
 fn rule_75_commits_are_checked_against_epochs() {
     let mut fixture = Fixture::new();
-    let who = |member_id, generation, transactional, version| Committer {
+    let who = |member_id, generation, transactional, version| OffsetCommitter {
         member_id,
         instance_id: None,
         generation,

@@ -231,7 +231,7 @@ impl Sim {
     }
 
     fn act_classic(&mut self, index: usize, lost: bool) {
-        let at = Context {
+        let at = ConsumerGroupContext {
             now_ms: self.fixture.now_ms,
             topics: &self.fixture.world,
             config: &self.fixture.config,

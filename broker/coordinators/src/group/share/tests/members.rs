@@ -5,7 +5,7 @@ use ringlog_wire::api::offset_delete::OffsetDeleteRequest;
 
 use super::*;
 use crate::group::tests::{commits, consumers};
-use crate::group::{Commit, ConsumerDescribe, ConsumerHeartbeat, DeleteOffsets, Describe, Join};
+use crate::group::{CommitOffsets, ConsumerDescribe, ConsumerHeartbeat, DeleteOffsets, DescribeGroup, JoinGroup};
 
 #[test]
 fn partitions_are_assigned_once_their_states_exist() {
@@ -149,7 +149,7 @@ fn a_long_id_cannot_fill_the_share_coordinator() {
 
 #[test]
 fn an_id_belongs_to_one_kind_of_group() {
-    use group::{Event, Response};
+    use group::{GroupEvent, GroupResponse};
     let mut it = Fixture::new();
     it.beat("m", 0, &["missing"]);
     it.beat("m", -1, &[]);
@@ -158,23 +158,23 @@ fn an_id_belongs_to_one_kind_of_group() {
 
     let request =
         JoinGroupRequest { group_id: group_id(), session_timeout_ms: 9_000, ..Default::default() };
-    let join = it.ask(|to| Event::Join(to, Join { client: client(), version: 5, request }));
+    let join = it.ask(|to| GroupEvent::Join(to, JoinGroup { client: client(), version: 5, request }));
     assert!(
-        matches!(join, Response::Join(it) if it.error_code == ErrorCode::InconsistentGroupProtocol)
+        matches!(join, GroupResponse::Join(it) if it.error_code == ErrorCode::InconsistentGroupProtocol)
     );
     let request = consumers::first("c", &[]);
     let delete = OffsetDeleteRequest { group_id: group_id(), topics: vec![] };
     for response in [
         it.ask(|to| {
-            Event::ConsumerHeartbeat(
+            GroupEvent::ConsumerHeartbeat(
                 to,
                 ConsumerHeartbeat { client: client(), version: 1, request },
             )
         }),
-        it.ask(|to| Event::ConsumerDescribe(to, ConsumerDescribe { group_id: group_id() })),
-        it.ask(|to| Event::Describe(to, Describe { version: 6, group_id: group_id() })),
-        it.ask(|to| Event::Commit(to, Commit { version: 8, request: commits("a", &[(0, 7)]) })),
-        it.ask(|to| Event::DeleteOffsets(to, DeleteOffsets { request: delete })),
+        it.ask(|to| GroupEvent::ConsumerDescribe(to, ConsumerDescribe { group_id: group_id() })),
+        it.ask(|to| GroupEvent::Describe(to, DescribeGroup { version: 6, group_id: group_id() })),
+        it.ask(|to| GroupEvent::Commit(to, CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) })),
+        it.ask(|to| GroupEvent::DeleteOffsets(to, DeleteOffsets { request: delete })),
     ] {
         assert!(format!("{response:?}").contains("GroupIdNotFound"), "{response:?}");
     }
@@ -182,7 +182,7 @@ fn an_id_belongs_to_one_kind_of_group() {
 
     let deleted = it.delete_group();
     assert_eq!(it.outcome(deleted), Some(NONE));
-    it.ask(|to| Event::Commit(to, Commit { version: 8, request: commits("a", &[(0, 7)]) }));
+    it.ask(|to| GroupEvent::Commit(to, CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) }));
     let refused = it.beat("m", 0, &["a"]);
     assert_eq!(refused.error_message.as_deref(), Some("Group g is not a share group."));
     for ticket in [it.alter(&[(a(0), 1)]), it.delete_offsets(&[a(0).topic])] {

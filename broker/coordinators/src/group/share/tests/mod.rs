@@ -15,12 +15,12 @@ use ringlog_wire::api::share_group_heartbeat::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{AlterOffsets, DeleteOffsets, Event, Heartbeat, Response, ShareGroup, StateResults};
+use super::{AlterOffsets, DeleteOffsets, ShareGroupEvent, ShareHeartbeat, ShareGroupResponse, ShareGroup, StateResults};
 use crate::group::kind::Group;
 use crate::group::tests::{Bench, client, uuid};
 use crate::group::{self, GroupRecord};
 use crate::share::state::{StateError, StateRequest};
-use crate::{Ticket, TopicsView};
+use crate::{RequestTicket, TopicsView};
 
 const NONE: ErrorCode = ErrorCode::None;
 const UNAVAILABLE: ErrorCode = ErrorCode::CoordinatorNotAvailable;
@@ -80,7 +80,7 @@ impl Fixture {
         self.states.retain(|partition, _| partition.topic != id);
         if hears {
             let name = name.to_owned();
-            self.step(group::Event::TopicsDeleted(vec![group::DeletedTopic { name, id }]));
+            self.step(group::GroupEvent::TopicsDeleted(vec![group::DeletedTopic { name, id }]));
             self.pass(0);
         }
     }
@@ -105,9 +105,9 @@ impl Fixture {
         let client = client();
         let written = self.log.len();
         match self
-            .ask(|to| group::Event::Share(Event::Heartbeat(to, Heartbeat { client, request })))
+            .ask(|to| group::GroupEvent::Share(ShareGroupEvent::Heartbeat(to, ShareHeartbeat { client, request })))
         {
-            group::Response::Share(Response::Heartbeat(response)) => {
+            group::GroupResponse::Share(ShareGroupResponse::Heartbeat(response)) => {
                 let is_refused = !response.error_code.is_none();
                 assert!(!is_refused || self.log.len() == written, "a refusal changes nothing");
                 response
@@ -116,32 +116,32 @@ impl Fixture {
         }
     }
 
-    fn alter(&mut self, offsets: &[(TopicPartition, i64)]) -> Ticket {
+    fn alter(&mut self, offsets: &[(TopicPartition, i64)]) -> RequestTicket {
         let group_id = "g".into();
         let offsets = offsets.iter().copied().collect();
         self.send(|to| {
-            group::Event::Share(Event::AlterOffsets(to, AlterOffsets { group_id, offsets }))
+            group::GroupEvent::Share(ShareGroupEvent::AlterOffsets(to, AlterOffsets { group_id, offsets }))
         })
     }
 
-    fn delete_offsets(&mut self, topics: &[Uuid]) -> Ticket {
+    fn delete_offsets(&mut self, topics: &[Uuid]) -> RequestTicket {
         let group_id = "g".into();
         let topics = topics.to_vec();
         self.send(|to| {
-            group::Event::Share(Event::DeleteOffsets(to, DeleteOffsets { group_id, topics }))
+            group::GroupEvent::Share(ShareGroupEvent::DeleteOffsets(to, DeleteOffsets { group_id, topics }))
         })
     }
 
-    fn delete_group(&mut self) -> Ticket {
-        self.send(|to| group::Event::Delete(to, group::Delete { group_id: "g".into() }))
+    fn delete_group(&mut self) -> RequestTicket {
+        self.send(|to| group::GroupEvent::Delete(to, group::DeleteGroup { group_id: "g".into() }))
     }
 
     /// The first error in the response to an operator, or `None` while the request waits.
-    fn outcome(&mut self, ticket: Ticket) -> Option<ErrorCode> {
+    fn outcome(&mut self, ticket: RequestTicket) -> Option<ErrorCode> {
         Some(match self.answers.remove(&ticket)? {
-            group::Response::Delete(result) => result.error_code,
-            group::Response::Share(Response::Offsets(Err(error))) => error.code,
-            group::Response::Share(Response::Offsets(Ok(results))) => {
+            group::GroupResponse::Delete(result) => result.error_code,
+            group::GroupResponse::Share(ShareGroupResponse::Offsets(Err(error))) => error.code,
+            group::GroupResponse::Share(ShareGroupResponse::Offsets(Ok(results))) => {
                 results.into_values().find_map(Result::err).map_or(NONE, |error| error.code)
             }
             other => panic!("{other:?}"),
@@ -172,7 +172,7 @@ impl Fixture {
         let error = |code| StateError { code, message: None };
         let results: StateResults =
             results.into_iter().map(|(partition, it)| (partition, it.map_err(error))).collect();
-        self.step(group::Event::Share(Event::StateAnswered { group_id: "g".into(), results }));
+        self.step(group::GroupEvent::Share(ShareGroupEvent::StateAnswered { group_id: "g".into(), results }));
     }
 
     /// Serves the call in flight, except that the requests for the partitions `failing` fail.

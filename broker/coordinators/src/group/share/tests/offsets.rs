@@ -1,7 +1,7 @@
 //! The initialization, change and deletion of states.
 
 use super::*;
-use crate::group::share::Initialized;
+use crate::group::share::ListInitializedPartitions;
 
 const BUSY: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
@@ -16,9 +16,9 @@ fn used() -> Fixture {
 
 fn initialized(it: &mut Fixture) -> Vec<TopicPartition> {
     match it
-        .ask(|to| group::Event::Share(Event::Initialized(to, Initialized { group_id: "g".into() })))
+        .ask(|to| group::GroupEvent::Share(ShareGroupEvent::Initialized(to, ListInitializedPartitions { group_id: "g".into() })))
     {
-        group::Response::Share(Response::Initialized(partitions)) => partitions,
+        group::GroupResponse::Share(ShareGroupResponse::Initialized(partitions)) => partitions,
         other => panic!("{other:?}"),
     }
 }
@@ -102,7 +102,7 @@ fn deleted_offsets_begin_anew() {
     it.finish(&[]);
     assert_eq!((it.outcome(deleting), initialized(&mut it)), (Some(NONE), vec![b()]));
     let again = it.delete_offsets(&[a(0).topic]);
-    let nothing = group::Response::Share(Response::Offsets(Ok(StateResults::new())));
+    let nothing = group::GroupResponse::Share(ShareGroupResponse::Offsets(Ok(StateResults::new())));
     assert_eq!(it.answers.remove(&again), Some(nothing));
     it.beat("m", 0, &["a", "b"]);
     assert_eq!(it.bench.call.map(|call| call.requests.len()), Some(4));

@@ -40,7 +40,7 @@ struct Sim {
     random: Random,
     actors: Vec<Actor>,
     /// The operator's requests that have no response yet.
-    waiting: Vec<Ticket>,
+    waiting: Vec<RequestTicket>,
     /// Initializations that will still arrive, each with the number of its call.
     late: Vec<(u64, TopicPartition, StateRequest)>,
     /// The number of the call that has initialized each partition last.

@@ -7,16 +7,16 @@ use super::MemberSpec;
 
 /// The number of tasks of each member. Members are named by their positions, and there is at least
 /// one.
-pub(super) struct Load {
+pub(super) struct TaskLoad {
     counts: Vec<usize>,
     process_of: Vec<usize>,
-    processes: Vec<Process>,
+    processes: Vec<ProcessLoad>,
     /// One entry for each process.
-    ranking: BTreeSet<Rank>,
+    ranking: BTreeSet<ProcessRank>,
 }
 
 #[derive(Default)]
-struct Process {
+struct ProcessLoad {
     tasks: usize,
     /// The task count and the position of each member.
     members: BTreeSet<(usize, usize)>,
@@ -25,36 +25,36 @@ struct Process {
 /// The least loaded member of a process. Of two members with equally many tasks, the one in the
 /// less loaded process comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+struct ProcessRank {
     count: usize,
     /// The process's tasks for each of its members, with 32 binary places.
     process_load: u64,
     member: usize,
 }
 
-impl Process {
-    fn rank(&self) -> Rank {
+impl ProcessLoad {
+    fn rank(&self) -> ProcessRank {
         let &(count, member) = self.members.first().expect("a process has a member");
         let process_load = ((self.tasks as u64) << 32) / self.members.len() as u64;
-        Rank { count, process_load, member }
+        ProcessRank { count, process_load, member }
     }
 }
 
-impl Load {
-    pub fn new(members: &[MemberSpec<'_>]) -> Load {
+impl TaskLoad {
+    pub fn new(members: &[MemberSpec<'_>]) -> TaskLoad {
         let mut positions = BTreeMap::new();
-        let mut processes: Vec<Process> = Vec::new();
+        let mut processes: Vec<ProcessLoad> = Vec::new();
         let mut process_of = Vec::with_capacity(members.len());
         for (member, spec) in members.iter().enumerate() {
             let process = *positions.entry(spec.process_id).or_insert_with(|| {
-                processes.push(Process::default());
+                processes.push(ProcessLoad::default());
                 processes.len() - 1
             });
             processes[process].members.insert((0, member));
             process_of.push(process);
         }
-        let ranking = processes.iter().map(Process::rank).collect();
-        Load { counts: vec![0; members.len()], process_of, processes, ranking }
+        let ranking = processes.iter().map(ProcessLoad::rank).collect();
+        TaskLoad { counts: vec![0; members.len()], process_of, processes, ranking }
     }
 
     pub fn processes(&self) -> usize {

@@ -16,7 +16,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use load::Load;
+use load::TaskLoad;
 
 /// A set of tasks: partition indexes by subtopology id. A subtopology without tasks has no entry.
 pub type Tasks = BTreeMap<String, BTreeSet<i32>>;
@@ -47,7 +47,7 @@ pub struct MemberSpec<'a> {
 
 /// The target of one member. Like Kafka's assignor, this one gives no warm-up tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Assignment {
+pub struct TaskAssignment {
     /// The tasks that the member runs.
     pub active: Tasks,
     /// The tasks whose state the member copies.
@@ -59,11 +59,11 @@ pub fn assign(
     subtopologies: &BTreeMap<String, TaskCount>,
     members: &[MemberSpec<'_>],
     standby_replicas: usize,
-) -> Vec<Assignment> {
+) -> Vec<TaskAssignment> {
     if members.is_empty() {
         return Vec::new();
     }
-    let mut plan = Plan { tasks: list_tasks(subtopologies, members), load: Load::new(members) };
+    let mut plan = AssignmentPlan { tasks: list_tasks(subtopologies, members), load: TaskLoad::new(members) };
     plan.place_actives(members.len());
     let replicas = standby_replicas.min(plan.load.processes() - 1);
     let mut standbys = plan.place_standbys(members.len(), replicas);
@@ -72,7 +72,7 @@ pub fn assign(
             break;
         }
     }
-    let mut assignments = vec![Assignment::default(); members.len()];
+    let mut assignments = vec![TaskAssignment::default(); members.len()];
     for task in &plan.tasks {
         task.add_to(&mut assignments[task.holders[0]].active);
         for &member in &task.holders[1..] {
@@ -83,7 +83,7 @@ pub fn assign(
 }
 
 /// One task. Members are named by their positions.
-struct Task<'a> {
+struct AssignableTask<'a> {
     subtopology: &'a str,
     partition: i32,
     stateful: bool,
@@ -93,7 +93,7 @@ struct Task<'a> {
     holders: Vec<usize>,
 }
 
-impl Task<'_> {
+impl AssignableTask<'_> {
     fn add_to(&self, tasks: &mut Tasks) {
         match tasks.get_mut(self.subtopology) {
             Some(partitions) => partitions.insert(self.partition),
@@ -106,12 +106,12 @@ impl Task<'_> {
 fn list_tasks<'a>(
     subtopologies: &'a BTreeMap<String, TaskCount>,
     members: &[MemberSpec<'_>],
-) -> Vec<Task<'a>> {
+) -> Vec<AssignableTask<'a>> {
     let mut tasks = Vec::new();
     let mut ranges = BTreeMap::new();
     for (id, count) in subtopologies {
         ranges.insert(id, (tasks.len(), count.tasks.max(0)));
-        tasks.extend((0..count.tasks).map(|partition| Task {
+        tasks.extend((0..count.tasks).map(|partition| AssignableTask {
             subtopology: id,
             partition,
             stateful: count.stateful,
@@ -140,12 +140,12 @@ fn list_tasks<'a>(
 }
 
 /// How many active tasks a member may have: `each`, and `spare` members may have one more.
-struct Quota {
+struct TaskQuota {
     each: usize,
     spare: usize,
 }
 
-impl Quota {
+impl TaskQuota {
     /// Whether a member that has `count` tasks gets another.
     fn grant(&mut self, count: usize) -> bool {
         if count == self.each && self.spare > 0 {
@@ -157,12 +157,12 @@ impl Quota {
 }
 
 /// An assignment in the making.
-struct Plan<'a> {
-    tasks: Vec<Task<'a>>,
-    load: Load,
+struct AssignmentPlan<'a> {
+    tasks: Vec<AssignableTask<'a>>,
+    load: TaskLoad,
 }
 
-impl Plan<'_> {
+impl AssignmentPlan<'_> {
     fn give(&mut self, task: usize, member: usize) {
         self.tasks[task].holders.push(member);
         self.load.add(member);
@@ -172,7 +172,7 @@ impl Plan<'_> {
     /// least loaded member.
     fn place_actives(&mut self, members: usize) {
         let count = self.tasks.len();
-        let mut quota = Quota { each: count / members, spare: count % members };
+        let mut quota = TaskQuota { each: count / members, spare: count % members };
         // In this order, a member that has too many tasks gives up some of each subtopology.
         let mut by_partition: Vec<usize> = (0..count).collect();
         by_partition.sort_by_key(|task| self.tasks[*task].partition);
@@ -200,7 +200,7 @@ impl Plan<'_> {
     }
 
     /// Gives each task that has no member yet to the member that `choose` names, within the quota.
-    fn place_near(&mut self, quota: &mut Quota, choose: fn(&Task<'_>, &Load) -> Option<usize>) {
+    fn place_near(&mut self, quota: &mut TaskQuota, choose: fn(&AssignableTask<'_>, &TaskLoad) -> Option<usize>) {
         for task in 0..self.tasks.len() {
             if self.tasks[task].holders.is_empty()
                 && let Some(member) = choose(&self.tasks[task], &self.load)

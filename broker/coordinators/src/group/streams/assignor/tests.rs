@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Assignment, MemberSpec, TaskCount, Tasks, assign};
+use super::{TaskAssignment, MemberSpec, TaskCount, Tasks, assign};
 
 /// A group whose members remember their targets.
 #[derive(Clone, Debug, Default)]
 struct Group {
     subtopologies: BTreeMap<String, TaskCount>,
-    members: Vec<(String, Assignment)>,
+    members: Vec<(String, TaskAssignment)>,
     replicas: usize,
 }
 
@@ -39,7 +39,7 @@ impl Group {
     }
 
     fn join(&mut self, process: impl ToString) {
-        self.members.push((process.to_string(), Assignment::default()));
+        self.members.push((process.to_string(), TaskAssignment::default()));
     }
 
     /// Assigns, and returns how many active tasks and how many standbys are new to their members.
@@ -77,7 +77,7 @@ impl Group {
             self.subtopologies.get(*id).is_some_and(|it| *index < it.tasks)
         };
         let owned =
-            |it: &(String, Assignment)| flat(&it.1.active).into_iter().filter(exists).count();
+            |it: &(String, TaskAssignment)| flat(&it.1.active).into_iter().filter(exists).count();
         let counts: Vec<usize> = self.members.iter().map(owned).collect();
         let kept: usize = counts.iter().map(|count| each.min(*count)).sum();
         all - kept - counts.iter().filter(|count| **count > each).count().min(spare)
@@ -156,7 +156,7 @@ fn a_standby_takes_over_from_a_member_that_has_left() {
     group.members[0].1.standby = of_zero(&[1]);
     group.members[1].1.standby = of_zero(&[0]);
     group.rebalance();
-    assert_eq!(group.members[0].1, Assignment { active: of_zero(&[1]), standby: of_zero(&[0]) });
+    assert_eq!(group.members[0].1, TaskAssignment { active: of_zero(&[1]), standby: of_zero(&[0]) });
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn the_previous_member_becomes_the_standby() {
     group.members[2].1.active = of_zero(&[0, 2]);
     group.members[1].1.active = of_zero(&[1]);
     group.rebalance();
-    assert_eq!(group.members[2].1, Assignment { active: of_zero(&[0]), standby: of_zero(&[2]) });
+    assert_eq!(group.members[2].1, TaskAssignment { active: of_zero(&[0]), standby: of_zero(&[2]) });
 }
 
 #[test]

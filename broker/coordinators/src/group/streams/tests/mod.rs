@@ -14,9 +14,9 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_describe::DescribedGroup;
 use ringlog_wire::api::streams_group_heartbeat::*;
 
-use super::Event;
+use super::StreamsGroupEvent;
 use crate::group::tests::{Bench, Entry, compacted, durable_states, read, streams_heartbeat};
-use crate::group::{self, GroupConfig, Response};
+use crate::group::{self, GroupConfig, GroupResponse};
 
 type Request = StreamsGroupHeartbeatRequest;
 type Answer = StreamsGroupHeartbeatResponse;
@@ -63,7 +63,7 @@ impl Fixture {
 
     fn send(&mut self, request: Request) -> Answer {
         match self.ask(|to| streams_heartbeat(to, request)) {
-            Response::StreamsHeartbeat(answer) => answer,
+            GroupResponse::StreamsHeartbeat(answer) => answer,
             other => panic!("a heartbeat is answered at once, not with {other:?}"),
         }
     }
@@ -107,9 +107,9 @@ impl Fixture {
     }
 
     fn describe(&mut self) -> DescribedGroup {
-        let request = super::Describe { group_id: "g".into() };
-        match self.ask(|to| group::Event::Streams(Event::Describe(to, request))) {
-            Response::StreamsDescribe(group) => group,
+        let request = super::DescribeStreamsGroup { group_id: "g".into() };
+        match self.ask(|to| group::GroupEvent::Streams(StreamsGroupEvent::Describe(to, request))) {
+            GroupResponse::StreamsDescribe(group) => group,
             other => panic!("{other:?}"),
         }
     }

@@ -3,7 +3,7 @@
 use ringlog_wire::api::list_groups::ListGroupsRequest;
 
 use super::*;
-use crate::group::Filters;
+use crate::group::GroupFilters;
 use crate::group::tests::{ask, asks, commit_of, consumers};
 
 impl Fixture {
@@ -130,7 +130,7 @@ fn lists_metrics_and_backups_include_the_group() {
     for state in ["NotReady", "not_ready"] {
         let states_filter = vec![state.into()];
         let types_filter = vec!["Streams".into()];
-        let filters = Filters::of(&ListGroupsRequest { states_filter, types_filter }).into();
+        let filters = GroupFilters::of(&ListGroupsRequest { states_filter, types_filter }).into();
         let told = ask!(bench, List { filters });
         assert_eq!(told.groups[0].protocol_type, "streams");
     }

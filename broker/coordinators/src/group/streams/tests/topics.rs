@@ -7,8 +7,8 @@ fn detail(answer: &Answer) -> &str {
 }
 
 fn end_creation(bench: &mut Fixture, failures: Vec<(String, String)>) {
-    let event = Event::TopicsCreated { group_id: "g".into(), failures };
-    bench.step(group::Event::Streams(event));
+    let event = StreamsGroupEvent::TopicsCreated { group_id: "g".into(), failures };
+    bench.step(group::GroupEvent::Streams(event));
     assert!(bench.answers.is_empty());
 }
 

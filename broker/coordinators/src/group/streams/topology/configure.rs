@@ -10,7 +10,7 @@ use ringlog_wire::api::streams_group_heartbeat::{
 };
 
 use super::check::validate;
-use super::counts::{Counts, Misaligned};
+use super::counts::{PartitionCounts, CopartitionError};
 use super::{TopicInfo, Topology, in_kafka_order, internal_topics, invalid, listed};
 use crate::TopicsView;
 use crate::group::GroupError;
@@ -24,16 +24,16 @@ const MISSING_SHOWN_MAX: usize = 3;
 
 /// What a topology comes to with the topics that exist.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Configured {
+pub enum ConfiguredTopology {
     /// Every topic exists with the right number of partitions.
-    Ready(Ready),
+    Ready(ReadyTopology),
     /// The group gets no tasks until its topics change.
-    Waiting(Waiting),
+    Waiting(NotReadyReason),
 }
 
 /// A topology whose tasks can run.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Ready {
+pub struct ReadyTopology {
     tasks: BTreeMap<String, TaskCount>,
     /// The partition count of each internal topic.
     pub(super) partitions: BTreeMap<String, i32>,
@@ -41,7 +41,7 @@ pub struct Ready {
 
 /// Why the tasks of a topology cannot run.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Waiting {
+pub struct NotReadyReason {
     /// The status for the members: MISSING_SOURCE_TOPICS (1), INCORRECTLY_PARTITIONED_TOPICS (2) or
     /// MISSING_INTERNAL_TOPICS (3).
     pub status_code: i8,
@@ -51,24 +51,24 @@ pub struct Waiting {
     pub create: Vec<CreatableTopic>,
 }
 
-impl Configured {
+impl ConfiguredTopology {
     /// The tasks of each subtopology, if the topology is ready.
     pub fn tasks(&self) -> Option<&BTreeMap<String, TaskCount>> {
         match self {
-            Configured::Ready(ready) => Some(&ready.tasks),
-            Configured::Waiting(_) => None,
+            ConfiguredTopology::Ready(ready) => Some(&ready.tasks),
+            ConfiguredTopology::Waiting(_) => None,
         }
     }
 
-    fn waiting(status_code: i8, detail: String) -> Configured {
-        Configured::Waiting(Waiting { status_code, detail, create: Vec::new() })
+    fn waiting(status_code: i8, detail: String) -> ConfiguredTopology {
+        ConfiguredTopology::Waiting(NotReadyReason { status_code, detail, create: Vec::new() })
     }
 }
 
 impl Topology {
     /// Decides the tasks and the internal topics. Fails with STREAMS_INVALID_TOPOLOGY if the
     /// topology is invalid, or has more than [`TASKS_MAX`] tasks.
-    pub fn configure(&self, view: &dyn TopicsView) -> Result<Configured, GroupError> {
+    pub fn configure(&self, view: &dyn TopicsView) -> Result<ConfiguredTopology, GroupError> {
         let subtopologies = in_kafka_order(&self.record.subtopologies);
         validate(self.epoch(), &subtopologies)?;
         let sources = self.by_id().flat_map(|it| &it.source_topics);
@@ -76,11 +76,11 @@ impl Topology {
         if !missing.is_empty() {
             let names = listed(missing.iter().map(|name| shown(name)), ", ", MISSING_SHOWN_MAX);
             let detail = format!("Source topics {names} are missing.");
-            return Ok(Configured::waiting(STATUS_MISSING_SOURCE_TOPICS, detail));
+            return Ok(ConfiguredTopology::waiting(STATUS_MISSING_SOURCE_TOPICS, detail));
         }
-        let mut counts = Counts::new(&subtopologies, view)?;
-        if let Err(Misaligned { detail }) = counts.align(&subtopologies) {
-            return Ok(Configured::waiting(STATUS_INCORRECTLY_PARTITIONED_TOPICS, detail));
+        let mut counts = PartitionCounts::new(&subtopologies, view)?;
+        if let Err(CopartitionError { detail }) = counts.align(&subtopologies) {
+            return Ok(ConfiguredTopology::waiting(STATUS_INCORRECTLY_PARTITIONED_TOPICS, detail));
         }
         let mut tasks = BTreeMap::new();
         for it in subtopologies {
@@ -99,10 +99,10 @@ impl Topology {
 
     fn compare_internal_topics(
         &self,
-        counts: &Counts<'_>,
+        counts: &PartitionCounts<'_>,
         tasks: BTreeMap<String, TaskCount>,
         view: &dyn TopicsView,
-    ) -> Configured {
+    ) -> ConfiguredTopology {
         let topics = self.by_id().flat_map(internal_topics);
         let topics: BTreeMap<&str, &TopicInfo> = topics.map(|it| (it.name.as_str(), it)).collect();
         let mut partitions = BTreeMap::new();
@@ -116,17 +116,17 @@ impl Topology {
                         "Existing topic {name} has different number of partitions: expected \
                          {expected}, found {found}"
                     );
-                    return Configured::waiting(STATUS_INCORRECTLY_PARTITIONED_TOPICS, detail);
+                    return ConfiguredTopology::waiting(STATUS_INCORRECTLY_PARTITIONED_TOPICS, detail);
                 }
                 Some(_) => _ = partitions.insert(name.to_owned(), expected),
             }
         }
         if create.is_empty() {
-            return Configured::Ready(Ready { tasks, partitions });
+            return ConfiguredTopology::Ready(ReadyTopology { tasks, partitions });
         }
         let names = listed(create.iter().map(|topic| shown(&topic.name)), ", ", MISSING_SHOWN_MAX);
         let detail = format!("Internal topics are missing: {names}");
-        Configured::Waiting(Waiting { status_code: STATUS_MISSING_INTERNAL_TOPICS, detail, create })
+        ConfiguredTopology::Waiting(NotReadyReason { status_code: STATUS_MISSING_INTERNAL_TOPICS, detail, create })
     }
 }
 

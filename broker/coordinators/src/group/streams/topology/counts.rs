@@ -13,7 +13,7 @@ use crate::group::GroupError;
 pub(super) type ByName<'a> = BTreeMap<&'a str, i32>;
 
 /// Topics that must have the same partition count do not have it.
-pub(super) struct Misaligned {
+pub(super) struct CopartitionError {
     /// The detail of the status INCORRECTLY_PARTITIONED_TOPICS.
     pub detail: String,
 }
@@ -82,19 +82,19 @@ pub(super) fn of_repartition_topics<'a>(
 }
 
 /// The partition counts of a valid topology whose source topics exist.
-pub(super) struct Counts<'a> {
+pub(super) struct PartitionCounts<'a> {
     view: &'a dyn TopicsView,
     /// The counts that the internal topics should have.
     pub decided: ByName<'a>,
 }
 
-impl<'a> Counts<'a> {
+impl<'a> PartitionCounts<'a> {
     pub fn new(
         subtopologies: &[&'a Subtopology],
         view: &'a dyn TopicsView,
-    ) -> Result<Counts<'a>, GroupError> {
+    ) -> Result<PartitionCounts<'a>, GroupError> {
         let of_source = |name: &str| view.named(name).map_or(0, |(_, count)| count);
-        Ok(Counts { view, decided: of_repartition_topics(subtopologies, &of_source)? })
+        Ok(PartitionCounts { view, decided: of_repartition_topics(subtopologies, &of_source)? })
     }
 
     /// The count that an input topic has, or else the count that it should get.
@@ -109,7 +109,7 @@ impl<'a> Counts<'a> {
 
     /// Gives the repartition topics of each copartition group one count, and then each changelog
     /// topic one partition for each task.
-    pub fn align(&mut self, subtopologies: &[&'a Subtopology]) -> Result<(), Misaligned> {
+    pub fn align(&mut self, subtopologies: &[&'a Subtopology]) -> Result<(), CopartitionError> {
         let all = || subtopologies.iter().copied();
         let repartitioned = all().flat_map(|it| &it.repartition_source_topics);
         let repartitioned: BTreeSet<&str> = repartitioned.map(|it| it.name.as_str()).collect();
@@ -149,7 +149,7 @@ fn copartitioned_count(
     internal: &ByName<'_>,
     fixed: &ByName<'_>,
     common: Option<i32>,
-) -> Result<i32, Misaligned> {
+) -> Result<i32, CopartitionError> {
     let mut fixed = internal.iter().filter(|(name, _)| fixed.contains_key(**name));
     let Some(&count) = external.values().next() else {
         let Some((_, &count)) = fixed.next() else {
@@ -161,7 +161,7 @@ fn copartitioned_count(
         return Err(unequal(external));
     }
     match fixed.find(|it| *it.1 != count) {
-        Some((name, own)) => Err(Misaligned {
+        Some((name, own)) => Err(CopartitionError {
             detail: format!(
                 "Number of partitions [{own}] of repartition topic [{}] doesn't match number of \
                  partitions [{count}] of the source topic.",
@@ -172,10 +172,10 @@ fn copartitioned_count(
     }
 }
 
-fn unequal(topics: &ByName<'_>) -> Misaligned {
+fn unequal(topics: &ByName<'_>) -> CopartitionError {
     let counts = topics.iter().map(|(name, count)| format!("{}={count}", shown(name)));
     let counts = listed(counts, ", ", NAMES_SHOWN_MAX);
     let detail =
         format!("Following topics do not have the same number of partitions: [{{{counts}}}]");
-    Misaligned { detail }
+    CopartitionError { detail }
 }

@@ -2,14 +2,14 @@
 
 use ringlog_wire::api::streams_group_describe as described;
 
-use super::{Configured, TopicInfo, Topology};
+use super::{ConfiguredTopology, TopicInfo, Topology};
 
 impl Topology {
     /// Describes the topology, with every list sorted. If it is ready, the internal topics have
     /// their real partition counts. Otherwise they have those that the application sent.
-    pub fn describe(&self, configured: Option<&Configured>) -> described::Topology {
+    pub fn describe(&self, configured: Option<&ConfiguredTopology>) -> described::Topology {
         let count_of = |name: &str| match configured {
-            Some(Configured::Ready(ready)) => ready.partitions.get(name).copied(),
+            Some(ConfiguredTopology::Ready(ready)) => ready.partitions.get(name).copied(),
             _ => None,
         };
         let internal = |topics: &[TopicInfo]| {

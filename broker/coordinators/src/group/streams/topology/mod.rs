@@ -23,7 +23,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub use check::{check, check_names, check_supported, topic_names};
-pub use configure::{Configured, Ready, TASKS_MAX, Waiting};
+pub use configure::{ConfiguredTopology, ReadyTopology, TASKS_MAX, NotReadyReason};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::Topology as RequestTopology;
 use ringlog_wire::records::streams_group::{StreamsGroupTopologyValue, Subtopology, TopicInfo};
@@ -87,8 +87,8 @@ impl Topology {
         self.record.epoch
     }
 
-    /// The approximate bytes of memory of the topology and one [`Configured`]. This is more than
-    /// the size of the record.
+    /// The approximate bytes of memory of the topology and one [`ConfiguredTopology`]. This is more
+    /// than the size of the record.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -5,7 +5,7 @@ use ringlog_wire::api::streams_group_heartbeat::{CopartitionGroup, KeyValue};
 
 use super::check::NAMES_MAX;
 use super::*;
-use crate::group::tests::Topics;
+use crate::group::tests::TestTopics;
 
 /// Builds subtopologies "0", "1" and so on from words: `a` is a source topic, `<r` a repartition
 /// topic to read, `<r:3` one with three partitions, `>r` one to write, and `+c` a changelog topic.
@@ -41,9 +41,9 @@ fn topology<T: AsRef<str>>(subtopologies: &[T]) -> Topology {
     Topology::from_request(&request(subtopologies))
 }
 
-fn waiting(topology: &Topology, topics: &Topics) -> Waiting {
+fn waiting(topology: &Topology, topics: &TestTopics) -> NotReadyReason {
     match topology.configure(topics).unwrap() {
-        Configured::Waiting(waiting) => waiting,
+        ConfiguredTopology::Waiting(waiting) => waiting,
         ready => panic!("{ready:?}"),
     }
 }
@@ -51,7 +51,7 @@ fn waiting(topology: &Topology, topics: &Topics) -> Waiting {
 /// The topics to create when `a` has 2 partitions, `b` 5 and `c` 2.
 fn to_create<T: AsRef<str>>(subtopologies: &[T]) -> String {
     let create =
-        waiting(&topology(subtopologies), &Topics::of(&[("a", 2), ("b", 5), ("c", 2)])).create;
+        waiting(&topology(subtopologies), &TestTopics::of(&[("a", 2), ("b", 5), ("c", 2)])).create;
     let counts: Vec<_> =
         create.iter().map(|it| format!("{}:{}", it.name, it.num_partitions)).collect();
     counts.join(" ")
@@ -70,7 +70,7 @@ fn a_topology_waits_for_its_topics_and_then_has_tasks() {
     log.replication_factor = 2;
     log.topic_configs.push(KeyValue { key: "cleanup.policy".into(), value: "compact".into() });
     let topology = Topology::from_request(&request);
-    let mut topics = Topics::of(&[]);
+    let mut topics = TestTopics::of(&[]);
     assert_eq!(topology.metadata_hash(&topics), 0);
     let status = waiting(&topology, &topics);
     assert_eq!((status.status_code, &*status.detail), (1, "Source topics a, b are missing."));
@@ -102,7 +102,7 @@ fn a_topology_waits_for_its_topics_and_then_has_tasks() {
 
 #[test]
 fn a_status_names_three_missing_topics() {
-    let status = waiting(&topology(&["e d c", "b a e"]), &Topics::of(&[]));
+    let status = waiting(&topology(&["e d c", "b a e"]), &TestTopics::of(&[]));
     assert_eq!(status.detail, "Source topics a, b, c and 2 additional topics are missing.");
 }
 
@@ -138,7 +138,7 @@ fn copartitioned_topics_get_one_count() {
 #[test]
 fn topics_that_cannot_be_copartitioned_are_reported() {
     let detail = |subtopologies: &[&str]| {
-        let status = waiting(&topology(subtopologies), &Topics::of(&[("a", 2), ("b", 5)]));
+        let status = waiting(&topology(subtopologies), &TestTopics::of(&[("a", 2), ("b", 5)]));
         assert_eq!((status.status_code, status.create.len()), (2, 0));
         status.detail
     };
@@ -213,7 +213,7 @@ fn sizes_are_bounded() {
     let names: String = (0..100).map(|n| format!("{n}{} ", "?".repeat(1_000))).collect();
     assert!(refusal(&request(&[names])).len() < 6_000);
     let error =
-        topology(&["<r:2147483647", "<s:2147483647"]).configure(&Topics::of(&[])).unwrap_err();
+        topology(&["<r:2147483647", "<s:2147483647"]).configure(&TestTopics::of(&[])).unwrap_err();
     assert_eq!(error.message, "The topology has 4294967294 tasks. The limit is 100000.");
     // Kafka needs a pass over all subtopologies for almost each link of this chain.
     let mut chain: Vec<String> = (0..2_000).map(|n| format!("<r{} >r{n}", n + 1)).collect();
@@ -263,12 +263,12 @@ fn random_topologies_are_refused_or_get_what_they_ask_for() {
         let mut random = fastrand::Rng::with_seed(seed);
         let request = random_request(&mut random);
         let topology = Topology::from_request(&request);
-        let mut topics = Topics::of(&[("a", 2), ("b", random.i32(1..4)), ("c", 2)]);
+        let mut topics = TestTopics::of(&[("a", 2), ("b", random.i32(1..4)), ("c", 2)]);
         let first = topology.configure(&topics);
         if let Err(error) = &first {
             assert_eq!(check(&request).as_ref(), Err(error), "seed {seed}");
         }
-        if let Ok(Configured::Waiting(waiting)) = first {
+        if let Ok(ConfiguredTopology::Waiting(waiting)) = first {
             for it in &waiting.create {
                 topics.create(&it.name, it.num_partitions);
             }

@@ -17,7 +17,7 @@ use super::member::{PARTITIONS, Phase};
 use super::world::{Open, Wait, World};
 use crate::group::tests::commits;
 use crate::group::{
-    Client, Commit, Delete, DeleteOffsets, Event, Fetch, Heartbeat, Join, Leave, SyncGroup,
+    ClientInfo, CommitOffsets, DeleteGroup, DeleteOffsets, GroupEvent, FetchOffsets, ClassicHeartbeat, JoinGroup, LeaveGroup, SyncGroup,
     TxnCommit,
 };
 
@@ -33,16 +33,16 @@ impl World {
                 let member = &mut self.members[who];
                 member.phase = Phase::Waits;
                 let id = format!("c{}", member.number);
-                let client = Client { id, host: "/127.0.0.1".to_owned(), rights: None };
+                let client = ClientInfo { id, host: "/127.0.0.1".to_owned(), rights: None };
                 let version = member.version;
                 let request = member.join();
-                self.step(Event::Join(to, Join { client, version, request }));
+                self.step(GroupEvent::Join(to, JoinGroup { client, version, request }));
             }
             Phase::Joined(assignments) => {
                 let to = self.ticket(Wait::Member(who));
                 self.members[who].phase = Phase::Waits;
                 let request = self.members[who].sync(assignments);
-                self.step(Event::Sync(to, SyncGroup { request }));
+                self.step(GroupEvent::Sync(to, SyncGroup { request }));
             }
             Phase::In => self.owner_acts(who),
             Phase::Waits | Phase::Fenced => {}
@@ -61,7 +61,7 @@ impl World {
                     member_id: member.id,
                     group_instance_id: member.instance_id,
                 };
-                self.step(Event::Heartbeat(to, Heartbeat { request }));
+                self.step(GroupEvent::Heartbeat(to, ClassicHeartbeat { request }));
             }
             9..16 if !member.partitions.is_empty() => {
                 let at = self.random.pick(&member.partitions);
@@ -74,7 +74,7 @@ impl World {
                     group_instance_id: member.instance_id,
                     ..commits("a", &[(at, self.offset)])
                 };
-                self.step(Event::Commit(to, Commit { version: 8, request }));
+                self.step(GroupEvent::Commit(to, CommitOffsets { version: 8, request }));
             }
             16 => {
                 let ms = self.random.range(1_000..80_000) as i64;
@@ -85,7 +85,7 @@ impl World {
                 let leaves = MemberIdentity { member_id: member.id, ..Default::default() };
                 let request =
                     LeaveGroupRequest { group_id, members: vec![leaves], ..Default::default() };
-                self.step(Event::Leave(to, Leave { version: 3, request }));
+                self.step(GroupEvent::Leave(to, LeaveGroup { version: 3, request }));
                 self.members[who].failed(ErrorCode::UnknownMemberId);
             }
             18 => self.members[who].phase = Phase::Out,
@@ -124,7 +124,7 @@ impl World {
         let topics = self.random.chance(1, 2).then(|| vec![topic]);
         let group = OffsetFetchRequestGroup { group_id, topics, ..Default::default() };
         let require_stable = self.random.chance(1, 2);
-        self.step(Event::Fetch(to, Fetch { version: 8, require_stable, group }));
+        self.step(GroupEvent::Fetch(to, FetchOffsets { version: 8, require_stable, group }));
     }
 
     pub(super) fn commit_of_nobody(&mut self) {
@@ -133,7 +133,7 @@ impl World {
         self.offset += 1;
         let to = self.ticket(Wait::Commit((group_id.clone(), at), self.offset, false));
         let request = OffsetCommitRequest { group_id, ..commits("a", &[(at, self.offset)]) };
-        self.step(Event::Commit(to, Commit { version: 8, request }));
+        self.step(GroupEvent::Commit(to, CommitOffsets { version: 8, request }));
     }
 
     pub(super) fn transaction(&mut self) {
@@ -157,7 +157,7 @@ impl World {
         let request =
             TxnOffsetCommitRequest { group_id, producer_id, topics, ..Default::default() };
         let offset = self.offset;
-        self.step(Event::TxnCommit(to, TxnCommit { version: 3, request }));
+        self.step(GroupEvent::TxnCommit(to, TxnCommit { version: 3, request }));
         self.open.push(Open { producer_id, place, offset, at: self.log.len() });
     }
 
@@ -165,7 +165,7 @@ impl World {
     pub(super) fn end_transaction(&mut self) -> Result<()> {
         let producer_id = self.random.below(4) as i64;
         let committed = self.random.chance(2, 3);
-        self.step(Event::EndTransaction { producer_id, producer_epoch: 0, committed });
+        self.step(GroupEvent::EndTransaction { producer_id, producer_epoch: 0, committed });
         let ended = self.open.extract_if(.., |open| open.producer_id == producer_id);
         let ended: Vec<Open> = ended.collect();
         while !self.flight.is_empty() {
@@ -194,7 +194,7 @@ impl World {
                 member_id: id,
                 group_instance_id: instance,
             };
-            return self.step(Event::Heartbeat(to, Heartbeat { request }));
+            return self.step(GroupEvent::Heartbeat(to, ClassicHeartbeat { request }));
         }
         let to = self.ticket(Wait::Other);
         match self.random.below(3) {
@@ -208,13 +208,13 @@ impl World {
                     group_instance_id: instance,
                     ..commits("a", &[(at, self.offset)])
                 };
-                self.step(Event::Commit(to, Commit { version: 9, request }));
+                self.step(GroupEvent::Commit(to, CommitOffsets { version: 9, request }));
             }
             1 => {
                 let mut request = member.sync(Vec::new());
                 request.member_id = "who".to_owned();
                 request.group_instance_id = instance;
-                self.step(Event::Sync(to, SyncGroup { request }));
+                self.step(GroupEvent::Sync(to, SyncGroup { request }));
             }
             _ => {
                 let leaves = MemberIdentity {
@@ -224,7 +224,7 @@ impl World {
                 };
                 let members = vec![leaves];
                 let request = LeaveGroupRequest { group_id, members, ..Default::default() };
-                self.step(Event::Leave(to, Leave { version: 3, request }));
+                self.step(GroupEvent::Leave(to, LeaveGroup { version: 3, request }));
             }
         }
     }
@@ -233,12 +233,12 @@ impl World {
         let group_id = self.random.pick(&["g", "h", "simple", "simple"]).to_owned();
         let to = self.ticket(Wait::Other);
         if self.random.chance(1, 2) {
-            return self.step(Event::Delete(to, Delete { group_id }));
+            return self.step(GroupEvent::Delete(to, DeleteGroup { group_id }));
         }
         let at = self.random.below(PARTITIONS as u64) as i32;
         let partitions = vec![OffsetDeleteRequestPartition { partition_index: at }];
         let topics = vec![OffsetDeleteRequestTopic { name: "a".to_owned(), partitions }];
         let request = OffsetDeleteRequest { group_id, topics };
-        self.step(Event::DeleteOffsets(to, DeleteOffsets { request }));
+        self.step(GroupEvent::DeleteOffsets(to, DeleteOffsets { request }));
     }
 }

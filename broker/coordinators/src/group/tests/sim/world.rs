@@ -8,9 +8,9 @@ use ringlog_wire::ErrorCode;
 
 use super::member::{Member, PARTITIONS, Phase};
 use super::model::Model;
-use crate::Ticket;
-use crate::group::tests::{Entry, Topics, compacted, read, reply, uuid, written};
-use crate::group::{Command, Event, GroupConfig, Groups, Output, Response};
+use crate::RequestTicket;
+use crate::group::tests::{Entry, TestTopics, compacted, read, reply, uuid, written};
+use crate::group::{GroupCommand, GroupEvent, GroupConfig, GroupCoordinator, GroupOutput, GroupResponse};
 
 /// Counts the events of a simulation.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -64,15 +64,15 @@ pub(super) struct Open {
 pub struct World {
     pub(super) random: Random,
     pub(super) config: GroupConfig,
-    pub(super) topics: Topics,
-    pub(super) groups: Groups,
+    pub(super) topics: TestTopics,
+    pub(super) groups: GroupCoordinator,
     pub(super) now_ms: i64,
     pub(super) log: Vec<Entry>,
     /// Steps that are not durable yet: the end of each step's records, and its pending replies.
-    pub(super) flight: VecDeque<(usize, Vec<Command>)>,
+    pub(super) flight: VecDeque<(usize, Vec<GroupCommand>)>,
     /// Where the durable part of the log ends.
     pub(super) durable: usize,
-    pub(super) waits: BTreeMap<Ticket, Wait>,
+    pub(super) waits: BTreeMap<RequestTicket, Wait>,
     pub(super) members: Vec<Member>,
     pub(super) open: Vec<Open>,
     pub(super) model: Model,
@@ -110,7 +110,7 @@ impl World {
             offsets_retention_check_ms: random.pick(&[5_000, 600_000]),
             ..GroupConfig::default()
         };
-        let mut topics = Topics::new();
+        let mut topics = TestTopics::new();
         topics.put("a", uuid(1), PARTITIONS);
         let count = random.range(2..10) as usize;
         let members = (0..count).map(|number| Member {
@@ -127,7 +127,7 @@ impl World {
             stalls_until_ms: 0,
         });
         let members = members.collect();
-        let mut groups = Groups::new(config.clone(), &Default::default());
+        let mut groups = GroupCoordinator::new(config.clone(), &Default::default());
         groups.loaded(1_000_000, &topics);
         World {
             random,
@@ -153,14 +153,14 @@ impl World {
         self.numbers
     }
 
-    pub(super) fn ticket(&mut self, wait: Wait) -> Ticket {
-        let ticket = Ticket(self.number());
+    pub(super) fn ticket(&mut self, wait: Wait) -> RequestTicket {
+        let ticket = RequestTicket(self.number());
         self.waits.insert(ticket, wait);
         ticket
     }
 
-    pub(super) fn step(&mut self, event: Event) {
-        if let Event::EndTransaction { producer_id, committed, .. } = event {
+    pub(super) fn step(&mut self, event: GroupEvent) {
+        if let GroupEvent::EndTransaction { producer_id, committed, .. } = event {
             self.log.push(Entry::Marker(producer_id, committed));
         }
         let World { groups, topics, now_ms, numbers, .. } = self;
@@ -172,7 +172,7 @@ impl World {
         self.decided(out);
     }
 
-    pub(super) fn decided(&mut self, out: Output) {
+    pub(super) fn decided(&mut self, out: GroupOutput) {
         let at = self.log.len();
         let producer = out.transactional;
         self.log.extend(out.records.into_iter().map(|record| Entry::record(record, producer)));
@@ -195,13 +195,13 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn told(&mut self, end: usize, wait: Wait, response: Response) -> Result<()> {
+    pub(super) fn told(&mut self, end: usize, wait: Wait, response: GroupResponse) -> Result<()> {
         match (wait, response) {
-            (Wait::Member(who), Response::Join(told)) => {
+            (Wait::Member(who), GroupResponse::Join(told)) => {
                 self.figures.fenced += u64::from(told.error_code == ErrorCode::FencedInstanceId);
                 self.members[who].joined(told);
             }
-            (Wait::Member(who), Response::Sync(told)) => {
+            (Wait::Member(who), GroupResponse::Sync(told)) => {
                 let member = &mut self.members[who];
                 member.synced(&told);
                 if told.error_code.is_none() {
@@ -212,7 +212,7 @@ impl World {
                     self.model.part(log, group, *generation, &owner, partitions)?;
                 }
             }
-            (Wait::Heartbeat(who, generation), Response::Heartbeat(told)) => {
+            (Wait::Heartbeat(who, generation), GroupResponse::Heartbeat(told)) => {
                 let member = &mut self.members[who];
                 if told.error_code.is_none() {
                     self.model.alive(&self.log[..end], &member.group, generation)?;
@@ -220,24 +220,24 @@ impl World {
                     member.failed(told.error_code);
                 }
             }
-            (Wait::Impostor(who, generation), Response::Heartbeat(told)) => {
+            (Wait::Impostor(who, generation), GroupResponse::Heartbeat(told)) => {
                 if told.error_code.is_none() {
                     let group = &self.members[who].group;
                     self.model.alive(&self.log[..end], group, generation)?;
                 }
             }
-            (Wait::Commit(place, offset, false), Response::Commit(told)) => {
+            (Wait::Commit(place, offset, false), GroupResponse::Commit(told)) => {
                 if told.topics[0].partitions[0].error_code.is_none() {
                     self.figures.commits += 1;
                     self.model.acked(end, &place, offset);
                 }
             }
-            (Wait::Commit(place, offset, true), Response::TxnCommit(told)) => {
+            (Wait::Commit(place, offset, true), GroupResponse::TxnCommit(told)) => {
                 if !told.topics[0].partitions[0].error_code.is_none() {
                     self.open.retain(|open| open.place != place || open.offset != offset);
                 }
             }
-            (Wait::Fetch(group), Response::Fetch(told)) => {
+            (Wait::Fetch(group), GroupResponse::Fetch(told)) => {
                 self.figures.fetches += 1;
                 for told in told.topics.into_iter().flat_map(|topic| topic.partitions) {
                     if told.error_code.is_none() {
@@ -286,8 +286,8 @@ impl World {
     /// Crashes the coordinator. Some non-durable records survive, but their replies are lost.
     pub(super) fn crash(&mut self) -> Result<()> {
         self.figures.crashes += 1;
-        let mut left: BTreeSet<Ticket> = BTreeSet::new();
-        let mut left_twice = |ticket: Ticket| {
+        let mut left: BTreeSet<RequestTicket> = BTreeSet::new();
+        let mut left_twice = |ticket: RequestTicket| {
             if left.insert(ticket) {
                 Ok(())
             } else {

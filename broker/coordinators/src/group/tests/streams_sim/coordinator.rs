@@ -5,24 +5,24 @@ use ringlog_wire::records::streams_group::MEMBER_UNREVOKED_TASKS;
 
 use super::thread::{Stored, Thread};
 use super::{GROUP, REBALANCE_MS, SESSION_MS, Sim};
-use crate::Ticket;
+use crate::RequestTicket;
 use crate::group::tests::{Entry, compacted, durable_states, read_at};
-use crate::group::{Command, Event, GroupRecord, Groups, Output, Response, streams};
+use crate::group::{GroupCommand, GroupEvent, GroupRecord, GroupCoordinator, GroupOutput, GroupResponse, streams};
 
 impl Sim {
     /// Handles an event, makes its records durable, and returns the response.
-    pub(super) fn send(&mut self, event: Event) -> Option<Response> {
+    pub(super) fn send(&mut self, event: GroupEvent) -> Option<GroupResponse> {
         let out = self.decide(event);
         self.store(out)
     }
 
     /// Handles an event in memory.
-    pub(super) fn decide(&mut self, event: Event) -> Output {
+    pub(super) fn decide(&mut self, event: GroupEvent) -> GroupOutput {
         self.groups.step(self.now_ms, event, &self.world, &mut || panic!("nothing needs an id"))
     }
 
     /// Makes a step's records durable, runs its commands, and returns its response.
-    pub(super) fn store(&mut self, out: Output) -> Option<Response> {
+    pub(super) fn store(&mut self, out: GroupOutput) -> Option<GroupResponse> {
         let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
         assert_eq!(bytes + self.groups.offsets.bytes(), self.groups.bytes(), "groups are weighed");
         // After a load, the reserve comes on top of the loaded state.
@@ -38,9 +38,9 @@ impl Sim {
         }
         let mut answer = None;
         for command in out.commands {
-            if let Command::Respond { response, .. } = command {
+            if let GroupCommand::Respond { response, .. } = command {
                 assert!(answer.replace(response).is_none(), "a request is answered once");
-            } else if let Command::CreateTopics(creation) = command {
+            } else if let GroupCommand::CreateTopics(creation) = command {
                 self.creations.insert(0, creation);
             }
         }
@@ -90,7 +90,7 @@ impl Sim {
 
     /// Restarts a coordinator whose records are all durable, and checks that nothing has changed.
     pub(super) fn restart(&mut self) {
-        let state = |groups: &Groups| (durable_states(groups), groups.offsets.all());
+        let state = |groups: &GroupCoordinator| (durable_states(groups), groups.offsets.all());
         let before = state(&self.groups);
         self.load();
         assert_eq!(state(&self.groups), before, "the log reproduces the state");
@@ -110,9 +110,9 @@ impl Sim {
     }
 
     pub(super) fn describe(&mut self) -> DescribedGroup {
-        let request = streams::Describe { group_id: GROUP.to_owned() };
-        match self.send(Event::Streams(streams::Event::Describe(Ticket(0), request))) {
-            Some(Response::StreamsDescribe(group)) => group,
+        let request = streams::DescribeStreamsGroup { group_id: GROUP.to_owned() };
+        match self.send(GroupEvent::Streams(streams::StreamsGroupEvent::Describe(RequestTicket(0), request))) {
+            Some(GroupResponse::StreamsDescribe(group)) => group,
             other => panic!("a description is answered at once, not {other:?}"),
         }
     }

@@ -26,10 +26,10 @@ use ringlog_wire::api::streams_group_heartbeat::STATUS_STALE_TOPOLOGY;
 use thread::{Role, Task, Thread};
 use world::App;
 
-use super::{Entry, Topics};
-use crate::Ticket;
+use super::{Entry, TestTopics};
+use crate::RequestTicket;
 use crate::group::streams::{self, TopicCreation};
-use crate::group::{Delete, DeletedTopic, Event, GroupConfig, Groups, Response};
+use crate::group::{DeleteGroup, DeletedTopic, GroupEvent, GroupConfig, GroupCoordinator, GroupResponse};
 
 const GROUP: &str = "g";
 const STEPS: usize = 250;
@@ -42,14 +42,14 @@ const QUIET_ROUNDS_MAX: usize = 25;
 
 struct Sim {
     random: Random,
-    world: Topics,
+    world: TestTopics,
     now_ms: i64,
     config: GroupConfig,
     /// The limit of the memory in bytes, while it is short.
     memory_limit: Option<usize>,
     /// The size of the state at the latest load.
     loaded_bytes: usize,
-    groups: Groups,
+    groups: GroupCoordinator,
     /// The durable records.
     log: Vec<Entry>,
     loaded_ms: i64,
@@ -88,7 +88,7 @@ impl Sim {
             usual_app: App::random(&mut random),
             random,
             now_ms: 1_000_000,
-            groups: Groups::new(config.clone(), &Default::default()),
+            groups: GroupCoordinator::new(config.clone(), &Default::default()),
             config,
             memory_limit,
             loaded_bytes: 0,
@@ -160,7 +160,7 @@ impl Sim {
     fn delete_topic(&mut self, name: &str) {
         let id = self.world.delete(name);
         let deleted = vec![DeletedTopic { name: name.to_owned(), id }];
-        self.send(Event::TopicsDeleted(deleted));
+        self.send(GroupEvent::TopicsDeleted(deleted));
     }
 
     /// An operator creates the missing source topics, and deletes the internal topics that have the
@@ -192,7 +192,7 @@ impl Sim {
                 self.world.create(&topic.name, topic.num_partitions);
             }
         }
-        self.send(Event::Streams(streams::Event::TopicsCreated { group_id, failures }));
+        self.send(GroupEvent::Streams(streams::StreamsGroupEvent::TopicsCreated { group_id, failures }));
     }
 
     /// All threads leave, and an operator deletes the group once the vanished ones have expired.
@@ -201,8 +201,8 @@ impl Sim {
             self.leave(0);
         }
         self.pass(SESSION_MS);
-        let Some(Response::Delete(result)) =
-            self.send(Event::Delete(Ticket(0), Delete { group_id: GROUP.to_owned() }))
+        let Some(GroupResponse::Delete(result)) =
+            self.send(GroupEvent::Delete(RequestTicket(0), DeleteGroup { group_id: GROUP.to_owned() }))
         else {
             panic!("a deletion is answered at once")
         };

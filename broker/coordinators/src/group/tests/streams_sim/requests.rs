@@ -7,15 +7,15 @@ use ringlog_wire::api::streams_group_heartbeat::{
 
 use super::thread::{Role, Task, Thread};
 use super::{GROUP, Sim};
-use crate::Ticket;
+use crate::RequestTicket;
 use crate::group::tests::{commit_of, streams_heartbeat};
-use crate::group::{Command, Commit, Event, Output, Response};
+use crate::group::{GroupCommand, CommitOffsets, GroupEvent, GroupOutput, GroupResponse};
 
 impl Sim {
     /// Lets the coordinator decide a heartbeat. Returns `None` if it crashes before the records are
     /// durable.
-    fn decide_heartbeat(&mut self, request: StreamsGroupHeartbeatRequest) -> Option<Output> {
-        let out = self.decide(streams_heartbeat(Ticket(0), request));
+    fn decide_heartbeat(&mut self, request: StreamsGroupHeartbeatRequest) -> Option<GroupOutput> {
+        let out = self.decide(streams_heartbeat(RequestTicket(0), request));
         if !out.records.is_empty() && self.fault(1, 30) {
             self.load();
             return None;
@@ -54,7 +54,7 @@ impl Sim {
         let is_lost = out.is_none() || self.fault(1, 10);
         let response = out.map(|out| self.store_heartbeat(index, epoch, out));
         let thread = &mut self.threads[index];
-        let Some(Response::StreamsHeartbeat(response)) = response.filter(|_| !is_lost) else {
+        let Some(GroupResponse::StreamsHeartbeat(response)) = response.filter(|_| !is_lost) else {
             thread.reported = None;
             return;
         };
@@ -70,19 +70,19 @@ impl Sim {
     }
 
     /// Checks the decision about a heartbeat with this epoch, and makes it durable.
-    fn store_heartbeat(&mut self, index: usize, epoch: i32, out: Output) -> Response {
+    fn store_heartbeat(&mut self, index: usize, epoch: i32, out: GroupOutput) -> GroupResponse {
         let thread = &self.threads[index];
         let app = self.app.unwrap_or(thread.app);
         let mut is_accepted = false;
         for command in &out.commands {
-            if let Command::Respond { response: Response::StreamsHeartbeat(response), .. } = command
+            if let GroupCommand::Respond { response: GroupResponse::StreamsHeartbeat(response), .. } = command
             {
                 let code = response.error_code;
                 let message = &response.error_message;
                 let is_right = self.may_answer(thread, epoch, code);
                 assert!(is_right, "{thread:?} sends epoch {epoch}, and gets {code}: {message:?}");
                 is_accepted = code == ErrorCode::None;
-            } else if let Command::CreateTopics(creation) = command {
+            } else if let GroupCommand::CreateTopics(creation) = command {
                 let mut missing = app.internal_topics(&self.world);
                 missing.retain(|(name, _)| self.world.partitions(name).is_none());
                 missing.sort_unstable();
@@ -131,8 +131,8 @@ impl Sim {
         let epoch = (self.threads[index].epoch - self.random.pick(&[0, 0, 1, 3])).max(0);
         let mut request = commit_of(&self.threads[index].id, epoch, topic, partition);
         request.topics[0].partitions[0].committed_offset = self.now_ms;
-        let code = match self.send(Event::Commit(Ticket(0), Commit { version: 9, request })) {
-            Some(Response::Commit(response)) => response.topics[0].partitions[0].error_code,
+        let code = match self.send(GroupEvent::Commit(RequestTicket(0), CommitOffsets { version: 9, request })) {
+            Some(GroupResponse::Commit(response)) => response.topics[0].partitions[0].error_code,
             other => panic!("a commit is answered at once, not {other:?}"),
         };
         let thread = &self.threads[index];

@@ -5,14 +5,14 @@ use ringlog_simulation::Random;
 use ringlog_wire::api::streams_group_heartbeat::{Subtopology, TopicInfo, Topology};
 
 use super::{HEARTBEAT_MS, SESSION_MS};
-use crate::group::tests::Topics;
+use crate::group::tests::TestTopics;
 
 pub const SOURCES: [&str; 2] = ["a", "b"];
 pub const TOPICS: [&str; 5] = ["a", "b", "shuffled", "log0", "log1"];
 
 /// A cluster without topics, and with random settings.
-pub fn new(random: &mut Random) -> Topics {
-    let mut topics = Topics::default();
+pub fn new(random: &mut Random) -> TestTopics {
+    let mut topics = TestTopics::default();
     topics.streams = StreamsSettings {
         session_timeout_ms: SESSION_MS as i32,
         heartbeat_interval_ms: HEARTBEAT_MS as i32,
@@ -72,7 +72,7 @@ impl App {
     }
 
     /// The number of tasks that a subtopology should have.
-    pub fn tasks(self, subtopology: usize, world: &Topics) -> i32 {
+    pub fn tasks(self, subtopology: usize, world: &TestTopics) -> i32 {
         let part = &self.parts()[subtopology];
         match part.shuffled {
             Some(_) => self.tasks(subtopology - 1, world),
@@ -83,7 +83,7 @@ impl App {
     }
 
     /// The internal topics, with the partition counts that they should have.
-    pub fn internal_topics(self, world: &Topics) -> Vec<(&'static str, i32)> {
+    pub fn internal_topics(self, world: &TestTopics) -> Vec<(&'static str, i32)> {
         let mut topics = Vec::new();
         for (subtopology, part) in self.parts().iter().enumerate() {
             let names = part.shuffled.into_iter().chain(part.changelog);

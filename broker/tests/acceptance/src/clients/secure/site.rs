@@ -13,13 +13,13 @@ use std::net::SocketAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ringlog_client::{Bootstrap, Client};
+use ringlog_client::{BootstrapServers, BrokerClient};
 use ringlog_loadgen::net::control::check;
 use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, eventually, now_ms};
 use ringlog_wire::api::{alter_user_scram_credentials as users, create_acls as acls};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::scram::Hash;
+use ringlog_wire::sasl::scram::ScramHash;
 use serde_json::json;
 
 use crate::authority::Authority;
@@ -156,9 +156,9 @@ impl Site {
     /// Creates the SCRAM user and the ACLs. A broker has them once it serves a later topic.
     pub fn admit_user(&self) -> Result<(), Failure> {
         let address = self.address(0).to_string();
-        let mut admin = eventually(|| Ok(Client::connect(&Bootstrap::new(&address))?))?;
+        let mut admin = eventually(|| Ok(BrokerClient::connect(&BootstrapServers::new(&address))?))?;
         let mut errors = Vec::new();
-        for hash in [Hash::Sha256, Hash::Sha512] {
+        for hash in [ScramHash::Sha256, ScramHash::Sha512] {
             let user = users::ScramCredentialUpsertion::new(USER, hash, &PASSWORD.into(), b"salt");
             let deletions = Vec::new();
             let upsertions = vec![user];

@@ -5,7 +5,7 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 
-use ringlog_client::{Client, requests};
+use ringlog_client::{BrokerClient, requests};
 use ringlog_testkit::load::Running;
 use ringlog_testkit::metrics::Page;
 use ringlog_testkit::process::{Plan, Server, Subprocess};
@@ -227,7 +227,7 @@ impl Trial<'_, '_> {
         let mut groups = Vec::new();
         self.expect(&["RinglogCoordinatorMemoryLow"], |cluster| {
             while groups.len() < LEFTOVER_GROUPS_MAX {
-                let mut client = Client::connect(&broker)?;
+                let mut client = BrokerClient::connect(&broker)?;
                 for _ in 0..30 {
                     let group = format!("leftover-{}", groups.len());
                     let request = requests::offset_commit(&group, LEDGER, 0..6, 0, &metadata);
@@ -245,7 +245,7 @@ impl Trial<'_, '_> {
             }
             Err("the coordinators do not fill up".into())
         })?;
-        let mut client = Client::connect(&broker)?;
+        let mut client = BrokerClient::connect(&broker)?;
         for names in groups.chunks(1000) {
             let request = DeleteGroupsRequest { groups_names: names.to_vec() };
             let _: DeleteGroupsResponse = client.call(&delete_groups::API, &request)?;

@@ -8,7 +8,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ringlog_loadgen::is_retriable;
-use ringlog_loadgen::options::Isolation;
+use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, now_ms, process, wait_until};
 use ringlog_wire::api::list_offsets::{
@@ -149,8 +149,8 @@ impl Script {
     /// Notes the offsets, and checks the records and their times against what was written.
     fn note_log(&mut self, when: &str, stream: &Stream) -> Result<(), Failure> {
         self.note_offsets(when, stream.topic)?;
-        let all = stream.check(&mut self.connection, Isolation::ReadUncommitted)?;
-        let committed = stream.check(&mut self.connection, Isolation::ReadCommitted)?;
+        let all = stream.check(&mut self.connection, IsolationLevel::ReadUncommitted)?;
+        let committed = stream.check(&mut self.connection, IsolationLevel::ReadCommitted)?;
         let times = stream.check_times(&mut self.connection, usize::MAX)?;
         let found = format!("{all} batches, {committed} committed, {times} times");
         self.note(&format!("{when}: verified"), found);
@@ -161,7 +161,7 @@ impl Script {
     }
 
     fn note_fetch(&mut self, question: &str, topic: &str, offset: i64) -> Result<(), Failure> {
-        let data = self.connection.fetch(topic, offset, Isolation::ReadUncommitted, 1, 3000)?;
+        let data = self.connection.fetch(topic, offset, IsolationLevel::ReadUncommitted, 1, 3000)?;
         let answer = match (data.error_code, data.records.unwrap_or_default().is_empty()) {
             (code, false) if code.is_none() => "records".into(),
             (code, _) if code.is_none() || is_retriable(code) => TRY_AGAIN.into(),
