@@ -78,7 +78,7 @@ fn test_bucket(
     cluster_id: Option<&String>,
 ) -> Result<String, OwnerProblem> {
     let owner =
-        match BucketOwner::from_answer(ringlog_bucket::ask(store, BucketRequest::get(OWNER_KEY.into())))? {
+        match BucketOwner::from_response(ringlog_bucket::ask(store, BucketRequest::get(OWNER_KEY.into())))? {
             None => "no cluster uses it yet".to_string(),
             Some(owner) if Some(&owner.cluster_id) == cluster_id => {
                 "belongs to this cluster".into()

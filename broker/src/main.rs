@@ -85,9 +85,9 @@ fn main() -> ExitCode {
         }),
         Some(Command::Probe(args)) => {
             // Docker knows only the exit codes 0 and 1 for a health check.
-            let mut answer = String::new();
-            let verdict = probe::run(&args, &mut answer);
-            verdict.and(Ok(print(&answer)))
+            let mut response = String::new();
+            let verdict = probe::run(&args, &mut response);
+            verdict.and(Ok(print(&response)))
         }
         Some(Command::Log(args)) => Ok(log::run(&args, &variables())),
         Some(Command::KafkaScript(args)) => Ok(run_tool(|out| kafka_script::run(&args, out))),

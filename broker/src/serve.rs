@@ -287,16 +287,16 @@ fn connection_limits(config: &Config) -> connections::ConnectionLimits {
         DESCRIPTORS_PER_SHARD + (config.listeners.len() + 4 * (config.log_dirs.len() - 1)) as u64;
     let fixed = DESCRIPTORS_FIXED + config.tier.descriptors() + per_shard * config.shards as u64;
     let http = |files| ringlog_console::connections_max(files) as u64;
-    let room = files.saturating_sub(fixed + http(files)).max(files / 2);
-    if room < wanted {
+    let available = files.saturating_sub(fixed + http(files)).max(files / 2);
+    if available < wanted {
         tracing::warn!(
-            connections = room,
+            connections = available,
             "the limit of open files, {files}, allows fewer connections than max.connections = \
              {wanted}; raise it to {} plus 3 for each partition (ulimit -n)",
             wanted + fixed + http(u64::MAX)
         );
     }
-    connections::ConnectionLimits::new(&config.defaults, room as usize)
+    connections::ConnectionLimits::new(&config.defaults, available as usize)
 }
 
 fn run_shards(
@@ -361,8 +361,8 @@ impl Server {
 
     /// Collects what `/health` and `/ready` are decided by, for a test that has no HTTP. Call the
     /// result when the shards have had time to answer.
-    pub fn begin_survey(&self) -> impl FnOnce() -> BrokerSnapshot + use<> {
-        ringlog_console::begin_survey(
+    pub fn request_snapshots(&self) -> impl FnOnce() -> BrokerSnapshot + use<> {
+        ringlog_console::request_snapshots(
             &self.handle.remote().wrapping(ShardMessage::Query),
             Arc::clone(&self.status),
         )

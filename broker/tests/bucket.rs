@@ -50,8 +50,8 @@ fn a_directory_behaves_as_a_bucket() {
     }
     assert_eq!([list(store, ""), list(store, "a/b/")], [["a/", "e"], ["c/", "d"]]);
     for (range, expected) in [(2..4, "23"), (8..99, "89"), (50..99, "")] {
-        let answer = ask(store, BucketRequest::Get { key: "e".into(), range: Some(range) });
-        assert!(matches!(answer, Ok(BucketResponse::Object(bytes, _)) if bytes == expected.as_bytes()));
+        let response = ask(store, BucketRequest::Get { key: "e".into(), range: Some(range) });
+        assert!(matches!(response, Ok(BucketResponse::Object(bytes, _)) if bytes == expected.as_bytes()));
     }
     let unchanged = PutCondition::Unchanged(ObjectVersion::of(b"0123456789"));
     for request in [put_if("e", "", PutCondition::Absent), put_if("f/g", "", unchanged)] {
@@ -114,7 +114,7 @@ fn racing_conditional_puts_to_a_directory_lose_no_update() {
         };
         match ask(store, put_if("n", &"x".repeat(bytes.len() + 1), PutCondition::Unchanged(version))) {
             Err(BucketError::ConditionFailed) => {}
-            answer => break answer.unwrap(),
+            response => break response.unwrap(),
         }
     };
     std::thread::scope(|scope| {

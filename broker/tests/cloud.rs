@@ -52,9 +52,9 @@ impl Scripted {
     }
 
     fn send(&self, request: BucketRequest) -> mpsc::Receiver<BucketResult> {
-        let (sender, answer) = mpsc::channel();
-        self.store.send(request, Box::new(move |answer| drop(sender.send(answer))));
-        answer
+        let (sender, response) = mpsc::channel();
+        self.store.send(request, Box::new(move |response| drop(sender.send(response))));
+        response
     }
 
     fn receive(&self) -> Received {
@@ -90,11 +90,11 @@ fn only_a_missing_key_is_not_found_and_errors_quote_no_secret() {
             failed(r#"403 Forbidden: Denied (message: "[hidden] is old")"#),
         ),
     ] {
-        let answer = server.send(BucketRequest::get("k".into()));
+        let response = server.send(BucketRequest::get("k".into()));
         let request = server.receive();
         assert_eq!(request.head[0], "GET /b/p/k HTTP/1.1");
         request.respond(status, body);
-        assert_eq!(answer.recv().unwrap(), Err(expected));
+        assert_eq!(response.recv().unwrap(), Err(expected));
     }
 }
 
@@ -111,11 +111,11 @@ fn the_conditions_of_gcs_are_generation_numbers() {
         {
             let put =
                 BucketRequest::Put { key: "k".into(), bytes: vec![1], condition: condition.clone() };
-            let answer = server.send(put);
+            let response = server.send(put);
             let request = server.receive();
             assert!(request.head.contains(&format!("x-goog-if-generation-match: {number}")));
             request.respond(status, "");
-            assert_eq!(answer.recv().unwrap().as_ref(), expected);
+            assert_eq!(response.recv().unwrap().as_ref(), expected);
         }
     }
 }
@@ -124,7 +124,7 @@ fn the_conditions_of_gcs_are_generation_numbers() {
 fn a_put_outlasts_a_second_of_throttling() {
     for (url, status) in [("s3://b", "503 Slow Down"), ("gs://b", "429 Too Many Requests")] {
         let server = Scripted::open(url);
-        let answer = server.send(BucketRequest::put("k".into(), vec![1]));
+        let response = server.send(BucketRequest::put("k".into(), vec![1]));
         let mut request = server.receive();
         let began = Instant::now();
         while began.elapsed() < Duration::from_secs(1) {
@@ -132,7 +132,7 @@ fn a_put_outlasts_a_second_of_throttling() {
             request = server.receive();
         }
         request.respond("200 OK", "");
-        answer.recv().unwrap().expect(url);
+        response.recv().unwrap().expect(url);
     }
 }
 

@@ -438,15 +438,15 @@ fn a_node_has_caught_up_only_when_its_replicas_are_in_sync() {
         cluster.cli(1).feed("produce t --key k", "x\n".repeat(500_000).as_bytes());
     }
     cluster.start(3, &[1, 2, 3]);
-    let answers = |path, expected| {
+    let responses = |path, expected| {
         eventually(path, || {
             http::get(cluster.http_address(3), path).ok().filter(|it| it.0 == expected)
         })
     };
-    answers("/ready", 200);
-    wait_until("the reason", || answers("/caught-up", 503).1.contains("not in sync yet: t-"));
+    responses("/ready", 200);
+    wait_until("the reason", || responses("/caught-up", 503).1.contains("not in sync yet: t-"));
     cluster.cli(1).out("settings delete --cluster follower.replication.throttled.rate");
-    answers("/caught-up", 200);
+    responses("/caught-up", 200);
 }
 
 #[test]

@@ -505,12 +505,12 @@ fn requests_without_their_bodies_lock_out_neither_other_users_nor_probes() {
     // A probe that is slow to send its request outlasts the next connections.
     eventually("the answer to a probe", || {
         let mut probe = node.connect();
-        let mut answer = String::new();
+        let mut response = String::new();
         stalled.extend((0..3).map(|_| stall("login", OWN)));
         node.send("GET /ready", OWN, "");
         probe.write_all(b"GET /ready HTTP/1.1\r\n\r\n").ok()?;
-        probe.read_to_string(&mut answer).ok()?;
-        answer.starts_with("HTTP/1.1 200").then_some(())
+        probe.read_to_string(&mut response).ok()?;
+        response.starts_with("HTTP/1.1 200").then_some(())
     });
 }
 

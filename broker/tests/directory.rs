@@ -122,8 +122,8 @@ fn a_restart_finds_everything() {
                 ("old epoch", 2, 0, InvalidProducerEpoch, -1),
             ] {
                 let records = idempotent(4711, epoch, sequence, 2);
-                let answer = client.produce(&topic, index, records);
-                assert_eq!((answer.error_code, answer.base_offset), (code, offset), "{case}");
+                let response = client.produce(&topic, index, records);
+                assert_eq!((response.error_code, response.base_offset), (code, offset), "{case}");
             }
         }
         assert_eq!(client.append(&empty, 1, batch(&[b"first"])), 0);

@@ -126,12 +126,12 @@ fn value(n: i64) -> Vec<u8> {
 /// Produces from offset `first` until the disk is full. Returns the first unacknowledged offset.
 fn produce_until_full(client: &mut Client, topic: &Topic, first: i64) -> i64 {
     for n in first..1000 {
-        let answer = client.produce(topic, 0, batch(&[&value(n)]));
-        if !answer.error_code.is_none() {
-            assert_eq!(answer.error_code, ErrorCode::KafkaStorageError, "{answer:?}");
+        let response = client.produce(topic, 0, batch(&[&value(n)]));
+        if !response.error_code.is_none() {
+            assert_eq!(response.error_code, ErrorCode::KafkaStorageError, "{response:?}");
             return n;
         }
-        assert_eq!(answer.base_offset, n);
+        assert_eq!(response.base_offset, n);
     }
     panic!("the disk is never full");
 }
@@ -158,11 +158,11 @@ fn check_all(client: &mut Client, topic: &Topic, acknowledged: i64) {
 /// [`crate::common::TIMEOUT`] has passed since `begun`.
 fn resumed(client: &mut Client, topic: &Topic, begun: Instant) -> i64 {
     loop {
-        let answer = client.produce(topic, 0, batch(&[&value(-1)]));
-        if answer.error_code.is_none() {
-            return answer.base_offset;
+        let response = client.produce(topic, 0, batch(&[&value(-1)]));
+        if response.error_code.is_none() {
+            return response.base_offset;
         }
-        assert!(begun.elapsed() < crate::common::TIMEOUT, "{}: {answer:?}", topic.name);
+        assert!(begun.elapsed() < crate::common::TIMEOUT, "{}: {response:?}", topic.name);
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -281,9 +281,9 @@ fn a_full_disk_stops_producers_and_nothing_else() {
     let begun = Instant::now();
     let mut refused = 0;
     while begun.elapsed() < FULL_FOR {
-        let answer = client.produce(&topic, 0, batch(&[&value(acknowledged)]));
-        if answer.error_code.is_none() {
-            acknowledged = answer.base_offset + 1;
+        let response = client.produce(&topic, 0, batch(&[&value(acknowledged)]));
+        if response.error_code.is_none() {
+            acknowledged = response.base_offset + 1;
         } else {
             refused += 1;
         }
@@ -352,17 +352,17 @@ fn a_full_disk_gives_no_offset_out_twice_in_one_epoch() {
     };
     let mut acknowledged = 0;
     while acknowledged < 1000 {
-        let answer = append(&mut client);
-        if !answer.error_code.is_none() {
+        let response = append(&mut client);
+        if !response.error_code.is_none() {
             break;
         }
-        acknowledged = answer.base_offset + 1;
+        acknowledged = response.base_offset + 1;
         read(&mut next);
     }
     std::fs::remove_file(&filler).expect("the filler");
     let resumed = eventually("writing to go on", || {
-        let answer = append(&mut client);
-        answer.error_code.is_none().then_some(answer.base_offset)
+        let response = append(&mut client);
+        response.error_code.is_none().then_some(response.base_offset)
     });
     println!("{acknowledged} acknowledged, {next} read, it goes on at {resumed}");
     let mut again = 0;
@@ -391,12 +391,12 @@ fn small(n: i64) -> Vec<u8> {
 /// Appends until the log fails or has `count_max` records. Returns the number acknowledged.
 fn append_until_it_stops(client: &mut Client, topic: &Topic, count_max: i64) -> i64 {
     for n in 0..count_max {
-        let answer = client.produce(topic, 0, batch(&[&small(n)]));
-        if !answer.error_code.is_none() {
-            assert_eq!(answer.error_code, ErrorCode::KafkaStorageError, "{answer:?}");
+        let response = client.produce(topic, 0, batch(&[&small(n)]));
+        if !response.error_code.is_none() {
+            assert_eq!(response.error_code, ErrorCode::KafkaStorageError, "{response:?}");
             return n;
         }
-        assert_eq!(answer.base_offset, n);
+        assert_eq!(response.base_offset, n);
     }
     count_max
 }

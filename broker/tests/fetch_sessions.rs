@@ -416,9 +416,9 @@ fn a_fetch_is_served_without_a_session_when_their_memory_is_used_up() {
     client.append(&topic, 0, batch(&[b"one"]));
     let from: Vec<_> = (0..15_000).map(|index| (index, 0)).collect();
     let request = FetchRequest { session_epoch: 0, ..fetch_request(&topic, &from) };
-    for has_room in [true, false] {
+    for has_capacity in [true, false] {
         let response: FetchResponse = client.call(&fetch::API, 12, &request);
-        assert_eq!(response.session_id != 0, has_room);
+        assert_eq!(response.session_id != 0, has_capacity);
         assert_eq!(told(&response)[0], (0, NONE, 1));
     }
 }

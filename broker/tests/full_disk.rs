@@ -81,12 +81,12 @@ impl Load {
         let mut result = Ok(());
         for (number, id) in sent {
             let response: ProduceResponse = client.receive(&produce::API, 10, id);
-            let answer = &response.responses[0].partition_responses[0];
-            if answer.error_code.is_none() {
-                assert_eq!(answer.base_offset, number, "no batch is overtaken or written twice");
+            let outcome = &response.responses[0].partition_responses[0];
+            if outcome.error_code.is_none() {
+                assert_eq!(outcome.base_offset, number, "no batch is overtaken or written twice");
                 self.acknowledged = number + 1;
             } else {
-                result = result.and(Err(answer.error_code));
+                result = result.and(Err(outcome.error_code));
             }
         }
         result

@@ -466,8 +466,8 @@ fn requests_may_come_in_any_pieces() {
         encode_request(&produce::API, 9, n, None, |out| request.write(9, out))
     };
     let receive = |client: &mut Client, n: i32| {
-        let answer: produce::ProduceResponse = client.receive(&produce::API, 9, n);
-        let data = &answer.responses[0].partition_responses[0];
+        let response: produce::ProduceResponse = client.receive(&produce::API, 9, n);
+        let data = &response.responses[0].partition_responses[0];
         assert_eq!((data.error_code, data.base_offset), (ErrorCode::None, i64::from(n)));
     };
     for byte in request(0) {
@@ -504,8 +504,8 @@ fn pipelined_requests_are_answered_in_order_beside_others() {
         writer.write_all(&all).unwrap();
     });
     for n in 0..requests {
-        let answer = greedy.frame().expect("an answer to each");
-        assert_eq!(answer[..4], n.to_be_bytes(), "in the order of the requests");
+        let response = greedy.frame().expect("an answer to each");
+        assert_eq!(response[..4], n.to_be_bytes(), "in the order of the requests");
         if n % 1_000 == 0 {
             check_service(&mut good, &topic);
         }

@@ -35,7 +35,7 @@ mod groups;
 mod journal;
 mod kafka_configuration;
 mod kafka_scripts;
-mod landing;
+mod direct_receive;
 mod leadership;
 mod log_dirs;
 mod log_tool;

@@ -30,10 +30,10 @@ fn filled(target: &Target, codec: Compression) -> Topic {
 }
 
 fn ask(target: &Target, version: i16, topic: &Topic, timestamp: i64) -> String {
-    let answer = target.client().offset_as(version, topic, 0, timestamp);
-    let code = answer.error_code.name();
-    let epoch = answer.leader_epoch;
-    format!("{code} @{} at {} of {epoch}", answer.offset, answer.timestamp)
+    let response = target.client().offset_as(version, topic, 0, timestamp);
+    let code = response.error_code.name();
+    let epoch = response.leader_epoch;
+    format!("{code} @{} at {} of {epoch}", response.offset, response.timestamp)
 }
 
 #[test]

@@ -165,9 +165,9 @@ fn exchange(to: SocketAddr, request: &[u8]) -> (String, String) {
     let mut stream = TcpStream::connect(to).expect("the HTTP thread listens");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     stream.write_all(request).expect("it reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer, then an end");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer, then an end");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
     (head.to_string(), body.to_string())
 }
 

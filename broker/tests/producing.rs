@@ -453,8 +453,8 @@ fn check_remembered(broker: &Broker, topic: &Topic, offset: i64, what: &str) {
         ("gap", 2, 8, (OutOfOrderSequenceNumber, -1)),
         ("old epoch", 1, 6, (InvalidProducerEpoch, -1)),
     ] {
-        let answer = client.produce(topic, 0, idempotent(31, epoch, sequence, 1));
-        let told = (answer.error_code, answer.base_offset);
+        let response = client.produce(topic, 0, idempotent(31, epoch, sequence, 1));
+        let told = (response.error_code, response.base_offset);
         assert_eq!(told, expected, "{what}: {case}");
     }
 }

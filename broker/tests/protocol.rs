@@ -51,9 +51,9 @@ fn rule_1_api_versions_of_any_version_is_answered() {
     let mut client = broker.client();
     for version in [5, 99, i16::MAX, -1, i16::MIN] {
         client.stream.write_all(&raw_frame(18, version, b"no body we know")).unwrap();
-        let answer = client.frame().expect("rule 1: answered, in version 0");
+        let response = client.frame().expect("rule 1: answered, in version 0");
         let expected = [&[0, 0, 0, 7, 0, 35, 0, 0, 0, 1][..], &[0, 18, 0, 0, 0, 4]].concat();
-        assert_eq!(answer, expected, "version {version}");
+        assert_eq!(response, expected, "version {version}");
     }
     // The connection is still usable.
     client.create("t", 1);
@@ -108,10 +108,10 @@ fn rule_2_api_versions_header_is_v0() {
             ..Default::default()
         },
     );
-    let answer = client.frame().unwrap();
-    assert_eq!(answer[..4], id.to_be_bytes());
-    assert_eq!(answer[4..6], [0, 0], "rule 2: the error code, no tagged fields before it");
-    assert_eq!(usize::from(answer[6]), api::API_LIST.len() + 1, "as a compact count");
+    let response = client.frame().unwrap();
+    assert_eq!(response[..4], id.to_be_bytes());
+    assert_eq!(response[4..6], [0, 0], "rule 2: the error code, no tagged fields before it");
+    assert_eq!(usize::from(response[6]), api::API_LIST.len() + 1, "as a compact count");
 }
 
 #[test]
@@ -471,8 +471,8 @@ fn rules_9_and_10_headers_and_tags_that_we_do_not_know() {
     let topic = [&[0; 16][..], &[2, b't'], &[1, 7, 1, 0xcc]].concat();
     let body = [&header[..], &[2], &topic, &[0, 0], &[2, 5, 0, 200, 1, 1, 0xdd]].concat();
     client.stream.write_all(&raw_frame(3, 12, &body)).unwrap();
-    let answer = client.frame().expect("what is not known is skipped");
-    let (_, body) = ringlog_wire::header::parse_response(&metadata::API, 12, &answer).unwrap();
+    let response = client.frame().expect("what is not known is skipped");
+    let (_, body) = ringlog_wire::header::parse_response(&metadata::API, 12, &response).unwrap();
     let told = MetadataResponse::decode(12, body).unwrap();
     assert_eq!((told.topics.len(), told.topics[0].error_code), (1, ErrorCode::None));
     // The broker closes the connection if tags are not ascending or a field overstates its size.
@@ -517,15 +517,15 @@ fn offsets_by_time_and_special_timestamps() {
     ];
     for version in list_offsets::API.versions() {
         for (timestamp, from, offset, found) in cases {
-            let answer = client.offset_as(version, &topic, 0, timestamp);
+            let response = client.offset_as(version, &topic, 0, timestamp);
             if version < from {
-                assert_eq!(answer.error_code, ErrorCode::UnsupportedVersion, "rule 55");
+                assert_eq!(response.error_code, ErrorCode::UnsupportedVersion, "rule 55");
                 continue;
             }
-            let told = (answer.error_code, answer.offset, answer.timestamp);
+            let told = (response.error_code, response.offset, response.timestamp);
             assert_eq!(told, (ErrorCode::None, offset, found), "v{version} {timestamp}");
             let epoch = if version >= 4 && offset >= 0 { 0 } else { -1 };
-            assert_eq!(answer.leader_epoch, epoch, "v{version} {timestamp}");
+            assert_eq!(response.leader_epoch, epoch, "v{version} {timestamp}");
         }
     }
 }

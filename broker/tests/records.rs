@@ -506,8 +506,8 @@ fn rule_17_log_append_time() {
     assert_eq!((again.base_offset, again.log_append_time_ms), (9, original));
     // Timestamp lookups use the batch's log append time for all of its records.
     let times = [0, 3, 6].map(|offset| stored(&target, &topic, offset).max_timestamp);
-    let answer = client.offset_as(7, &topic, 0, times[0]);
-    assert_eq!((answer.offset, answer.timestamp), (0, times[0]));
+    let response = client.offset_as(7, &topic, 0, times[0]);
+    assert_eq!((response.offset, response.timestamp), (0, times[0]));
     let after = client.offset_as(7, &topic, 0, original + 60_000);
     assert_eq!((after.offset, after.timestamp), (-1, -1));
     let longest = client.offset_as(7, &topic, 0, list_offsets::MAX_TIMESTAMP);

@@ -58,13 +58,13 @@ fn insist(to: SocketAddr, line: &str, body: &str) -> Value {
 
 fn register(to: SocketAddr, subject: &str, schema: &str) -> u64 {
     let body = json!({ "schema": schema }).to_string();
-    let answer = insist(to, &format!("POST /subjects/{subject}/versions"), &body);
-    answer["id"].as_u64().unwrap_or_else(|| panic!("{answer}"))
+    let response = insist(to, &format!("POST /subjects/{subject}/versions"), &body);
+    response["id"].as_u64().unwrap_or_else(|| panic!("{response}"))
 }
 
 #[track_caller]
-fn assert_has(answer: &Value, text: &str) {
-    assert!(answer.to_string().contains(text), "{answer}");
+fn assert_has(response: &Value, text: &str) {
+    assert!(response.to_string().contains(text), "{response}");
 }
 
 fn await_health(broker: &Broker, status: u16, text: &str) {

@@ -12,14 +12,14 @@ use crate::common::cli::Cli;
 use crate::common::{Broker, Options};
 
 /// Serves an object whose keys are paths.
-fn serve(answers: Value) -> SocketAddr {
+fn serve(responses: Value) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-            let (status, body) = match answers.get(head[0].split([' ', '?']).nth(1).unwrap()) {
+            let (status, body) = match responses.get(head[0].split([' ', '?']).nth(1).unwrap()) {
                 Some(body) => (200, body.clone()),
                 None => (404, json!({"error_code": 40403, "message": "Schema not found"})),
             };
@@ -30,12 +30,12 @@ fn serve(answers: Value) -> SocketAddr {
 }
 
 /// Writes the messages to the topic `t`, and returns what `consume --json` makes of them.
-fn decoded(answers: Value, messages: &[Value]) -> Vec<Value> {
+fn decoded(responses: Value, messages: &[Value]) -> Vec<Value> {
     let broker = Broker::start_with(Options::two_shards());
     let cli = Cli::of(&broker);
     let lines: Vec<_> = messages.iter().map(Value::to_string).collect();
     cli.feed("produce --topic t --input json", lines.join("\n").as_bytes());
-    let shown = cli.out(&format!("consume t --json --schema-registry http://{}", serve(answers)));
+    let shown = cli.out(&format!("consume t --json --schema-registry http://{}", serve(responses)));
     assert_eq!(shown.lines().count(), messages.len());
     shown.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
@@ -46,7 +46,7 @@ fn with_id(id: u8, data: &[u8]) -> String {
 
 #[test]
 fn keys_that_only_look_like_ids_are_left_alone_and_stop_no_value() {
-    let answers = json!({
+    let responses = json!({
         "/schemas/ids/1": {"schema": "\"string\""},
         "/schemas/ids/1/subjects": ["t-key"],
         "/schemas/ids/2": {"schema": "\"string\""},
@@ -56,7 +56,7 @@ fn keys_that_only_look_like_ids_are_left_alone_and_stop_no_value() {
     let binary = (30..60).map(|id| with_id(id, b""));
     let mut messages: Vec<_> = longs.chain(binary).map(|it| json!({"key_base64": it})).collect();
     messages.push(json!({"value_base64": with_id(2, b"\x02v")}));
-    let shown = decoded(answers, &messages);
+    let shown = decoded(responses, &messages);
     assert_eq!(shown[0]["key_decoded"], "ab");
     for line in &shown[1..29] {
         assert!(line["key_decoded"].is_null() && line["problem"].is_null(), "{line}");
@@ -66,7 +66,7 @@ fn keys_that_only_look_like_ids_are_left_alone_and_stop_no_value() {
 
 #[test]
 fn headers_name_schemas_by_id_or_by_guid() {
-    let answers = json!({
+    let responses = json!({
         "/schemas/ids/1": {
             "schema": "\"Size\"",
             "references": [{"name": "Size", "subject": "a b", "version": 2}],
@@ -86,7 +86,7 @@ fn headers_name_schemas_by_id_or_by_guid() {
         {"name": "__value_schema_id", "value_base64": guid_and_second_message},
     ]);
     let shown =
-        decoded(answers, &[json!({"key": "\x02", "value": "\x08\x07", "headers": headers})]);
+        decoded(responses, &[json!({"key": "\x02", "value": "\x08\x07", "headers": headers})]);
     assert_eq!(shown[0]["key_decoded"], "M", "{shown:?}");
     assert_eq!(shown[0]["value_decoded"], json!({"b": 7}), "{shown:?}");
 }
@@ -100,12 +100,12 @@ fn a_hostile_schema_or_value_costs_only_its_own_messages() {
     let list = record("L", json!(["null", "L"]));
     // The full names in this schema take 500 MB.
     let bomb = record(&format!("{}.L", "n".repeat(100_000)), vec!["L"; 5000].into());
-    let answers = json!({
+    let responses = json!({
         "/schemas/ids/1": {"schema": bomb.to_string()},
         "/schemas/ids/2": {"schema": list.to_string()},
     });
     let values = [with_id(1, b""), with_id(1, b""), with_id(2, &[2; 100_000]), with_id(2, b"\0")];
-    let shown = decoded(answers, &values.map(|it| json!({"value_base64": it})));
+    let shown = decoded(responses, &values.map(|it| json!({"value_base64": it})));
     let problems = ["too much time or memory", "schema 1 cannot be used", "nested too deeply"];
     for (line, words) in shown.iter().zip(problems) {
         assert!(line["problem"].to_string().contains(words), "{}", line["problem"]);

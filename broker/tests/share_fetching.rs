@@ -263,8 +263,8 @@ fn a_session_works_on_every_connection_and_checks_its_requests() {
     assert_eq!(ann.call(|it| it.member_id = Some(String::new())).error_code, InvalidRequest);
 
     let mut others = ["b", "c", "d", "e", "f"].map(|name| Worker::new(&broker, name, &topic, 2));
-    let answers = others.each_mut().map(|it| it.call(|it| it.max_wait_ms = 0).errors());
-    assert_eq!(answers[3..], [[UnknownTopicOrPartition], [ShareSessionLimitReached]]);
+    let responses = others.each_mut().map(|it| it.call(|it| it.max_wait_ms = 0).errors());
+    assert_eq!(responses[3..], [[UnknownTopicOrPartition], [ShareSessionLimitReached]]);
 }
 
 #[test]

@@ -206,8 +206,8 @@ fn offsets_cover_both_tiers_also_after_a_restart_and_a_deletion() {
     let time = now_ms() - 10_000;
     let topic = create(&mut client, 1, &[]);
     let ask = |client: &mut Client, questions: &[i64]| -> Vec<i64> {
-        let answers = questions.iter().map(|it| client.offset_as(11, &topic, 0, *it));
-        answers
+        let responses = questions.iter().map(|it| client.offset_as(11, &topic, 0, *it));
+        responses
             .inspect(|it| assert_eq!(it.error_code, ErrorCode::None))
             .map(|it| it.offset)
             .collect()

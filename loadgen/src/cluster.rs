@@ -169,13 +169,13 @@ impl Cluster {
 
     /// Asks for the metadata of these topics, and notes the addresses of the brokers.
     pub fn ask(&self, control: &mut ControlConnection, names: &[String]) -> Result<MetadataResponse, Error> {
-        let answer: MetadataResponse =
+        let response: MetadataResponse =
             control.call(&metadata::API, &requests::metadata(names, false))?;
-        check(answer.error_code, || format!("Metadata at {}", control.peer()))?;
-        let brokers = answer.brokers.iter();
+        check(response.error_code, || format!("Metadata at {}", control.peer()))?;
+        let brokers = response.brokers.iter();
         let addresses = brokers.map(|it| (it.node_id, format!("{}:{}", it.host, it.port)));
         self.view().addresses.extend(addresses);
-        Ok(answer)
+        Ok(response)
     }
 
     /// Whether the first broker has a setting that only Ringlog knows.
@@ -205,9 +205,9 @@ impl Cluster {
     /// Asks one broker for the leaders.
     fn refresh(&self, control: &mut ControlConnection) -> Result<(), Error> {
         let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
-        let answer = self.ask(control, &names)?;
+        let response = self.ask(control, &names)?;
         let mut view = self.view();
-        for told in answer.topics.iter().filter(|told| told.error_code.is_none()) {
+        for told in response.topics.iter().filter(|told| told.error_code.is_none()) {
             let topic = self.find(told.name.as_deref().unwrap_or_default(), told.topic_id)?;
             if topic.id != told.topic_id {
                 view.failure = Some(format!("topic {} was deleted and created again", topic.name));

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
-use self::figures::ComparisonVerdict;
+use self::metrics::ComparisonVerdict;
 use self::plan::{TargetBroker, Configuration};
 use self::results::{ComparisonResults, BenchmarkRound, SearchRow};
 use self::spread::ROUNDS_MIN;
@@ -18,7 +18,7 @@ use crate::report::{RunReport, RunStatus, RunSummary, grouped, time};
 use crate::search::RateSearch;
 
 mod caveats;
-mod figures;
+mod metrics;
 mod hardware;
 mod highest_rates;
 mod histograms;
@@ -220,12 +220,12 @@ impl<'a> Comparison<'a> {
         let results = &self.results;
         let searches: Vec<ComparisonVerdict> =
             results.searches.iter().map(|row| highest_rates::verdict(results, row)).collect();
-        let is_worse = results.rows().any(|(case, row)| figures::is_worse(case, row))
+        let is_worse = results.rows().any(|(case, row)| metrics::is_worse(case, row))
             || searches.contains(&ComparisonVerdict::Worse);
         // A search takes the place of the verdict on full load.
         let mut cases =
             results.cases.iter().filter(|it| it.rate > 0 || results.searches.is_empty());
-        let is_judged = cases.all(figures::is_judged)
+        let is_judged = cases.all(metrics::is_judged)
             && !searches.contains(&ComparisonVerdict::Withheld)
             && !interrupt::was_asked();
         let lacks_rate = results.searches.iter().any(|row| row.search.rate().is_none())

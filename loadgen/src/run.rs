@@ -175,15 +175,15 @@ fn check_space(
     let written = if stays && options.has_producers() { messages as f64 } else { 0.0 };
     let needed = (written * message_bytes + options.consuming.backlog as f64) * replicas as f64;
     let free = volumes.iter().filter_map(|volume| volume.free);
-    let room = free.map(|free| free.saturating_sub(options.keep_free) as f64).sum::<f64>();
-    if needed < room {
+    let available = free.map(|free| free.saturating_sub(options.keep_free) as f64).sum::<f64>();
+    if needed < available {
         return Ok(());
     }
     Err(Error::Broker(format!(
         "the disk would fill: the run needs at least {:.1} GB, and the brokers have {:.1} GB \
          beyond the {:.1} GB of --keep-free",
         needed / 1e9,
-        room / 1e9,
+        available / 1e9,
         options.keep_free as f64 / 1e9
     )))
 }

@@ -54,8 +54,8 @@ pub(crate) struct Conn {
     /// The turn since which the connection has found no receive buffer.
     pub(crate) starved_since: Option<u64>,
     /// The buffer for the next received bytes, if any. It is `None` while the ring owns the buffer.
-    pub(crate) landing: Option<ReceiveChunk>,
-    /// How many more receives are single-shot, because the service is likely to request a landing.
+    pub(crate) receive_chunk: Option<ReceiveChunk>,
+    /// How many more receives are single-shot, because the service is likely to request a receive chunk.
     pub(crate) heads: u8,
     /// True if a listener accepted the connection, false if this shard initiated it.
     pub(crate) is_accepted: bool,
@@ -88,7 +88,7 @@ impl Conn {
             group: BufferGroupId::Small,
             misfits: 0,
             starved_since: None,
-            landing: None,
+            receive_chunk: None,
             heads: 0,
             is_accepted: phase == ConnPhase::Open,
             paused: false,

@@ -31,7 +31,7 @@ use crate::uring::{BufferGroupId, LentBuffer};
 /// The size in bytes of a request's first receive, when the rest of the request is likely to go
 /// into a [`ReceiveChunk`].
 const HEAD_BYTES: usize = 4 << 10;
-/// After this many receives without a landing, the connection returns to normal receives.
+/// After this many receives without a receive chunk, the connection returns to normal receives.
 const HEADS_MAX: u8 = 4;
 
 /// One end of a connection between two threads of this process. It has no address, so no other
@@ -286,12 +286,12 @@ impl<M: Send + 'static> Reactor<M> {
         })
     }
 
-    /// Receives a connection's next bytes into `landing`, without a copy if possible, and then
-    /// calls [`crate::Service::landed`], even if the connection is paused meanwhile. Call it while
+    /// Receives a connection's next bytes into `receive_chunk`, without a copy if possible, and then
+    /// calls [`crate::Service::chunk_received`], even if the connection is paused meanwhile. Call it while
     /// handling received bytes.
-    pub fn land(&mut self, conn: ConnId, landing: ReceiveChunk) {
+    pub fn receive_into(&mut self, conn: ConnId, receive_chunk: ReceiveChunk) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
-        found.landing = Some(landing);
+        found.receive_chunk = Some(receive_chunk);
         // The kernel cannot decrypt, so with TLS the receive goes on and its plaintext is copied.
         if found.tls.is_none() {
             found.heads = HEADS_MAX;
@@ -325,7 +325,7 @@ impl<M: Send + 'static> Reactor<M> {
 
     /// Turns throttling on or off. While throttled, each accepted connection receives one small
     /// buffer at a time, so a pause takes effect at once. Otherwise the kernel may fill every
-    /// receive buffer for a connection before it can be paused. Landings are not limited. Turning
+    /// receive buffer for a connection before it can be paused. Receive chunks are not limited. Turning
     /// throttling on visits every connection.
     pub fn throttle_receives(&mut self, is_throttled: bool) {
         let was_throttled = self.is_throttled;
@@ -492,7 +492,7 @@ impl<M> Reactor<M> {
         let is_held = match stage {
             Some(TlsStage::Handshaking) => false,
             Some(TlsStage::Computing) => true,
-            _ => found.paused && found.landing.is_none(),
+            _ => found.paused && found.receive_chunk.is_none(),
         };
         if found.phase != ConnPhase::Open || is_held || found.ended || found.receiving != ReceiveState::Off
         {
@@ -502,10 +502,10 @@ impl<M> Reactor<M> {
         let key = Conns::key(conn);
         let fd = found.descriptor();
         if stage.is_some_and(|stage| stage == TlsStage::Handshaking || found.paused) {
-            // The next bytes may end the handshake's step or the landing, and then none may follow.
+            // The next bytes may end the handshake's step or the receive chunk, and then none may follow.
             self.ring.receive_once(key, fd, BufferGroupId::Small, self.limits.small_buffer_bytes);
-        } else if let Some(landing) = found.landing.take_if(|_| stage.is_none()) {
-            self.ring.land(key, fd, landing);
+        } else if let Some(receive_chunk) = found.receive_chunk.take_if(|_| stage.is_none()) {
+            self.ring.receive_into(key, fd, receive_chunk);
         } else if found.heads > 0 {
             found.heads -= 1;
             self.ring.receive_once(key, fd, BufferGroupId::Small, HEAD_BYTES);
@@ -525,7 +525,7 @@ impl<M> Reactor<M> {
     }
 
     /// Cancels the receive in flight. Its last completion starts the next receive, if one is
-    /// wanted. A receive into a landing is not cancelled, because its memory is already reserved.
+    /// wanted. A receive into a receive chunk is not cancelled, because its memory is already reserved.
     fn stop_receive(&mut self, conn: ConnId) {
         if let Some(found) = self.conns.get_mut(conn)
             && found.receiving == ReceiveState::On
@@ -551,7 +551,7 @@ impl<M> Reactor<M> {
             return;
         }
         found.phase = ConnPhase::Dead;
-        found.landing = None;
+        found.receive_chunk = None;
         self.stashed -= std::mem::take(&mut found.stash).len();
         found.output.clear(&mut self.spares);
         if let Some(tls) = found.tls.take() {

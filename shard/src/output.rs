@@ -124,11 +124,11 @@ impl OutputQueue {
     /// The first `bytes_max` bytes of the queue, for a connection that encrypts them.
     pub(crate) fn front(&self, bytes_max: usize) -> Vec<IoSlice<'_>> {
         let mut skip = self.taken;
-        let mut room = bytes_max;
+        let mut available = bytes_max;
         let slices = self.pieces.iter().map_while(|piece| {
             let bytes = &piece.bytes()[std::mem::take(&mut skip)..];
-            let length = bytes.len().min(room);
-            room -= length;
+            let length = bytes.len().min(available);
+            available -= length;
             (length > 0).then(|| IoSlice::new(&bytes[..length]))
         });
         slices.collect()

@@ -199,7 +199,7 @@ impl Ring {
         connect(conn: u64, fd: RawFd, to: SocketAddr);
         receive(conn: u64, fd: RawFd, group: BufferGroupId);
         receive_once(conn: u64, fd: RawFd, group: BufferGroupId, bytes: usize);
-        land(conn: u64, fd: RawFd, landing: ReceiveChunk);
+        receive_into(conn: u64, fd: RawFd, receive_chunk: ReceiveChunk);
         send(conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool);
         cancel_all_of(fd: RawFd);
         write(file: File, at: u64, range: WriteRange, token: u64);

@@ -97,9 +97,9 @@ pub trait Service: Sized + 'static {
     /// Bytes have arrived on a connection, in order. The service must copy any that it keeps.
     fn received(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId, bytes: &[u8]);
 
-    /// Bytes have arrived in the buffer given to [`Reactor::land`]. If the buffer is not full yet,
-    /// call `land` again.
-    fn landed(&mut self, _core: &mut Reactor<Self::Message>, _conn: ConnId, _landing: ReceiveChunk) {}
+    /// Bytes have arrived in the buffer given to [`Reactor::receive_into`]. If the buffer is not full yet,
+    /// call `receive_into` again.
+    fn chunk_received(&mut self, _core: &mut Reactor<Self::Message>, _conn: ConnId, _receive_chunk: ReceiveChunk) {}
 
     /// All output queued so far has been handed to the kernel.
     fn drained(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId);

@@ -55,7 +55,7 @@ pub struct CoreStats {
     pub connections_refused: u64,
     /// The bytes of all finished sends.
     pub sent: SentBytes,
-    /// Received bytes that were copied before the service got them: into a landing, or into the
+    /// Received bytes that were copied before the service got them: into a receive chunk, or into the
     /// buffer of a paused connection.
     pub copied: u64,
 }

@@ -213,9 +213,9 @@ impl<S: Service> Shard<S> {
                 let conn = self.core.conns.by_key(conn);
                 self.received(conn, result, more);
             }
-            RingCompletion::Landed { conn, result, landing } => {
+            RingCompletion::ChunkReceived { conn, result, receive_chunk } => {
                 let conn = self.core.conns.by_key(conn);
-                self.landed(conn, result, landing);
+                self.chunk_received(conn, result, receive_chunk);
             }
             RingCompletion::Sent { conn, result, batch } => {
                 let conn = self.core.conns.by_key(conn);
@@ -278,7 +278,7 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    fn landed(&mut self, conn: ConnId, result: io::Result<usize>, landing: ReceiveChunk) {
+    fn chunk_received(&mut self, conn: ConnId, result: io::Result<usize>, receive_chunk: ReceiveChunk) {
         let found = self.core.conns.get_mut(conn).expect("kept until the ring is done");
         found.receiving = ReceiveState::Off;
         match result {
@@ -286,10 +286,10 @@ impl<S: Service> Shard<S> {
             Ok(0) => self.core.end(conn, CloseReason::Peer),
             Ok(bytes) => {
                 self.received_bytes += bytes;
-                self.service.landed(&mut self.core, conn, landing);
+                self.service.chunk_received(&mut self.core, conn, receive_chunk);
             }
             Err(error) => {
-                found.landing = Some(landing);
+                found.receive_chunk = Some(receive_chunk);
                 self.receive_failed(conn, &error);
             }
         }
@@ -297,20 +297,20 @@ impl<S: Service> Shard<S> {
         self.core.free_if_done(conn);
     }
 
-    /// Copies into a landing the bytes that arrived before its own receive began; returns the rest.
-    fn fill_landing<'a>(&mut self, conn: ConnId, mut bytes: &'a [u8]) -> &'a [u8] {
+    /// Copies into a receive chunk the bytes that arrived before its own receive began; returns the rest.
+    fn fill_receive_chunk<'a>(&mut self, conn: ConnId, mut bytes: &'a [u8]) -> &'a [u8] {
         while let Some(found) = self.core.conns.get_mut(conn)
             && found.phase == ConnPhase::Open
-            && let Some(landing) = found.landing.as_mut()
+            && let Some(receive_chunk) = found.receive_chunk.as_mut()
         {
-            let copied = landing.fill(bytes);
+            let copied = receive_chunk.fill(bytes);
             self.core.counts.copied += copied as u64;
             bytes = &bytes[copied..];
-            if landing.missing() > 0 {
+            if receive_chunk.missing() > 0 {
                 break;
             }
-            if let Some(landing) = found.landing.take() {
-                self.service.landed(&mut self.core, conn, landing);
+            if let Some(receive_chunk) = found.receive_chunk.take() {
+                self.service.chunk_received(&mut self.core, conn, receive_chunk);
             }
         }
         bytes
@@ -537,7 +537,7 @@ impl<S: Service> Shard<S> {
             }
             let stash = std::mem::take(&mut found.stash);
             self.core.stashed -= stash.len();
-            let rest = self.fill_landing(conn, &stash);
+            let rest = self.fill_receive_chunk(conn, &stash);
             if !rest.is_empty() {
                 self.service.received(&mut self.core, conn, rest);
             }
@@ -571,7 +571,7 @@ impl<S: Service> PlaintextSink<S> for Shard<S> {
     }
 
     fn bytes(&mut self, conn: ConnId, bytes: &[u8]) {
-        let bytes = self.fill_landing(conn, bytes);
+        let bytes = self.fill_receive_chunk(conn, bytes);
         if bytes.is_empty() {
             return;
         }

@@ -18,16 +18,16 @@ const COMMAND_ABORT: u8 = b'A';
 const COMMAND_BULK: u8 = b'B';
 const COMMAND_PAUSE: u8 = b'P';
 /// A u32 length follows, which exceeds a receive buffer. The service receives that many bytes into
-/// a `Landing` and echoes them in one piece.
-const COMMAND_LAND: u8 = b'L';
+/// a `ReceiveChunk` and echoes them in one piece.
+const COMMAND_RECEIVE_INTO: u8 = b'L';
 /// The service sends [`LENT_BYTES`] copies of the next byte from a new chunk, and drops the chunk.
 const COMMAND_LEND: u8 = b'Z';
 /// More than a peer's receive buffer takes, so that the kernel keeps a part while nobody reads.
 const LENT_BYTES: usize = 512 << 10;
 /// The service aborts all of its connections.
 const COMMAND_ABORT_ALL: u8 = b'X';
-const LAND_HEAD_BYTES: usize = 5;
-const LAND_START: usize = 100;
+const RECEIVE_HEAD_BYTES: usize = 5;
+const RECEIVE_START: usize = 100;
 
 const BULK_SLICES: usize = 300;
 const BULK_SLICE_BYTES: usize = 16 << 10;
@@ -106,28 +106,28 @@ impl Service for Echo {
                 core.wake_at(Some(core.now() + PAUSE));
                 core.send(conn, b"p");
             }
-            COMMAND_LAND => {
-                let (head, begun) = bytes.split_first_chunk::<LAND_HEAD_BYTES>().unwrap();
+            COMMAND_RECEIVE_INTO => {
+                let (head, begun) = bytes.split_first_chunk::<RECEIVE_HEAD_BYTES>().unwrap();
                 let len = u32::from_be_bytes(head[1..].try_into().unwrap()) as usize;
-                let mut landing = core.pool().landing(LAND_START..LAND_START + len).unwrap();
-                assert_eq!(landing.fill(begun), begun.len(), "the client has not sent all of it");
-                core.land(conn, landing);
+                let mut receive_chunk = core.pool().receive_chunk(RECEIVE_START..RECEIVE_START + len).unwrap();
+                assert_eq!(receive_chunk.fill(begun), begun.len(), "the client has not sent all of it");
+                core.receive_into(conn, receive_chunk);
             }
             _ => core.send(conn, bytes),
         }
     }
 
-    fn landed(&mut self, core: &mut Reactor<()>, conn: ConnId, landing: ReceiveChunk) {
+    fn chunk_received(&mut self, core: &mut Reactor<()>, conn: ConnId, receive_chunk: ReceiveChunk) {
         assert!(self.live.contains(&conn), "bytes of a live connection");
-        assert_eq!(landing.start(), LAND_START);
-        if landing.missing() > 0 {
-            return core.land(conn, landing);
+        assert_eq!(receive_chunk.start(), RECEIVE_START);
+        if receive_chunk.missing() > 0 {
+            return core.receive_into(conn, receive_chunk);
         }
-        let first = landing[0];
-        let len = landing.len();
-        let chunk = landing.into_chunk(&[7; LAND_START], &[first]);
-        assert!(chunk.bytes()[..LAND_START] == [7; LAND_START]);
-        core.send_slice(conn, chunk.slice(LAND_START..LAND_START + len));
+        let first = receive_chunk[0];
+        let len = receive_chunk.len();
+        let chunk = receive_chunk.into_chunk(&[7; RECEIVE_START], &[first]);
+        assert!(chunk.bytes()[..RECEIVE_START] == [7; RECEIVE_START]);
+        core.send_slice(conn, chunk.slice(RECEIVE_START..RECEIVE_START + len));
     }
 
     fn drained(&mut self, core: &mut Reactor<()>, conn: ConnId) {
@@ -435,9 +435,9 @@ fn a_paused_connection_gets_its_bytes_later_and_in_order(backend: ReactorBackend
     finish(handle);
 }
 
-/// Returns a `COMMAND_LAND` for `len` bytes, and a payload of that length.
-fn land(len: usize) -> (Vec<u8>, Vec<u8>) {
-    let command = [&[COMMAND_LAND][..], &(len as u32).to_be_bytes()].concat();
+/// Returns a `COMMAND_RECEIVE_INTO` for `len` bytes, and a payload of that length.
+fn receive_into(len: usize) -> (Vec<u8>, Vec<u8>) {
+    let command = [&[COMMAND_RECEIVE_INTO][..], &(len as u32).to_be_bytes()].concat();
     (command, (0..len).map(|at| (at / 251) as u8 ^ at as u8).collect())
 }
 
@@ -447,7 +447,7 @@ fn landed_bytes_come_whole_and_the_rest_behind_them(backend: ReactorBackend) {
         let mut stream = connect(addr);
         for (len, begun) in [(300_000, 0), (300_000, 299_999), (900_000, 5000), (900_000, 500_000)]
         {
-            let (mut first, bytes) = land(len);
+            let (mut first, bytes) = receive_into(len);
             first.extend_from_slice(&bytes[..begun]);
             stream.write_all(&first).unwrap();
             // The pause varies whether the receive is submitted before the remaining bytes arrive.
@@ -471,7 +471,7 @@ fn who_leaves_before_all_has_landed_leaves_no_memory_behind(backend: ReactorBack
     let rounds = 40;
     for round in 0..rounds {
         let mut stream = connect(addr);
-        let (command, bytes) = land(1_000_000);
+        let (command, bytes) = receive_into(1_000_000);
         stream.write_all(&command).unwrap();
         stream.write_all(&bytes[..round * 20_000]).unwrap();
         if round % 2 == 0 {
@@ -480,9 +480,9 @@ fn who_leaves_before_all_has_landed_leaves_no_memory_behind(backend: ReactorBack
         drop(stream);
         wait_until("the close", || counts.closed.load(Ordering::Relaxed) == round + 1);
     }
-    // The shard must also stop while a receive into a `Landing` is in flight.
+    // The shard must also stop while a receive into a `ReceiveChunk` is in flight.
     let mut last = connect(addr);
-    last.write_all(&land(1_000_000).0).unwrap();
+    last.write_all(&receive_into(1_000_000).0).unwrap();
     std::thread::sleep(Duration::from_millis(20));
     finish(handle);
 }

@@ -280,7 +280,7 @@ impl ProducerTable {
                 let found = batch.first_sequence;
                 return Err(ProducerError::OutOfOrderSequence { expected: 0, found });
             }
-            if !self.has_room() {
+            if !self.has_capacity() {
                 return Err(ProducerError::TableFull);
             }
             return Ok(SequenceVerdict::Append);
@@ -310,7 +310,7 @@ impl ProducerTable {
 
     /// Whether the table has room for this producer, if necessary by evicting an idle producer.
     pub fn may_take(&self, producer_id: i64) -> bool {
-        self.producers.contains_key(&producer_id) || self.has_room()
+        self.producers.contains_key(&producer_id) || self.has_capacity()
     }
 
     /// Checks whether a coordinator may write this marker (rule 35 of `wire/PROTOCOL.md`). In
@@ -468,7 +468,7 @@ impl ProducerTable {
         }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.producers.len() < self.producers_max || self.open.len() < self.producers.len()
     }
 

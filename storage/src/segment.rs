@@ -395,7 +395,7 @@ impl SegmentWriter {
     }
 
     /// Marks a write as complete, and advances `written` over the contiguous completed writes.
-    pub fn landed(&mut self, id: u64) {
+    pub fn write_done(&mut self, id: u64) {
         let flight = self.flights.iter_mut().find(|f| f.state == FlightState::InFlight(id));
         flight.expect("a write that is done was in flight").state = FlightState::Done;
         while let Some(first) = self.flights.front()

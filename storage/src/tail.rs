@@ -155,7 +155,7 @@ impl<C: Chunk> TailCache<C> {
     }
 
     /// Bytes that still fit the last chunk.
-    pub fn room(&self) -> usize {
+    pub fn available(&self) -> usize {
         self.chunks.back().map_or(0, |last| (last.full_at - self.end) as usize)
     }
 
@@ -172,14 +172,14 @@ impl<C: Chunk> TailCache<C> {
     where
         M: ChunkAllocator<Chunk = C>,
     {
-        if bytes <= self.room() {
+        if bytes <= self.available() {
             return Some(ReservedChunks(Vec::new()));
         }
-        let (room, mut class) = match self.chunks.back() {
-            Some(last) => (self.room(), class_after(last.chunk.capacity(), now_ms - last.taken_ms)),
+        let (available, mut class) = match self.chunks.back() {
+            Some(last) => (self.available(), class_after(last.chunk.capacity(), now_ms - last.taken_ms)),
             None => (0, 0),
         };
-        let mut missing = bytes - room;
+        let mut missing = bytes - available;
         if self.chunks.is_empty() {
             missing += self.partial_block.len();
         }
@@ -212,8 +212,8 @@ impl<C: Chunk> TailCache<C> {
             let mut rest = part;
             while !rest.is_empty() {
                 let placed = self.placed_mut(self.end);
-                let room = placed.chunk.capacity() - placed.chunk.len();
-                let (now, later) = rest.split_at(room.min(rest.len()));
+                let available = placed.chunk.capacity() - placed.chunk.len();
+                let (now, later) = rest.split_at(available.min(rest.len()));
                 placed.chunk.append(now);
                 self.end += now.len() as u64;
                 rest = later;

@@ -32,7 +32,7 @@ pub const RECORDS_BYTES_MAX: u32 = 2 * FRAME_BYTES_MAX;
 
 /// The size in bytes of a [`LeaderPush`] on the wire, without its records.
 pub const PUSH_BYTES: usize = HEADER_BYTES + size_of::<u32>();
-const HEADER_BYTES: usize = size_of::<ArchivedPush>();
+const HEADER_BYTES: usize = size_of::<ArchivedLeaderPush>();
 
 /// One run of pushes for one partition. A follower starts a new stream after every interruption,
 /// so it can tell which pushes are out of date.
@@ -181,7 +181,7 @@ impl FollowerReport {
     /// # Errors
     /// The body is malformed, or it has more than [`ENTRIES_MAX`] entries.
     pub fn decode(body: &[u8]) -> Result<FollowerReport, LinkError> {
-        if body.len() > size_of::<ArchivedReport>() + ENTRIES_MAX * size_of::<ArchivedEntry>() {
+        if body.len() > size_of::<ArchivedFollowerReport>() + ENTRIES_MAX * size_of::<ArchivedReportEntry>() {
             return Err(LinkError::TooLarge);
         }
         rkyv::from_bytes::<FollowerReport, Failure>(body).map_err(|_| LinkError::Malformed)

@@ -23,13 +23,13 @@ const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
 /// Answers a DescribeAcls request.
 pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
-    request.answer(|body| list(metadata.policy(), body))
+    request.respond(|body| list(metadata.policy(), body))
 }
 
 /// Like [`describe`], on the controller listener.
 pub(crate) fn describe_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let response = list(call.policy, Message::read(request.version, request.body)?);
-    Ok(ControllerOutcome::Now(request.response_target().answer(&response).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().respond(&response).bytes))
 }
 
 fn list(policy: AccessPolicy<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
@@ -79,9 +79,9 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome
 /// The answer of a controller without an authorizer, if this is one.
 fn disabled(call: &ControllerCall<'_>, request: &Request<'_>) -> Option<Handled> {
     call.policy.authorizer.is_none().then(|| {
-        let reply = forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER);
+        let response = forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER);
         Ok(ControllerOutcome::Now(
-            reply.expect("the controller has checked the request's form").bytes,
+            response.expect("the controller has checked the request's form").bytes,
         ))
     })
 }

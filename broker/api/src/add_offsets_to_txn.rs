@@ -18,10 +18,10 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: AddOffsets
     let offsets_partition =
         match allowed.and_then(|()| view.open(Read, Resource::group(&body.group_id))) {
             Ok(metadata) => metadata.offsets_partition_of(&body.group_id),
-            Err(code) => return HandlerOutcome::Respond(request.response_target().answer(&refused(code))),
+            Err(code) => return HandlerOutcome::Respond(request.response_target().respond(&refused(code))),
         };
     let subrequest = txn::AddOffsets { version, request: body, offsets_partition };
-    request.call_coordinator(view, Write, &id, subrequest, move |answer| {
-        answer.unwrap_or_else(refused)
+    request.call_coordinator(view, Write, &id, subrequest, move |response| {
+        response.unwrap_or_else(refused)
     })
 }

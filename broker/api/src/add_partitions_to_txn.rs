@@ -29,7 +29,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: AddPartiti
             Ok(()) => view.lifted_by(ClusterAction).expect("the client has this right"),
             Err(error_code) => {
                 let refusal = AddPartitionsToTxnResponse { error_code, ..Default::default() };
-                return HandlerOutcome::Respond(request.response_target().answer(&refusal));
+                return HandlerOutcome::Respond(request.response_target().respond(&refusal));
             }
         }
     } else {
@@ -47,11 +47,11 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: AddPartiti
         let refused = refusals(view, &transaction);
         (id, txn::AddPartitions { version, transaction, refused })
     });
-    let respond = move |_: &AuthorizedView<'_>, answers: TypedResponses<txn::AddPartitions>| {
+    let respond = move |_: &AuthorizedView<'_>, responses: TypedResponses<txn::AddPartitions>| {
         let results = unheard
             .into_iter()
-            .zip(answers)
-            .map(|(asked, answer)| answer.unwrap_or_else(|code| refused(asked, code)));
+            .zip(responses)
+            .map(|(asked, outcome)| outcome.unwrap_or_else(|code| refused(asked, code)));
         response(version, results.collect())
     };
     request.call_coordinators(view, Write, subrequests, CallWeight::Light, respond)

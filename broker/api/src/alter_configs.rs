@@ -22,7 +22,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
 use super::{BadRequest, MetadataCache, HandlerOutcome, Request, broker_loggers, certificates, forward};
-use crate::config_results::{Resource, reply};
+use crate::config_results::{Resource, build_response};
 use crate::outcome::Check;
 
 /// The result for each resource, by its type and its name in the metadata log.
@@ -105,7 +105,7 @@ impl CheckedResources {
                 });
                 ((kind, given), result)
             };
-            reply(to, self.resources.into_iter().map(merge))
+            build_response(to, self.resources.into_iter().map(merge))
         };
         if !is_needed {
             return HandlerOutcome::Respond(respond(Ok(Results::new())));
@@ -175,7 +175,7 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
     if let [loggers @ ResourceChange { kind: RESOURCE_BROKER_LOGGER, .. }] = &changes[..] {
         let result = broker_loggers::alter(loggers, body.validate_only);
-        return HandlerOutcome::Respond(reply(request.response_target(), named.zip([result])));
+        return HandlerOutcome::Respond(build_response(request.response_target(), named.zip([result])));
     }
     let checked = CheckedResources::new(metadata, named, &changes);
     let check = checked.tls_check(metadata, &changes, false);

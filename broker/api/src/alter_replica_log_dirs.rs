@@ -24,7 +24,7 @@ use super::{MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, denied};
 
 /// Answers an AlterReplicaLogDirs request.
 pub fn handle(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
-    answer_each(request, |path, name, index| {
+    respond_to_each(request, |path, name, index| {
         request_move(metadata, path, name, index).err().unwrap_or(ErrorCode::None)
     })
 }
@@ -70,11 +70,11 @@ fn request_move(
 
 /// Answers a client that lacks the right on the cluster.
 pub fn refuse(request: &Request<'_>) -> HandlerOutcome {
-    answer_each(request, |_, _, _| denied::CODE)
+    respond_to_each(request, |_, _, _| denied::CODE)
 }
 
 /// Gives each partition the code that `decide` makes of its directory, its topic and its index.
-fn answer_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorCode) -> HandlerOutcome {
+fn respond_to_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorCode) -> HandlerOutcome {
     let view = match AlterReplicaLogDirsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return HandlerOutcome::malformed(request.api, error),
@@ -100,5 +100,5 @@ fn answer_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorC
         AlterReplicaLogDirTopicResult { topic_name: name.to_string(), partitions }
     });
     let response = AlterReplicaLogDirsResponse { throttle_time_ms: 0, results: results.collect() };
-    HandlerOutcome::Respond(request.response_target().answer(&response))
+    HandlerOutcome::Respond(request.response_target().respond(&response))
 }

@@ -13,7 +13,7 @@ use ringlog_wire::api::api_versions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, Request, frame_reply};
+use super::{MetadataCache, HandlerOutcome, Request, frame_response};
 use crate::controller::{ControllerCall, ControllerOutcome, Handled};
 
 /// Answers an ApiVersions request. `served` are the APIs of the listener that received it.
@@ -24,7 +24,7 @@ pub fn handle(
 ) -> HandlerOutcome {
     let node_id = metadata.config.node_id;
     let supported = features::supported();
-    request.answer(|body| respond(&metadata.image, node_id, supported, request, body, served))
+    request.respond(|body| respond(&metadata.image, node_id, supported, request, body, served))
 }
 
 /// Like [`handle`], on the controller listener.
@@ -37,7 +37,7 @@ pub fn handle_on_controller(
     let node_id = call.node.quorum.config().me.id;
     let response =
         respond(call.node.image(), node_id, features::supported(), request, body, served);
-    Ok(ControllerOutcome::Now(request.response_target().answer(&response).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().respond(&response).bytes))
 }
 
 fn respond(
@@ -62,7 +62,7 @@ fn respond(
     };
     ApiVersionsResponse {
         node_id,
-        ..answer(image, supported, request.version, served.map(range).collect())
+        ..build_response(image, supported, request.version, served.map(range).collect())
     }
 }
 
@@ -73,7 +73,7 @@ pub fn unsupported_version(correlation_id: i32) -> Vec<u8> {
         api_keys: vec![range(&API)],
         ..ApiVersionsResponse::default()
     };
-    frame_reply(&API, 0, correlation_id, |out| response.encode(0, out))
+    frame_response(&API, 0, correlation_id, |out| response.encode(0, out))
 }
 
 /// The versions of `api` that are advertised.
@@ -81,7 +81,7 @@ pub fn range(api: &Api) -> ApiVersion {
     ApiVersion { api_key: api.key, min_version: api.advertised_min, max_version: api.max }
 }
 
-fn answer(
+fn build_response(
     image: &MetadataImage,
     mut supported: Vec<FeatureRange>,
     version: i16,

@@ -15,7 +15,7 @@ type QuotaError = (ErrorCode, &'static str);
 
 /// Answers a DescribeClientQuotas request.
 pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
-    request.answer(|filter| matching(&metadata.image.quotas, &filter))
+    request.respond(|filter| matching(&metadata.image.quotas, &filter))
 }
 
 fn matching(quotas: &ClientQuotas, filter: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {

@@ -11,7 +11,7 @@ use super::{EncodedResponse, ResponseTarget};
 pub type Resource = (i8, String);
 
 /// The reply that tells for each resource whether it was changed.
-pub fn reply(
+pub fn build_response(
     to: ResponseTarget,
     results: impl Iterator<Item = (Resource, Result<(), MetadataError>)>,
 ) -> EncodedResponse<Slice> {

@@ -25,12 +25,12 @@ pub fn handle(
     if !view.has_consumer_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups };
-        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().respond(&refusal));
     }
     let subrequests =
         ids.clone().into_iter().map(|id| (id.clone(), group::ConsumerDescribe { group_id: id }));
-    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<group::ConsumerDescribe>| {
-        let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
+    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<group::ConsumerDescribe>| {
+        let each = ids.into_iter().zip(responses).map(|(id, response)| match response {
             Ok(told) => unless_hidden(view, told),
             Err(code) => refused(id, code),
         });
@@ -44,7 +44,7 @@ pub fn handle(
         }
         ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups }
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
 }
 
 /// Refuses a whole group if it is assigned a topic that the client may not describe.

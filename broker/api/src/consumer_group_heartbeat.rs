@@ -24,7 +24,7 @@ pub fn handle(
             error_code: ErrorCode::UnsupportedVersion,
             ..Default::default()
         };
-        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().respond(&refusal));
     }
     let mut topics = body.subscribed_topic_names.iter().flatten();
     let allowed = view.guard.check(Read, Resource::group(&body.group_id)).and_then(|()| {
@@ -32,14 +32,14 @@ pub fn handle(
     });
     if let Err(error_code) = allowed {
         let refusal = ConsumerGroupHeartbeatResponse { error_code, ..Default::default() };
-        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().respond(&refusal));
     }
     let id = body.group_id.clone();
     let client = request.client(view);
     let version = request.version;
     let subrequest = group::ConsumerHeartbeat { client, version, request: body };
-    request.call_coordinator(view, Read, &id, subrequest, |answer| {
-        answer.unwrap_or_else(|error_code| ConsumerGroupHeartbeatResponse {
+    request.call_coordinator(view, Read, &id, subrequest, |response| {
+        response.unwrap_or_else(|error_code| ConsumerGroupHeartbeatResponse {
             error_code,
             ..Default::default()
         })

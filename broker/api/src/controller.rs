@@ -113,7 +113,7 @@ impl<'a> ControllerCall<'a> {
 
     /// The answer for a response that may depend on uncommitted records.
     fn decided(&self, request: &Request<'_>, response: &impl Message) -> Handled {
-        let frame = request.response_target().answer(response).bytes;
+        let frame = request.response_target().respond(response).bytes;
         Ok(if self.node.active().is_some() {
             ControllerOutcome::WhenCommitted(frame)
         } else {
@@ -149,19 +149,19 @@ impl<'a> ControllerCall<'a> {
         let client_id = request.client_id.unwrap_or_default();
         let may_refuse = request.version >= refuses_from;
         let mut throttle_ms = 0;
-        let mut answer = self.administer(request, |it, now_ms, asked, out| {
+        let mut outcome = self.administer(request, |it, now_ms, asked, out| {
             let decide = |it: &mut Controller| decision(it, now_ms, asked, out);
             let (response, ms) =
                 it.with_mutation_quota(now_ms, user, client_id, may_refuse, decide);
             throttle_ms = ms;
             response
         })?;
-        if let ControllerOutcome::WhenCommitted(frame) = &mut answer
+        if let ControllerOutcome::WhenCommitted(frame) = &mut outcome
             && let Some(field) = throttle::field(request.api, request.version, frame)
         {
             *field = throttle_ms.to_be_bytes();
         }
-        Ok(answer)
+        Ok(outcome)
     }
 
     fn change_voters(
@@ -196,7 +196,7 @@ fn read<Q: Message>(request: &Request<'_>) -> Result<Q, DecodeError> {
 }
 
 fn now(request: &Request<'_>, response: &impl Message) -> Handled {
-    Ok(ControllerOutcome::Now(request.response_target().answer(response).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().respond(response).bytes))
 }
 
 fn status(result: Result<(), MetadataError>) -> StatusResponse {
@@ -215,7 +215,7 @@ pub(crate) fn fetch(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Han
 }
 
 pub(crate) fn fetch_snapshot(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
-    now(request, &call.node.quorum.answer_snapshot(call.now_ms, &read(request)?))
+    now(request, &call.node.quorum.respond_to_fetch_snapshot(call.now_ms, &read(request)?))
 }
 
 pub(crate) fn vote(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
@@ -471,7 +471,7 @@ fn alter_configs(call: &mut ControllerCall<'_>, request: &Request<'_>, changes: 
         Ok(results)
     });
     let Ok(results) = results else { return Ok(ControllerOutcome::NotActive) };
-    let reply = config_results::reply(request.response_target(), named.into_iter().zip(results));
-    call.errors = Some((request.api, reply.errors));
-    Ok(ControllerOutcome::WhenCommitted(reply.bytes))
+    let response = config_results::build_response(request.response_target(), named.into_iter().zip(results));
+    call.errors = Some((request.api, response.errors));
+    Ok(ControllerOutcome::WhenCommitted(response.bytes))
 }

@@ -45,24 +45,24 @@ pub(crate) fn with_code<T>(topics: Vec<T>, code: ErrorCode) -> Vec<(T, ErrorCode
 /// # Errors
 /// COORDINATOR_LOAD_IN_PROGRESS, after which the client asks again and gets a complete list.
 pub(crate) fn available<T>(
-    answers: impl IntoIterator<Item = Result<T, ErrorCode>>,
+    responses: impl IntoIterator<Item = Result<T, ErrorCode>>,
 ) -> Result<Vec<T>, ErrorCode> {
-    let is_absent = |answer: &Result<_, _>| {
-        matches!(answer, Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
+    let is_absent = |response: &Result<_, _>| {
+        matches!(response, Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
     };
-    answers.into_iter().filter(|answer| !is_absent(answer)).collect()
+    responses.into_iter().filter(|response| !is_absent(response)).collect()
 }
 
 /// Each coordinator's response to a request of type `Q`, or the error that kept it from answering,
 /// in the order of the requests.
 pub struct TypedResponses<Q> {
-    answers: std::vec::IntoIter<Result<CoordinatorResponse, ErrorCode>>,
+    responses: std::vec::IntoIter<Result<CoordinatorResponse, ErrorCode>>,
     request: PhantomData<Q>,
 }
 
 impl<Q> TypedResponses<Q> {
-    fn new(answers: CoordinatorResponses) -> TypedResponses<Q> {
-        TypedResponses { answers: answers.into_iter(), request: PhantomData }
+    fn new(responses: CoordinatorResponses) -> TypedResponses<Q> {
+        TypedResponses { responses: responses.into_iter(), request: PhantomData }
     }
 }
 
@@ -70,11 +70,11 @@ impl<Q: TypedRequest> Iterator for TypedResponses<Q> {
     type Item = Result<Q::Response, ErrorCode>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(self.answers.next()?.map(Q::response))
+        Some(self.responses.next()?.map(Q::response))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        self.answers.size_hint()
+        self.responses.size_hint()
     }
 }
 
@@ -90,7 +90,7 @@ fn addressed(
     let mut mentions = HashMap::<String, usize>::new();
     let mut partition = |id: String| {
         let topic_partition = view.coordinator_of(operation, kind, &id)?;
-        if weight == CallWeight::LargeAnswers {
+        if weight == CallWeight::LargeResponses {
             let count = mentions.entry(id).or_insert(0);
             *count += 1;
             if *count > MENTIONS_MAX {
@@ -115,7 +115,7 @@ impl Request<'_> {
     ) -> HandlerOutcome {
         let mut untyped = subrequests.map(|(id, subrequest)| (id, subrequest.untyped()));
         let subrequests = addressed(view, operation, Q::KIND, weight, &mut untyped);
-        let respond = self.respond_in(view, |view, answers| respond(view, TypedResponses::new(answers)));
+        let respond = self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
         HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
@@ -130,7 +130,7 @@ impl Request<'_> {
         let here = view.own_coordinators(Q::KIND).into_iter();
         let subrequests =
             here.map(|topic_partition| (Ok(topic_partition), subrequest().untyped())).collect();
-        let respond = self.respond_in(view, |view, answers| respond(view, TypedResponses::new(answers)));
+        let respond = self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
         let weight = CallWeight::Listing(self.body.len());
         HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
@@ -173,8 +173,8 @@ impl Request<'_> {
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> HandlerOutcome {
         let subrequests = vec![(topic_partition, subrequest.untyped())];
-        let respond = self.respond(|mut answers: CoordinatorResponses| {
-            respond(answers.remove(0).map(Q::response))
+        let respond = self.respond_later(|mut responses: CoordinatorResponses| {
+            respond(responses.remove(0).map(Q::response))
         });
         HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
@@ -186,14 +186,14 @@ impl Request<'_> {
         ClientInfo { id, host, rights: view.guard.kept() }
     }
 
-    /// Like [`Request::respond`], for a response that depends on the client's rights.
+    /// Like [`Request::respond_later`], for a response that depends on the client's rights.
     pub(crate) fn respond_in<A: 'static, R: Message>(
         &self,
         view: &AuthorizedView<'_>,
         respond: impl FnOnce(&AuthorizedView<'_>, A) -> R + 'static,
     ) -> Respond<A> {
         let to = self.response_target();
-        Box::new(view.later(self, move |view, answers| to.answer(&respond(view, answers))))
+        Box::new(view.later(self, move |view, responses| to.respond(&respond(view, responses))))
     }
 }
 

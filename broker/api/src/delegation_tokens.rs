@@ -111,7 +111,7 @@ pub fn create(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutcom
     match check_creation(&view.guard, request, &body) {
         Ok(()) => forward::handle(request),
         Err(code) => {
-            HandlerOutcome::Respond(request.response_target().answer(&creation(request, &body, Err(code))))
+            HandlerOutcome::Respond(request.response_target().respond(&creation(request, &body, Err(code))))
         }
     }
 }
@@ -120,7 +120,7 @@ pub fn create(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutcom
 pub fn renew(request: &Request<'_>) -> HandlerOutcome {
     match check_login(request) {
         Ok(()) => forward::handle(request),
-        Err(code) => request.answer(|_: RenewDelegationTokenRequest| renewal(Err(code))),
+        Err(code) => request.respond(|_: RenewDelegationTokenRequest| renewal(Err(code))),
     }
 }
 
@@ -128,7 +128,7 @@ pub fn renew(request: &Request<'_>) -> HandlerOutcome {
 pub fn expire(request: &Request<'_>) -> HandlerOutcome {
     match check_login(request) {
         Ok(()) => forward::handle(request),
-        Err(code) => request.answer(|_: ExpireDelegationTokenRequest| expiry(Err(code))),
+        Err(code) => request.respond(|_: ExpireDelegationTokenRequest| expiry(Err(code))),
     }
 }
 
@@ -172,7 +172,7 @@ pub(crate) fn expire_on_controller(call: &mut ControllerCall<'_>, request: &Requ
 /// Answers a DescribeDelegationToken request. The response has the tokens' secrets.
 pub fn describe(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutcome {
     let count = |body: &DescribeDelegationTokenRequest| body.owners.as_ref().map_or(0, Vec::len);
-    request.answer_bounded(count, |body| {
+    request.respond_bounded(count, |body| {
         let settings = view.config().logins.tokens.as_ref();
         let settings =
             check_login(request).and(settings.ok_or(ErrorCode::DelegationTokenAuthDisabled));

@@ -20,11 +20,11 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DeleteGrou
     let ids = each_once(body.groups_names);
     let subrequests =
         ids.clone().into_iter().map(|id| (id.clone(), group::DeleteGroup { group_id: id }));
-    let respond = move |_: &AuthorizedView<'_>, answers: TypedResponses<group::DeleteGroup>| {
+    let respond = move |_: &AuthorizedView<'_>, responses: TypedResponses<group::DeleteGroup>| {
         let each = ids
             .into_iter()
-            .zip(answers)
-            .map(|(id, answer)| answer.unwrap_or_else(|code| refused(id, code)));
+            .zip(responses)
+            .map(|(id, response)| response.unwrap_or_else(|code| refused(id, code)));
         let results = each.collect();
         DeleteGroupsResponse { throttle_time_ms: 0, results }
     };

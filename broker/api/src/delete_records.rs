@@ -34,21 +34,21 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DeleteReco
             subrequests.push(placed, subrequest);
         }
     }
-    request.call_partitions(subrequests, move |answers| response(&body, answers))
+    request.call_partitions(subrequests, move |responses| response(&body, responses))
 }
 
 fn response(
     request: &DeleteRecordsRequest,
-    answers: Results<DeleteRecords>,
+    responses: Results<DeleteRecords>,
 ) -> DeleteRecordsResponse {
-    let mut answers = answers.into_iter();
+    let mut responses = responses.into_iter();
     let topics = request.topics.iter().map(|topic| DeleteRecordsTopicResult {
         name: topic.name.clone(),
         partitions: topic
             .partitions
             .iter()
-            .zip(answers.by_ref())
-            .map(|(asked, answer)| low_watermark(asked.partition_index, answer))
+            .zip(responses.by_ref())
+            .map(|(asked, outcome)| low_watermark(asked.partition_index, outcome))
             .collect(),
     });
     DeleteRecordsResponse { throttle_time_ms: 0, topics: topics.collect() }
@@ -56,9 +56,9 @@ fn response(
 
 fn low_watermark(
     partition_index: i32,
-    answer: Result<i64, ErrorCode>,
+    response: Result<i64, ErrorCode>,
 ) -> DeleteRecordsPartitionResult {
-    let (low_watermark, error_code) = match answer {
+    let (low_watermark, error_code) = match response {
         Ok(low) => (low, ErrorCode::None),
         Err(code) => (-1, code),
     };

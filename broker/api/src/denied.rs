@@ -48,7 +48,7 @@ macro_rules! whole {
         #[doc = concat!("For an API that answers with a [`", stringify!($response), "`].")]
         pub fn $name(request: &Request<'_>) -> HandlerOutcome {
             let response = $response { error_code: CODE, $($field: $value,)* ..Default::default() };
-            HandlerOutcome::Respond(request.response_target().answer(&response))
+            HandlerOutcome::Respond(request.response_target().respond(&response))
         }
     )*};
 }
@@ -77,7 +77,7 @@ whole! {
 pub fn describe_users(request: &Request<'_>) -> HandlerOutcome {
     let count =
         |body: &DescribeUserScramCredentialsRequest| body.users.as_ref().map_or(0, Vec::len);
-    request.answer_bounded(count, |body| {
+    request.respond_bounded(count, |body| {
         let users = body.users.into_iter().flatten();
         let results = users.map(|user| DescribeUserScramCredentialsResult {
             user: user.name,

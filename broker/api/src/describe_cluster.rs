@@ -21,7 +21,7 @@ pub fn handle(
     body: DescribeClusterRequest,
 ) -> HandlerOutcome {
     let response = match body.endpoint_type {
-        ENDPOINTS_BROKERS => answer(metadata, &body, request),
+        ENDPOINTS_BROKERS => build_response(metadata, &body, request),
         ENDPOINTS_CONTROLLERS => refused(
             ErrorCode::MismatchedEndpointType,
             "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of \
@@ -33,7 +33,7 @@ pub fn handle(
             refused(ErrorCode::UnsupportedEndpointType, text)
         }
     };
-    HandlerOutcome::Respond(request.response_target().answer(&response))
+    HandlerOutcome::Respond(request.response_target().respond(&response))
 }
 
 fn refused(error_code: ErrorCode, text: String) -> DescribeClusterResponse {
@@ -41,7 +41,7 @@ fn refused(error_code: ErrorCode, text: String) -> DescribeClusterResponse {
     DescribeClusterResponse { error_code, error_message, ..DescribeClusterResponse::default() }
 }
 
-fn answer(
+fn build_response(
     metadata: &MetadataCache,
     view: &DescribeClusterRequest,
     request: &Request<'_>,

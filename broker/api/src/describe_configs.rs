@@ -28,7 +28,7 @@ use crate::pieces::DESCRIBED_RESOURCES_MAX;
 
 /// The bytes of a response after which further resources get an error. Only very long values reach
 /// it, because a broker cuts a request for many resources into [pieces](crate::pieces).
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// `ConfigSource` of a broker logger's level.
 const SOURCE_LOGGER: i8 = 6;
 
@@ -38,7 +38,7 @@ type Statics = Option<BTreeMap<String, String>>;
 /// Answers a DescribeConfigs request.
 pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribeConfigsRequest) -> HandlerOutcome {
     let mut statics = None;
-    HandlerOutcome::Respond(reply(request, &body, |resource| describe(view, resource, &mut statics)))
+    HandlerOutcome::Respond(build_response(request, &body, |resource| describe(view, resource, &mut statics)))
 }
 
 /// Answers a DescribeConfigs request on a controller's listener. The quorum runs on the same
@@ -57,13 +57,13 @@ pub fn handle_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>
             }
         }
     };
-    let EncodedResponse { bytes, errors, .. } = reply(request, &body, describe);
+    let EncodedResponse { bytes, errors, .. } = build_response(request, &body, describe);
     call.errors = Some((request.api, errors));
     Ok(ControllerOutcome::Now(bytes))
 }
 
 /// Encodes each result at once, because it takes far less memory that way.
-fn reply(
+fn build_response(
     request: &Request<'_>,
     body: &DescribeConfigsRequest,
     mut describe: impl FnMut(&DescribeConfigsResource) -> Result<Vec<ConfigEntry>, MetadataError>,
@@ -82,7 +82,7 @@ fn reply(
         out.put_count(flexible, Some(asked.len()));
         for resource in asked {
             let entries = match out.len() {
-                ..ANSWER_BYTES_MAX => describe(resource),
+                ..RESPONSE_BYTES_MAX => describe(resource),
                 _ => Err(MetadataError::new(ErrorCode::InvalidRequest, "Ask for fewer resources.")),
             };
             let result = result_of(body, resource, entries);

@@ -25,11 +25,11 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribeGr
     let ids = each_once(body.groups);
     let subrequests =
         ids.clone().into_iter().map(|id| (id.clone(), group::DescribeGroup { version, group_id: id }));
-    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<group::DescribeGroup>| {
+    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<group::DescribeGroup>| {
         let each = ids
             .into_iter()
-            .zip(answers)
-            .map(|(id, answer)| answer.unwrap_or_else(|code| refused(id, code)));
+            .zip(responses)
+            .map(|(id, response)| response.unwrap_or_else(|code| refused(id, code)));
         let mut groups: Vec<DescribedGroup> = each.collect();
         if with_operations {
             let known = groups.iter_mut().filter(|group| group.error_code.is_none());
@@ -40,7 +40,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribeGr
         }
         DescribeGroupsResponse { throttle_time_ms: 0, groups }
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

@@ -69,8 +69,8 @@ pub fn handle(
     let has_failed = write_health == WriteHealth::Failed as i8;
     let sources = metadata.config_sources();
     let cordons: Vec<_> = dirs.open.iter().map(|dir| is_cordoned(sources, &dir.path)).collect();
-    let describe = move |answers| {
-        let topics = topics_by_dir(&dirs, asked, answers);
+    let describe = move |responses| {
+        let topics = topics_by_dir(&dirs, asked, responses);
         let open = dirs.open.iter().zip(topics).zip(cordons);
         let open = open.map(|((dir, topics), is_cordoned)| {
             if dir.is_down() || has_failed {
@@ -84,7 +84,7 @@ pub fn handle(
         DescribeLogDirsResponse { results, write_health, unfit_dirs, ..Default::default() }
     };
     if body.topics.is_some_and(|topics| topics.is_empty()) {
-        return HandlerOutcome::Diagnose(request.respond(move |HealthFindings { problems, warnings }| {
+        return HandlerOutcome::Diagnose(request.respond_later(move |HealthFindings { problems, warnings }| {
             DescribeLogDirsResponse { problems, warnings, ..describe(Vec::new()) }
         }));
     }
@@ -101,13 +101,13 @@ fn signed(bytes: u64) -> i64 {
 fn topics_by_dir(
     dirs: &LogDirs,
     asked: Vec<NamedPartition>,
-    answers: Results<MeasureSize>,
+    responses: Results<MeasureSize>,
 ) -> Vec<Topics> {
     let mut by_dir = vec![Topics::new(); dirs.open.len()];
     let assignments = dirs.assignments();
-    for ((name, partition_index), answer) in asked.into_iter().zip(answers) {
+    for ((name, partition_index), response) in asked.into_iter().zip(responses) {
         let assignment = assignments.get(TopicPartition { topic: name.id, index: partition_index });
-        let (Ok(extent), Some(assignment)) = (answer, assignment) else { continue };
+        let (Ok(extent), Some(assignment)) = (response, assignment) else { continue };
         let mut add = |dir: DirIndex, bytes, offset_lag| {
             let partition_size = signed(bytes);
             let is_future_key = dir != assignment.dir;

@@ -29,21 +29,21 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribePr
             subrequests.push(placed, ListProducers);
         }
     }
-    request.call_partitions(subrequests, move |answers| response(&body, answers))
+    request.call_partitions(subrequests, move |responses| response(&body, responses))
 }
 
 fn response(
     request: &DescribeProducersRequest,
-    answers: Results<ListProducers>,
+    responses: Results<ListProducers>,
 ) -> DescribeProducersResponse {
-    let mut answers = answers.into_iter();
+    let mut responses = responses.into_iter();
     let topics = request.topics.iter().map(|topic| TopicResponse {
         name: topic.name.clone(),
         partitions: topic
             .partition_indexes
             .iter()
-            .zip(answers.by_ref())
-            .map(|(index, answer)| producers(*index, answer))
+            .zip(responses.by_ref())
+            .map(|(index, outcome)| producers(*index, outcome))
             .collect(),
     });
     DescribeProducersResponse { throttle_time_ms: 0, topics: topics.collect() }
@@ -51,10 +51,10 @@ fn response(
 
 fn producers(
     partition_index: i32,
-    answer: Result<Vec<ProducerState>, ErrorCode>,
+    response: Result<Vec<ProducerState>, ErrorCode>,
 ) -> PartitionResponse {
     let none = PartitionResponse { partition_index, ..PartitionResponse::default() };
-    match answer {
+    match response {
         Ok(found) => PartitionResponse { active_producers: found, ..none },
         Err(error_code) => PartitionResponse { error_code, ..none },
     }

@@ -32,7 +32,7 @@ pub fn handle(
     body.topics.dedup();
     let response =
         if is_cursor_sound(&body) { page(view, body, request.listener) } else { refused(body) };
-    HandlerOutcome::Respond(request.response_target().answer(&response))
+    HandlerOutcome::Respond(request.response_target().respond(&response))
 }
 
 /// Whether the cursor, if any, names a requested topic and a non-negative partition.

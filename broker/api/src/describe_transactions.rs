@@ -22,8 +22,8 @@ pub fn handle(
     let ids = each_once(body.transactional_ids);
     let subrequests =
         ids.clone().into_iter().map(|id| (id.clone(), txn::DescribeTransaction { transactional_id: id }));
-    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<txn::DescribeTransaction>| {
-        let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
+    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<txn::DescribeTransaction>| {
+        let each = ids.into_iter().zip(responses).map(|(id, response)| match response {
             Ok(mut told) => {
                 told.topics.retain(|it| view.may_describe(&it.topic));
                 told
@@ -33,7 +33,7 @@ pub fn handle(
         let transaction_states = each.collect();
         DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states }
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
 }
 
 /// The result for a transactional id whose coordinator could not answer.

@@ -15,8 +15,8 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: EndTxnRequ
     let id = body.transactional_id.clone();
     let version = request.version;
     let subrequest = txn::EndTxn { version, request: body };
-    request.call_coordinator(view, Write, &id, subrequest, |answer| {
-        answer
+    request.call_coordinator(view, Write, &id, subrequest, |response| {
+        response
             .unwrap_or_else(|error_code| EndTxnResponse { error_code, ..EndTxnResponse::default() })
     })
 }

@@ -412,7 +412,7 @@ fn fetch(entry: usize, from: TopicPartition, view: &PartitionView) -> PartitionF
 }
 
 /// The reply, with the records spliced in and not copied.
-pub fn reply(
+pub fn build_response(
     to: ResponseTarget,
     error: ErrorCode,
     session: i32,

@@ -46,7 +46,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: FindCoordi
     {
         // If the topic could not be created, there is no coordinator, and the answer says so.
         let respond = view.later(request, move |view, _| {
-            answer(to.version, body, &mut locator(*view, to.listener))
+            build_response(to.version, body, &mut locator(*view, to.listener))
         });
         let topics = vec![topic_of(view.config(), kind)];
         // Only an envelope lets the response wait for the topic, so use one if any client may.
@@ -55,8 +55,8 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: FindCoordi
             respond(metadata, ())
         });
     }
-    let response = answer(request.version, body, &mut locator(*view, to.listener));
-    HandlerOutcome::Respond(to.answer(&response))
+    let response = build_response(request.version, body, &mut locator(*view, to.listener));
+    HandlerOutcome::Respond(to.respond(&response))
 }
 
 /// Only brokers ask for the coordinator of a share partition.
@@ -125,7 +125,7 @@ fn locator(
     }
 }
 
-fn answer(
+fn build_response(
     version: i16,
     body: FindCoordinatorRequest,
     locate: &mut dyn FnMut(CoordinatorKind, &str) -> Result<NodeEndpoint, ErrorCode>,
@@ -193,7 +193,7 @@ mod tests {
                 key_type,
                 coordinator_keys: vec![key.into(), key.into()],
             };
-            let response = answer(version, request, &mut |_, _| Err(Absent));
+            let response = build_response(version, request, &mut |_, _| Err(Absent));
             if version < 4 {
                 assert_eq!(response.error_code, code, "v{version} {key_type} {key}");
                 assert_eq!((response.node_id, response.port), (-1, -1));
@@ -205,7 +205,7 @@ mod tests {
                 assert_eq!((told.node_id, told.port), (-1, -1));
             }
         }
-        let none = answer(6, FindCoordinatorRequest::default(), &mut |_, _| Err(Absent));
+        let none = build_response(6, FindCoordinatorRequest::default(), &mut |_, _| Err(Absent));
         assert_eq!((none.error_code, none.coordinators), (ErrorCode::None, vec![]));
     }
 
@@ -221,10 +221,10 @@ mod tests {
             key_type: KEY_TRANSACTION,
             coordinator_keys: vec!["t".into()],
         };
-        let old = answer(3, request.clone(), &mut locate);
+        let old = build_response(3, request.clone(), &mut locate);
         assert_eq!((old.node_id, old.host.as_str(), old.port), (7, "h", 9));
         assert_eq!((old.error_code, old.error_message.as_deref()), (ErrorCode::None, Some("NONE")));
-        let new = &answer(4, request, &mut locate).coordinators[0];
+        let new = &build_response(4, request, &mut locate).coordinators[0];
         assert_eq!((new.node_id, new.host.as_str(), new.port), (7, "h", 9));
         assert_eq!((new.error_code, new.error_message.as_deref()), (ErrorCode::None, Some("")));
     }

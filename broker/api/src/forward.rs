@@ -114,10 +114,10 @@ pub fn create_on_first_use<R: Message>(
     let to = request.response_target();
     let create = CreateTopicsRequest { topics, ..Default::default() };
     let api = &create_topics::API;
-    let reply = move |metadata: &MetadataCache, _: Result<CreateTopicsResponse, _>| {
-        to.answer(&respond(metadata))
+    let response = move |metadata: &MetadataCache, _: Result<CreateTopicsResponse, _>| {
+        to.respond(&respond(metadata))
     };
-    let mut outcome = call(request, api, CREATE_TOPICS_VERSION, &create, reply);
+    let mut outcome = call(request, api, CREATE_TOPICS_VERSION, &create, response);
     if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
         wrapped.is_optional = true;
         wrapped.own = (creator == AutoTopicCreator::Broker).then_some(create);
@@ -130,7 +130,7 @@ pub fn create_on_first_use<R: Message>(
 pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> HandlerOutcome {
     let to = request.response_target();
     let respond = move |_: &MetadataCache, result: Result<CreateTopicsResponse, MetadataError>| {
-        to.answer(&result.unwrap_or_default())
+        to.respond(&result.unwrap_or_default())
     };
     let mut outcome = call(request, &create_topics::API, CREATE_TOPICS_VERSION, &create, respond);
     if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {

@@ -13,7 +13,7 @@ use super::{HandlerOutcome, Request, AuthorizedView};
 pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: HeartbeatRequest) -> HandlerOutcome {
     let id = body.group_id.clone();
     let subrequest = group::ClassicHeartbeat { request: body };
-    request.call_coordinator(view, Read, &id, subrequest, |answer| match answer {
+    request.call_coordinator(view, Read, &id, subrequest, |outcome| match outcome {
         Ok(response) => response,
         // As in Kafka, a heartbeat succeeds while the coordinator is loading.
         Err(ErrorCode::CoordinatorLoadInProgress) => HeartbeatResponse::default(),

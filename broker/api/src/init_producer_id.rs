@@ -22,30 +22,30 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: InitProduc
         None => view.guard.check_idempotent_write(),
     };
     if let Err(code) = allowed {
-        return HandlerOutcome::Respond(answer(to, Err(code)));
+        return HandlerOutcome::Respond(build_response(to, Err(code)));
     }
     if (body.producer_id == -1) != (body.producer_epoch == -1) {
         // A producer id without an epoch is invalid, and so is an epoch without an id.
-        return HandlerOutcome::Respond(answer(to, Err(ErrorCode::InvalidRequest)));
+        return HandlerOutcome::Respond(build_response(to, Err(ErrorCode::InvalidRequest)));
     }
     match body.transactional_id.clone() {
         None => {}
         Some(id) if id.is_empty() => {
-            return HandlerOutcome::Respond(answer(to, Err(ErrorCode::InvalidRequest)));
+            return HandlerOutcome::Respond(build_response(to, Err(ErrorCode::InvalidRequest)));
         }
         Some(id) => {
             let version = request.version;
             let subrequest = txn::InitProducerId { version, request: body };
-            return request.call_coordinator(view, Write, &id, subrequest, |answer| {
-                answer.unwrap_or_else(|code| response(Err(code)))
+            return request.call_coordinator(view, Write, &id, subrequest, |outcome| {
+                outcome.unwrap_or_else(|code| response(Err(code)))
             });
         }
     }
-    HandlerOutcome::TakeProducerId(request.respond(response))
+    HandlerOutcome::TakeProducerId(request.respond_later(response))
 }
 
-fn answer(to: ResponseTarget, id: Result<i64, ErrorCode>) -> EncodedResponse<Slice> {
-    to.answer(&response(id))
+fn build_response(to: ResponseTarget, id: Result<i64, ErrorCode>) -> EncodedResponse<Slice> {
+    to.respond(&response(id))
 }
 
 fn response(id: Result<i64, ErrorCode>) -> InitProducerIdResponse {

@@ -20,7 +20,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: JoinGroupR
     let client = request.client(view);
     let version = request.version;
     let subrequest = group::JoinGroup { client, version, request: body };
-    request.call_coordinator(view, Read, &id, subrequest, move |answer| match answer {
+    request.call_coordinator(view, Read, &id, subrequest, move |outcome| match outcome {
         Ok(response) => response,
         // Kafka refuses the client before it looks at the member id.
         Err(error_code @ ErrorCode::GroupAuthorizationFailed) => {

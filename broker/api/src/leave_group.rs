@@ -14,7 +14,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: LeaveGroup
     let id = body.group_id.clone();
     let version = request.version;
     let subrequest = group::LeaveGroup { version, request: body };
-    request.call_coordinator(view, Read, &id, subrequest, |answer| {
-        answer.unwrap_or_else(|error_code| LeaveGroupResponse { error_code, ..Default::default() })
+    request.call_coordinator(view, Read, &id, subrequest, |response| {
+        response.unwrap_or_else(|error_code| LeaveGroupResponse { error_code, ..Default::default() })
     })
 }

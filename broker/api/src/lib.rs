@@ -86,6 +86,6 @@ pub mod write_txn_markers;
 pub use metadata_cache::MetadataCache;
 pub use outcome::{BadRequest, HandlerOutcome};
 pub use request::{
-    ELEMENTS_MAX, EncodedResponse, PARTITIONS_MAX, Request, ResponseTarget, frame_reply,
+    ELEMENTS_MAX, EncodedResponse, PARTITIONS_MAX, Request, ResponseTarget, frame_response,
 };
 pub use view::AuthorizedView;

@@ -40,7 +40,7 @@ pub fn handle(
         response.config_resources = wanted.flat_map(|kind| resources(metadata, *kind)).collect();
     }
     let to = request.response_target();
-    HandlerOutcome::Respond(to.answer(&response))
+    HandlerOutcome::Respond(to.respond(&response))
 }
 
 fn resources(metadata: &MetadataCache, kind: i8) -> Vec<ConfigResource> {

@@ -19,8 +19,8 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListGroups
     // request.
     let filters = Arc::new(GroupFilters::of(&body));
     let subrequest = move || group::ListGroups { filters: Arc::clone(&filters) };
-    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<group::ListGroups>| {
-        let mut response = together(answers);
+    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<group::ListGroups>| {
+        let mut response = together(responses);
         let view = view.lifted_by(Describe).unwrap_or(*view);
         response.groups.retain(|it| view.guard.allows(Describe, Resource::group(&it.group_id)));
         response
@@ -30,9 +30,9 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListGroups
 
 /// Merges the lists of all coordinators.
 fn together(
-    answers: impl IntoIterator<Item = Result<ListGroupsResponse, ErrorCode>>,
+    responses: impl IntoIterator<Item = Result<ListGroupsResponse, ErrorCode>>,
 ) -> ListGroupsResponse {
-    match available(answers) {
+    match available(responses) {
         Ok(lists) => ListGroupsResponse {
             groups: lists.into_iter().flat_map(|list| list.groups).collect(),
             ..Default::default()
@@ -53,16 +53,16 @@ mod tests {
         Ok(ListGroupsResponse { groups, ..Default::default() })
     }
 
-    fn told(answers: Vec<Result<ListGroupsResponse, ErrorCode>>) -> (ErrorCode, Vec<String>) {
-        let told = together(answers);
+    fn told(responses: Vec<Result<ListGroupsResponse, ErrorCode>>) -> (ErrorCode, Vec<String>) {
+        let told = together(responses);
         (told.error_code, told.groups.into_iter().map(|group| group.group_id).collect())
     }
 
     #[test]
     fn rule_74_a_log_that_failed_hides_only_its_own_groups() {
         for code in [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable] {
-            let answers = vec![list("a"), Err(code), list("b")];
-            assert_eq!(told(answers), (ErrorCode::None, vec!["a".to_owned(), "b".to_owned()]));
+            let responses = vec![list("a"), Err(code), list("b")];
+            assert_eq!(told(responses), (ErrorCode::None, vec!["a".to_owned(), "b".to_owned()]));
         }
     }
 

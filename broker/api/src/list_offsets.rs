@@ -87,7 +87,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListOffset
         topics.push((name, indexes));
     }
     let version = request.version;
-    let respond = request.respond(move |mut found: Vec<OffsetFound>| {
+    let respond = request.respond_later(move |mut found: Vec<OffsetFound>| {
         // Clients from before KIP-207 do not know OFFSET_NOT_AVAILABLE.
         let unknown =
             found.iter_mut().filter(|it| version < 5 && it.error == ErrorCode::OffsetNotAvailable);

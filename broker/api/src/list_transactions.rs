@@ -47,7 +47,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListTransa
     if !body.questions.is_empty() {
         return inquire(view, request, body).unwrap_or_else(|error_code| {
             let response = ListTransactionsResponse { error_code, ..Default::default() };
-            HandlerOutcome::Respond(request.response_target().answer(&response))
+            HandlerOutcome::Respond(request.response_target().respond(&response))
         });
     }
     let to = request.response_target();
@@ -56,18 +56,18 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListTransa
         Ok((filters, unknown)) => (Arc::new(filters), unknown),
         Err(error_code) => {
             let response = ListTransactionsResponse { error_code, ..Default::default() };
-            return HandlerOutcome::Respond(to.answer(&response));
+            return HandlerOutcome::Respond(to.respond(&response));
         }
     };
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
     let subrequest = move || txn::ListTransactions { filters: Arc::clone(&filters) };
-    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<txn::ListTransactions>| {
+    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<txn::ListTransactions>| {
         if budget.is_exceeded() {
             let error_code = ErrorCode::InvalidRegularExpression;
             return ListTransactionsResponse { error_code, ..Default::default() };
         }
-        let mut response = together(answers, unknown);
+        let mut response = together(responses, unknown);
         let may_see = |id: &str| view.guard.allows(Describe, Resource::transactional_id(id));
         response.transaction_states.retain(|it| may_see(&it.transactional_id));
         response
@@ -94,10 +94,10 @@ fn inquire(
         return Err(ErrorCode::NotCoordinator);
     }
     let subrequest = move || txn::QueryTxnOutcomes::new(questions.clone());
-    let respond = move |_: &AuthorizedView<'_>, answers: TypedResponses<txn::QueryTxnOutcomes>| {
-        let answers: Vec<_> = answers.collect();
-        let greatest = |at| answers.iter().map(|it| OpenTxnFinding::in_answer(it, at)).max();
-        let findings = (0..count).map(|at| greatest(at).unwrap_or(OpenTxnFinding::NoAnswer) as i8);
+    let respond = move |_: &AuthorizedView<'_>, responses: TypedResponses<txn::QueryTxnOutcomes>| {
+        let responses: Vec<_> = responses.collect();
+        let greatest = |at| responses.iter().map(|it| OpenTxnFinding::in_response(it, at)).max();
+        let findings = (0..count).map(|at| greatest(at).unwrap_or(OpenTxnFinding::NoResponse) as i8);
         ListTransactionsResponse { findings: findings.collect(), ..Default::default() }
     };
     Ok(request.call_each_coordinator(view, subrequest, respond))
@@ -132,10 +132,10 @@ fn filters(
 
 /// Merges the lists of all coordinators, and adds the unknown state filters.
 fn together(
-    answers: impl IntoIterator<Item = Result<ListTransactionsResponse, ErrorCode>>,
+    responses: impl IntoIterator<Item = Result<ListTransactionsResponse, ErrorCode>>,
     unknown_state_filters: Vec<String>,
 ) -> ListTransactionsResponse {
-    match available(answers) {
+    match available(responses) {
         Ok(lists) => ListTransactionsResponse {
             unknown_state_filters,
             transaction_states: lists
@@ -171,8 +171,8 @@ mod tests {
         let transaction_states = vec![Default::default()];
         let list = ListTransactionsResponse { transaction_states, ..Default::default() };
         for code in [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable] {
-            let answers = vec![Err(code), Ok(list.clone())];
-            assert_eq!(together(answers, Vec::new()), list, "{code}");
+            let responses = vec![Err(code), Ok(list.clone())];
+            assert_eq!(together(responses, Vec::new()), list, "{code}");
         }
     }
 }

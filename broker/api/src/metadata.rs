@@ -33,12 +33,12 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: MetadataRe
     let to = request.response_target();
     if is_contradictory(request.version, &body) {
         let response = invalid_request(request.version, &body);
-        return HandlerOutcome::Respond(to.answer(&response));
+        return HandlerOutcome::Respond(to.respond(&response));
     }
     let (missing, refused) = to_create(view, request.version, &body);
-    let reply = to.answer(&answer(view, to, &body, &refused));
+    let encoded = to.respond(&build_response(view, to, &body, &refused));
     if missing.is_empty() {
-        return HandlerOutcome::Respond(reply);
+        return HandlerOutcome::Respond(encoded);
     }
     // A default that is not set on this broker is sent as -1, so that the controller decides.
     let defaults = &view.config().defaults;
@@ -52,7 +52,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: MetadataRe
             ..CreatableTopic::default()
         },
     });
-    HandlerOutcome::RespondAndCreate(reply, Box::new(AutoCreation::new(request, topics.collect())))
+    HandlerOutcome::RespondAndCreate(encoded, Box::new(AutoCreation::new(request, topics.collect())))
 }
 
 /// Whether the request uses fields that its version does not allow (rule 59 of `wire/PROTOCOL.md`).
@@ -111,7 +111,7 @@ fn to_create(
     (missing.into_iter().map(String::from).collect(), refused)
 }
 
-fn answer(
+fn build_response(
     view: &AuthorizedView<'_>,
     to: ResponseTarget,
     body: &MetadataRequest,
@@ -137,7 +137,7 @@ fn answer(
                 let name = asked.name.as_ref().filter(|_| asked.topic_id.is_zero());
                 seen.insert((name, asked.topic_id))
             });
-            fresh.map(|asked| answer_topic(view, to, asked, refused)).collect()
+            fresh.map(|asked| topic_response(view, to, asked, refused)).collect()
         }
         _ => view.topics_from("").map(|(metadata, topic)| describe(to, metadata, topic)).collect(),
     };
@@ -164,7 +164,7 @@ fn answer(
     }
 }
 
-fn answer_topic(
+fn topic_response(
     view: &AuthorizedView<'_>,
     to: ResponseTarget,
     asked: &MetadataRequestTopic,

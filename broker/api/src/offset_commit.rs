@@ -22,20 +22,20 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, mut body: Offset
     let to = request.response_target();
     let version = request.version;
     if let Err(code) = view.guard.check(Read, Resource::group(&body.group_id)) {
-        return HandlerOutcome::Respond(to.answer(&refused(with_code(body.topics, code))));
+        return HandlerOutcome::Respond(to.respond(&refused(with_code(body.topics, code))));
     }
     let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
         ..10 => Ok(&it.name),
         _ => Err(it.topic_id),
     });
     if body.topics.is_empty() && !forbidden.is_empty() {
-        return HandlerOutcome::Respond(to.answer(&refused(forbidden)));
+        return HandlerOutcome::Respond(to.respond(&refused(forbidden)));
     }
     let id = body.group_id.clone();
     let unheard = body.topics.clone();
     let subrequest = group::CommitOffsets { version, request: body };
-    request.commit_offsets(view, &id, subrequest, move |answer| {
-        let mut response = answer.unwrap_or_else(|code| refused(with_code(unheard, code)));
+    request.commit_offsets(view, &id, subrequest, move |outcome| {
+        let mut response = outcome.unwrap_or_else(|code| refused(with_code(unheard, code)));
         response.topics.extend(refused(forbidden).topics);
         response
     })

@@ -22,7 +22,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, mut body: Offset
         Vec::new()
     };
     let subrequest = group::DeleteOffsets { request: body };
-    request.call_coordinator(view, Delete, &id, subrequest, |answer| match answer {
+    request.call_coordinator(view, Delete, &id, subrequest, |outcome| match outcome {
         Ok(mut response) => {
             if response.error_code.is_none() {
                 let topics = forbidden.into_iter().map(|(topic, code)| refused(topic, code));

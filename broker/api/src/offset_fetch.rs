@@ -37,8 +37,8 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: OffsetFetc
         let id = group.group_id.clone();
         (id, group::FetchOffsets { version, require_stable, group })
     });
-    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<group::FetchOffsets>| {
-        let groups = unheard.into_iter().zip(answers).map(|(group, answer)| match answer {
+    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<group::FetchOffsets>| {
+        let groups = unheard.into_iter().zip(responses).map(|(group, outcome)| match outcome {
             // Version 1 has no group-level error code, so each partition gets the error.
             Ok(told) if version == 1 => match told.error_code {
                 ErrorCode::None => told,
@@ -50,7 +50,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: OffsetFetc
         let groups = groups.zip(forbidden).map(|(it, forbidden)| merge(view, it, forbidden));
         response(version, groups.collect())
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
 }
 
 /// Takes the topics that the client may not describe out of a group's request, and returns their

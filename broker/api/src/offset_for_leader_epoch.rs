@@ -36,29 +36,29 @@ pub fn handle(
             subrequests.push(placed, subrequest);
         }
     }
-    request.call_partitions(subrequests, move |answers| response(body, answers))
+    request.call_partitions(subrequests, move |responses| response(body, responses))
 }
 
 fn response(
     request: OffsetForLeaderEpochRequest,
-    answers: Results<FindEpochEnd>,
+    responses: Results<FindEpochEnd>,
 ) -> OffsetForLeaderEpochResponse {
-    let mut answers = answers.into_iter();
+    let mut responses = responses.into_iter();
     let topics = request.topics.into_iter().map(|topic| OffsetForLeaderTopicResult {
         topic: topic.topic,
         partitions: topic
             .partitions
             .iter()
-            .zip(answers.by_ref())
-            .map(|(asked, answer)| epoch_end(asked.partition, answer))
+            .zip(responses.by_ref())
+            .map(|(asked, outcome)| epoch_end(asked.partition, outcome))
             .collect(),
     });
     OffsetForLeaderEpochResponse { throttle_time_ms: 0, topics: topics.collect() }
 }
 
-fn epoch_end(partition: i32, answer: Result<Option<EpochEnd>, ErrorCode>) -> EpochEndOffset {
+fn epoch_end(partition: i32, response: Result<Option<EpochEnd>, ErrorCode>) -> EpochEndOffset {
     let none = EpochEndOffset { partition, ..EpochEndOffset::default() };
-    match answer {
+    match response {
         Ok(Some(end)) => {
             EpochEndOffset { leader_epoch: end.epoch, end_offset: end.end_offset, ..none }
         }

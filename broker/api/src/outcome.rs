@@ -81,7 +81,7 @@ pub enum CallWeight {
     /// The requests and responses are small and need no limit.
     Light,
     /// Each response may be large, because it describes a whole group or transaction.
-    LargeAnswers,
+    LargeResponses,
     /// Each response lists all that a coordinator has. The request has this many bytes.
     Listing(usize),
     /// A commit holds this many bytes while its offsets wait for the disk.
@@ -193,13 +193,13 @@ impl HandlerOutcome {
 
 impl Request<'_> {
     /// Decodes the request body and replies at once with the response that `respond` builds.
-    pub fn answer<Q: Message, R: Message>(&self, respond: impl FnOnce(Q) -> R) -> HandlerOutcome {
-        self.answer_bounded(|_| 0, respond)
+    pub fn respond<Q: Message, R: Message>(&self, respond: impl FnOnce(Q) -> R) -> HandlerOutcome {
+        self.respond_bounded(|_| 0, respond)
     }
 
-    /// Like [`Request::answer`], for a response that has a result for each of the request's
+    /// Like [`Request::respond`], for a response that has a result for each of the request's
     /// `elements`. More than [`ELEMENTS_MAX`] of them close the connection.
-    pub fn answer_bounded<Q: Message, R: Message>(
+    pub fn respond_bounded<Q: Message, R: Message>(
         &self,
         elements: impl FnOnce(&Q) -> usize,
         respond: impl FnOnce(Q) -> R,
@@ -211,14 +211,14 @@ impl Request<'_> {
         if elements(&body) > ELEMENTS_MAX {
             return HandlerOutcome::too_many_elements(self.api);
         }
-        HandlerOutcome::Respond(self.response_target().answer(&respond(body)))
+        HandlerOutcome::Respond(self.response_target().respond(&respond(body)))
     }
 
     /// Wraps `respond`, which builds a response from results, so that the response is framed as the
     /// reply to this request.
-    pub fn respond<A, R: Message>(&self, respond: impl FnOnce(A) -> R + 'static) -> Respond<A> {
+    pub fn respond_later<A, R: Message>(&self, respond: impl FnOnce(A) -> R + 'static) -> Respond<A> {
         let to = self.response_target();
-        Box::new(move |_, answers| to.answer(&respond(answers)))
+        Box::new(move |_, responses| to.respond(&respond(responses)))
     }
 
     /// Sends requests to partitions, and replies with the response that `respond` builds from their
@@ -240,8 +240,8 @@ impl Request<'_> {
         subrequests: PartitionOperationList<Q>,
         respond: impl FnOnce(Results<Q>) -> R + 'static,
     ) -> HandlerOutcome {
-        let respond = self.respond(|answers: PartitionResponses| {
-            respond(answers.into_iter().map(|answer| answer.map(Q::response)).collect())
+        let respond = self.respond_later(|responses: PartitionResponses| {
+            respond(responses.into_iter().map(|response| response.map(Q::response)).collect())
         });
         HandlerOutcome::CallPartitions(PartitionCall { subrequests: subrequests.untyped, respond })
     }

@@ -23,7 +23,7 @@ pub trait PartitionOperation: 'static {
     ///
     /// # Panics
     /// If the answer belongs to another type of operation.
-    fn response(answer: PartitionResponse) -> Self::Response;
+    fn response(outcome: PartitionResponse) -> Self::Response;
 }
 
 /// Pairs each operation with its result, and defines the enums in which both cross shards.
@@ -50,8 +50,8 @@ macro_rules! operations {
                 PartitionRequest::$operation(self)
             }
 
-            fn response(answer: PartitionResponse) -> $response {
-                let PartitionResponse::$operation(response) = answer else {
+            fn response(outcome: PartitionResponse) -> $response {
+                let PartitionResponse::$operation(response) = outcome else {
                     panic!("a partition has answered with the result of another operation")
                 };
                 response

@@ -221,25 +221,25 @@ impl ResponseJoiner {
         &mut self,
         to: ResponseTarget,
         request: &RequestSplitter,
-        mut reply: EncodedResponse<Slice>,
+        mut response: EncodedResponse<Slice>,
     ) -> Option<EncodedResponse<Slice>> {
         let flexible = request.form.flexible;
-        let Some(mut input) = results_in(to, request.list, &reply.bytes) else {
-            return Some(reply);
+        let Some(mut input) = results_in(to, request.list, &response.bytes) else {
+            return Some(response);
         };
         if self.frame.is_empty() {
-            self.frame.put(&reply.bytes[..reply.bytes.len() - input.remaining()]);
+            self.frame.put(&response.bytes[..response.bytes.len() - input.remaining()]);
             self.count_at.start = self.frame.len();
             // With the likely number in place, the results need not move at the end.
             self.frame.put_count(flexible, Some(request.seen.len()));
             self.count_at.end = self.frame.len();
         }
-        let Ok(count) = input.count(flexible) else { return Some(reply) };
+        let Ok(count) = input.count(flexible) else { return Some(response) };
         let results_bytes = input.remaining().saturating_sub(usize::from(flexible));
         let (results, no_tags) = input.rest().split_at(results_bytes);
         self.count += count;
         self.frame.put(results);
-        self.errors.append(&mut reply.errors);
+        self.errors.append(&mut response.errors);
         if !request.pieces.is_empty() {
             return None;
         }

@@ -115,10 +115,10 @@ pub fn may_write_internal(guard: &AccessGuard<'_>, client_id: Option<&str>) -> b
 pub fn refuse_transaction(
     guard: &AccessGuard<'_>,
     view: &RequestView<'_>,
-    landed: Option<&[u8]>,
+    pooled: Option<&[u8]>,
 ) -> Option<ProduceError> {
     let records = view.topics().flat_map(|topic| topic.partitions()).map(|it| it.records);
-    let (is_transactional, _, several) = producers_of(records.chain([landed]));
+    let (is_transactional, _, several) = producers_of(records.chain([pooled]));
     if is_transactional && view.transactional_id().is_none() {
         let why = "Transactional records need a transactional id.";
         return Some(ProduceError::new(ErrorCode::TransactionalIdAuthorizationFailed, why));
@@ -160,7 +160,7 @@ fn producers_of<'a>(
 }
 
 /// The reply: `topics` says how many of the `entries` belong to each.
-pub fn reply(
+pub fn build_response(
     metadata: &MetadataCache,
     to: ResponseTarget,
     topics: &[(Arc<TopicName>, usize)],

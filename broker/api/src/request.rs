@@ -63,7 +63,7 @@ pub struct ResponseTarget {
 
 /// Encodes a complete response frame; `body` writes the body. Returns no bytes if the response is
 /// too large for a frame, and the connection is then closed.
-pub fn frame_reply(
+pub fn frame_response(
     api: &Api,
     version: i16,
     correlation_id: i32,
@@ -100,11 +100,11 @@ impl Request<'_> {
 impl ResponseTarget {
     /// A whole reply whose body `body` writes.
     pub fn frame(&self, body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-        frame_reply(self.api, self.version, self.correlation_id, body)
+        frame_response(self.api, self.version, self.correlation_id, body)
     }
 
     /// Encodes `response` as the reply.
-    pub fn answer(&self, response: &impl Message) -> EncodedResponse<Slice> {
+    pub fn respond(&self, response: &impl Message) -> EncodedResponse<Slice> {
         let bytes = self.frame(|out| response.write(self.version, out));
         EncodedResponse { errors: response.errors(), ..EncodedResponse::from(bytes) }
     }

@@ -91,7 +91,7 @@ impl fmt::Display for RequiredRight {
 /// Applies [`AuthorizedPart::complete`] to the reply that a broker's handler makes, now or later.
 pub fn completed(outcome: HandlerOutcome, complete: Complete) -> HandlerOutcome {
     match outcome {
-        HandlerOutcome::Respond(reply) => HandlerOutcome::Respond(complete(reply.bytes)),
+        HandlerOutcome::Respond(response) => HandlerOutcome::Respond(complete(response.bytes)),
         HandlerOutcome::Forward(wrapped, after) => HandlerOutcome::Forward(
             wrapped,
             Box::new(|metadata, envelope, result| {

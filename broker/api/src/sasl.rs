@@ -27,18 +27,18 @@ fn no_exchange() -> SaslAuthenticateResponse {
 
 /// Answers a SaslHandshake request.
 pub fn handshake(request: &Request<'_>) -> HandlerOutcome {
-    request.answer(|_: SaslHandshakeRequest| no_handshake())
+    request.respond(|_: SaslHandshakeRequest| no_handshake())
 }
 
 /// Answers a SaslAuthenticate request.
 pub fn authenticate(request: &Request<'_>) -> HandlerOutcome {
-    request.answer(|_: SaslAuthenticateRequest| no_exchange())
+    request.respond(|_: SaslAuthenticateRequest| no_exchange())
 }
 
 pub(crate) fn handshake_on_controller(_: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
-    Ok(ControllerOutcome::Now(request.response_target().answer(&no_handshake()).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().respond(&no_handshake()).bytes))
 }
 
 pub(crate) fn authenticate_on_controller(_: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
-    Ok(ControllerOutcome::Now(request.response_target().answer(&no_exchange()).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().respond(&no_exchange()).bytes))
 }

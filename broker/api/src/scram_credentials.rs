@@ -39,7 +39,7 @@ pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutco
         let error_message = Some(text.into());
         DescribeUserScramCredentialsResult { user, error_code, error_message, credential_infos }
     };
-    request.answer_bounded(count, |body| {
+    request.respond_bounded(count, |body| {
         let mut users = BTreeMap::new();
         for user in body.users.into_iter().flatten() {
             users.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_insert(false);

@@ -44,15 +44,15 @@ pub(crate) fn screened<R: Message>(
     let to = request.response_target();
     let mut body = Vec::new();
     allowed.write(to.version, &mut body);
-    let complete = move |reply: Vec<u8>| {
-        let response = reply.get(frame::SIZE_BYTES..).and_then(|bytes| {
+    let complete = move |encoded: Vec<u8>| {
+        let response = encoded.get(frame::SIZE_BYTES..).and_then(|bytes| {
             let (_, body) = header::parse_response(to.api, to.version, bytes).ok()?;
             R::read(to.version, body).ok()
         });
         // A reply without bytes closes the connection.
         let Some(mut response) = response else { return Vec::new().into() };
         complete(&mut response);
-        to.answer(&response)
+        to.respond(&response)
     };
     Ok(AuthorizedPart { body, complete: Box::new(complete) })
 }

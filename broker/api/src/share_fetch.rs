@@ -300,9 +300,9 @@ pub fn refuse(
 ) -> EncodedResponse<Slice> {
     let error_message = message_or_null(message).map(String::from);
     if *to.api == share_fetch::API {
-        to.answer(&ShareFetchResponse { error_code, error_message, ..Default::default() })
+        to.respond(&ShareFetchResponse { error_code, error_message, ..Default::default() })
     } else {
-        to.answer(&ShareAcknowledgeResponse { error_code, error_message, ..Default::default() })
+        to.respond(&ShareAcknowledgeResponse { error_code, error_message, ..Default::default() })
     }
 }
 
@@ -326,7 +326,7 @@ impl ShareResult {
 
 /// The reply with these results, which are in the order of their partitions. `lock_ms` is how long
 /// records stay locked. The records are spliced in and not copied.
-pub fn reply(
+pub fn build_response(
     to: ResponseTarget,
     metadata: &MetadataCache,
     lock_ms: i32,
@@ -337,7 +337,7 @@ pub fn reply(
     let topics: Vec<_> =
         results.chunk_by(|a, b| a.topic_partition.topic == b.topic_partition.topic).collect();
     if *to.api != share_fetch::API {
-        return to.answer(&acknowledged(metadata, lock_ms, &topics, endpoints));
+        return to.respond(&acknowledged(metadata, lock_ms, &topics, endpoints));
     }
     let mut out = Vec::with_capacity(256);
     let mut splices = Vec::new();

@@ -19,20 +19,20 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ShareGroup
     if !view.has_share_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = ShareGroupDescribeResponse { throttle_time_ms: 0, groups };
-        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().respond(&refusal));
     }
     let subrequests = ids.clone().into_iter().map(|id| {
         let group_id = id.clone();
         (id, share::DescribeShareGroup { group_id })
     });
-    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<share::DescribeShareGroup>| {
-        let groups = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
+    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<share::DescribeShareGroup>| {
+        let groups = ids.into_iter().zip(responses).map(|(id, response)| match response {
             Ok(group) => shown(view, group, with_operations),
             Err(code) => refused(id, code),
         });
         ShareGroupDescribeResponse { throttle_time_ms: 0, groups: groups.collect() }
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
 }
 
 /// The group as the client may see it: not at all, if it is assigned a topic that is hidden.

@@ -17,13 +17,13 @@ const MEMBER_ID_LENGTH_MAX: usize = 36;
 pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ShareGroupHeartbeatRequest) -> HandlerOutcome {
     let refused = |error_code| ShareGroupHeartbeatResponse { error_code, ..Default::default() };
     if let Err(code) = check(view, &body) {
-        return HandlerOutcome::Respond(request.response_target().answer(&refused(code)));
+        return HandlerOutcome::Respond(request.response_target().respond(&refused(code)));
     }
     let id = body.group_id.clone();
     let client = request.client(view);
     let subrequest = share::ShareHeartbeat { client, request: body };
     request
-        .call_coordinator(view, Read, &id, subrequest, move |answer| answer.unwrap_or_else(refused))
+        .call_coordinator(view, Read, &id, subrequest, move |response| response.unwrap_or_else(refused))
 }
 
 fn check(view: &AuthorizedView<'_>, body: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCode> {

@@ -61,9 +61,9 @@ fn readable(view: &AuthorizedView<'_>, name: &str) -> Result<(Uuid, i32), ErrorC
 }
 
 fn results_of(
-    answer: Result<Result<StateResults, GroupError>, ErrorCode>,
+    response: Result<Result<StateResults, GroupError>, ErrorCode>,
 ) -> Result<StateResults, StateError> {
-    let results = answer.map_err(explained)?;
+    let results = response.map_err(explained)?;
     results.map_err(|error| StateError { code: error.code, message: Some(error.message) })
 }
 
@@ -83,7 +83,7 @@ pub fn alter(
         ..Default::default()
     };
     if let Err(error) = check_group(view, Read, &group_id) {
-        return HandlerOutcome::Respond(request.response_target().answer(&refused(error)));
+        return HandlerOutcome::Respond(request.response_target().respond(&refused(error)));
     }
     let mut offsets = BTreeMap::new();
     let mut responses = Vec::new();
@@ -106,8 +106,8 @@ pub fn alter(
     responses.sort_by_key(|it| !it.topic_id.is_zero());
     let id = group_id.clone();
     let subrequest = share::AlterOffsets { group_id, offsets };
-    request.call_coordinator(view, Read, &id, subrequest, move |answer| {
-        let results = match results_of(answer) {
+    request.call_coordinator(view, Read, &id, subrequest, move |response| {
+        let results = match results_of(response) {
             Ok(results) => results,
             Err(error) => {
                 // As in Kafka, the group's error does not hide a forbidden or unknown topic.
@@ -160,16 +160,16 @@ pub fn delete(
         ..Default::default()
     };
     if let Err(error) = check_group(view, Delete, &group_id) {
-        return HandlerOutcome::Respond(request.response_target().answer(&refused(error)));
+        return HandlerOutcome::Respond(request.response_target().respond(&refused(error)));
     }
     let names = each_once(topics.into_iter().map(|it| it.topic_name).collect());
     let ids: Vec<_> = names.iter().map(|name| readable(view, name).map(|it| it.0)).collect();
     let id = group_id.clone();
     let topics = ids.iter().flatten().copied().collect();
     let subrequest = share::DeleteOffsets { group_id, topics };
-    request.call_coordinator(view, Delete, &id, subrequest, move |answer| {
+    request.call_coordinator(view, Delete, &id, subrequest, move |response| {
         let topics = names.into_iter().zip(ids);
-        let results = match results_of(answer) {
+        let results = match results_of(response) {
             Ok(results) => results,
             Err(error) => {
                 // The group's error does not hide a forbidden topic.

@@ -253,7 +253,7 @@ pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> H
     };
     let named: Vec<_> = entries.iter().map(|(topic, index, _)| (*topic, *index)).collect();
     let weight = match entries.first() {
-        Some((_, _, StateRequest::Read { .. })) => CallWeight::LargeAnswers,
+        Some((_, _, StateRequest::Read { .. })) => CallWeight::LargeResponses,
         // A write may have to visit its partition's whole state. The coordinators' memory bounds
         // that work only if no partition is named twice, which an Apache broker may do.
         Some((_, _, StateRequest::Write(_))) if has_repeats(&named) => {
@@ -269,8 +269,8 @@ pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> H
         (of, CoordinatorRequest::Share(key, asked))
     };
     let subrequests = entries.into_iter().map(subrequest).collect();
-    let respond = request.respond(move |answers: CoordinatorResponses| {
-        let results = answers.into_iter().map(CoordinatorResponse::state_result);
+    let respond = request.respond_later(move |responses: CoordinatorResponses| {
+        let results = responses.into_iter().map(CoordinatorResponse::state_result);
         A::response(named.into_iter().zip(results).map(|((topic, index), it)| (topic, index, it)))
     });
     HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
@@ -282,7 +282,7 @@ pub fn refuse<A: StateApi>(request: &Request<'_>) -> HandlerOutcome {
     match parse::<A>(request) {
         Ok((_, entries)) => {
             let results = entries.into_iter().map(|it| (it.0, it.1, Err(error.clone())));
-            HandlerOutcome::Respond(request.response_target().answer(&A::response(results)))
+            HandlerOutcome::Respond(request.response_target().respond(&A::response(results)))
         }
         Err(outcome) => outcome,
     }

@@ -23,18 +23,18 @@ pub fn handle(
     if !view.has_streams_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = StreamsGroupDescribeResponse { throttle_time_ms: 0, groups };
-        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().respond(&refusal));
     }
     let subrequests =
         ids.clone().into_iter().map(|id| (id.clone(), streams::DescribeStreamsGroup { group_id: id }));
-    let respond = move |view: &AuthorizedView<'_>, answers: TypedResponses<streams::DescribeStreamsGroup>| {
-        let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
+    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<streams::DescribeStreamsGroup>| {
+        let each = ids.into_iter().zip(responses).map(|(id, response)| match response {
             Ok(told) => shown(view, told, with_operations),
             Err(code) => refused(id, code),
         });
         StreamsGroupDescribeResponse { throttle_time_ms: 0, groups: each.collect() }
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
 }
 
 /// A group as this client gets it. The whole group is refused if its topology has a topic that the

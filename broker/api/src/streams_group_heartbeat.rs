@@ -22,20 +22,20 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutcom
     if request.body.len() > REQUEST_BYTES_MAX {
         let message = format!("The heartbeat has more than {REQUEST_BYTES_MAX} bytes.");
         let refusal = refused(ErrorCode::InvalidRequest, Some(message));
-        return HandlerOutcome::Respond(request.response_target().answer(&refusal));
+        return HandlerOutcome::Respond(request.response_target().respond(&refusal));
     }
     let body = match StreamsGroupHeartbeatRequest::decode(request.version, request.body) {
         Ok(body) => body,
         Err(error) => return HandlerOutcome::malformed(request.api, error),
     };
     if let Err((code, message)) = admit(view, &body) {
-        return HandlerOutcome::Respond(request.response_target().answer(&refused(code, message)));
+        return HandlerOutcome::Respond(request.response_target().respond(&refused(code, message)));
     }
     let id = body.group_id.clone();
     let subject = AclSubject { principal: request.principal.clone(), host: request.peer };
     let subrequest = Box::new(StreamsHeartbeat { client: request.client(view), subject, request: body });
-    request.call_coordinator(view, Read, &id, subrequest, |answer| {
-        answer.unwrap_or_else(|code| refused(code, None))
+    request.call_coordinator(view, Read, &id, subrequest, |response| {
+        response.unwrap_or_else(|code| refused(code, None))
     })
 }
 

@@ -17,11 +17,11 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: SyncGroupR
     // From v5 on, protocol type and name are mandatory (KIP-559), whatever the group's state.
     if request.version >= 5 && (body.protocol_type.is_none() || body.protocol_name.is_none()) {
         let response = refused(ErrorCode::InconsistentGroupProtocol);
-        return HandlerOutcome::Respond(request.response_target().answer(&response));
+        return HandlerOutcome::Respond(request.response_target().respond(&response));
     }
     let id = body.group_id.clone();
     let subrequest = group::SyncGroup { request: body };
-    request.call_coordinator(view, Read, &id, subrequest, |answer| match answer {
+    request.call_coordinator(view, Read, &id, subrequest, |outcome| match outcome {
         Ok(response) => response,
         // This is the only retriable code that Java consumers handle here.
         Err(ErrorCode::CoordinatorLoadInProgress) => refused(ErrorCode::RebalanceInProgress),

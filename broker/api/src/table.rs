@@ -244,8 +244,8 @@ impl ApiSpec {
         ApiSpec { has_large_response: true, ..self }
     }
 
-    const fn any_version(self, reply: fn(i32) -> Vec<u8>) -> ApiSpec {
-        ApiSpec { unsupported_version: Some(reply), ..self }
+    const fn any_version(self, response: fn(i32) -> Vec<u8>) -> ApiSpec {
+        ApiSpec { unsupported_version: Some(response), ..self }
     }
 
     /// The code that handles a request on a broker's listener, which must serve this API.
@@ -320,8 +320,8 @@ pub static TABLE: &[ApiSpec] = &[
         Viewing(decoded!(list_groups::handle))).large_response(),
     row(&wire::sasl_handshake::API, Nothing, Stateless(sasl::handshake))
         .and_controllers(sasl::handshake_on_controller),
-    row(&wire::api_versions::API, Nothing, Plain(answer_api_versions))
-        .and_controllers(answer_controller_versions).any_version(api_versions::unsupported_version),
+    row(&wire::api_versions::API, Nothing, Plain(respond_to_api_versions))
+        .and_controllers(respond_with_controller_versions).any_version(api_versions::unsupported_version),
     ApiSpec { handler: Some(ApiHandler::Function(Plain(decoded!(crate::create_topics::handle)))),
         ..forwarded(&wire::create_topics::API, Screened("Create on the topic or on the cluster",
         screens::create_topics), controller::create_topics) }.large_response(),
@@ -532,7 +532,7 @@ fn served_by(listener: ListenerKind) -> impl Iterator<Item = &'static Api> {
     TABLE.iter().filter(move |row| row.is_served_by(listener)).map(|row| row.api)
 }
 
-fn answer_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
+fn respond_to_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     // A broker's client id is `ringlog-NODE-PURPOSE`.
     let node_id = request.client_id.and_then(|id| id.strip_prefix("ringlog-")?.split_once('-'));
     let is_ringlog = node_id.is_some_and(|(node_id, _)| node_id.parse::<i32>().is_ok());
@@ -540,7 +540,7 @@ fn answer_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> Handl
     api_versions::handle(metadata, request, served_by(ListenerKind::Broker).chain(link))
 }
 
-fn answer_controller_versions(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
+fn respond_with_controller_versions(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     api_versions::handle_on_controller(call, request, served_by(ListenerKind::Controller))
 }
 

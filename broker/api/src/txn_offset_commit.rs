@@ -27,20 +27,20 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, mut body: TxnOff
     if let Err(code) =
         allowed.and_then(|()| view.guard.check(Read, Resource::group(&body.group_id)))
     {
-        return HandlerOutcome::Respond(to.answer(&refused(with_code(body.topics, code))));
+        return HandlerOutcome::Respond(to.respond(&refused(with_code(body.topics, code))));
     }
     let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
         ..6 => Ok(&it.name),
         _ => Err(it.topic_id),
     });
     if body.topics.is_empty() && !forbidden.is_empty() {
-        return HandlerOutcome::Respond(to.answer(&refused(forbidden)));
+        return HandlerOutcome::Respond(to.respond(&refused(forbidden)));
     }
     let id = body.group_id.clone();
     let unheard = body.topics.clone();
     let subrequest = group::TxnCommit { version, request: body };
-    request.commit_offsets(view, &id, subrequest, move |answer| {
-        let mut response = match answer {
+    request.commit_offsets(view, &id, subrequest, move |outcome| {
+        let mut response = match outcome {
             Ok(response) => response,
             // Clients before version 2 do not know COORDINATOR_LOAD_IN_PROGRESS.
             Err(ErrorCode::CoordinatorLoadInProgress) if version < 2 => {

@@ -222,7 +222,7 @@ impl<'a> AuthorizedView<'a> {
     ) -> impl FnOnce(&MetadataCache, A) -> R + use<A, R, F> {
         let api = request.api;
         let subject = self.guard.subject();
-        move |metadata, answers| {
+        move |metadata, responses| {
             let nobody = ringlog_metadata::access::Principal::ANONYMOUS;
             let guard = match &subject {
                 Some(AclSubject { principal, host }) => {
@@ -230,7 +230,7 @@ impl<'a> AuthorizedView<'a> {
                 }
                 None => metadata.policy().guard_of(api, &nobody, [0; 4].into()).lifted(),
             };
-            respond(&AuthorizedView { metadata, guard }, answers)
+            respond(&AuthorizedView { metadata, guard }, responses)
         }
     }
 }

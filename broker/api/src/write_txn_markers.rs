@@ -49,7 +49,7 @@ pub fn handle(
             }
         }
     }
-    request.call_partitions(subrequests, move |answers| response(&body, answers))
+    request.call_partitions(subrequests, move |responses| response(&body, responses))
 }
 
 /// Answers a client that lacks the right on the cluster.
@@ -58,7 +58,7 @@ pub fn refuse(request: &Request<'_>) -> HandlerOutcome {
         let topics = body.markers.iter().flat_map(|it| &it.topics);
         topics.map(|it| it.partition_indexes.len()).sum::<usize>()
     };
-    request.answer_bounded(count, |body| response(&body, vec![Err(denied::CODE); count(&body)]))
+    request.respond_bounded(count, |body| response(&body, vec![Err(denied::CODE); count(&body)]))
 }
 
 /// What became of one marker in one partition.
@@ -73,18 +73,18 @@ struct MarkerResult<'a> {
 /// read only the last, and wait for the other partitions for ever.
 fn response(
     request: &WriteTxnMarkersRequest,
-    answers: Results<WriteMarker>,
+    responses: Results<WriteMarker>,
 ) -> WriteTxnMarkersResponse {
-    let mut all = Vec::with_capacity(answers.len());
-    let mut answers = answers.into_iter();
+    let mut all = Vec::with_capacity(responses.len());
+    let mut responses = responses.into_iter();
     for ending in &request.markers {
         for topic in &ending.topics {
-            let answered = topic.partition_indexes.iter().zip(answers.by_ref());
-            all.extend(answered.map(|(&index, answer)| MarkerResult {
+            let answered = topic.partition_indexes.iter().zip(responses.by_ref());
+            all.extend(answered.map(|(&index, outcome)| MarkerResult {
                 producer_id: ending.producer_id,
                 topic: &topic.name,
                 index,
-                result: answer,
+                result: outcome,
             }));
         }
     }

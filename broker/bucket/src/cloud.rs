@@ -77,7 +77,7 @@ pub(crate) fn open(
     let serve = async move {
         while let Some((request, done)) = requests.recv().await {
             let client = Arc::clone(&client);
-            tokio::spawn(async move { done(client.answer(request).await) });
+            tokio::spawn(async move { done(client.respond(request).await) });
         }
     };
     let run = move || {
@@ -250,9 +250,9 @@ impl CloudClient {
         Ok(CloudClient { store, prefix, is_gcs, secrets, requests, large_puts })
     }
 
-    async fn answer(&self, request: BucketRequest) -> BucketResult {
+    async fn respond(&self, request: BucketRequest) -> BucketResult {
         match tokio::time::timeout(DEADLINE, self.carry_out(request)).await {
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(response)) => response,
             Ok(Err(error)) => Err(BucketError::Failed(self.describe(&error))),
             Err(_) => Err(BucketError::Failed(format!("no answer within {DEADLINE:?}"))),
         }

@@ -71,7 +71,7 @@ pub(crate) fn open(root: PathBuf) -> Result<Arc<dyn BucketStore>, OpenError> {
             uring::run_in_background();
             let next = || requests.lock().ok()?.recv().ok();
             while let Some((request, done)) = next() {
-                done(directory.answer(request));
+                done(directory.respond(request));
             }
         };
         let spawned = thread::Builder::new().name("ringlog-bucket".into()).spawn(run);
@@ -165,7 +165,7 @@ impl Drop for TemporaryFile {
 struct DirectoryBucket(PathBuf);
 
 impl DirectoryBucket {
-    fn answer(&self, request: BucketRequest) -> BucketResult {
+    fn respond(&self, request: BucketRequest) -> BucketResult {
         let result = match request {
             BucketRequest::Get { key, range } => self.get(&key, range),
             BucketRequest::Put { key, bytes, condition } => self.put(&key, &bytes, &condition),

@@ -99,9 +99,9 @@ fn open_cloud(
 /// # Errors
 /// See [`BucketError`].
 pub fn ask(store: &dyn BucketStore, request: BucketRequest) -> BucketResult {
-    let (sender, answer) = mpsc::channel();
-    store.send(request, Box::new(move |answer| drop(sender.send(answer))));
-    answer.recv().unwrap_or_else(|_| Err(ended()))
+    let (sender, response) = mpsc::channel();
+    store.send(request, Box::new(move |response| drop(sender.send(response))));
+    response.recv().unwrap_or_else(|_| Err(ended()))
 }
 
 /// Removes the words of the bucket's server from a text that quotes an error. They can name an

@@ -327,9 +327,9 @@ impl BrokerReport {
         let direct = bootstrap.at(address.clone()).with_timeout(WRITE_HEALTH_TIMEOUT);
         let began = now();
         let request = DescribeLogDirsRequest::default();
-        let answer: Result<DescribeLogDirsResponse> = BrokerClient::connect_to(direct)
+        let outcome: Result<DescribeLogDirsResponse> = BrokerClient::connect_to(direct)
             .and_then(|mut it| it.call(&describe_log_dirs::API, &request));
-        let what = match &answer {
+        let what = match &outcome {
             Ok(response) => write_problem(response),
             Err(_) if now() >= began + WRITE_HEALTH_TIMEOUT => Some(format!(
                 "does not answer at {address}. Its disk may be frozen, or a shard stuck"
@@ -337,7 +337,7 @@ impl BrokerReport {
             // The advertised address may not be meant for this machine.
             Err(_) => None,
         };
-        let DescribeLogDirsResponse { problems, warnings, .. } = answer.unwrap_or_default();
+        let DescribeLogDirsResponse { problems, warnings, .. } = outcome.unwrap_or_default();
         let write_problem = what.map(|what| format!("Broker {id} {what}. See its /health."));
         BrokerReport { id: *id, write_problem, problems, warnings }
     }

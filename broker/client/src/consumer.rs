@@ -145,14 +145,14 @@ impl Consumer {
     ) -> Result<()> {
         let began = now();
         let mut failures = Vec::from_iter(self.refresh(admin).err());
-        let has_answer = self.fetch_all(admin, wait, each, &mut failures);
+        let has_response = self.fetch_all(admin, wait, each, &mut failures);
         if let Some(error) = failures.iter().find(|error| !error.is_transient()) {
             return Err(error.clone());
         }
         if !failures.is_empty() {
             self.refresh_at = self.refresh_at.min(now() + RETRY_PAUSE);
         }
-        if !self.is_idle || self.is_done() || (self.options.follow && has_answer) {
+        if !self.is_idle || self.is_done() || (self.options.follow && has_response) {
             self.failing_since = None;
             return Ok(());
         }
@@ -255,9 +255,9 @@ impl Consumer {
             indexes.rotate_left(first);
             let may_wait = self.is_idle && !delivery.has_moved;
             let wait = if may_wait { wait } else { Duration::ZERO };
-            let answer = self.fetch(admin, leader, &indexes, wait, &mut delivery);
-            match answer {
-                Ok(answer) => codes.extend(answer),
+            let response = self.fetch(admin, leader, &indexes, wait, &mut delivery);
+            match response {
+                Ok(response) => codes.extend(response),
                 Err(error) => failures.push(error),
             }
             if delivery.is_stopped {

@@ -361,16 +361,16 @@ impl GroupDescription {
         }
     }
 
-    /// Takes the memory for the assignments from `room`, or else drops them. A group gets at most
+    /// Takes the memory for the assignments from `available`, or else drops them. A group gets at most
     /// half of the room, so that it cannot take the place of all others.
-    pub(crate) fn within(mut self, room: &mut usize) -> GroupDescription {
+    pub(crate) fn within(mut self, available: &mut usize) -> GroupDescription {
         let of_member = |member: &MemberDescription| -> usize {
             let row = |topic: &String| ROW_BYTES + 5 * topic.len() + 3 * member.id.len();
             member.assignment.iter().map(|(topic, all)| all.len() * row(topic)).sum()
         };
         let bytes: usize = self.members.iter().map(of_member).sum();
-        if bytes <= *room / 2 {
-            *room -= bytes;
+        if bytes <= *available / 2 {
+            *available -= bytes;
         } else {
             for member in &mut self.members {
                 member.assignment.clear();

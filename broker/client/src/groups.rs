@@ -130,8 +130,8 @@ impl Admin {
     pub(crate) fn group_without_lag(&mut self, name: &str) -> Result<GroupDescription> {
         self.expect_groups(name)?;
         self.retrying(|admin| {
-            let mut room = ASSIGNMENTS_BYTES_MAX;
-            only(admin.read_groups(&[name.into()], &mut room)?.into_values().collect())?
+            let mut available = ASSIGNMENTS_BYTES_MAX;
+            only(admin.read_groups(&[name.into()], &mut available)?.into_values().collect())?
         })
     }
 
@@ -142,10 +142,10 @@ impl Admin {
     /// No broker answers.
     pub fn describe_listed(&mut self, listed: Vec<GroupSummary>) -> Result<Vec<GroupDescription>> {
         let mut found = ByGroup::new();
-        let mut room = ASSIGNMENTS_BYTES_MAX;
+        let mut available = ASSIGNMENTS_BYTES_MAX;
         for chunk in listed.chunks(GROUPS_PER_REQUEST_MAX) {
             let names: Vec<String> = chunk.iter().map(|it| it.name.clone()).collect();
-            found.extend(self.read_groups(&names, &mut room)?);
+            found.extend(self.read_groups(&names, &mut available)?);
         }
         let groups = listed.into_iter().map(|it| {
             let GroupSummary { name, state, kind, protocol_type, coordinator } = it;
@@ -223,8 +223,8 @@ impl Admin {
     }
 
     /// Asks the coordinators once for the members and the committed offsets of the groups.
-    /// `room` is what is left of [`ASSIGNMENTS_BYTES_MAX`].
-    fn read_groups(&mut self, names: &[String], room: &mut usize) -> Result<ByGroup<GroupDescription>> {
+    /// `available` is what is left of [`ASSIGNMENTS_BYTES_MAX`].
+    fn read_groups(&mut self, names: &[String], available: &mut usize) -> Result<ByGroup<GroupDescription>> {
         let mut groups = ByGroup::new();
         let mut by_coordinator = BTreeMap::<i32, Vec<_>>::new();
         for (name, coordinator) in self.coordinators(names)? {
@@ -234,7 +234,7 @@ impl Admin {
             }
         }
         for (id, names) in by_coordinator {
-            match self.read_at(id, &names, room) {
+            match self.read_at(id, &names, available) {
                 Ok(found) => groups.extend(found),
                 Err(error) => groups.extend(names.into_iter().map(|it| (it, Err(error.clone())))),
             }
@@ -246,9 +246,9 @@ impl Admin {
         &mut self,
         coordinator: i32,
         names: &[String],
-        room: &mut usize,
+        available: &mut usize,
     ) -> Result<ByGroup<GroupDescription>> {
-        let groups = self.members(coordinator, names, room)?;
+        let groups = self.members(coordinator, names, available)?;
         let names = |is_share: bool| -> Vec<String> {
             let found = groups.values().flatten().filter(|it| it.is_share() == is_share);
             found.map(|it| it.name.clone()).collect()
@@ -267,7 +267,7 @@ impl Admin {
         &mut self,
         coordinator: i32,
         names: &[String],
-        room: &mut usize,
+        available: &mut usize,
     ) -> Result<ByGroup<GroupDescription>> {
         let is_other_type = |error: &Error| {
             error.kind == ErrorKind::NotFound || error.code == Some(ErrorCode::UnsupportedVersion)
@@ -282,7 +282,7 @@ impl Admin {
                 Err(error) if is_other_type(&error) => continue,
                 found => found?.filter(|(_, group)| !group.as_ref().is_err_and(is_other_type)),
             };
-            all.extend(found.map(|(name, group)| (name, group.map(|it| it.within(room)))));
+            all.extend(found.map(|(name, group)| (name, group.map(|it| it.within(available)))));
             rest.retain(|name| !all.contains_key(name));
         }
         all.extend(rest.iter().map(|name| (name.clone(), Err(missing(name)))));

@@ -173,14 +173,14 @@ impl Message {
             ..Message::default()
         };
         let count = length(record)?.ok_or_else(malformed)?;
-        let mut room = bytes_max;
+        let mut available = bytes_max;
         while message.headers.len() < count.min(HEADERS_MAX) {
-            let name = payload(record, room)?.ok_or_else(malformed)?;
+            let name = payload(record, available)?.ok_or_else(malformed)?;
             if name.is_cut() {
                 break;
             }
-            let value = payload(record, room - name.size)?;
-            room -= name.size + value.as_ref().map_or(0, |value| value.bytes.len());
+            let value = payload(record, available - name.size)?;
+            available -= name.size + value.as_ref().map_or(0, |value| value.bytes.len());
             let name = String::from_utf8_lossy(&name.bytes).into_owned();
             message.headers.push(Header { name, value });
         }

@@ -78,9 +78,9 @@ impl Admin {
                 }
             });
             for (leader, keys) in by_leader {
-                let mut answer = self.ask_offsets(leader, &keys, timestamp, read_committed);
+                let mut response = self.ask_offsets(leader, &keys, timestamp, read_committed);
                 found.extend(keys.into_iter().map(|key| {
-                    let offset = answer.as_mut().map_err(|error| error.clone());
+                    let offset = response.as_mut().map_err(|error| error.clone());
                     let offset =
                         offset.and_then(|it| it.remove(key).ok_or_else(Error::incomplete)?);
                     (key.clone(), offset)

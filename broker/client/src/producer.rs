@@ -326,11 +326,11 @@ impl Producer {
 /// same answer while it creates a topic as when it never will, so this waits only for a while.
 fn create(admin: &mut Admin, topic: &str) -> Result<usize> {
     /// How many such answers, which come 100 ms apart, mean that the topic will not be created.
-    const ANSWERS_MAX: u32 = 30;
-    let mut answers = 0;
+    const RESPONSES_MAX: u32 = 30;
+    let mut responses = 0;
     admin.retrying(|admin| match admin.topic_metadata(topic, true) {
-        Err(error) if error.kind == ErrorKind::NotFound && answers < ANSWERS_MAX => {
-            answers += 1;
+        Err(error) if error.kind == ErrorKind::NotFound && responses < RESPONSES_MAX => {
+            responses += 1;
             Err(Error { kind: ErrorKind::Unavailable, ..error })
         }
         found => found.map(|found| found.partitions.len()),

@@ -157,7 +157,7 @@ pub(crate) fn resolve_replica_counts(
         {
             let why = "this must be 1 on a single node. To run a cluster, give --voters, --join or \
                        process.roles=broker";
-            report.problem(given.origin.place, why);
+            report.problem(given.origin.origin, why);
         } else if !is_single_node && count != "1" {
             defaults.set.entry(name.to_string()).or_insert(count.to_string());
         }
@@ -172,7 +172,7 @@ pub(crate) fn resolve(
     defaults: &BrokerDefaults,
     report: &mut ConfigReport,
 ) -> ClusterConfig {
-    let place = |name: &str| sources.setting(name).map(|given| given.origin.place);
+    let origin = |name: &str| sources.setting(name).map(|given| given.origin.origin);
     let span = |name: &str| Duration::from_millis(defaults.number(name) as u64);
     let selector = sources.setting("replica.selector.class");
     if let Some(class) = selector.as_ref().filter(|class| class.value != RACK_AWARE_SELECTOR) {
@@ -182,8 +182,8 @@ pub(crate) fn resolve(
     let fetch_wait = span("replica.fetch.wait.max.ms");
     for longer in ["replica.socket.timeout.ms", "replica.lag.time.max.ms"] {
         if span(longer) < fetch_wait {
-            let place = place(longer).or(place("replica.fetch.wait.max.ms")).unwrap_or_default();
-            report.problem(place, format!("{longer} must be at least replica.fetch.wait.max.ms"));
+            let origin = origin(longer).or(origin("replica.fetch.wait.max.ms")).unwrap_or_default();
+            report.problem(origin, format!("{longer} must be at least replica.fetch.wait.max.ms"));
         }
     }
     let wait_seconds = sources.flags.new_address_wait_seconds.unwrap_or(NEW_ADDRESS_WAIT_SECONDS);

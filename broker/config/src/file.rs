@@ -37,20 +37,20 @@ pub(crate) fn parse(path: &str, text: &str, report: &mut ConfigReport) -> Config
     let mut leaves = leaves(root.get_ref());
     leaves.sort_by_key(|(_, value)| value.span().start);
     for (key, value) in leaves {
-        let place = source.place(value.span().start);
+        let location = source.origin(value.span().start);
         if let Some(name) = key.strip_prefix("kafka.") {
-            file.add_setting(&place, name, &source.setting_value(value), report);
+            file.add_setting(&location, name, &source.setting_value(value), report);
         } else if let ("set", Some(items)) = (&*key, value.get_ref().as_array()) {
             for item in items {
-                let place = source.place(item.span().start);
+                let location = source.origin(item.span().start);
                 let line = source.setting_value(item);
                 match line.split_once('=') {
-                    Some((name, value)) => file.add_setting(&place, name.trim(), value, report),
-                    None => report.problem(place, lacks_equals_sign(&line)),
+                    Some((name, value)) => file.add_setting(&location, name.trim(), value, report),
+                    None => report.problem(location, lacks_equals_sign(&line)),
                 }
             }
         } else if let Some(advice) = retired_option(&key, &source.setting_value(value)) {
-            report.problem(format!("{place}: {key}"), advice);
+            report.problem(format!("{location}: {key}"), advice);
         } else if Flags::has_option(&key) {
             // Each option is read from a table of its own, so that one error hides no other.
             let mut alone = DeTable::new();
@@ -59,22 +59,22 @@ pub(crate) fn parse(path: &str, text: &str, report: &mut ConfigReport) -> Config
                 Ok(flags) => file.flags = flags.or(file.flags),
                 Err(error) => report.problems.push(source.toml_error(&error)),
             }
-            let origin = ConfigOrigin::new(format!("{place}: {key}"), SourcePriority::File);
+            let origin = ConfigOrigin::new(format!("{location}: {key}"), SourcePriority::File);
             file.origins.set(&format!("--{key}"), origin);
         } else {
-            report.problem(place, unknown_option(&key));
+            report.problem(location, unknown_option(&key));
         }
     }
     file
 }
 
 impl ConfigFile {
-    fn add_setting(&mut self, place: &str, name: &str, value: &str, report: &mut ConfigReport) {
+    fn add_setting(&mut self, location: &str, name: &str, value: &str, report: &mut ConfigReport) {
         if Flags::has_option(name) {
             let why = format!("{name} is an option of Ringlog; move it above [kafka]");
-            return report.problem(place, why);
+            return report.problem(location, why);
         }
-        let origin = ConfigOrigin::new(format!("{place}: {name}"), SourcePriority::File);
+        let origin = ConfigOrigin::new(format!("{location}: {name}"), SourcePriority::File);
         self.settings.push(GivenSetting::new(name, value, origin, WrittenFor::Ringlog));
     }
 }
@@ -90,7 +90,7 @@ impl SourceText<'_> {
     }
 
     /// `path:line` of a byte offset.
-    fn place(&self, offset: usize) -> String {
+    fn origin(&self, offset: usize) -> String {
         format!("{}:{}", self.path, self.line_index(offset) + 1)
     }
 
@@ -99,7 +99,7 @@ impl SourceText<'_> {
         let line = self.text.lines().nth(self.line_index(offset)).unwrap_or_default().trim();
         // Only the first word is quoted, because a secret may follow without an equals sign.
         let key = line.split(['=', ' ', '\t', ':']).next().unwrap_or_default().trim();
-        let mut message = format!("{}: {key}: {}", self.place(offset), error.message());
+        let mut message = format!("{}: {key}: {}", self.origin(offset), error.message());
         // Unquoted, `max.connections` and `max.connections.per.ip` conflict in TOML.
         if key.contains('.') && !key.starts_with(['"', '\'', '[']) {
             message.push_str(&format!("; under [kafka], write it as \"{key}\" = \"VALUE\""));
@@ -159,11 +159,11 @@ mod tests {
     }
 
     #[track_caller]
-    fn assert_refused(text: &str, place: &str, advice: &str) {
+    fn assert_refused(text: &str, origin: &str, advice: &str) {
         let mut report = ConfigReport::default();
         parse("my.toml", text, &mut report);
         let [error] = &report.problems[..] else { panic!("{report:?}") };
-        assert!(error.starts_with(place) && error.contains(advice), "{error}");
+        assert!(error.starts_with(origin) && error.contains(advice), "{error}");
     }
 
     #[test]

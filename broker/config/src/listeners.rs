@@ -409,9 +409,9 @@ pub(crate) fn check_controller_is_mapped(sources: &ConfigInputs, own: &[Listener
     let is_any_protected = map.iter().flat_map(GivenValue::items).any(protects)
         || own.iter().any(|listener| listener.protocol != SecurityProtocol::Plaintext);
     if is_any_protected && !protocol_map(sources, &mut ConfigReport::default()).contains_key(&name) {
-        let place = sources.setting(CONTROLLER_NAMES).or(map).map(|given| given.origin.place);
+        let origin = sources.setting(CONTROLLER_NAMES).or(map).map(|given| given.origin.origin);
         let why = format!("the listener {name} has no security protocol. Add it to {PROTOCOL_MAP}");
-        report.problem(place.unwrap_or(PROTOCOL_MAP.into()), why);
+        report.problem(origin.unwrap_or(PROTOCOL_MAP.into()), why);
     }
 }
 

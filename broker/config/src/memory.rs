@@ -26,9 +26,9 @@ fn option_for(bytes: u64) -> String {
 /// will fill them, and then the kernel would kill the process without a message.
 pub(crate) fn check_machine(memory: u64, limit: u64) -> Result<(), InvalidValue> {
     let alternative = match limit.saturating_sub(PROCESS_MEMORY_MIN) {
-        room if room >= memory => return Ok(()),
-        room if room < MEMORY_PER_SHARD_MIN => String::new(),
-        room => format!(", or give at most --memory {}M", room >> 20),
+        available if available >= memory => return Ok(()),
+        available if available < MEMORY_PER_SHARD_MIN => String::new(),
+        available => format!(", or give at most --memory {}M", available >> 20),
     };
     let memory_mib = memory.div_ceil(1 << 20);
     let process_mib = PROCESS_MEMORY_MIN >> 20;

@@ -17,19 +17,19 @@ pub(crate) enum SourcePriority {
 /// The place of a value: `--memory`, `KAFKA_NODE_ID` or `server.properties:3: node.id`.
 #[derive(Clone, Debug)]
 pub(crate) struct ConfigOrigin {
-    pub place: String,
+    pub origin: String,
     pub level: SourcePriority,
 }
 
 impl ConfigOrigin {
-    pub fn new(place: impl Into<String>, level: SourcePriority) -> ConfigOrigin {
-        ConfigOrigin { place: place.into(), level }
+    pub fn new(origin: impl Into<String>, level: SourcePriority) -> ConfigOrigin {
+        ConfigOrigin { origin: origin.into(), level }
     }
 }
 
 impl Display for ConfigOrigin {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.place)
+        out.write_str(&self.origin)
     }
 }
 
@@ -105,12 +105,12 @@ pub(crate) struct ConfigReport {
 }
 
 impl ConfigReport {
-    pub fn problem(&mut self, place: impl Display, why: impl Display) {
-        self.problems.push(format!("{place}: {why}"));
+    pub fn problem(&mut self, origin: impl Display, why: impl Display) {
+        self.problems.push(format!("{origin}: {why}"));
     }
 
-    pub fn warn(&mut self, place: impl Display, why: impl Display) {
-        self.warnings.push(format!("{place}: {why}"));
+    pub fn warn(&mut self, origin: impl Display, why: impl Display) {
+        self.warnings.push(format!("{origin}: {why}"));
     }
 
     /// Warns that `winner` takes the place of `loser`.
@@ -119,8 +119,8 @@ impl ConfigReport {
         self.warn(&loser.origin, why);
     }
 
-    /// Returns the value of `result`, or notes its error as a problem at `place`.
-    pub fn check<T>(&mut self, place: impl Display, result: Result<T, impl Display>) -> Option<T> {
-        result.map_err(|why| self.problem(place, why)).ok()
+    /// Returns the value of `result`, or notes its error as a problem at `origin`.
+    pub fn check<T>(&mut self, origin: impl Display, result: Result<T, impl Display>) -> Option<T> {
+        result.map_err(|why| self.problem(origin, why)).ok()
     }
 }

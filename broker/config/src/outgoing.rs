@@ -55,7 +55,7 @@ fn credentials(
             "nodes log in to the listener {listener}, so this must be PLAIN, SCRAM-SHA-256 or \
              SCRAM-SHA-512"
         );
-        report.problem(given.map_or(choice.into(), |given| given.origin.place), why);
+        report.problem(given.map_or(choice.into(), |given| given.origin.origin), why);
         return None;
     };
     let lower = [listener, mechanism.name()].map(str::to_lowercase).join(".");

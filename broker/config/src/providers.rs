@@ -86,25 +86,25 @@ fn substitute(
     while let Some((before, opened)) = rest.split_once("${") {
         out.push_str(before);
         let found = opened.split_once('}').and_then(|(inside, after)| {
-            let (name, place) = inside.split_once(':')?;
-            Some((name, *kinds.get(name)?, place, after))
+            let (name, origin) = inside.split_once(':')?;
+            Some((name, *kinds.get(name)?, origin, after))
         });
-        let Some((name, kind, place, after)) = found else {
+        let Some((name, kind, origin, after)) = found else {
             out.push_str("${");
             rest = opened;
             continue;
         };
-        let value = look_up(sources, name, kind, place);
-        out.push_str(&value.map_err(|why| invalid!("${{{name}:{place}}}: {why}"))?);
+        let value = look_up(sources, name, kind, origin);
+        out.push_str(&value.map_err(|why| invalid!("${{{name}:{origin}}}: {why}"))?);
         rest = after;
     }
     Ok(out + rest)
 }
 
 #[allow(clippy::disallowed_methods, reason = "the files are read before there is a shard")]
-fn look_up(sources: &ConfigInputs, name: &str, kind: ProviderKind, place: &str) -> Result<String, InvalidValue> {
+fn look_up(sources: &ConfigInputs, name: &str, kind: ProviderKind, origin: &str) -> Result<String, InvalidValue> {
     let parameter = |key: &str| sources.setting(&format!("{PROVIDERS}.{name}.param.{key}"));
-    let (path, key) = place.split_once(':').unwrap_or(("", place));
+    let (path, key) = origin.split_once(':').unwrap_or(("", origin));
     if kind == ProviderKind::Environment {
         let pattern = parameter("allowlist.pattern").map(|it| format!("^(?:{})$", it.value));
         if pattern.is_some_and(|it| !Regex::new(&it).is_ok_and(|it| it.is_match(key))) {

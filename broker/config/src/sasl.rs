@@ -89,9 +89,9 @@ fn full_name(listener: &str, mechanism: SaslMechanism, name: &str) -> String {
 }
 
 /// Reports a problem once, although several listeners may have it.
-fn problem(report: &mut ConfigReport, place: impl std::fmt::Display, why: impl std::fmt::Display) {
-    if !report.problems.contains(&format!("{place}: {why}")) {
-        report.problem(place, why);
+fn problem(report: &mut ConfigReport, origin: impl std::fmt::Display, why: impl std::fmt::Display) {
+    if !report.problems.contains(&format!("{origin}: {why}")) {
+        report.problem(origin, why);
     }
 }
 
@@ -211,7 +211,7 @@ pub(crate) fn login_module(
     report: &mut ConfigReport,
 ) -> Option<LoginModule> {
     let class = module_class(mechanism);
-    let (place, found) = match sources.setting(&full_name(listener, mechanism, "sasl.jaas.config"))
+    let (origin, found) = match sources.setting(&full_name(listener, mechanism, "sasl.jaas.config"))
     {
         Some(given) => {
             let module =
@@ -222,7 +222,7 @@ pub(crate) fn login_module(
                         Err(invalid!("for {mechanism}, Ringlog has only the module {class}"))
                     }
                 });
-            (given.origin.place, module)
+            (given.origin.origin, module)
         }
         None => {
             let mut options = sources.java_options.expose().split_whitespace().rev();
@@ -233,7 +233,7 @@ pub(crate) fn login_module(
         }
     };
     found.unwrap_or_else(|why| {
-        problem(report, place, why);
+        problem(report, origin, why);
         None
     })
 }

@@ -61,7 +61,7 @@ pub(crate) fn resolve(
         let is_state = balance::STATE.contains(&name.as_str());
         let misplaced = is_idle.then_some(NO_CONTROLLER).or(is_state.then_some(ONLY_DYNAMIC));
         if let Some(reason) = no_effect::of_broker(name).or(misplaced) {
-            without_effect.entry(reason).or_default().push(&given.origin.place);
+            without_effect.entry(reason).or_default().push(&given.origin.origin);
         }
     }
     for (reason, places) in without_effect {

@@ -118,8 +118,8 @@ fn what_has_no_effect_is_named_in_a_warning_without_its_value() {
     let file = "log.dirs=/a\nnum.io.threads=8\nssl.key.password=secret\nlog.retention.ms=5";
     let words = "KAFKA_TYPO=secret KAFKA_LOG_RETENTION_HOURS=-1 KAFKA_HEAP_OPTS=-Xmx1G";
     let warnings = resolve(file, words).unwrap().warnings.join("\n");
-    for place in ["2: num.io.threads", "3: ssl.key.password", "KAFKA_TYPO", "RETENTION_HOURS"] {
-        assert!(warnings.contains(place), "{place}: {warnings}");
+    for origin in ["2: num.io.threads", "3: ssl.key.password", "KAFKA_TYPO", "RETENTION_HOURS"] {
+        assert!(warnings.contains(origin), "{origin}: {warnings}");
     }
     assert!(!warnings.contains("secret") && !warnings.contains("HEAP"), "{warnings}");
     assert_eq!(resolve(COMBINED, "").unwrap().warnings, [""; 0]);

@@ -86,9 +86,9 @@ impl ConfigInputs {
         }
         self.has_properties_file = true;
         for (line, pair) in entries {
-            let place = format!("{path}:{line}");
-            let Some((name, value)) = self.report.check(&place, pair) else { continue };
-            let origin = ConfigOrigin::new(format!("{place}: {}", name.escape_debug()), SourcePriority::File);
+            let location = format!("{path}:{line}");
+            let Some((name, value)) = self.report.check(&location, pair) else { continue };
+            let origin = ConfigOrigin::new(format!("{location}: {}", name.escape_debug()), SourcePriority::File);
             if is_ringlogs(&name) {
                 let why = "this belongs in Ringlog's TOML file. Beside a properties file, give \
                            Ringlog's own options as flags or as RINGLOG_* variables";

@@ -87,7 +87,7 @@ mod tests {
 
     /// The answer in a container that has these files. A path that ends with `/` is a directory,
     /// and one that begins with `/` is a mount point.
-    fn answer(paths: &[&str]) -> Result<String, InvalidValue> {
+    fn respond(paths: &[&str]) -> Result<String, InvalidValue> {
         let root = std::env::temp_dir().join(format!("ringlog-volumes-{}", std::process::id()));
         for dir in VOLUMES.iter().map(|(_, dir)| *dir).chain(["proc/self"]) {
             std::fs::create_dir_all(root.join(dir)).unwrap();
@@ -124,14 +124,14 @@ mod tests {
             (&["/var/lib/kafka/data", "tmp/kafka-logs/meta.properties"], "tmp/kafka-logs"),
             (&["/var/lib/kafka/data", "own/meta.properties"], "own"),
         ] {
-            assert_eq!(answer(paths).as_deref(), Ok(expected), "{paths:?}");
+            assert_eq!(respond(paths).as_deref(), Ok(expected), "{paths:?}");
         }
         for (paths, advice) in [
             (&["bitnami/kafka/data/meta.properties", "own/meta.properties"][..], "KAFKA_LOG_DIRS"),
             (&["/bitnami", "/var/lib/kafka"], "KAFKA_LOG_DIRS"),
             (&["mnt/shared/config/server.properties"], "RINGLOG_CONFIG="),
         ] {
-            assert!(answer(paths).unwrap_err().to_string().contains(advice), "{paths:?}");
+            assert!(respond(paths).unwrap_err().to_string().contains(advice), "{paths:?}");
         }
     }
 }

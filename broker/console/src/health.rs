@@ -134,12 +134,12 @@ pub struct HealthVerdict {
 
 impl HealthVerdict {
     /// Runs the checks. `word` is the status if none of them finds anything.
-    fn of(survey: &BrokerSnapshot, checks: &[Check], word: &str) -> HealthVerdict {
-        let mut reasons = survey.run(checks);
+    fn of(broker: &BrokerSnapshot, checks: &[Check], word: &str) -> HealthVerdict {
+        let mut reasons = broker.run(checks);
         reasons.dedup();
         let is_good = reasons.is_empty();
-        let opening = survey.status.opening;
-        let mut body = match survey.shards {
+        let opening = broker.status.opening;
+        let mut body = match broker.shards {
             0 => json!({
                 "logs": opening.logs,
                 "logs_opening": opening.logs - opening.logs_done,
@@ -147,8 +147,8 @@ impl HealthVerdict {
             }),
             shards => json!({
                 "shards": shards,
-                "logs_opening": survey.sum(|shard| shard.logs_opening),
-                "logs_failed": survey.sum(|shard| shard.logs_failed),
+                "logs_opening": broker.sum(|shard| shard.logs_opening),
+                "logs_failed": broker.sum(|shard| shard.logs_failed),
             }),
         };
         body["status"] = if is_good { word } else { "unavailable" }.into();
@@ -165,10 +165,10 @@ impl HealthVerdict {
 }
 
 /// Whether everything works. A long start is not a problem by itself.
-pub fn health(survey: &BrokerSnapshot) -> HealthVerdict {
-    let word = if survey.is_starting() { "starting" } else { "healthy" };
-    let mut verdict = HealthVerdict::of(survey, HEALTH_CHECKS, word);
-    let warnings = survey.run(WARNINGS);
+pub fn health(broker: &BrokerSnapshot) -> HealthVerdict {
+    let word = if broker.is_starting() { "starting" } else { "healthy" };
+    let mut verdict = HealthVerdict::of(broker, HEALTH_CHECKS, word);
+    let warnings = broker.run(WARNINGS);
     if !warnings.is_empty() {
         verdict.body["warnings"] = warnings.into();
     }
@@ -176,8 +176,8 @@ pub fn health(survey: &BrokerSnapshot) -> HealthVerdict {
 }
 
 /// The reasons and the warnings of [`health`].
-pub fn findings(survey: &BrokerSnapshot) -> HealthFindings {
-    HealthFindings { problems: survey.run(HEALTH_CHECKS), warnings: survey.run(WARNINGS) }
+pub fn findings(broker: &BrokerSnapshot) -> HealthFindings {
+    HealthFindings { problems: broker.run(HEALTH_CHECKS), warnings: broker.run(WARNINGS) }
 }
 
 /// Like [`findings`], for a shard that has surveyed the broker itself.
@@ -186,62 +186,62 @@ pub fn diagnose(shards: usize, snapshots: Vec<ShardSnapshot>, status: ProcessSta
 }
 
 /// Whether this process serves clients, if only with reads.
-pub fn ready(survey: &BrokerSnapshot) -> HealthVerdict {
-    HealthVerdict::of(survey, READINESS_CHECKS, "ready")
+pub fn ready(broker: &BrokerSnapshot) -> HealthVerdict {
+    HealthVerdict::of(broker, READINESS_CHECKS, "ready")
 }
 
 /// Whether this process is ready, its replicas are in sync, its controller has its vote, and the
 /// others can find it. Then the next node may restart.
-pub fn caught_up(survey: &BrokerSnapshot) -> HealthVerdict {
+pub fn caught_up(broker: &BrokerSnapshot) -> HealthVerdict {
     let checks = [READINESS_CHECKS, &[new_address, replicas_behind, missing_vote]].concat();
-    HealthVerdict::of(survey, &checks, "caught up")
+    HealthVerdict::of(broker, &checks, "caught up")
 }
 
-fn missing_vote(survey: &BrokerSnapshot) -> Vec<String> {
+fn missing_vote(broker: &BrokerSnapshot) -> Vec<String> {
     problem_if(
-        survey.status.controller.as_ref().is_some_and(|it| it.is_vote_missing),
+        broker.status.controller.as_ref().is_some_and(|it| it.is_vote_missing),
         "This controller has not caught up with the metadata log, or is not a voter yet. Do not \
          stop another controller. If this lasts, see /health.",
     )
 }
 
-fn new_address(survey: &BrokerSnapshot) -> Vec<String> {
-    let Some(NewAddress { ip, .. }) = survey.status.new_address else { return Vec::new() };
+fn new_address(broker: &BrokerSnapshot) -> Vec<String> {
+    let Some(NewAddress { ip, .. }) = broker.status.new_address else { return Vec::new() };
     vec![format!(
         "This node has started at {ip}, and DNS caches may still have an older address. Do not \
          stop another node until --new-address-wait-seconds have passed."
     )]
 }
 
-fn replicas_behind(survey: &BrokerSnapshot) -> Vec<String> {
-    let behind = survey.snapshots.iter().map(|shard| &shard.unavailable.behind);
+fn replicas_behind(broker: &BrokerSnapshot) -> Vec<String> {
+    let behind = broker.snapshots.iter().map(|shard| &shard.unavailable.behind);
     let problem = |all| format!("This broker's replicas are not in sync yet: {all}.");
     behind.filter(|it| it.count() > 0).map(problem).collect()
 }
 
-fn refused_schemas_topic(survey: &BrokerSnapshot) -> Vec<String> {
-    Vec::from_iter(survey.status.registry.problem.clone())
+fn refused_schemas_topic(broker: &BrokerSnapshot) -> Vec<String> {
+    Vec::from_iter(broker.status.registry.problem.clone())
 }
 
-fn restricted_registry(survey: &BrokerSnapshot) -> Vec<String> {
-    Vec::from_iter(survey.status.registry.warning.clone())
+fn restricted_registry(broker: &BrokerSnapshot) -> Vec<String> {
+    Vec::from_iter(broker.status.registry.warning.clone())
 }
 
 fn problem_if(is_present: bool, text: &str) -> Vec<String> {
     Vec::from_iter(is_present.then(|| text.to_string()))
 }
 
-fn starting(survey: &BrokerSnapshot) -> Vec<String> {
-    let opening = survey.status.opening;
+fn starting(broker: &BrokerSnapshot) -> Vec<String> {
+    let opening = broker.status.opening;
     let text = match opening.logs {
         0 => "The node is starting: it is reading the metadata.".to_string(),
         logs => format!("The broker is starting: {} of {logs} logs are open.", opening.logs_done),
     };
-    problem_if(survey.is_starting(), &text)
+    problem_if(broker.is_starting(), &text)
 }
 
-fn silent_shards(survey: &BrokerSnapshot) -> Vec<String> {
-    let silent = (0..survey.shards).filter(|shard| !survey.any_shard(|it| it.shard == *shard));
+fn silent_shards(broker: &BrokerSnapshot) -> Vec<String> {
+    let silent = (0..broker.shards).filter(|shard| !broker.any_shard(|it| it.shard == *shard));
     let problem = |shard| {
         format!(
             "Shard {shard} does not answer. Check whether the machine is overloaded, and restart \
@@ -251,8 +251,8 @@ fn silent_shards(survey: &BrokerSnapshot) -> Vec<String> {
     silent.map(problem).collect()
 }
 
-fn saturated_shards(survey: &BrokerSnapshot) -> Vec<String> {
-    let lowest = survey.snapshots.iter().map(|it| it.busy_percent).min().unwrap_or(0);
+fn saturated_shards(broker: &BrokerSnapshot) -> Vec<String> {
+    let lowest = broker.snapshots.iter().map(|it| it.busy_percent).min().unwrap_or(0);
     let warning = |ShardSnapshot { shard, busy_percent, saturated_by, .. }: &ShardSnapshot| {
         let named = |(name, records): &(String, i64)| format!("{name} ({records} records/s)");
         let busiest: Vec<_> = saturated_by.as_ref()?.iter().map(named).collect();
@@ -267,34 +267,34 @@ fn saturated_shards(survey: &BrokerSnapshot) -> Vec<String> {
              more of them."
         ))
     };
-    survey.snapshots.iter().filter_map(warning).collect()
+    broker.snapshots.iter().filter_map(warning).collect()
 }
 
-fn saturated_volumes(survey: &BrokerSnapshot) -> Vec<String> {
-    let saturated = survey.log_dirs().iter().filter(|dir| dir.is_saturated);
+fn saturated_volumes(broker: &BrokerSnapshot) -> Vec<String> {
+    let saturated = broker.log_dirs().iter().filter(|dir| dir.is_saturated);
     saturated.map(|dir| ringlog_metrics::log_dirs::saturation_warning(&dir.path)).collect()
 }
 
-fn filling_coordinators(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.snapshots.iter().flat_map(|shard| shard.coordinator_warning.clone()).collect()
+fn filling_coordinators(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.snapshots.iter().flat_map(|shard| shard.coordinator_warning.clone()).collect()
 }
 
-fn many_partitions(survey: &BrokerSnapshot) -> Vec<String> {
-    Vec::from_iter(survey.snapshots.iter().find_map(|shard| shard.partitions_warning.clone()))
+fn many_partitions(broker: &BrokerSnapshot) -> Vec<String> {
+    Vec::from_iter(broker.snapshots.iter().find_map(|shard| shard.partitions_warning.clone()))
 }
 
-fn lagging_compaction(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.snapshots.iter().filter_map(|shard| shard.compaction_warning.clone()).collect()
+fn lagging_compaction(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.snapshots.iter().filter_map(|shard| shard.compaction_warning.clone()).collect()
 }
 
-fn waiting_balancing(survey: &BrokerSnapshot) -> Vec<String> {
+fn waiting_balancing(broker: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(
-        survey.status.controller.as_ref().and_then(|it| it.balancing.as_ref()?.problem()),
+        broker.status.controller.as_ref().and_then(|it| it.balancing.as_ref()?.problem()),
     )
 }
 
-fn stalled_or_failed(survey: &BrokerSnapshot) -> Vec<String> {
-    let what = match survey.status.write_health {
+fn stalled_or_failed(broker: &BrokerSnapshot) -> Vec<String> {
+    let what = match broker.status.write_health {
         WriteHealth::Stalled => "writes do not complete, or one of its shards is stuck",
         WriteHealth::Failed => "disk answers with errors",
         WriteHealth::Fit | WriteHealth::Doubtful | WriteHealth::Full => return Vec::new(),
@@ -305,15 +305,15 @@ fn stalled_or_failed(survey: &BrokerSnapshot) -> Vec<String> {
     )]
 }
 
-fn failed_only_controller(survey: &BrokerSnapshot) -> Vec<String> {
-    Vec::from_iter(survey.status.final_failure().map(str::to_string))
+fn failed_only_controller(broker: &BrokerSnapshot) -> Vec<String> {
+    Vec::from_iter(broker.status.final_failure().map(str::to_string))
 }
 
-fn own_controller(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.status.controller.iter().filter_map(|it| it.problem.clone()).collect()
+fn own_controller(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.status.controller.iter().filter_map(|it| it.problem.clone()).collect()
 }
 
-fn missing_controller(survey: &BrokerSnapshot) -> Vec<String> {
+fn missing_controller(broker: &BrokerSnapshot) -> Vec<String> {
     let problem = |ControllerOutage { last_tried, why }: &ControllerOutage| {
         format!(
             "No active controller can be reached (last tried {last_tried}: {why}). Leaders, \
@@ -321,15 +321,15 @@ fn missing_controller(survey: &BrokerSnapshot) -> Vec<String> {
              that a majority of the controllers is running and that this broker can reach them."
         )
     };
-    let has_other_cause = survey.status.final_failure().is_some();
-    survey.status.controller_outage.iter().filter(|_| !has_other_cause).map(problem).collect()
+    let has_other_cause = broker.status.final_failure().is_some();
+    broker.status.controller_outage.iter().filter(|_| !has_other_cause).map(problem).collect()
 }
 
-fn fenced(survey: &BrokerSnapshot) -> Vec<String> {
+fn fenced(broker: &BrokerSnapshot) -> Vec<String> {
     problem_if(
-        survey.any_shard(|shard| shard.is_fenced && !shard.is_leaving)
-            && !survey.status.write_health.is_down()
-            && survey.status.new_address.is_none(),
+        broker.any_shard(|shard| shard.is_fenced && !shard.is_leaving)
+            && !broker.status.write_health.is_down()
+            && broker.status.new_address.is_none(),
         "This broker is fenced, so it leads no partitions. That is normal for a moment after a \
          start. If it lasts, the controller does not get this broker's heartbeats: check the \
          network and the broker's log.",
@@ -337,8 +337,8 @@ fn fenced(survey: &BrokerSnapshot) -> Vec<String> {
 }
 
 /// One problem for each cause, with the replicas that it has taken offline.
-fn offline_replicas(survey: &BrokerSnapshot) -> Vec<String> {
-    let mut offline: Vec<_> = survey.snapshots.iter().flat_map(|shard| &shard.offline).collect();
+fn offline_replicas(broker: &BrokerSnapshot) -> Vec<String> {
+    let mut offline: Vec<_> = broker.snapshots.iter().flat_map(|shard| &shard.offline).collect();
     offline.sort_unstable();
     let mut by_cause = BTreeMap::<OfflineCause, PartitionList>::new();
     for (cause, partition) in offline {
@@ -350,8 +350,8 @@ fn offline_replicas(survey: &BrokerSnapshot) -> Vec<String> {
     by_cause.into_iter().map(problem).collect()
 }
 
-fn damaged_objects(survey: &BrokerSnapshot) -> Vec<String> {
-    let keys = survey.snapshots.iter().flat_map(|shard| &shard.damaged_objects);
+fn damaged_objects(broker: &BrokerSnapshot) -> Vec<String> {
+    let keys = broker.snapshots.iter().flat_map(|shard| &shard.damaged_objects);
     let mut damaged = PartitionList::default();
     for key in BTreeSet::from_iter(keys) {
         damaged.push(key);
@@ -365,9 +365,9 @@ fn damaged_objects(survey: &BrokerSnapshot) -> Vec<String> {
     problem_if(damaged.count() > 0, &text)
 }
 
-fn damaged_replicas(survey: &BrokerSnapshot) -> Vec<String> {
+fn damaged_replicas(broker: &BrokerSnapshot) -> Vec<String> {
     let mut damaged = PartitionList::default();
-    for it in survey.snapshots.iter().flat_map(|shard| &shard.unrepaired) {
+    for it in broker.snapshots.iter().flat_map(|shard| &shard.unrepaired) {
         damaged.push(it);
     }
     let text = format!(
@@ -379,9 +379,9 @@ fn damaged_replicas(survey: &BrokerSnapshot) -> Vec<String> {
     problem_if(damaged.count() > 0, &text)
 }
 
-fn outdated_leaders(survey: &BrokerSnapshot) -> Vec<String> {
+fn outdated_leaders(broker: &BrokerSnapshot) -> Vec<String> {
     let mut logs = PartitionList::default();
-    for it in survey.snapshots.iter().flat_map(|shard| &shard.outdated_leaders) {
+    for it in broker.snapshots.iter().flat_map(|shard| &shard.outdated_leaders) {
         logs.push(it);
     }
     let text = format!(
@@ -394,9 +394,9 @@ fn outdated_leaders(survey: &BrokerSnapshot) -> Vec<String> {
 }
 
 /// One problem for each kind of cause, in the words of the first replica that has it.
-fn stalled_tiers(survey: &BrokerSnapshot) -> Vec<String> {
+fn stalled_tiers(broker: &BrokerSnapshot) -> Vec<String> {
     let mut by_cause: Vec<(&TierProblem, PartitionList)> = Vec::new();
-    for (cause, partition) in survey.snapshots.iter().flat_map(|shard| &shard.stalled_tiers) {
+    for (cause, partition) in broker.snapshots.iter().flat_map(|shard| &shard.stalled_tiers) {
         let known = by_cause.iter().position(|(it, _)| discriminant(*it) == discriminant(cause));
         let at = known.unwrap_or_else(|| {
             by_cause.push((cause, PartitionList::default()));
@@ -416,24 +416,24 @@ const LONG_WAIT: Duration = Duration::from_secs(5);
 /// From this time on, it is a problem. Clients give up on a request after 30 seconds.
 const FAILING_WAIT: Duration = Duration::from_secs(15);
 
-fn is_failing(survey: &BrokerSnapshot, waiting: &WaitingRequests) -> bool {
+fn is_failing(broker: &BrokerSnapshot, waiting: &WaitingRequests) -> bool {
     let is_backpressure = matches!(waiting.reason, ExhaustedResource::RecordMemory | ExhaustedResource::RequestMemory)
-        && survey.log_dirs().iter().any(|dir| dir.is_saturated);
+        && broker.log_dirs().iter().any(|dir| dir.is_saturated);
     waiting.reason.is_fault_of_broker() && waiting.longest >= FAILING_WAIT && !is_backpressure
 }
 
-fn failing_waits(survey: &BrokerSnapshot) -> Vec<String> {
-    describe_waits(survey, |it| is_failing(survey, it))
+fn failing_waits(broker: &BrokerSnapshot) -> Vec<String> {
+    describe_waits(broker, |it| is_failing(broker, it))
 }
 
-fn long_waits(survey: &BrokerSnapshot) -> Vec<String> {
-    describe_waits(survey, |it| it.longest >= LONG_WAIT && !is_failing(survey, it))
+fn long_waits(broker: &BrokerSnapshot) -> Vec<String> {
+    describe_waits(broker, |it| it.longest >= LONG_WAIT && !is_failing(broker, it))
 }
 
 /// One text for each reason whose longest wait passes the `test`.
-fn describe_waits(survey: &BrokerSnapshot, test: impl Fn(&WaitingRequests) -> bool) -> Vec<String> {
+fn describe_waits(broker: &BrokerSnapshot, test: impl Fn(&WaitingRequests) -> bool) -> Vec<String> {
     let describe = |reason: ExhaustedResource| {
-        let all = survey.snapshots.iter().flat_map(|shard| &shard.waits);
+        let all = broker.snapshots.iter().flat_map(|shard| &shard.waits);
         let first = all.filter(|it| it.reason == reason).max_by_key(|it| it.longest)?;
         let seconds = first.longest.as_secs();
         let ShortageDescription { name, remedy, .. } = reason.description();
@@ -443,8 +443,8 @@ fn describe_waits(survey: &BrokerSnapshot, test: impl Fn(&WaitingRequests) -> bo
     ExhaustedResource::AWAITED.into_iter().filter_map(describe).collect()
 }
 
-fn stalled_shares(survey: &BrokerSnapshot) -> Vec<String> {
-    let count = survey.sum(|shard| shard.stalled_shares);
+fn stalled_shares(broker: &BrokerSnapshot) -> Vec<String> {
+    let count = broker.sum(|shard| shard.stalled_shares);
     let problem = format!(
         "Share groups stand still on {count} partitions, because their share coordinator is not \
          available. Look at the leaders and replicas of the topic __share_group_state."
@@ -452,8 +452,8 @@ fn stalled_shares(survey: &BrokerSnapshot) -> Vec<String> {
     problem_if(count > 0, &problem)
 }
 
-fn stuck_letters(survey: &BrokerSnapshot) -> Vec<String> {
-    let stuck = survey.snapshots.iter().find_map(|shard| shard.stuck_letters.as_ref());
+fn stuck_letters(broker: &BrokerSnapshot) -> Vec<String> {
+    let stuck = broker.snapshots.iter().find_map(|shard| shard.stuck_letters.as_ref());
     Vec::from_iter(stuck.map(|(group, why)| {
         format!(
             "The share group {group} cannot write dead letters, because {why}. Its partitions \
@@ -463,53 +463,53 @@ fn stuck_letters(survey: &BrokerSnapshot) -> Vec<String> {
     }))
 }
 
-fn lacking_journal(survey: &BrokerSnapshot) -> Vec<String> {
+fn lacking_journal(broker: &BrokerSnapshot) -> Vec<String> {
     let problem = "A journal cannot be written, so producers are slower. Check the disk and its \
                    free space. If this remains, restart the broker.";
-    problem_if(survey.any_shard(|it| it.lacks_journal), problem)
+    problem_if(broker.any_shard(|it| it.lacks_journal), problem)
 }
 
-fn internal_errors(survey: &BrokerSnapshot) -> Vec<String> {
+fn internal_errors(broker: &BrokerSnapshot) -> Vec<String> {
     let problem = "A coordinator or a share partition has had an internal error in the last \
                    minute. The broker retries by itself. Please report the error in its log.";
-    problem_if(survey.any_shard(|it| it.has_internal_error), problem)
+    problem_if(broker.any_shard(|it| it.has_internal_error), problem)
 }
 
-fn configuration_problems(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
+fn configuration_problems(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
 }
 
-fn tls_stores(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.status.tls.iter().flat_map(|listener| listener.problems.clone()).collect()
+fn tls_stores(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.status.tls.iter().flat_map(|listener| listener.problems.clone()).collect()
 }
 
-fn missing_signing_keys(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.status.key_problems.values().cloned().collect()
+fn missing_signing_keys(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.status.key_problems.values().cloned().collect()
 }
 
-fn unusable_bucket(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.status.bucket.iter().filter_map(|bucket| bucket.problem.clone()).collect()
+fn unusable_bucket(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.status.bucket.iter().filter_map(|bucket| bucket.problem.clone()).collect()
 }
 
 /// The backups of all shards usually fail for the same reason, so one of them stands for all.
-fn failing_backups(survey: &BrokerSnapshot) -> Vec<String> {
-    Vec::from_iter(survey.status.backups.values().find_map(|shard| shard.problem.clone()))
+fn failing_backups(broker: &BrokerSnapshot) -> Vec<String> {
+    Vec::from_iter(broker.status.backups.values().find_map(|shard| shard.problem.clone()))
 }
 
-fn full_disk(survey: &BrokerSnapshot) -> Vec<String> {
+fn full_disk(broker: &BrokerSnapshot) -> Vec<String> {
     let advice = OfflineCause::DiskFull.advice();
-    let full = survey.log_dirs().iter().filter(|dir| dir.space.is_full);
+    let full = broker.log_dirs().iter().filter(|dir| dir.space.is_full);
     full.map(|dir| format!("producers are refused: {advice} ({})", dir.path)).collect()
 }
 
-fn offline_log_dirs(survey: &BrokerSnapshot) -> Vec<String> {
+fn offline_log_dirs(broker: &BrokerSnapshot) -> Vec<String> {
     let problem = |LogDirMetrics { path, problem, .. }: &LogDirMetrics| {
         Some(format!("The log directory {path} is offline: {}.", problem.as_ref()?))
     };
-    survey.log_dirs().iter().filter_map(problem).collect()
+    broker.log_dirs().iter().filter_map(problem).collect()
 }
 
-fn leaderless_partitions(survey: &BrokerSnapshot) -> Vec<String> {
+fn leaderless_partitions(broker: &BrokerSnapshot) -> Vec<String> {
     let problem = |ReplicaShortage { partitions, brokers }: &ReplicaShortage| {
         format!(
             "Partitions of the cluster have no leader and cannot be read or written ({} in all: \
@@ -520,11 +520,11 @@ fn leaderless_partitions(survey: &BrokerSnapshot) -> Vec<String> {
             named(brokers),
         )
     };
-    let found = survey.snapshots.iter().map(|shard| &shard.unavailable.leaderless);
+    let found = broker.snapshots.iter().map(|shard| &shard.unavailable.leaderless);
     found.filter(|it| it.partitions.count() > 0).map(problem).collect()
 }
 
-fn partitions_under_min_isr(survey: &BrokerSnapshot) -> Vec<String> {
+fn partitions_under_min_isr(broker: &BrokerSnapshot) -> Vec<String> {
     let problem = |ReplicaShortage { partitions, brokers }: &ReplicaShortage| {
         format!(
             "Partitions that this broker leads are below min.insync.replicas and refuse writes \
@@ -534,13 +534,13 @@ fn partitions_under_min_isr(survey: &BrokerSnapshot) -> Vec<String> {
             named(brokers),
         )
     };
-    let found = survey.snapshots.iter().map(|shard| &shard.unavailable.under_min_isr);
+    let found = broker.snapshots.iter().map(|shard| &shard.unavailable.under_min_isr);
     found.filter(|it| it.partitions.count() > 0).map(problem).collect()
 }
 
-fn hanging_transactions(survey: &BrokerSnapshot) -> Vec<String> {
+fn hanging_transactions(broker: &BrokerSnapshot) -> Vec<String> {
     let mut held = PartitionList::default();
-    for it in survey.snapshots.iter().flat_map(|it| &it.hanging_transactions) {
+    for it in broker.snapshots.iter().flat_map(|it| &it.hanging_transactions) {
         held.push(it);
     }
     let text = format!(
@@ -551,15 +551,15 @@ fn hanging_transactions(survey: &BrokerSnapshot) -> Vec<String> {
     problem_if(held.count() > 0, &text)
 }
 
-fn settled_transactions(survey: &BrokerSnapshot) -> Vec<String> {
-    let partition = survey.snapshots.iter().find_map(|it| it.recently_settled.as_ref());
+fn settled_transactions(broker: &BrokerSnapshot) -> Vec<String> {
+    let partition = broker.snapshots.iter().find_map(|it| it.recently_settled.as_ref());
     let settled = partition.map(|partition| {
         format!(
             "Hanging transactions were settled, for example in {partition}. Consumers may have \
              seen only a part of them. The log names each one."
         )
     });
-    let partition = survey.snapshots.iter().find_map(|it| it.recently_forgotten.as_ref());
+    let partition = broker.snapshots.iter().find_map(|it| it.recently_forgotten.as_ref());
     let forgotten = partition.map(|partition| {
         format!(
             "Transactions were aborted because their outcome is unknown, for example in \
@@ -569,17 +569,17 @@ fn settled_transactions(survey: &BrokerSnapshot) -> Vec<String> {
     settled.into_iter().chain(forgotten).collect()
 }
 
-fn refused_clients(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.refusals(ResponsibleParty::Broker).into_values().collect()
+fn refused_clients(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.refusals(ResponsibleParty::Broker).into_values().collect()
 }
 
-fn clients_at_their_limit(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.refusals(ResponsibleParty::Client).into_values().collect()
+fn clients_at_their_limit(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.refusals(ResponsibleParty::Client).into_values().collect()
 }
 
-fn failing_requests(survey: &BrokerSnapshot) -> Vec<String> {
-    let excuses = survey.refusals(ResponsibleParty::Client);
-    let failing = survey.snapshots.iter().flat_map(|shard| &shard.failing);
+fn failing_requests(broker: &BrokerSnapshot) -> Vec<String> {
+    let excuses = broker.refusals(ResponsibleParty::Client);
+    let failing = broker.snapshots.iter().flat_map(|shard| &shard.failing);
     let failing =
         failing.filter(|it| !excuses.keys().any(|resource| it.symptom.may_come_from(*resource)));
     let named = Vec::from_iter(failing.map(|FailingRequests { api, symptom }| match symptom {
@@ -594,15 +594,15 @@ fn failing_requests(survey: &BrokerSnapshot) -> Vec<String> {
     problem_if(!named.is_empty(), &text)
 }
 
-fn many_connections(survey: &BrokerSnapshot) -> Vec<String> {
-    survey.snapshots.iter().flat_map(|shard| shard.connection_warnings.clone()).collect()
+fn many_connections(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.snapshots.iter().flat_map(|shard| shard.connection_warnings.clone()).collect()
 }
 
-fn low_space(survey: &BrokerSnapshot) -> Vec<String> {
-    let low = survey.log_dirs().iter().enumerate().filter(|(_, dir)| dir.space.is_low());
+fn low_space(broker: &BrokerSnapshot) -> Vec<String> {
+    let low = broker.log_dirs().iter().enumerate().filter(|(_, dir)| dir.space.is_low());
     let warnings = low.map(|(index, LogDirMetrics { path, space, .. })| {
         let mut topics = BTreeMap::<&str, u64>::new();
-        let replicas = survey.snapshots.iter().flat_map(|shard| &shard.on_low_space);
+        let replicas = broker.snapshots.iter().flat_map(|shard| &shard.on_low_space);
         for replica in replicas.filter(|it| it.dir.index() == index) {
             *topics.entry(&replica.topic.name).or_default() += replica.bytes;
         }
@@ -629,26 +629,26 @@ fn named(brokers: &BTreeSet<i32>) -> String {
 }
 
 /// Reports that no log is usable. Only a restart reopens a log whose flush has failed.
-fn no_usable_log(survey: &BrokerSnapshot) -> Vec<String> {
-    let usable = survey.sum(|shard| shard.logs_open + shard.logs_opening);
+fn no_usable_log(broker: &BrokerSnapshot) -> Vec<String> {
+    let usable = broker.sum(|shard| shard.logs_open + shard.logs_opening);
     problem_if(
-        usable == 0 && survey.sum(|shard| shard.logs_lost) > 0,
+        usable == 0 && broker.sum(|shard| shard.logs_lost) > 0,
         "No partition can be used, because flushes have failed. Check the disk, then restart the \
          broker.",
     )
 }
 
-fn out_of_service(survey: &BrokerSnapshot) -> Vec<String> {
+fn out_of_service(broker: &BrokerSnapshot) -> Vec<String> {
     // Only a controller can unfence a broker, and without a controller a restart would never end.
-    let waits_for_controller = survey.was_ready && survey.status.controller_outage.is_some();
-    if survey.any_shard(|shard| shard.stopping || shard.is_leaving) {
+    let waits_for_controller = broker.was_ready && broker.status.controller_outage.is_some();
+    if broker.any_shard(|shard| shard.stopping || shard.is_leaving) {
         vec!["The broker is stopping.".into()]
     } else if waits_for_controller {
         Vec::new()
-    } else if survey.status.new_address.is_some() && survey.any_shard(|shard| shard.is_fenced) {
-        new_address(survey)
+    } else if broker.status.new_address.is_some() && broker.any_shard(|shard| shard.is_fenced) {
+        new_address(broker)
     } else {
-        fenced(survey)
+        fenced(broker)
     }
 }
 
@@ -694,10 +694,10 @@ mod tests {
             (vec![shard(0), ShardSnapshot { is_leaving: true, ..fenced() }], true, false, "stopping"),
         ];
         for (snapshots, healthy, is_ready, why) in cases {
-            let survey = BrokerSnapshot { shards: 2, snapshots, ..BrokerSnapshot::default() };
-            let health = health(&survey);
-            let ready = ready(&survey);
-            assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{survey:?}");
+            let broker = BrokerSnapshot { shards: 2, snapshots, ..BrokerSnapshot::default() };
+            let health = health(&broker);
+            let ready = ready(&broker);
+            assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{broker:?}");
             let text = health.line() + &ready.line();
             assert!(text.contains(why), "{text}");
             assert_eq!(ready.line().lines().count(), 1);
@@ -716,10 +716,10 @@ mod tests {
                 ..Default::default()
             };
             let status = ProcessStatus { controller: Some(own), ..ProcessStatus::default() };
-            let survey =
+            let broker =
                 BrokerSnapshot { shards: 1, snapshots: vec![shard(0)], status, was_ready: true };
-            assert!(health(&survey).line().contains("The controller has stopped."));
-            assert_eq!(ready(&survey).is_good, voters > 1);
+            assert!(health(&broker).line().contains("The controller has stopped."));
+            assert_eq!(ready(&broker).is_good, voters > 1);
         }
     }
 
@@ -772,18 +772,18 @@ mod tests {
 
     #[test]
     fn the_words_of_the_buckets_server_are_left_out() {
-        let mut survey = BrokerSnapshot::default();
+        let mut broker = BrokerSnapshot::default();
         let problem = r#"It failed (403: Denied (message: "arn (a) is old")). Check it."#;
-        survey.status.backups.entry(0).or_default().problem = Some(problem.into());
-        assert_eq!(health(&survey).body["reasons"], json!(["It failed (403: Denied). Check it."]));
+        broker.status.backups.entry(0).or_default().problem = Some(problem.into());
+        assert_eq!(health(&broker).body["reasons"], json!(["It failed (403: Denied). Check it."]));
     }
 
     #[test]
     fn a_recovery_is_healthy_but_not_ready_and_shows_its_progress() {
-        let mut survey = BrokerSnapshot::default();
-        survey.status.opening = OpeningProgress { logs: 9, logs_done: 2, bytes_read: 1234 };
-        let health = health(&survey);
-        let ready = ready(&survey);
+        let mut broker = BrokerSnapshot::default();
+        broker.status.opening = OpeningProgress { logs: 9, logs_done: 2, bytes_read: 1234 };
+        let health = health(&broker);
+        let ready = ready(&broker);
         assert_eq!((health.is_good, ready.is_good), (true, false));
         let body = json!({"status": "starting", "logs": 9, "logs_opening": 7, "bytes_read": 1234});
         assert_eq!(health.body, body);
@@ -802,23 +802,23 @@ mod tests {
     fn a_broker_that_has_served_stays_ready_while_no_controller_can_unfence_it() {
         let snapshots = vec![shard(0), fenced()];
         let status = without_controller();
-        let survey = BrokerSnapshot { shards: 2, snapshots, status, was_ready: true };
-        assert!(ready(&survey).is_good);
-        assert!(!ready(&BrokerSnapshot { was_ready: false, ..survey.clone() }).is_good);
-        assert!(!ready(&BrokerSnapshot { status: ProcessStatus::default(), ..survey }).is_good);
+        let broker = BrokerSnapshot { shards: 2, snapshots, status, was_ready: true };
+        assert!(ready(&broker).is_good);
+        assert!(!ready(&BrokerSnapshot { was_ready: false, ..broker.clone() }).is_good);
+        assert!(!ready(&BrokerSnapshot { status: ProcessStatus::default(), ..broker }).is_good);
     }
 
     #[test]
     fn a_node_with_a_new_address_is_healthy_but_holds_up_a_rolling_restart() {
         let address = NewAddress { ip: [10, 0, 0, 7].into(), known_at: ringlog_client::now() };
         let verdicts = |snapshot| {
-            let mut survey = BrokerSnapshot {
+            let mut broker = BrokerSnapshot {
                 shards: 1,
                 snapshots: vec![snapshot],
                 ..BrokerSnapshot::default()
             };
-            survey.status.new_address = Some(address);
-            [health, ready, caught_up].map(|probe| probe(&survey).is_good)
+            broker.status.new_address = Some(address);
+            [health, ready, caught_up].map(|probe| probe(&broker).is_good)
         };
         assert_eq!(verdicts(ShardSnapshot { is_fenced: true, ..shard(0) }), [true, false, false]);
         assert_eq!(verdicts(shard(0)), [true, true, false]);

@@ -23,7 +23,7 @@ pub mod health;
 mod lag;
 mod lock;
 mod registry;
-mod reply;
+mod response;
 mod server;
 mod shards;
 
@@ -99,16 +99,16 @@ pub fn start(
 }
 
 /// Asks the shards how they are, without HTTP and without waiting. The function that is returned
-/// makes a survey from the answers that have arrived when it is called.
-pub fn begin_survey(
+/// makes a snapshot from the answers that have arrived when it is called.
+pub fn request_snapshots(
     remote: &ShardSender<ShardQuery>,
     status: Arc<SharedStatus>,
 ) -> impl FnOnce() -> BrokerSnapshot + use<> {
     let detail = MetricsDetail::All { partitions_max: 0 };
     let shards = remote.shards();
-    let answers = shards::request_snapshots(remote, detail);
+    let responses = shards::request_snapshots(remote, detail);
     move || {
-        let snapshots = answers.try_iter().collect();
+        let snapshots = responses.try_iter().collect();
         let status = status.lock().clone();
         BrokerSnapshot { shards, snapshots, status, was_ready: false }
     }

@@ -35,9 +35,9 @@ use crate::body::{OnBody, SMALL_BYTES};
 use crate::certificates::{AnyCertificate, Chain};
 use crate::guard::check_browser;
 use crate::lock::lock;
-use crate::reply::HttpResponse;
+use crate::response::HttpResponse;
 use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
-use crate::{registry, reply};
+use crate::{registry, response};
 
 /// The range of [`connections_max`]. Each connection may hold about 100 KiB.
 const CONNECTIONS: RangeInclusive<u64> = 64..=1024;
@@ -194,17 +194,17 @@ async fn serve(
         let (site, progress, chain) = shared.clone();
         async move {
             let own = progress.clone();
-            let begin_answer = move || own.set(ConnectionActivity::Answering { since: Instant::now() });
+            let begin_response = move || own.set(ConnectionActivity::Answering { since: Instant::now() });
             if request.body().is_end_stream() {
-                begin_answer();
+                begin_response();
             } else {
                 progress.set(ConnectionActivity::idle_for(WRITE_TIMEOUT));
-                request.extensions_mut().insert(OnBody(Arc::new(begin_answer)));
+                request.extensions_mut().insert(OnBody(Arc::new(begin_response)));
             }
-            let reply = route(&site, request, peer, chain).await;
-            let is_small = reply.body().size_hint().lower() <= SMALL_BYTES as u64;
+            let response = route(&site, request, peer, chain).await;
+            let is_small = response.body().size_hint().lower() <= SMALL_BYTES as u64;
             progress.set(ConnectionActivity::idle_for(if is_small { IDLE_TIMEOUT } else { WRITE_TIMEOUT }));
-            Ok::<_, Infallible>(reply)
+            Ok::<_, Infallible>(response)
         }
     });
     let mut http = http1::Builder::new();
@@ -245,30 +245,30 @@ async fn route(
     chain: Chain,
 ) -> HttpResponse {
     let path = request.uri().path();
-    let mut reply = match (MonitoringEndpoint::at(path), &site.console) {
+    let mut response = match (MonitoringEndpoint::at(path), &site.console) {
         (Some(endpoint), _) if request.method() == Method::GET => {
             match check_browser(request.headers(), &site.hosts) {
                 Ok(()) => site.endpoints.get(endpoint).await.into(),
-                Err(why) => reply::text(StatusCode::FORBIDDEN, why),
+                Err(why) => response::text(StatusCode::FORBIDDEN, why),
             }
         }
-        (Some(_), _) => reply::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
+        (Some(_), _) => response::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
         (None, _) if path == CLUSTER_ID_PATH => match site.registry.cluster_id() {
-            Ok(id) => reply::text(StatusCode::OK, &id),
-            Err(why) => reply::text(StatusCode::SERVICE_UNAVAILABLE, &why.message),
+            Ok(id) => response::text(StatusCode::OK, &id),
+            Err(why) => response::text(StatusCode::SERVICE_UNAVAILABLE, &why.message),
         },
         (None, _) if ringlog_registry::RegistryRequest::is_for_registry(path) => {
-            return site.registry.answer(request, peer, chain).await;
+            return site.registry.respond(request, peer, chain).await;
         }
         (None, Some(console)) if Console::serves(path) => {
-            return console.answer(request, peer).await;
+            return console.respond(request, peer).await;
         }
-        (None, _) => reply::text(
+        (None, _) => response::text(
             StatusCode::NOT_FOUND,
             "Not found. Use /metrics, /health, /ready, /caught-up or /subjects.",
         ),
     };
     // A probe that is a shell script reads until the connection ends.
-    reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    reply
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
 }

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use crate::health;
 use crate::health::{BrokerSnapshot, HealthVerdict};
 use crate::lag::GroupMetrics;
-use crate::reply::{HttpResponse, JSON, reply};
+use crate::response::{HttpResponse, JSON, build_response};
 
 /// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
 const WAITING_MAX: usize = 256;
@@ -68,7 +68,7 @@ impl EndpointResponse {
 
 impl From<EndpointResponse> for HttpResponse {
     fn from(EndpointResponse { is_good, kind, body }: EndpointResponse) -> HttpResponse {
-        reply(if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, kind, body)
+        build_response(if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, kind, body)
     }
 }
 
@@ -94,10 +94,10 @@ impl MonitoringEndpoints {
     }
 
     pub(crate) async fn get(&self, endpoint: MonitoringEndpoint) -> EndpointResponse {
-        let (to, answer) = oneshot::channel();
+        let (to, response) = oneshot::channel();
         // If the queue is full, `to` is dropped, and that ends the wait below.
         let _ = self.0.try_send((endpoint, to));
-        answer.await.unwrap_or_else(|_| EndpointResponse::of_silent_shard())
+        response.await.unwrap_or_else(|_| EndpointResponse::of_silent_shard())
     }
 }
 
@@ -115,7 +115,7 @@ pub(crate) struct ShardQuerier {
     node_id: i32,
     started_seconds: f64,
     page: Option<CachedResult<Bytes>>,
-    survey: Option<CachedResult<BrokerSnapshot>>,
+    broker_snapshot: Option<CachedResult<BrokerSnapshot>>,
     was_ready: bool,
     has_caught_up: bool,
     recent: RecentSamples,
@@ -139,7 +139,7 @@ impl ShardQuerier {
             node_id,
             started_seconds,
             page: None,
-            survey: None,
+            broker_snapshot: None,
             was_ready: false,
             has_caught_up: false,
             recent: RecentSamples::new((clocks.now)()),
@@ -157,8 +157,8 @@ impl ShardQuerier {
         }
         // Drop the old page first, so that two pages are not in memory at once.
         self.page = None;
-        let survey = self.take_survey(MetricsDetail::All { partitions_max: PARTITIONS_MAX });
-        if survey.snapshots.len() < survey.shards {
+        let broker_snapshot = self.take_snapshot(MetricsDetail::All { partitions_max: PARTITIONS_MAX });
+        if broker_snapshot.snapshots.len() < broker_snapshot.shards {
             // Sums that lack one shard would look like counters that were reset.
             return EndpointResponse::of_silent_shard();
         }
@@ -166,11 +166,11 @@ impl ShardQuerier {
             process: process::stats(),
             started_seconds: self.started_seconds,
             node_id: self.node_id,
-            findings: health::findings(&survey),
-            status: survey.status,
+            findings: health::findings(&broker_snapshot),
+            status: broker_snapshot.status,
         };
-        let mut page = report::page(&survey.snapshots, &info);
-        page += &self.recent.page((self.clocks.now)(), &survey.snapshots, &info.status);
+        let mut page = report::page(&broker_snapshot.snapshots, &info);
+        page += &self.recent.page((self.clocks.now)(), &broker_snapshot.snapshots, &info.status);
         if let (Some(groups), Some(remote)) = (&mut self.groups, self.remote.get()) {
             page += &groups.page(remote);
         }
@@ -180,11 +180,11 @@ impl ShardQuerier {
     }
 
     fn health(&mut self) -> EndpointResponse {
-        answer_of(&health::health(self.fresh_survey()))
+        answer_of(&health::health(self.fresh_snapshot()))
     }
 
     fn ready(&mut self) -> EndpointResponse {
-        let verdict = health::ready(self.fresh_survey());
+        let verdict = health::ready(self.fresh_snapshot());
         self.was_ready |= verdict.is_good;
         answer_of(&verdict)
     }
@@ -196,7 +196,7 @@ impl ShardQuerier {
         if self.has_caught_up {
             return ready;
         }
-        let verdict = health::caught_up(self.fresh_survey());
+        let verdict = health::caught_up(self.fresh_snapshot());
         self.has_caught_up = verdict.is_good;
         answer_of(&verdict)
     }
@@ -206,17 +206,17 @@ impl ShardQuerier {
         self.remote.get().map_or(0, ShardSender::shards)
     }
 
-    fn fresh_survey(&mut self) -> &BrokerSnapshot {
+    fn fresh_snapshot(&mut self) -> &BrokerSnapshot {
         let shards = self.shards();
-        let cached = self.survey.take().filter(|it| self.is_fresh(it) && it.value.shards == shards);
+        let cached = self.broker_snapshot.take().filter(|it| self.is_fresh(it) && it.value.shards == shards);
         let cached = cached.unwrap_or_else(|| {
-            let value = self.take_survey(MetricsDetail::Health);
+            let value = self.take_snapshot(MetricsDetail::Health);
             CachedResult { at: (self.clocks.now)(), value }
         });
-        &self.survey.insert(cached).value
+        &self.broker_snapshot.insert(cached).value
     }
 
-    fn take_survey(&self, detail: MetricsDetail) -> BrokerSnapshot {
+    fn take_snapshot(&self, detail: MetricsDetail) -> BrokerSnapshot {
         let shards = self.shards();
         let snapshots = self.ask(detail);
         let mut status = self.status.lock().clone();
@@ -227,12 +227,12 @@ impl ShardQuerier {
     /// Collects the snapshots of the shards that answer in time, sorted by shard.
     fn ask(&self, detail: MetricsDetail) -> Vec<ShardSnapshot> {
         let Some(remote) = self.remote.get() else { return Vec::new() };
-        let answers = request_snapshots(remote, detail);
+        let responses = request_snapshots(remote, detail);
         let until = (self.clocks.now)() + SNAPSHOT_TIMEOUT;
         let mut found = Vec::new();
         while found.len() < remote.shards() {
             let left = until.saturating_duration_since((self.clocks.now)());
-            match answers.recv_timeout(left) {
+            match responses.recv_timeout(left) {
                 Ok(snapshot) => found.push(snapshot),
                 Err(_) => break,
             }
@@ -244,11 +244,11 @@ impl ShardQuerier {
 
 /// Asks every shard for a snapshot. The answers arrive in any order.
 pub(crate) fn request_snapshots(remote: &ShardSender<ShardQuery>, detail: MetricsDetail) -> Receiver<ShardSnapshot> {
-    let (to, answers) = channel();
+    let (to, responses) = channel();
     for shard in ShardId::all(remote.shards()) {
         remote.post(shard, ShardQuery::Snapshot { detail, to: to.clone() });
     }
-    answers
+    responses
 }
 
 fn answer_of(verdict: &HealthVerdict) -> EndpointResponse {

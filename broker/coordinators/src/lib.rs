@@ -36,7 +36,7 @@ pub use settings::{group_config, share_config, transaction_config};
 pub use txn::TxnMarkers;
 
 /// The memory limit, in bytes, of the response for one id or for all ids of one request.
-pub const ANSWER_BYTES_MAX: usize = 64 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Identifies a request that waits for a coordinator; each is answered exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -10,7 +10,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use crate::group::{self, GroupCoordinator};
 use crate::memory::CoordinatorMemory;
 use crate::replay::{ReplayOutcome, ReplayTarget, UnreadableRecord};
-use crate::request::wrong_answer;
+use crate::request::wrong_response;
 use crate::share::coordinator::{ShareCoordinatorContext, ShareStates};
 use crate::share::state::{ShareKey, StateError, StateRequest, StateResult};
 use crate::txn::{self, TxnMarkers, TransactionCoordinator};
@@ -61,15 +61,15 @@ impl CoordinatorEvent {
 
     /// The kind of query that this event is, if it changes nothing.
     pub fn query(&self) -> Option<QueryKind> {
-        use group::GroupEvent::{ConsumerDescribe, Describe, Fetch, List};
+        use group::GroupEvent::{ConsumerDescribe, DescribeGroup, FetchOffsets, ListGroups};
         match self {
             CoordinatorEvent::Group(group::GroupEvent::Streams(group::streams::StreamsGroupEvent::Describe(..))) => {
                 Some(QueryKind::Lookup)
             }
-            CoordinatorEvent::Group(List(..)) | CoordinatorEvent::Transaction(txn::TxnEvent::List(..)) => {
+            CoordinatorEvent::Group(ListGroups(..)) | CoordinatorEvent::Transaction(txn::TxnEvent::List(..)) => {
                 Some(QueryKind::List)
             }
-            CoordinatorEvent::Group(Describe(..) | ConsumerDescribe(..) | Fetch(..))
+            CoordinatorEvent::Group(DescribeGroup(..) | ConsumerDescribe(..) | FetchOffsets(..))
             | CoordinatorEvent::Share(_, _, StateRequest::Summary)
             | CoordinatorEvent::Transaction(txn::TxnEvent::Describe(..)) => Some(QueryKind::Lookup),
             CoordinatorEvent::Group(group::GroupEvent::Share(it)) if it.is_query() => Some(QueryKind::Lookup),
@@ -114,11 +114,11 @@ impl CoordinatorResponse {
     }
 
     /// The response of a share coordinator, or the error that kept it from answering.
-    pub fn state_result(answer: Result<CoordinatorResponse, ErrorCode>) -> StateResult {
-        match answer {
+    pub fn state_result(response: Result<CoordinatorResponse, ErrorCode>) -> StateResult {
+        match response {
             Ok(CoordinatorResponse::Share(result)) => result,
             Ok(CoordinatorResponse::Group(_) | CoordinatorResponse::Transaction(_)) => {
-                wrong_answer("StateRequest")
+                wrong_response("StateRequest")
             }
             Err(code) => Err(StateError { code, message: None }),
         }
@@ -149,7 +149,7 @@ pub enum CoordinatorCommand {
         /// The request to answer.
         to: RequestTicket,
         /// The response.
-        answer: CoordinatorResponse,
+        response: CoordinatorResponse,
     },
     /// Markers go to the partitions of a transaction.
     WriteMarkers(TxnMarkers),
@@ -224,7 +224,7 @@ impl CoordinatorMachine {
 
     /// Whether the event may be answered only after a [`group::GroupEvent::ConfirmLeadership`].
     pub fn needs_confirmed_leadership(&self, event: &CoordinatorEvent) -> bool {
-        let CoordinatorEvent::Group(group::GroupEvent::Fetch(_, fetch)) = event else { return false };
+        let CoordinatorEvent::Group(group::GroupEvent::FetchOffsets(_, fetch)) = event else { return false };
         let group_id = &fetch.group.group_id;
         fetch.require_stable && self.groups().is_some_and(|it| it.uses_transactions(group_id))
     }
@@ -289,8 +289,8 @@ impl CoordinatorMachine {
             (CoordinatorState::Shares(shares), CoordinatorEvent::Share(to, key, request)) => {
                 let env = ShareCoordinatorContext { clock, end_offset, topics: &topics };
                 let (record, result) = shares.request(env, &key, request);
-                let reply = CoordinatorCommand::Respond { to, answer: CoordinatorResponse::Share(result) };
-                of_shares(record.as_slice(), Some(reply))
+                let command = CoordinatorCommand::Respond { to, response: CoordinatorResponse::Share(result) };
+                of_shares(record.as_slice(), Some(command))
             }
             (CoordinatorState::Shares(shares), CoordinatorEvent::SharedTopicsDeleted(topics)) => {
                 of_shares(&shares.topics_deleted(&topics), None)
@@ -314,7 +314,7 @@ impl CoordinatorMachine {
         let mut decision = self.step(event, context);
         assert!(decision.records.is_empty(), "a query changes nothing");
         match decision.commands.pop() {
-            Some(CoordinatorCommand::Respond { answer, .. }) => answer,
+            Some(CoordinatorCommand::Respond { response, .. }) => response,
             other => unreachable!("a query is answered at once, not with {other:?}"),
         }
     }
@@ -391,7 +391,7 @@ fn of_groups(mut output: group::GroupOutput, clock: ClockReadings) -> Coordinato
     let commands = commands.into_iter().map(|command| match command {
         group::GroupCommand::CreateTopics(creation) => CoordinatorCommand::CreateTopics(creation),
         group::GroupCommand::Respond { to, response } => {
-            CoordinatorCommand::Respond { to, answer: CoordinatorResponse::Group(response) }
+            CoordinatorCommand::Respond { to, response: CoordinatorResponse::Group(response) }
         }
         group::GroupCommand::CallState(call) => CoordinatorCommand::CallState(call),
     });
@@ -404,7 +404,7 @@ fn of_transactions(mut output: txn::TxnOutput, clock: ClockReadings) -> Coordina
     let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
     let commands = commands.into_iter().map(|command| match command {
         txn::TxnCommand::Respond { to, response } => {
-            CoordinatorCommand::Respond { to, answer: CoordinatorResponse::Transaction(response) }
+            CoordinatorCommand::Respond { to, response: CoordinatorResponse::Transaction(response) }
         }
         txn::TxnCommand::WriteMarkers(markers) => CoordinatorCommand::WriteMarkers(markers),
     });

@@ -31,10 +31,10 @@ pub trait TypedRequest: 'static {
     ///
     /// # Panics
     /// If the answer belongs to another type of request.
-    fn response(answer: CoordinatorResponse) -> Self::Response;
+    fn response(response: CoordinatorResponse) -> Self::Response;
 }
 
-pub(crate) fn wrong_answer(request: &str) -> ! {
+pub(crate) fn wrong_response(request: &str) -> ! {
     panic!("a coordinator has answered {request} with the response to another request")
 }
 
@@ -53,13 +53,13 @@ macro_rules! pairs {
                 CoordinatorRequest::$coordinator(Box::new(|to| $event(to, self).into()))
             }
 
-            fn response(answer: CoordinatorResponse) -> $response {
-                if let CoordinatorResponse::$coordinator(inner) = answer
+            fn response(outcome: CoordinatorResponse) -> $response {
+                if let CoordinatorResponse::$coordinator(inner) = outcome
                     $(&& let $variant(inner) = inner)+
                 {
                     return inner;
                 }
-                wrong_answer(stringify!($request))
+                wrong_response(stringify!($request))
             }
         }
     )+};
@@ -69,29 +69,29 @@ pairs! {
     CoordinatorKind::Groups, Group;
 
     group::JoinGroup => join_group::JoinGroupResponse:
-        group::GroupEvent::Join, group::GroupResponse::Join;
+        group::GroupEvent::JoinGroup, group::GroupResponse::JoinGroup;
     group::SyncGroup => sync_group::SyncGroupResponse:
         group::GroupEvent::Sync, group::GroupResponse::Sync;
     group::ClassicHeartbeat => heartbeat::HeartbeatResponse:
-        group::GroupEvent::Heartbeat, group::GroupResponse::Heartbeat;
+        group::GroupEvent::ClassicHeartbeat, group::GroupResponse::ClassicHeartbeat;
     group::LeaveGroup => leave_group::LeaveGroupResponse:
-        group::GroupEvent::Leave, group::GroupResponse::Leave;
+        group::GroupEvent::LeaveGroup, group::GroupResponse::LeaveGroup;
     group::ConsumerHeartbeat => consumer_group_heartbeat::ConsumerGroupHeartbeatResponse:
         group::GroupEvent::ConsumerHeartbeat, group::GroupResponse::ConsumerHeartbeat;
     group::ConsumerDescribe => consumer_group_describe::DescribedGroup:
         group::GroupEvent::ConsumerDescribe, group::GroupResponse::ConsumerDescribe;
     group::CommitOffsets => offset_commit::OffsetCommitResponse:
-        group::GroupEvent::Commit, group::GroupResponse::Commit;
+        group::GroupEvent::CommitOffsets, group::GroupResponse::CommitOffsets;
     group::TxnCommit => txn_offset_commit::TxnOffsetCommitResponse:
         group::GroupEvent::TxnCommit, group::GroupResponse::TxnCommit;
     group::FetchOffsets => offset_fetch::OffsetFetchResponseGroup:
-        group::GroupEvent::Fetch, group::GroupResponse::Fetch;
+        group::GroupEvent::FetchOffsets, group::GroupResponse::FetchOffsets;
     group::ListGroups => list_groups::ListGroupsResponse:
-        group::GroupEvent::List, group::GroupResponse::List;
+        group::GroupEvent::ListGroups, group::GroupResponse::ListGroups;
     group::DescribeGroup => describe_groups::DescribedGroup:
-        group::GroupEvent::Describe, group::GroupResponse::Describe;
+        group::GroupEvent::DescribeGroup, group::GroupResponse::DescribeGroup;
     group::DeleteGroup => delete_groups::DeletableGroupResult:
-        group::GroupEvent::Delete, group::GroupResponse::Delete;
+        group::GroupEvent::DeleteGroup, group::GroupResponse::DeleteGroup;
     group::DeleteOffsets => offset_delete::OffsetDeleteResponse:
         group::GroupEvent::DeleteOffsets, group::GroupResponse::DeleteOffsets;
 

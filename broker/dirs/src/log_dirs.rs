@@ -89,7 +89,7 @@ pub struct CrossDiskPermit {
 
 impl LogDir {
     /// The bytes that the volume can take until only `free_share` of it is free.
-    pub fn room(&self, free_share: f64) -> u64 {
+    pub fn available(&self, free_share: f64) -> u64 {
         let space = self.space.metrics();
         space.free_bytes.saturating_sub((free_share * space.total_bytes as f64) as u64)
     }
@@ -209,7 +209,7 @@ impl LogDirs {
         let usable: Vec<_> = usable.map(|(at, dir)| (drawbacks(dir), at)).collect();
         let fewest = usable.iter().min()?.0;
         let candidate =
-            |dir: DirIndex| CandidateDir { dir, room_bytes: self.open[dir].room(FREE_SHARE_MIN) };
+            |dir: DirIndex| CandidateDir { dir, headroom_bytes: self.open[dir].available(FREE_SHARE_MIN) };
         let best: Vec<_> =
             usable.iter().filter(|it| it.0 == fewest).map(|it| candidate(it.1)).collect();
         let topic = sources.image.topic(topic_partition.topic).map_or("", |it| &it.name);

@@ -311,7 +311,7 @@ impl<T> IoScheduler<T> {
     /// When a request that arrived at `since` may start; `None` if only after a completion.
     fn ready_at(&self, now: Instant, class: IoClass, since: Instant) -> Option<Instant> {
         let in_flight = |class: IoClass| self.accounts[class as usize].in_flight;
-        let has_room = match class {
+        let has_capacity = match class {
             IoClass::Commit => in_flight(class) < COMMITS_MAX,
             IoClass::Behind | IoClass::CatchUp => true,
             IoClass::Load | IoClass::Read => {
@@ -328,7 +328,7 @@ impl<T> IoScheduler<T> {
             && self.volume.must_yield()
             && begun_at.is_some_and(|at| now < at + WAIT_MAX);
         let earliest = if yields { self.next_poll(now) } else { now };
-        has_room.then(|| earliest.max(paused_until.map_or(now, |it| it.min(since + WAIT_MAX))))
+        has_capacity.then(|| earliest.max(paused_until.map_or(now, |it| it.min(since + WAIT_MAX))))
     }
 
     /// Notes that the shard writes records, to a segment or to a journal.

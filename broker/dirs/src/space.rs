@@ -115,8 +115,8 @@ impl DiskSpace {
     }
 
     /// Measures whether the cleaner may go on writing; blocks.
-    pub fn has_room_for_cleaner(&self) -> bool {
-        self.usage().is_none_or(|usage| usage.has_room_for_cleaner())
+    pub fn has_space_for_cleaner(&self) -> bool {
+        self.usage().is_none_or(|usage| usage.has_space_for_cleaner())
     }
 
     /// Gives up the whole reserve if the volume is nearly full, before a start or a stop; blocks.

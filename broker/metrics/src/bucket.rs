@@ -43,9 +43,9 @@ pub struct BucketTraffic {
 
 impl BucketTraffic {
     /// Counts a request that has ended. A missing key or a failed condition is not an error.
-    pub fn count(&self, asked: BucketRequestInfo, answer: &BucketResult) {
+    pub fn count(&self, asked: BucketRequestInfo, response: &BucketResult) {
         self.requests[asked.kind].fetch_add(1, Relaxed);
-        let (counter, amount) = match answer {
+        let (counter, amount) = match response {
             Ok(BucketResponse::Object(bytes, _)) => (&self.received_bytes, bytes.len()),
             Err(BucketError::Failed(_)) => (&self.errors[asked.kind], 1),
             _ => (&self.sent_bytes, asked.bytes),

@@ -218,8 +218,8 @@ fn lags(text: &mut PrometheusText, listed: &Listed<'_>) {
 }
 
 /// Writes the offset and the lag of each partition under the names of kafka_exporter, in at most
-/// `room` series. The partitions with the largest lag come first.
-fn partitions(text: &mut PrometheusText, listed: &Listed<'_>, room: usize) {
+/// `available` series. The partitions with the largest lag come first.
+fn partitions(text: &mut PrometheusText, listed: &Listed<'_>, available: usize) {
     let mut all = Vec::new();
     for (id, (_, topics)) in listed {
         for TopicProgress { topic, partitions, .. } in topics {
@@ -227,9 +227,9 @@ fn partitions(text: &mut PrometheusText, listed: &Listed<'_>, room: usize) {
         }
     }
     let help = "Partitions of listed groups that have no series, because of --group-series.";
-    text.gauge("ringlog_group_partitions_not_listed", help, all.len().saturating_sub(room / 2));
+    text.gauge("ringlog_group_partitions_not_listed", help, all.len().saturating_sub(available / 2));
     all.sort_by_key(|(.., (_, _, lag))| Reverse(*lag));
-    all.truncate(room / 2);
+    all.truncate(available / 2);
     let mut family = |name, help, figure: fn(&PartitionProgress) -> Option<i64>| {
         text.family(name, MetricKind::Gauge, help);
         for (id, topic, partition) in &all {

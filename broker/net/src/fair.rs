@@ -90,8 +90,8 @@ impl<C: Copy> RoundRobin<C> {
 
     /// The connection that gets the next share, if the turn's budget allows one.
     pub fn next_turn(&mut self) -> Option<C> {
-        let has_room = self.frames < ROTATION_FRAMES && self.bytes < ROTATION_BYTES;
-        if has_room { self.waiting.pop_front() } else { None }
+        let has_capacity = self.frames < ROTATION_FRAMES && self.bytes < ROTATION_BYTES;
+        if has_capacity { self.waiting.pop_front() } else { None }
     }
 
     /// Charges the last share to the turn's budget.

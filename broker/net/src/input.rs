@@ -49,7 +49,7 @@ pub struct RequestMemory {
     /// The other connections that have begun an oversized request.
     waiting_oversized: WaitQueue<ConnId>,
     /// The number of requests whose records have a separate receive chunk.
-    pub landings: usize,
+    pub receive_chunks: usize,
     /// Bytes reserved for resumed connections to complete their requests.
     reserved: FairShare<ClientIdentity>,
 }
@@ -123,7 +123,7 @@ impl RequestMemory {
     /// Releases the input accounting of a closed connection.
     pub fn left(&mut self, conn: ConnId, session: &ClientSession<Slice>) {
         self.bytes -= session.input_bytes();
-        self.landings -= usize::from(session.landed.is_some());
+        self.receive_chunks -= usize::from(session.pooled.is_some());
         self.end_turn(conn, session);
         self.waiting.remove(&session.client(), conn);
         self.waiting_oversized.remove(&session.client(), conn);
@@ -161,12 +161,12 @@ impl RequestMemory {
         let conn = self.waiting.front()?;
         let missing = sessions.get(&conn).map_or(0, ClientSession::missing_bytes);
         let reserved = self.reserved.total();
-        let has_room = if is_first {
+        let has_capacity = if is_first {
             reserved + missing <= 3 * budget
         } else {
             self.held(sessions, stashed) + reserved + missing <= 2 * budget
         };
-        if reserved > 0 && !has_room {
+        if reserved > 0 && !has_capacity {
             return None;
         }
         if let Some(session) = sessions.get_mut(&conn) {
@@ -192,7 +192,7 @@ impl RequestMemory {
             let is_oversized = self.oversized == Some(*conn);
             // A client can also keep its turn behind a long fetch, or behind unread responses.
             let keeps_turn = (session.reserved > 0 || is_oversized)
-                && session.stalled == Some(StallReason::Replies)
+                && session.stalled == Some(StallReason::Responses)
                 && (session.is_held() || !session.is_saturated());
             let is_up_to_client = session.stalled.is_none() || keeps_turn;
             let expected = if is_oversized {

@@ -62,7 +62,7 @@ enum ResponseSlot<S> {
     Waiting(InFlightRequest),
     /// The reply, or `None` for a Produce with acks = 0, and the bytes that it counts as queued.
     Ready {
-        reply: Option<EncodedResponse<S>>,
+        response: Option<EncodedResponse<S>>,
         bytes: usize,
         started: InFlightRequest,
     },
@@ -73,7 +73,7 @@ enum ResponseSlot<S> {
 pub enum StallReason {
     /// The limit on requests in flight or on queued replies is reached, or a request with
     /// a possibly large reply, such as a fetch, is unanswered.
-    Replies,
+    Responses,
     /// The request needs something that is scarce; see `node::clients::waiting`.
     Resource(ExhaustedResource),
     /// The request has records for this congested topic.
@@ -103,7 +103,7 @@ pub struct PooledRequestPart {
     /// The part's size.
     pub bytes: usize,
     /// The part, once it has arrived.
-    pub landing: Option<ReceiveChunk>,
+    pub receive_chunk: Option<ReceiveChunk>,
 }
 
 /// The bytes that were encoded for a connection's replies since it last had nothing to send.
@@ -166,7 +166,7 @@ pub struct ClientSession<S> {
     /// The frames and bytes that the connection has used in the current turn.
     pub share: ConnectionShare,
     /// The part of the first buffered request that is not in `input`.
-    pub landed: Option<PooledRequestPart>,
+    pub pooled: Option<PooledRequestPart>,
     /// Why the connection's requests are held back, if they are.
     pub stalled: Option<StallReason>,
     /// No request is read any more; the connection closes when its replies are out.
@@ -200,7 +200,7 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
             input: Vec::new(),
             handled: 0,
             copied: 0,
-            landed: None,
+            pooled: None,
             share: ConnectionShare::default(),
             slots: VecDeque::new(),
             first: 0,
@@ -258,13 +258,13 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
     }
 
     /// The bytes of the first buffered request that were received into a separate chunk.
-    pub fn landed_bytes(&self) -> usize {
-        self.landed.as_ref().map_or(0, |part| part.bytes)
+    pub fn pooled_bytes(&self) -> usize {
+        self.pooled.as_ref().map_or(0, |part| part.bytes)
     }
 
     /// The body of the first buffered request, if all of it was received into a separate chunk.
-    pub fn landed_body(&self) -> Option<&[u8]> {
-        self.landed.as_ref().filter(|part| part.is_body)?.landing.as_deref()
+    pub fn pooled_body(&self) -> Option<&[u8]> {
+        self.pooled.as_ref().filter(|part| part.is_body)?.receive_chunk.as_deref()
     }
 
     /// Bytes that the first frame held lacks; 0 if it is whole, or its size is invalid.
@@ -367,7 +367,7 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
     pub fn started(&self, key: i16, frame: &[u8], now: Instant, now_ms: i64) -> InFlightRequest {
         // Two readings that differ by 1 ms may be only microseconds apart.
         let held_ms = u32::try_from(now_ms - self.active_ms - 1).unwrap_or(0);
-        InFlightRequest { key, at: now, held_ms, bytes: (frame.len() + self.landed_bytes()) as u32 }
+        InFlightRequest { key, at: now, held_ms, bytes: (frame.len() + self.pooled_bytes()) as u32 }
     }
 
     /// Registers a new request. Returns the sequence number with which it must be answered.
@@ -381,16 +381,16 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
 
     /// Stores the reply to request `sequence`; `None` means that nothing is sent. Returns the value
     /// that was passed to [`ClientSession::begin`].
-    pub fn answer(&mut self, sequence: u64, reply: Option<EncodedResponse<S>>) -> InFlightRequest {
+    pub fn respond(&mut self, sequence: u64, response: Option<EncodedResponse<S>>) -> InFlightRequest {
         self.blocking_request.take_if(|it| *it == sequence);
         let index = sequence.checked_sub(self.first).expect("a request is answered once");
         // The oldest request's reply is sent at once, so it does not count as queued.
-        let bytes = if index == 0 { 0 } else { reply.as_ref().map_or(0, EncodedResponse::size) };
+        let bytes = if index == 0 { 0 } else { response.as_ref().map_or(0, EncodedResponse::size) };
         self.ready_bytes += bytes;
         let slot = &mut self.slots[usize::try_from(index).expect("a small index")];
         let ResponseSlot::Waiting(started) = *slot else { panic!("a request is answered once") };
         self.unanswered_bytes -= started.bytes as usize;
-        *slot = ResponseSlot::Ready { reply, bytes, started };
+        *slot = ResponseSlot::Ready { response, bytes, started };
         started
     }
 
@@ -415,8 +415,8 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         while let Some(&ResponseSlot::Ready { bytes, .. }) = self.slots.front() {
             self.first += 1;
             self.ready_bytes -= bytes;
-            if let Some(ResponseSlot::Ready { reply: Some(reply), .. }) = self.slots.pop_front() {
-                return Some(reply);
+            if let Some(ResponseSlot::Ready { response: Some(response), .. }) = self.slots.pop_front() {
+                return Some(response);
             }
         }
         None
@@ -436,7 +436,7 @@ mod tests {
         InFlightRequest { key: 0, at: Instant::now(), held_ms: 0, bytes: 0 }
     }
 
-    fn reply(n: u8) -> Option<EncodedResponse<&'static [u8]>> {
+    fn response_of(n: u8) -> Option<EncodedResponse<&'static [u8]>> {
         Some(EncodedResponse { splices: vec![(1, &[0; 9])], ..EncodedResponse::from(vec![n]) })
     }
 
@@ -456,7 +456,7 @@ mod tests {
         s.begin(half);
         let second = s.begin(half);
         assert!(s.is_saturated());
-        s.answer(second, None);
+        s.respond(second, None);
         assert!(!s.is_saturated());
     }
 
@@ -466,14 +466,14 @@ mod tests {
         let a = s.begin(started());
         let b = s.begin(started());
         let c = s.begin(started());
-        s.answer(c, reply(3));
+        s.respond(c, response_of(3));
         assert!(s.next_response().is_none());
         assert_eq!(s.ready_bytes(), 10, "it waits for an earlier one");
-        s.answer(a, reply(1));
+        s.respond(a, response_of(1));
         assert_eq!(s.next_response().unwrap().bytes, [1]);
         assert!(s.next_response().is_none());
         assert_eq!(s.ready_bytes(), 10);
-        s.answer(b, None);
+        s.respond(b, None);
         assert_eq!(s.next_response().unwrap().bytes, [3], "silence takes a turn but no bytes");
         assert_eq!((s.inflight(), s.ready_bytes()), (0, 0));
     }

@@ -31,7 +31,7 @@
 //! journal writes its segment at once. With acks = all, the acknowledgement also waits for the
 //! in-sync replicas.
 //!
-//! A large request may *land*: it is received straight into pool memory (`clients/landing.rs`),
+//! A large request may be received straight into pool memory (`clients/direct_receive.rs`),
 //! which a log can adopt, or another shard can read, without a copy.
 #![forbid(unsafe_code)]
 

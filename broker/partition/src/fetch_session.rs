@@ -334,7 +334,7 @@ impl FetchSessionCache {
         let topics = asked.chunk_by(|a, b| a.0 == b.0).map(|run| topic_bytes(&run[0].1));
         let bytes = topics.sum::<usize>() + asked.len() * PARTITION_BYTES;
         if has_overlong_name(&asked)
-            || !self.make_room(now_ms, owner, bytes)
+            || !self.reclaim_memory(now_ms, owner, bytes)
             || !self.free_slot(now_ms, owner, asked.len())
         {
             return None;
@@ -382,7 +382,7 @@ impl FetchSessionCache {
     /// because they do not report their changes to this shard yet.
     pub fn adopt(&mut self, now_ms: i64, mut session: FetchSession) {
         if !self.contains(session.id)
-            && self.make_room(now_ms, session.owner, session.bytes)
+            && self.reclaim_memory(now_ms, session.owner, session.bytes)
             && self.free_slot(now_ms, session.owner, session.count())
         {
             for session_index in 0..session.entries.len() as u32 {
@@ -393,7 +393,7 @@ impl FetchSessionCache {
     }
 
     /// Evicts idle sessions to make room for `size` more bytes.
-    fn make_room(&mut self, now_ms: i64, owner: SessionOwner, size: usize) -> bool {
+    fn reclaim_memory(&mut self, now_ms: i64, owner: SessionOwner, size: usize) -> bool {
         while self.bytes + size > self.bytes_max {
             let freed: usize = self.yielding(now_ms, owner).map(|(_, it)| it.bytes).sum();
             match self.evictable(now_ms, owner) {
@@ -512,7 +512,7 @@ impl FetchSessionCache {
         let is_empty = session.count() == 0;
         let owner = session.owner;
         self.bytes = self.bytes + session.bytes - before;
-        if is_empty || has_overlong_name(asked) || !self.make_room(now_ms, owner, 0) {
+        if is_empty || has_overlong_name(asked) || !self.reclaim_memory(now_ms, owner, 0) {
             self.remove(key);
             return false;
         }

@@ -59,7 +59,7 @@ impl<O: Ord + Clone, R> RefusalTable<O, R> {
             self.count += 1;
         }
         if self.count > REFUSALS_MAX {
-            self.make_room();
+            self.reclaim_memory();
         }
     }
 
@@ -81,17 +81,17 @@ impl<O: Ord + Clone, R> RefusalTable<O, R> {
 
     /// Cuts the owners down to equal shares of [`REFUSALS_KEPT`].
     #[cold]
-    fn make_room(&mut self) {
+    fn reclaim_memory(&mut self) {
         let mut smallest_first = Vec::from_iter(&mut self.by_owner);
         smallest_first.sort_by_key(|(_, own)| own.len());
         self.overflowed = smallest_first.last().map(|(owner, _)| O::clone(owner));
 
         // What an owner does not need of its share goes to the larger ones.
         let owners = smallest_first.len();
-        let mut room = REFUSALS_KEPT;
+        let mut available = REFUSALS_KEPT;
         for (served, (_, own)) in smallest_first.into_iter().enumerate() {
-            keep_latest(own, room / (owners - served));
-            room -= own.len();
+            keep_latest(own, available / (owners - served));
+            available -= own.len();
         }
         self.shrink();
     }

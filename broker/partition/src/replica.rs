@@ -396,11 +396,11 @@ impl<M: ChunkAllocator> Partition<M> {
     }
 
     /// Appends a client's batch without a copy: it was received into a chunk, at the position given
-    /// by [`Log::lands_at`].
+    /// by [`Log::position_in_block`].
     ///
     /// # Errors
     /// As [`Partition::append`].
-    pub fn append_landed(
+    pub fn append_in_place(
         &mut self,
         now_ms: i64,
         header: &BatchHeader,
@@ -410,7 +410,7 @@ impl<M: ChunkAllocator> Partition<M> {
             return Err(ErrorCode::InvalidTxnState);
         }
         self.check_leader()?;
-        let appended = self.log.append_landed(now_ms, header, self.leader_epoch, make);
+        let appended = self.log.append_in_place(now_ms, header, self.leader_epoch, make);
         self.appended(header, appended)
     }
 

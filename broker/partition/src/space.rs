@@ -52,7 +52,7 @@ impl VolumeUsage {
 
     /// Whether a cleaned segment may grow. The cleaner leaves the last part of the margin to
     /// offsets and metadata.
-    pub fn has_room_for_cleaner(&self) -> bool {
+    pub fn has_space_for_cleaner(&self) -> bool {
         self.free >= self.reserve_max() / 4
     }
 

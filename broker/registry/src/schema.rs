@@ -106,7 +106,7 @@ pub struct SchemaMetadata {
 pub struct Schema {
     /// The language of the text.
     #[serde(rename = "schemaType", default, deserialize_with = "or_default")]
-    #[serde(skip_serializing_if = "Format::is_avro")]
+    #[serde(skip_serializing_if = "SchemaFormat::is_avro")]
     pub format: SchemaFormat,
     /// The schemas that the text uses directly.
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]

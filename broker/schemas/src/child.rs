@@ -60,17 +60,17 @@ pub fn serve() -> io::Result<()> {
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     limit(Resource::Core, 0)?;
     limit(Resource::Data, MEMORY_BYTES_MAX)?;
-    let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(answer_jobs)?;
+    let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(serve_jobs)?;
     thread.join().map_err(|_| io::Error::other("a job has panicked"))?
 }
 
-fn answer_jobs() -> io::Result<()> {
+fn serve_jobs() -> io::Result<()> {
     let mut slots = Vec::new();
     for line in io::stdin().lines() {
         let used_seconds = clock_gettime(ClockId::ProcessCPUTime).tv_sec as u64;
         limit(Resource::Cpu, used_seconds + CPU_SECONDS_MAX)?;
-        let answer = run(serde_json::from_str(&line?)?, &mut slots);
-        writeln!(io::stdout(), "{}", serde_json::to_string(&answer)?)?;
+        let response = run(serde_json::from_str(&line?)?, &mut slots);
+        writeln!(io::stdout(), "{}", serde_json::to_string(&response)?)?;
     }
     Ok(())
 }

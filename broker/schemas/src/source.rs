@@ -102,7 +102,7 @@ impl ReferenceWalk<'_> {
 
 /// What a registry has answered about schemas, and its recent failures.
 pub(crate) struct SchemaCache<T> {
-    answers: HashMap<SchemaName, T>,
+    responses: HashMap<SchemaName, T>,
     bytes_of: fn(&T) -> usize,
     bytes: usize,
     failures: Vec<LookupFailure>,
@@ -116,7 +116,7 @@ struct LookupFailure {
 
 impl<T: Clone> SchemaCache<T> {
     pub fn new(bytes_of: fn(&T) -> usize) -> Self {
-        SchemaCache { answers: HashMap::new(), bytes_of, bytes: 0, failures: Vec::new() }
+        SchemaCache { responses: HashMap::new(), bytes_of, bytes: 0, failures: Vec::new() }
     }
 
     /// Returns what is remembered about a schema, or else calls `fetch`.
@@ -126,8 +126,8 @@ impl<T: Clone> SchemaCache<T> {
         now: Instant,
         fetch: impl FnOnce() -> Result<T, SourceError>,
     ) -> Result<T, SourceError> {
-        if let Some(answer) = self.answers.get(&name) {
-            return Ok(answer.clone());
+        if let Some(response) = self.responses.get(&name) {
+            return Ok(response.clone());
         }
         self.failures.retain(|it| now < it.until);
         let applies = |it: &&LookupFailure| it.name == name || matches!(it.error, SourceError::Down(_));
@@ -136,20 +136,20 @@ impl<T: Clone> SchemaCache<T> {
         } else if self.failures.len() >= FAILURES_MAX {
             return Err(SourceError::Refused("too many other ids were unknown".into()));
         }
-        let answer =
+        let response =
             fetch().inspect_err(|error| self.refuse(name, error.clone(), now + FAILURE_TIME))?;
         if self.bytes > CACHE_BYTES_MAX {
-            self.answers.clear();
+            self.responses.clear();
             self.bytes = 0;
         }
-        self.bytes += ENTRY_BYTES + (self.bytes_of)(&answer);
-        self.answers.insert(name, answer.clone());
-        Ok(answer)
+        self.bytes += ENTRY_BYTES + (self.bytes_of)(&response);
+        self.responses.insert(name, response.clone());
+        Ok(response)
     }
 
     /// Answers with `error` for this schema until the given time.
     pub fn refuse(&mut self, name: SchemaName, error: SourceError, until: Instant) {
-        self.answers.remove(&name);
+        self.responses.remove(&name);
         self.failures.push(LookupFailure { name, error, until });
     }
 }
@@ -165,7 +165,7 @@ mod tests {
             (Err(SourceError::Unknown), [FAILURES_MAX, 0, FAILURES_MAX]),
             (Err(SourceError::Down("timeout".into())), [1, 0, 1]),
         ];
-        for (answer, expected) in cases {
+        for (response, expected) in cases {
             let mut cache = SchemaCache::<()>::new(|_| 0);
             let start = now();
             let requests = [start, start + FAILURE_TIME / 2, start + FAILURE_TIME].map(|time| {
@@ -173,13 +173,13 @@ mod tests {
                 for id in 0..100 {
                     let found = cache.get(SchemaName::Id(SchemaId(id)), time, || {
                         count += 1;
-                        answer.clone()
+                        response.clone()
                     });
-                    assert_eq!(found.is_ok(), answer.is_ok());
+                    assert_eq!(found.is_ok(), response.is_ok());
                 }
                 count
             });
-            assert_eq!(requests, expected, "{answer:?}");
+            assert_eq!(requests, expected, "{response:?}");
         }
     }
 }

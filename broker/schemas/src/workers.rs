@@ -30,7 +30,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// A child ends when it has had no job for this long.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// The most bytes of a child's answer.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 /// A child drops its loaded schemas when their texts exceed this many bytes.
 const LOADED_BYTES_MAX: usize = 2 << 20;
 /// The most schemas that a child keeps. Each one in Protobuf has a copy of its standard imports.
@@ -203,9 +203,9 @@ impl WorkerProcess {
     }
 
     fn ask<T: DeserializeOwned>(&mut self, job: &WorkerJob<'_>) -> Result<T, Error> {
-        let answer: Result<T, InvalidInput> = self.exchange(job).map_err(|_| Error::Limit)?;
+        let response: Result<T, InvalidInput> = self.exchange(job).map_err(|_| Error::Limit)?;
         self.used_at = now();
-        Ok(answer?)
+        Ok(response?)
     }
 
     fn exchange<T: DeserializeOwned>(&mut self, job: &WorkerJob<'_>) -> io::Result<T> {
@@ -213,9 +213,9 @@ impl WorkerProcess {
         line.push(b'\n');
         self.socket.get_mut().write_all(&line)?;
         line.clear();
-        self.socket.by_ref().take(ANSWER_BYTES_MAX).read_until(b'\n', &mut line)?;
-        let answer = line.strip_suffix(b"\n").ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok(serde_json::from_slice(answer)?)
+        self.socket.by_ref().take(RESPONSE_BYTES_MAX).read_until(b'\n', &mut line)?;
+        let response = line.strip_suffix(b"\n").ok_or(io::ErrorKind::UnexpectedEof)?;
+        Ok(serde_json::from_slice(response)?)
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, random_uuid};
 use ringlog_metadata::cluster::admission::JoiningBroker;
-use ringlog_metadata::cluster::survey::{RetentionReports, SURVEY_FILE};
+use ringlog_metadata::cluster::retention_check::{RetentionReports, RETENTION_REPORTS_FILE};
 use ringlog_metadata::{MetadataImage, ids, tiering};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::several::DIRECTORIES;
@@ -30,7 +30,7 @@ pub(super) struct DataDirContents {
     /// Whether an Apache broker has run on it and Ringlog never has.
     pub is_takeover: bool,
     /// What the other brokers have told in earlier runs.
-    pub answers: RetentionReports,
+    pub responses: RetentionReports,
     /// Whether Ringlog has formatted the directory for a controller, so it must have a metadata
     /// log.
     pub has_own_log: bool,
@@ -100,8 +100,8 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         }
     };
     checked?;
-    let answers = RetentionReports::parse(&read(data, SURVEY_FILE)?.unwrap_or_default())
-        .map_err(|why| DataDirError::Damaged { file: SURVEY_FILE, why: why.to_string() })?;
+    let responses = RetentionReports::parse(&read(data, RETENTION_REPORTS_FILE)?.unwrap_or_default())
+        .map_err(|why| DataDirError::Damaged { file: RETENTION_REPORTS_FILE, why: why.to_string() })?;
     // `kafka-storage format` may put a first snapshot on a new disk.
     let is_only_formatted = has_log
         && found.partitions.is_empty()
@@ -122,7 +122,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         root,
         found,
         is_takeover,
-        answers,
+        responses,
         has_own_log,
         was_controller,
         moved_from: former.map(|it| it.root.directory),

@@ -238,7 +238,7 @@ fn start_membership(
         data: data.clone(),
         applicant: Some(Arc::new(applicant)),
         is_dry_run,
-        answers: contents.map(|it| it.answers.clone()).unwrap_or_default(),
+        responses: contents.map(|it| it.responses.clone()).unwrap_or_default(),
         // The leader would take a fetch with a voter's ids for that voter's acknowledgement.
         is_controller: config.controller.is_some() || contents.is_some_and(|it| it.was_controller),
         has_bucket: config.has_bucket(),

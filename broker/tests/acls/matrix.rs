@@ -76,12 +76,12 @@ fn clients(number: usize, case: &Case) -> Vec<(String, Ipv4Addr, Vec<AclCreation
 }
 
 /// One client's answers in all versions. A version is listed only if its answer is a new one.
-fn answers(client: &mut Client, scene: &Scene, case: &Case, newest: i16) -> String {
+fn responses(client: &mut Client, scene: &Scene, case: &Case, newest: i16) -> String {
     let versions = case.api.versions().filter(|it| case.versions.contains(it));
     let versions = versions.filter(|it| *it <= newest);
     let mut all: Vec<_> = versions.map(|it| (it, (case.call)(client, scene, it))).collect();
     all.dedup_by(|later, earlier| later.1 == earlier.1);
-    let all = all.iter().map(|(version, answer)| format!("from v{version}: {answer}"));
+    let all = all.iter().map(|(version, response)| format!("from v{version}: {response}"));
     all.collect::<Vec<_>>().join("; ")
 }
 
@@ -109,16 +109,16 @@ fn transcript(addresses: [SocketAddr; 2]) -> Vec<String> {
             scene.prepare(&mut admin, case.api);
             let mut found = Vec::new();
             for (name, host, _) in clients(number, case) {
-                let answers =
-                    answers(&mut connect(host, address), &scene, case, served.max_version);
+                let responses =
+                    responses(&mut connect(host, address), &scene, case, served.max_version);
                 let api = case.api.name;
                 let what = case.what;
-                lines.push(format!("{listener:?} | {api} | {what} | {name} | {answers}"));
-                found.push((name, answers));
+                lines.push(format!("{listener:?} | {api} | {what} | {name} | {responses}"));
+                found.push((name, responses));
             }
             let (_, with_rights) = found.pop().expect("there are clients");
-            for (name, answers) in found.iter().filter(|(name, _)| name.ends_with("denied")) {
-                if *answers == with_rights {
+            for (name, responses) in found.iter().filter(|(name, _)| name.ends_with("denied")) {
+                if *responses == with_rights {
                     lines.push(format!("{} {}: {name} changes nothing", case.api.name, case.what));
                 }
             }

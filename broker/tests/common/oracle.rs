@@ -94,17 +94,17 @@ impl Case {
 /// Summarizes a response as the error name, followed by up to 3 parts: `@offset` if the base offset
 /// is not the usual one (the log end offset `end`, or -1 after an error), `+time` if the response
 /// has a log append time, and the indexes of the records that caused the error.
-pub fn told(answer: &PartitionProduceResponse, end: i64) -> String {
-    let mut text = answer.error_code.name().to_string();
-    let expected = if answer.error_code == ErrorCode::None { end } else { -1 };
-    if answer.base_offset != expected {
-        text += &format!(" @{}", answer.base_offset);
+pub fn told(response: &PartitionProduceResponse, end: i64) -> String {
+    let mut text = response.error_code.name().to_string();
+    let expected = if response.error_code == ErrorCode::None { end } else { -1 };
+    if response.base_offset != expected {
+        text += &format!(" @{}", response.base_offset);
     }
-    if answer.log_append_time_ms >= 0 {
+    if response.log_append_time_ms >= 0 {
         text += " +time";
     }
-    if !answer.record_errors.is_empty() {
-        let records: Vec<_> = answer.record_errors.iter().map(|it| it.batch_index).collect();
+    if !response.record_errors.is_empty() {
+        let records: Vec<_> = response.record_errors.iter().map(|it| it.batch_index).collect();
         text += &format!(" {records:?}");
     }
     text
@@ -116,15 +116,15 @@ pub fn check(target: &Target, topic: &Topic, cases: Vec<Case>) {
     let mut wrong = Vec::new();
     for Case { what, version, records, expected, kafka } in cases {
         let end = client.offset_as(4, topic, 0, -1).offset;
-        let answer = client.produce_as(version, -1, topic, 0, records);
+        let response = client.produce_as(version, -1, topic, 0, records);
         let expected = kafka.filter(|_| target.is_kafka()).unwrap_or(expected);
-        let found = told(&answer, end);
+        let found = told(&response, end);
         // Only Ringlog must send an error message. Kafka sends one for few of these errors.
         let says_why =
-            version < 8 || answer.error_code == ErrorCode::None || answer.error_message.is_some();
+            version < 8 || response.error_code == ErrorCode::None || response.error_message.is_some();
         assert!(says_why || target.is_kafka(), "{what}: refused without a word");
         if found != expected {
-            let why = answer.error_message.unwrap_or_default();
+            let why = response.error_message.unwrap_or_default();
             wrong.push(format!("{what}: {found}, expected {expected}; {why}"));
         }
     }

@@ -157,7 +157,7 @@ impl Node {
         let client = self.process.client();
         let mut longest = Duration::ZERO;
         let mut socket = &client.stream.socket;
-        let mut answers = vec![0; 1 << 20];
+        let mut responses = vec![0; 1 << 20];
         socket.set_nonblocking(true).unwrap();
         let empty_fetch = frame(&api::fetch::API, 4, &mut |_, _| {});
         let mut before = self.shard_cpu();
@@ -167,7 +167,7 @@ impl Node {
                 let is_last = worker.is_finished();
                 socket.write_all(&empty_fetch).expect("the node reads from other clients");
                 std::thread::sleep(Duration::from_millis(2));
-                match socket.read(&mut answers) {
+                match socket.read(&mut responses) {
                     Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => continue,
                     read => assert!(read.unwrap() > 0, "the node serves other clients"),
                 }

@@ -176,7 +176,7 @@ impl Sweep {
                 };
                 let (turn, response) = node.longest_turn(|| exchange(&mut client, &frame));
                 let peak = node.peak_bytes();
-                let answer = response.map(|it| it.len());
+                let outcome = response.map(|it| it.len());
                 let Case { version, shape, .. } = &case;
                 let path = case.path.join(".");
                 let api = row.api.name;
@@ -184,7 +184,7 @@ impl Sweep {
                 let mib = peak >> 20;
                 let line = format!(
                     "{ms} ms, {mib} MiB: {api} v{version} {path} {shape:?} {length}, \
-                     rights {has_rights}, response {answer:?}"
+                     rights {has_rights}, response {outcome:?}"
                 );
                 println!("{line}{}", if turn >= TURN_GOAL { "   SLOW" } else { "" });
                 if peak > REQUEST_BYTES_MAX {
@@ -194,7 +194,7 @@ impl Sweep {
                 if peak > REQUEST_BYTES_MAX / 4 {
                     node = Node::start(has_rights);
                 }
-                if answer.is_some() {
+                if outcome.is_some() {
                     break;
                 }
             }

@@ -81,7 +81,7 @@ fn a_share_partition_panics() {
     let topic = client.create("t", 1);
     client.append(&topic, 0, batch(&[b"job"]));
     insist(client, &format!("FindCoordinator key_type=2 coordinator_keys=g:{}:0", topic.id));
-    for (group, count, answer) in [("bad", 2, UnknownServerError), ("good", 1, ErrorCode::None)] {
+    for (group, count, response) in [("bad", 2, UnknownServerError), ("good", 1, ErrorCode::None)] {
         let of = format!("group_id={group} topics topic_id={} partitions", topic.id);
         insist(client, &format!("InitializeShareGroupState {of}"));
         insist(client, &format!("WriteShareGroupState {of} state_batches delivery_count={count}"));
@@ -89,8 +89,8 @@ fn a_share_partition_panics() {
             "ShareFetch {of} member_id=m max_wait_ms={LONG_MS} min_bytes=1 max_records=1 \
              batch_size=1"
         );
-        for _ in 0..if answer.is_none() { 1 } else { 10 } {
-            assert_eq!(call(&mut broker.client(), &fetch), answer);
+        for _ in 0..if response.is_none() { 1 } else { 10 } {
+            assert_eq!(call(&mut broker.client(), &fetch), response);
         }
     }
     check_survival(&broker);

@@ -17,6 +17,6 @@ fn a_member_with_a_new_expression_joins_while_an_assignment_is_due() {
     insist(client, &format!("{join} member_id=b subscribed_topic_names=t"));
     insist(client, &format!("{join} member_id=c subscribed_topic_names=t"));
     insist(client, "ConsumerGroupHeartbeat group_id=g member_id=c member_epoch=-1");
-    let answer = call(client, &format!("{join} member_id=a subscribed_topic_regex=t.*"));
-    assert_eq!(answer, ErrorCode::None);
+    let response = call(client, &format!("{join} member_id=a subscribed_topic_regex=t.*"));
+    assert_eq!(response, ErrorCode::None);
 }

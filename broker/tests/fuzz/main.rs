@@ -62,7 +62,7 @@ fn start(dir: &Dir, controller: SocketAddr, shards: usize) -> Process {
     Launch { flags: flags.leak(), environment, ..Launch::default() }.start()
 }
 
-fn do_shards_answer(node: &Process) -> bool {
+fn do_shards_respond(node: &Process) -> bool {
     http::get(node.http(), "/health").is_ok_and(|(_, text)| !text.contains("does not answer"))
 }
 
@@ -70,7 +70,7 @@ fn do_shards_answer(node: &Process) -> bool {
 /// done. A stall that ends does not fail the test, since the machine may be slow.
 fn watch_shards(node: &Process, are_actors_done: impl Fn() -> bool) {
     while !are_actors_done() {
-        let check = || do_shards_answer(node).then_some(()).ok_or(());
+        let check = || do_shards_respond(node).then_some(()).ok_or(());
         if retry(STALL_MIN, HEALTH_INTERVAL, check).is_err() {
             return println!("A shard does not answer.\n{}", node.stacks());
         }
@@ -96,7 +96,7 @@ fn round(seed: u64, counts: &Mutex<Counts>) {
         // A scrape also reads all groups.
         assert_eq!(node.metrics().sum("ringlog_internal_errors_total", &[]), 0.0);
         assert_eq!(node.lines_with("internal error"), [""; 0]);
-        common::wait_until("an answer of every shard", || do_shards_answer(&node));
+        common::wait_until("an answer of every shard", || do_shards_respond(&node));
         if let Some(signal) = signal {
             node.restart(signal);
         }

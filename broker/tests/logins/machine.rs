@@ -113,7 +113,7 @@ impl Connection<'_> {
 
     fn say(&mut self, message: impl AsRef<[u8]>) -> (SaslAuthenticateResponse, Option<LoginEvent>) {
         let step = self.step(&token(message.as_ref()));
-        let response = SaslAuthenticateResponse::read(1, &step.reply[8..]).unwrap();
+        let response = SaslAuthenticateResponse::read(1, &step.response[8..]).unwrap();
         assert_eq!(step.closes, response.error_code == ErrorCode::SaslAuthenticationFailed);
         assert!(!format!("{:?}", step.event).contains("-secret"), "{:?}", step.event);
         (response, step.event)
@@ -161,7 +161,7 @@ fn before_the_handshake_only_one_api_versions_request_is_admitted() {
     let others = api::API_LIST.iter().filter(|it| ![17, 18].contains(&it.key));
     for api in others.map(|it| Api { ..*it }).chain([ringlog_wire::link::API]) {
         let step = listener.connect().step(&frame(&api, api.max, |_| {}));
-        assert!(step.closes && step.reply.is_empty() && has_failed(step.event), "{}", api.name);
+        assert!(step.closes && step.response.is_empty() && has_failed(step.event), "{}", api.name);
     }
     let mut connection = listener.connect();
     let mut unserved = versions(0);
@@ -176,7 +176,7 @@ fn an_unknown_mechanism_gets_the_list_and_an_interrupted_login_is_an_illegal_sta
     let listener = Listener::new(None);
     let response = |step: LoginOutcome| {
         assert!(step.closes);
-        SaslHandshakeResponse::read(1, &step.reply[8..]).unwrap()
+        SaslHandshakeResponse::read(1, &step.response[8..]).unwrap()
     };
     let unknown = response(listener.connect().step(&handshake(1, "GSSAPI")));
     assert_eq!(unknown.error_code, ErrorCode::UnsupportedSaslMechanism);

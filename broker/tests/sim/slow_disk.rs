@@ -40,7 +40,7 @@ pub async fn exercise() {
         sim::spawn(produce(node.clone(), partitions));
     }
     while Rc::strong_count(&node) > 1 {
-        let finish = node.broker.with_server(|server| server.begin_survey());
+        let finish = node.broker.with_server(|server| server.request_snapshots());
         sim::sleep(seconds(1)).await;
         assert_eq!(finish().status.write_health.problem(), None, "slow_disk: the node gives up");
     }

@@ -39,12 +39,12 @@ pub fn say(text: &str) {
 /// Asks the user, unless `--yes` was given. Without a terminal, the answer is no.
 pub fn is_confirmed(question: &str, is_yes: bool) -> bool {
     let input = std::io::stdin();
-    let mut answer = String::new();
+    let mut response = String::new();
     if !is_yes && input.is_terminal() {
         eprint!("{question} [y/N] ");
-        let _ = input.read_line(&mut answer);
+        let _ = input.read_line(&mut response);
     }
-    let is_confirmed = is_yes || answer.trim().eq_ignore_ascii_case("y");
+    let is_confirmed = is_yes || response.trim().eq_ignore_ascii_case("y");
     if !is_confirmed {
         say("Nothing was changed. With --yes, the command does not ask.");
     }

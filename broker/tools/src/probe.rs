@@ -66,11 +66,11 @@ pub fn run(args: &ProbeArgs, out: &mut String) -> anyhow::Result<()> {
         .timeout_global(Some(TIMEOUT))
         .build()
         .new_agent();
-    let no_answer = |error: ureq::Error| {
+    let no_response = |error: ureq::Error| {
         anyhow!("{url} does not answer ({error}). Start the broker, or give its --http-listen")
     };
-    let mut response = agent.get(&url).call().map_err(no_answer)?;
-    let body = response.body_mut().read_to_string().map_err(no_answer)?;
+    let mut response = agent.get(&url).call().map_err(no_response)?;
+    let body = response.body_mut().read_to_string().map_err(no_response)?;
     let _ = writeln!(out, "{}", body.trim_end());
     match response.status().as_u16() {
         200 => Ok(()),

@@ -86,8 +86,8 @@ impl Cluster {
         let replicas = options.replication_factor.unwrap_or(replicas);
         let request = requests::create_topic(name, options.partitions as i32, replicas, settings);
         let mut control = self.connect_to_any()?.with_timeout(CHANGE_TIMEOUT)?;
-        let answer: CreateTopicsResponse = control.call(&create_topics::API, &request)?;
-        answer.topics.into_iter().try_for_each(|topic| match topic.error_code {
+        let response: CreateTopicsResponse = control.call(&create_topics::API, &request)?;
+        response.topics.into_iter().try_for_each(|topic| match topic.error_code {
             ErrorCode::None => Ok(()),
             // A load generator on another machine was quicker.
             ErrorCode::TopicAlreadyExists if options.append => Ok(()),
@@ -125,8 +125,8 @@ impl Cluster {
         let request = requests::delete_topics(&[name], CHANGE_TIMEOUT.as_millis() as i32);
         retry(RETRY_TIMEOUT, || {
             let mut control = self.connect_to_any()?.with_timeout(CHANGE_TIMEOUT)?;
-            let answer: DeleteTopicsResponse = control.call(&delete_topics::API, &request)?;
-            let codes = answer.responses.iter().map(|topic| topic.error_code);
+            let response: DeleteTopicsResponse = control.call(&delete_topics::API, &request)?;
+            let codes = response.responses.iter().map(|topic| topic.error_code);
             let mut codes = codes.filter(|code| *code != ErrorCode::UnknownTopicOrPartition);
             codes.try_for_each(|code| check(code, || format!("delete topic {name}")))
         })
@@ -136,9 +136,9 @@ impl Cluster {
         let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
         retry(RETRY_TIMEOUT, || {
             let address = self.connect_to_any()?.find_coordinator(KEY_GROUP, group)?;
-            let answer: DeleteGroupsResponse =
+            let response: DeleteGroupsResponse =
                 self.connect_to(&address)?.call(&delete_groups::API, &request)?;
-            let codes = answer.results.iter().map(|result| result.error_code);
+            let codes = response.results.iter().map(|result| result.error_code);
             let mut codes = codes.filter(|code| *code != ErrorCode::GroupIdNotFound);
             codes.try_for_each(|code| check(code, || format!("delete group {group}")))
         })

@@ -30,8 +30,8 @@ pub struct LogDirectory {
 }
 
 fn directories(control: &mut ControlConnection) -> Result<Vec<LogDirectory>, Error> {
-    let answer: DescribeLogDirsResponse = control.call(&API, &DescribeLogDirsRequest::default())?;
-    let directories = answer.results.into_iter().map(|result| LogDirectory {
+    let response: DescribeLogDirsResponse = control.call(&API, &DescribeLogDirsRequest::default())?;
+    let directories = response.results.into_iter().map(|result| LogDirectory {
         broker: control.peer().into(),
         path: result.log_dir,
         free: result.usable_bytes.try_into().ok(),

@@ -174,6 +174,6 @@ pub fn share(row: &ResultRow, has_it: fn(&RunReport) -> bool) -> f64 {
     rounds.count() as f64 / row.rounds.len().max(1) as f64
 }
 
-fn median(row: &ResultRow, figure: fn(&BenchmarkRound) -> f64) -> f64 {
-    row.spread(|round| Some(figure(round))).map_or(0.0, |spread| spread.median())
+fn median(row: &ResultRow, metric: fn(&BenchmarkRound) -> f64) -> f64 {
+    row.spread(|round| Some(metric(round))).map_or(0.0, |spread| spread.median())
 }

@@ -2,7 +2,7 @@
 //! latency goal.
 
 use super::caveats::{Caveats, MetricKind};
-use super::figures::{ComparisonVerdict, number};
+use super::metrics::{ComparisonVerdict, number};
 use super::results::{ComparisonResults, SearchRow};
 use crate::report::{grouped, table};
 use crate::search::{MissReason, RateSearch, SearchState};

@@ -9,9 +9,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::caveats::{Caveats, share};
-use super::figures::{
-    BROKER_CPU, TableCell, FIGURES, MetricColumn, P99, P999, RATE, VOLUME, ComparisonVerdict, WRITE_AMPLIFICATION, cell,
-    figures,
+use super::metrics::{
+    BROKER_CPU, TableCell, METRICS, MetricColumn, P99, P999, RATE, VOLUME, ComparisonVerdict, WRITE_AMPLIFICATION, cell,
+    metrics,
 };
 use super::highest_rates;
 use super::histograms::{self, COLOURS, STEPS_PER_DECADE, escape};
@@ -97,7 +97,7 @@ fn conclusion(case: &BenchmarkCase, row: &ResultRow) -> Option<Vec<String>> {
         return None;
     }
     let list = |(verdict, word)| {
-        let cells = FIGURES.iter().map(|figure| (figure.name, cell(case, row, figure)));
+        let cells = METRICS.iter().map(|metric| (metric.name, cell(case, row, metric)));
         let cells = cells.filter(|(_, cell)| cell.verdict == verdict);
         let names: Vec<_> = cells.map(|(name, cell)| format!("{name} ({})", cell.ratio)).collect();
         (!names.is_empty()).then(|| format!("{word} in {}", names.join(", ")))
@@ -194,11 +194,11 @@ fn without_folders(mut words: impl Iterator<Item = String>) -> Vec<String> {
 
 /// The names of a row's figures that have one of these verdicts.
 fn figures_with(case: &BenchmarkCase, row: &ResultRow, verdicts: &[ComparisonVerdict]) -> String {
-    let has_it = |figure: &&MetricColumn| {
-        let cell = cell(case, row, figure);
+    let has_it = |metric: &&MetricColumn| {
+        let cell = cell(case, row, metric);
         !cell.ratio.is_empty() && verdicts.contains(&cell.verdict)
     };
-    FIGURES.iter().filter(has_it).map(|figure| figure.name).collect::<Vec<_>>().join(", ")
+    METRICS.iter().filter(has_it).map(|metric| metric.name).collect::<Vec<_>>().join(", ")
 }
 
 /// The ratio of a row's rate to the first row's, with the reasons not to take it at face value.
@@ -224,9 +224,9 @@ pub fn overview(results: &ComparisonResults) -> Option<String> {
     if results.has_failures() {
         return None;
     }
-    let figures = [VOLUME, P99, P999, BROKER_CPU, WRITE_AMPLIFICATION];
+    let metrics = [VOLUME, P99, P999, BROKER_CPU, WRITE_AMPLIFICATION];
     let mut header = vec!["workload".to_owned(), "rate".to_owned()];
-    header.extend(figures.iter().map(MetricColumn::heading));
+    header.extend(metrics.iter().map(MetricColumn::heading));
     header.extend([format!("{first_label} is level or better in"), "no verdict on".into()]);
     let mut table = table(header);
     for case in &results.cases {
@@ -235,8 +235,8 @@ pub fn overview(results: &ComparisonResults) -> Option<String> {
             return None;
         }
         let mut line = vec![title(&case.workload, case.rate), qualified_ratio(case, second)];
-        for figure in &figures {
-            line.push([first, second].map(|row| cell(case, row, figure).median).join(" → "));
+        for metric in &metrics {
+            line.push([first, second].map(|row| cell(case, row, metric).median).join(" → "));
         }
         line.push(figures_with(case, second, &[ComparisonVerdict::Noise, ComparisonVerdict::Worse]));
         let open = [ComparisonVerdict::Withheld, ComparisonVerdict::Uncertain, ComparisonVerdict::Unjudged];
@@ -253,14 +253,14 @@ pub fn text(results: &ComparisonResults) -> String {
     for case in &results.cases {
         let labels = case.rows.iter().map(|row| row.label.clone());
         let mut table = table([title(&case.workload, case.rate)].into_iter().chain(labels));
-        for figure in
-            FIGURES.iter().filter(|it| case.rows.iter().any(|row| row.spread(it.of).is_some()))
+        for metric in
+            METRICS.iter().filter(|it| case.rows.iter().any(|row| row.spread(it.of).is_some()))
         {
-            let cells = case.rows.iter().map(|row| match cell(case, row, figure) {
+            let cells = case.rows.iter().map(|row| match cell(case, row, metric) {
                 TableCell { median, range, .. } if range.is_empty() => median,
                 TableCell { median, range, .. } => format!("{median} ({range})"),
             });
-            table.add_row([figure.heading()].into_iter().chain(cells));
+            table.add_row([metric.heading()].into_iter().chain(cells));
         }
         for ComparedSetting { name, values, .. } in settings(case).into_iter().filter(|it| it.prominent) {
             table.add_row([name].into_iter().chain(values));
@@ -288,13 +288,13 @@ fn distribution(latencies: &Histogram<u64>) -> Value {
     json!({ "bars": histograms::bars(latencies), "curve": curve.collect::<Vec<_>>() })
 }
 
-fn row_data(case: &BenchmarkCase, row: &ResultRow, figures: &[&MetricColumn]) -> Value {
+fn row_data(case: &BenchmarkCase, row: &ResultRow, metrics: &[&MetricColumn]) -> Value {
     let merged = row.latencies();
     json!({
         "label": row.label,
         "setup": row.setup(),
         "failed": row.failure.is_some(),
-        "cells": figures.iter().map(|figure| cell(case, row, figure)).collect::<Vec<_>>(),
+        "cells": metrics.iter().map(|metric| cell(case, row, metric)).collect::<Vec<_>>(),
         "latencies": merged.iter().map(|it| (it.0, distribution(it.1))).collect::<BTreeMap<_, _>>(),
         "timelines": row.rounds.iter().map(|round| &round.timeline).collect::<Vec<_>>(),
     })
@@ -347,9 +347,9 @@ fn workload_data(results: &ComparisonResults, workload: &str) -> Value {
 
 /// Writes the page and the files beside it into `folder`, and returns the path of the page.
 pub fn write(heading: &str, results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Error> {
-    let figures = figures(results);
+    let metrics = metrics(results);
     let case_data = |case: &BenchmarkCase| {
-        let rows: Vec<_> = case.rows.iter().map(|row| row_data(case, row, &figures)).collect();
+        let rows: Vec<_> = case.rows.iter().map(|row| row_data(case, row, &metrics)).collect();
         json!({
             "title": title(&case.workload, case.rate),
             "workload": case.workload,
@@ -364,7 +364,7 @@ pub fn write(heading: &str, results: &ComparisonResults, folder: &Path) -> Resul
         "stepsPerDecade": STEPS_PER_DECADE,
         "labels": results.labels(),
         "colours": COLOURS,
-        "columns": figures.iter().map(|figure| [figure.name, figure.unit]).collect::<Vec<_>>(),
+        "columns": metrics.iter().map(|metric| [metric.name, metric.unit]).collect::<Vec<_>>(),
         "cases": results.cases.iter().map(case_data).collect::<Vec<_>>(),
         "conclusions": conclusions(results),
         "warnings": warnings(results),

@@ -81,9 +81,9 @@ impl BenchmarkRound {
     }
 
     /// Adds up a figure of the machines that produce, or of all if none does.
-    pub fn sum(&self, figure: fn(&RunReport) -> f64) -> f64 {
+    pub fn sum(&self, metric: fn(&RunReport) -> f64) -> f64 {
         let counts = |report: &&RunReport| report.has_producers || self.tag() == "fetch";
-        self.reports.iter().filter(counts).map(figure).sum()
+        self.reports.iter().filter(counts).map(metric).sum()
     }
 
     /// The messages per second.
@@ -193,8 +193,8 @@ impl ResultRow {
     }
 
     /// The values of a figure in the rounds that have it.
-    pub fn spread(&self, figure: impl Fn(&BenchmarkRound) -> Option<f64>) -> Option<MetricSamples> {
-        MetricSamples::of(self.rounds.iter().filter_map(figure))
+    pub fn spread(&self, metric: impl Fn(&BenchmarkRound) -> Option<f64>) -> Option<MetricSamples> {
+        MetricSamples::of(self.rounds.iter().filter_map(metric))
     }
 }
 

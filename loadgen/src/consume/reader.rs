@@ -186,12 +186,12 @@ mod tests {
         bytes
     }
 
-    fn read(start: i64, answers: &[&[u8]]) -> (PartitionReader, TrafficMeter, VerificationResult) {
+    fn read(start: i64, responses: &[&[u8]]) -> (PartitionReader, TrafficMeter, VerificationResult) {
         let mut reader = PartitionReader::new(0, start, None);
         let mut meter = TrafficMeter::default();
         let mut checks = MessageChecks::new(start == 0, None);
-        for answer in answers {
-            let _ = reader.take(answer, Vec::new(), Some(&mut checks), &mut meter);
+        for response in responses {
+            let _ = reader.take(response, Vec::new(), Some(&mut checks), &mut meter);
         }
         (reader, meter, checks.finish())
     }

@@ -115,14 +115,14 @@ impl Connection {
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         loop {
-            self.make_room()?;
-            let room = self.incoming.len() - self.filled;
+            self.reclaim_memory()?;
+            let available = self.incoming.len() - self.filled;
             match self.stream.read(&mut self.incoming[self.filled..]) {
                 Ok(0) => return Err(self.closed()),
                 Ok(read) => {
                     self.filled += read;
                     self.deliver(&mut each)?;
-                    if read < room && !self.has_ended && !self.stream.has_tls() {
+                    if read < available && !self.has_ended && !self.stream.has_tls() {
                         return Ok(());
                     }
                 }
@@ -159,7 +159,7 @@ impl Connection {
     }
 
     /// Makes room in the receive buffer, enough for the whole current frame if its size is known.
-    fn make_room(&mut self) -> Result<(), Error> {
+    fn reclaim_memory(&mut self) -> Result<(), Error> {
         let size = self.next_size()?.unwrap_or(frame::SIZE_BYTES);
         if self.start + size > self.incoming.len() || self.filled == self.incoming.len() {
             self.incoming.copy_within(self.start..self.filled, 0);

@@ -85,19 +85,19 @@ impl ControlConnection {
     /// producer keeps its id, and its open transaction is aborted.
     pub fn init_producer_id(&mut self, id: Option<&str>) -> Result<ProducerIdentity, Error> {
         let request = requests::init_producer_id(id, TRANSACTION_TIMEOUT.as_millis() as i32);
-        let answer: InitProducerIdResponse = self.call(&api::init_producer_id::API, &request)?;
-        check(answer.error_code, || format!("InitProducerId at {}", self.peer))?;
-        Ok(ProducerIdentity { id: answer.producer_id, epoch: answer.producer_epoch })
+        let response: InitProducerIdResponse = self.call(&api::init_producer_id::API, &request)?;
+        check(response.error_code, || format!("InitProducerId at {}", self.peer))?;
+        Ok(ProducerIdentity { id: response.producer_id, epoch: response.producer_epoch })
     }
 
     /// The address of the broker that coordinates a group or a transactional id.
     pub fn find_coordinator(&mut self, key_type: i8, key: &str) -> Result<String, Error> {
-        let answer: find_coordinator::FindCoordinatorResponse =
+        let response: find_coordinator::FindCoordinatorResponse =
             self.call(&find_coordinator::API, &requests::find_coordinator(key_type, key))?;
         // Up to version 3 the answer is about one key.
-        let (code, host, port) = match answer.coordinators.first() {
+        let (code, host, port) = match response.coordinators.first() {
             Some(one) => (one.error_code, &one.host, one.port),
-            None => (answer.error_code, &answer.host, answer.port),
+            None => (response.error_code, &response.host, response.port),
         };
         check(code, || format!("FindCoordinator of {key} at {}", self.peer))?;
         Ok(format!("{host}:{port}"))
@@ -116,9 +116,9 @@ impl ControlConnection {
             timeout_ms: CONTROL_TIMEOUT.as_millis() as i32,
             ..requests::list_offsets(topic, partitions.iter().map(|index| (*index, timestamp)))
         };
-        let answer: ListOffsetsResponse = self.call(&api::list_offsets::API, &request)?;
+        let response: ListOffsetsResponse = self.call(&api::list_offsets::API, &request)?;
         let mut offsets = BTreeMap::new();
-        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index;
             check(partition.error_code, || format!("ListOffsets of {topic}-{index}"))?;
             offsets.insert(index, partition.offset);
@@ -139,10 +139,10 @@ impl ControlConnection {
     ) -> Result<Vec<DescribeConfigsResourceResult>, Error> {
         let mut request = requests::describe_configs(resource_type, &[name], None);
         request.include_synonyms = true;
-        let mut answer: DescribeConfigsResponse =
+        let mut response: DescribeConfigsResponse =
             self.call(&api::describe_configs::API, &request)?;
         let result =
-            answer.results.pop().ok_or_else(|| Error::protocol("DescribeConfigs has no result"))?;
+            response.results.pop().ok_or_else(|| Error::protocol("DescribeConfigs has no result"))?;
         check(result.error_code, || format!("DescribeConfigs of {name} at {}", self.peer))?;
         Ok(result.configs)
     }

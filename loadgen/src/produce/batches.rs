@@ -119,7 +119,7 @@ pub struct BatchGenerator {
     /// Compressed batches, by their template and their number of messages.
     kept: HashMap<(usize, usize), (BatchHeader, Vec<u8>)>,
     /// How many more bytes `kept` may take.
-    room: usize,
+    available: usize,
 }
 
 impl BatchGenerator {
@@ -163,9 +163,9 @@ impl BatchGenerator {
         let rounds = if is_fixed { 0 } else { 3 };
         for _ in 0..rounds {
             let margin = if is_compressed { COMPRESSION_MARGIN } else { 1.0 };
-            let room = producing.batch_bytes.saturating_sub(HEADER_BYTES) as f64 / margin;
+            let available = producing.batch_bytes.saturating_sub(HEADER_BYTES) as f64 / margin;
             let most = BATCH_BYTES_MAX / mean_bytes(&full, Compression::None);
-            capacity = (room / mean_bytes(&full, compression)).min(most).max(1.0) as usize;
+            capacity = (available / mean_bytes(&full, compression)).min(most).max(1.0) as usize;
             full = set(capacity);
         }
         let broker_compresses = options.topics.topic_config.iter().any(|(key, value)| {
@@ -188,7 +188,7 @@ impl BatchGenerator {
             compression,
             codecs,
             kept: HashMap::new(),
-            room: if is_reused { KEPT_BYTES_MAX } else { 0 },
+            available: if is_reused { KEPT_BYTES_MAX } else { 0 },
         })
     }
 
@@ -209,8 +209,8 @@ impl BatchGenerator {
             self.overwrite(template, order);
             let plain = self.sets[set][template].first(order.messages);
             let batch = compress(plain, self.compression, &mut self.codecs);
-            if let Some(room) = self.room.checked_sub(batch.header().size()) {
-                self.room = room;
+            if let Some(available) = self.available.checked_sub(batch.header().size()) {
+                self.available = available;
                 self.kept.insert(key, (*batch.header(), batch.body().into()));
             }
             batch

@@ -140,9 +140,9 @@ impl TransactionManager {
         let mut next = None;
         self.link.receive(cx, ready, |_, sent, body| {
             if sent.api.key == end::API.key {
-                let answer = end::EndTxnResponse::read(sent.version, body)?;
-                let identity = ProducerIdentity { id: answer.producer_id, epoch: answer.producer_epoch };
-                code = Some(answer.error_code);
+                let response = end::EndTxnResponse::read(sent.version, body)?;
+                let identity = ProducerIdentity { id: response.producer_id, epoch: response.producer_epoch };
+                code = Some(response.error_code);
                 next = (identity.id >= 0).then_some(identity);
             } else {
                 // If one partition fails, the others report OPERATION_NOT_ATTEMPTED.

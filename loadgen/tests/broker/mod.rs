@@ -188,14 +188,14 @@ impl Broker {
         let (_, body) = RequestHeader::parse(api, content).unwrap();
         let mut out = Vec::new();
         let start = header::begin_response(api, prefix.version, prefix.correlation_id, &mut out);
-        let is_answered = answer(self, api, prefix.version, body, &mut out);
+        let is_answered = respond(self, api, prefix.version, body, &mut out);
         frame::end(&mut out, start, 0);
         Some(if is_answered { out } else { Vec::new() })
     }
 }
 
 /// Writes the response to `out`. Returns false if the request needs no response.
-fn answer(node: &Broker, api: &api::Api, version: i16, body: &[u8], out: &mut Vec<u8>) -> bool {
+fn respond(node: &Broker, api: &api::Api, version: i16, body: &[u8], out: &mut Vec<u8>) -> bool {
     macro_rules! handle {
         ($($module:ident => $handler:ident,)*) => {
             match *api {

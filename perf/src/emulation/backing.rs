@@ -63,14 +63,14 @@ pub struct BackingFile {
     capacity: usize,
     queue: Mutex<WriteQueue>,
     has_writes: Condvar,
-    has_room: Condvar,
+    has_capacity: Condvar,
 }
 
 impl BackingFile {
     /// The queue is full when it takes `capacity` bytes of memory.
     pub fn new(file: File, capacity: usize) -> Self {
         let queue = Mutex::default();
-        Self { file, capacity, queue, has_writes: Condvar::new(), has_room: Condvar::new() }
+        Self { file, capacity, queue, has_writes: Condvar::new(), has_capacity: Condvar::new() }
     }
 
     /// Reads from the file and the queue. Fails if the file does.
@@ -97,7 +97,7 @@ impl BackingFile {
         extent.data_mut().copy_from_slice(data);
         let mut queue = self.queue.lock().unwrap();
         while queue.memory_bytes >= self.capacity {
-            queue = self.has_room.wait(queue).unwrap();
+            queue = self.has_capacity.wait(queue).unwrap();
         }
         queue.memory_bytes += extent.memory.len();
         queue.writes.push_back(Arc::new(extent));
@@ -116,7 +116,7 @@ impl BackingFile {
         queue.writes.pop_front();
         queue.memory_bytes -= oldest.memory.len();
         if queue.memory_bytes <= self.capacity / 4 * 3 {
-            self.has_room.notify_all();
+            self.has_capacity.notify_all();
         }
         Ok(())
     }

@@ -81,14 +81,14 @@ impl AppendChunk {
     }
 
     /// Bytes that still fit.
-    pub fn room(&self) -> usize {
+    pub fn available(&self) -> usize {
         self.capacity() - self.len
     }
 
     /// Appends `bytes`. Panics if they do not fit.
     #[inline]
     pub fn append(&mut self, bytes: &[u8]) {
-        assert!(bytes.len() <= self.room(), "an append fits the chunk");
+        assert!(bytes.len() <= self.available(), "an append fits the chunk");
         // SAFETY: `len..len + bytes.len()` is within the piece (asserted). Those bytes are at or
         // above `len`, so no Slice covers them; `&mut self` excludes another append. `bytes`
         // cannot overlap them, since nothing hands out a reference to bytes above `len`.
@@ -105,7 +105,7 @@ impl AppendChunk {
     pub fn prefetch(&self, bytes: usize) {
         match bytes {
             0 => super::prefetch(&*self.piece),
-            _ => super::prefetch_bytes(self.piece.at(self.len).as_ptr(), bytes.min(self.room())),
+            _ => super::prefetch_bytes(self.piece.at(self.len).as_ptr(), bytes.min(self.available())),
         }
     }
 

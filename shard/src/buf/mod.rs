@@ -1,11 +1,12 @@
 //! Chunk memory. A pool hands out block-aligned, reference-counted pieces in 4 sizes.
 //!
 //! ```text
-//! Pool ─ take ─▶ AppendChunk ─ slice ─▶ Slice (Send, Clone)     bytes below len: frozen
-//!    │                │──────── write ─▶ WriteRange (kernel)     whole blocks, padded with zeros
-//!    ├── read_buf ─▶ ReadBuf ── freeze ─▶ Slice
-//!    └── landing ─▶ Landing ── into_chunk ─▶ AppendChunk        received from a connection
-//!    ▲ returns: a lock-free list ◀─────── the last reference, dropped on any thread
+//! BufferPool
+//!   ├─ take ──────────▶ AppendChunk ─┬─ slice ──▶ Slice (Send, Clone)   bytes below len: frozen
+//!   │                                └─ write ──▶ WriteRange (kernel)   whole, zero-padded blocks
+//!   ├─ read_buf ──────▶ ReadBuf ─────── freeze ─▶ Slice
+//!   ├─ receive_chunk ─▶ ReceiveChunk ── into_chunk ─▶ AppendChunk       from a connection
+//!   ▲ a lock-free list ◀─────── the last reference, dropped on any thread
 //! ```
 //!
 //! Invariants:
@@ -17,14 +18,14 @@
 
 mod chunk;
 mod first_touch;
-mod landing;
+mod receive_chunk;
 mod pool;
 mod region;
 mod returns;
 mod write_range;
 
 pub use chunk::{AppendChunk, ReadBuf, Slice};
-pub use landing::ReceiveChunk;
+pub use receive_chunk::ReceiveChunk;
 pub use pool::BufferPool;
 pub(crate) use pool::PoolMemory;
 pub use region::{MemoryRegion, trim_heap};

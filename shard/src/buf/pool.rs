@@ -1,7 +1,7 @@
 //! The pool: one region cut into megabytes, each megabyte cut into pieces of one size.
 //!
 //! The region's size is the pool's *capacity*, at which allocations fail. The *budget* is lower and
-//! can change. The pool does not enforce it: whoever can wait asks [`BufferPool::has_room`] first.
+//! can change. The pool does not enforce it: whoever can wait asks [`BufferPool::has_capacity`] first.
 //!
 //! Invariant: a megabyte holds pieces of only one size. When its last piece returns, it can serve
 //! any size again, so fragmentation does not permanently reduce the budget.
@@ -153,7 +153,7 @@ impl BufferPool {
     }
 
     /// Whether `bytes` of the budget are free in whole megabytes, which can serve any size.
-    pub fn has_room(&mut self, bytes: usize) -> bool {
+    pub fn has_capacity(&mut self, bytes: usize) -> bool {
         // The pre-faulting thread may hold one megabyte, and a busy core starves that thread.
         let held = usize::from(self.prefaulter.is_some() && self.untouched > 0);
         let wanted = bytes.div_ceil(CHUNK_BYTES_MAX) + held;
@@ -192,7 +192,7 @@ impl BufferPool {
 
     /// Whether the pool can hand out `bytes` without touching memory for the first time. A pool
     /// that does not pre-fault always says yes.
-    pub fn has_touched_room(&mut self, bytes: usize) -> bool {
+    pub fn has_touched_capacity(&mut self, bytes: usize) -> bool {
         self.prefaulter.is_none() || self.resident_bytes() - self.used_bytes() >= bytes
     }
 
@@ -234,9 +234,9 @@ impl BufferPool {
         self.take_piece(class_of(bytes), true).map(AppendChunk::new)
     }
 
-    /// Allocates a landing that receives into `range` of a future chunk. Returns `None` if the
+    /// Allocates a receive chunk that receives into `range` of a future chunk. Returns `None` if the
     /// capacity is exhausted.
-    pub fn landing(&mut self, range: Range<usize>) -> Option<ReceiveChunk> {
+    pub fn receive_chunk(&mut self, range: Range<usize>) -> Option<ReceiveChunk> {
         self.take_piece(class_for(range.end), false).map(|piece| ReceiveChunk::new(piece, range))
     }
 

@@ -70,9 +70,9 @@ fn the_budget_is_a_limit_and_comes_back() {
 fn memory_counts_as_touched_room_only_after_its_first_use() {
     let mut pool = BufferPool::new("test", 64 << 20).unwrap();
     pool.touch_ahead(|| ()).unwrap();
-    assert!(pool.has_room(1 << 20) && !pool.has_touched_room(1));
+    assert!(pool.has_capacity(1 << 20) && !pool.has_touched_capacity(1));
     drop(pool.take(1 << 20));
-    assert!(pool.has_touched_room(1 << 20) && !pool.has_touched_room(32 << 20));
+    assert!(pool.has_touched_capacity(1 << 20) && !pool.has_touched_capacity(32 << 20));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn the_thread_touches_memory_that_nobody_has_taken() {
     pool.touch_ahead(|| ()).unwrap();
     pool.touch_all();
     let deadline = Instant::now() + Duration::from_secs(120);
-    while !pool.has_touched_room(2 << 20) {
+    while !pool.has_touched_capacity(2 << 20) {
         assert!(Instant::now() < deadline, "the thread does not work");
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -206,9 +206,9 @@ fn scattered_free_pieces_are_no_room() {
     let mut pool = BufferPool::new("test", 2 << 20).unwrap();
     let mut held: Vec<_> = std::iter::from_fn(|| pool.take(256 << 10)).collect();
     held.retain(|chunk| chunk.serial() % 4 == 0);
-    assert!(pool.free_bytes() > 1 << 20 && !pool.has_room(1));
+    assert!(pool.free_bytes() > 1 << 20 && !pool.has_capacity(1));
     held.pop();
-    assert!(pool.has_room(1 << 20) && !pool.has_room((1 << 20) + 1));
+    assert!(pool.has_capacity(1 << 20) && !pool.has_capacity((1 << 20) + 1));
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn only_whole_unused_pages_are_released_and_they_can_be_used_again() {
     assert_eq!(unregistered, [2, 3]);
     assert_eq!(pool.resident_bytes(), 2 << 20);
     assert_eq!(&*held[0].slice(0..4), b"kept");
-    assert!(!pool.has_room(1));
+    assert!(!pool.has_capacity(1));
     held.extend(std::iter::from_fn(|| pool.take(1 << 20)));
     assert_eq!(held.len(), 4, "the budget can be overdrawn up to the capacity");
 }

@@ -142,8 +142,8 @@ impl Ring {
         self.sockets.start_input(conn, fd, receive);
     }
 
-    pub(crate) fn land(&mut self, conn: u64, fd: RawFd, landing: ReceiveChunk) {
-        self.sockets.start_input(conn, fd, SocketRead::Land(landing));
+    pub(crate) fn receive_into(&mut self, conn: u64, fd: RawFd, receive_chunk: ReceiveChunk) {
+        self.sockets.start_input(conn, fd, SocketRead::ReceiveInto(receive_chunk));
     }
 
     pub(crate) fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool) {

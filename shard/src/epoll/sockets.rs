@@ -73,7 +73,7 @@ impl FreeBuffers {
 pub(super) enum SocketRead {
     Accept { count: usize },
     Receive { group: BufferGroupId, bytes_max: usize, is_multishot: bool },
-    Land(ReceiveChunk),
+    ReceiveInto(ReceiveChunk),
 }
 
 /// An operation that needs a writable socket.
@@ -150,7 +150,7 @@ impl Sockets {
         socket.enqueue(fd, &mut self.due);
     }
 
-    /// Cancels a receive. Like io_uring's, it does not cancel a receive into a `Landing`.
+    /// Cancels a receive. Like io_uring's, it does not cancel a receive into a `ReceiveChunk`.
     pub(super) fn cancel_receive(&mut self, fd: RawFd) {
         if let Some(socket) = self.watched.get_mut(&fd)
             && matches!(socket.input, Some(SocketRead::Receive { .. }))
@@ -243,7 +243,7 @@ impl WatchedSocket {
         }
         match self.input.take_if(|_| self.is_readable) {
             Some(SocketRead::Accept { count }) => self.accept(fd, count, done),
-            Some(SocketRead::Land(landing)) => done.extend(self.land(fd, landing)),
+            Some(SocketRead::ReceiveInto(receive_chunk)) => done.extend(self.receive_into(fd, receive_chunk)),
             Some(input @ SocketRead::Receive { group, bytes_max, is_multishot }) => {
                 self.input = Some(input);
                 let buffers = &mut buffers[group as usize];
@@ -306,12 +306,12 @@ impl WatchedSocket {
         self.received(wanted, result.map(|(bytes, _)| bytes).map_err(Into::into))
     }
 
-    fn land(&mut self, fd: BorrowedFd<'_>, mut landing: ReceiveChunk) -> Option<Completion> {
-        let Some(result) = self.received(landing.missing(), landing.receive_from(fd)) else {
-            self.input = Some(SocketRead::Land(landing));
+    fn receive_into(&mut self, fd: BorrowedFd<'_>, mut receive_chunk: ReceiveChunk) -> Option<Completion> {
+        let Some(result) = self.received(receive_chunk.missing(), receive_chunk.receive_from(fd)) else {
+            self.input = Some(SocketRead::ReceiveInto(receive_chunk));
             return None;
         };
-        Some(Completion::Landed { conn: self.key, result, landing })
+        Some(Completion::ChunkReceived { conn: self.key, result, receive_chunk })
     }
 
     /// A short receive has emptied the socket, which saves the system call that would show it.
@@ -345,8 +345,8 @@ impl WatchedSocket {
             Some(SocketRead::Receive { .. }) => {
                 done.push(Completion::Received { conn, result: Err(error.into()), more: false });
             }
-            Some(SocketRead::Land(landing)) => {
-                done.push(Completion::Landed { conn, result: Err(error.into()), landing });
+            Some(SocketRead::ReceiveInto(receive_chunk)) => {
+                done.push(Completion::ChunkReceived { conn, result: Err(error.into()), receive_chunk });
             }
             None => {}
         }

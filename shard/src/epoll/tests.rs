@@ -100,10 +100,10 @@ fn cancelling_completes_each_operation_once_and_returns_its_memory() {
     let (ours, _peer) = connection();
     let mut pool = BufferPool::new("test", 1 << 20).unwrap();
     let fd = ours.as_raw_fd();
-    ring.land(1, fd, pool.landing(0..100).unwrap());
+    ring.receive_into(1, fd, pool.receive_chunk(0..100).unwrap());
     ring.submit(SubmitWait::No).unwrap();
     ring.cancel_receive(fd);
-    assert!(!ring.has_completions(), "a landing goes on");
+    assert!(!ring.has_completions(), "a receive chunk goes on");
     let mut batch = Box::<SendBatch>::default();
     batch.fill(&mut vec![OutPiece::Bytes(vec![1])]);
     ring.send(1, fd, batch, false);
@@ -113,7 +113,7 @@ fn cancelling_completes_each_operation_once_and_returns_its_memory() {
     assert!(matches!(
         completions[..],
         [
-            Completion::Landed { result: Err(_), .. },
+            Completion::ChunkReceived { result: Err(_), .. },
             Completion::Sent { result: Err(_), batch: Some(_), .. }
         ]
     ));

@@ -225,7 +225,7 @@ impl Disk {
     }
 
     /// Fails unless the file can grow to `size`.
-    fn check_room(&mut self, file: OpenFile, size: u64) -> io::Result<()> {
+    fn check_capacity(&mut self, file: OpenFile, size: u64) -> io::Result<()> {
         if size <= self.size(file) + self.free_bytes() {
             return Ok(());
         }
@@ -387,7 +387,7 @@ impl Disk {
         tracing::trace!(file = file.index, at, bytes = bytes.len(), "write");
         assert!(file.is_writable, "a file is opened for writing before it is written");
         file.check_alignment(at, bytes.len());
-        self.check_room(file, at + bytes.len() as u64)?;
+        self.check_capacity(file, at + bytes.len() as u64)?;
         let was_alive = self.crashed().is_none();
         let result = self.begin_change(&[DiskFault::Write, DiskFault::NoSpace]);
         self.trace.add_bytes(bytes);
@@ -415,7 +415,7 @@ impl Disk {
 
     pub(crate) fn allocate(&mut self, file: OpenFile, to: u64) -> io::Result<()> {
         self.inject(&[DiskFault::NoSpace])?;
-        self.check_room(file, to)?;
+        self.check_capacity(file, to)?;
         self.set_size(file, to.max(self.size(file)))
     }
 

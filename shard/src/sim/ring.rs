@@ -59,7 +59,7 @@ pub(super) struct Owner {
 /// A receive in flight.
 pub(super) enum Receive {
     Buffers { group: BufferGroupId, bytes_max: usize, multishot: bool },
-    Landing(ReceiveChunk),
+    ReceiveChunk(ReceiveChunk),
 }
 
 /// A file operation that has not taken effect yet.
@@ -172,8 +172,8 @@ impl Ring {
         self.start_receive(conn, fd, Receive::Buffers { group, bytes_max, multishot: false });
     }
 
-    pub(crate) fn land(&mut self, conn: u64, fd: RawFd, landing: ReceiveChunk) {
-        self.start_receive(conn, fd, Receive::Landing(landing));
+    pub(crate) fn receive_into(&mut self, conn: u64, fd: RawFd, receive_chunk: ReceiveChunk) {
+        self.start_receive(conn, fd, Receive::ReceiveChunk(receive_chunk));
     }
 
     fn start_receive(&mut self, conn: u64, fd: RawFd, receive: Receive) {
@@ -208,7 +208,7 @@ impl Ring {
         });
     }
 
-    /// Cancels a receive. Like the real ring, it does not cancel a receive into a `Landing`.
+    /// Cancels a receive. Like the real ring, it does not cancel a receive into a `ReceiveChunk`.
     pub(crate) fn cancel_receive(&mut self, conn: u64) {
         with(|world| {
             let reader = &mut world.net.sockets[self.sockets[&conn]].reader;
@@ -312,10 +312,10 @@ impl World {
     /// Sends as much of the pending batch as fits into the send window.
     pub(super) fn continue_send(&mut self, id: SocketId) {
         let socket = &mut self.net.sockets[id];
-        let room = self.net.window_bytes.saturating_sub(socket.unread_bytes);
-        let goes_on = room > 0 || socket.failure.is_some();
+        let available = self.net.window_bytes.saturating_sub(socket.unread_bytes);
+        let goes_on = available > 0 || socket.failure.is_some();
         let Some((owner, batch, zero_copy)) = socket.sender.take_if(|_| goes_on) else { return };
-        let result = socket.failure.map_or(Ok(room.min(batch.bytes())), error);
+        let result = socket.failure.map_or(Ok(available.min(batch.bytes())), error);
         if let Ok(bytes) = result {
             self.send(id, batch.copy_front(bytes));
         }
@@ -349,16 +349,16 @@ impl World {
                     return self.fail_receive(owner, receive, libc::ENOBUFS);
                 }
                 Receive::Buffers { bytes_max, .. } => *bytes_max,
-                Receive::Landing(landing) => landing.missing(),
+                Receive::ReceiveChunk(receive_chunk) => receive_chunk.missing(),
             };
             let Some(read) = self.read(id, bytes_max) else {
                 self.net.sockets[id].reader = Some(Reader::Shard(owner, receive));
                 return;
             };
             let completion = match receive {
-                Receive::Landing(mut landing) => {
-                    let result = read.map(|bytes| landing.fill(&bytes));
-                    Completion::Landed { conn: owner.key, result, landing }
+                Receive::ReceiveChunk(mut receive_chunk) => {
+                    let result = read.map(|bytes| receive_chunk.fill(&bytes));
+                    Completion::ChunkReceived { conn: owner.key, result, receive_chunk }
                 }
                 Receive::Buffers { group, multishot, .. } => {
                     let result = read.map(|it| (!it.is_empty()).then_some(Buffer(it, group)));
@@ -373,7 +373,7 @@ impl World {
 
     fn fail_receive(&mut self, Owner { shard, key: conn }: Owner, receive: Receive, code: i32) {
         let completion = match receive {
-            Receive::Landing(landing) => Completion::Landed { conn, result: error(code), landing },
+            Receive::ReceiveChunk(receive_chunk) => Completion::ChunkReceived { conn, result: error(code), receive_chunk },
             Receive::Buffers { .. } => {
                 Completion::Received { conn, result: error(code), more: false }
             }

@@ -13,7 +13,7 @@ use crate::{CloseReason, ConnId, Reactor, Service, ShardConfig, ShardId};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TOTAL_BYTES: usize = 600_000;
-const LANDING_BYTES: usize = 70_000;
+const DIRECT_RECEIVE_BYTES: usize = 70_000;
 
 /// What one side has seen.
 #[derive(Default)]
@@ -29,7 +29,7 @@ struct Seen {
 enum Role {
     /// Sends all bytes before it is even connected, and keeps what comes back.
     Client(ClientTls, SocketAddr),
-    /// Echoes with pauses and landings, and closes the connection after the last byte.
+    /// Echoes with pauses and receive chunks, and closes the connection after the last byte.
     Server(ServerTls),
 }
 
@@ -84,9 +84,9 @@ impl Service for Side {
         }
         core.send(conn, bytes);
         self.count_echo(core, conn, bytes.len());
-        if TOTAL_BYTES - self.echoed > LANDING_BYTES && sim::random().percent(30) {
-            let landing = core.pool().landing(0..LANDING_BYTES).unwrap();
-            core.land(conn, landing);
+        if TOTAL_BYTES - self.echoed > DIRECT_RECEIVE_BYTES && sim::random().percent(30) {
+            let receive_chunk = core.pool().receive_chunk(0..DIRECT_RECEIVE_BYTES).unwrap();
+            core.receive_into(conn, receive_chunk);
         }
         if sim::random().percent(30) {
             core.pause(conn);
@@ -95,9 +95,9 @@ impl Service for Side {
         }
     }
 
-    fn landed(&mut self, core: &mut Reactor<()>, conn: ConnId, landing: ReceiveChunk) {
-        core.send_slice(conn, landing.into_chunk(&[], &[]).slice(0..LANDING_BYTES));
-        self.count_echo(core, conn, LANDING_BYTES);
+    fn chunk_received(&mut self, core: &mut Reactor<()>, conn: ConnId, receive_chunk: ReceiveChunk) {
+        core.send_slice(conn, receive_chunk.into_chunk(&[], &[]).slice(0..DIRECT_RECEIVE_BYTES));
+        self.count_echo(core, conn, DIRECT_RECEIVE_BYTES);
     }
 
     fn drained(&mut self, core: &mut Reactor<()>, conn: ConnId) {

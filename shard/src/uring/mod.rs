@@ -91,14 +91,14 @@ pub enum RingCompletion<Socket = OwnedFd, Buffer = ReceivedBuffer> {
         /// The receive is still armed.
         more: bool,
     },
-    /// Bytes arrived directly in a `Landing`.
-    Landed {
-        /// The key given to [`Ring::land`].
+    /// Bytes arrived directly in a `ReceiveChunk`.
+    ChunkReceived {
+        /// The key given to [`Ring::receive_into`].
         conn: u64,
         /// The number of bytes received. 0 is the end of the stream.
         result: io::Result<usize>,
         /// The buffer with the received bytes. It may not be full yet.
-        landing: ReceiveChunk,
+        receive_chunk: ReceiveChunk,
     },
     /// A send has ended.
     Sent {
@@ -154,9 +154,9 @@ enum InFlightOp {
         conn: u64,
         released: ZeroCopyNotification,
     },
-    Land {
+    ReceiveInto {
         conn: u64,
-        landing: ReceiveChunk,
+        receive_chunk: ReceiveChunk,
     },
     Connect {
         conn: u64,
@@ -266,11 +266,11 @@ impl Ring {
         self.push(entry.user_data(user_data(RECEIVE, conn)));
     }
 
-    /// Receives once into a landing. The receive does not wait until the landing is full: io_uring
+    /// Receives once into a receive chunk. The receive does not wait until the receive chunk is full: io_uring
     /// moves a receive that has waited often enough to a worker thread, which it then occupies.
-    pub fn land(&mut self, conn: u64, fd: RawFd, mut landing: ReceiveChunk) {
-        let entry = opcode::Recv::new(Fd(fd), landing.address(), landing.missing() as u32).build();
-        self.start(entry, InFlightOp::Land { conn, landing });
+    pub fn receive_into(&mut self, conn: u64, fd: RawFd, mut receive_chunk: ReceiveChunk) {
+        let entry = opcode::Recv::new(Fd(fd), receive_chunk.address(), receive_chunk.missing() as u32).build();
+        self.start(entry, InFlightOp::ReceiveInto { conn, receive_chunk });
     }
 
     /// Cancels a connection's receive, which then produces its last completion.
@@ -506,11 +506,11 @@ impl Ring {
                 released.was_copied = entry.result() as u32 & send::USAGE_COPIED != 0;
                 Some(RingCompletion::Released { conn, released })
             }
-            InFlightOp::Land { conn, mut landing } => {
+            InFlightOp::ReceiveInto { conn, mut receive_chunk } => {
                 let result = result.map(|bytes| bytes as usize);
                 // SAFETY: the kernel has written that many bytes there, and the receive is over.
-                unsafe { landing.advance(*result.as_ref().unwrap_or(&0)) };
-                Some(RingCompletion::Landed { conn, result, landing })
+                unsafe { receive_chunk.advance(*result.as_ref().unwrap_or(&0)) };
+                Some(RingCompletion::ChunkReceived { conn, result, receive_chunk })
             }
             InFlightOp::Connect { conn, .. } => {
                 Some(RingCompletion::Connected { conn, result: result.map(drop) })

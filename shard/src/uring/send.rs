@@ -92,12 +92,12 @@ impl SendBatch {
     pub fn fill(&mut self, from: &mut Vec<OutPiece>) {
         assert!(self.pieces.is_empty(), "a batch is filled when empty");
         let mut bytes = 0;
-        let has_room = |piece: &&OutPiece| {
+        let has_capacity = |piece: &&OutPiece| {
             let had = bytes;
             bytes += piece.bytes().len();
             had < SEND_BYTES
         };
-        let count = from.iter().take(PIECES_MAX).take_while(has_room).count();
+        let count = from.iter().take(PIECES_MAX).take_while(has_capacity).count();
         if count == from.len() {
             std::mem::swap(&mut self.pieces, from);
         } else {

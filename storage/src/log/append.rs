@@ -138,22 +138,22 @@ impl<M: ChunkAllocator> Log<M> {
     }
 
     /// The bytes used in the log's partial last block. A batch that begins this far into a chunk
-    /// can be appended without a copy; see [`Log::lands_at`].
+    /// can be appended without a copy; see [`Log::position_in_block`].
     pub fn last_block_bytes(&self) -> usize {
         (self.active().size % BLOCK_BYTES) as usize
     }
 
-    /// The position in its chunk at which a client's batch must begin for [`Log::append_landed`].
+    /// The position in its chunk at which a client's batch must begin for [`Log::append_in_place`].
     /// Returns `None` if the batch would begin a new segment, in which case it must be copied.
-    pub fn lands_at(&self, now_ms: i64, header: &BatchHeader) -> Option<usize> {
+    pub fn position_in_block(&self, now_ms: i64, header: &BatchHeader) -> Option<usize> {
         let header = &BatchHeader { base_offset: self.end, ..*header };
         (!self.must_roll(header, now_ms)).then(|| self.last_block_bytes())
     }
 
     /// Like [`Log::append`], but without a copy, for a batch that is already in a chunk at the
-    /// position given by [`Log::lands_at`]. `make` receives the bytes that the chunk must begin
+    /// position given by [`Log::position_in_block`]. `make` receives the bytes that the chunk must begin
     /// with and the header to store. It is called only if the batch is appended.
-    pub fn append_landed(
+    pub fn append_in_place(
         &mut self,
         now_ms: i64,
         header: &BatchHeader,
@@ -161,7 +161,7 @@ impl<M: ChunkAllocator> Log<M> {
         make: impl FnOnce(&[u8], &[u8; HEADER_BYTES]) -> M::Chunk,
     ) -> Result<AppendInfo, AppendError> {
         let header = &self.stamped(header, leader_epoch);
-        assert!(!self.must_roll(header, now_ms), "the caller has asked where it lands");
+        assert!(!self.must_roll(header, now_ms), "the caller has asked for its position");
         if let Some(duplicate) = self.admit(AppendOrigin::Client, header, leader_epoch)? {
             return Ok(duplicate);
         }

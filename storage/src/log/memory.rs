@@ -39,9 +39,9 @@ impl<M: ChunkAllocator> Log<M> {
         self.segments.iter().find_map(|segment| segment.tail.oldest())
     }
 
-    /// Bytes that still fit the last chunk. [`Log::append_landed`] leaves them unused for good.
-    pub fn chunk_room(&self) -> usize {
-        self.active().tail.room()
+    /// Bytes that still fit the last chunk. [`Log::append_in_place`] leaves them unused for good.
+    pub fn chunk_space(&self) -> usize {
+        self.active().tail.available()
     }
 
     /// Bytes of memory that the offset, time and transaction indexes of all segments take.

@@ -19,7 +19,7 @@ pub enum PrefetchStage {
     /// The state of the producer with this id.
     Producer(i64),
     /// The place for this many bytes.
-    Room(usize),
+    FreeSpace(usize),
 }
 
 impl<M: ChunkAllocator> Log<M> {
@@ -48,7 +48,7 @@ impl<M: ChunkAllocator> Log<M> {
                 }
             }
             PrefetchStage::Producer(id) => Self::hint(self.producers.get(id)),
-            PrefetchStage::Room(bytes) => {
+            PrefetchStage::FreeSpace(bytes) => {
                 if let Some(chunk) = tail.prefetch_last() {
                     chunk.prefetch_end(bytes);
                 }

@@ -51,7 +51,7 @@ impl<M: ChunkAllocator> Log<M> {
                 writer.allocating = false;
                 writer.allocated = to;
             }
-            DiskOpPurpose::Write => self.writer_mut(index).landed(id),
+            DiskOpPurpose::Write => self.writer_mut(index).write_done(id),
             DiskOpPurpose::Sync { mark } => {
                 let writer = self.writer_mut(index);
                 writer.syncing = false;

@@ -137,8 +137,8 @@ impl<M: ChunkAllocator> Log<M> {
                 return TimePlan::Disk(self.disk_plan(index, position, WALK_BYTES));
             }
             match find_in_memory(segment, start, from, upto, target) {
-                Some(InBatch::Found(answer)) if answer.offset < upto => {
-                    return TimePlan::Found(answer);
+                Some(InBatch::Found(response)) if response.offset < upto => {
+                    return TimePlan::Found(response);
                 }
                 Some(InBatch::Found(_)) => return TimePlan::NotFound,
                 Some(InBatch::Open(open)) => return TimePlan::Open(open),
@@ -174,8 +174,8 @@ impl<M: ChunkAllocator> Log<M> {
                         return Ok(TimestampLookupStep::NotFound);
                     }
                     match find_in_batch(&header, bytes, from, target) {
-                        Some(InBatch::Found(answer)) if answer.offset < upto => {
-                            return Ok(TimestampLookupStep::Found(answer));
+                        Some(InBatch::Found(response)) if response.offset < upto => {
+                            return Ok(TimestampLookupStep::Found(response));
                         }
                         Some(InBatch::Found(_)) => return Ok(TimestampLookupStep::NotFound),
                         Some(InBatch::Open(open)) => return Ok(TimestampLookupStep::Open(open)),
@@ -262,13 +262,13 @@ fn find_in_batch(header: &BatchHeader, bytes: &[u8], from: i64, target: i64) -> 
     if header.max_timestamp < target || header.last_offset() < from {
         return None;
     }
-    let answer = |offset: i64, timestamp: i64| {
+    let response = |offset: i64, timestamp: i64| {
         let leader_epoch = header.partition_leader_epoch;
         InBatch::Found(TimestampAndOffset { offset, timestamp, leader_epoch })
     };
     let has_every_offset = header.records_count > header.last_offset_delta;
     if has_every_offset && header.timestamp_type() == TimestampType::LogAppendTime {
-        return Some(answer(header.base_offset.max(from), header.max_timestamp));
+        return Some(response(header.base_offset.max(from), header.max_timestamp));
     }
     if header.compression() != Ok(Compression::None) {
         return Some(InBatch::Open(OpenBatch { bytes: bytes.to_vec(), target, from }));
@@ -279,7 +279,7 @@ fn find_in_batch(header: &BatchHeader, bytes: &[u8], from: i64, target: i64) -> 
         let offset = header.base_offset + i64::from(record.offset_delta);
         let timestamp = header.timestamp_of(&record);
         if timestamp >= target && offset >= from {
-            return Some(answer(offset, timestamp));
+            return Some(response(offset, timestamp));
         }
     }
     None

@@ -180,12 +180,12 @@ impl SegmentUpload {
             if damage(bytes, kept.end, self.next_offset..self.offsets.end).is_some() {
                 return None;
             }
-            let has_room = |it: &RemoteChunk| {
+            let has_capacity = |it: &RemoteChunk| {
                 it.part == part && it.bytes as usize + header.size() <= chunk_bytes
             };
             if header.last_offset() < self.offsets.start {
                 kept.start += header.size();
-            } else if let Some(chunk) = self.chunks.last_mut().filter(|it| has_room(it)) {
+            } else if let Some(chunk) = self.chunks.last_mut().filter(|it| has_capacity(it)) {
                 chunk.bytes += header.size() as u32;
                 chunk.max_timestamp = chunk.max_timestamp.max(header.max_timestamp);
             } else {

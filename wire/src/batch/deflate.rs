@@ -161,8 +161,8 @@ impl BlockCompressor<'_> {
         mut end: impl FnMut(&mut Self) -> Result<(), BatchError>,
     ) -> Result<(), BatchError> {
         while !bytes.is_empty() {
-            let room = block_bytes - self.gathered.len();
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
+            let available = block_bytes - self.gathered.len();
+            let (now, later) = bytes.split_at(available.min(bytes.len()));
             self.gathered.extend_from_slice(now);
             bytes = later;
             if self.gathered.len() == block_bytes {
@@ -176,8 +176,8 @@ impl BlockCompressor<'_> {
         if self.gathered.is_empty() {
             return Ok(());
         }
-        let room = snap::raw::max_compress_len(self.gathered.len());
-        self.scratch.resize(self.scratch.len().max(room), 0);
+        let available = snap::raw::max_compress_len(self.gathered.len());
+        self.scratch.resize(self.scratch.len().max(available), 0);
         let made = encoder.compress(self.gathered, self.scratch).expect("the block has room");
         self.gathered.clear();
         self.out.put(&(made as u32).to_be_bytes())?;
@@ -189,8 +189,8 @@ impl BlockCompressor<'_> {
             return Ok(());
         }
         let plain = self.gathered.len();
-        let room = lz4_flex::block::get_maximum_output_size(plain);
-        self.scratch.resize(self.scratch.len().max(room), 0);
+        let available = lz4_flex::block::get_maximum_output_size(plain);
+        self.scratch.resize(self.scratch.len().max(available), 0);
         let made = lz4_flex::block::compress_into(self.gathered, self.scratch);
         let made = made.expect("the block has room");
         if made < plain {

@@ -297,7 +297,7 @@ impl<'a> DecompressedBlock<'a> {
     }
 
     /// A buffer for a block of at most `bytes` bytes.
-    fn room(&mut self, bytes: usize) -> &mut [u8] {
+    fn available(&mut self, bytes: usize) -> &mut [u8] {
         if self.block.len() < bytes {
             self.block.resize(bytes, 0);
         }
@@ -315,7 +315,7 @@ impl<'a> DecompressedBlock<'a> {
         end
     }
 
-    /// The same for a block in [`DecompressedBlock::room`], which is read next.
+    /// The same for a block in [`DecompressedBlock::available`], which is read next.
     fn filled(&mut self, bytes: usize, end: Result<usize, BatchError>) -> Result<(), BatchError> {
         self.end = self.counted(bytes, end)?;
         self.at = 0;

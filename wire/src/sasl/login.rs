@@ -254,7 +254,7 @@ impl ClientLogin {
         let message = String::from_utf8_lossy(&response.auth_bytes);
         match awaited {
             AwaitedResponse::Challenge(hash, first) => {
-                return self.answer(hash, &first, &message).ok_or(LoginFailure::Challenge);
+                return self.respond(hash, &first, &message).ok_or(LoginFailure::Challenge);
             }
             AwaitedResponse::Signature(expected) => {
                 let found = message.split(',').next().unwrap_or_default();
@@ -272,7 +272,7 @@ impl ClientLogin {
 
     /// Answers SCRAM's `challenge`, unless it is malformed, replayed, or asks for a number of
     /// iterations that would weaken the password or stall this thread.
-    fn answer(&mut self, hash: ScramHash, first: &str, challenge: &str) -> Option<ClientLoginStep> {
+    fn respond(&mut self, hash: ScramHash, first: &str, challenge: &str) -> Option<ClientLoginStep> {
         let mut parts = challenge.split(',');
         let mut part = |name: &str| parts.next()?.strip_prefix(name);
         let nonce = part("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
@@ -356,8 +356,8 @@ mod tests {
             ("", false),
         ] {
             let mut login = example();
-            let answer = tell(&mut login, &challenge(NONCE, 4096)).unwrap();
-            assert!(answer.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
+            let response = tell(&mut login, &challenge(NONCE, 4096)).unwrap();
+            assert!(response.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
             assert_eq!(tell(&mut login, signature).is_ok(), is_accepted, "{signature}");
         }
     }

@@ -81,7 +81,7 @@ impl ForwardableRequest {
         refuse: impl FnOnce(ErrorCode, Option<String>) -> R + 'static,
     ) -> ForwardableRequest {
         let refuse =
-            Box::new(|to: ResponseTarget, code, message| to.answer(&refuse(code, message)));
+            Box::new(|to: ResponseTarget, code, message| to.respond(&refuse(code, message)));
         let errors =
             |version, body: &[u8]| R::read(version, body).map_or(Vec::new(), |it| it.errors());
         ForwardableRequest { timeout_ms, elements, refuse, errors }
@@ -303,7 +303,7 @@ fn of_configs(resources: impl Iterator<Item = (i8, String, usize)>) -> Forwardab
     let refuse = Box::new(|to, code, message: Option<String>| {
         let refusal = Err(MetadataError::new(code, message.unwrap_or_default()));
         let refused = |(kind, name, _)| ((kind, name), refusal.clone());
-        config_results::reply(to, resources.into_iter().map(refused))
+        config_results::build_response(to, resources.into_iter().map(refused))
     });
     ForwardableRequest { timeout_ms: None, elements, refuse, errors: |_, _| Vec::new() }
 }

@@ -59,7 +59,7 @@ impl ConnectionGroup {
     pub fn limit<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId, stashed: usize) {
         let Some(session) = self.sessions.get(&conn) else { return };
         let stall = if is_full(session) {
-            StallReason::Replies
+            StallReason::Responses
         } else if self.input.must_wait(&self.sessions, conn, stashed, self.budget) {
             self.input.queue(core.now(), conn, session, self.budget);
             StallReason::Input
@@ -95,7 +95,7 @@ impl ConnectionGroup {
         session.input_seen = Default::default();
         self.input.bytes -= size;
         self.input.handled(conn, session);
-        if !is_full(session) && session.stalled.take_if(|why| *why == StallReason::Replies).is_some() {
+        if !is_full(session) && session.stalled.take_if(|why| *why == StallReason::Responses).is_some() {
             core.resume(conn);
         }
         Some((frame, session))

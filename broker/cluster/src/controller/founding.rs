@@ -47,7 +47,7 @@ pub struct FoundingThread {
     listener: String,
     voters: BTreeMap<i32, HostPort>,
     links: BTreeMap<HostPort, OutgoingLink>,
-    answers: BTreeMap<HostPort, PeerStatus>,
+    responses: BTreeMap<HostPort, PeerStatus>,
     inbound: ControllerListener,
     authorizer: Option<Arc<Authorizer>>,
     resolver: AddressResolver,
@@ -88,7 +88,7 @@ impl FoundingThread {
             links: others
                 .map(|at| (at.host_port(), OutgoingLink::to_controller("founding", node_id)))
                 .collect(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             inbound: ControllerListener::new(config, logins),
             authorizer: config.authorizer.clone(),
             resolver: AddressResolver::new(&config.cluster, None),
@@ -98,7 +98,7 @@ impl FoundingThread {
         }
     }
 
-    fn answer_requests(&mut self, core: &mut Reactor<()>) {
+    fn respond_to_requests(&mut self, core: &mut Reactor<()>) {
         for frame in self.inbound.take_frames(core) {
             let response = match frame.parse(|key| SERVED.into_iter().find(|api| api.key == key)) {
                 Ok(ParsedRequest::Answered(response)) => response,
@@ -110,13 +110,13 @@ impl FoundingThread {
                         self.inbound.refuse(core, frame.conn, &why);
                         continue;
                     }
-                    it.response_target().answer(&self.own).bytes
+                    it.response_target().respond(&self.own).bytes
                 }
                 Ok(ParsedRequest::Request(it)) => {
                     let apis = SERVED.into_iter().chain(OF_LOGINS);
                     let api_keys = apis.map(api::api_versions::range).collect();
                     it.response_target()
-                        .answer(&ApiVersionsResponse { api_keys, ..Default::default() })
+                        .respond(&ApiVersionsResponse { api_keys, ..Default::default() })
                         .bytes
                 }
                 Err(why) => {
@@ -188,11 +188,11 @@ impl Service for FoundingThread {
             let member = |it: DescribeClusterResponse| {
                 PeerStatus::Member(it.error_code.is_none().then_some(it.cluster_id))
             };
-            let answer = match *response.api {
+            let outcome = match *response.api {
                 found_quorum::API => link.decode(core, &response).map(PeerStatus::Empty),
                 _ => link.decode(core, &response).map(member),
             };
-            self.answers.extend(answer.map(|answer| (address.clone(), answer)));
+            self.responses.extend(outcome.map(|outcome| (address.clone(), outcome)));
         }
     }
 
@@ -203,7 +203,7 @@ impl Service for FoundingThread {
         self.inbound.forget(conn);
         for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
             link.closed(core.now(), why);
-            self.answers.remove(address);
+            self.responses.remove(address);
         }
     }
 
@@ -214,9 +214,9 @@ impl Service for FoundingThread {
     fn timer(&mut self, _: &mut Reactor<()>) {}
 
     fn turn_end(&mut self, core: &mut Reactor<()>) {
-        self.answer_requests(core);
+        self.respond_to_requests(core);
         self.ask(core);
-        match founding::decide(&self.own, &self.listener, &self.voters, &self.answers) {
+        match founding::decide(&self.own, &self.listener, &self.voters, &self.responses) {
             FoundingVerdict::Wait(why) => self.report_wait(core, &why),
             verdict => {
                 // If nobody listens any more, the start has been given up.

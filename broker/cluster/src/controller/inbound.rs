@@ -353,12 +353,12 @@ impl ControllerListener {
         match self.logins.guard(core, conn, &bytes, &mut self.lines) {
             LoginVerdict::Admitted => {}
             LoginVerdict::Refused => return None,
-            LoginVerdict::Answered(reply, principal) => {
+            LoginVerdict::Answered(response, principal) => {
                 if let Some(principal) = principal {
                     session.principal = Rc::new(principal);
                 }
                 self.busy.remove(&conn);
-                core.send(conn, &reply);
+                core.send(conn, &response);
                 return None;
             }
         }
@@ -394,13 +394,13 @@ impl ControllerListener {
     }
 
     /// Whether a response of `bytes` fits beside those that are `held` for the same kind of peer.
-    pub fn has_room_for(&self, conn: ConnId, bytes: usize, held: impl FnOnce() -> usize) -> bool {
+    pub fn has_capacity_for(&self, conn: ConnId, bytes: usize, held: impl FnOnce() -> usize) -> bool {
         bytes <= OUTPUT_BYTES_GRANTED || held() <= 2 * self.group(conn).budget
     }
 
     /// Sends the response to the connection's request in progress.
     pub fn respond<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId, frame: &[u8]) {
-        if !self.has_room_for(conn, frame.len(), || self.group(conn).unsent_bytes(core)) {
+        if !self.has_capacity_for(conn, frame.len(), || self.group(conn).unsent_bytes(core)) {
             self.refuse_for_memory(core, conn, "too many responses of the controller are unread");
         } else if self.busy.remove(&conn) {
             core.send(conn, frame);

@@ -49,7 +49,7 @@ pub enum LoginVerdict {
 struct DelayedResponse {
     due_ms: i64,
     conn: ConnId,
-    reply: Vec<u8>,
+    response: Vec<u8>,
 }
 
 /// The logins of the controller listener.
@@ -163,7 +163,7 @@ impl ControllerLogins {
             token_keys: &mut self.token_keys,
             random: random_uuid,
         };
-        let LoginOutcome { reply, closes, event } = login.advance(&mut context, frame);
+        let LoginOutcome { response, closes, event } = login.advance(&mut context, frame);
         if let Some(event) = &event {
             record_login(event, &login.settings().listener, *peer, &self.status, lines);
         }
@@ -171,25 +171,25 @@ impl ControllerLogins {
             _ if closes => {
                 // The time must lie ahead, or no timer would be set for it.
                 let due_ms = now_ms + login.settings().failure_delay_ms.max(1);
-                self.delayed.push_back(DelayedResponse { due_ms, conn, reply });
+                self.delayed.push_back(DelayedResponse { due_ms, conn, response });
                 LoginVerdict::Refused
             }
             Some(LoginEvent::LoggedIn(principal)) => {
                 if let Some(early) = &mut self.early {
                     early.insert(conn, (principal.clone(), self.security.clone()));
                 }
-                LoginVerdict::Answered(reply, Some(principal))
+                LoginVerdict::Answered(response, Some(principal))
             }
-            _ => LoginVerdict::Answered(reply, None),
+            _ => LoginVerdict::Answered(response, None),
         }
     }
 
     /// Closes the connections whose login has failed or takes too long.
     pub fn poll<M: Send + 'static>(&mut self, core: &mut Reactor<M>, lines: &mut LogLimiter) {
         while self.deadline_ms().is_some_and(|due_ms| due_ms <= core.steady_ms())
-            && let Some(DelayedResponse { conn, reply, .. }) = self.delayed.pop_front()
+            && let Some(DelayedResponse { conn, response, .. }) = self.delayed.pop_front()
         {
-            core.send(conn, &reply);
+            core.send(conn, &response);
             core.close(conn);
         }
         for (conn, (login, peer)) in &mut self.by_connection {

@@ -135,7 +135,7 @@ impl ControllerRequests {
                 let policy = AccessPolicy { authorizer, acls, audit: &self.audit };
                 let users = || self.inbound.logins.node_users(|conn| self.inbound.is_node(conn));
                 let mut call = ControllerCall::new(node, policy, &users, now_ms, core.wall_ms(), random_uuid);
-                let answer = if self.inbound.trusted.contains(&frame.conn) {
+                let outcome = if self.inbound.trusted.contains(&frame.conn) {
                     run(&mut call, &request)
                 } else {
                     run_if_allowed(&mut call, &request)
@@ -153,7 +153,7 @@ impl ControllerRequests {
                 probes.locate(alive, Some(frame.peer));
                 probes.acquit(alive);
                 probes.suspect(node, suspect, ProbeReason::Replaced);
-                Ok(match answer {
+                Ok(match outcome {
                     ControllerOutcome::Now(response) => DelayedRequest::Ready(response),
                     ControllerOutcome::WhenCommitted(response) => {
                         DelayedRequest::Commit(node.quorum.log().last(), response)
@@ -191,7 +191,7 @@ impl ControllerRequests {
         let is_node = self.inbound.is_node(conn);
         let alike = self.waiting.iter().filter(|(it, _)| self.inbound.is_node(**it) == is_node);
         let held = || alike.map(|(_, it)| it.response_bytes()).sum();
-        self.inbound.has_room_for(conn, waiting.response_bytes(), held)
+        self.inbound.has_capacity_for(conn, waiting.response_bytes(), held)
     }
 
     /// Sends the responses that may be sent now.
@@ -211,11 +211,11 @@ impl ControllerRequests {
                 DelayedRequest::Fetch(to, request, until_ms) => {
                     let may_wait = core.steady_ms() < *until_ms;
                     let Some(response) =
-                        node.quorum.answer_fetch(core.steady_ms(), request, may_wait)
+                        node.quorum.respond_to_fetch(core.steady_ms(), request, may_wait)
                     else {
                         return true;
                     };
-                    self.inbound.respond(core, *conn, &to.answer(&response).bytes);
+                    self.inbound.respond(core, *conn, &to.respond(&response).bytes);
                 }
             }
             false
@@ -314,12 +314,12 @@ fn unwrap(
     let to = outer.response_target();
     let refuse = |error_code| {
         ControllerOutcome::Now(
-            to.answer(&EnvelopeResponse { error_code, ..Default::default() }).bytes,
+            to.respond(&EnvelopeResponse { error_code, ..Default::default() }).bytes,
         )
     };
     let wrap = |response: Vec<u8>, metadata_offset| {
         let response_data = response.get(frame::SIZE_BYTES..).map(<[u8]>::to_vec);
-        to.answer(&EnvelopeResponse { response_data, error_code: ErrorCode::None, metadata_offset })
+        to.respond(&EnvelopeResponse { response_data, error_code: ErrorCode::None, metadata_offset })
             .bytes
     };
     if call.node.active().is_none() {

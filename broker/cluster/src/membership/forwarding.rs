@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use ringlog_api::forward::{CREATE_TOPICS_VERSION, ForwardFailure};
-use ringlog_api::frame_reply;
+use ringlog_api::frame_response;
 use ringlog_api::outcome::EnvelopedRequest;
 use ringlog_metadata::cluster::fair_queue::FairQueue;
 use ringlog_net::link::OutgoingLink;
@@ -59,7 +59,7 @@ pub struct ForwardingManager {
     search_at: Option<Instant>,
 }
 
-fn answer(shards: &ShardSender<ClusterNotice>, request: ForwardedRequest, result: Result<Vec<u8>, ForwardFailure>) {
+fn respond(shards: &ShardSender<ClusterNotice>, request: ForwardedRequest, result: Result<Vec<u8>, ForwardFailure>) {
     let ForwardedRequest { shard, key, wrapped } = request;
     shards.post(shard, ClusterNotice::Forwarded(key, Box::new(wrapped.envelope), result));
 }
@@ -71,7 +71,7 @@ fn as_if_wrapped(response: CreateTopicsResponse) -> EnvelopeResponse {
     }
     let version = CREATE_TOPICS_VERSION;
     let mut framed =
-        frame_reply(&create_topics::API, version, 0, |out| response.write(version, out));
+        frame_response(&create_topics::API, version, 0, |out| response.write(version, out));
     let response_data = Some(framed.split_off(frame::SIZE_BYTES));
     EnvelopeResponse { response_data, ..Default::default() }
 }
@@ -90,8 +90,8 @@ impl ForwardingManager {
         request: ForwardedRequest,
         is_remote: bool,
     ) {
-        if !self.queue.has_room(&request.wrapped.principal, request.wrapped.bytes) {
-            return answer(shards, request, Err(ForwardFailure::Backlog));
+        if !self.queue.has_capacity(&request.wrapped.principal, request.wrapped.bytes) {
+            return respond(shards, request, Err(ForwardFailure::Backlog));
         }
         let principal = request.wrapped.principal.clone();
         let bytes = request.wrapped.bytes;
@@ -110,7 +110,7 @@ impl ForwardingManager {
     fn fail(&mut self, shards: &ShardSender<ClusterNotice>, index: usize, failure: ForwardFailure) {
         let Some(QueuedRequest { request, .. }) = self.queue.remove(index) else { return };
         self.queue.release(&request.wrapped.principal, request.wrapped.bytes);
-        answer(shards, request, Err(failure));
+        respond(shards, request, Err(failure));
     }
 
     /// Gives up the requests that must not wait any longer. `outage` says why there is no active
@@ -155,7 +155,7 @@ impl ForwardingManager {
         for HeldResponse { queued, response, .. } in self.held.extract_if(.., is_due) {
             let EnvelopedRequest { principal, bytes, .. } = &queued.request.wrapped;
             self.queue.release(principal, bytes + response.len());
-            answer(shards, queued.request, Ok(response));
+            respond(shards, queued.request, Ok(response));
         }
     }
 
@@ -163,9 +163,9 @@ impl ForwardingManager {
     pub fn poll(&mut self, core: &mut MembershipCore, resolver: &AddressResolver, has_controller: bool) {
         // Send nothing without a controller: an unsent request is known to have changed nothing.
         // The link stays connected when idle, because the process may run out of descriptors.
-        let has_room = self.held.iter().map(|it| it.response.len()).sum::<usize>() < HELD_BYTES_MAX;
+        let has_capacity = self.held.iter().map(|it| it.response.len()).sum::<usize>() < HELD_BYTES_MAX;
         if self.link.poll(core, resolver, has_controller)
-            && has_room
+            && has_capacity
             && let Some(next) = self.queue.get_mut(0)
         {
             next.was_sent = true;

@@ -48,7 +48,7 @@ pub enum ClusterNotice {
     Delta(Arc<MetadataDelta>),
     /// The broker is unfenced for the first time, and every shard knows it. Serve clients.
     Ready,
-    /// The survey of the other brokers' settings has changed which deletions are held back.
+    /// The retention check of the other brokers' settings has changed which deletions are held back.
     Holds(Arc<RetentionHolds>),
     /// The controller has refused a leader's proposal.
     IsrChangeRefused(TopicPartition, IsrChange),
@@ -105,8 +105,8 @@ pub enum MembershipMessage {
     WantProducerIds(ShardId),
     /// A client's request for the controller.
     Forward(ForwardedRequest),
-    /// The helper thread has written the file of the survey.
-    SurveySaved(io::Result<()>),
+    /// The helper thread has written the file of the retention check.
+    RetentionReportsSaved(io::Result<()>),
     /// Stop the shards at once, and exit with this reason.
     Fail(String),
     /// Hand the leaderships over, then stop the shards.

@@ -7,7 +7,7 @@ mod forwarding;
 pub mod handle;
 mod quorum;
 mod requests;
-mod surveyor;
+mod retention_checker;
 mod watchdog;
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use ringlog_metadata::cluster::balance::{self, LoadReportCollector, DiskCapacity
 use ringlog_metadata::cluster::directories::{DirAssignmentTracker, is_cordoned};
 use ringlog_metadata::cluster::membership::{BrokerLifecycle, BrokerPhase, RegistrationError, LifecycleRequest};
 use ringlog_metadata::cluster::observer::ObserverError;
-use ringlog_metadata::cluster::survey::RetentionReports;
+use ringlog_metadata::cluster::retention_check::RetentionReports;
 use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_metadata::cluster::{admission, availability};
 use ringlog_metadata::topic_config::ConfigSources;
@@ -45,7 +45,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use self::forwarding::ForwardingManager;
 use self::quorum::{OWN_CONTROLLER_POLL, MetadataFetcher};
 use self::requests::ControllerChannel;
-use self::surveyor::RetentionChecker;
+use self::retention_checker::RetentionChecker;
 use self::watchdog::WriteHealthWatchdog;
 use crate::membership::handle::{ClusterHandle, MembershipCore, MembershipMessage, ClusterNotice, TICK};
 
@@ -99,7 +99,7 @@ pub struct MembershipStart {
     /// Whether the thread only reports that decision, with the image, and never registers.
     pub is_dry_run: bool,
     /// What other brokers have told about their settings in earlier runs.
-    pub answers: RetentionReports,
+    pub responses: RetentionReports,
     /// Whether a controller may have this broker's node id, because the node has or had both roles.
     pub is_controller: bool,
     /// Whether the broker has `--remote-storage`.
@@ -171,7 +171,7 @@ pub struct MembershipThread {
     requests: ControllerChannel,
     forwarding: ForwardingManager,
     directories: DirAssignmentTracker,
-    surveyor: RetentionChecker,
+    retention_checker: RetentionChecker,
     watchdog: WriteHealthWatchdog,
     /// The newest committed metadata.
     image: Arc<MetadataImage>,
@@ -199,7 +199,7 @@ impl MembershipThread {
         quorum.own = start.cluster.resolver.own_controller().map(|own| own.address.clone());
         MembershipThread {
             quorum,
-            surveyor: RetentionChecker::new(node_id, start.data.clone(), start.answers.clone()),
+            retention_checker: RetentionChecker::new(node_id, start.data.clone(), start.responses.clone()),
             watchdog: WriteHealthWatchdog::new(node_id, start.shards, start.log_dirs.len()),
             directories: DirAssignmentTracker::new(node_id, start.log_dirs.clone(), has_bucket),
             start,
@@ -425,7 +425,7 @@ impl MembershipThread {
         {
             shards.broadcast(|| ClusterNotice::Delta(Arc::clone(&delta)));
         }
-        if let Some(holds) = self.surveyor.poll(core, cluster, &self.image, is_tick) {
+        if let Some(holds) = self.retention_checker.poll(core, cluster, &self.image, is_tick) {
             shards.broadcast(|| ClusterNotice::Holds(Arc::clone(&holds)));
         }
         // A client that finds a broker which awaits the DNS must learn of the other brokers.
@@ -506,7 +506,7 @@ impl Service for MembershipThread {
             _ if self.heartbeats.owns(conn) => {
                 self.failure = self.heartbeat_received(core, bytes).err()
             }
-            _ if self.surveyor.link.owns(conn) => self.surveyor.received(core, bytes),
+            _ if self.retention_checker.link.owns(conn) => self.retention_checker.received(core, bytes),
             _ if self.watchdog.owns(conn) => self.watchdog.received(core, conn, bytes),
             Some(shards) if self.requests.link.owns(conn) => {
                 self.requests.received(core, &shards.remote, &self.start.cluster.placement, bytes)
@@ -519,8 +519,8 @@ impl Service for MembershipThread {
     fn drained(&mut self, _: &mut MembershipCore, _: ConnId) {}
 
     fn closed(&mut self, core: &mut MembershipCore, conn: ConnId, why: CloseReason) {
-        if self.surveyor.link.owns(conn) {
-            return drop(self.surveyor.link.closed(core.now(), why));
+        if self.retention_checker.link.owns(conn) {
+            return drop(self.retention_checker.link.closed(core.now(), why));
         }
         if self.watchdog.owns(conn) {
             return self.watchdog.closed(core, conn, why);
@@ -600,7 +600,7 @@ impl Service for MembershipThread {
                 let is_remote = self.quorum.active != self.quorum.own;
                 self.forwarding.push(core.now(), &shards.remote, request, is_remote)
             }
-            (MembershipMessage::SurveySaved(result), _) => self.surveyor.saved(result),
+            (MembershipMessage::RetentionReportsSaved(result), _) => self.retention_checker.saved(result),
             (MembershipMessage::Fail(why), _) => {
                 self.failure.get_or_insert(MembershipError::Shard(why));
             }
@@ -643,7 +643,7 @@ impl Service for MembershipThread {
         self.poll_serving(core, is_tick);
         let own = [Some(self.poll_membership(core)), self.quorum.deadline(), self.next_tick];
         let own =
-            own.into_iter().chain([self.surveyor.link.deadline(), self.forwarding.deadline()]);
+            own.into_iter().chain([self.retention_checker.link.deadline(), self.forwarding.deadline()]);
         let deadlines = self.links().map(|link| link.deadline()).into_iter().chain(own);
         let deadlines = deadlines.chain(self.watchdog.links().map(OutgoingLink::deadline));
         core.wake_at(deadlines.flatten().filter(|at| *at > now).min());

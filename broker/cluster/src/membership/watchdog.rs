@@ -239,12 +239,12 @@ impl WriteHealthWatchdog {
     pub fn received(&mut self, core: &mut MembershipCore, conn: ConnId, bytes: &[u8]) {
         let Some(peer) = self.peers.values_mut().find(|it| it.link.owns(conn)) else { return };
         let Some(response) = peer.link.received(core, bytes) else { return };
-        let answer = peer.link.decode::<_, DescribeLogDirsResponse>(core, &response);
-        let is_fit = answer
+        let outcome = peer.link.decode::<_, DescribeLogDirsResponse>(core, &response);
+        let is_fit = outcome
             .as_ref()
             .is_some_and(|it| WriteHealth::of_code(it.write_health) == WriteHealth::Fit);
         self.has_news |= is_fit != std::mem::replace(&mut peer.is_fit, is_fit);
-        peer.unfit_dirs = answer.unwrap_or_default().unfit_dirs;
+        peer.unfit_dirs = outcome.unwrap_or_default().unfit_dirs;
         peer.link.pause(core.now() + TICK);
     }
 

@@ -66,7 +66,7 @@ pub(super) fn resolve(
         problem(report, &url.origin, "expected an address that begins with https:, http: or file:");
     }
     let at = known.iter().position(|it| it.url == url.value).unwrap_or_else(|| {
-        let origin = url.origin.place;
+        let origin = url.origin.origin;
         let url = url.value;
         known.push(KeySource { url, origin, refresh, backoff, backoff_max, keys: Arc::default() });
         known.len() - 1

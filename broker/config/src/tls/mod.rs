@@ -134,8 +134,8 @@ pub(super) fn resolve(
         };
         if let Some(SettingError { setting, why }) = problem {
             let given = sources.setting_of_listener(name, setting);
-            let place = given.map_or(setting.to_string(), |given| given.origin.place);
-            report.problem(place, format!("for the listener {name}, {why}"));
+            let origin = given.map_or(setting.to_string(), |given| given.origin.origin);
+            report.problem(origin, format!("for the listener {name}, {why}"));
         }
         if name != HTTPS_LISTENER {
             warn_of_ignored_client_auth(sources, name, protocol, report);

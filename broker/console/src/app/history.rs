@@ -41,7 +41,7 @@ pub(super) struct MetricsSampler(Option<(Instant, Vec<ShardTotals>)>);
 impl MetricsSampler {
     /// There is no sample at the first call, or if a shard does not answer within a second.
     pub async fn sample(&mut self, remote: &ShardSender<ShardQuery>, clocks: Clocks) -> Option<MetricsSample> {
-        let (to, answers) = channel();
+        let (to, responses) = channel();
         let now = (clocks.now)();
         for shard in ShardId::all(remote.shards()) {
             remote.post(shard, ShardQuery::Totals(to.clone()));
@@ -49,7 +49,7 @@ impl MetricsSampler {
         let mut new = Vec::new();
         for _ in 0..LOOKS_MAX {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            new.extend(answers.try_iter());
+            new.extend(responses.try_iter());
             if new.len() == remote.shards() {
                 new.sort_by_key(|it: &ShardTotals| it.shard);
                 let (before, old) = self.0.replace((now, new.clone()))?;

@@ -43,9 +43,9 @@ use self::problem::{ConsoleError, parse};
 use self::sessions::{LoginForm, RunningRequests, ConsoleSessions, ConsoleUser};
 use crate::body::read_body;
 use crate::lock::lock;
-use crate::reply::{HttpResponse, JSON, reply};
+use crate::response::{HttpResponse, JSON, build_response};
 use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
-use crate::{guard, registry, reply};
+use crate::{guard, registry, response};
 
 /// The most threads that wait for Kafka responses.
 pub(super) const THREADS_MAX: usize = 4;
@@ -153,20 +153,20 @@ impl Console {
         path.starts_with("/api/") || assets::find(path).is_some()
     }
 
-    pub(super) async fn answer(
+    pub(super) async fn respond(
         self: &Arc<Self>,
         request: Request<Incoming>,
         peer: IpAddr,
     ) -> HttpResponse {
         if let Err(why) = guard::check_host(request.headers(), &self.config.hosts) {
             self.node.status.lock().console.refused += 1;
-            return reply::text(StatusCode::FORBIDDEN, why);
+            return response::text(StatusCode::FORBIDDEN, why);
         }
         match assets::find(request.uri().path()) {
             Some((kind, bytes)) if request.method() == Method::GET => {
-                reply(StatusCode::OK, kind, bytes)
+                build_response(StatusCode::OK, kind, bytes)
             }
-            Some(_) => reply::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
+            Some(_) => response::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
             None => self.api(request, peer).await.unwrap_or_else(|problem| {
                 self.node.status.lock().console.refused += u64::from(problem.is_rejected());
                 problem.into()
@@ -261,16 +261,16 @@ impl Console {
             "node_id": self.node.id,
             "version": env!("CARGO_PKG_VERSION"),
         });
-        reply(StatusCode::OK, JSON, session.to_string())
+        build_response(StatusCode::OK, JSON, session.to_string())
     }
 
     /// Sets the session's cookie. `value` may be followed by attributes.
-    fn with_cookie(&self, mut reply: HttpResponse, value: &str) -> HttpResponse {
+    fn with_cookie(&self, mut response: HttpResponse, value: &str) -> HttpResponse {
         let secure = if self.has_tls { "; Secure" } else { "" };
         let cookie = format!("{}={value}; HttpOnly; SameSite=Strict{secure}", self.cookie_name);
         let cookie = HeaderValue::try_from(cookie).expect("a cookie has only letters and digits");
-        reply.headers_mut().insert(SET_COOKIE, cookie);
-        reply
+        response.headers_mut().insert(SET_COOKIE, cookie);
+        response
     }
 
     fn change_sessions<T>(&self, change: impl FnOnce(&mut ConsoleSessions, Instant) -> T) -> T {
@@ -333,7 +333,7 @@ impl Console {
     ) -> Result<HttpResponse, ConsoleError> {
         let refresh = match guard::is_refresh(request.headers()).then(|| self.limiter.try_begin()) {
             // The page keeps what it shows, and asks again soon.
-            Some(None) => return Ok(reply(StatusCode::NO_CONTENT, JSON, "")),
+            Some(None) => return Ok(build_response(StatusCode::NO_CONTENT, JSON, "")),
             refresh => refresh,
         };
         let permit = lock(&self.requests).admit(&user).ok_or_else(ConsoleError::busy)?;
@@ -342,7 +342,7 @@ impl Console {
         let health = if operation.needs_health { self.health().await } else { Value::Null };
         self.node.status.lock().console.requests += 1;
         let console = self.clone();
-        let answer = spawn_blocking(move || {
+        let response = spawn_blocking(move || {
             // These last as long as the work, also if the browser has gone.
             let _held = (refresh, permit);
             let node = &console.node;
@@ -350,16 +350,16 @@ impl Console {
             let registry = console.registry.session(user.credentials.as_ref(), peer);
             let call =
                 ConsoleCall { query: &query, body: &body, health, node, user: name, peer, registry };
-            let answer = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));
-            let has_failed = |kind| answer.as_ref().is_err_and(|problem| problem.is(kind));
+            let response = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));
+            let has_failed = |kind| response.as_ref().is_err_and(|problem| problem.is(kind));
             if has_failed(ErrorKind::LoginFailed) {
                 console.end_session(&user);
             } else if has_failed(ErrorKind::NotAuthorized) && lock(&console.refusal_lines).allow() {
                 tracing::warn!(%peer, user = ?name, "access was refused to a user of the console");
             }
-            answer
+            response
         });
-        Ok(reply(StatusCode::OK, JSON, answer.await.map_err(|_| ConsoleError::busy())??))
+        Ok(build_response(StatusCode::OK, JSON, response.await.map_err(|_| ConsoleError::busy())??))
     }
 
     async fn health(&self) -> Value {

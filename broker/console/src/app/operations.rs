@@ -263,12 +263,12 @@ fn trim(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
 
 fn abort_transaction(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     #[derive(Deserialize)]
-    struct Place {
+    struct RecordCoordinates {
         topic: String,
         partition: i32,
         start_offset: i64,
     }
-    let Place { topic, partition, start_offset } = parse(call.body)?;
+    let RecordCoordinates { topic, partition, start_offset } = parse(call.body)?;
     admin.abort_transaction(&topic, partition, start_offset)?;
     call.done("abort a transaction", &format!("{topic}-{partition} at {start_offset}"), ())
 }

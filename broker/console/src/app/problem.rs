@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::attempts::TOO_MANY_LOGINS;
 use crate::body::BodyError;
-use crate::reply::{HttpResponse, JSON, reply};
+use crate::response::{HttpResponse, JSON, build_response};
 
 #[derive(Debug)]
 pub(super) struct ConsoleError {
@@ -79,7 +79,7 @@ impl From<BodyError> for ConsoleError {
 
 impl From<ConsoleError> for HttpResponse {
     fn from(problem: ConsoleError) -> HttpResponse {
-        reply(problem.status, JSON, json!({ "message": problem.message }).to_string())
+        build_response(problem.status, JSON, json!({ "message": problem.message }).to_string())
     }
 }
 

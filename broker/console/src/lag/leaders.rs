@@ -55,8 +55,8 @@ impl LeaderConnections {
         let serving = image.brokers.get(&broker).filter(|it| !it.fenced)?;
         let endpoint = serving.endpoint(&self.listener)?;
         let address = Address { host: endpoint.host.clone(), port: endpoint.port };
-        let answer = self.call(broker, &address, &request(image, partitions));
-        let response = answer.map_err(|error| self.warn(broker, &error.message)).ok()?;
+        let outcome = self.call(broker, &address, &request(image, partitions));
+        let response = outcome.map_err(|error| self.warn(broker, &error.message)).ok()?;
         let mut ends = Vec::with_capacity(partitions.len());
         for topic in response.topics {
             let Some(id) = image.topic_named(&topic.name).map(|it| it.id) else { continue };

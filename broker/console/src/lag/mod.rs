@@ -69,11 +69,11 @@ impl GroupMetrics {
             shares: ShareLagCache::default(),
         };
         let (requests, asked) = channel();
-        let (answer, results) = channel();
+        let (response, results) = channel();
         let run = move || {
             for remote in asked {
                 // If the handle is gone, the loop ends next.
-                let _ = answer.send(collector.collect(&remote));
+                let _ = response.send(collector.collect(&remote));
             }
         };
         if let Err(error) = std::thread::Builder::new().name("ringlog-lag".into()).spawn(run) {
@@ -216,7 +216,7 @@ fn ask<T>(
     shard: ShardId,
     query: impl FnOnce(Sender<T>) -> GroupQuery,
 ) -> Option<T> {
-    let (to, answer) = channel();
+    let (to, response) = channel();
     remote.post(shard, ShardQuery::Groups(Box::new(query(to))));
-    answer.recv_timeout(SHARD_TIMEOUT).ok()
+    response.recv_timeout(SHARD_TIMEOUT).ok()
 }

@@ -72,12 +72,12 @@ fn ask(remote: &ShardSender<ShardQuery>, wanted: &[ShareKey]) -> Progress {
     for (shard, piece) in
         (ShardId::all(remote.shards())).cycle().zip(wanted.chunks(PARTITIONS_PER_QUESTION))
     {
-        let (to, answers) = channel();
+        let (to, responses) = channel();
         let query = GroupQuery::Shares(piece.to_vec(), to);
         remote.post(shard, ShardQuery::Groups(Box::new(query)));
         loop {
-            match answers.recv_timeout(TIMEOUT) {
-                Ok(answer) => found.extend([answer]),
+            match responses.recv_timeout(TIMEOUT) {
+                Ok(response) => found.extend([response]),
                 Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => return found,
             }

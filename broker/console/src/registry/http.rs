@@ -22,7 +22,7 @@ use super::{PendingRequest, RegistryService};
 use crate::body::{BodyError, SMALL_BYTES, read_body};
 use crate::certificates::Chain;
 use crate::guard;
-use crate::reply::{HttpResponse, reply};
+use crate::response::{HttpResponse, build_response};
 
 /// For how long a request is tried again while the topic is not available.
 const RETRY_TIME: Duration = Duration::from_secs(10);
@@ -48,14 +48,14 @@ fn cost(bytes: usize) -> u32 {
 
 impl RegistryService {
     /// Answers a request of the REST API.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         self: &Arc<Self>,
         request: hyper::Request<Incoming>,
         peer: IpAddr,
         chain: Chain,
     ) -> HttpResponse {
         self.start();
-        let result = self.try_answer(request, peer, chain).await;
+        let result = self.try_respond(request, peer, chain).await;
         let status = result.as_ref().map_or_else(Error::status, |_| 200);
         match status {
             200 => self.node.status.lock().registry.answered += 1,
@@ -63,15 +63,15 @@ impl RegistryService {
             _ => self.node.status.lock().registry.refused += 1,
         }
         let status = StatusCode::from_u16(status).expect("each code begins with an HTTP status");
-        let mut reply = reply(status, MEDIA_TYPE, result.unwrap_or_else(|it| it.body().into()));
+        let mut response = build_response(status, MEDIA_TYPE, result.unwrap_or_else(|it| it.body().into()));
         if status == StatusCode::UNAUTHORIZED {
             let challenge = HeaderValue::from_static("Basic realm=\"Ringlog\"");
-            reply.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+            response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
         }
-        reply
+        response
     }
 
-    async fn try_answer(
+    async fn try_respond(
         self: &Arc<Self>,
         request: hyper::Request<Incoming>,
         peer: IpAddr,
@@ -108,7 +108,7 @@ impl RegistryService {
         let call = if is_small { parse() } else { self.queries.run(parse).await }?;
 
         let text = self.run(call, RETRY_TIME).await?;
-        let charge = self.answer_budget.clone().try_acquire_many_owned(cost(text.len()));
+        let charge = self.response_budget.clone().try_acquire_many_owned(cost(text.len()));
         let why = "Too many large answers are being sent. Try again soon.";
         let _charge = charge.map_err(|_| Error::new(RegistryErrorCode::Unavailable, why))?;
         Ok(Bytes::from_owner(ChargedBody { text, _charge }))
@@ -144,18 +144,18 @@ pub(crate) struct RegistrySession<'a> {
 
 impl RegistrySession<'_> {
     /// The API's answer to a GET request for a percent-encoded path and query. This blocks.
-    pub fn answer(&self, target: &str) -> Result<String, Error> {
+    pub fn respond(&self, target: &str) -> Result<String, Error> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let user = AclSubject { principal: self.principal()?, host: self.peer };
         let call = PendingRequest::new(RegistryRequest::parse("GET", path, query, &[])?, Method::GET, path, user);
         let service = self.service.clone();
-        let (to, answer) = mpsc::channel();
+        let (to, response) = mpsc::channel();
         self.service.runtime.spawn(async move {
             service.start();
             let result = service.run(call, CONSOLE_RETRY_TIME).await;
             let _ = to.send(result);
         });
-        answer.recv().map_err(|_| stopping())?
+        response.recv().map_err(|_| stopping())?
     }
 
     /// The principal that the console's listener gives to the user.

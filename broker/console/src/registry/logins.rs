@@ -118,7 +118,7 @@ impl OfferedMechanisms {
 }
 
 /// An `Authorization` header from one address.
-#[derive(PartialEq, Eq, ScramHash)]
+#[derive(PartialEq, Eq, Hash)]
 struct PresentedCredentials {
     source: IpAddr,
     /// Where the header is tried. A login at one listener says nothing about another.
@@ -299,11 +299,11 @@ pub(super) fn log_in(
     let (mut client, mut step) = client::ClientLogin::begin(credentials, client::Nonce::default());
     while let client::ClientLoginStep::Call(api, body) = step {
         let request = encode_request(api, VERSION, 0, None, |out| out.extend(body));
-        let answer = server.advance(&mut context, &request[SIZE_BYTES..]);
-        let (_, response) = parse_response(api, VERSION, answer.reply.get(SIZE_BYTES..)?).ok()?;
+        let outcome = server.advance(&mut context, &request[SIZE_BYTES..]);
+        let (_, response) = parse_response(api, VERSION, outcome.response.get(SIZE_BYTES..)?).ok()?;
         step = client.advance(response).ok()?;
         if let client::ClientLoginStep::Done(lifetime) = &step
-            && let Some(LoginEvent::LoggedIn(principal)) = answer.event
+            && let Some(LoginEvent::LoggedIn(principal)) = outcome.event
         {
             let until = begun + lifetime.unwrap_or(TRUSTED).min(TRUSTED);
             return Some(CheckedCredentials { principal: Some(principal), until });

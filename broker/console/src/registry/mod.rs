@@ -104,7 +104,7 @@ pub(crate) struct RegistryService {
     /// Uses the `topic`.
     storage: ThreadPool,
     body_budget: Semaphore,
-    answer_budget: Arc<Semaphore>,
+    response_budget: Arc<Semaphore>,
     /// Limits the lines about refusals in one [`TICK`].
     refusal_lines: Mutex<LogLimiter>,
 }
@@ -135,7 +135,7 @@ impl RegistryService {
             parsers: ThreadPool::new("registry-parser", WORKERS_MAX)?,
             storage: ThreadPool::new("registry-topic", 1)?,
             body_budget: Semaphore::new(BUDGET_BYTES),
-            answer_budget: Arc::new(Semaphore::new(BUDGET_BYTES)),
+            response_budget: Arc::new(Semaphore::new(BUDGET_BYTES)),
             refusal_lines: Mutex::default(),
         }))
     }
@@ -177,9 +177,9 @@ impl RegistryService {
 
     async fn retry(self: &Arc<Self>, call: &Arc<PendingRequest>, until: Instant) -> Result<String, Error> {
         if call.request.is_by_id()
-            && let Ok(answer) = self.attempt(call, until).await
+            && let Ok(response) = self.attempt(call, until).await
         {
-            return Ok(answer);
+            return Ok(response);
         }
         // A second deletion of `latest` would delete another version.
         let is_repeatable = call.method != Method::DELETE;
@@ -207,7 +207,7 @@ impl RegistryService {
         loop {
             let (step, seen) = self.decide(call).await?;
             match step {
-                RegistryAction::Answer(answer) => return Ok(answer),
+                RegistryAction::Response(response) => return Ok(response),
                 RegistryAction::Ask(question) => {
                     turn = None;
                     self.learn(call, question).await?;
@@ -220,7 +220,7 @@ impl RegistryService {
                         continue;
                     };
                     if self.write(turn, call, seen, write.records).await? == AppendOutcome::Committed {
-                        return Ok(write.answer);
+                        return Ok(write.response);
                     }
                     if Instant::now() > until {
                         return Err(unavailable("other writes are ahead of this one"));

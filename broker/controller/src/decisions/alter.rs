@@ -160,7 +160,7 @@ impl Controller {
                 let is_known = |name: &str| group_config::find(name).is_some();
                 self.check_group(name, &without_inherited(&next, &existing, is_known))?;
                 if existing.is_empty() && !next.is_empty() {
-                    check_room_for_group(name, *group_count)?;
+                    check_group_capacity(name, *group_count)?;
                     *group_count += 1;
                 }
                 next
@@ -345,7 +345,7 @@ fn without_inherited(next: &Configs, existing: &Configs, is_known: fn(&str) -> b
 }
 
 /// Checks that a group may get its first config when `group_count` other groups have configs.
-fn check_room_for_group(id: &str, group_count: usize) -> Result<(), MetadataError> {
+fn check_group_capacity(id: &str, group_count: usize) -> Result<(), MetadataError> {
     use group_config::{GROUPS_MAX, ID_BYTES_MAX};
     if id.len() > ID_BYTES_MAX {
         let text = format!("The id of a group with configs has at most {ID_BYTES_MAX} bytes.");

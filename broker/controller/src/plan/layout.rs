@@ -32,7 +32,7 @@ pub enum BalancingGoal {
     /// The pairs of a partition's replicas that share a rack.
     Racks,
     /// The bytes of room that brokers lack.
-    Room,
+    FreeSpace,
     /// The pairs of a topic's replicas that share a broker.
     Replicas,
     /// The pairs of a topic's preferred leaders that share a broker.
@@ -367,7 +367,7 @@ impl ReplicaLayout {
             let is_crowded = giver.shortage(0.0) > 0.0;
             let may_give = match goal {
                 BalancingGoal::Racks => it.count_in_rack(nodes, giver.rack) > 1.0,
-                BalancingGoal::Room => is_crowded,
+                BalancingGoal::FreeSpace => is_crowded,
                 // If others gave first, they would have to be refilled with further copies.
                 BalancingGoal::Replicas => {
                     let has_more =

@@ -136,12 +136,12 @@ enum PlanningStage {
 fn stages_of(task: BalancingTask) -> &'static [PlanningStage] {
     use PlanningStage::{Finish, Improve, Place};
     match task {
-        BalancingTask::Relieve => &[Improve(BalancingGoal::Room)],
+        BalancingTask::Relieve => &[Improve(BalancingGoal::FreeSpace)],
         BalancingTask::Decommission(_) => &[Place, Improve(BalancingGoal::Leaders)],
         BalancingTask::Grow | BalancingTask::Balance { .. } => &[
             Place,
             Improve(BalancingGoal::Racks),
-            Improve(BalancingGoal::Room),
+            Improve(BalancingGoal::FreeSpace),
             Improve(BalancingGoal::Replicas),
             Improve(BalancingGoal::Leaders),
             Improve(BalancingGoal::Load),

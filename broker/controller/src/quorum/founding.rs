@@ -69,9 +69,9 @@ pub fn decide(
     let mut founders = Vec::new();
     let mut cluster_id = own.cluster_id.clone();
     for (&id, address @ (host, port)) in voters {
-        let answer = match peers.get(address) {
+        let response = match peers.get(address) {
             _ if id == own.node_id => own,
-            Some(PeerStatus::Empty(answer)) => answer,
+            Some(PeerStatus::Empty(response)) => response,
             _ => {
                 return FoundingVerdict::Wait(format!(
                     "voter {id} at {host}:{port} cannot be reached. A new cluster needs all of its \
@@ -79,11 +79,11 @@ pub fn decide(
                 ));
             }
         };
-        cluster_id = cluster_id.or(answer.cluster_id.clone());
-        if let Some(difference) = difference(own, id, &cluster_id, answer) {
+        cluster_id = cluster_id.or(response.cluster_id.clone());
+        if let Some(difference) = difference(own, id, &cluster_id, response) {
             return FoundingVerdict::Wait(format!("the node at {host}:{port} has {difference}"));
         }
-        founders.push(bootstrap::voter(id, answer.directory_id, listener, host, *port));
+        founders.push(bootstrap::voter(id, response.directory_id, listener, host, *port));
     }
     match voters.keys().next() {
         Some(lowest) if *lowest == own.node_id => FoundingVerdict::Found(founders, cluster_id),

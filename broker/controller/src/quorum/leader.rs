@@ -171,7 +171,7 @@ impl Quorum {
     }
 
     /// Takes the acknowledgement in a Fetch request that has just arrived. Answer the request with
-    /// [`Quorum::answer_fetch`].
+    /// [`Quorum::respond_to_fetch`].
     pub fn fetch_arrived(&mut self, now_ms: i64, request: &mut FetchRequest) {
         self.check_shared_commit(&request.cluster_id, &request.shared_commit);
         let Ok(asked) = self.asked_partition(request).cloned() else { return };
@@ -225,7 +225,7 @@ impl Quorum {
 
     /// The response to a Fetch request. Returns `None` if the request `may_wait` and there is
     /// nothing new to tell.
-    pub fn answer_fetch(
+    pub fn respond_to_fetch(
         &self,
         now_ms: i64,
         request: &FetchRequest,
@@ -288,7 +288,7 @@ impl Quorum {
     }
 
     /// Answers a FetchSnapshot request.
-    pub fn answer_snapshot(
+    pub fn respond_to_fetch_snapshot(
         &mut self,
         now_ms: i64,
         it: &FetchSnapshotRequest,

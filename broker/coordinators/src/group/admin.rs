@@ -54,7 +54,7 @@ impl GroupCoordinator {
             return self.delete_share_group(now, to, &id, out);
         }
         let response = self.delete(id, out);
-        out.respond(to, GroupResponse::Delete(response));
+        out.respond(to, GroupResponse::DeleteGroup(response));
     }
 
     /// Deletes an empty group and its offsets.
@@ -76,11 +76,11 @@ impl GroupCoordinator {
         for (topic, partitions) in self.offsets.open_of_group(&group_id).into_iter().flatten() {
             keys.extend(partitions.keys().map(|at| (topic.to_string(), *at)));
         }
-        let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
+        let available = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut bytes = 0;
         let mut take = |record: GroupRecord| {
             bytes += records::bytes(&record);
-            (bytes <= room).then_some(record)
+            (bytes <= available).then_some(record)
         };
         let tombstones =
             keys.iter().map(|(topic, at)| records::offset(&group_id, topic, *at, None));
@@ -114,7 +114,7 @@ impl GroupCoordinator {
         asked.sort_by_key(|topic| topics.named(&topic.name).is_some());
         let mut told = Vec::new();
         let mut tombstones = Vec::new();
-        let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
+        let available = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut bytes = 0;
         for topic in asked {
             let count = topics.named(&topic.name).map_or(0, |(_, count)| count);
@@ -133,7 +133,7 @@ impl GroupCoordinator {
                 if error_code.is_none() && has_offset {
                     let end = records::offset(group_id, &topic.name, at, None);
                     bytes += records::bytes(&end);
-                    if bytes > room {
+                    if bytes > available {
                         return failed(ErrorCode::UnknownServerError);
                     }
                     tombstones.push(end);

@@ -120,7 +120,7 @@ impl GroupCoordinator {
                 .collect(),
         };
         let topics = responses.into_iter().map(tell).collect();
-        out.respond(to, GroupResponse::Commit(OffsetCommitResponse { topics, ..Default::default() }));
+        out.respond(to, GroupResponse::CommitOffsets(OffsetCommitResponse { topics, ..Default::default() }));
     }
 
     pub(super) fn txn_commit(
@@ -206,7 +206,7 @@ impl GroupCoordinator {
         }
         self.committed_by(context, out);
         let mut results = Vec::with_capacity(asked.len());
-        let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
+        let available = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut added = 0;
         let mut bytes = 0;
         for mut topic in asked {
@@ -214,7 +214,7 @@ impl GroupCoordinator {
             let mut codes = Vec::with_capacity(partitions.len());
             for partition in partitions {
                 let at = partition.partition;
-                if bytes > room {
+                if bytes > available {
                     // Stop building records once the batch is full, however long the request is.
                     codes.push((at, ErrorCode::UnknownServerError));
                     continue;
@@ -226,7 +226,7 @@ impl GroupCoordinator {
             }
             results.push((topic.name, topic.id, codes));
         }
-        if bytes > room {
+        if bytes > available {
             // Fail as Kafka does when its log rejects the batch.
             out.records.clear();
             let codes = results.iter_mut().flat_map(|(_, _, codes)| codes);

@@ -65,20 +65,20 @@ pub struct DeletedTopic {
 #[allow(missing_docs, reason = "a request is described at its type")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupEvent {
-    Join(RequestTicket, JoinGroup),
+    JoinGroup(RequestTicket, JoinGroup),
     Sync(RequestTicket, SyncGroup),
-    Heartbeat(RequestTicket, ClassicHeartbeat),
-    Leave(RequestTicket, LeaveGroup),
+    ClassicHeartbeat(RequestTicket, ClassicHeartbeat),
+    LeaveGroup(RequestTicket, LeaveGroup),
     ConsumerHeartbeat(RequestTicket, ConsumerHeartbeat),
     ConsumerDescribe(RequestTicket, ConsumerDescribe),
     /// An event for a streams group.
     Streams(streams::StreamsGroupEvent),
-    Commit(RequestTicket, CommitOffsets),
+    CommitOffsets(RequestTicket, CommitOffsets),
     TxnCommit(RequestTicket, TxnCommit),
-    Fetch(RequestTicket, FetchOffsets),
-    List(RequestTicket, ListGroups),
-    Describe(RequestTicket, DescribeGroup),
-    Delete(RequestTicket, DeleteGroup),
+    FetchOffsets(RequestTicket, FetchOffsets),
+    ListGroups(RequestTicket, ListGroups),
+    DescribeGroup(RequestTicket, DescribeGroup),
+    DeleteGroup(RequestTicket, DeleteGroup),
     DeleteOffsets(RequestTicket, DeleteOffsets),
     /// A transaction marker is written to the partition's log. This event gets no reply.
     EndTransaction {
@@ -226,13 +226,13 @@ pub struct DeleteOffsets {
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupResponse {
     /// The response to JoinGroup.
-    Join(JoinGroupResponse),
+    JoinGroup(JoinGroupResponse),
     /// The response to SyncGroup.
     Sync(SyncGroupResponse),
     /// The response to Heartbeat.
-    Heartbeat(HeartbeatResponse),
+    ClassicHeartbeat(HeartbeatResponse),
     /// The response to LeaveGroup.
-    Leave(LeaveGroupResponse),
+    LeaveGroup(LeaveGroupResponse),
     /// The response to ConsumerGroupHeartbeat.
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     /// The result for one group of a ConsumerGroupDescribe.
@@ -242,17 +242,17 @@ pub enum GroupResponse {
     /// The result for one group of a StreamsGroupDescribe.
     StreamsDescribe(streams_group_describe::DescribedGroup),
     /// The response to OffsetCommit.
-    Commit(OffsetCommitResponse),
+    CommitOffsets(OffsetCommitResponse),
     /// The response to TxnOffsetCommit.
     TxnCommit(TxnOffsetCommitResponse),
     /// The result for one group of an OffsetFetch.
-    Fetch(OffsetFetchResponseGroup),
+    FetchOffsets(OffsetFetchResponseGroup),
     /// The response to ListGroups.
-    List(ListGroupsResponse),
+    ListGroups(ListGroupsResponse),
     /// The result for one group of a DescribeGroups.
-    Describe(DescribedGroup),
+    DescribeGroup(DescribedGroup),
     /// The result for one group of a DeleteGroups.
-    Delete(DeletableGroupResult),
+    DeleteGroup(DeletableGroupResult),
     /// The response to OffsetDelete.
     DeleteOffsets(OffsetDeleteResponse),
     /// The response of a share group.
@@ -264,12 +264,12 @@ impl GroupResponse {
     /// large.
     pub fn bytes(&self) -> usize {
         let more = match self {
-            GroupResponse::Fetch(told) => told.topics.iter().map(fetched_bytes).sum(),
+            GroupResponse::FetchOffsets(told) => told.topics.iter().map(fetched_bytes).sum(),
             GroupResponse::StreamsDescribe(told) => streams::described_bytes(told),
-            GroupResponse::Describe(told) => told.members.iter().map(described_bytes).sum(),
+            GroupResponse::DescribeGroup(told) => told.members.iter().map(described_bytes).sum(),
             GroupResponse::ConsumerDescribe(told) => told.members.iter().map(consumer_bytes).sum(),
             GroupResponse::Share(told) => told.bytes(),
-            GroupResponse::List(told) => {
+            GroupResponse::ListGroups(told) => {
                 let texts = told.groups.iter().flat_map(|it| {
                     [&it.group_id, &it.protocol_type, &it.group_state, &it.group_type]
                 });

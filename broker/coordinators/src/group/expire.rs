@@ -58,9 +58,9 @@ pub(super) struct ExpirationSweep {
 impl GroupCoordinator {
     /// Queues deleted topics for the next sweep, and makes [`GroupTimer::Sweep`] due immediately.
     pub(super) fn topics_deleted(&mut self, now_ms: i64, topics: Vec<DeletedTopic>) {
-        let room = DELETED_TOPICS_MAX.saturating_sub(self.sweep.topics_next.len());
+        let available = DELETED_TOPICS_MAX.saturating_sub(self.sweep.topics_next.len());
         let topics = topics.into_iter().map(|topic| (self.position, topic));
-        self.sweep.topics_next.extend(topics.take(room));
+        self.sweep.topics_next.extend(topics.take(available));
         self.timers.set(GroupTimer::Sweep, now_ms);
     }
 
@@ -84,7 +84,7 @@ impl GroupCoordinator {
         let ids = self.groups.range::<Arc<str>, _>(from).map(|(id, _)| id.clone());
         let ids: Vec<Arc<str>> = ids.take(GROUPS_PER_STEP).collect();
         let mut more = ids.len() == GROUPS_PER_STEP;
-        let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
+        let available = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut bytes: usize = out.records.iter().map(records::bytes).sum();
         let mut tombstones = Vec::new();
         let mut last = None;
@@ -97,7 +97,7 @@ impl GroupCoordinator {
             };
             for record in expired {
                 bytes += records::bytes(&record);
-                if bytes > room && !tombstones.is_empty() {
+                if bytes > available && !tombstones.is_empty() {
                     full = true;
                     break;
                 }

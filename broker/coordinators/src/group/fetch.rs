@@ -8,7 +8,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::GroupCoordinator;
 use super::offsets::CommittedOffset;
-use crate::{ANSWER_BYTES_MAX, TopicsView};
+use crate::{RESPONSE_BYTES_MAX, TopicsView};
 
 /// From this OffsetFetch version on, topics are identified by id.
 const VERSION_TOPIC_IDS: i16 = 10;
@@ -98,8 +98,8 @@ impl GroupCoordinator {
     ) -> Option<Vec<OffsetFetchResponseTopics>> {
         let mut told = Vec::with_capacity(asked.len());
         let mut unknown = Vec::new();
-        let mut room = ANSWER_BYTES_MAX;
-        let mut metadata_room = self.offsets.bytes_of(group) + REPEATED_BYTES_MAX;
+        let mut available = RESPONSE_BYTES_MAX;
+        let mut metadata_space = self.offsets.bytes_of(group) + REPEATED_BYTES_MAX;
         for OffsetFetchRequestTopics { mut name, mut topic_id, partition_indexes } in asked {
             match by_id.then(|| topics.with_id(topic_id)) {
                 Some(Some((known, _))) => known.clone_into(&mut name),
@@ -125,9 +125,9 @@ impl GroupCoordinator {
             };
             let mut partitions = Vec::with_capacity(partition_indexes.len());
             for partition in partition_indexes.iter().map(tell) {
-                room = room.checked_sub(partition_bytes(&partition))?;
+                available = available.checked_sub(partition_bytes(&partition))?;
                 let metadata = partition.metadata.as_ref().map_or(0, String::len);
-                metadata_room = metadata_room.checked_sub(metadata)?;
+                metadata_space = metadata_space.checked_sub(metadata)?;
                 partitions.push(partition);
             }
             told.push(OffsetFetchResponseTopics { name, topic_id, partitions });

@@ -37,7 +37,7 @@ impl GroupCoordinator {
         let id = joining.request.member_id.clone();
         let refuse = |error_code| {
             let member_id = id.clone();
-            GroupResponse::Join(JoinGroupResponse { member_id, error_code, ..Default::default() })
+            GroupResponse::JoinGroup(JoinGroupResponse { member_id, error_code, ..Default::default() })
         };
         if group_id.is_empty() {
             return out.respond(joining.to, refuse(ErrorCode::InvalidGroupId));
@@ -59,12 +59,12 @@ impl GroupCoordinator {
         if exists && !is_consumer_group && !matches!(group, Some(Group::Classic(_))) {
             let error_code = ErrorCode::InconsistentGroupProtocol;
             let response = JoinGroupResponse { error_code, ..Default::default() };
-            return out.respond(joining.to, GroupResponse::Join(response));
+            return out.respond(joining.to, GroupResponse::JoinGroup(response));
         }
         if !exists && !id.is_empty() {
             return out.respond(joining.to, refuse(ErrorCode::UnknownMemberId));
         }
-        if !self.has_room_for(&group_id, &joining) {
+        if !self.has_capacity_for(&group_id, &joining) {
             return out.respond(joining.to, refuse(ErrorCode::CoordinatorNotAvailable));
         }
         if is_consumer_group && exists {
@@ -73,7 +73,7 @@ impl GroupCoordinator {
             let joined = self.on_consumer(at, &group_id, out, |group, at| {
                 group.classic_join(at, &client, version, &request, ids)
             });
-            return out.respond(to, joined.map_or_else(|error| refuse(error.code), GroupResponse::Join));
+            return out.respond(to, joined.map_or_else(|error| refuse(error.code), GroupResponse::JoinGroup));
         }
         if is_replaced && let Some(group) = self.groups.get(group_id.as_str()) {
             let tombstones = group.any().tombstones();
@@ -90,7 +90,7 @@ impl GroupCoordinator {
     }
 
     /// Whether the join fits into the memory.
-    fn has_room_for(&self, group_id: &str, joining: &JoiningMember) -> bool {
+    fn has_capacity_for(&self, group_id: &str, joining: &JoiningMember) -> bool {
         let id = joining.request.member_id.as_str();
         let known = self.groups.get(group_id).and_then(|group| match group {
             Group::Classic(group) => {
@@ -134,9 +134,9 @@ impl GroupCoordinator {
             }
             _ => return out.respond(to, refuse(ErrorCode::UnknownMemberId)),
         };
-        let has_room = self.admit(&group_id, growth);
+        let has_capacity = self.admit(&group_id, growth);
         self.on_classic(at.now_ms, &group_id, out, |group, turn| {
-            group.sync(turn, to, request, has_room)
+            group.sync(turn, to, request, has_capacity)
         });
     }
 

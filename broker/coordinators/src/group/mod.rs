@@ -177,18 +177,18 @@ impl GroupCoordinator {
         let mut out = GroupOutput::default();
         let now = EventContext { now_ms, topics };
         match event {
-            GroupEvent::Join(to, JoinGroup { client, version, request }) => {
+            GroupEvent::JoinGroup(to, JoinGroup { client, version, request }) => {
                 self.join(now, JoiningMember::new(to, client, version, request), ids, &mut out);
             }
             GroupEvent::Sync(to, SyncGroup { request }) => self.sync(now, to, request, &mut out),
-            GroupEvent::Heartbeat(to, ClassicHeartbeat { request }) => {
+            GroupEvent::ClassicHeartbeat(to, ClassicHeartbeat { request }) => {
                 let error_code = self.heartbeat(now, &request, &mut out);
                 let response = HeartbeatResponse { error_code, ..Default::default() };
-                out.respond(to, GroupResponse::Heartbeat(response));
+                out.respond(to, GroupResponse::ClassicHeartbeat(response));
             }
-            GroupEvent::Leave(to, LeaveGroup { version, request }) => {
+            GroupEvent::LeaveGroup(to, LeaveGroup { version, request }) => {
                 let response = self.leave(now, version, request, &mut out);
-                out.respond(to, GroupResponse::Leave(response));
+                out.respond(to, GroupResponse::LeaveGroup(response));
             }
             GroupEvent::ConsumerHeartbeat(to, call) => {
                 let response = self.consumer_heartbeat(now, &call, ids, &mut out);
@@ -200,23 +200,23 @@ impl GroupCoordinator {
                 out.respond(to, GroupResponse::ConsumerDescribe(response));
             }
             GroupEvent::Streams(event) => self.streams_step(now, event, &mut out),
-            GroupEvent::Commit(to, CommitOffsets { version, request }) => {
+            GroupEvent::CommitOffsets(to, CommitOffsets { version, request }) => {
                 self.commit(now_ms, to, version, request, topics, &mut out);
             }
             GroupEvent::TxnCommit(to, TxnCommit { version, request }) => {
                 self.txn_commit(now_ms, to, version, request, topics, &mut out);
             }
-            GroupEvent::Fetch(to, FetchOffsets { version, require_stable, group }) => {
+            GroupEvent::FetchOffsets(to, FetchOffsets { version, require_stable, group }) => {
                 let response = self.fetch(version, require_stable, group, topics);
-                out.respond(to, GroupResponse::Fetch(response));
+                out.respond(to, GroupResponse::FetchOffsets(response));
             }
-            GroupEvent::List(to, ListGroups { filters }) => {
-                out.respond(to, GroupResponse::List(self.list(&filters)))
+            GroupEvent::ListGroups(to, ListGroups { filters }) => {
+                out.respond(to, GroupResponse::ListGroups(self.list(&filters)))
             }
-            GroupEvent::Describe(to, DescribeGroup { version, group_id }) => {
-                out.respond(to, GroupResponse::Describe(self.describe(version, group_id)));
+            GroupEvent::DescribeGroup(to, DescribeGroup { version, group_id }) => {
+                out.respond(to, GroupResponse::DescribeGroup(self.describe(version, group_id)));
             }
-            GroupEvent::Delete(to, DeleteGroup { group_id }) => self.delete_any(now, to, group_id, &mut out),
+            GroupEvent::DeleteGroup(to, DeleteGroup { group_id }) => self.delete_any(now, to, group_id, &mut out),
             GroupEvent::DeleteOffsets(to, DeleteOffsets { request }) => {
                 let response = self.delete_offsets(request, topics, &mut out);
                 out.respond(to, GroupResponse::DeleteOffsets(response));

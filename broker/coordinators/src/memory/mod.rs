@@ -150,11 +150,11 @@ impl MemoryMeter {
     }
 
     /// Whether the state may grow by `bytes`.
-    pub fn has_room(&self, claim: MemoryClaim, bytes: usize) -> bool {
+    pub fn has_capacity(&self, claim: MemoryClaim, bytes: usize) -> bool {
         self.memory.0.borrow().policy.admit(claim, bytes).is_ok()
     }
 
-    /// Like [`MemoryMeter::has_room`], and keeps a refusal for [`CoordinatorMemory::take_refusal`].
+    /// Like [`MemoryMeter::has_capacity`], and keeps a refusal for [`CoordinatorMemory::take_refusal`].
     pub fn admit(&self, name: &str, claim: MemoryClaim, bytes: usize) -> bool {
         let verdict = self.memory.0.borrow().policy.admit(claim, bytes);
         verdict.inspect_err(|reason| self.note_refusal(name, *reason)).is_ok()

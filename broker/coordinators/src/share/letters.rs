@@ -57,8 +57,8 @@ impl DeadLetterBatch {
         let mut batch = BatchBuilder::new(BatchOptions::default());
         let mut codecs = Codecs::new();
         let mut waiting = self.all.iter().peekable();
-        let mut has_room = true;
-        while has_room && let Ok((stored, rest)) = Batch::parse(originals) {
+        let mut has_capacity = true;
+        while has_capacity && let Ok((stored, rest)) = Batch::parse(originals) {
             originals = rest;
             let header = *stored.header();
             if waiting.peek().is_none_or(|letter| letter.offset >= header.next_offset()) {
@@ -67,14 +67,14 @@ impl DeadLetterBatch {
             let Some(opened) = opened(stored, &mut codecs) else { continue };
             for record in opened.records().map_while(Result::ok) {
                 let offset = header.base_offset + i64::from(record.offset_delta);
-                while has_room && let Some(letter) = waiting.next_if(|it| it.offset <= offset) {
+                while has_capacity && let Some(letter) = waiting.next_if(|it| it.offset <= offset) {
                     let original = Some(&record).filter(|_| letter.offset == offset);
-                    has_room = self.push(&mut batch, letter, original);
+                    has_capacity = self.push(&mut batch, letter, original);
                 }
             }
         }
-        while has_room && let Some(letter) = waiting.next() {
-            has_room = self.push(&mut batch, letter, None);
+        while has_capacity && let Some(letter) = waiting.next() {
+            has_capacity = self.push(&mut batch, letter, None);
         }
         let offsets = self.all[..batch.count() as usize].iter().map(|it| it.offset).collect();
         (batch.finish(), offsets)
@@ -105,11 +105,11 @@ impl DeadLetterBatch {
             .filter(|copy| size_with(&empty, *copy) <= self.batch_bytes_max)
             .unwrap_or_default();
         let bytes_max = self.batch_bytes_max.min(BATCH_BYTES_MAX);
-        let has_room = batch.count() == 0 || size_with(batch, (key, value)) <= bytes_max;
-        if has_room {
+        let has_capacity = batch.count() == 0 || size_with(batch, (key, value)) <= bytes_max;
+        if has_capacity {
             batch.push(self.now_ms, key, value, &headers);
         }
-        has_room
+        has_capacity
     }
 }
 

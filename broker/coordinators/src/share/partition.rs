@@ -327,7 +327,7 @@ impl SharePartition {
         self.available_from = first.map_or(self.end, |(first, _)| *first);
         let again =
             self.acquirable(self.available_from..self.end).map(|(offsets, _)| offsets.start);
-        again.or((self.room(settings) > 0).then_some(self.end)).filter(|_| self.has_started())
+        again.or((self.available(settings) > 0).then_some(self.end)).filter(|_| self.has_started())
     }
 
     /// Locks records for `holder`, and appends them to `acquired` in ascending order. Offsets that
@@ -358,10 +358,10 @@ impl SharePartition {
                         (offsets, at_once, run.delivery_count)
                     }
                     None if offsets.end <= self.end => break,
-                    None => match self.room(turn.settings) {
+                    None => match self.available(turn.settings) {
                         ..=0 => break 'batches,
-                        room => {
-                            let most = room + if demand.is_exact { 0 } else { OVERSHOOT_MAX };
+                        available => {
+                            let most = available + if demand.is_exact { 0 } else { OVERSHOOT_MAX };
                             (self.end..offsets.end.min(self.end.saturating_add(most)), None, 0)
                         }
                     },
@@ -569,7 +569,7 @@ impl SharePartition {
     }
 
     /// How many more offsets may be in flight.
-    fn room(&self, settings: &ShareSettings) -> i64 {
+    fn available(&self, settings: &ShareSettings) -> i64 {
         settings.partition_max_record_locks as i64 - (self.end - self.start)
     }
 

@@ -157,7 +157,7 @@ impl TransactionCoordinator {
         let findings = questions.iter().zip(leader_epochs).map(|(question, leader_epoch)| {
             if *leader_epoch != Some(question.leader_epoch) {
                 // The marker may have gone to another leader.
-                return OpenTxnFinding::NoAnswer;
+                return OpenTxnFinding::NoResponse;
             }
             self.judge(now_ms, question, owners.get(&question.producer_id), ids, out)
         });
@@ -192,7 +192,7 @@ impl TransactionCoordinator {
             return OpenTxnFinding::Forgotten;
         }
         if current.state.is_prepared() {
-            return OpenTxnFinding::NoAnswer;
+            return OpenTxnFinding::NoResponse;
         }
         if !question.may_fence {
             return OpenTxnFinding::Unfenced;
@@ -203,7 +203,7 @@ impl TransactionCoordinator {
         let version = self.config.transaction_version;
         match self.end(now_ms, id, TxnEnding { committed: false, version, fence: true }, ids, out) {
             Ok(_) => OpenTxnFinding::Forgotten,
-            Err(_) => OpenTxnFinding::NoAnswer,
+            Err(_) => OpenTxnFinding::NoResponse,
         }
     }
 }

@@ -91,7 +91,7 @@ pub enum OpenTxnFinding {
     /// It does not seem to run the transaction, but that is not certain.
     Unproven = 1,
     /// It is unreachable, loading or busy, or knows of another leader epoch.
-    NoAnswer = 2,
+    NoResponse = 2,
     /// It does not know the outcome, and the producer could still commit in that epoch.
     Unfenced = 3,
     /// It does not know the outcome, and the producer cannot commit in that epoch any more.
@@ -109,20 +109,20 @@ impl OpenTxnFinding {
     pub fn from_id(id: i8) -> OpenTxnFinding {
         use OpenTxnFinding::*;
         let all = [Unknown, Unproven, Unfenced, Forgotten, Aborted, Committed, Running];
-        all.into_iter().find(|it| *it as i8 == id).unwrap_or(NoAnswer)
+        all.into_iter().find(|it| *it as i8 == id).unwrap_or(NoResponse)
     }
 
     /// What the answer to an [`QueryTxnOutcomes`](super::QueryTxnOutcomes) says about the question
     /// at this position.
-    pub fn in_answer(answer: &Result<Vec<OpenTxnFinding>, ErrorCode>, at: usize) -> OpenTxnFinding {
-        answer.as_ref().ok().and_then(|all| all.get(at)).copied().unwrap_or(OpenTxnFinding::NoAnswer)
+    pub fn in_response(response: &Result<Vec<OpenTxnFinding>, ErrorCode>, at: usize) -> OpenTxnFinding {
+        response.as_ref().ok().and_then(|all| all.get(at)).copied().unwrap_or(OpenTxnFinding::NoResponse)
     }
 
     /// What follows from an Apache coordinator's description of the producer's transactional id.
     pub fn of_description(question: &Question, described: &TransactionState) -> OpenTxnFinding {
         let state = TxnState::from_name(&described.transaction_state);
         let Some(state) = state.filter(|_| described.producer_id == question.producer_id) else {
-            return OpenTxnFinding::NoAnswer;
+            return OpenTxnFinding::NoResponse;
         };
         let mut topics = described.topics.iter().filter(|it| it.topic == question.topic);
         let has_partition = topics.any(|it| it.partitions.contains(&question.partition));
@@ -233,7 +233,7 @@ impl HangingTxnCandidate {
                 self.due_ms = now_ms + ASK_INTERVAL_MS;
                 false
             }
-            (OpenTxnFinding::NoAnswer, _) => false,
+            (OpenTxnFinding::NoResponse, _) => false,
             (OpenTxnFinding::Unknown | OpenTxnFinding::Unproven, None) | (OpenTxnFinding::Unfenced, _) => {
                 self.abandoned_ms = Some(now_ms);
                 self.due_ms = now_ms;

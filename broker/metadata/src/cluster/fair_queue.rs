@@ -37,12 +37,12 @@ impl<T> Default for FairQueue<T> {
 
 impl<T> FairQueue<T> {
     /// Whether `principal` may add a request that holds `bytes` of memory.
-    pub fn has_room(&self, principal: &Principal, bytes: usize) -> bool {
+    pub fn has_capacity(&self, principal: &Principal, bytes: usize) -> bool {
         REQUEST_BYTES + bytes <= self.memory.available_to(principal, BYTES_MAX)
     }
 
     /// Adds a request that holds `bytes` of memory, in its principal's next round. The caller has
-    /// asked [`FairQueue::has_room`].
+    /// asked [`FairQueue::has_capacity`].
     pub fn push(&mut self, principal: Principal, bytes: usize, request: T) {
         self.memory.add(&principal, REQUEST_BYTES + bytes);
         let current = self.queue.front().map_or(self.latest_round, |(round, _)| *round);
@@ -127,14 +127,14 @@ mod tests {
         let admin = Principal::user("admin");
         for (bytes, admitted) in [(1, 4368), (15 << 20, 3)] {
             let mut queue = FairQueue::default();
-            while queue.has_room(&eve, bytes) {
+            while queue.has_capacity(&eve, bytes) {
                 queue.push(eve.clone(), bytes, ());
             }
-            assert_eq!((queue.iter().len(), queue.has_room(&admin, 1 << 20)), (admitted, true));
+            assert_eq!((queue.iter().len(), queue.has_capacity(&admin, 1 << 20)), (admitted, true));
             queue.release(&eve, bytes);
-            assert!(queue.has_room(&eve, bytes));
+            assert!(queue.has_capacity(&eve, bytes));
             queue.grow(&eve, BYTES_MAX / 2);
-            assert!(!queue.has_room(&eve, bytes));
+            assert!(!queue.has_capacity(&eve, bytes));
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Keeps a broker from deleting by a built-in default when its cluster keeps data for longer.
 //!
 //! Kafka's static settings are not in the metadata log, so a new broker does not know them. If it
-//! deletes by its own default and then leads, the other replicas follow. The [`survey`] therefore
+//! deletes by its own default and then leads, the other replicas follow. The [`retention_check`] therefore
 //! asks the other brokers. A *hold* suspends the deletions that one default governs. It applies
 //! while another broker may keep more, and it ends when the operator gives the setting a value.
 //!
 //! `log.retention.bytes` and `log.cleaner.max.compaction.lag.ms` need no hold, because their
 //! defaults already keep the most.
 //!
-//! [`survey`]: super::survey
+//! [`retention_check`]: super::retention_check
 
 use std::collections::BTreeMap;
 
@@ -149,8 +149,8 @@ pub struct RetentionHolds {
 }
 
 impl RetentionHolds {
-    /// The holds of a member of a cluster that has not heard from its survey yet.
-    pub fn before_survey() -> RetentionHolds {
+    /// The holds of a member of a cluster that has not heard from its retention check yet.
+    pub fn before_check() -> RetentionHolds {
         RetentionHolds { is_incomplete: true, ..RetentionHolds::default() }
     }
 

@@ -11,7 +11,7 @@ pub mod holds;
 pub mod membership;
 pub mod observer;
 pub mod outage;
-pub mod survey;
+pub mod retention_check;
 #[cfg(test)]
 mod tests;
 pub mod throttle;

@@ -82,8 +82,8 @@ impl QuotaBuckets {
         let quota = limit.group.quota;
         let value = limit.value();
         let group = self.groups.entry(limit.group).or_default();
-        let has_room = group.len() < MEMBERS_PER_GROUP_MAX && self.count < MEMBERS_MAX;
-        let member = limit.member.filter(|_| has_room || group.contains_key(&limit.member));
+        let has_capacity = group.len() < MEMBERS_PER_GROUP_MAX && self.count < MEMBERS_MAX;
+        let member = limit.member.filter(|_| has_capacity || group.contains_key(&limit.member));
         Arc::clone(group.entry(member).or_insert_with(|| {
             self.count += 1;
             Arc::new(TokenBucket::new(quota, value, self.window))

@@ -79,7 +79,7 @@ impl ClientConnections {
         }
         let Some(session) = self.sessions.get(&conn) else { return };
         let may_continue = session.stalled.is_none() && !session.closing;
-        if may_continue && self.land(cx, conn, rest) {
+        if may_continue && self.receive_into(cx, conn, rest) {
             return;
         }
         if let Some(session) = self.sessions.get_mut(&conn) {
@@ -222,11 +222,11 @@ impl ClientConnections {
                 }
             }
         }
-        let (landed, landed_bytes) = self.take_landed(cx, conn).unzip();
-        // A body that has landed is not in the frame, so it replaces the frame's body.
-        let body = if let Some(PooledProduceData::Body(body)) = &landed { Some(body.clone()) } else { None };
+        let (pooled, pooled_bytes) = self.take_pooled(cx, conn).unzip();
+        // A body in pool memory is not in the frame, so it replaces the frame's body.
+        let body = if let Some(PooledProduceData::Body(body)) = &pooled { Some(body.clone()) } else { None };
         let request = &Request { body: body.as_deref().unwrap_or(request.body), ..*request };
-        let bytes = SIZE_BYTES + frame_bytes + landed_bytes.unwrap_or(0);
+        let bytes = SIZE_BYTES + frame_bytes + pooled_bytes.unwrap_or(0);
         let measured = self.throttles.begin(cx, request, bytes);
         let grant = match measured.map_or(FetchQuotaGrant::ALL, |measured| measured.grant) {
             FetchQuotaGrant::Bytes(bytes) if row.reads_records() => {
@@ -234,7 +234,7 @@ impl ClientConnections {
             }
             grant => grant,
         };
-        let decompressed = components.request(cx, row, request, landed, grant);
+        let decompressed = components.request(cx, row, request, pooled, grant);
         if let Some(measured) = measured {
             let is_throttled = self.throttles.end(cx, request, measured);
             if is_throttled {
@@ -259,7 +259,7 @@ impl ClientConnections {
         prefix: RequestPrefix,
         row: &ApiSpec,
     ) -> FrameOutcome {
-        let Some(make_reply) = row.unsupported_version else {
+        let Some(make_response) = row.unsupported_version else {
             let why = format!("{} v{} is not served", row.api.name, prefix.version);
             return self.reject_frame(cx, conn, &why);
         };
@@ -267,8 +267,8 @@ impl ClientConnections {
         let sequence =
             session.begin(session.started(prefix.key, &[], cx.core.now(), cx.core.steady_ms()));
         cx.counters.request(prefix.key, prefix.version);
-        let reply = make_reply(prefix.correlation_id);
-        self.respond(cx, conn, sequence, Some(reply.into()));
+        let response = make_response(prefix.correlation_id);
+        self.respond(cx, conn, sequence, Some(response.into()));
         FrameOutcome::Handled
     }
 
@@ -286,7 +286,7 @@ impl ClientConnections {
             return Err(StallReason::Throttle);
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return Ok(()) };
-        let bytes = frame.len() + session.landed_bytes();
+        let bytes = frame.len() + session.pooled_bytes();
         // A follower's confirmations must not wait for the pushes that are queued for it.
         let pushes_max = if row.is_some_and(ApiSpec::is_link) { windows_bytes_max(cx) } else { 0 };
         if session.is_saturated()
@@ -296,7 +296,7 @@ impl ClientConnections {
             // A consumer gets more records only when the kernel has taken its earlier ones.
             || (row.is_some_and(ApiSpec::reads_records) && cx.core.queued_bytes(conn) > OUTPUT_SMALL)
         {
-            return Err(StallReason::Replies);
+            return Err(StallReason::Responses);
         }
         if !session.share.take(self.turn, bytes) {
             return Err(StallReason::Turn);
@@ -324,7 +324,7 @@ impl ClientConnections {
         if session.stalled.replace(why).is_none() {
             cx.core.pause(conn);
             match why {
-                StallReason::Replies
+                StallReason::Responses
                 | StallReason::HeavyRequest
                 | StallReason::Throttle
                 | StallReason::Admission
@@ -402,14 +402,14 @@ impl ClientConnections {
         if cx.readers.holds_memory(conn) {
             cx.readers.settle(conn, output::unsent(cx, conn, session));
         }
-        session.stalled == Some(StallReason::Replies)
+        session.stalled == Some(StallReason::Responses)
     }
 
     /// Hands what the other parts have for clients to their connections.
     pub fn send_responses(&mut self, cx: &mut Context<'_>) {
         while let Some((conn, what)) = cx.outbox.to_clients.pop_front() {
             match what {
-                ToClient::Respond(sequence, reply) => self.respond(cx, conn, sequence, reply),
+                ToClient::Respond(sequence, response) => self.respond(cx, conn, sequence, response),
                 ToClient::Close(reason, why) => self.abort_for(cx, conn, reason, &why),
             }
         }
@@ -422,18 +422,18 @@ impl ClientConnections {
         cx: &mut Context<'_>,
         conn: ConnId,
         sequence: u64,
-        mut reply: Option<EncodedResponse<Slice>>,
+        mut response: Option<EncodedResponse<Slice>>,
     ) {
-        if reply.as_ref().is_some_and(|reply| reply.bytes.is_empty()) {
+        if response.as_ref().is_some_and(|response| response.bytes.is_empty()) {
             let why = "the response exceeds the maximum frame size";
             cx.report_too_large(&why);
             return self.abort_connection(cx, conn, why);
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        self.throttles.replying(cx, conn, sequence, reply.as_mut());
+        self.throttles.before_response(cx, conn, sequence, response.as_mut());
         let errors =
-            reply.as_mut().map_or_else(Vec::new, |reply| std::mem::take(&mut reply.errors));
-        let encoded = reply.as_ref().map_or(0, |reply| reply.bytes.len());
+            response.as_mut().map_or_else(Vec::new, |response| std::mem::take(&mut response.errors));
+        let encoded = response.as_ref().map_or(0, |response| response.bytes.len());
         let unsent = output::unsent(cx, conn, session);
         session.encoded.add(encoded, unsent);
         // Responses alone never use a turn up, or those to producers could stop all paced requests.
@@ -443,7 +443,7 @@ impl ClientConnections {
         for waiting in self.heavy.end(conn, session, sequence) {
             self.rotation.push(waiting);
         }
-        let started = session.answer(sequence, reply);
+        let started = session.respond(sequence, response);
         if !errors.is_empty() {
             report_limit(cx, session, started.key, &errors);
         }
@@ -451,14 +451,14 @@ impl ClientConnections {
             cx.counters.error(started.key, code);
         }
         self.observer.leaving.extend(session.leaving());
-        while let Some(reply) = session.next_response() {
-            send(cx, conn, reply);
+        while let Some(response) = session.next_response() {
+            send(cx, conn, response);
         }
         let has_few_in_flight = session.inflight() < INFLIGHT_PER_CONNECTION_MAX / 2;
         let is_all_answered = session.inflight() == 0;
         if session.closing && is_all_answered {
             cx.core.close(conn);
-        } else if session.stalled == Some(StallReason::Replies)
+        } else if session.stalled == Some(StallReason::Responses)
             && has_few_in_flight
             && !session.is_held()
             && cx.core.queued_bytes(conn) + session.ready_bytes() < OUTPUT_PER_CONNECTION_MAX
@@ -534,14 +534,14 @@ impl ClientConnections {
     }
 }
 
-fn send(cx: &mut Context<'_>, conn: ConnId, reply: EncodedResponse<Slice>) {
-    if reply.splices.is_empty() {
-        return cx.core.send_owned(conn, reply.bytes);
+fn send(cx: &mut Context<'_>, conn: ConnId, response: EncodedResponse<Slice>) {
+    if response.splices.is_empty() {
+        return cx.core.send_owned(conn, response.bytes);
     }
     let is_copied = cx.readers.is_copied(conn);
     let mut sent = 0;
-    for (at, slice) in reply.splices {
-        cx.core.send(conn, &reply.bytes[sent..at]);
+    for (at, slice) in response.splices {
+        cx.core.send(conn, &response.bytes[sent..at]);
         if is_copied {
             cx.core.send(conn, &slice);
         } else {
@@ -549,7 +549,7 @@ fn send(cx: &mut Context<'_>, conn: ConnId, reply: EncodedResponse<Slice>) {
         }
         sent = at;
     }
-    cx.core.send(conn, &reply.bytes[sent..]);
+    cx.core.send(conn, &response.bytes[sent..]);
 }
 
 /// Tells the operator of a response with an error that a fixed limit may have caused.

@@ -31,7 +31,7 @@ struct DelayedLoginFailure {
     delay: Duration,
     conn: ConnId,
     sequence: u64,
-    reply: Vec<u8>,
+    response: Vec<u8>,
 }
 
 /// The logins of a shard's connections.
@@ -131,7 +131,7 @@ impl ClientConnections {
             token_keys: &mut self.logins.token_keys,
             random: random_uuid,
         };
-        let LoginOutcome { reply, closes, event } = login.advance(&mut context, frame);
+        let LoginOutcome { response, closes, event } = login.advance(&mut context, frame);
         // The metrics count a bare message, and any unexpected frame, as SaslAuthenticate v0.
         let is_of_login =
             |key| [sasl_handshake::API.key, sasl_authenticate::API.key].contains(&key);
@@ -148,13 +148,13 @@ impl ClientConnections {
             session.principal = Rc::new(principal);
         }
         if !closes {
-            self.respond(cx, conn, sequence, Some(reply.into()));
+            self.respond(cx, conn, sequence, Some(response.into()));
             return FrameOutcome::Handled;
         }
         session.closing = true;
         let delay = Duration::from_millis(login.settings().failure_delay_ms as u64);
         let due = cx.core.now() + delay;
-        self.logins.delayed.push_back(DelayedLoginFailure { due, delay, conn, sequence, reply });
+        self.logins.delayed.push_back(DelayedLoginFailure { due, delay, conn, sequence, response });
         FrameOutcome::Closed
     }
 
@@ -165,14 +165,14 @@ impl ClientConnections {
             && let Some(mut delayed) = self.logins.delayed.pop_front()
         {
             let conn = delayed.conn;
-            let reply = std::mem::take(&mut delayed.reply);
+            let response = std::mem::take(&mut delayed.response);
             let is_next = self.sessions.get(&conn).is_some_and(|it| it.inflight() == 1);
-            if is_next && !reply.is_empty() {
-                cx.core.send(conn, &reply);
+            if is_next && !response.is_empty() {
+                cx.core.send(conn, &response);
                 delayed.due = cx.core.now() + delayed.delay;
                 self.logins.delayed.push_back(delayed);
             } else {
-                self.respond(cx, conn, delayed.sequence, (!reply.is_empty()).then(|| reply.into()));
+                self.respond(cx, conn, delayed.sequence, (!response.is_empty()).then(|| response.into()));
             }
         }
     }

@@ -6,7 +6,7 @@
 mod census;
 mod frames;
 pub mod input;
-mod landing;
+mod direct_receive;
 mod logins;
 mod observer;
 mod output;
@@ -193,15 +193,15 @@ impl ClientConnections {
     }
 
     /// Records have arrived in memory that their log can keep.
-    pub fn landed(
+    pub fn chunk_received(
         &mut self,
         cx: &mut Context<'_>,
         components: &mut Components,
         conn: ConnId,
-        landing: ReceiveChunk,
+        receive_chunk: ReceiveChunk,
     ) {
         let before = self.input_of(conn);
-        self.on_landed(cx, components, conn, landing);
+        self.on_chunk_received(cx, components, conn, receive_chunk);
         self.input_changed(cx, conn, before);
     }
 

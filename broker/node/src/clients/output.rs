@@ -100,7 +100,7 @@ impl ClientConnections {
         let has_delayed_reads = std::mem::take(&mut cx.disk.has_delayed_reads);
         let has_begun_reads = std::mem::take(&mut cx.disk.has_begun_reads);
         // If unwritten records fill the pool, the readers are not to blame.
-        let is_pinned = !cx.make_room(MEMORY_RESERVE + (1 << 20))
+        let is_pinned = !cx.reclaim_memory(MEMORY_RESERVE + (1 << 20))
             && (cx.logs.held_bytes as usize) < cx.core.pool().budget_bytes() / 2;
         let is_short = is_pinned || has_delayed_reads;
         let is_starved = is_pinned || (has_delayed_reads && !has_begun_reads);

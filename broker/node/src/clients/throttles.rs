@@ -215,25 +215,25 @@ impl QuotaThrottles {
     }
 
     /// Counts the reply to request `sequence`, and writes the throttle time into it. The throttle
-    /// time runs from now. `reply` is `None` for a request that gets no response.
+    /// time runs from now. `response` is `None` for a request that gets no response.
     #[inline]
-    pub fn replying(
+    pub fn before_response(
         &mut self,
         cx: &mut Context<'_>,
         conn: ConnId,
         sequence: u64,
-        reply: Option<&mut EncodedResponse<Slice>>,
+        response: Option<&mut EncodedResponse<Slice>>,
     ) {
         let Some(metered) = self.connections.get_mut(&conn) else { return };
         let Some(at) = metered.pending.iter().position(|it| it.sequence == sequence) else {
             return;
         };
         let MeteredRequest { api, version, mut throttle, .. } = metered.pending.swap_remove(at);
-        if let Some(reply) = reply {
+        if let Some(response) = response {
             if is_fetch(api) && throttle.is_none() {
-                return metered.meter.fetched(cx.core.steady_ms(), reply.size());
+                return metered.meter.fetched(cx.core.steady_ms(), response.size());
             }
-            if let Some(field) = throttle::field(api, version, &mut reply.bytes) {
+            if let Some(field) = throttle::field(api, version, &mut response.bytes) {
                 // Only a controller's response has a throttle time already.
                 let by_controller = i32::from_be_bytes(*field).into();
                 throttle = throttle.max(ThrottleTime::of(QuotaType::Mutations, by_controller));

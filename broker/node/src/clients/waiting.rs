@@ -49,7 +49,7 @@ fn completes_calls(row: &ApiSpec) -> bool {
 pub fn need_of(cx: &mut Context<'_>, session: &ClientSession<Slice>, row: &ApiSpec, frame: &[u8]) -> Option<StallReason> {
     let resource = if row.waits_for_memory() {
         if cx.shared.pressure.congestion.exists()
-            && let Some(id) = congested_topic(cx, frame, session.landed_body())
+            && let Some(id) = congested_topic(cx, frame, session.pooled_body())
         {
             return Some(StallReason::Topic(id));
         }
@@ -73,8 +73,8 @@ pub fn is_available(cx: &mut Context<'_>, components: &Components, need: StallRe
     use ExhaustedResource::{CallMemory, OversizedRequest, RecordMemory};
     match need {
         StallReason::Resource(RecordMemory) => components.produces.admits(cx, CHUNK_BYTES_MAX),
-        StallReason::Resource(CallMemory) => cx.account.has_room(MemoryCategory::Calls, 0),
-        StallReason::Resource(OversizedRequest) => long_requests::has_room(cx),
+        StallReason::Resource(CallMemory) => cx.account.has_capacity(MemoryCategory::Calls, 0),
+        StallReason::Resource(OversizedRequest) => long_requests::has_capacity(cx),
         StallReason::Topic(topic) => cx.shared.pressure.congestion.first_of([topic]).is_none(),
         StallReason::TurnBudget => cx.turn.has_time(TurnTask::Requests),
         _ => unreachable!("{need:?} has no line"),

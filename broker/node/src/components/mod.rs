@@ -134,7 +134,7 @@ pub struct Components {
 }
 
 impl Components {
-    /// Handles a client's request. The reply goes through the outbox, now or later. `landed` is
+    /// Handles a client's request. The reply goes through the outbox, now or later. `pooled` is
     /// the part of a produce request that was received into pool memory, and `grant` is what a
     /// fetch may read. Returns how many bytes were decompressed.
     pub fn request(
@@ -142,7 +142,7 @@ impl Components {
         cx: &mut Context<'_>,
         row: &ApiSpec,
         request: &Request<'_>,
-        landed: Option<PooledProduceData>,
+        pooled: Option<PooledProduceData>,
         grant: FetchQuotaGrant,
     ) -> usize {
         if let Some(list) = row.long_list(request) {
@@ -160,7 +160,7 @@ impl Components {
                 self.carry_out(cx, to, right::completed(outcome, complete));
             }
             (Ok(_), ApiHandler::Produce) => match api::produce::parse(request) {
-                Ok(view) => decompressed = self.produces.begin(cx, request, &view, landed),
+                Ok(view) => decompressed = self.produces.begin(cx, request, &view, pooled),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
             (Ok(_), ApiHandler::Fetch) => match api::fetch::parse(request) {
@@ -182,9 +182,9 @@ impl Components {
 
     fn carry_out(&mut self, cx: &mut Context<'_>, to: ResponseTarget, outcome: HandlerOutcome) {
         match outcome {
-            HandlerOutcome::Respond(reply) => cx.respond(to, reply),
-            HandlerOutcome::RespondAndCreate(reply, creation) => {
-                cx.respond(to, reply);
+            HandlerOutcome::Respond(response) => cx.respond(to, response),
+            HandlerOutcome::RespondAndCreate(response, creation) => {
+                cx.respond(to, response);
                 self.auto_create(cx, *creation);
             }
             HandlerOutcome::Close(why) => cx.close(to.conn, why),
@@ -349,8 +349,8 @@ impl Components {
                     self.produces.acknowledged(cx, log_key, request, waiter, error)
                 }
                 WaitsFor::Marker(call) => {
-                    let answer = self.partition_calls.marker_result(call, waiter.entry, error);
-                    self.partition_calls.answered(cx, &mut self.coordinators, call, [answer]);
+                    let response = self.partition_calls.marker_result(call, waiter.entry, error);
+                    self.partition_calls.answered(cx, &mut self.coordinators, call, [response]);
                 }
             }
         }
@@ -396,29 +396,29 @@ impl Components {
             BusMessage::Subrequests { request, entries } => {
                 partition_calls.serve_shard(cx, coordinators, from, request, &entries);
             }
-            BusMessage::PartitionResponses { request, answers } => {
-                partition_calls.answered(cx, coordinators, request, answers);
+            BusMessage::PartitionResponses { request, responses } => {
+                partition_calls.answered(cx, coordinators, request, responses);
             }
             BusMessage::Coordinate { caller, topic_partition, subrequest } => {
                 coordinators.asked(cx, from, caller, topic_partition, subrequest);
             }
-            BusMessage::Coordinated { caller, answer } => match caller {
+            BusMessage::Coordinated { caller, response } => match caller {
                 CoordinatorCaller::Client(key, entry) => {
-                    self.coordinator_calls.answered(cx, key, entry, answer);
+                    self.coordinator_calls.answered(cx, key, entry, response);
                 }
-                CoordinatorCaller::Produce(key) => produces.transaction_verified(cx, key, answer),
+                CoordinatorCaller::Produce(key) => produces.transaction_verified(cx, key, response),
                 CoordinatorCaller::OffsetCommit(key) => {
-                    coordinators.offsets_verified(cx, key, answer);
+                    coordinators.offsets_verified(cx, key, response);
                 }
                 CoordinatorCaller::Inquiry(round) => {
-                    partition_calls.settlements.answered(cx, coordinators, round, answer);
+                    partition_calls.settlements.answered(cx, coordinators, round, response);
                 }
                 CoordinatorCaller::ShareState(key) => {
-                    let result = ringlog_coordinators::CoordinatorResponse::state_result(answer);
+                    let result = ringlog_coordinators::CoordinatorResponse::state_result(response);
                     self.coordinator_calls.share_state.answered(cx, key, result);
                 }
                 CoordinatorCaller::ShareOffsets(key, at) => {
-                    self.coordinator_calls.share_offsets.listed(cx, key, at, answer);
+                    self.coordinator_calls.share_offsets.listed(cx, key, at, response);
                 }
             },
             BusMessage::CheckpointsSaved(dir, topic_partition, is_saved) => {
@@ -592,7 +592,7 @@ impl Components {
                     self.notify(cx, log_key, &mut advanced);
                     self.offsets.resume_searches(cx, log_key);
                 }
-                ShardEvent::PieceAnswered(conn, reply) => self.long_requests.answered(cx, conn, *reply),
+                ShardEvent::PieceAnswered(conn, response) => self.long_requests.answered(cx, conn, *response),
                 ShardEvent::Elected(log_key) => {
                     self.fetches.logs_changed(cx);
                     self.coordinators.schedule_load(log_key);

@@ -53,7 +53,7 @@ pub fn avoid_page_faults(cx: &mut Context<'_>, bytes: usize) {
     let pool = cx.core.pool();
     let wanted = if has_missed { pool.budget_bytes() / BUSY_SHARE } else { 0 };
     let kept = SMALL_POOL_BYTES.max(wanted) + cx.logs.held_bytes as usize;
-    while !pool.has_touched_room(bytes)
+    while !pool.has_touched_capacity(bytes)
         && pool.used_bytes() - pool.reading_bytes() > kept
         && cx.logs.evict_oldest()
     {}
@@ -71,7 +71,7 @@ pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
     {}
     let needed = bytes.min(READ_BYTES_MAX);
     let may_begin = pool.reading_bytes() + needed <= share
-        && (cx.make_room(bytes) || cx.core.pool().free_bytes() >= needed);
+        && (cx.reclaim_memory(bytes) || cx.core.pool().free_bytes() >= needed);
     cx.disk.has_begun_reads |= may_begin;
     cx.disk.has_delayed_reads |= !may_begin;
     may_begin

@@ -1,6 +1,6 @@
 //! The open logs of a shard, and the cache of their written chunks.
 //!
-//! Written chunks stay cached in their logs until `Context::make_room` needs the memory. The oldest
+//! Written chunks stay cached in their logs until `Context::reclaim_memory` needs the memory. The oldest
 //! chunk of all logs is evicted first.
 //!
 //! Invariant: after its commit, every log that has a written chunk is in the eviction queue.

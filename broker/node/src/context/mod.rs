@@ -98,7 +98,7 @@ impl ContextState {
                 topics: Topics::default(),
                 offline,
                 dirs: Arc::clone(&shared.dirs),
-                holds: Arc::new(RetentionHolds::before_survey()),
+                holds: Arc::new(RetentionHolds::before_check()),
                 stopping: false,
                 audit: Default::default(),
             },
@@ -174,21 +174,21 @@ impl<'a> Context<'a> {
     }
 
     /// Answers a client's request.
-    pub fn respond(&mut self, to: ResponseTarget, reply: EncodedResponse<Slice>) {
+    pub fn respond(&mut self, to: ResponseTarget, response: EncodedResponse<Slice>) {
         if to.sequence == PIECE {
-            return self.emit(ShardEvent::PieceAnswered(to.conn, Box::new(reply)));
+            return self.emit(ShardEvent::PieceAnswered(to.conn, Box::new(response)));
         }
-        if !reply.splices.is_empty() {
-            let records = RecordsSize::of(reply.splices.iter().map(|(_, slice)| slice));
+        if !response.splices.is_empty() {
+            let records = RecordsSize::of(response.splices.iter().map(|(_, slice)| slice));
             let pinnable = self.pinnable_bytes();
             self.readers.add(to.conn, records, pinnable);
         }
-        self.outbox.to_clients.push_back((to.conn, ToClient::Respond(to.sequence, Some(reply))));
+        self.outbox.to_clients.push_back((to.conn, ToClient::Respond(to.sequence, Some(response))));
     }
 
-    /// Answers a client's request with the response that it builds from `answers`.
-    pub fn build_and_respond<A>(&mut self, client: Responder<A>, answers: A) {
-        self.respond(client.to, (client.respond)(self.metadata, answers));
+    /// Answers a client's request with the response that it builds from `responses`.
+    pub fn build_and_respond<A>(&mut self, client: Responder<A>, responses: A) {
+        self.respond(client.to, (client.respond)(self.metadata, responses));
     }
 
     /// Closes the connection of a client that broke the protocol or a limit, and logs why.
@@ -266,9 +266,9 @@ impl<'a> Context<'a> {
         let post = self.core.return_address();
         let traffic = Arc::clone(&self.shared.tier.traffic);
         let asked = BucketRequestInfo::of(&request);
-        let done = move |answer: BucketResult| {
-            traffic.count(asked, &answer);
-            post(ShardMessage::Completed(Box::new(then(answer))))
+        let done = move |response: BucketResult| {
+            traffic.count(asked, &response);
+            post(ShardMessage::Completed(Box::new(then(response))))
         };
         store.send(request, Box::new(done));
     }
@@ -313,7 +313,7 @@ impl<'a> Context<'a> {
         };
         let message = match topic_partition {
             Ok(topic_partition) => BusMessage::Coordinate { caller, topic_partition, subrequest },
-            Err(code) => BusMessage::Coordinated { caller, answer: Err(code) },
+            Err(code) => BusMessage::Coordinated { caller, response: Err(code) },
         };
         self.post(shard, message);
     }
@@ -321,8 +321,8 @@ impl<'a> Context<'a> {
     /// Frees `bytes` of the pool's budget by evicting cached records. Says whether enough is free
     /// now. The caches fill the budget, so this must be called before every allocation. Work that
     /// must not wait, such as a transaction marker, ignores the result and overdraws the budget.
-    pub fn make_room(&mut self, bytes: usize) -> bool {
-        while !self.core.pool().has_room(bytes) {
+    pub fn reclaim_memory(&mut self, bytes: usize) -> bool {
+        while !self.core.pool().has_capacity(bytes) {
             if !self.evict() {
                 self.disk.is_short_of_memory = true;
                 return self.core.pool().free_bytes() >= bytes;
@@ -345,14 +345,14 @@ impl<'a> Context<'a> {
     ///
     /// A large request needs no more free memory than one of a megabyte, and overdraws the budget
     /// with the rest. So it gets through any shard, and small requests cannot starve it.
-    pub fn make_room_for_records(&mut self, bytes: usize) -> bool {
+    pub fn reclaim_for_records(&mut self, bytes: usize) -> bool {
         let wanted = bytes + MEMORY_RESERVE;
         caches::avoid_page_faults(self, wanted);
-        let has_room = self.make_room(wanted) || {
+        let has_capacity = self.reclaim_memory(wanted) || {
             let pool = self.core.pool();
             pool.free_bytes() >= (CHUNK_BYTES_MAX + MEMORY_RESERVE).min(pool.budget_bytes() / 2)
         };
-        has_room && !self.has_backlogged_dir()
+        has_capacity && !self.has_backlogged_dir()
     }
 
     /// How many bytes the unread responses of this shard may [pin](crate::memory::readers). They

@@ -31,7 +31,7 @@ pub fn for_appends(logs: &OpenLogs, appends: &Appends<'_>) {
     }
     for (replica, records) in replica() {
         let log = &replica.partition.log;
-        log.prefetch(PrefetchStage::Room(records.len().min(BYTES_MAX)));
+        log.prefetch(PrefetchStage::FreeSpace(records.len().min(BYTES_MAX)));
         for producer_id in producer_ids(records).take(BATCHES_MAX) {
             log.prefetch(PrefetchStage::Producer(producer_id));
         }

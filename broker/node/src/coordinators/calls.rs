@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::{CoordinatorCall, CoordinatorResponses, CallWeight};
-use ringlog_coordinators::{ANSWER_BYTES_MAX, CoordinatorRequest, CoordinatorResponse};
+use ringlog_coordinators::{RESPONSE_BYTES_MAX, CoordinatorRequest, CoordinatorResponse};
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_partition::slab::{CoordinatorCallKey, Slab};
@@ -31,7 +31,7 @@ use crate::message::CoordinatorCaller;
 
 /// Bytes of memory that the responses for one request may take. The response that crosses this
 /// limit is still kept.
-const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
+const GATHERED_BYTES_MAX: usize = RESPONSE_BYTES_MAX;
 /// A request whose responses have more bytes than this is large.
 const SMALL_BYTES_MAX: usize = 1 << 20;
 /// How many entries with large responses one request may have in flight.
@@ -53,20 +53,20 @@ type RoutedRequest = (Result<TopicPartition, ErrorCode>, CoordinatorRequest);
 /// The entries of one client request and the responses gathered so far.
 struct ResponseCollector {
     subrequests: VecDeque<RoutedRequest>,
-    answers: Vec<Result<CoordinatorResponse, ErrorCode>>,
+    responses: Vec<Result<CoordinatorResponse, ErrorCode>>,
     /// The number of entries that were sent and are not answered yet.
     outstanding: usize,
     at_once: usize,
     /// Bytes that answers may still take.
-    room: usize,
+    available: usize,
     /// Whether entries get an error because there was no room for their answers.
     is_cut: bool,
 }
 
 impl ResponseCollector {
-    fn new(subrequests: VecDeque<RoutedRequest>, at_once: usize, room: usize) -> Self {
-        let answers = vec![Err(ErrorCode::UnknownServerError); subrequests.len()];
-        ResponseCollector { subrequests, answers, outstanding: 0, at_once, room, is_cut: false }
+    fn new(subrequests: VecDeque<RoutedRequest>, at_once: usize, available: usize) -> Self {
+        let responses = vec![Err(ErrorCode::UnknownServerError); subrequests.len()];
+        ResponseCollector { subrequests, responses, outstanding: 0, at_once, available, is_cut: false }
     }
 
     /// The next entry to send, with its position. Returns `None` if nothing may be sent now.
@@ -74,29 +74,29 @@ impl ResponseCollector {
         if self.outstanding >= self.at_once {
             return None;
         }
-        let entry = self.answers.len() - self.subrequests.len();
+        let entry = self.responses.len() - self.subrequests.len();
         let subrequest = self.subrequests.pop_front()?;
         self.outstanding += 1;
         Some((entry, subrequest))
     }
 
-    fn take(&mut self, entry: usize, answer: Result<CoordinatorResponse, ErrorCode>) {
+    fn take(&mut self, entry: usize, response: Result<CoordinatorResponse, ErrorCode>) {
         self.outstanding -= 1;
-        if self.room == 0 {
+        if self.available == 0 {
             return;
         }
-        self.room = self.room.saturating_sub(answer.as_ref().map_or(0, CoordinatorResponse::bytes));
-        self.answers[entry] = answer;
-        if self.room == 0 && !self.is_done() {
+        self.available = self.available.saturating_sub(response.as_ref().map_or(0, CoordinatorResponse::bytes));
+        self.responses[entry] = response;
+        if self.available == 0 && !self.is_done() {
             self.is_cut = true;
             self.subrequests.clear();
         }
     }
 
     /// Whether the responses so far exceed [`SMALL_BYTES_MAX`]. Only requests of
-    /// [`CallWeight::LargeAnswers`] can be large.
+    /// [`CallWeight::LargeResponses`] can be large.
     fn is_large(&self) -> bool {
-        self.room < GATHERED_BYTES_MAX - SMALL_BYTES_MAX
+        self.available < GATHERED_BYTES_MAX - SMALL_BYTES_MAX
     }
 
     fn is_done(&self) -> bool {
@@ -138,9 +138,9 @@ impl CoordinatorCalls {
     /// Starts sending a client's request to its coordinators.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ResponseTarget, call: CoordinatorCall) {
         let all = usize::MAX;
-        let (at_once, entry_units, room, bytes) = match call.weight {
+        let (at_once, entry_units, available, bytes) = match call.weight {
             CallWeight::Light => (all, 1, all, 0),
-            CallWeight::LargeAnswers => (LARGE_AT_ONCE, 1, GATHERED_BYTES_MAX, 0),
+            CallWeight::LargeResponses => (LARGE_AT_ONCE, 1, GATHERED_BYTES_MAX, 0),
             CallWeight::Commit(bytes) => (all, 1, all, bytes),
             CallWeight::Listing(bytes) | CallWeight::SlowCommit(bytes) => (SLOW_AT_ONCE, SLOW_UNITS, all, bytes),
         };
@@ -154,7 +154,7 @@ impl CoordinatorCalls {
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.subrequests.len()];
             return cx.build_and_respond(Responder { to, respond: call.respond }, refused);
         }
-        let gathering = ResponseCollector::new(call.subrequests.into(), at_once, room);
+        let gathering = ResponseCollector::new(call.subrequests.into(), at_once, available);
         let key = self.calls.insert(PendingCall {
             gathering,
             sent: 0,
@@ -176,13 +176,13 @@ impl CoordinatorCalls {
         cx: &mut Context<'_>,
         key: CoordinatorCallKey,
         entry: usize,
-        answer: Result<CoordinatorResponse, ErrorCode>,
+        response: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let Some(call) = self.calls.get_mut(key) else { return };
         let was_large = call.gathering.is_large();
-        let room = call.gathering.room;
-        call.gathering.take(entry, answer);
-        call.charge.set(call.charge.bytes() + (room - call.gathering.room));
+        let available = call.gathering.available;
+        call.gathering.take(entry, response);
+        call.charge.set(call.charge.bytes() + (available - call.gathering.available));
         if call.gathering.is_large() && !was_large {
             self.large.push_back(key);
         }
@@ -236,7 +236,7 @@ impl CoordinatorCalls {
                 let whom = "a request that describes too many groups or transactions at once";
                 cx.refused(ExhaustedResource::ResponseMemory, ResponsibleParty::Client, &whom);
             }
-            cx.build_and_respond(call.client, call.gathering.answers);
+            cx.build_and_respond(call.client, call.gathering.responses);
         }
     }
 }
@@ -251,11 +251,11 @@ mod tests {
 
     use super::*;
 
-    fn gathering(count: usize, room: usize) -> ResponseCollector {
+    fn gathering(count: usize, available: usize) -> ResponseCollector {
         let request = DescribeGroup { version: 0, group_id: String::new() };
         let subrequest = || (Err(ErrorCode::NotCoordinator), request.clone().untyped());
         let subrequests = (0..count).map(|_| subrequest()).collect();
-        ResponseCollector::new(subrequests, 4, room)
+        ResponseCollector::new(subrequests, 4, available)
     }
 
     fn of_bytes(bytes: usize) -> Result<CoordinatorResponse, ErrorCode> {
@@ -263,7 +263,7 @@ mod tests {
         let partition = OffsetFetchResponsePartitions { metadata, ..Default::default() };
         let topic = OffsetFetchResponseTopics { partitions: vec![partition], ..Default::default() };
         let group = OffsetFetchResponseGroup { topics: vec![topic], ..Default::default() };
-        Ok(CoordinatorResponse::Group(GroupResponse::Fetch(group)))
+        Ok(CoordinatorResponse::Group(GroupResponse::FetchOffsets(group)))
     }
 
     #[test]
@@ -284,10 +284,10 @@ mod tests {
         assert!(gathering.is_done());
         assert_eq!(most, 4);
         assert!(told <= 16 + 4, "{told} were asked");
-        let full = gathering.answers.iter().take_while(|answer| answer.is_ok()).count();
+        let full = gathering.responses.iter().take_while(|response| response.is_ok()).count();
         assert!((10..=16).contains(&full), "{full} have answers");
         assert!(
-            gathering.answers[full..]
+            gathering.responses[full..]
                 .iter()
                 .all(|a| { a.as_ref().is_err_and(|code| *code == ErrorCode::UnknownServerError) })
         );
@@ -298,7 +298,7 @@ mod tests {
         let mut gathering = gathering(1, 1 << 10);
         let (entry, _) = gathering.next().expect("a question");
         gathering.take(entry, of_bytes(1 << 20));
-        assert!(gathering.is_done() && gathering.answers[0].is_ok());
+        assert!(gathering.is_done() && gathering.responses[0].is_ok());
     }
 
     #[test]
@@ -311,6 +311,6 @@ mod tests {
         let told = |a: &Result<CoordinatorResponse, ErrorCode>| {
             matches!(a, Err(ErrorCode::NotCoordinator))
         };
-        assert!(gathering.answers.iter().all(told));
+        assert!(gathering.responses.iter().all(told));
     }
 }

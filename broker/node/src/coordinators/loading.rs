@@ -289,7 +289,7 @@ impl Coordinators {
             return;
         }
         for ticket in self.waiting_for(log_key) {
-            self.answer_caller(cx, ticket, Err(ErrorCode::NotCoordinator));
+            self.respond_to_caller(cx, ticket, Err(ErrorCode::NotCoordinator));
         }
     }
 

@@ -57,7 +57,7 @@ use crate::message::{CoordinatorCaller, BusMessage, event};
 
 /// Bytes of the pool that are freed before a coordinator handles a request: enough for a full
 /// batch (`max.message.bytes`) plus a margin.
-const ROOM_BYTES: usize = (1 << 20) + (256 << 10);
+const HEADROOM_BYTES: usize = (1 << 20) + (256 << 10);
 /// The largest batch that one decision may write, in bytes. The coordinator is reloaded if a
 /// decision is larger.
 const BATCH_BYTES_MAX: usize = 64 << 20;
@@ -242,11 +242,11 @@ impl Coordinators {
 /// Whether the coordinator `log_key` may write records. It overdraws a pool that producers or
 /// consumers have filled, unless its own records pile up, as they do on a disk that hangs.
 fn may_append(cx: &mut Context<'_>, log_key: LogKey) -> bool {
-    cx.make_room(ROOM_BYTES)
+    cx.reclaim_memory(HEADROOM_BYTES)
         || cx
             .logs
             .get(log_key)
-            .is_some_and(|it| it.partition.log.held_bytes() < 2 * ROOM_BYTES as u64)
+            .is_some_and(|it| it.partition.log.held_bytes() < 2 * HEADROOM_BYTES as u64)
 }
 
 fn clock(cx: &Context<'_>) -> ClockReadings {
@@ -265,7 +265,7 @@ impl Coordinators {
     ) {
         let log_key = match self.find(cx, topic_partition) {
             Ok(log_key) => log_key,
-            Err(code) => return cx.post(from, BusMessage::Coordinated { caller, answer: Err(code) }),
+            Err(code) => return cx.post(from, BusMessage::Coordinated { caller, response: Err(code) }),
         };
         self.reload_if_stalled(cx, log_key);
         let pending = PendingCaller { shard: from, caller, log_key, query: None };
@@ -308,11 +308,11 @@ impl Coordinators {
 
     fn dispatch(&mut self, cx: &mut Context<'_>, log_key: LogKey, ticket: RequestTicket, event: CoordinatorEvent) {
         let Some(coordinator) = self.by_log.get(&log_key).filter(|it| it.is_serving()) else {
-            return self.answer_while_loading(cx, log_key, ticket, event);
+            return self.respond_while_loading(cx, log_key, ticket, event);
         };
         let needs_confirmation = coordinator.machine.needs_confirmed_leadership(&event);
         if !may_append(cx, log_key) {
-            return self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
+            return self.respond_to_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
         }
         self.keep_query(cx, ticket, &event);
         let partition = cx.logs.get(log_key).map(|it| &it.partition);
@@ -320,13 +320,13 @@ impl Coordinators {
         let is_replicated = partition.is_some_and(|it| !it.followers().is_empty());
         match event {
             // The records of these would stall the log, and so the heartbeats of all its groups.
-            CoordinatorEvent::Group(group::GroupEvent::Commit(..) | group::GroupEvent::TxnCommit(..))
+            CoordinatorEvent::Group(group::GroupEvent::CommitOffsets(..) | group::GroupEvent::TxnCommit(..))
                 if is_under_min_isr =>
             {
-                self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+                self.respond_to_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
             _ if needs_confirmation && is_under_min_isr => {
-                self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+                self.respond_to_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
             // A replaced coordinator's offsets would make a consumer repeat committed transactions.
             _ if needs_confirmation && is_replicated => {
@@ -335,7 +335,7 @@ impl Coordinators {
                 self.decide_for(cx, log_key, Some(ticket), |it, at| it.step(event, at));
             }
             CoordinatorEvent::Share(..) if is_under_min_isr && event.query().is_none() => {
-                self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+                self.respond_to_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
             CoordinatorEvent::Transaction(txn::TxnEvent::InitProducerId(..))
                 if self.producer_ids.awaits_block(cx) =>
@@ -476,7 +476,7 @@ impl Coordinators {
             return None;
         }
         let bytes = builder.finish();
-        cx.make_room(bytes.len() + ROOM_BYTES);
+        cx.reclaim_memory(bytes.len() + HEADROOM_BYTES);
         let (batch, _) = Batch::parse(&bytes).expect("it was just built");
         let partition = &mut cx.logs.get_mut(log_key)?.partition;
         let mut memory = PoolMemory(cx.core.pool());
@@ -522,7 +522,7 @@ impl Coordinators {
     fn run_command(&mut self, cx: &mut Context<'_>, log_key: LogKey, command: CoordinatorCommand) {
         match command {
             CoordinatorCommand::CreateTopics(it) => cx.emit(event::ShardEvent::CreateTopics(log_key, Box::new(it))),
-            CoordinatorCommand::Respond { to, answer } => self.answer_caller(cx, to, Ok(answer)),
+            CoordinatorCommand::Respond { to, response } => self.respond_to_caller(cx, to, Ok(response)),
             CoordinatorCommand::WriteMarkers(markers) => {
                 let Some(incarnation) = self.incarnation_of(log_key) else { return };
                 cx.emit(event::ShardEvent::WriteMarkers(incarnation, markers));
@@ -532,17 +532,17 @@ impl Coordinators {
         }
     }
 
-    fn answer_caller(
+    fn respond_to_caller(
         &mut self,
         cx: &mut Context<'_>,
         to: RequestTicket,
-        answer: Result<CoordinatorResponse, ErrorCode>,
+        response: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let pending = self.callers.remove(CallerKey::from_u64(to.0));
         let Some(PendingCaller { shard, caller, .. }) = pending else {
             return tracing::error!(?to, "internal error: a coordinator answered a request twice");
         };
-        cx.post(shard, BusMessage::Coordinated { caller, answer });
+        cx.post(shard, BusMessage::Coordinated { caller, response });
     }
 
     /// Tells a group coordinator that a marker in its log has committed or aborted a transaction's
@@ -563,7 +563,7 @@ impl Coordinators {
         cx: &mut Context<'_>,
         incarnation: CoordinatorIncarnation,
         markers: TxnMarkers,
-        answers: PartitionResponses,
+        responses: PartitionResponses,
     ) {
         let log_key = incarnation.log_key;
         let TxnMarkers { producer_id, producer_epoch, coordinator_epoch, .. } = markers;
@@ -571,8 +571,8 @@ impl Coordinators {
             // The coordinator was reloaded meanwhile, and its successor sends the markers again.
             return;
         }
-        for ((topic, partition), answer) in markers.partitions.into_iter().zip(answers) {
-            let fingerprint = answer.map(WriteMarker::response);
+        for ((topic, partition), response) in markers.partitions.into_iter().zip(responses) {
+            let fingerprint = response.map(WriteMarker::response);
             let event = txn::TxnEvent::MarkerWritten(txn::MarkerWritten {
                 transactional_id: markers.transactional_id.clone(),
                 producer_id,

@@ -56,7 +56,7 @@ impl Coordinators {
                     let whom = format_args!("the transactions of the group {}", request.group_id);
                     cx.refused(ExhaustedResource::Transactions, ResponsibleParty::Broker, &whom);
                 }
-                return self.answer_caller(cx, ticket, Err(code));
+                return self.respond_to_caller(cx, ticket, Err(code));
             }
         };
         let transactional_id = request.transactional_id.clone();
@@ -79,7 +79,7 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         key: OffsetCommitKey,
-        answer: Result<CoordinatorResponse, ErrorCode>,
+        response: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let Some(waiting) = self.verifying.remove(key) else { return };
         let UnverifiedCommit { log_key, ticket, commit, producer: (producer_id, epoch), guard } =
@@ -88,11 +88,11 @@ impl Coordinators {
             // The coordinator was unloaded meanwhile, and the client has already got an error.
             return;
         }
-        match verified(answer, commit.version)
+        match verified(response, commit.version)
             .and_then(|()| self.check_offsets_verification(cx, log_key, producer_id, epoch, guard))
         {
             Ok(()) => self.decide_offsets(cx, log_key, ticket, commit),
-            Err(code) => self.answer_caller(cx, ticket, Err(code)),
+            Err(code) => self.respond_to_caller(cx, ticket, Err(code)),
         }
     }
 
@@ -127,8 +127,8 @@ impl Coordinators {
 }
 
 /// Translates the transaction coordinator's response into error codes that group clients know.
-fn verified(answer: Result<CoordinatorResponse, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
-    let code = match answer.map(txn::VerifyPartitions::response) {
+fn verified(response: Result<CoordinatorResponse, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
+    let code = match response.map(txn::VerifyPartitions::response) {
         Ok(partitions) => partitions.first().map_or(ErrorCode::None, |(_, _, code)| *code),
         Err(code) => code,
     };
@@ -161,9 +161,9 @@ mod tests {
             (ConcurrentTransactions, 5, ConcurrentTransactions),
         ];
         for (said, version, told) in cases {
-            let answer = txn::TxnResponse::Verify(vec![(String::new(), 0, said)]);
+            let response = txn::TxnResponse::Verify(vec![(String::new(), 0, said)]);
             assert_eq!(
-                verified(Ok(CoordinatorResponse::Transaction(answer)), version),
+                verified(Ok(CoordinatorResponse::Transaction(response)), version),
                 Err(told),
                 "{said}"
             );

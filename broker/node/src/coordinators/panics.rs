@@ -36,7 +36,7 @@ impl Coordinators {
     ) {
         report(cx, log_key, panic);
         if let Some(ticket) = cause {
-            self.answer_caller(cx, ticket, Err(ErrorCode::UnknownServerError));
+            self.respond_to_caller(cx, ticket, Err(ErrorCode::UnknownServerError));
         }
         self.unload(cx, log_key);
         // A load or a timer will probably panic again.

@@ -142,9 +142,9 @@ impl ShareOffsetCalls {
         cx: &mut Context<'_>,
         key: ShareOffsetsKey,
         at: usize,
-        answer: Result<CoordinatorResponse, ErrorCode>,
+        response: Result<CoordinatorResponse, ErrorCode>,
     ) {
-        self.read_states(cx, key, at, answer.map(share::ListInitializedPartitions::response));
+        self.read_states(cx, key, at, response.map(share::ListInitializedPartitions::response));
     }
 
     fn read_states(

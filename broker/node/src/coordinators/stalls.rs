@@ -95,8 +95,8 @@ impl Coordinators {
                 continue;
             };
             match pending.query.take() {
-                Some(query) => self.answer_while_loading(cx, log_key, ticket, *query),
-                None => self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable)),
+                Some(query) => self.respond_while_loading(cx, log_key, ticket, *query),
+                None => self.respond_to_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable)),
             }
         }
     }
@@ -115,7 +115,7 @@ impl Coordinators {
     }
 
     /// Answers a request to a coordinator that has not read its whole log.
-    pub(super) fn answer_while_loading(
+    pub(super) fn respond_while_loading(
         &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
@@ -123,7 +123,7 @@ impl Coordinators {
         event: CoordinatorEvent,
     ) {
         match contain(|| self.ask_committed_state(cx, log_key, event)) {
-            Ok(answer) => self.answer_caller(cx, ticket, answer),
+            Ok(response) => self.respond_to_caller(cx, ticket, response),
             Err(why) => self.panicked(cx, log_key, Some(ticket), &why),
         }
     }
@@ -157,7 +157,7 @@ impl Coordinators {
             }
             (Some(_), _) => Ok(coordinator.machine.query(event, clock(cx), topics)),
             // The Heartbeat handler turns this code into success, so members keep consuming.
-            (None, CoordinatorEvent::Group(group::GroupEvent::Heartbeat(..))) if !may_be_replaced => {
+            (None, CoordinatorEvent::Group(group::GroupEvent::ClassicHeartbeat(..))) if !may_be_replaced => {
                 Err(ErrorCode::CoordinatorLoadInProgress)
             }
             (None, _) => Err(ErrorCode::CoordinatorNotAvailable),

@@ -162,7 +162,7 @@ impl DiskReader {
 
     /// A batch larger than a read buffer: rare enough for the helper thread.
     fn read_large(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskPlan) {
-        if !cx.account.has_room(MemoryCategory::LargeReads, plan.bytes) || !caches::may_read(cx, plan.bytes) {
+        if !cx.account.has_capacity(MemoryCategory::LargeReads, plan.bytes) || !caches::may_read(cx, plan.bytes) {
             return end_read(cx, read.purpose, Ok(Vec::new()));
         }
         let Some(replica) = cx.logs.get(read.log_key) else {

@@ -124,7 +124,7 @@ impl DiskWriter {
         replica.partition.log.take_ops_within(write_bytes, &mut ops);
         let has_ops = !ops.is_empty();
         for op in ops.drain(..) {
-            let may_open = || self.opens.is_empty() && cx.disk.handles.has_room();
+            let may_open = || self.opens.is_empty() && cx.disk.handles.has_capacity();
             match op.kind {
                 DiskKind::Create { .. } if !may_open() => self.opens.push_back((log_key, op)),
                 _ => self.submit_op(cx, log_key, op, queue),
@@ -335,7 +335,7 @@ impl DiskWriter {
     /// Opens the segments that wait for a descriptor, taking handles from idle logs as needed.
     pub fn open_waiting_segments(&mut self, cx: &mut Context<'_>) {
         while !self.opens.is_empty() {
-            if cx.disk.handles.has_room() {
+            if cx.disk.handles.has_capacity() {
                 let (log_key, op) = self.opens.pop_front().expect("the queue is not empty");
                 self.submit_op(cx, log_key, op, None);
             } else if cx.turn.try_spend(TurnTask::HandleEvictions) {

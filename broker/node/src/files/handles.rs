@@ -45,7 +45,7 @@ pub struct FileHandles {
 
 impl FileHandles {
     /// Whether another segment may be opened for writing.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         // Writers get 2 of each log's descriptors. The count includes `self.writing` itself, which
         // stands for the segment that is about to be opened.
         Arc::strong_count(&self.writing) <= (self.budget / PER_LOG * 2).max(2)

@@ -187,7 +187,7 @@ impl OffsetCheckpoints {
     /// Handles the end of a write. A failed write is retried at the next tick.
     pub fn written(&mut self, cx: &mut Context<'_>, dir: DirIndex, result: io::Result<()>) {
         let files = &mut self.dirs[dir];
-        files.answer(cx, result.is_ok());
+        files.respond(cx, result.is_ok());
         match result {
             Err(error) => files.failed(cx, &error),
             Ok(()) => {
@@ -249,7 +249,7 @@ impl CheckpointFiles {
     }
 
     /// Tells those who have waited for the write that has just ended.
-    fn answer(&mut self, cx: &mut Context<'_>, is_saved: bool) {
+    fn respond(&mut self, cx: &mut Context<'_>, is_saved: bool) {
         self.writing = false;
         for (shard, waiter) in self.in_write.drain(..) {
             let refusal = |entry| RoutedPartitionResponse {
@@ -262,7 +262,7 @@ impl CheckpointFiles {
                         cx.post(shard, BusMessage::LogStartsSaved(starts));
                     }
                     let refused = entries.into_iter().filter(|_| !is_saved);
-                    BusMessage::PartitionResponses { request, answers: refused.map(refusal).collect() }
+                    BusMessage::PartitionResponses { request, responses: refused.map(refusal).collect() }
                 }
                 AfterCheckpoint::Truncation(dir, topic_partition) => {
                     BusMessage::CheckpointsSaved(dir, topic_partition, is_saved)

@@ -290,7 +290,7 @@ impl LogCleaner {
                 round.resumes_at = (round.resumes_at + throttle).max(now + pause);
                 round.paused = Some((cleaner, swap));
             }
-            CleanerJob::NoRoom(cleaner) => {
+            CleanerJob::NoSpace(cleaner) => {
                 cx.disk.dirs[dir].deleted_files.hurry();
                 round.resumes_at = cx.core.now() + SPACE_POLL;
                 round.paused = Some((cleaner, None));
@@ -389,13 +389,13 @@ fn step(
     space: &DiskSpace,
     may_wait: bool,
 ) -> CleanerJob {
-    if may_wait && !space.has_room_for_cleaner() {
-        return CleanerJob::NoRoom(cleaner);
+    if may_wait && !space.has_space_for_cleaner() {
+        return CleanerJob::NoSpace(cleaner);
     }
     let mut progress = cleaner.step(&mut disk);
     let traffic = cleaner.take_traffic();
     let will_grow = traffic.written > 0 && !cleaner.is_segment_complete();
-    if will_grow && !may_wait && !space.has_room_for_cleaner() {
+    if will_grow && !may_wait && !space.has_space_for_cleaner() {
         progress = Err(DiskError::new(DiskErrorKind::NoSpace).into());
     }
     match progress {

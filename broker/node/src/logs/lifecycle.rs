@@ -168,7 +168,7 @@ impl LogManager {
         partition.log.reconfigure(config);
         partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
         if let Some(leader) = self.closed[dir].leader(topic_partition) {
-            cx.make_room_for_records(leader.unwritten_bytes());
+            cx.reclaim_for_records(leader.unwritten_bytes());
             let now_ms = cx.core.wall_ms();
             let epoch = cx.metadata.leader_epoch(topic_partition.topic, topic_partition.index);
             partition.restore_pushed(now_ms, &mut PoolMemory(cx.core.pool()), leader, epoch)?;

@@ -74,17 +74,17 @@ fn is_being_added(cx: &Context<'_>, of: TopicPartition) -> bool {
 /// was unknown when it got its disk.
 fn redirect_copy(cx: &Context<'_>) {
     let dirs = &cx.shared.dirs;
-    let rooms = Vec::from_iter(dirs.open.iter().map(|it| it.room(FREE_SHARE_WANTED)));
+    let rooms = Vec::from_iter(dirs.open.iter().map(|it| it.available(FREE_SHARE_WANTED)));
     let usable = DirIndex::enumerate(&dirs.open)
         .filter(|(_, it)| it.takes_logs() && !is_cordoned(cx.metadata.config_sources(), &it.path));
-    let Some((room, target)) = usable.map(|(dir, _)| (rooms[dir], dir)).max() else { return };
-    if room == 0 || !rooms.contains(&0) {
+    let Some((available, target)) = usable.map(|(dir, _)| (rooms[dir], dir)).max() else { return };
+    if available == 0 || !rooms.contains(&0) {
         return;
     }
     let logs = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
     let largest = logs
         .filter(|it| rooms[it.dir] == 0 && is_being_added(cx, it.topic_partition))
-        .filter(|it| it.partition.log.size_bytes() < room)
+        .filter(|it| it.partition.log.size_bytes() < available)
         .max_by_key(|it| it.partition.log.size_bytes());
     let Some(replica) = largest else { return };
     let mut assignments = dirs.assignments();

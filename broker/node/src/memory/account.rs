@@ -8,7 +8,7 @@
 //!   half of what the state leaves, and no kind can starve another.
 //!
 //! A charge never fails, because some memory is needed without asking, as when a coordinator loads.
-//! Whoever can wait or refuse asks [`MemoryAccount::limit`] or [`MemoryAccount::has_room`] first.
+//! Whoever can wait or refuse asks [`MemoryAccount::limit`] or [`MemoryAccount::has_capacity`] first.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -143,13 +143,13 @@ impl MemoryAccount {
     }
 
     /// How much more `purpose` may hold.
-    pub fn room(&self, purpose: MemoryCategory) -> usize {
+    pub fn available(&self, purpose: MemoryCategory) -> usize {
         self.limit(purpose).saturating_sub(self.used(purpose))
     }
 
     /// Whether `purpose` may take `bytes` more. A use that holds nothing always may, so that the
     /// largest request gets through alone.
-    pub fn has_room(&self, purpose: MemoryCategory, bytes: usize) -> bool {
+    pub fn has_capacity(&self, purpose: MemoryCategory, bytes: usize) -> bool {
         let used = self.used(purpose);
         used == 0 || used + bytes <= self.limit(purpose)
     }
@@ -223,9 +223,9 @@ mod tests {
         let account = MemoryAccount::new(1000);
         let _state = account.charge(MemoryCategory::Coordinators, 200);
         let _responses = account.charge(MemoryCategory::Responses, 400);
-        assert!(!account.has_room(MemoryCategory::Responses, 1));
+        assert!(!account.has_capacity(MemoryCategory::Responses, 1));
         assert_eq!(account.limit(MemoryCategory::Requests), 200);
-        assert!(account.has_room(MemoryCategory::Requests, 5000), "the largest request gets through alone");
+        assert!(account.has_capacity(MemoryCategory::Requests, 5000), "the largest request gets through alone");
         assert_eq!(account.limit(MemoryCategory::Coordinators), 500, "work never displaces state");
     }
 

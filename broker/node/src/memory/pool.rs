@@ -27,8 +27,8 @@ impl LogChunk {
     }
 
     /// Received memory as a chunk; see [`ReceiveChunk::into_chunk`].
-    pub fn landed(landing: ReceiveChunk, before: &[u8], head: &[u8]) -> LogChunk {
-        LogChunk(landing.into_chunk(before, head))
+    pub fn adopt(receive_chunk: ReceiveChunk, before: &[u8], head: &[u8]) -> LogChunk {
+        LogChunk(receive_chunk.into_chunk(before, head))
     }
 }
 

@@ -95,10 +95,10 @@ impl UnreadRecords {
     /// How many bytes of records the next response of `conn` should have at most.
     pub fn bytes_max(&self, conn: ConnId, pinnable: usize) -> usize {
         let to_pin = pinnable.saturating_sub(self.pinned) / 2;
-        to_pin.max(self.room_for_copies(conn) / COPY_SHARE).max(RESPONSE_BYTES_MIN)
+        to_pin.max(self.available_for_copies(conn) / COPY_SHARE).max(RESPONSE_BYTES_MIN)
     }
 
-    fn room_for_copies(&self, conn: ConnId) -> usize {
+    fn available_for_copies(&self, conn: ConnId) -> usize {
         let reader = self.by_connection.get(&conn);
         let limit = self.account.limit(MemoryCategory::SlowReaders);
         reader.map_or(limit, |it| self.copied_by_client.available_to(&it.client, limit))
@@ -107,14 +107,14 @@ impl UnreadRecords {
     /// Whether `conn` may get these records now. A large batch needs no more room than a small
     /// one, so that it cannot be starved. It overdraws the account with the rest.
     pub fn admit(&mut self, now: Instant, conn: ConnId, records: RecordsSize, pinnable: usize) -> bool {
-        let has_room = records.bytes <= RESPONSE_BYTES_MIN
+        let has_capacity = records.bytes <= RESPONSE_BYTES_MIN
             || self.pinned + records.pinned <= pinnable
-            || self.room_for_copies(conn) > 0;
-        if !has_room && let Some(reader) = self.by_connection.get_mut(&conn) {
+            || self.available_for_copies(conn) > 0;
+        if !has_capacity && let Some(reader) = self.by_connection.get_mut(&conn) {
             self.has_withheld = true;
             reader.withheld.get_or_insert(now..now).end = now;
         }
-        has_room
+        has_capacity
     }
 
     /// Counts the records of a response, and decides whether they are copied.

@@ -166,7 +166,7 @@ pub enum FetchSessionHandover {
     /// closed the session, and there is no answer.
     Ask { request: Option<HandoverKey>, id: i32, subject: Option<AclSubject> },
     /// The answer, with the session if the shard had it.
-    Answer { request: HandoverKey, session: Option<Box<FetchSession>> },
+    Response { request: HandoverKey, session: Option<Box<FetchSession>> },
 }
 
 /// A request to one partition.
@@ -222,10 +222,10 @@ pub enum CoordinatorCaller {
 impl BusMessage {
     /// The answer to questions about open transactions. A missing finding counts as no answer.
     pub fn findings(caller: CoordinatorCaller, findings: Vec<txn::settle::OpenTxnFinding>) -> BusMessage {
-        let answer = ringlog_coordinators::CoordinatorResponse::Transaction(
+        let response = ringlog_coordinators::CoordinatorResponse::Transaction(
             txn::TxnResponse::Findings(findings),
         );
-        BusMessage::Coordinated { caller, answer: Ok(answer) }
+        BusMessage::Coordinated { caller, response: Ok(response) }
     }
 }
 
@@ -281,7 +281,7 @@ pub enum BusMessage {
     /// Requests to partitions that the receiving shard owns.
     Subrequests { request: PartitionCallKey, entries: Vec<RequestEntry> },
     /// The answers to [`BusMessage::Subrequests`], in any order.
-    PartitionResponses { request: PartitionCallKey, answers: Vec<RoutedPartitionResponse> },
+    PartitionResponses { request: PartitionCallKey, responses: Vec<RoutedPartitionResponse> },
     /// A request to the coordinator of `topic_partition`, which answers with
     /// [`BusMessage::Coordinated`].
     Coordinate {
@@ -292,7 +292,7 @@ pub enum BusMessage {
     /// The coordinator's answer.
     Coordinated {
         caller: CoordinatorCaller,
-        answer: Result<ringlog_coordinators::CoordinatorResponse, ErrorCode>,
+        response: Result<ringlog_coordinators::CoordinatorResponse, ErrorCode>,
     },
     /// Recovery points have moved.
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
@@ -421,7 +421,7 @@ pub enum CleanerJob {
     /// A step has ended. If it completed a cleaned segment, the swap for that segment is included.
     Stepped(Box<Cleaner>, CleanerTraffic, Option<SegmentSwap>),
     /// No step was taken, because the disk is too full until deleted files have been removed.
-    NoRoom(Box<Cleaner>),
+    NoSpace(Box<Cleaner>),
     /// A segment was put in place, leaving these `.deleted` files.
     Swapped(Box<Cleaner>, SegmentSwap, Result<Vec<PathBuf>, DiskError>),
     /// The round has cleaned the log up to this offset, was cancelled (`None`), or has failed.
@@ -452,7 +452,7 @@ pub type Downloaded = Result<DownloadedContent<Slice>, DownloadFault>;
 /// The result of a job of a tiered replica.
 pub enum TierJob {
     /// The bucket has answered a request, which has carried `part_bytes` of records.
-    Answered { ticket: replica::TierRequestTicket, part_bytes: usize, answer: bucket::BucketResult },
+    Answered { ticket: replica::TierRequestTicket, part_bytes: usize, response: bucket::BucketResult },
     /// A step of an upload has read from the disk.
     Read { ticket: replica::TierRequestTicket, upload: Box<SegmentUpload>, piece: Result<UploadPiece, UploadError> },
 }

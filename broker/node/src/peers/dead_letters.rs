@@ -41,7 +41,7 @@ impl PeerCall for DeadLetters {
         }
     }
 
-    fn answer(self, cx: &mut Context<'_>, response: &ProduceResponse) {
+    fn on_response(self, cx: &mut Context<'_>, response: &ProduceResponse) {
         // The version of the response decides whether it names topics or gives their ids.
         let topics = response.responses.iter();
         let topics = topics.filter(|it| it.topic_id == self.to.topic || it.name == self.topic);

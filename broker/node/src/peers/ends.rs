@@ -38,7 +38,7 @@ impl PeerCall for EndLookup {
         ListOffsetsRequest { replica_id: CONSUMER, topics: topics.collect(), ..Default::default() }
     }
 
-    fn answer(self, cx: &mut Context<'_>, response: &ListOffsetsResponse) {
+    fn on_response(self, cx: &mut Context<'_>, response: &ListOffsetsResponse) {
         let mut found = BTreeMap::new();
         for topic in &response.topics {
             for it in &topic.partitions {

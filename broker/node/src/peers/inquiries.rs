@@ -36,7 +36,7 @@ impl PeerCall for TxnInquiry {
         }
     }
 
-    fn answer(self, cx: &mut Context<'_>, response: &ListTransactionsResponse) {
+    fn on_response(self, cx: &mut Context<'_>, response: &ListTransactionsResponse) {
         if !response.error_code.is_none() {
             self.fail(cx);
         } else if response.findings.is_empty() {
@@ -67,14 +67,14 @@ impl PeerCall for ListedInquiry {
         DescribeTransactionsRequest { transactional_ids: ids.collect() }
     }
 
-    fn answer(self, cx: &mut Context<'_>, response: &DescribeTransactionsResponse) {
+    fn on_response(self, cx: &mut Context<'_>, response: &DescribeTransactionsResponse) {
         let findings = self.inquiry.questions.iter().map(|question| {
             let mut states = response.transaction_states.iter();
             match self.listed.iter().find(|it| it.producer_id == question.producer_id) {
                 None => OpenTxnFinding::Unproven,
                 Some(listed) => states
                     .find(|it| it.transactional_id == listed.transactional_id)
-                    .map_or(OpenTxnFinding::NoAnswer, |it| OpenTxnFinding::of_description(question, it)),
+                    .map_or(OpenTxnFinding::NoResponse, |it| OpenTxnFinding::of_description(question, it)),
             }
         });
         cx.post(cx.metadata.shard, BusMessage::findings(self.inquiry.caller, findings.collect()));

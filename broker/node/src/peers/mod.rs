@@ -234,9 +234,9 @@ impl PeerBrokers {
     }
 
     /// Handles records that a connection to another broker has received directly into a chunk.
-    pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: ReceiveChunk) {
+    pub fn chunk_received(&mut self, cx: &mut Context<'_>, conn: ConnId, receive_chunk: ReceiveChunk) {
         if let Some(follower) = self.follower_on(conn) {
-            follower.landed(cx, conn, landing);
+            follower.chunk_received(cx, conn, receive_chunk);
         }
     }
 

@@ -51,14 +51,14 @@ pub struct StateSender {
     pools: [ShareStatePool; LINKS_MAX.len()],
 }
 
-fn answer(cx: &mut Context<'_>, call: StateCallKey, result: Result<StateResult, ErrorCode>) {
+fn respond(cx: &mut Context<'_>, call: StateCallKey, result: Result<StateResult, ErrorCode>) {
     let caller = CoordinatorCaller::ShareState(call);
-    let answer = result.map(CoordinatorResponse::Share);
-    cx.post(cx.metadata.shard, BusMessage::Coordinated { caller, answer });
+    let response = result.map(CoordinatorResponse::Share);
+    cx.post(cx.metadata.shard, BusMessage::Coordinated { caller, response });
 }
 
 fn fail(cx: &mut Context<'_>, call: StateCallKey) {
-    answer(cx, call, Err(ErrorCode::CoordinatorNotAvailable));
+    respond(cx, call, Err(ErrorCode::CoordinatorNotAvailable));
 }
 
 impl StateSender {
@@ -201,7 +201,7 @@ impl ShareStateChannel {
         let decoded = self.link.decode::<_, A::Response>(cx.core, response);
         for (topic, index, result) in decoded.map(A::results).unwrap_or_default() {
             if let Some(call) = self.sent.remove(&(topic, index)) {
-                answer(cx, call, Ok(result));
+                respond(cx, call, Ok(result));
             }
         }
         self.fail_sent(cx);

@@ -61,11 +61,11 @@ pub trait PeerCall: Sized {
     }
 
     /// Passes the result to the caller. A partition that the response omits gets a retriable error.
-    fn answer(self, cx: &mut Context<'_>, response: &Self::Response);
+    fn on_response(self, cx: &mut Context<'_>, response: &Self::Response);
 
     /// Tells the caller that there is no response.
     fn fail(self, cx: &mut Context<'_>) {
-        self.answer(cx, &Self::Response::default());
+        self.on_response(cx, &Self::Response::default());
     }
 }
 
@@ -124,7 +124,7 @@ impl<C: PeerCall> CallSender<C> {
                 .extract_if(.., |it| now < it.retries_until && it.call.is_early(&response));
             self.queued.splice(..0, early.map(|it| QueuedCall { due_at: now + RETRY_BACKOFF, ..it }));
             for it in self.sent.drain(..) {
-                it.call.answer(cx, &response);
+                it.call.on_response(cx, &response);
             }
         }
     }
@@ -172,14 +172,14 @@ impl PeerCall for RemoteMarker {
         WriteTxnMarkersRequest { markers: calls.iter().copied().map(marker).collect() }
     }
 
-    fn answer(self, cx: &mut Context<'_>, response: &WriteTxnMarkersResponse) {
+    fn on_response(self, cx: &mut Context<'_>, response: &WriteTxnMarkersResponse) {
         let own = response.markers.iter().find(|it| it.producer_id == self.key());
         let outcome = |(name, index): &(String, i32)| {
             let topic = own?.topics.iter().find(|it| it.name == *name)?;
             let found = topic.partitions.iter().find(|it| it.partition_index == *index)?;
             Some((found.error_code, Fingerprint::new(found.fingerprint)))
         };
-        let answers = (0..).zip(&self.markers.partitions).map(|(entry, partition)| {
+        let responses = (0..).zip(&self.markers.partitions).map(|(entry, partition)| {
             let result = match outcome(partition) {
                 Some((ErrorCode::None, fingerprint)) => {
                     Ok(PartitionResponse::WriteMarker(fingerprint))
@@ -195,7 +195,7 @@ impl PeerCall for RemoteMarker {
         });
         cx.post(
             cx.metadata.shard,
-            BusMessage::PartitionResponses { request: self.call_key, answers: answers.collect() },
+            BusMessage::PartitionResponses { request: self.call_key, responses: responses.collect() },
         );
     }
 }
@@ -235,7 +235,7 @@ impl PeerCall for TxnVerification {
             .any(|it| it.partition_error_code == ErrorCode::ConcurrentTransactions)
     }
 
-    fn answer(self, cx: &mut Context<'_>, response: &AddPartitionsToTxnResponse) {
+    fn on_response(self, cx: &mut Context<'_>, response: &AddPartitionsToTxnResponse) {
         let mut results = response.results_by_transaction.iter();
         let own = results.find(|it| it.transactional_id == self.transactional_id);
         let code = |name: &str, index: i32| {
@@ -250,9 +250,9 @@ impl PeerCall for TxnVerification {
             let code = code(&name, index).unwrap_or(ErrorCode::CoordinatorNotAvailable);
             (name, index, code)
         });
-        let answer = Ok(ringlog_coordinators::CoordinatorResponse::Transaction(
+        let outcome = Ok(ringlog_coordinators::CoordinatorResponse::Transaction(
             txn::TxnResponse::Verify(codes.collect()),
         ));
-        cx.post(cx.metadata.shard, BusMessage::Coordinated { caller: self.caller, answer });
+        cx.post(cx.metadata.shard, BusMessage::Coordinated { caller: self.caller, response: outcome });
     }
 }

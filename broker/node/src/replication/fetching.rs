@@ -40,7 +40,7 @@ pub struct ReplicaFetcher {
     writes_until: Option<Instant>,
     arriving: ArrivingResponse,
     /// The partition whose records are being received into a chunk.
-    landing_for: Option<TopicPartition>,
+    receive_chunk_for: Option<TopicPartition>,
 }
 
 impl ReplicaFetcher {
@@ -134,7 +134,7 @@ impl ReplicaFetcher {
         bytes: &[u8],
     ) {
         let Some(response) = link.received(cx.core, bytes) else {
-            self.landing_for = self.land(cx, link, followed);
+            self.receive_chunk_for = self.receive_into(cx, link, followed);
             return;
         };
         if response.api.key == list_offsets::API.key {
@@ -164,7 +164,7 @@ impl ReplicaFetcher {
 
     /// If many bytes of a partition's records are still to arrive, arranges to receive them
     /// directly into a chunk.
-    fn land(
+    fn receive_into(
         &mut self,
         cx: &mut Context<'_>,
         link: &mut OutgoingLink,
@@ -173,26 +173,26 @@ impl ReplicaFetcher {
         let (conn, arrived) = link.arriving(&fetch::API)?;
         let records = self.arriving.advance(arrived)?;
         let topic_partition = TopicPartition { topic: records.topic_id, index: records.index };
-        let landing = followed.landing(
+        let receive_chunk = followed.receive_chunk(
             cx,
             topic_partition,
             records.range.len(),
             &arrived[records.range.start..],
         )?;
         self.arriving.cut(arrived, &records);
-        cx.core.land(conn, landing);
+        cx.core.receive_into(conn, receive_chunk);
         Some(topic_partition)
     }
 
     /// Handles records that were received directly into a chunk. They are written while the rest of
     /// the response arrives. The leader's offsets are applied when the response is complete.
-    pub fn landed(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, landing: ReceiveChunk) {
-        if let Some(topic_partition) = self.landing_for.take()
+    pub fn chunk_received(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, receive_chunk: ReceiveChunk) {
+        if let Some(topic_partition) = self.receive_chunk_for.take()
             && let Some(position) = self.session.position(topic_partition)
             && followed.is_at(cx, topic_partition, position)
         {
             self.writing.push(topic_partition);
-            followed.append(cx, topic_partition, position, ReplicatedRecords::Landed(landing));
+            followed.append(cx, topic_partition, position, ReplicatedRecords::Pooled(receive_chunk));
         }
     }
 

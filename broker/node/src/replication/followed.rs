@@ -28,7 +28,7 @@ const FAILURES_LOGGED: u32 = 10;
 
 /// Records are received directly into a chunk if at least this many of their bytes have not arrived
 /// yet. Fewer bytes are cheaper to copy than to receive separately.
-const LANDING_BYTES_MIN: usize = 32 << 10;
+const DIRECT_RECEIVE_BYTES_MIN: usize = 32 << 10;
 
 /// How long a batch is not asked for again if it was too large for the memory.
 const OVERSIZED_PAUSE: Duration = Duration::from_secs(10);
@@ -38,14 +38,14 @@ const BLOCKS_PER_CHUNK: i32 = (CHUNK_BYTES_MAX as u64 / BLOCK_BYTES) as i32;
 /// A partition's records, in a receive buffer or in a chunk of their own.
 pub enum ReplicatedRecords<'a> {
     Received(&'a [u8]),
-    Landed(ReceiveChunk),
+    Pooled(ReceiveChunk),
 }
 
 impl ReplicatedRecords<'_> {
     pub fn bytes(&self) -> &[u8] {
         match self {
             ReplicatedRecords::Received(bytes) => bytes,
-            ReplicatedRecords::Landed(landing) => landing,
+            ReplicatedRecords::Pooled(receive_chunk) => receive_chunk,
         }
     }
 }
@@ -264,7 +264,7 @@ impl FollowedPartitions {
 
     /// Memory that can receive `bytes` of a partition's records and then become a chunk of its log.
     /// It is filled with the records that have `arrived`. Returns `None` if a copy is cheaper.
-    pub fn landing(
+    pub fn receive_chunk(
         &self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
@@ -273,15 +273,15 @@ impl FollowedPartitions {
     ) -> Option<ReceiveChunk> {
         let start = self.replica(cx, topic_partition)?.1.log.last_block_bytes();
         let end = start + bytes;
-        if bytes < arrived.len() + LANDING_BYTES_MIN
+        if bytes < arrived.len() + DIRECT_RECEIVE_BYTES_MIN
             || end > CHUNK_BYTES_MAX
-            || !cx.make_room_for_records(end)
+            || !cx.reclaim_for_records(end)
         {
             return None;
         }
-        let mut landing = cx.core.pool().landing(start..end)?;
-        landing.fill(arrived);
-        Some(landing)
+        let mut receive_chunk = cx.core.pool().receive_chunk(start..end)?;
+        receive_chunk.fill(arrived);
+        Some(receive_chunk)
     }
 
     /// Appends the leader's records after `position`. Returns where the log ends afterwards, or
@@ -354,20 +354,20 @@ fn append(
 ) -> Result<FetchPosition, FollowerError> {
     let bytes = records.bytes().len();
     let now_ms = cx.core.wall_ms();
-    cx.make_room_for_records(bytes);
+    cx.reclaim_for_records(bytes);
     cx.logs.touch(log_key);
     let replica = cx.logs.get_mut(log_key).ok_or(FollowerError::Stale)?;
     let topic_partition = replica.topic_partition;
     let partition = &mut replica.partition;
     let adoptable = match &records {
-        ReplicatedRecords::Landed(landing) => partition.adoptable(now_ms, position, landing, landing.start()),
+        ReplicatedRecords::Pooled(receive_chunk) => partition.adoptable(now_ms, position, receive_chunk, receive_chunk.start()),
         ReplicatedRecords::Received(_) => None,
     };
     match (records, adoptable) {
-        (ReplicatedRecords::Landed(mut landing), Some(headers)) => {
-            landing.truncate(headers.iter().map(BatchHeader::size).sum());
+        (ReplicatedRecords::Pooled(mut receive_chunk), Some(headers)) => {
+            receive_chunk.truncate(headers.iter().map(BatchHeader::size).sum());
             partition.log.adopt_as_follower(now_ms, &headers, |before| {
-                LogChunk::landed(landing, before, &[])
+                LogChunk::adopt(receive_chunk, before, &[])
             });
         }
         (records, _) => {

@@ -106,12 +106,12 @@ impl FollowerSession {
     }
 
     /// Handles records that were received directly into a chunk.
-    pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: ReceiveChunk) {
+    pub fn chunk_received(&mut self, cx: &mut Context<'_>, conn: ConnId, receive_chunk: ReceiveChunk) {
         self.link.heard(cx.core.now(), false);
         match &mut self.receiving {
-            _ if landing.missing() > 0 => cx.core.land(conn, landing),
-            Some(receiving) => receiving.landed(cx, &mut self.followed, landing),
-            None => self.fetching.landed(cx, &mut self.followed, landing),
+            _ if receive_chunk.missing() > 0 => cx.core.receive_into(conn, receive_chunk),
+            Some(receiving) => receiving.chunk_received(cx, &mut self.followed, receive_chunk),
+            None => self.fetching.chunk_received(cx, &mut self.followed, receive_chunk),
         }
     }
 

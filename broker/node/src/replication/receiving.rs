@@ -191,9 +191,9 @@ impl PushConnection {
         }
         if self.buffer.is_empty()
             && self.receiver.position(stream).is_some()
-            && let Some(landing) = followed.landing(cx, stream.into(), bytes, arrived)
+            && let Some(receive_chunk) = followed.receive_chunk(cx, stream.into(), bytes, arrived)
         {
-            cx.core.land(conn, landing);
+            cx.core.receive_into(conn, receive_chunk);
             return false;
         }
         self.buffer.extend_from_slice(arrived);
@@ -234,8 +234,8 @@ impl PushConnection {
     }
 
     /// Handles records that were received directly into a chunk.
-    pub fn landed(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, landing: ReceiveChunk) {
-        self.append(cx, followed, ReplicatedRecords::Landed(landing));
+    pub fn chunk_received(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, receive_chunk: ReceiveChunk) {
+        self.append(cx, followed, ReplicatedRecords::Pooled(receive_chunk));
     }
 
     /// Where the log of a stream ends, if the stream's pushes still apply to it. A stream whose
@@ -276,8 +276,8 @@ impl PushConnection {
             && self.receiver.position(stream).is_some()
             && followed.wants_log_start(topic_partition)
         {
-            let is_answer = error_code == ErrorCode::OffsetOutOfRange.code();
-            followed.found_log_start(cx, topic_partition, is_answer.then_some(log_start));
+            let is_response = error_code == ErrorCode::OffsetOutOfRange.code();
+            followed.found_log_start(cx, topic_partition, is_response.then_some(log_start));
             self.receiver.stop(topic_partition);
             return Ok(());
         }

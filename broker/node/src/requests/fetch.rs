@@ -213,8 +213,8 @@ fn plan(
 /// Answers a fetch without any topics.
 fn respond_empty(cx: &mut Context<'_>, to: ResponseTarget, error: ErrorCode, session: i32) {
     let isolation = IsolationLevel::Uncommitted;
-    let reply = fetch::reply(to, error, session, isolation, &[], Vec::new(), cx.metadata);
-    cx.respond(to, reply);
+    let response = fetch::build_response(to, error, session, isolation, &[], Vec::new(), cx.metadata);
+    cx.respond(to, response);
 }
 
 /// The most bytes that a planned disk read can return, given the limit `bytes_max`.
@@ -377,11 +377,11 @@ impl PendingFetches {
 
     fn respond(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         match self.pending[key].origin {
-            FetchOrigin::Client(to) => self.answer_fetch(cx, key, to),
+            FetchOrigin::Client(to) => self.respond_to_fetch(cx, key, to),
             FetchOrigin::Shard { shard, request, pass, session, .. } => {
-                self.answer_shard(cx, key, shard, request, pass, session)
+                self.respond_to_shard(cx, key, shard, request, pass, session)
             }
-            FetchOrigin::Share(share) => self.answer_share(cx, key, share),
+            FetchOrigin::Share(share) => self.respond_to_share(cx, key, share),
         }
     }
 
@@ -813,7 +813,7 @@ impl PendingFetches {
     }
 
     /// Answers a client's fetch, unless its records have to wait for room.
-    fn answer_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey, to: ResponseTarget) {
+    fn respond_to_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey, to: ResponseTarget) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let now = cx.core.now();
         if let Err(bytes) = pending.fit(cx, to.conn)
@@ -849,9 +849,9 @@ impl PendingFetches {
         };
         let gone = session == 0 && matches!(pending.session_mode, FetchSessionMode::Session(_));
         let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
-        let reply =
-            fetch::reply(to, error, session, pending.isolation, &topics, results, cx.metadata);
-        cx.respond(to, reply);
+        let response =
+            fetch::build_response(to, error, session, pending.isolation, &topics, results, cx.metadata);
+        cx.respond(to, response);
     }
 
     /// Another shard's fetch wants these partitions of this shard.
@@ -879,7 +879,7 @@ impl PendingFetches {
         self.fetch_pass(cx, key);
     }
 
-    fn answer_shard(
+    fn respond_to_shard(
         &mut self,
         cx: &mut Context<'_>,
         key: FetchKey,

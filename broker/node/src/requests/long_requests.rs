@@ -34,7 +34,7 @@ fn response_bytes_max(cx: &Context<'_>) -> usize {
 }
 
 /// Whether long requests may take more memory. They leave half to short ones, such as commits.
-pub fn has_room(cx: &Context<'_>) -> bool {
+pub fn has_capacity(cx: &Context<'_>) -> bool {
     cx.account.used(MemoryCategory::Calls) <= cx.account.limit(MemoryCategory::Calls) / 2
 }
 
@@ -132,10 +132,10 @@ impl LongRequests {
     /// The position of the request whose turn it is, and whether that request has the priority.
     fn next(&self, cx: &Context<'_>) -> Option<(usize, bool)> {
         self.all.first()?;
-        let has_room = has_room(cx);
-        let is_modest = |it: &LongRequest| has_room && it.response.bytes() <= SMALL_BYTES_MAX;
+        let has_capacity = has_capacity(cx);
+        let is_modest = |it: &LongRequest| has_capacity && it.response.bytes() <= SMALL_BYTES_MAX;
         let awaits_reader = self.reading_until.is_some_and(|until| cx.core.now() < until)
-            && !cx.account.has_room(MemoryCategory::Responses, 0);
+            && !cx.account.has_capacity(MemoryCategory::Responses, 0);
         let oldest_waiting = || self.all.iter().position(|it| !awaits_reader && !is_modest(it));
         let first = self.all.iter().position(|it| it.has_priority).or_else(oldest_waiting);
         let idle = self.all.iter().enumerate().filter(|(_, it)| !it.has_piece_running);
@@ -169,10 +169,10 @@ impl LongRequests {
     }
 
     /// Takes the reply to the running piece of `conn`.
-    pub fn answered(&mut self, cx: &mut Context<'_>, conn: ConnId, reply: EncodedResponse<Slice>) {
+    pub fn answered(&mut self, cx: &mut Context<'_>, conn: ConnId, response: EncodedResponse<Slice>) {
         let Some(long) = self.all.iter_mut().find(|it| it.sender.to.conn == conn) else { return };
         let RequestSender { to, principal, peer, .. } = &*long.sender;
-        if long.response.bytes() + reply.bytes.len() > response_bytes_max(cx) {
+        if long.response.bytes() + response.bytes.len() > response_bytes_max(cx) {
             let why = format!(
                 "the {} response is larger than {} MiB. Ask for less at a time, or raise --memory",
                 to.api.name,
@@ -184,7 +184,7 @@ impl LongRequests {
                 &format_args!("{principal} at {peer}"),
             );
             cx.close(conn, why);
-        } else if let Some(whole) = long.response.add(*to, &long.request, reply) {
+        } else if let Some(whole) = long.response.add(*to, &long.request, response) {
             if whole.bytes.len() > SMALL_BYTES_MAX {
                 self.reading_until = Some(cx.core.now() + READING_WAIT);
             }

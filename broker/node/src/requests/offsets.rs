@@ -131,7 +131,7 @@ impl OffsetLookups {
     /// Answers the requests whose time is up. Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         for key in self.pending.overdue(cx.core.now()) {
-            self.answer(cx, key);
+            self.respond(cx, key);
         }
         self.postponed_count = 0;
         for mut request in std::mem::take(&mut self.postponed) {
@@ -208,7 +208,7 @@ impl OffsetLookups {
         let wait = wait.min(PARTS_WAIT_MAX);
         let key = self.pending.insert(PendingOffsets { origin, lookups, results, if_not_found });
         if remote.shards() == 0 && searches.is_empty() {
-            return self.answer(cx, key);
+            return self.respond(cx, key);
         }
         self.pending.add_parts(key, remote.shards() + searches.len());
         self.pending.set_deadline(key, cx.core.now() + wait);
@@ -326,11 +326,11 @@ impl OffsetLookups {
 
     fn offset_part_done(&mut self, cx: &mut Context<'_>, request: OffsetLookupKey) {
         if self.pending.part_done(request) {
-            self.answer(cx, request);
+            self.respond(cx, request);
         }
     }
 
-    fn answer(&mut self, cx: &mut Context<'_>, request: OffsetLookupKey) {
+    fn respond(&mut self, cx: &mut Context<'_>, request: OffsetLookupKey) {
         let Some(PendingOffsets { origin, lookups, results, .. }) = self.pending.remove(request)
         else {
             return;

@@ -56,15 +56,15 @@ enum CallOrigin {
 
 /// A request whose results are being gathered.
 struct PendingCall {
-    answers: PartitionResponses,
+    responses: PartitionResponses,
     origin: CallOrigin,
     /// The transactions that the request's markers end on this shard, by entry.
     fingerprints: BTreeMap<u32, Fingerprint>,
 }
 
 impl PendingCall {
-    fn new(answers: PartitionResponses, origin: CallOrigin) -> PendingCall {
-        PendingCall { answers, origin, fingerprints: BTreeMap::new() }
+    fn new(responses: PartitionResponses, origin: CallOrigin) -> PendingCall {
+        PendingCall { responses, origin, fingerprints: BTreeMap::new() }
     }
 }
 
@@ -159,9 +159,9 @@ impl PartitionCalls {
                 self.write_markers_here(cx, coordinators, coordinator, markers);
                 continue;
             };
-            let answers = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
+            let responses = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
             let origin = CallOrigin::Coordinator(coordinator, markers.clone());
-            let call_key = self.pending.insert(PendingCall::new(answers, origin));
+            let call_key = self.pending.insert(PendingCall::new(responses, origin));
             self.pending.add_parts(call_key, 1);
             cx.emit(ShardEvent::SendMarker(leader, RemoteMarker { call_key, markers }));
         }
@@ -222,35 +222,35 @@ impl PartitionCalls {
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
         key: PartitionCallKey,
-        answers: impl IntoIterator<Item = RoutedPartitionResponse>,
+        responses: impl IntoIterator<Item = RoutedPartitionResponse>,
     ) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        for RoutedPartitionResponse { entry, result } in answers {
-            pending.answers[entry as usize] = result;
+        for RoutedPartitionResponse { entry, result } in responses {
+            pending.responses[entry as usize] = result;
         }
         if self.pending.part_done(key) {
-            self.answer(cx, coordinators, key);
+            self.respond(cx, coordinators, key);
         }
     }
 
-    fn answer(
+    fn respond(
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
         key: PartitionCallKey,
     ) {
-        let Some(PendingCall { answers, origin, .. }) = self.pending.remove(key) else { return };
+        let Some(PendingCall { responses, origin, .. }) = self.pending.remove(key) else { return };
         match origin {
-            CallOrigin::Client(client) => cx.build_and_respond(client, answers),
+            CallOrigin::Client(client) => cx.build_and_respond(client, responses),
             CallOrigin::Shard(shard, request, entries) => {
-                let answers = entries.into_iter().zip(answers);
-                let answers = answers
+                let responses = entries.into_iter().zip(responses);
+                let responses = responses
                     .map(|(entry, result)| RoutedPartitionResponse { entry, result })
                     .collect();
-                cx.post(shard, BusMessage::PartitionResponses { request, answers });
+                cx.post(shard, BusMessage::PartitionResponses { request, responses });
             }
             CallOrigin::Coordinator(which, markers) => {
-                coordinators.markers_written(cx, which, markers, answers);
+                coordinators.markers_written(cx, which, markers, responses);
             }
         }
     }
@@ -264,13 +264,13 @@ impl PartitionCalls {
         origin: CallOrigin,
         subrequests: PartitionRequests,
     ) -> PartitionCallKey {
-        let answers = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
-        let key = self.pending.insert(PendingCall::new(answers, origin));
+        let responses = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
+        let key = self.pending.insert(PendingCall::new(responses, origin));
         let mut remote = ByShard::default();
         let mut told = 0;
         let mut deletions = Vec::new();
         for (entry, subrequest) in (0..).zip(subrequests) {
-            let answer = match subrequest {
+            let response = match subrequest {
                 Err(code) => Some(Err(code)),
                 Ok((topic_partition, PartitionLocation::OtherShard(shard), subrequest)) => {
                     remote.push(shard, RequestEntry { entry, topic_partition, subrequest });
@@ -324,8 +324,8 @@ impl PartitionCalls {
                     Some(deleted.map(PartitionResponse::DeleteRecords))
                 }
             };
-            if let (Some(answer), Some(pending)) = (answer, self.pending.get_mut(key)) {
-                pending.answers[entry as usize] = answer;
+            if let (Some(response), Some(pending)) = (response, self.pending.get_mut(key)) {
+                pending.responses[entry as usize] = response;
             }
         }
         self.pending.add_parts(key, 1 + remote.shards());
@@ -383,7 +383,7 @@ impl PartitionCalls {
                 cx.metadata.shard,
                 BusMessage::PartitionResponses {
                     request: deletion.call_key,
-                    answers: failure.into_iter().collect(),
+                    responses: failure.into_iter().collect(),
                 },
             );
             false
@@ -397,7 +397,7 @@ impl PartitionCalls {
     pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
         self.settlements.tick(cx, coordinators);
         for key in self.pending.overdue(cx.core.now()) {
-            self.answer(cx, coordinators, key);
+            self.respond(cx, coordinators, key);
         }
         for log_key in self.deletions.keys().copied().collect::<Vec<_>>() {
             self.check_deletions(cx, log_key);

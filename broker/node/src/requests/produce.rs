@@ -151,7 +151,7 @@ struct AppendParams {
     /// [`ProducePart::is_overtaking`] for the records that are being appended.
     is_overtaking: bool,
     /// The records of the request's only partition, if they were received into a separate chunk.
-    landed: Option<ReceiveChunk>,
+    pooled: Option<ReceiveChunk>,
 }
 
 impl AppendParams {
@@ -172,7 +172,7 @@ impl AppendParams {
             transactional_id,
             unverified: Vec::new(),
             is_overtaking: false,
-            landed: None,
+            pooled: None,
         }
     }
 
@@ -198,7 +198,7 @@ impl AppendParams {
 
     /// A partition's records, from the request itself or from the separate chunk.
     fn records<'a>(&'a self, of_request: Option<&'a [u8]>) -> Option<&'a [u8]> {
-        of_request.or(self.landed.as_deref())
+        of_request.or(self.pooled.as_deref())
     }
 }
 
@@ -247,16 +247,16 @@ fn topic_of<'a>(cx: &'a Context<'_>, view: &TopicView<'_>, version: i16) -> Opti
 }
 
 /// The first [congested](crate::memory::congestion) topic that a Produce request names.
-/// `landed_body` is the request's body if that is not in its `frame`.
+/// `pooled_body` is the request's body if that is not in its `frame`.
 #[cold]
-pub fn congested_topic(cx: &Context<'_>, frame: &[u8], landed_body: Option<&[u8]>) -> Option<Uuid> {
+pub fn congested_topic(cx: &Context<'_>, frame: &[u8], pooled_body: Option<&[u8]>) -> Option<Uuid> {
     let api = &ringlog_wire::api::produce::API;
     let (header, body) = RequestHeader::parse(api, frame).ok()?;
     let version = header.version;
     if !api.serves(version) {
         return None;
     }
-    let view = RequestView::parse(version, landed_body.unwrap_or(body)).ok()?;
+    let view = RequestView::parse(version, pooled_body.unwrap_or(body)).ok()?;
     let topics = view.topics().take(PARTITIONS_MAX).filter_map(|it| topic_of(cx, &it, version));
     cx.shared.pressure.congestion.first_of(topics.map(|topic| topic.name.id))
 }
@@ -275,7 +275,7 @@ fn transient_wait(
     bytes: usize,
 ) -> Option<ExhaustedResource> {
     // Each partition of a request may begin a chunk, however small its batch is.
-    let has_memory = cx.make_room_for_records(bytes) || cx.core.pool().free_bytes() > 0;
+    let has_memory = cx.reclaim_for_records(bytes) || cx.core.pool().free_bytes() > 0;
     let replica = cx.logs.get(log_key)?;
     let is_moving = match stage {
         // A verification holds only for this opening of the log.
@@ -297,7 +297,7 @@ fn transient_wait(
     (!is_lasting).then_some(reason)
 }
 
-fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
+fn send_response(cx: &mut Context<'_>, pending: &PendingProduce) {
     let to = match pending.to {
         ProduceRequester::Client(to) => to,
         ProduceRequester::Share(key) => {
@@ -307,7 +307,7 @@ fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
     for entry in pending.entries.iter().filter(|entry| !entry.error.is_none()) {
         cx.counters.error(to.api.key, entry.error);
     }
-    let bytes = produce::reply(cx.metadata, to, &pending.topics, &pending.entries);
+    let bytes = produce::build_response(cx.metadata, to, &pending.topics, &pending.entries);
     cx.respond(to, bytes.into());
 }
 
@@ -350,18 +350,18 @@ fn wait_for_acks(
 
 /// Whether a batch was received into a separate chunk at exactly the position that its log needs,
 /// so that the log can adopt the chunk without a copy.
-fn has_landed_in_place(
+fn was_received_in_place(
     partition: &Partition<LogMemory>,
     now_ms: i64,
     batch: &Batch<'_>,
-    landed: Option<&ReceiveChunk>,
+    pooled: Option<&ReceiveChunk>,
 ) -> bool {
-    landed.is_some_and(|landing| {
-        std::ptr::eq(batch.body(), &landing[HEADER_BYTES..])
+    pooled.is_some_and(|receive_chunk| {
+        std::ptr::eq(batch.body(), &receive_chunk[HEADER_BYTES..])
             // Copy a batch that fits the log's last chunk, or that chunk would be cached mostly
             // empty.
-            && partition.log.chunk_room() < batch.header().size()
-            && partition.log.lands_at(now_ms, batch.header()) == Some(landing.start())
+            && partition.log.chunk_space() < batch.header().size()
+            && partition.log.position_in_block(now_ms, batch.header()) == Some(receive_chunk.start())
     })
 }
 
@@ -449,9 +449,9 @@ impl PendingProduces {
         cx: &mut Context<'_>,
         request: &Request<'_>,
         view: &RequestView<'_>,
-        landed: Option<PooledProduceData>,
+        pooled: Option<PooledProduceData>,
     ) -> usize {
-        let (landed, shared_body) = match landed {
+        let (pooled, shared_body) = match pooled {
             Some(PooledProduceData::Records(records)) => (Some(records), None),
             Some(PooledProduceData::Body(body)) => (None, Some(body)),
             None => (None, None),
@@ -464,7 +464,7 @@ impl PendingProduces {
         };
 
         let authorizer = cx.metadata.policy().guard(request);
-        let error = match refuse_transaction(&authorizer, view, landed.as_deref()) {
+        let error = match refuse_transaction(&authorizer, view, pooled.as_deref()) {
             Some(refusal) => Some(RequestError::Transaction(refusal)),
             None => refuse_all(view).map(RequestError::Invalid),
         };
@@ -477,7 +477,7 @@ impl PendingProduces {
             body: request.body,
             shared_body,
             params: AppendParams {
-                landed,
+                pooled,
                 ..AppendParams::new(on_behalf, request.version, transactional_id)
             },
             pending,
@@ -532,14 +532,14 @@ impl PendingProduces {
     /// Whether a client's request with `bytes` of records may begin. This frees memory for it.
     pub fn admits(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
         cx.turn.has_time(TurnTask::ClientBatches)
-            && cx.account.has_room(MemoryCategory::Bus, 0)
+            && cx.account.has_capacity(MemoryCategory::Bus, 0)
             && self.try_free_memory(cx, bytes)
     }
 
     fn try_free_memory(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
-        let is_full = !cx.account.has_room(MemoryCategory::Batches, 0)
+        let is_full = !cx.account.has_capacity(MemoryCategory::Batches, 0)
             && congestion::is_full(&self.queues.backlog, cx.account.limit(MemoryCategory::Batches));
-        !is_full && cx.make_room_for_records(bytes)
+        !is_full && cx.reclaim_for_records(bytes)
     }
 
 
@@ -560,7 +560,7 @@ impl PendingProduces {
                 None => cx.outbox.to_clients.push_back((conn, ToClient::Respond(sequence, None))),
             }
         } else if waiting == 0 {
-            reply(cx, &pending);
+            send_response(cx, &pending);
         } else {
             let inserted = self.pending.insert(pending);
             assert!(inserted == key, "nothing was parked while the request was taken apart");
@@ -743,8 +743,8 @@ impl PendingProduces {
             Ok(()) => Ok(()),
             Err(NotAppended::Refused(refusal)) => Err(refusal),
             Err(NotAppended::Wait(reason)) => {
-                let landed = params.landed.take();
-                let records = records.or(landed.as_deref()).unwrap_or_default();
+                let pooled = params.pooled.take();
+                let records = records.or(pooled.as_deref()).unwrap_or_default();
                 self.hold(cx, incoming, params, records, reason)
             }
         }
@@ -806,7 +806,7 @@ impl PendingProduces {
         records: Option<&[u8]>,
     ) -> Result<(), NotAppended> {
         let stage = incoming.stage;
-        let records = records.or(params.landed.as_deref()).unwrap_or_default();
+        let records = records.or(params.pooled.as_deref()).unwrap_or_default();
         if let Some(reason) = transient_wait(cx, log_key, stage, records.len()) {
             return Err(NotAppended::Wait(reason));
         }
@@ -862,10 +862,10 @@ impl PendingProduces {
             let unverified = UnverifiedBatch::new(cx, log_key, incoming, guard, &batch);
             params.unverified.push(unverified);
             return Ok(());
-        } else if has_landed_in_place(partition, now_ms, &batch, params.landed.as_ref()) {
-            partition.append_landed(now_ms, &header, |before, head| {
+        } else if was_received_in_place(partition, now_ms, &batch, params.pooled.as_ref()) {
+            partition.append_in_place(now_ms, &header, |before, head| {
                 copied = before.len() + head.len();
-                LogChunk::landed(params.landed.take().expect("the batch has landed"), before, head)
+                LogChunk::adopt(params.pooled.take().expect("the batch is in pool memory"), before, head)
             })
         } else {
             partition.append(now_ms, memory, &batch)
@@ -964,11 +964,11 @@ impl PendingProduces {
         } else {
             ProducedPartition::failed(entry, error, None)
         };
-        self.answer(cx, shard, request, result);
+        self.respond(cx, shard, request, result);
     }
 
     /// Gives a partition's result to the request that waits on `shard`.
-    fn answer(
+    fn respond(
         &mut self,
         cx: &mut Context<'_>,
         shard: ShardId,
@@ -995,13 +995,13 @@ impl PendingProduces {
         entry.log_append_time = result.log_append_time;
         entry.log_start = result.log_start;
         if self.pending.part_done(request) {
-            self.answer_produce(cx, request);
+            self.respond_to_produce(cx, request);
         }
     }
 
-    fn answer_produce(&mut self, cx: &mut Context<'_>, request: ProduceKey) {
+    fn respond_to_produce(&mut self, cx: &mut Context<'_>, request: ProduceKey) {
         let Some(pending) = self.pending.remove(request) else { return };
-        reply(cx, &pending);
+        send_response(cx, &pending);
     }
 
     /// The log `log_key` has failed: the retries of its unacknowledged batches must not be
@@ -1054,7 +1054,7 @@ impl PendingProduces {
                 entry.error = ErrorCode::RequestTimedOut;
                 entry.done = true;
             }
-            self.answer_produce(cx, key);
+            self.respond_to_produce(cx, key);
         }
     }
 }

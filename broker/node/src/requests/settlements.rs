@@ -43,8 +43,8 @@ pub struct MarkerCaller {
 
 impl MarkerCaller {
     fn refuse(self, cx: &mut Context<'_>, code: ErrorCode) {
-        let answers = vec![RoutedPartitionResponse { entry: self.entry, result: Err(code) }];
-        cx.post(cx.metadata.shard, BusMessage::PartitionResponses { request: self.call_key, answers });
+        let responses = vec![RoutedPartitionResponse { entry: self.entry, result: Err(code) }];
+        cx.post(cx.metadata.shard, BusMessage::PartitionResponses { request: self.call_key, responses });
     }
 }
 
@@ -57,7 +57,7 @@ pub fn append_marker(
     version: i8,
     callers: &[MarkerCaller],
 ) -> Result<(), ErrorCode> {
-    cx.make_room_for_records(0);
+    cx.reclaim_for_records(0);
     let now_ms = cx.core.wall_ms();
     let partition = &mut cx.logs.get_mut(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
     let memory = &mut PoolMemory(cx.core.pool());
@@ -267,15 +267,15 @@ impl HangingTxnResolver {
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
         number: u64,
-        answer: Result<CoordinatorResponse, ErrorCode>,
+        response: Result<CoordinatorResponse, ErrorCode>,
     ) {
         if number != self.rounds {
             return;
         }
         let Some(round) = self.round.as_mut() else { return };
-        let answer = answer.map(txn::QueryTxnOutcomes::response);
+        let response = response.map(txn::QueryTxnOutcomes::response);
         for (at, (_, finding)) in round.findings.iter_mut().enumerate() {
-            *finding = OpenTxnFinding::in_answer(&answer, at).max(*finding);
+            *finding = OpenTxnFinding::in_response(&response, at).max(*finding);
         }
         round.outstanding -= 1;
         if let Some(round) = self.round.take_if(|it| it.outstanding == 0) {
@@ -298,14 +298,14 @@ impl HangingTxnResolver {
         let Some(partition) = led(cx, subject.log_key) else { return };
         if partition.is_under_min_isr() {
             // This time must not count as waiting, because a coordinator's marker would be refused.
-            finding = finding.max(OpenTxnFinding::NoAnswer);
+            finding = finding.max(OpenTxnFinding::NoResponse);
         }
         let config = transaction_config(&cx.shared.config.defaults);
         let marker = watched.case.answered(now_ms, partition.log.producers(), finding, &config);
         let Some(marker) = marker else {
             return match finding {
                 _ if watched.case.due_ms <= now_ms => {}
-                OpenTxnFinding::NoAnswer => watched.refuse(cx, ErrorCode::CoordinatorNotAvailable),
+                OpenTxnFinding::NoResponse => watched.refuse(cx, ErrorCode::CoordinatorNotAvailable),
                 _ => watched.refuse(cx, ErrorCode::ConcurrentTransactions),
             };
         };

@@ -1,6 +1,6 @@
 //! Answers the Kafka requests that ask what `/health` says. They work without the HTTP port.
 //!
-//! Invariant: all waiting requests share one survey, and its result is reused for [`CACHE_TIME`].
+//! Invariant: all waiting requests share one snapshot, and its result is reused for [`CACHE_TIME`].
 //! So clients cannot flood the shards with requests for snapshots.
 
 use std::sync::mpsc::{Receiver, channel};
@@ -17,9 +17,9 @@ use crate::context::Context;
 use crate::message::ShardMessage;
 use crate::service::snapshot::snapshot;
 
-/// A survey of all shards that is in progress.
+/// A snapshot of all shards that is in progress.
 struct PendingDiagnosis {
-    answers: Receiver<ShardSnapshot>,
+    responses: Receiver<ShardSnapshot>,
     snapshots: Vec<ShardSnapshot>,
     deadline: Instant,
 }
@@ -30,21 +30,21 @@ impl PendingDiagnosis {
         clients: &ClientConnections,
         components: &mut Components,
     ) -> PendingDiagnosis {
-        let (to, answers) = channel();
+        let (to, responses) = channel();
         let own = cx.metadata.shard;
         for shard in ShardId::all(cx.shared.config.shards).filter(|shard| *shard != own) {
             let query = ShardQuery::Snapshot { detail: MetricsDetail::Health, to: to.clone() };
             cx.outbox.post_to_other(cx.core, shard, ShardMessage::Query(query));
         }
         let snapshots = vec![snapshot(cx, clients, components, MetricsDetail::Health)];
-        PendingDiagnosis { answers, snapshots, deadline: cx.core.now() + SNAPSHOT_TIMEOUT }
+        PendingDiagnosis { responses, snapshots, deadline: cx.core.now() + SNAPSHOT_TIMEOUT }
     }
 }
 
 /// One shard's view of the whole broker's health.
 #[derive(Default)]
 pub struct HealthDiagnosis {
-    survey: Option<PendingDiagnosis>,
+    pending: Option<PendingDiagnosis>,
     findings: HealthFindings,
     fresh_until: Option<Instant>,
 }
@@ -63,18 +63,18 @@ impl HealthDiagnosis {
         let now = cx.core.now();
         if self.fresh_until.is_none_or(|until| now >= until) {
             let shards = cx.shared.config.shards;
-            let mut survey = self
-                .survey
+            let mut pending = self
+                .pending
                 .take()
                 .unwrap_or_else(|| PendingDiagnosis::begin(cx, clients, components));
-            survey.snapshots.extend(survey.answers.try_iter());
-            if survey.snapshots.len() < shards && now < survey.deadline {
-                self.survey = Some(survey);
+            pending.snapshots.extend(pending.responses.try_iter());
+            if pending.snapshots.len() < shards && now < pending.deadline {
+                self.pending = Some(pending);
                 return;
             }
-            survey.snapshots.sort_by_key(|it| it.shard);
+            pending.snapshots.sort_by_key(|it| it.shard);
             let status = cx.shared.status.lock().clone();
-            self.findings = (cx.shared.diagnose)(shards, survey.snapshots, status);
+            self.findings = (cx.shared.diagnose)(shards, pending.snapshots, status);
             self.fresh_until = Some(cx.core.read_clock() + CACHE_TIME);
         }
         for request in std::mem::take(&mut cx.outbox.undiagnosed) {

@@ -162,12 +162,12 @@ impl Service for NodeShard {
         });
     }
 
-    fn landed(&mut self, core: &mut ShardCore, conn: ConnId, landing: ReceiveChunk) {
+    fn chunk_received(&mut self, core: &mut ShardCore, conn: ConnId, receive_chunk: ReceiveChunk) {
         self.run(core, |cx, clients, components| {
             if components.peers.owns(conn) {
-                components.peers.landed(cx, conn, landing)
+                components.peers.chunk_received(cx, conn, receive_chunk)
             } else {
-                clients.landed(cx, components, conn, landing)
+                clients.chunk_received(cx, components, conn, receive_chunk)
             }
         });
     }
@@ -210,7 +210,7 @@ impl Service for NodeShard {
             ShardMessage::Part(message) => components.message(cx, from, message),
             ShardMessage::Completed(completion) => components.completed(cx, *completion),
             ShardMessage::Cluster(notice) => apply_notice(cx, clients, components, notice),
-            ShardMessage::Query(query) => answer_query(cx, clients, components, query),
+            ShardMessage::Query(query) => respond_to_query(cx, clients, components, query),
         });
     }
 
@@ -269,7 +269,7 @@ fn apply_notice(
     }
 }
 
-fn answer_query(
+fn respond_to_query(
     cx: &mut Context<'_>,
     clients: &mut ClientConnections,
     components: &mut Components,
@@ -283,7 +283,7 @@ fn answer_query(
         ShardQuery::Totals(to) => {
             let _ = to.send(snapshot::totals(cx));
         }
-        ShardQuery::Groups(query) => snapshot::answer_about_groups(cx, components, *query),
+        ShardQuery::Groups(query) => snapshot::respond_about_groups(cx, components, *query),
         ShardQuery::Connect(pipe) => clients.adopt(cx, pipe),
     }
 }

@@ -134,7 +134,7 @@ pub fn totals(cx: &mut Context<'_>) -> ShardTotals {
 }
 
 /// Answers a question for the metrics of groups. The thread that asks may have given up waiting.
-pub fn answer_about_groups(cx: &mut Context<'_>, components: &mut Components, query: GroupQuery) {
+pub fn respond_about_groups(cx: &mut Context<'_>, components: &mut Components, query: GroupQuery) {
     match query {
         GroupQuery::Groups(after, to) => {
             let _ = to.send(components.coordinators.page_of_groups(cx, after.as_ref()));
@@ -165,7 +165,7 @@ fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
 }
 
 fn partitions_warning(cx: &Context<'_>) -> Option<String> {
-    (!cx.account.has_room(MemoryCategory::Partitions, 0)).then(|| {
+    (!cx.account.has_capacity(MemoryCategory::Partitions, 0)).then(|| {
         format!(
             "The {} replicas of shard {} take {} of its {} MiB of memory, so the broker may exceed \
              --memory. Raise --memory, add brokers, or delete unused topics.",

@@ -59,7 +59,7 @@ impl ShareMemoryCharge {
     fn available_bytes(&self) -> usize {
         let share = self.holders.lock();
         // Fetch sessions have the rest of the account's limit.
-        share.available_to(&self.client, share.total() + self.account.room(MemoryCategory::Sessions))
+        share.available_to(&self.client, share.total() + self.account.available(MemoryCategory::Sessions))
     }
 }
 

@@ -283,7 +283,7 @@ impl SharePartitions {
                 let is_broken = matches!(share_partition.stage, InitializationStage::Broken { .. });
                 match write.unwrap_or(Err(if is_broken { BROKEN } else { not_held })) {
                     Ok(Some(write)) => share_partition.unconfirmed.push_back((write, entry_id)),
-                    answer => entry_id.acknowledged(cx, answer.err()),
+                    response => entry_id.acknowledged(cx, response.err()),
                 }
             }
         }

@@ -251,11 +251,11 @@ impl ShareRequests {
         };
         let results = entries.into_iter().filter(|entry| entry.is_listed || has_news(entry));
         let results: Vec<_> = results.map(|entry| entry.result).collect();
-        let reply = match refusal {
+        let response = match refusal {
             Some((code, message)) => share_fetch::refuse(to, code, message),
-            None => share_fetch::reply(to, cx.metadata, lock_ms, &results),
+            None => share_fetch::build_response(to, cx.metadata, lock_ms, &results),
         };
-        cx.respond(to, reply);
+        cx.respond(to, response);
     }
 
     fn remove(&mut self, key: ShareRequestKey) -> Option<PendingShareRequest> {

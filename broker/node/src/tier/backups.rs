@@ -115,7 +115,7 @@ impl StateBackups {
             return;
         };
         let next = match job {
-            BackupJob::Answered(answer) => writer.answered(cx.core.steady_ms(), answer),
+            BackupJob::Answered(response) => writer.answered(cx.core.steady_ms(), response),
             BackupJob::Sealed(sealed) => writer.sealed(*sealed),
             BackupJob::TooLarge => writer.too_large(cx.core.steady_ms()),
             BackupJob::Paged { draft, body, after } => {
@@ -129,7 +129,7 @@ impl StateBackups {
     fn carry_out(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators, next: BackupAction) {
         match next {
             BackupAction::Ask(request) => {
-                cx.ask_bucket(request, |answer| JobCompletion::Backup(BackupJob::Answered(answer)))
+                cx.ask_bucket(request, |response| JobCompletion::Backup(BackupJob::Answered(response)))
             }
             BackupAction::Encode(draft) => self.encode(cx, coordinators, draft, Vec::new(), None),
             BackupAction::Done => {

@@ -34,7 +34,7 @@ pub fn start(cx: &mut Context<'_>) {
     let throttle = &cx.shared.tier.download_throttle;
     let now_ms = cx.core.steady_ms();
     while rate.is_none_or(|rate| !throttle.is_exceeded(now_ms, rate))
-        && let Some(bytes) = cx.downloads.make_room(now_ms)
+        && let Some(bytes) = cx.downloads.reclaim_memory(now_ms)
     {
         let is_too_large = bytes > cx.shared.config.pool_capacity() / 2;
         let Some(pieces) = (if is_too_large { Some(Vec::new()) } else { allocate(cx, bytes) })
@@ -51,9 +51,9 @@ pub fn start(cx: &mut Context<'_>) {
             throttle.record(now_ms, bytes, rate);
         }
         cx.counters.tier_reads.requests += 1;
-        cx.ask_bucket(download.request(), move |answer| {
-            let is_missing = matches!(answer, Err(BucketError::NotFound));
-            let result = download.verify(answer, |bytes| fill(pieces, bytes));
+        cx.ask_bucket(download.request(), move |response| {
+            let is_missing = matches!(response, Err(BucketError::NotFound));
+            let result = download.verify(response, |bytes| fill(pieces, bytes));
             JobCompletion::Download(download, Some(result).filter(|_| !is_missing))
         });
     }
@@ -69,7 +69,7 @@ fn allocate(cx: &mut Context<'_>, bytes: usize) -> Option<Vec<AppendChunk>> {
 
 fn fill(pieces: Vec<AppendChunk>, mut bytes: &[u8]) -> Vec<Slice> {
     let fill_one = |mut piece: AppendChunk| {
-        let part = bytes.split_off(..piece.room().min(bytes.len())).unwrap_or_default();
+        let part = bytes.split_off(..piece.available().min(bytes.len())).unwrap_or_default();
         piece.append(part);
         piece.slice(0..part.len())
     };
@@ -80,8 +80,8 @@ fn fill(pieces: Vec<AppendChunk>, mut bytes: &[u8]) -> Vec<Slice> {
 pub fn answered(cx: &mut Context<'_>, download: Box<RemoteDownload>, result: Option<Downloaded>) {
     match result {
         Some(result) => ended(cx, download, result),
-        None => cx.ask_bucket(download.manifest_request(), move |answer| {
-            let fault = download.explain(answer);
+        None => cx.ask_bucket(download.manifest_request(), move |response| {
+            let fault = download.explain(response);
             JobCompletion::Download(download, Some(Err(fault)))
         }),
     }

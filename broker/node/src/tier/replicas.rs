@@ -55,9 +55,9 @@ pub struct TieredReplicas {
     /// When each best-effort reconciliation began, in steady milliseconds.
     best_effort: BTreeMap<LogKey, i64>,
     /// When the bucket last answered one of those leaders. The others may only be queued behind it.
-    last_answer_ms: i64,
+    last_response_ms: i64,
     /// How many requests the bucket had answered at the last tick, until its owner is known.
-    early_answers: u64,
+    early_responses: u64,
     knows_owner: bool,
     /// The requests in flight, apart from deletions and checks.
     requests: usize,
@@ -119,7 +119,7 @@ impl TieredReplicas {
         self.best_effort.retain(|&log_key, since_ms| {
             let is_waiting = tier_in(cx, log_key)
                 .is_some_and(|tier| *tier.reconciliation() == ManifestReconciliation::BestEffort);
-            if is_waiting && now_ms - self.last_answer_ms.max(*since_ms) >= BEST_EFFORT_MS_MAX {
+            if is_waiting && now_ms - self.last_response_ms.max(*since_ms) >= BEST_EFFORT_MS_MAX {
                 finish_reconciliation(cx, log_key);
             }
             is_waiting
@@ -134,11 +134,11 @@ impl TieredReplicas {
             return;
         }
         self.knows_owner = cx.shared.tier.generation().is_some();
-        let answers = cx.shared.tier.traffic.metrics().requests.iter().sum();
+        let responses = cx.shared.tier.traffic.metrics().requests.iter().sum();
         let goes_well = cx.shared.status.lock().bucket.iter().all(|it| it.problem.is_none());
-        let answers_before = std::mem::replace(&mut self.early_answers, answers);
-        if answers_before < answers && goes_well {
-            self.last_answer_ms = cx.core.steady_ms();
+        let answers_before = std::mem::replace(&mut self.early_responses, responses);
+        if answers_before < responses && goes_well {
+            self.last_response_ms = cx.core.steady_ms();
         }
     }
 
@@ -198,7 +198,7 @@ impl TieredReplicas {
         cx: &mut Context<'_>,
         context: &TierContext,
         log_key: LogKey,
-        answer: Option<(TierRequestTicket, BucketResult)>,
+        response: Option<(TierRequestTicket, BucketResult)>,
     ) {
         let Some(tier) = tier_in(cx, log_key) else { return };
         let was_uploading = tier.is_uploading();
@@ -208,10 +208,10 @@ impl TieredReplicas {
             (log.log_start_offset(), log.local_start_offset(), log.segments_count())
         };
         let before = marks(&partition.log);
-        let has_answer = answer.is_some();
+        let has_response = response.is_some();
         let mut advanced = PartitionProgress::default();
-        let requests = partition.run_tier(context, answer, &mut advanced);
-        if has_answer || marks(&partition.log) != before {
+        let requests = partition.run_tier(context, response, &mut advanced);
+        if has_response || marks(&partition.log) != before {
             cx.emit(ShardEvent::Advanced(log_key, advanced));
             cx.logs.touch(log_key);
         }
@@ -249,8 +249,8 @@ impl TieredReplicas {
             Some(queue) if queue.in_flight < BACKGROUND_REQUESTS_MAX => queue.in_flight += 1,
             Some(queue) => return queue.waiting.push_back((log_key, ticket, request)),
         }
-        cx.ask_bucket(request, move |answer| {
-            JobCompletion::Tier(log_key, TierJob::Answered { ticket, part_bytes, answer })
+        cx.ask_bucket(request, move |response| {
+            JobCompletion::Tier(log_key, TierJob::Answered { ticket, part_bytes, response })
         });
     }
 
@@ -319,15 +319,15 @@ impl TieredReplicas {
     /// A request or a read of the replica `log_key` has ended. The replica may be gone.
     pub fn job_done(&mut self, cx: &mut Context<'_>, log_key: LogKey, job: TierJob) {
         match &job {
-            TierJob::Answered { ticket, part_bytes, answer } => {
+            TierJob::Answered { ticket, part_bytes, response } => {
                 self.end_request(cx, *ticket);
                 if self.best_effort.contains_key(&log_key)
-                    && !matches!(answer, Err(BucketError::Failed(_)))
+                    && !matches!(response, Err(BucketError::Failed(_)))
                 {
-                    self.last_answer_ms = cx.core.steady_ms();
+                    self.last_response_ms = cx.core.steady_ms();
                 }
                 self.parts -= usize::from(*part_bytes > 0);
-                match answer {
+                match response {
                     Ok(_) => cx.counters.tier.uploaded_bytes += *part_bytes as u64,
                     Err(BucketError::Failed(_)) => cx.counters.tier.errors += 1,
                     Err(BucketError::NotFound | BucketError::ConditionFailed) => {}
@@ -340,8 +340,8 @@ impl TieredReplicas {
         }
         let Some(context) = tier_context(cx).filter(|_| !cx.metadata.stopping) else { return };
         let (ticket, upload, piece) = match job {
-            TierJob::Answered { ticket, answer, .. } => {
-                return self.run(cx, &context, log_key, Some((ticket, answer)));
+            TierJob::Answered { ticket, response, .. } => {
+                return self.run(cx, &context, log_key, Some((ticket, response)));
             }
             TierJob::Read { ticket, upload, piece } => (ticket, upload, piece),
         };
@@ -367,7 +367,7 @@ impl TieredReplicas {
 /// Lets the leader in `log_key` serve. If it lacks the memory for its markers, the next poll tries
 /// again.
 fn finish_reconciliation(cx: &mut Context<'_>, log_key: LogKey) {
-    cx.make_room_for_records(0);
+    cx.reclaim_for_records(0);
     let now_ms = cx.core.wall_ms();
     let Some(replica) = cx.logs.get_mut(log_key) else { return };
     if replica.partition.finish_reconciliation(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {

@@ -49,10 +49,10 @@ impl BucketUpkeep {
         let for_janitor =
             Vec::from_iter(iter::from_fn(|| may_clean.then(|| janitor.poll(&view))?));
         if let Some(request) = ownership.poll(&view) {
-            cx.ask_bucket(request, |answer| JobCompletion::Bucket(BucketJob::Owner(answer)));
+            cx.ask_bucket(request, |response| JobCompletion::Bucket(BucketJob::Owner(response)));
         }
         for request in for_janitor {
-            cx.ask_bucket(request, |answer| JobCompletion::Bucket(BucketJob::Janitor(answer)));
+            cx.ask_bucket(request, |response| JobCompletion::Bucket(BucketJob::Janitor(response)));
         }
         report(cx, ownership, janitor);
     }
@@ -68,12 +68,12 @@ impl BucketUpkeep {
     pub fn job_done(&mut self, cx: &mut Context<'_>, job: BucketJob) {
         let Some((ownership, janitor)) = self.0.as_deref_mut() else { return };
         match (job, ownership.generation()) {
-            (BucketJob::Owner(answer), _) => {
-                ownership.answered(&view(cx), answer);
+            (BucketJob::Owner(response), _) => {
+                ownership.answered(&view(cx), response);
                 cx.shared.tier.set_generation(ownership.generation());
             }
-            (BucketJob::Janitor(answer), Some(generation)) => {
-                janitor.answered(&cx.metadata.image, generation, answer)
+            (BucketJob::Janitor(response), Some(generation)) => {
+                janitor.answered(&cx.metadata.image, generation, response)
             }
             (BucketJob::Janitor(_), None) => {}
         }

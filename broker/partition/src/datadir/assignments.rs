@@ -12,7 +12,7 @@ use ringlog_metadata::TopicPartition;
 const PREFERRED_MAX: usize = 20_000;
 
 /// Directories count as equal if each has this share of the room of the roomiest one.
-const SIMILAR_ROOM: f64 = 0.9;
+const SIMILAR_SPACE: f64 = 0.9;
 
 /// A directory that can take a new replica.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ pub struct CandidateDir {
     /// The directory.
     pub dir: DirIndex,
     /// The bytes that it can still take.
-    pub room_bytes: u64,
+    pub headroom_bytes: u64,
 }
 
 /// How much a log has.
@@ -134,7 +134,7 @@ impl DirAssignments {
         let dirs = || candidates.iter().map(|it| it.dir);
         let dir = dirs()
             .find(|dir| preferred == Some(*dir))
-            .or_else(|| self.next_by_room(candidates))
+            .or_else(|| self.next_by_space(candidates))
             .or_else(|| dirs().min_by_key(|&dir| (self.count(dir), self.counts[dir][shard])))?;
         self.preferred.remove(&name);
         self.insert(topic_partition, dir, shard);
@@ -144,18 +144,18 @@ impl DirAssignments {
     /// A weighted round robin, so that the directories fill up at the same time. The roomiest one
     /// cannot simply be taken, because many replicas arrive before the first has any bytes. Returns
     /// `None` if all have similar room.
-    fn next_by_room(&mut self, candidates: &[CandidateDir]) -> Option<DirIndex> {
-        let rooms = || candidates.iter().map(|it| it.room_bytes as f64);
-        if rooms().reduce(f64::min)? >= SIMILAR_ROOM * rooms().reduce(f64::max)? {
+    fn next_by_space(&mut self, candidates: &[CandidateDir]) -> Option<DirIndex> {
+        let rooms = || candidates.iter().map(|it| it.headroom_bytes as f64);
+        if rooms().reduce(f64::min)? >= SIMILAR_SPACE * rooms().reduce(f64::max)? {
             return None;
         }
         let total: f64 = rooms().sum();
         for it in candidates {
-            self.credits[it.dir] += it.room_bytes as f64 / total;
+            self.credits[it.dir] += it.headroom_bytes as f64 / total;
         }
-        let with_room = candidates.iter().filter(|it| it.room_bytes > 0).map(|it| it.dir);
+        let with_space = candidates.iter().filter(|it| it.headroom_bytes > 0).map(|it| it.dir);
         let dir =
-            with_room.max_by(|&one, &other| self.credits[one].total_cmp(&self.credits[other]))?;
+            with_space.max_by(|&one, &other| self.credits[one].total_cmp(&self.credits[other]))?;
         self.credits[dir] -= 1.0;
         Some(dir)
     }
@@ -218,7 +218,7 @@ mod tests {
     }
 
     fn equal(dir: u16) -> CandidateDir {
-        CandidateDir { dir: DirIndex(dir), room_bytes: 1000 - u64::from(dir) }
+        CandidateDir { dir: DirIndex(dir), headroom_bytes: 1000 - u64::from(dir) }
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
             assignments.insert(partition(index), DirIndex(1), ShardId::FIRST);
         }
         let candidates = [(0, 100), (1, 400), (2, 0)]
-            .map(|(dir, room_bytes)| CandidateDir { dir: DirIndex(dir), room_bytes });
+            .map(|(dir, headroom_bytes)| CandidateDir { dir: DirIndex(dir), headroom_bytes });
         for index in 0..20 {
             assignments.choose(partition(index), "t", ShardId::FIRST, &candidates);
         }

@@ -83,25 +83,25 @@ impl<M: ChunkAllocator> Partition<M> {
         self.bucket_wakes
     }
 
-    /// Passes `answer`, if there is one, to the [`TieringState`], and lets it begin what is due.
+    /// Passes `response`, if there is one, to the [`TieringState`], and lets it begin what is due.
     /// Returns the requests for the bucket.
     pub fn run_tier(
         &mut self,
         context: &TierContext,
-        answer: Option<(TierRequestTicket, BucketResult)>,
+        response: Option<(TierRequestTicket, BucketResult)>,
         out: &mut PartitionProgress,
     ) -> Vec<(TierRequestTicket, BucketRequest)> {
         let Some(tier) = &mut self.tier else { return Vec::new() };
         let seen = |tier: &TieringState| tier.manifest().map(|manifest| manifest.counter);
         let before = (seen(tier), self.log.log_start_offset());
         let mut commands = Vec::new();
-        if let Some((ticket, answer)) = answer {
+        if let Some((ticket, response)) = response {
             tier.answered(
                 context,
                 &mut self.log,
                 self.high_watermark,
                 ticket,
-                answer,
+                response,
                 &mut commands,
             );
         }

@@ -124,8 +124,8 @@ pub type BucketResult = Result<BucketResponse, BucketError>;
 ///
 /// # Errors
 /// The request has failed.
-pub fn object_in(answer: BucketResult) -> Result<Option<(Vec<u8>, ObjectVersion)>, BucketError> {
-    match answer {
+pub fn object_in(response: BucketResult) -> Result<Option<(Vec<u8>, ObjectVersion)>, BucketError> {
+    match response {
         Ok(BucketResponse::Object(bytes, version)) => Ok(Some((bytes, version))),
         Ok(_) | Err(BucketError::NotFound) => Ok(None),
         Err(error) => Err(error),

@@ -187,12 +187,12 @@ impl BucketJanitor {
 
     /// Takes the answer to a request from [`BucketJanitor::poll`]. The cluster owns the bucket with
     /// `generation`.
-    pub fn answered(&mut self, image: &MetadataImage, generation: u32, answer: BucketResult) {
+    pub fn answered(&mut self, image: &MetadataImage, generation: u32, response: BucketResult) {
         let (Some(step), Some(round)) = (self.in_flight.take(), &mut self.round) else { return };
         if let JanitorRequest::DeleteSegments(count @ 2..) = step {
             self.in_flight = Some(JanitorRequest::DeleteSegments(count - 1));
         }
-        if let Err(problem) = round.answered(image, generation, step, answer) {
+        if let Err(problem) = round.answered(image, generation, step, response) {
             round.entries.clear();
             round.changes.clear();
             round.problem = Some(problem);
@@ -234,35 +234,35 @@ impl CleanupRound {
         image: &MetadataImage,
         generation: u32,
         step: JanitorRequest,
-        answer: BucketResult,
+        response: BucketResult,
     ) -> Result<(), JanitorProblem> {
-        let names = |answer: BucketResult| answer.map(BucketResponse::into_names);
+        let names = |response: BucketResult| response.map(BucketResponse::into_names);
         match step {
             JanitorRequest::ListRoot => {
-                let names = names(answer).map_err(JanitorProblem::Bucket)?;
+                let names = names(response).map_err(JanitorProblem::Bucket)?;
                 self.topics = names.iter().filter_map(|it| layout::parse_topic(it)).collect();
             }
             JanitorRequest::ListTopic(topic) => {
-                let names = names(answer).map_err(JanitorProblem::Bucket)?;
+                let names = names(response).map_err(JanitorProblem::Bucket)?;
                 let indexes = names.iter().filter_map(|it| layout::parse_partition(it));
                 self.partitions = indexes.map(|index| TopicPartition { topic, index }).collect();
             }
             JanitorRequest::ListPartition => {
-                let names = names(answer);
+                let names = names(response);
                 if !names.as_ref().is_ok_and(|names| !names.is_empty()) {
                     self.partitions.pop();
                 }
                 self.entries = names.map_err(JanitorProblem::Bucket)?;
             }
             JanitorRequest::ReadManifest(topic_partition) => {
-                let found = object_in(answer).map_err(JanitorProblem::Bucket)?;
+                let found = object_in(response).map_err(JanitorProblem::Bucket)?;
                 let entries = std::mem::take(&mut self.entries);
                 self.changes = plan(image, generation, topic_partition, &entries, found)?;
                 self.changes.reverse();
             }
             // A put can fail by its own earlier attempt, so even that needs another round.
             JanitorRequest::ChangeManifest | JanitorRequest::DeleteSegments(_) => {
-                _ = answer.map_err(JanitorProblem::Bucket)?
+                _ = response.map_err(JanitorProblem::Bucket)?
             }
         }
         Ok(())

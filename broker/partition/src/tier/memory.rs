@@ -16,7 +16,7 @@ pub struct MemoryBucket {
 
 impl MemoryBucket {
     /// Answers a request, or fails as the fields say.
-    pub fn answer(&mut self, request: BucketRequest) -> BucketResult {
+    pub fn respond(&mut self, request: BucketRequest) -> BucketResult {
         self.requests += 1;
         let failure = self.failure.filter(|(number, _)| *number == self.requests);
         if failure.is_none() && !self.is_down {

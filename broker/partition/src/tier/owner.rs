@@ -50,19 +50,19 @@ impl BucketOwner {
     ///
     /// # Errors
     /// The request has failed, or the object cannot be read.
-    pub fn from_answer(answer: BucketResult) -> Result<Option<BucketOwner>, OwnerProblem> {
-        match decode_answer::<BucketOwner>(OWNER_KEY, answer)? {
+    pub fn from_response(response: BucketResult) -> Result<Option<BucketOwner>, OwnerProblem> {
+        match decode_response::<BucketOwner>(OWNER_KEY, response)? {
             Some(BucketOwner { generation: 0, .. }) => Err(OwnerProblem::Unreadable(OWNER_KEY)),
             owner => Ok(owner),
         }
     }
 }
 
-fn decode_answer<T: DeserializeOwned>(
+fn decode_response<T: DeserializeOwned>(
     key: &'static str,
-    answer: BucketResult,
+    response: BucketResult,
 ) -> Result<Option<T>, OwnerProblem> {
-    let Some((bytes, _)) = object_in(answer).map_err(OwnerProblem::Bucket)? else {
+    let Some((bytes, _)) = object_in(response).map_err(OwnerProblem::Bucket)? else {
         return Ok(None);
     };
     manifest::decode(&bytes).map(Some).ok_or(OwnerProblem::Unreadable(key))
@@ -213,9 +213,9 @@ impl ConditionalPutCheck {
     /// # Errors
     /// The request has failed, or the store has given the wrong answer. The proof may be continued,
     /// because a late request of an earlier attempt can cause a wrong answer too.
-    pub fn answered(&mut self, answer: BucketResult) -> Result<bool, OwnerProblem> {
+    pub fn answered(&mut self, response: BucketResult) -> Result<bool, OwnerProblem> {
         self.content = self.content.wrapping_add(1);
-        let stored = match answer {
+        let stored = match response {
             Ok(BucketResponse::Stored(version)) => Some(version),
             Ok(_) | Err(BucketError::ConditionFailed) => None,
             Err(error) => return Err(OwnerProblem::Bucket(error)),
@@ -331,8 +331,8 @@ impl BucketOwnership {
     }
 
     /// Takes the answer to the request from [`BucketOwnership::poll`].
-    pub fn answered(&mut self, view: &BrokerView<'_>, answer: BucketResult) {
-        let (step, pause_ms) = match self.next_step(view.image, answer) {
+    pub fn answered(&mut self, view: &BrokerView<'_>, response: BucketResult) {
+        let (step, pause_ms) = match self.next_step(view.image, response) {
             Ok(Some(step)) => (step, Some(0)),
             Ok(None) => {
                 self.problem = None;
@@ -360,10 +360,10 @@ impl BucketOwnership {
     fn next_step(
         &mut self,
         image: &MetadataImage,
-        answer: BucketResult,
+        response: BucketResult,
     ) -> Result<Option<BucketOwnershipStep>, OwnerProblem> {
         Ok(Some(match self.step {
-            BucketOwnershipStep::ReadOwner => match BucketOwner::from_answer(answer)? {
+            BucketOwnershipStep::ReadOwner => match BucketOwner::from_response(response)? {
                 None if self.generation.is_some() => return Err(OwnerProblem::Vanished),
                 None => BucketOwnershipStep::ListRoot,
                 Some(owner)
@@ -375,7 +375,7 @@ impl BucketOwnership {
                 Some(owner) => return Err(OwnerProblem::Foreign(owner)),
             },
             BucketOwnershipStep::ListRoot => {
-                let names = answer.map_err(OwnerProblem::Bucket)?.into_names();
+                let names = response.map_err(OwnerProblem::Bucket)?.into_names();
                 let mut topics = names.iter().filter_map(|entry| layout::parse_topic(entry));
                 if let Some(unknown) = topics.find(|id| image.topic(*id).is_none()) {
                     return Err(OwnerProblem::Unowned(unknown));
@@ -387,7 +387,7 @@ impl BucketOwnership {
                 }
             }
             BucketOwnershipStep::Prove => {
-                if self.proof.as_mut().expect("the proof is not complete").answered(answer)? {
+                if self.proof.as_mut().expect("the proof is not complete").answered(response)? {
                     self.proof = None;
                 }
                 if self.proof.is_some() {
@@ -396,12 +396,12 @@ impl BucketOwnership {
                     BucketOwnershipStep::ReadOwner
                 }
             }
-            BucketOwnershipStep::CreateOwner => match answer {
+            BucketOwnershipStep::CreateOwner => match response {
                 Ok(_) | Err(BucketError::ConditionFailed) => BucketOwnershipStep::ReadOwner,
                 Err(error) => return Err(OwnerProblem::Bucket(error)),
             },
             BucketOwnershipStep::ReadMembers { generation } => {
-                let members = decode_answer::<ClusterFingerprint>(MEMBERS_KEY, answer)?;
+                let members = decode_response::<ClusterFingerprint>(MEMBERS_KEY, response)?;
                 let members = members.filter(|it| it.generation == generation);
                 // A broker whose metadata lags may know none of the ids yet. That must not cost it
                 // the bucket for good, and it must not replace the ids with older ones.
@@ -424,7 +424,7 @@ impl BucketOwnership {
                 }
             }
             BucketOwnershipStep::WriteMembers { generation } => {
-                answer.map_err(OwnerProblem::Bucket)?;
+                response.map_err(OwnerProblem::Bucket)?;
                 self.generation = Some(generation);
                 return Ok(None);
             }

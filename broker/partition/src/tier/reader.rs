@@ -72,9 +72,9 @@ impl ManifestReader {
     ///
     /// # Errors
     /// See [`ManifestError`]. A page can expire during the reading, so a new attempt may succeed.
-    pub fn answered(&mut self, answer: BucketResult) -> Result<ManifestRead, ManifestError> {
+    pub fn answered(&mut self, response: BucketResult) -> Result<ManifestRead, ManifestError> {
         let unreadable = ManifestError::Unreadable(self.key());
-        let Some((bytes, version)) = object_in(answer).map_err(ManifestError::Bucket)? else {
+        let Some((bytes, version)) = object_in(response).map_err(ManifestError::Bucket)? else {
             return if self.partial.is_none() { Ok(ManifestRead::Missing) } else { Err(unreadable) };
         };
         let (mut manifest, version) = match self.partial.take() {

@@ -59,7 +59,7 @@ fn view(image: &MetadataImage, seconds: i64) -> BrokerView<'_> {
 
 fn check(ownership: &mut BucketOwnership, view: &BrokerView<'_>, bucket: &mut MemoryBucket) {
     while let Some(request) = ownership.poll(view) {
-        ownership.answered(view, bucket.answer(request));
+        ownership.answered(view, bucket.respond(request));
     }
 }
 
@@ -74,7 +74,7 @@ fn refusal(image: &MetadataImage, bucket: &mut MemoryBucket) -> OwnerProblem {
     let mut ownership = BucketOwnership::new(1, 0);
     while let Some(request) = ownership.poll(&view(image, 0)) {
         assert!(matches!(request, BucketRequest::Get { .. } | BucketRequest::List { .. }), "{request:?}");
-        ownership.answered(&view(image, 0), bucket.answer(request));
+        ownership.answered(&view(image, 0), bucket.respond(request));
     }
     assert_eq!(ownership.generation(), None);
     ownership.problem().unwrap().clone()
@@ -123,7 +123,7 @@ fn a_store_that_ignores_one_kind_of_condition_is_not_used() {
             {
                 *condition = PutCondition::Always;
             }
-            ownership.answered(&view(&image, 0), bucket.answer(request));
+            ownership.answered(&view(&image, 0), bucket.respond(request));
         }
         assert_eq!(ownership.problem(), Some(&OwnerProblem::IgnoresCondition(header)));
         assert_eq!(ownership.generation(), None);
@@ -215,7 +215,7 @@ fn sweep(janitor: &mut BucketJanitor, view: &BrokerView<'_>, bucket: &mut Memory
         let are_deletions = in_flight.iter().all(|it| matches!(it, BucketRequest::DeleteAll { .. }));
         assert!(in_flight.len() == 1 || are_deletions, "{in_flight:?} may overtake each other");
         let Some(request) = in_flight.pop() else { return bucket.requests - before };
-        janitor.answered(view.image, 1, bucket.answer(request));
+        janitor.answered(view.image, 1, bucket.respond(request));
     }
 }
 
@@ -314,7 +314,7 @@ fn a_leader_that_claims_during_a_stale_round_loses_nothing() {
                 let is_needed = |key: &&String| !claimed.was_given_up || **key == upload;
                 needed = bucket.objects.keys().filter(is_needed).cloned().collect();
             }
-            janitor.answered(&image, 1, bucket.answer(request));
+            janitor.answered(&image, 1, bucket.respond(request));
         }
         assert_eq!(manifest_in(&bucket).metadata_offset, 110);
         assert!(needed.iter().all(|key| bucket.objects.contains_key(key)), "{claim_before}");

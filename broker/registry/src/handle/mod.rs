@@ -27,7 +27,7 @@ const RECORD_FRAME_BYTES: usize = 16;
 #[derive(Debug)]
 pub enum RegistryAction {
     /// Send this body with the status 200.
-    Answer(String),
+    Response(String),
     /// Call [`ParserResults::learn`], and handle the request again.
     Ask(ParserRequest),
     /// Append records.
@@ -40,7 +40,7 @@ pub struct RegistryWrite {
     /// The records, which must be appended in one batch.
     pub records: Vec<RegistryRecord>,
     /// The body to send when the records are committed.
-    pub answer: String,
+    pub response: String,
 }
 
 /// The answer to a check of compatibility.
@@ -69,8 +69,8 @@ fn ask<T>(task: ParserTask, schema: ResolvedSchema) -> Result<T, EarlyReturn> {
     Err(EarlyReturn::Ask(ParserRequest { schema, task }))
 }
 
-fn answer(body: &impl Serialize) -> Result<RegistryAction, EarlyReturn> {
-    Ok(RegistryAction::Answer(to_json(body)))
+fn respond(body: &impl Serialize) -> Result<RegistryAction, EarlyReturn> {
+    Ok(RegistryAction::Response(to_json(body)))
 }
 
 struct RequestHandler<'a> {
@@ -110,8 +110,8 @@ impl Registry {
 impl<'a> RequestHandler<'a> {
     fn dispatch(&self, call: &RegistryCall) -> Result<RegistryAction, EarlyReturn> {
         match call {
-            RegistryCall::Formats => answer(&[SchemaFormat::Json, SchemaFormat::Protobuf, SchemaFormat::Avro]),
-            RegistryCall::Contexts => answer(&["."]),
+            RegistryCall::Formats => respond(&[SchemaFormat::Json, SchemaFormat::Protobuf, SchemaFormat::Avro]),
+            RegistryCall::Contexts => respond(&["."]),
             RegistryCall::Subjects => self.list_subjects(),
             RegistryCall::Schemas => self.list_schemas(),
             RegistryCall::Id(id, call) => self.get_by_id(*id, *call),
@@ -127,7 +127,7 @@ impl<'a> RequestHandler<'a> {
             SubjectCall::Versions => self.list_versions(subject),
             SubjectCall::Version(which) => self.get_version(version(which)?),
             SubjectCall::Text(which) => {
-                self.text(version(which)?.entry).map(RegistryAction::Answer)
+                self.text(version(which)?.entry).map(RegistryAction::Response)
             }
             SubjectCall::Referrers(which) => self.list_referrers(version(which)?),
             SubjectCall::LatestWithMetadata => self.get_by_metadata(subject),
@@ -145,10 +145,10 @@ impl<'a> RequestHandler<'a> {
         call: &SettingsCall,
     ) -> Result<RegistryAction, EarlyReturn> {
         match call {
-            SettingsCall::GetConfig => answer(&self.get_config(subject)?),
+            SettingsCall::GetConfig => respond(&self.get_config(subject)?),
             SettingsCall::SetConfig(update) => self.set_config(subject, update),
             SettingsCall::DeleteConfig => self.delete_config(subject),
-            SettingsCall::GetMode => answer(&self.get_mode(subject)?),
+            SettingsCall::GetMode => respond(&self.get_mode(subject)?),
             SettingsCall::SetMode(mode) => self.set_mode(subject, *mode),
             SettingsCall::DeleteMode => self.delete_mode(subject),
         }
@@ -174,7 +174,7 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    fn require_room(&self) -> Result<(), Error> {
+    fn require_space(&self) -> Result<(), Error> {
         if self.registry.statistics().is_full {
             refuse!(NotPermitted, "{}", crate::FULL);
         }
@@ -211,7 +211,7 @@ impl<'a> RequestHandler<'a> {
         &self,
         subject: Option<&str>,
         mut records: Vec<RegistryRecord>,
-        answer: &impl Serialize,
+        response: &impl Serialize,
     ) -> Result<RegistryAction, EarlyReturn> {
         self.require_understood(|it| it.subject.is_none() || it.subject.as_deref() == subject)?;
         let size = |it: &RegistryRecord| it.key.len() + it.value.as_ref().map_or(0, Vec::len);
@@ -224,6 +224,6 @@ impl<'a> RequestHandler<'a> {
             );
         }
         records.extend(self.registry.preserve_highest_id());
-        Ok(RegistryAction::Write(RegistryWrite { records, answer: to_json(answer) }))
+        Ok(RegistryAction::Write(RegistryWrite { records, response: to_json(response) }))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::{RequestHandler, RegistryAction, EarlyReturn, answer, ask};
+use super::{RequestHandler, RegistryAction, EarlyReturn, respond, ask};
 use crate::error::refuse;
 use crate::findings::ParserTask;
 use crate::request::{IdCall, VersionSelector};
@@ -25,7 +25,7 @@ impl RequestHandler<'_> {
         let shown = self.readable_versions(id).filter(|it| self.options.show().includes(it));
         match call {
             IdCall::Schema => self.get_schema(entry),
-            IdCall::Text => self.text(entry).map(RegistryAction::Answer),
+            IdCall::Text => self.text(entry).map(RegistryAction::Response),
             IdCall::Subjects => self.list(BTreeSet::from_iter(shown.map(|it| &it.name.subject))),
             IdCall::Versions => self.list(shown.map(|it| it.name)),
         }
@@ -52,13 +52,13 @@ impl RequestHandler<'_> {
             schema: Schema,
         }
         let schema = Schema { text: self.text(entry)?, ..entry.schema.clone() };
-        answer(&Body { id: entry.id, guid: entry.guid, schema })
+        respond(&Body { id: entry.id, guid: entry.guid, schema })
     }
 
     pub(super) fn get_version(&self, version: SchemaVersion<'_>) -> Result<RegistryAction, EarlyReturn> {
         let mut registered = version.registered();
         registered.schema.text = self.text(version.entry)?;
-        answer(&registered)
+        respond(&registered)
     }
 
     pub(super) fn get_by_metadata(&self, subject: &str) -> Result<RegistryAction, EarlyReturn> {
@@ -138,6 +138,6 @@ impl RequestHandler<'_> {
             body.push_str(&item);
         }
         body.push(']');
-        Ok(RegistryAction::Answer(body))
+        Ok(RegistryAction::Response(body))
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{RequestHandler, RegistryAction, EarlyReturn, CompatibilityVerdict, answer, ask};
+use super::{RequestHandler, RegistryAction, EarlyReturn, CompatibilityVerdict, respond, ask};
 use crate::error::{Error, refuse};
 use crate::findings::{ParseResult, ParserTask};
 use crate::record::{RecordKey, RegistryRecord};
@@ -40,7 +40,7 @@ impl<'a> RequestHandler<'a> {
         which: Option<VersionSelector>,
     ) -> Result<RegistryAction, EarlyReturn> {
         let messages = self.problems(subject, schema, which)?;
-        answer(&CompatibilityVerdict { is_compatible: messages.is_empty(), messages })
+        respond(&CompatibilityVerdict { is_compatible: messages.is_empty(), messages })
     }
 
     pub(super) fn register(
@@ -126,7 +126,7 @@ impl<'a> RequestHandler<'a> {
         id: SchemaId,
         schema: Schema,
     ) -> Result<RegistryAction, EarlyReturn> {
-        self.require_room()?;
+        self.require_space()?;
         if schema.rule_set.is_some() {
             let feature = "data rules, which this schema or the subject's latest version has";
             return Err(Error::unsupported(feature).into());

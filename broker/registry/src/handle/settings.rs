@@ -23,7 +23,7 @@ impl RequestHandler<'_> {
         update: &CompatibilityConfig,
     ) -> Result<RegistryAction, EarlyReturn> {
         self.require_writable(subject)?;
-        self.require_room()?;
+        self.require_space()?;
         let mut config = self.registry.own_config(subject).cloned().unwrap_or_default();
         config.subject = subject.map(str::to_owned);
         // An unsupported setting in a request can only be switched off.
@@ -66,7 +66,7 @@ impl RequestHandler<'_> {
         }
         let previous = self.registry.own_mode(subject);
         if previous.is_none() {
-            self.require_room()?;
+            self.require_space()?;
         }
         let other = previous.map(|it| it.other.clone()).unwrap_or_default();
         let value = StoredMode { subject: subject.map(str::to_owned), mode, other };

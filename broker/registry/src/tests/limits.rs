@@ -25,8 +25,8 @@ fn a_chain_of_references_has_at_most_100_steps() {
         let previous = (step - 1).to_string();
         let reference = json!({ "name": previous, "subject": previous, "version": 1 });
         let body = json!({ "schema": "x", "references": [reference] });
-        let answer = node.call(log, &format!("POST /subjects/{step}/versions {body}"));
-        assert_eq!(answer.err().map(|it| it.code), (step == 101).then_some(RegistryErrorCode::TooLarge));
+        let response = node.call(log, &format!("POST /subjects/{step}/versions {body}"));
+        assert_eq!(response.err().map(|it| it.code), (step == 101).then_some(RegistryErrorCode::TooLarge));
     }
 }
 

@@ -103,16 +103,16 @@ impl Node {
         self.read(log, log.end);
         let request = request(line)?;
         let mut findings = ParserResults::default();
-        let answer = loop {
+        let response = loop {
             match self.registry.handle(&request, allows, &findings)? {
-                RegistryAction::Answer(answer) => break answer,
+                RegistryAction::Response(response) => break response,
                 RegistryAction::Ask(question) => findings.learn(question, &mut Words)?,
                 RegistryAction::Write(write) => {
                     log.append(write.records);
-                    break write.answer;
+                    break write.response;
                 }
             }
         };
-        Ok(serde_json::from_str(&answer).unwrap_or_else(|_| answer.as_str().into()))
+        Ok(serde_json::from_str(&response).unwrap_or_else(|_| response.as_str().into()))
     }
 }

@@ -78,9 +78,9 @@ impl World {
             Ok(RegistryAction::Write(write)) => {
                 self.in_flight.push(Append { proposer: index, expected_end: node.end, write });
             }
-            Ok(RegistryAction::Answer(answer)) => {
+            Ok(RegistryAction::Response(response)) => {
                 *request = None;
-                self.observe(&answer);
+                self.observe(&response);
             }
             Err(_) => *request = None,
         }
@@ -94,7 +94,7 @@ impl World {
             self.conflicts += 1;
         } else if !is_lost() {
             self.log.append(write.records);
-            if let Some(RegisteredSchema { id, schema, .. }) = self.observe(&write.answer) {
+            if let Some(RegisteredSchema { id, schema, .. }) = self.observe(&write.response) {
                 let found = self.witness.call(&mut self.log, &format!("GET /schemas/ids/{id}"));
                 assert_eq!(found.unwrap()["schema"], schema.text);
             }
@@ -105,8 +105,8 @@ impl World {
     }
 
     /// Checks the id in the answer to a registration.
-    fn observe(&mut self, answer: &str) -> Option<RegisteredSchema> {
-        let registered: RegisteredSchema = serde_json::from_str(answer).ok()?;
+    fn observe(&mut self, response: &str) -> Option<RegisteredSchema> {
+        let registered: RegisteredSchema = serde_json::from_str(response).ok()?;
         let text = &registered.schema.text;
         let first = self.texts.entry(registered.id).or_insert_with(|| text.clone());
         assert_eq!(*first, *text, "the id {} has two schemas", registered.id);

@@ -57,7 +57,7 @@ fn failures(story: &str) -> Vec<String> {
                 let actual = node.call_as(&mut log, call, &allows);
                 let (code, words) = expected.split_once(' ').unwrap_or((expected, ""));
                 let holds = match &actual {
-                    Ok(answer) => expected.parse::<Value>().is_ok_and(|it| fits(answer, &it)),
+                    Ok(response) => expected.parse::<Value>().is_ok_and(|it| fits(response, &it)),
                     Err(it) => code == format!("!{}", it.code as u16) && it.message.contains(words),
                 };
                 if !holds {

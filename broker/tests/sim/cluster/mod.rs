@@ -193,7 +193,7 @@ impl Cluster {
         let Some(broker) = damaged.filter(|it| it.is_up() && it.had_disk_errors()) else {
             return false;
         };
-        let finish = broker.with_server(|server| server.begin_survey());
+        let finish = broker.with_server(|server| server.request_snapshots());
         sim::sleep(POLL).await;
         let mut offline = finish().snapshots.into_iter().flat_map(|shard| shard.offline);
         let asks = offline.any(|(cause, _)| cause == ringlog_metrics::offline::OfflineCause::RecordsLost);

@@ -130,7 +130,7 @@ fn puts(request: &BucketRequest, suffix: &str) -> bool {
 
 #[test]
 fn a_put_of_the_manifest_whose_outcome_is_unknown_loses_and_repeats_nothing() {
-    for mishap in [Mishap::LostAnswer, Mishap::Repeated, Mishap::Late] {
+    for mishap in [Mishap::LostResponse, Mishap::Repeated, Mishap::Late] {
         tell(ONE, async move |story| {
             let mut strikes = false;
             story.bucket().disturb(FOREVER, move |_, request| {

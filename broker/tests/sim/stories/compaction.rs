@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringlog_console::health::findings;
 use ringlog_shard::sim;
 
-use super::health::{assert_logged, survey, tell_with_log};
+use super::health::{assert_logged, broker_snapshot, tell_with_log};
 use super::records::{of_producer, record};
 use super::{Setup, Story, seconds, tell};
 
@@ -149,13 +149,13 @@ fn a_cleaner_that_falls_behind_is_reported_until_it_has_caught_up() {
             sim::sleep(seconds(5)).await;
         }
         let words = ["Compaction falls behind on shard 0", "table-0"];
-        assert_logged(&findings(&survey(&story, 1).await).warnings, &words);
+        assert_logged(&findings(&broker_snapshot(&story, 1).await).warnings, &words);
         assert_logged(&log.take(), &words);
         assert_eq!(story.metric(1, "ringlog_cleaner_shards_falling_behind").await, 1);
         assert!(story.metric(1, "ringlog_cleaner_dirty_bytes").await > 10_000);
 
         sim::sleep(seconds(240)).await;
-        assert_eq!(findings(&survey(&story, 1).await).warnings, [""; 0]);
+        assert_eq!(findings(&broker_snapshot(&story, 1).await).warnings, [""; 0]);
         assert_eq!(story.metric(1, "ringlog_cleaner_shards_falling_behind").await, 0);
         assert!(story.metric(1, "ringlog_cleaner_dirty_bytes").await < 2000);
     });

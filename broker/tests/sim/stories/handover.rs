@@ -6,7 +6,7 @@ use ringlog_console::health::health;
 use ringlog_shard::sim::{self, DiskFault, Machine};
 use ringlog_wire::ErrorCode;
 
-use super::health::{assert_problems, survey};
+use super::health::{assert_problems, broker_snapshot};
 use super::records::record;
 use super::{Setup, Story, seconds, tell};
 
@@ -37,8 +37,8 @@ fn a_broker_that_cannot_write_leaves_once_and_returns_by_itself() {
             sim::sleep(seconds(8)).await;
             assert_eq!(story.leader("led"), 2, "{reason}");
             assert!(story.produce("followed", "second").await < seconds(1));
-            let answer = health(&survey(&story, 1).await).line();
-            assert!(answer.contains(reason), "{answer}");
+            let response = health(&broker_snapshot(&story, 1).await).line();
+            assert!(response.contains(reason), "{response}");
 
             let idle = story.partitions("led");
             sim::sleep(seconds(15)).await;
@@ -85,8 +85,8 @@ fn an_idle_broker_whose_only_disk_fails_is_fenced_until_the_disk_works() {
             assert_eq!(story.leader("quiet"), 2, "{fault:?}");
             assert_eq!(story.consume("quiet", 0).await, ["first"]);
             assert!(!story.serves(1), "new topics avoid it");
-            let answer = health(&survey(&story, 1).await).line();
-            assert!(answer.contains("disk answers with errors"), "{answer}");
+            let response = health(&broker_snapshot(&story, 1).await).line();
+            assert!(response.contains("disk answers with errors"), "{response}");
 
             story.wait_for_isr("quiet", &[1, 2, 3]).await;
             story.produce("alone", "second").await;
@@ -169,14 +169,14 @@ fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
         story.create_topic("other", 1, &[2], &[]).await;
         sim::sleep(seconds(10)).await;
         // Only the requests whose connection and partition are on the working shard get an answer.
-        let (answers, codes) = std::sync::mpsc::channel();
+        let (responses, codes) = std::sync::mpsc::channel();
         for attempt in 0..40 {
             let story = story.clone();
-            let answers = answers.clone();
+            let responses = responses.clone();
             sim::spawn(async move {
                 let batch = record(None, Some("lost"));
                 let codes = story.try_produce(1, "orders", &[attempt % 4], 1, &batch).await;
-                answers.send(codes[0]).expect("the story waits");
+                responses.send(codes[0]).expect("the story waits");
             });
         }
         sim::sleep(seconds(2)).await;

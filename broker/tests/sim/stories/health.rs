@@ -56,17 +56,17 @@ pub fn assert_logged(lines: &[String], words: &[&str]) {
     assert!(lines.iter().any(is_match), "no line has {words:?}:\n{}", lines.concat());
 }
 
-pub async fn survey(story: &Story, id: i32) -> BrokerSnapshot {
-    let finish = story.broker(id).with_server(|server| server.begin_survey());
+pub async fn broker_snapshot(story: &Story, id: i32) -> BrokerSnapshot {
+    let finish = story.broker(id).with_server(|server| server.request_snapshots());
     sim::sleep(POLL).await;
     finish()
 }
 
 /// Asserts that a broker is ready, and that `/health` has one reason with each of these texts.
 pub async fn assert_problems(story: &Story, id: i32, texts: &[&str]) {
-    let survey = survey(story, id).await;
-    let health = health::health(&survey);
-    let ready = health::ready(&survey);
+    let broker_snapshot = broker_snapshot(story, id).await;
+    let health = health::health(&broker_snapshot);
+    let ready = health::ready(&broker_snapshot);
     assert!(ready.is_good, "{ready:?}");
     assert_eq!(health.is_good, texts.is_empty(), "{health:?}");
     let reasons = health.body["reasons"].as_array().cloned().unwrap_or_default();
@@ -142,7 +142,7 @@ fn a_fenced_broker_says_so() {
     let setup = Setup { settings: &["broker.heartbeat.interval.ms=20000"], ..Setup::DEFAULT };
     tell_with_log(setup, async |story, log| {
         sim::sleep(seconds(12)).await;
-        let health = health::health(&survey(&story, 1).await);
+        let health = health::health(&broker_snapshot(&story, 1).await);
         assert!(!health.is_good && health.line().contains("This broker is fenced"), "{health:?}");
         assert_logged(&log.take(), &["WARN", "this broker is fenced"]);
     });

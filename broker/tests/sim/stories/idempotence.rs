@@ -8,7 +8,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
-use super::health::{assert_problems, survey};
+use super::health::{assert_problems, broker_snapshot};
 use super::records::{ALL, of_producer};
 use super::{Setup, Story, seconds, tell_with_own};
 
@@ -111,7 +111,7 @@ async fn flood(story: &Story, topic: &str, code: ErrorCode) {
 
 async fn assert_overflow_is_reported(story: &Story, whom: &str) {
     sim::sleep(seconds(2)).await;
-    let health = health::health(&survey(story, 2).await);
+    let health = health::health(&broker_snapshot(story, 2).await);
     let warning = format!("room to remember refused batches for {whom}");
     assert!(health.is_good && health.body.to_string().contains(&warning), "{health:?}");
 }

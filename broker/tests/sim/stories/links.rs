@@ -326,13 +326,13 @@ fn a_stream_with_a_stale_epoch_is_refused() {
             FollowerReport { terms, is_keepalive: false, entries }.encode(&mut body);
             let stream = Stream::connect(story.broker(2).address);
             stream.send(report_frame(link::API.max, &body));
-            let mut answer = Vec::new();
-            while answer.len() < link::PUSH_BYTES {
-                answer.extend(stream.receive(seconds(5)).await.expect("an answer"));
+            let mut response = Vec::new();
+            while response.len() < link::PUSH_BYTES {
+                response.extend(stream.receive(seconds(5)).await.expect("an answer"));
             }
             let refusal =
                 LeaderPush::Refused { stream: id, error_code: code.code(), log_start: 0, log_end: 2 };
-            assert_eq!(PushDecoder::default().next(&mut &answer[..]), Ok(Some(refusal)));
+            assert_eq!(PushDecoder::default().next(&mut &response[..]), Ok(Some(refusal)));
         }
     });
 }

@@ -187,8 +187,8 @@ fn a_full_disk_refuses_only_its_own_producers() {
 fn new_replicas_go_to_the_disks_in_proportion_to_their_room() {
     tell_with_own(ALONE, async |story| {
         // Each disk has 1,024 GiB, of which a tenth is to stay free.
-        for (disk, room_gib) in [(0, 100), (1, 400), (2, 0)] {
-            story.broker(1).machine.disk(disk).fill((102 + room_gib) << 30, seconds(60));
+        for (disk, space_gib) in [(0, 100), (1, 400), (2, 0)] {
+            story.broker(1).machine.disk(disk).fill((102 + space_gib) << 30, seconds(60));
         }
         sim::sleep(seconds(2)).await;
         story.create_topic("orders", 20, &[1], &[]).await;

@@ -284,7 +284,7 @@ impl Story {
 
     /// The value of a metric without labels on a broker's `/metrics` page.
     pub async fn metric(&self, broker: i32, name: &str) -> u64 {
-        let BrokerSnapshot { snapshots, status, .. } = health::survey(self, broker).await;
+        let BrokerSnapshot { snapshots, status, .. } = health::broker_snapshot(self, broker).await;
         let process = ringlog_shard::process::stats();
         let info = report::ProcessInfo {
             process,

@@ -11,7 +11,7 @@ use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use ringlog_wire::api::produce::{self, ProduceRequest, ProduceResponse};
 
-use super::health::{assert_problems, survey};
+use super::health::{assert_problems, broker_snapshot};
 use super::records::{ALL, of_producer, record};
 use super::{Setup, Story, seconds, tell_with_own};
 use crate::clients::requests::{fetch_request, produce_request};
@@ -73,7 +73,7 @@ fn fetches_that_wait_for_the_disk_are_reported() {
             client.send(&fetch::API, 12, &long_poll("old", 0, 500));
         }
         sim::sleep(seconds(28)).await;
-        let problems = findings(&survey(&story, 1).await).problems.concat();
+        let problems = findings(&broker_snapshot(&story, 1).await).problems.concat();
         assert!(problems.contains("Fetch is more than 4 s late"), "{problems}");
     });
 }
@@ -177,7 +177,7 @@ fn refused_and_repeated_batches_take_no_disk_space() {
 }
 
 async fn metrics(story: &Story) -> Box<ShardMetrics> {
-    survey(story, 1).await.snapshots.remove(0).metrics.unwrap()
+    broker_snapshot(story, 1).await.snapshots.remove(0).metrics.unwrap()
 }
 
 #[test]

@@ -16,7 +16,7 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression
 use ringlog_wire::message::Message;
 
 use super::files::Files;
-use super::health::{assert_logged, assert_problems, survey, tell_with_log};
+use super::health::{assert_logged, assert_problems, broker_snapshot, tell_with_log};
 use super::records::ALL;
 use super::{POLL, Setup, Story, seconds, tell, tell_with_own};
 use crate::clients::requests::{fetch_request, produce_request};
@@ -177,7 +177,7 @@ fn a_lost_marker_is_written_again_with_the_decision_of_its_coordinator() {
             assert_eq!(story.metric(LEADER, "ringlog_transactions_forgotten_total").await, 0);
             producer.assert_committed(if committed { &["1"] } else { &[] }).await;
             assert_logged(&log.take(), &["settled a hanging transaction", "orders-0"]);
-            let warnings = health(&survey(&story, LEADER).await).body["warnings"].to_string();
+            let warnings = health(&broker_snapshot(&story, LEADER).await).body["warnings"].to_string();
             assert!(warnings.contains("transactions were settled"), "{warnings}");
         });
     }
@@ -229,7 +229,7 @@ fn a_transaction_that_its_coordinator_has_lost_is_aborted_and_cannot_commit() {
             }
             sim::sleep(seconds(15)).await;
             assert_eq!(story.metric(LEADER, "ringlog_transactions_forgotten_total").await, 2);
-            let warnings = health(&survey(&story, LEADER).await).body["warnings"].to_string();
+            let warnings = health(&broker_snapshot(&story, LEADER).await).body["warnings"].to_string();
             assert!(warnings.contains("outcome is unknown"), "{warnings}");
             producer.assert_committed(&["1"]).await;
             assert_eq!(producer.end(END_1, true).await, ErrorCode::ProducerFenced);

@@ -9,7 +9,7 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::records::PartitionChangeRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::health::survey;
+use super::health::broker_snapshot;
 use super::{Setup, Story, seconds, tell, tell_with_model};
 
 const DAY_MS: i64 = 24 * 3_600_000;
@@ -21,7 +21,7 @@ const FREQUENT_CHECKS: &[&str] = &[
 const TWO_WEEKS: &str = "log.retention.hours=336";
 
 async fn health_of(story: &Story, id: i32) -> String {
-    health::health(&survey(story, id).await).line()
+    health::health(&broker_snapshot(story, id).await).line()
 }
 
 /// Starts a stopped broker with frequent retention checks and these additional settings.

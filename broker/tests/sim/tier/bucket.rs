@@ -36,9 +36,9 @@ pub enum Mishap {
     /// It is slow on its way to the bucket.
     SlowRequest,
     /// It is applied, and its answer is slow.
-    SlowAnswer,
+    SlowResponse,
     /// It is applied, and fails.
-    LostAnswer,
+    LostResponse,
     /// It is applied, and the client library repeats it. A conditional put then fails.
     Repeated,
     /// It fails, and is applied later.
@@ -51,8 +51,8 @@ impl Mishap {
     pub const ALL: &[Mishap] = &[
         Mishap::Refused,
         Mishap::SlowRequest,
-        Mishap::SlowAnswer,
-        Mishap::LostAnswer,
+        Mishap::SlowResponse,
+        Mishap::LostResponse,
         Mishap::Repeated,
         Mishap::Late,
         Mishap::Partial,
@@ -157,10 +157,10 @@ impl Bucket {
         let failed = Err(BucketError::Failed("the simulated bucket has failed".into()));
         self.delayed.update(|count| count + usize::from(mishap.is_some()));
         sim::sleep(travel(&mut random, Mishap::SlowRequest)).await;
-        let answer = match mishap {
-            None | Some(Mishap::SlowRequest | Mishap::SlowAnswer) => self.apply(sender, &request),
+        let response = match mishap {
+            None | Some(Mishap::SlowRequest | Mishap::SlowResponse) => self.apply(sender, &request),
             Some(Mishap::Refused | Mishap::Late) => failed,
-            Some(Mishap::LostAnswer) => self.apply(sender, &request).and(failed),
+            Some(Mishap::LostResponse) => self.apply(sender, &request).and(failed),
             Some(Mishap::Repeated) => {
                 self.apply(sender, &request).and(self.apply(sender, &request))
             }
@@ -171,11 +171,11 @@ impl Bucket {
                 failed
             }
         };
-        let error = answer.as_ref().err();
+        let error = response.as_ref().err();
         tracing::debug!(machine = %sender.machine.ip(), ?request, ?mishap, ?error, "bucket");
-        sim::sleep(travel(&mut random, Mishap::SlowAnswer)).await;
+        sim::sleep(travel(&mut random, Mishap::SlowResponse)).await;
         if sender.machine.crashes() == sender.process {
-            sender.machine.execute(|| done(answer));
+            sender.machine.execute(|| done(response));
         }
         if mishap == Some(Mishap::Late) {
             sim::sleep(travel(&mut random, Mishap::Late)).await;

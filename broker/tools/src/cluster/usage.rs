@@ -91,18 +91,18 @@ fn measure(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<ClusterUs
 fn ask_all(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<LogDirsByBroker> {
     let ask = |(id, address)| {
         let everything = DescribeLogDirsRequest { topics: None };
-        let answer: DescribeLogDirsResponse =
+        let response: DescribeLogDirsResponse =
             BrokerClient::connect(&bootstrap.at(address))?.call(&describe_log_dirs::API, &everything)?;
-        check(answer.error_code, &None).map(|()| (id, answer.results))
+        check(response.error_code, &None).map(|()| (id, response.results))
     };
     let brokers: Vec<_> = view.running().map(|it| (it.broker_id, address_of(it))).collect();
     threads::map(brokers.len(), brokers, ask).into_iter().collect()
 }
 
 /// The bytes of the largest replica of each partition.
-fn sizes(view: &ClusterView, answers: &LogDirsByBroker) -> Vec<i64> {
+fn sizes(view: &ClusterView, responses: &LogDirsByBroker) -> Vec<i64> {
     let mut largest = BTreeMap::<_, i64>::new();
-    for topic in answers.values().flatten().flat_map(|dir| &dir.topics) {
+    for topic in responses.values().flatten().flat_map(|dir| &dir.topics) {
         for replica in &topic.partitions {
             let bytes = largest.entry((topic.name.as_str(), replica.partition_index)).or_default();
             *bytes = replica.partition_size.max(*bytes);

@@ -306,8 +306,8 @@ impl LogCheck {
         if header.is_control() {
             return self.transactions.remove(&header.producer_id);
         }
-        let has_room = self.transactions.len() < TRANSACTIONS_MAX;
-        if header.is_transactional() && header.records_count > 0 && has_room {
+        let has_capacity = self.transactions.len() < TRANSACTIONS_MAX;
+        if header.is_transactional() && header.records_count > 0 && has_capacity {
             self.transactions.entry(header.producer_id).or_insert(header.base_offset);
         }
         None

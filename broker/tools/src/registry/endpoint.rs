@@ -27,7 +27,7 @@ use super::{refusal, tls};
 /// The path at which a broker's HTTP port says to which cluster it belongs.
 pub const CLUSTER_ID_PATH: &str = "/cluster-id";
 /// The longest answer in bytes. The built-in registry sends no longer one.
-const ANSWER_BYTES_MAX: u64 = 32 << 20;
+const RESPONSE_BYTES_MAX: u64 = 32 << 20;
 
 pub(super) struct RegistryEndpoint {
     /// The address, without a login and without a slash at its end.
@@ -113,12 +113,12 @@ impl RegistryEndpoint {
         let broken = |why| Error::new(ErrorKind::CannotConnect, web::explain(why)).about(&self.url);
         let response = sent.map_err(|why| Error::invalid(why.to_string()))?.map_err(broken)?;
         let status = response.status();
-        let answer = response.into_body().with_config().limit(ANSWER_BYTES_MAX).read_to_string();
-        let answer = answer.map_err(broken)?;
+        let body_text = response.into_body().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
+        let body_text = body_text.map_err(broken)?;
         if status.is_success() {
-            return Ok(answer);
+            return Ok(body_text);
         }
-        Err(match serde_json::from_str::<ErrorBody>(&answer) {
+        Err(match serde_json::from_str::<ErrorBody>(&body_text) {
             Ok(failure) => refusal(status.as_u16(), failure.error_code, failure.message),
             Err(_) => refusal(status.as_u16(), 0, format!("{} answers {status}", self.url)),
         })

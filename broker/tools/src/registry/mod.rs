@@ -188,7 +188,7 @@ pub(crate) fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-fn parse<T: DeserializeOwned>(answer: &str) -> Result<T> {
-    serde_json::from_str(answer)
+fn parse<T: DeserializeOwned>(response: &str) -> Result<T> {
+    serde_json::from_str(response)
         .map_err(|why| format!("the answer is not that of a schema registry: {why}").into())
 }

@@ -66,7 +66,7 @@ impl RestClient {
                 Err(error) if error.kind == ErrorKind::Unavailable && now() < until => {
                     std::thread::sleep(RETRY_PAUSE);
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }
@@ -77,11 +77,11 @@ impl RestClient {
             RegistryAddress::BuiltIn { brokers, found } => {
                 let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
                 let endpoint = found.take().map_or_else(|| RegistryEndpoint::find(brokers), Ok)?;
-                let answer = endpoint.send(method, target, body);
-                if !answer.as_ref().is_err_and(|error| error.kind == ErrorKind::CannotConnect) {
+                let response = endpoint.send(method, target, body);
+                if !response.as_ref().is_err_and(|error| error.kind == ErrorKind::CannotConnect) {
                     *found = Some(endpoint);
                 }
-                answer
+                response
             }
         }
     }

@@ -4,14 +4,14 @@
 //!
 //! 1. Read the bucket, and refuse whatever would fail later. Without `--yes`, that is all.
 //! 2. Mark the data directory, so that no node starts on it.
-//! 3. Write the object `cluster`, and then fence each backup and each manifest (`survey`).
+//! 3. Write the object `cluster`, and then fence each backup and each manifest (`inventory`).
 //! 4. Write the metadata and the committed offsets into the data directory, and remove the mark.
 //!
 //! Invariant: a restore deletes nothing in the bucket, and each attempt takes a new generation. So
 //! it may be interrupted at any point and repeated.
 
 mod report;
-mod survey;
+mod inventory;
 
 use std::fmt::Display;
 
@@ -31,7 +31,7 @@ use ringlog_partition::tier::restore::{NewCluster, offsets_segment};
 use ringlog_shard::fs::DataDir;
 use ringlog_wire::Uuid;
 
-use self::survey::{BucketScan, BucketContents, RestoreMode};
+use self::inventory::{BucketScan, BucketContents, RestoreMode};
 
 /// Performs one step in the data directory, in the same way as a node does.
 pub type CarryOut = fn(&DataDir, &FileOperation) -> std::io::Result<()>;
@@ -66,8 +66,8 @@ pub fn run(
         founder: bootstrap::voter(config.node_id, directory, &controller.listener, &host, port),
         brokers: choose_brokers(config, controller, brokers)?,
     };
-    let survey = |mode| BucketScan { store, new: &new, statics: &config.statics, mode }.run();
-    let found = survey(RestoreMode::Read)?;
+    let inventory = |mode| BucketScan { store, new: &new, statics: &config.statics, mode }.run();
+    let found = inventory(RestoreMode::Read)?;
     // An interrupted restore may have written the given id already.
     if new.cluster_id == found.metadata.cluster_id
         || (new.cluster_id == owner.cluster_id && !was_interrupted)
@@ -92,7 +92,7 @@ pub fn run(
     check_directory(&data).and_then(|_| begin(&data, carry_out)).map_err(in_dir(config))?;
     let again = |why: anyhow::Error| anyhow!("{why:#}. The restore is not complete: run it again");
     take_over(store, &new, version).map_err(again)?;
-    let found = survey(RestoreMode::Fence).map_err(again)?;
+    let found = inventory(RestoreMode::Fence).map_err(again)?;
     run_steps(&data, carry_out, &final_steps(&found, &new, wall_ms))
         .map_err(in_dir(config))
         .map_err(again)?;
@@ -201,13 +201,13 @@ fn final_steps(found: &BucketContents, new: &NewCluster, wall_ms: i64) -> Vec<Fi
 }
 
 fn read_owner(store: &dyn BucketStore) -> anyhow::Result<(BucketOwner, ObjectVersion)> {
-    let (bytes, version) = survey::get(store, OWNER_KEY)?.with_context(|| {
+    let (bytes, version) = inventory::get(store, OWNER_KEY)?.with_context(|| {
         format!(
             "the bucket has no object `{OWNER_KEY}`, so no cluster has used it. Check \
              --remote-storage"
         )
     })?;
-    Ok((manifest::decode(&bytes).with_context(|| survey::unreadable(OWNER_KEY))?, version))
+    Ok((manifest::decode(&bytes).with_context(|| inventory::unreadable(OWNER_KEY))?, version))
 }
 
 /// Makes the new cluster the owner of the bucket, in place of the owner with this `version`.

@@ -7,7 +7,7 @@ use ringlog_metadata::{TopicImage, TopicPartition};
 use ringlog_partition::tier::backup::settings;
 use ringlog_partition::tier::restore::{NewCluster, RemoteLog, is_restored};
 
-use super::survey::{BucketContents, FoundOffsets};
+use super::inventory::{BucketContents, FoundOffsets};
 use crate::output::{numbers, or_dash};
 use crate::{table, time};
 

@@ -23,10 +23,10 @@
 //! Invariants:
 //! - At most one group is under way.
 //! - A log learns that its records are journaled only if every operation of the group succeeded.
-//! - No frame overwrites an entry that a log still needs (see [`room`]).
+//! - No frame overwrites an entry that a log still needs (see [`space`]).
 
 mod logs;
-mod room;
+mod space;
 mod rotation;
 mod route;
 #[cfg(test)]
@@ -36,7 +36,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 pub use self::logs::{LogMut, LogTable, JournalUsage};
-use self::room::JournalSpace;
+use self::space::JournalSpace;
 use self::rotation::FileRotation;
 pub use self::rotation::{FileAction, FileJob};
 pub use self::route::{BypassReason, JournalConditions, HeldMemory, WriteRoute};
@@ -165,7 +165,7 @@ pub struct JournalPolicy<T: LogTable> {
     dir: T::Dir,
     kind: JournalKind,
     mode: WriteMode,
-    room: JournalSpace<T>,
+    space: JournalSpace<T>,
     rotation: FileRotation,
     /// Whether a frame has to release a file, even if there are no records.
     wants_frame: bool,
@@ -199,7 +199,7 @@ impl<T: LogTable> JournalPolicy<T> {
             dir,
             kind,
             mode,
-            room: JournalSpace::new(dir, kind, sizes),
+            space: JournalSpace::new(dir, kind, sizes),
             rotation: FileRotation::new(kind, sizes.burst),
             wants_frame: false,
             throttled: VecDeque::new(),
@@ -230,7 +230,7 @@ impl<T: LogTable> JournalPolicy<T> {
 
     /// The bytes that cannot be reused yet.
     pub fn used_bytes(&self) -> u64 {
-        self.room.used()
+        self.space.used()
     }
 
     /// Whether the journal's last write, or the last job on its files, has met a disk error.
@@ -242,10 +242,10 @@ impl<T: LogTable> JournalPolicy<T> {
     /// records in this turn.
     #[inline]
     pub fn begin_turn(&mut self, now: Instant, logs: &mut T, conditions: &JournalConditions) {
-        let drain = conditions.reason_to_drain(self.room.sizes.usual);
-        let overdue = self.room.head().saturating_sub(self.room.sizes.usual / OVERDUE_SHARE);
-        self.room.release(logs);
-        self.room.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
+        let drain = conditions.reason_to_drain(self.space.sizes.usual);
+        let overdue = self.space.head().saturating_sub(self.space.sizes.usual / OVERDUE_SHARE);
+        self.space.release(logs);
+        self.space.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
         let stop = conditions.is_stopping.then_some(BypassReason::Stopping);
         let is_late = self.kind == JournalKind::Cached
             && self.phase == GroupCommitPhase::Writing
@@ -258,7 +258,7 @@ impl<T: LogTable> JournalPolicy<T> {
         let slow = is_late.then_some(BypassReason::JournalSlow);
         self.closed = slow.or(stop).or(drain).or_else(|| self.lasting_setback(now));
         if self.closed.is_none()
-            && self.room.tail() < overdue
+            && self.space.tail() < overdue
             && self.next_search.is_none_or(|at| at <= now)
         {
             self.carry_failed_logs(now, logs);
@@ -267,7 +267,7 @@ impl<T: LogTable> JournalPolicy<T> {
             JournalKind::Cached => conditions.backlog_bytes_max(),
             JournalKind::Flushed => u64::MAX,
         };
-        self.room.limit_unstored(logs, backlog_bytes_max);
+        self.space.limit_unstored(logs, backlog_bytes_max);
         self.admit_throttled(logs);
         // A stranded log has no pin, so a frame would declare its records to be stored.
         self.wants_frame &= !conditions.has_stranded_logs && !conditions.is_stopping;
@@ -275,9 +275,9 @@ impl<T: LogTable> JournalPolicy<T> {
             match self.kind {
                 // On a full disk, the frame needs the space that it would release. If it fails
                 // again, a crash leads only to a false alarm in the log.
-                JournalKind::Cached => self.rotation.released = self.room.tail(),
+                JournalKind::Cached => self.rotation.released = self.space.tail(),
                 // The failed write has left a gap, which no frame may declare to be needed.
-                JournalKind::Flushed => self.wants_frame = self.room.used() == 0,
+                JournalKind::Flushed => self.wants_frame = self.space.used() == 0,
             }
         }
     }
@@ -285,7 +285,7 @@ impl<T: LogTable> JournalPolicy<T> {
     /// Lets throttled logs join the next group, as far as the disk has made room.
     #[inline]
     fn admit_throttled(&mut self, logs: &mut T) {
-        let mut allowance = self.room.allowance(logs);
+        let mut allowance = self.space.allowance(logs);
         while allowance > 0
             && self.phase == GroupCommitPhase::Idle
             && !self.closed.is_some_and(BypassReason::is_passing)
@@ -299,7 +299,7 @@ impl<T: LogTable> JournalPolicy<T> {
             }
         }
         let is_full = allowance == 0 || !self.throttled.is_empty();
-        self.throttle_above = is_full.then(|| self.room.quiet_bytes(logs));
+        self.throttle_above = is_full.then(|| self.space.quiet_bytes(logs));
     }
 
     #[inline]
@@ -316,12 +316,12 @@ impl<T: LogTable> JournalPolicy<T> {
     fn carry_failed_logs(&mut self, now: Instant, logs: &mut T) {
         let kind = self.kind;
         let failed = |key| logs.log(key, kind).map(|(log, _)| log).filter(|log| log.is_failed());
-        if self.room.oldest().and_then(failed).is_none() || !self.group.carried.is_empty() {
+        if self.space.oldest().and_then(failed).is_none() || !self.group.carried.is_empty() {
             return;
         }
         self.next_search = Some(now + SEARCH_INTERVAL);
         let bytes = |key| failed(key).map_or(0, |log| log.dependent_bytes(kind));
-        if logs.keys_in(self.dir).map(bytes).sum::<u64>() <= self.room.free() / CARRY_SHARE {
+        if logs.keys_in(self.dir).map(bytes).sum::<u64>() <= self.space.free() / CARRY_SHARE {
             let keys: Vec<_> = logs.keys_in(self.dir).filter(|key| bytes(*key) > 0).collect();
             for key in keys {
                 self.enqueue(key, logs.log_mut(key, kind).expect("it is listed").usage);
@@ -332,30 +332,30 @@ impl<T: LogTable> JournalPolicy<T> {
     /// Once a second, before [`JournalPolicy::begin_turn`]: has the logs of a quiet shard complete
     /// their segments, and all logs store the records of old files.
     pub fn tick(&mut self, now: Instant, logs: &mut T) {
-        let pins = self.room.waiting_pins();
+        let pins = self.space.waiting_pins();
         if pins <= QUIET_LOGS_MAX {
-            self.room.demand(logs, u64::MAX, LOGS_PER_TICK);
+            self.space.demand(logs, u64::MAX, LOGS_PER_TICK);
         }
         let (age, count) = match self.kind {
-            JournalKind::Cached if self.room.used() >= pins * WORTHWHILE_BYTES => (WRITE_BACK_AGE, pins),
+            JournalKind::Cached if self.space.used() >= pins * WORTHWHILE_BYTES => (WRITE_BACK_AGE, pins),
             _ => (ERASURE_AGE, pins.div_ceil(ERASURE_SHARE)),
         };
-        self.room.demand(logs, self.rotation.end_of_files_older_than(now, age), count as usize);
-        self.wants_frame = self.rotation.awaits_release(self.room.tail());
+        self.space.demand(logs, self.rotation.end_of_files_older_than(now, age), count as usize);
+        self.wants_frame = self.rotation.awaits_release(self.space.tail());
         self.rotation.tick();
     }
 
     /// Returns whether the owner has to write the next frames to the file that it has opened last.
     #[inline]
     pub fn rotate(&mut self, now: Instant) -> bool {
-        self.phase == GroupCommitPhase::Idle && self.rotation.rotate(now, self.room.head(), self.room.used())
+        self.phase == GroupCommitPhase::Idle && self.rotation.rotate(now, self.space.head(), self.space.used())
     }
 
     /// The next job on the journal's files. The owner reports it to
     /// [`JournalPolicy::file_job_done`].
     #[inline]
     pub fn next_file_job(&mut self, now: Instant) -> Option<FileJob> {
-        self.rotation.next_job(now, self.room.head(), self.room.used())
+        self.rotation.next_job(now, self.space.head(), self.space.used())
     }
 
     /// A job has ended. One that has failed is repeated after the next tick.
@@ -413,7 +413,7 @@ impl<T: LogTable> JournalPolicy<T> {
     /// Checks that the journal can take this many new bytes of one log.
     #[inline]
     fn admit(&self, bytes: u64, log: &Log<T::Memory>, usage: &JournalUsage) -> Result<(), BypassReason> {
-        let usual = self.room.sizes.usual;
+        let usual = self.space.sizes.usual;
         let bytes_max = match self.kind {
             // A write of its own would first have to wait for the log's backlog.
             JournalKind::Cached => usage.dependent_bytes.clamp(usual / LARGE_WRITE_SHARE, usual / 2),
@@ -434,8 +434,8 @@ impl<T: LogTable> JournalPolicy<T> {
     /// The bytes that new records may take. No file outgrows the journal if no other can be opened.
     #[inline]
     fn spare(&self) -> u64 {
-        let position = self.rotation.position(self.room.head());
-        self.room.spare().min(self.room.sizes.burst.saturating_sub(position))
+        let position = self.rotation.position(self.space.head());
+        self.space.spare().min(self.space.sizes.burst.saturating_sub(position))
     }
 
     #[inline]
@@ -467,7 +467,7 @@ impl<T: LogTable> JournalPolicy<T> {
         if is_due {
             self.phase = GroupCommitPhase::Building;
             self.group.begun_at = Some(now);
-            self.group.needed_from = self.room.tail();
+            self.group.needed_from = self.space.tail();
             self.group.bytes = 0;
         }
         is_due
@@ -509,11 +509,11 @@ impl<T: LogTable> JournalPolicy<T> {
         }
         if log.is_failed() {
             usage.last_pin = None;
-            self.group.carried.push((key, self.room.next_pin()));
+            self.group.carried.push((key, self.space.next_pin()));
         }
         log.unjournaled(self.kind, out);
         for extent in out {
-            self.room.pin(key, usage, extent);
+            self.space.pin(key, usage, extent);
             self.group.extents.push((key, extent.clone()));
         }
     }
@@ -531,7 +531,7 @@ impl<T: LogTable> JournalPolicy<T> {
         assert!(!self.has_setback(), "no frame follows a missing one");
         assert!(size <= FRAME_BYTES_MAX);
         self.wants_frame = false;
-        let at = self.rotation.position(self.room.head());
+        let at = self.rotation.position(self.space.head());
         let mut end = at + size as u64;
         // Only the last frame of a group is not full. Zeros behind it overlap no write in flight.
         let is_last = size + ENTRY_HEADER_BYTES < FRAME_BYTES_MAX;
@@ -540,19 +540,19 @@ impl<T: LogTable> JournalPolicy<T> {
             // The kernel would have to read a page that is not cached and is only partly written.
             end = end.next_multiple_of(BLOCK_BYTES);
         }
-        let frees_room = self.group.extents.is_empty() || !self.group.carried.is_empty();
-        let room = if frees_room { self.room.free() } else { self.spare() };
-        if end - at > room {
+        let frees_space = self.group.extents.is_empty() || !self.group.carried.is_empty();
+        let space = if frees_space { self.space.free() } else { self.spare() };
+        if end - at > space {
             self.group.setback = Some(BypassReason::JournalFull);
             return None;
         }
         if self.kind == JournalKind::Flushed && is_last && end > self.rotation.active_size() {
-            let growth = GROWTH_BYTES.min(self.room.sizes.usual / super::FILES as u64);
+            let growth = GROWTH_BYTES.min(self.space.sizes.usual / super::FILES as u64);
             end = end.max(at + growth.next_multiple_of(BLOCK_BYTES));
         }
         self.rotation.note_write(end);
         let header = FrameHeader {
-            sequence: self.room.head(),
+            sequence: self.space.head(),
             needed_from: self.group.needed_from,
             era: fences.era(),
         };
@@ -564,7 +564,7 @@ impl<T: LogTable> JournalPolicy<T> {
     pub fn frame_issued(&mut self, size: usize) {
         assert_eq!(self.phase, GroupCommitPhase::Building);
         let span = self.kind.span(size);
-        self.room.advance(span);
+        self.space.advance(span);
         self.group.bytes += span;
         if self.mode == WriteMode::Submitted {
             self.group.writes_in_flight += 1;
@@ -593,7 +593,7 @@ impl<T: LogTable> JournalPolicy<T> {
         if !self.group.extents.is_empty() {
             self.rotation.note_records(now);
         }
-        self.room.pace(logs, self.group.bytes);
+        self.space.pace(logs, self.group.bytes);
         if self.group.writes_in_flight == 0 {
             self.end_group(now, logs);
         } else {

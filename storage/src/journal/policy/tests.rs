@@ -498,7 +498,7 @@ fn producers_keep_half_of_a_disk_that_has_become_slower() {
     for stored in [0, 2000] {
         bench.logs[0].usage.dependent_bytes -= stored;
         bench.turn(Duration::ZERO);
-        assert_eq!(bench.policy.room.allowance(&bench.logs), stored / 2);
+        assert_eq!(bench.policy.space.allowance(&bench.logs), stored / 2);
     }
 }
 

@@ -269,7 +269,7 @@ fn a_search_by_append_time_finds_a_record_that_is_left() {
     let TimePlan::Disk(plan) = bench.log().offset_for_timestamp(5, 0, 4) else { panic!("on disk") };
     let raw = bench.file(&plan.path);
     let step = bench.log().finish_offset_for_timestamp(&plan, 5, 0, 4, &raw);
-    assert!(matches!(step, Ok(TimestampLookupStep::Found(answer)) if answer.offset == 2), "{step:?}");
+    assert!(matches!(step, Ok(TimestampLookupStep::Found(response)) if response.offset == 2), "{step:?}");
 }
 
 #[test]

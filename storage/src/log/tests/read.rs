@@ -132,7 +132,7 @@ fn find(bench: &mut Bench, target: i64) -> Option<TimestampAndOffset> {
     let mut plan = bench.log().offset_for_timestamp(target, from, upto);
     loop {
         match plan {
-            TimePlan::Found(answer) => return Some(answer),
+            TimePlan::Found(response) => return Some(response),
             TimePlan::NotFound => return None,
             TimePlan::Open(_) => panic!("nothing here is compressed"),
             TimePlan::Index(files, next) => {
@@ -149,7 +149,7 @@ fn find(bench: &mut Bench, target: i64) -> Option<TimestampAndOffset> {
                 let log = bench.log.as_ref().expect("the log is open");
                 let step = log.finish_offset_for_timestamp(&disk, target, from, upto, &raw[..read]);
                 match step {
-                    Ok(TimestampLookupStep::Found(answer)) => return Some(answer),
+                    Ok(TimestampLookupStep::Found(response)) => return Some(response),
                     Ok(TimestampLookupStep::NotFound) => return None,
                     Ok(TimestampLookupStep::Open(_)) => panic!("nothing here is compressed"),
                     Ok(TimestampLookupStep::Continue { from: next }) => {

@@ -215,9 +215,9 @@ impl World {
             Kind::Coordinator => AppendOrigin::Coordinator,
             _ => AppendOrigin::Client,
         };
-        let answer = self.offer(&bytes, origin)?;
+        let response = self.offer(&bytes, origin)?;
         let sender = &mut self.senders[sender];
-        if answer == Some(true) {
+        if response == Some(true) {
             let (batch, _) = Batch::parse(&bytes).expect("built here");
             sender.epoch = epoch;
             sender.next = sequence_after(first, batch.header().last_offset_delta + 1);
@@ -293,19 +293,19 @@ impl World {
         let leader_epoch = self.model.epoch;
         let log = self.log.as_mut().expect("the log is open");
         let was_failed = log.is_failed();
-        let answer = if expected == Expected::Append && self.random.chance(1, 3) {
+        let response = if expected == Expected::Append && self.random.chance(1, 3) {
             self.replicate(&marker.encode(self.now_ms))
         } else {
             log.append_marker(self.now_ms, &mut self.memory, &marker, version, leader_epoch)
         };
-        match (answer, expected) {
+        match (response, expected) {
             (Err(AppendError::Failed), _) if was_failed => Ok(()),
             (Err(AppendError::NoMemory), Expected::Append) => {
                 self.evict();
                 Ok(())
             }
             (Ok(appended), Expected::Append) if !appended.duplicate => {
-                self.figures.markers += 1;
+                self.counts.markers += 1;
                 self.trace(|| format!("{marker:?} at {}", appended.base_offset));
                 let bytes = marker.encode(self.now_ms);
                 let kept = self.model.append(&bytes, leader_epoch);
@@ -322,8 +322,8 @@ impl World {
                 Err(AppendError::Producer(ProducerError::CoordinatorFenced { .. })),
                 Expected::CoordinatorFenced,
             ) => Ok(()),
-            (answer, expected) => {
-                bail!("transactions: {marker:?}: {answer:?} instead of {expected:?}")
+            (response, expected) => {
+                bail!("transactions: {marker:?}: {response:?} instead of {expected:?}")
             }
         }
     }
@@ -344,15 +344,15 @@ impl World {
         let is_follower = expected == Expected::Append && self.random.chance(1, 3);
         let log = self.log.as_mut().expect("the log is open");
         let was_failed = log.is_failed();
-        let landing = match origin {
+        let receive_chunk = match origin {
             AppendOrigin::Client if self.random.chance(1, 4) => {
-                let at = log.lands_at(self.now_ms, &header);
+                let at = log.position_in_block(self.now_ms, &header);
                 at.and_then(|at| chunk_of(&mut self.memory, at + bytes.len()))
             }
             _ => None,
         };
-        let answer = match landing {
-            Some(mut chunk) => log.append_landed(self.now_ms, &header, epoch, |before, head| {
+        let response = match receive_chunk {
+            Some(mut chunk) => log.append_in_place(self.now_ms, &header, epoch, |before, head| {
                 for part in &[before, head, batch.body()] {
                     chunk.append(part);
                 }
@@ -362,7 +362,7 @@ impl World {
             None => log.append_from(origin, self.now_ms, &mut self.memory, &batch, epoch),
         };
         let fits = header.size() as u64 <= self.config.segment_bytes;
-        match (answer, expected) {
+        match (response, expected) {
             (Err(AppendError::Failed), _) if was_failed => Ok(None),
             (Err(AppendError::TooLarge { .. }), _) if !fits => Ok(None),
             (Err(AppendError::NoMemory), Expected::Append) => {
@@ -370,7 +370,7 @@ impl World {
                 Ok(None)
             }
             (Ok(appended), Expected::Append) if !appended.duplicate => {
-                self.figures.batches += 1;
+                self.counts.batches += 1;
                 self.trace(|| format!("append {} at {}", header.size(), appended.base_offset));
                 let kept = self.model.append(bytes, epoch).header;
                 let wanted = (kept.base_offset, kept.last_offset());
@@ -384,7 +384,7 @@ impl World {
                 Ok(AppendInfo { base_offset, last_offset, duplicate: true, .. }),
                 Expected::Duplicate(sent) | Expected::DuplicateOrRefused(sent),
             ) if (base_offset, last_offset) == (sent.base_offset, sent.last_offset) => {
-                self.figures.duplicates += 1;
+                self.counts.duplicates += 1;
                 Ok(Some(false))
             }
             (
@@ -398,9 +398,9 @@ impl World {
                 Err(AppendError::Producer(ProducerError::InvalidTxnState)),
                 Expected::OutsideTransaction,
             ) => Ok(Some(false)),
-            (answer, expected) => {
+            (response, expected) => {
                 let what = format!("producer {id} epoch {} first {first}", header.producer_epoch);
-                bail!("producer_state: {what}: {answer:?} instead of {expected:?}")
+                bail!("producer_state: {what}: {response:?} instead of {expected:?}")
             }
         }
     }

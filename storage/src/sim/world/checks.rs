@@ -205,7 +205,7 @@ impl World {
     fn read_range(&mut self, from: i64, upto: i64, max: usize, min_one: bool) -> Result<()> {
         let mut next = from;
         for _ in 0..self.model.batches.len() + 1 {
-            self.figures.reads += 1;
+            self.counts.reads += 1;
             let found = self.read_once(next, upto, max, min_one)?;
             let first = self.model.batches.partition_point(|b| b.header.next_offset() <= next);
             let whole = |kept: &&Kept| kept.header.next_offset() <= upto;

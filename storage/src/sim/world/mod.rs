@@ -116,7 +116,7 @@ pub struct World {
     senders: Vec<actions::Sender>,
     /// Files that were damaged on purpose. After a clean stop, the log may not notice the damage.
     damaged: BTreeSet<PathBuf>,
-    figures: SimulationCounts,
+    counts: SimulationCounts,
 }
 
 impl World {
@@ -137,13 +137,13 @@ impl World {
         world.close()?;
         world.open()?;
         world.close()?;
-        let figures = SimulationCounts {
+        let counts = SimulationCounts {
             ops: world.disk.ops_count(),
             calls: world.disk.calls_count(),
             faults: world.disk.faults_count(),
-            ..world.figures
+            ..world.counts
         };
-        Ok(figures)
+        Ok(counts)
     }
 
     fn new(plan: Plan) -> World {
@@ -172,7 +172,7 @@ impl World {
             now_ms: 1_000_000,
             senders,
             damaged: BTreeSet::new(),
-            figures: SimulationCounts::default(),
+            counts: SimulationCounts::default(),
         }
     }
 
@@ -221,13 +221,13 @@ impl World {
                     if self.disk.is_stopped() {
                         crash = self.plan.crash;
                         self.disk.crash(crash);
-                        self.figures.crashes += 1;
+                        self.counts.crashes += 1;
                     }
                     self.forget(crash);
                 }
             }
         }
-        self.figures.opens += 1;
+        self.counts.opens += 1;
         self.disk.attach(Path::new(DIR));
         self.check_opened()?;
         self.clean = false;
@@ -239,7 +239,7 @@ impl World {
         self.trace(|| format!("crash {crash:?}"));
         self.log = None;
         self.disk.crash(crash);
-        self.figures.crashes += 1;
+        self.counts.crashes += 1;
         self.clean = false;
         self.forget(crash);
         self.open()

@@ -25,7 +25,7 @@ impl World {
             bail!("retention: the log starts at {start}, not at {wanted}");
         }
         let Some(expired) = expired else { return Ok(()) };
-        self.figures.expired += expired.by_size + expired.by_time;
+        self.counts.expired += expired.by_size + expired.by_time;
         self.model.log_start = start;
         self.model.retired = self.model.retired.max(start);
         if self.plan.chaos && self.random.chance(1, 3) {

@@ -47,13 +47,13 @@ struct Lz4Block<'a> {
 }
 
 impl Lz4Block<'_> {
-    /// Decompresses the block into `room`, which has the frame's block size. Returns its length.
-    fn open_into(&self, room: &mut [u8]) -> Result<usize, BatchError> {
+    /// Decompresses the block into `available`, which has the frame's block size. Returns its length.
+    fn open_into(&self, available: &mut [u8]) -> Result<usize, BatchError> {
         if self.is_stored {
-            room[..self.bytes.len()].copy_from_slice(self.bytes);
+            available[..self.bytes.len()].copy_from_slice(self.bytes);
             return Ok(self.bytes.len());
         }
-        lz4_flex::block::decompress_into(self.bytes, room).map_err(|_| CORRUPT)
+        lz4_flex::block::decompress_into(self.bytes, available).map_err(|_| CORRUPT)
     }
 }
 
@@ -88,13 +88,13 @@ impl<'a> Lz4Reader<'a> {
             let Some(block) = self.next_block()? else { break };
             let bytes_max = self.block_bytes_max;
             // A block that fits into `out` needs no detour through the buffer.
-            if let Some(room) = out.get_mut(..bytes_max) {
-                match self.opened.counted(bytes_max, block.open_into(room))? {
+            if let Some(available) = out.get_mut(..bytes_max) {
+                match self.opened.counted(bytes_max, block.open_into(available))? {
                     0 => continue,
                     count => return Ok(count),
                 }
             }
-            let end = block.open_into(self.opened.room(bytes_max));
+            let end = block.open_into(self.opened.available(bytes_max));
             self.opened.filled(bytes_max, end)?;
         }
         Ok(self.opened.read(out))

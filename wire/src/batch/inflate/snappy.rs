@@ -47,8 +47,8 @@ impl<'a> SnappyReader<'a> {
             if bytes / EXPANSION_MAX > block.len() {
                 return Err(CORRUPT);
             }
-            let room = self.opened.room(bytes);
-            let end = self.decoder.decompress(block, room).map_err(|_| CORRUPT);
+            let available = self.opened.available(bytes);
+            let end = self.decoder.decompress(block, available).map_err(|_| CORRUPT);
             self.opened.filled(bytes, end)?;
         }
         Ok(self.opened.read(out))

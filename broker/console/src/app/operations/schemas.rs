@@ -15,7 +15,7 @@ const DESCRIBED_SUBJECTS_MAX: usize = 1000;
 
 impl RegistryReader for RegistrySession<'_> {
     fn get_text(&self, target: &str) -> ringlog_client::Result<String> {
-        self.answer(target).map_err(|it| refusal(it.status(), it.code as u32, it.message))
+        self.respond(target).map_err(|it| refusal(it.status(), it.code as u32, it.message))
     }
 }
 

@@ -167,10 +167,10 @@ impl Node {
         }
         if it.quorum.may_send() {
             out.append(&mut it.responses);
-            it.fetches.retain(|(reply, request, until_ms)| {
-                let response = it.quorum.answer_fetch(now_ms, request, now_ms < *until_ms);
+            it.fetches.retain(|(message_back, request, until_ms)| {
+                let response = it.quorum.respond_to_fetch(now_ms, request, now_ms < *until_ms);
                 let message =
-                    response.map(|it| Message { body: Body::Fetched(it), ..reply.clone() });
+                    response.map(|it| Message { body: Body::Fetched(it), ..message_back.clone() });
                 message.map(|message| out.push(message)).is_none()
             });
         }
@@ -206,7 +206,7 @@ impl Process {
 
     pub fn receive(&mut self, now_ms: i64, Message { from, to, call, body }: Message) {
         let quorum = &mut self.quorum;
-        let reply = |body| Message { from: to, to: from, call, body };
+        let message_back = |body| Message { from: to, to: from, call, body };
         let response = match body {
             Body::Peer(PeerRequest::Vote(it)) => Body::Voted(quorum.vote(now_ms, &it)),
             Body::Peer(PeerRequest::Begin(it)) => Body::Told(quorum.begin_epoch(now_ms, &it)),
@@ -214,17 +214,17 @@ impl Process {
             Body::Log(LogRequest::Snapshot(mut it)) => {
                 // Small parts make every download take several requests.
                 it.max_bytes = 150;
-                Body::Part(quorum.answer_snapshot(now_ms, &it))
+                Body::Part(quorum.respond_to_fetch_snapshot(now_ms, &it))
             }
             Body::Log(LogRequest::Fetch(mut it)) => {
                 it.max_bytes = it.max_bytes.min([1, 1 << 20][call as usize % 2]);
                 quorum.fetch_arrived(now_ms, &mut it);
                 let until_ms = now_ms + i64::from(it.max_wait_ms);
-                return self.fetches.push((reply(Body::Refused), it, until_ms));
+                return self.fetches.push((message_back(Body::Refused), it, until_ms));
             }
             response => return self.answered(now_ms, call, response),
         };
-        self.responses.push(reply(response));
+        self.responses.push(message_back(response));
     }
 
     fn answered(&mut self, now_ms: i64, call: u64, response: Body) {

@@ -29,24 +29,24 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<String, Partitions> {
         let mut extra = extras > 0;
         let surplus = cut_to(&mut kept, quota + usize::from(extra));
         free.extend(surplus);
-        let mut room = quota + usize::from(extra) - count(&kept);
+        let mut available = quota + usize::from(extra) - count(&kept);
         // To avoid a move, leave the extra partition to a later member that already has one, unless
         // every remaining member must take an extra.
-        if room > 0 && extra && members - index > extras {
-            room -= 1;
+        if available > 0 && extra && members - index > extras {
+            available -= 1;
             extra = false;
         }
-        if room > 0 {
-            unfilled.push((id, room));
+        if available > 0 {
+            unfilled.push((id, available));
         }
         extras -= usize::from(extra);
         assignment.insert(id.clone(), kept);
     }
 
     let mut free = free.into_iter();
-    for (id, room) in unfilled {
+    for (id, available) in unfilled {
         let partitions = assignment.get_mut(id).expect("every member is in it");
-        for (topic, partition) in free.by_ref().take(room) {
+        for (topic, partition) in free.by_ref().take(available) {
             partitions.entry(topic).or_default().insert(partition);
         }
     }

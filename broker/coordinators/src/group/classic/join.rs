@@ -95,7 +95,7 @@ impl ClassicGroup {
     /// Handles a JoinGroup from a new or returning member.
     pub fn join(&mut self, turn: &mut ClassicContext, join: JoiningMember, ids: &mut dyn FnMut() -> Uuid) {
         let id = join.request.member_id.clone();
-        if !self.has_room_for(&id, turn.config) {
+        if !self.has_capacity_for(&id, turn.config) {
             self.remove(turn, &id, ErrorCode::GroupMaxSizeReached);
             return turn.join_error(join.to, "", ErrorCode::GroupMaxSizeReached);
         }
@@ -128,7 +128,7 @@ impl ClassicGroup {
 
     /// Whether the group has room for this member. During a rebalance only members that have
     /// rejoined count, so an oversized group rejects the last ones.
-    fn has_room_for(&self, id: &str, config: &GroupConfig) -> bool {
+    fn has_capacity_for(&self, id: &str, config: &GroupConfig) -> bool {
         let member = self.members.get(id);
         match self.state {
             ClassicGroupState::Empty => true,
@@ -173,7 +173,7 @@ impl ClassicGroup {
                 protocol_name: None,
                 ..Default::default()
             };
-            return turn.join_reply(join.to, error);
+            return turn.join_response(join.to, error);
         }
         let same = self.members[&*request.member_id].protocols == request.protocols;
         match self.state {
@@ -181,11 +181,11 @@ impl ClassicGroup {
             ClassicGroupState::CompletingRebalance if same => {
                 // The member is retrying because its response was lost.
                 let response = self.generation_for(&request.member_id);
-                turn.join_reply(join.to, response);
+                turn.join_response(join.to, response);
             }
             ClassicGroupState::Stable if same && !self.is_leader(&request.member_id) => {
                 let response = self.generation_for(&request.member_id);
-                turn.join_reply(join.to, response);
+                turn.join_response(join.to, response);
             }
             // A leader rejoins to request a rebalance, because the input of its assignment changed.
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => self.update_and_rebalance(turn, join),

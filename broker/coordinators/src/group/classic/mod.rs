@@ -92,21 +92,21 @@ pub(crate) struct ClassicContext<'a> {
 }
 
 impl ClassicContext<'_> {
-    fn join_reply(&mut self, to: RequestTicket, response: JoinGroupResponse) {
-        self.out.respond(to, GroupResponse::Join(response));
+    fn join_response(&mut self, to: RequestTicket, response: JoinGroupResponse) {
+        self.out.respond(to, GroupResponse::JoinGroup(response));
     }
 
-    fn sync_reply(&mut self, to: RequestTicket, response: SyncGroupResponse) {
+    fn sync_response(&mut self, to: RequestTicket, response: SyncGroupResponse) {
         self.out.respond(to, GroupResponse::Sync(response));
     }
 
     fn join_error(&mut self, to: RequestTicket, member_id: &str, error_code: ErrorCode) {
         let member_id = member_id.to_owned();
-        self.join_reply(to, JoinGroupResponse { member_id, error_code, ..Default::default() });
+        self.join_response(to, JoinGroupResponse { member_id, error_code, ..Default::default() });
     }
 
     fn sync_error(&mut self, to: RequestTicket, error_code: ErrorCode) {
-        self.sync_reply(to, SyncGroupResponse { error_code, ..Default::default() });
+        self.sync_response(to, SyncGroupResponse { error_code, ..Default::default() });
     }
 }
 

@@ -39,7 +39,7 @@ impl ClassicGroup {
             for member in self.members.values_mut() {
                 member.assignment = Vec::new();
             }
-            self.answer_syncs(turn, ErrorCode::RebalanceInProgress);
+            self.respond_to_syncs(turn, ErrorCode::RebalanceInProgress);
         }
         self.pending_syncs.clear();
         turn.timers.cancel(GroupTimer::Sync(self.id.clone()));
@@ -108,7 +108,7 @@ impl ClassicGroup {
             member.is_new = false;
             if let Some(ticket) = member.join.take() {
                 self.joining -= 1;
-                turn.join_reply(ticket, response);
+                turn.join_response(ticket, response);
             }
             self.restart_session(turn, &id);
             self.pending_syncs.insert(id);
@@ -169,11 +169,11 @@ impl ClassicGroup {
         }
         let protocol = self.protocol_name.as_deref()?;
         let mut all = BTreeSet::new();
-        let mut room = SUBSCRIBED_BYTES_MAX;
+        let mut available = SUBSCRIBED_BYTES_MAX;
         for member in self.members() {
             for topic in subscription::topics(member.metadata(protocol))? {
                 if all.insert(topic) {
-                    room = room.checked_sub(super::NAME_OVERHEAD + topic.len())?;
+                    available = available.checked_sub(super::NAME_OVERHEAD + topic.len())?;
                 }
             }
         }

@@ -39,7 +39,7 @@ impl ClassicGroup {
                 let Some(member) = self.members.get_mut(&new_id) else { unreachable!("renamed") };
                 member.join = None;
                 self.joining -= 1;
-                turn.join_reply(to, response);
+                turn.join_response(to, response);
             }
             // A leader that is still assigning knows only the old id, so the new id would get no
             // assignment.
@@ -75,7 +75,7 @@ impl ClassicGroup {
                 protocol_name: None,
                 ..Default::default()
             };
-            turn.join_reply(ticket, fenced);
+            turn.join_response(ticket, fenced);
         }
         if let Some(ticket) = member.sync.take() {
             turn.sync_error(ticket, ErrorCode::FencedInstanceId);

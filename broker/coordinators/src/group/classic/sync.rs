@@ -21,8 +21,8 @@ impl ClassicGroup {
     }
 
     /// Handles a SyncGroup. The leader's request carries all assignments, which are refused unless
-    /// the memory `has_room` for them.
-    pub fn sync(&mut self, turn: &mut ClassicContext, to: RequestTicket, request: SyncGroupRequest, has_room: bool) {
+    /// the memory `has_capacity` for them.
+    pub fn sync(&mut self, turn: &mut ClassicContext, to: RequestTicket, request: SyncGroupRequest, has_capacity: bool) {
         if let Err(error) = self.check_sync(&request) {
             return turn.sync_error(to, error);
         }
@@ -37,12 +37,12 @@ impl ClassicGroup {
                 }
                 self.synced(turn, id);
                 if self.is_leader(id) {
-                    self.assign(turn, request, has_room);
+                    self.assign(turn, request, has_capacity);
                 }
             }
             ClassicGroupState::Stable => {
                 self.synced(turn, id);
-                turn.sync_reply(to, self.part_of(id));
+                turn.sync_response(to, self.part_of(id));
             }
         }
     }
@@ -79,7 +79,7 @@ impl ClassicGroup {
     }
 
     /// Stores the leader's assignment, writes the group to the log and makes the group stable.
-    fn assign(&mut self, turn: &mut ClassicContext, request: SyncGroupRequest, has_room: bool) {
+    fn assign(&mut self, turn: &mut ClassicContext, request: SyncGroupRequest, has_capacity: bool) {
         let parts = request.assignments.into_iter();
         let mut parts: HashMap<String, Vec<u8>> =
             parts.map(|part| (part.member_id, part.assignment)).collect();
@@ -91,9 +91,9 @@ impl ClassicGroup {
         self.enter(ClassicGroupState::Stable, turn.now_ms);
         let record = records::group(&self.id, Some(self.written()));
         let fits = records::fit(std::slice::from_ref(&record), turn.config.batch_bytes_max);
-        if fits && has_room {
+        if fits && has_capacity {
             turn.out.records.push(record);
-            return self.answer_syncs(turn, ErrorCode::None);
+            return self.respond_to_syncs(turn, ErrorCode::None);
         }
         // As after a failed write in Kafka, all members get an error and rejoin.
         self.state = before;
@@ -103,19 +103,19 @@ impl ClassicGroup {
         }
         let error =
             if fits { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::UnknownServerError };
-        self.answer_syncs(turn, error);
+        self.respond_to_syncs(turn, error);
         self.prepare_rebalance(turn);
     }
 
     /// Answers every pending SyncGroup with the member's assignment or with `error`, and restarts
     /// those members' session timers.
-    pub(super) fn answer_syncs(&mut self, turn: &mut ClassicContext, error: ErrorCode) {
+    pub(super) fn respond_to_syncs(&mut self, turn: &mut ClassicContext, error: ErrorCode) {
         let waiting = self.members.values_mut();
         let waiting = waiting.filter_map(|m| m.sync.take().map(|ticket| (m.id.clone(), ticket)));
         let waiting: Vec<_> = waiting.collect();
         for (id, ticket) in waiting {
             match error {
-                ErrorCode::None => turn.sync_reply(ticket, self.part_of(&id)),
+                ErrorCode::None => turn.sync_response(ticket, self.part_of(&id)),
                 error => turn.sync_error(ticket, error),
             }
             self.restart_session(turn, &id);

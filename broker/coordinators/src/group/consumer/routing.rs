@@ -66,7 +66,7 @@ impl GroupCoordinator {
         let ConsumerHeartbeat { client, version, request } = call;
         ConsumerGroup::check_heartbeat(*version, request, &self.config.consumer)?;
         let id = &request.group_id;
-        if !self.has_room_for_heartbeat(call) {
+        if !self.has_memory_for_heartbeat(call) {
             return Err(rules::no_memory());
         }
         let joins = request.member_epoch == EPOCH_JOIN;
@@ -79,7 +79,7 @@ impl GroupCoordinator {
     }
 
     /// Whether the heartbeat fits into the memory.
-    fn has_room_for_heartbeat(&self, call: &ConsumerHeartbeat) -> bool {
+    fn has_memory_for_heartbeat(&self, call: &ConsumerHeartbeat) -> bool {
         let request = &call.request;
         if request.member_epoch <= EPOCH_LEAVE {
             return true;
@@ -126,10 +126,10 @@ impl GroupCoordinator {
             Some(group) => (ConsumerGroup::new(id), group.any().tombstones()),
             None => (ConsumerGroup::new(id), Vec::new()),
         };
-        let answer = group.heartbeat(&at, client, request, ids)?;
-        assert!(answer.downgrade.is_none(), "who joins makes no classic group");
-        assert!(!answer.records.is_empty(), "who joins is written");
-        records.extend(answer.records);
+        let response = group.heartbeat(&at, client, request, ids)?;
+        assert!(response.downgrade.is_none(), "who joins makes no classic group");
+        assert!(!response.records.is_empty(), "who joins is written");
+        records.extend(response.records);
         rules::check_batch(&records, self.config.batch_bytes_max)?;
         // An upgrade unpacks the subscriptions of all members.
         if let Some(old) = self.groups.get(id)
@@ -139,7 +139,7 @@ impl GroupCoordinator {
         }
         self.install(now.now_ms, group.id.clone(), Group::Consumer(Box::new(group)), out);
         self.append(records, out);
-        Ok(answer.response)
+        Ok(response.response)
     }
 
     /// Runs a step on an existing consumer group, collects its records, and updates the memory
@@ -158,11 +158,11 @@ impl GroupCoordinator {
         let config = &config.consumer.for_group(id, now.topics);
         let at = ConsumerGroupContext { now_ms: now.now_ms, topics: now.topics, config };
         let bytes = group.bytes();
-        let answer = what(group, &at);
+        let response = what(group, &at);
         self.meter.resize(id, bytes, group.bytes());
         // A refused request can also set a timer.
         timers.follow(&group.id, group.next_deadline_ms());
-        let GroupOutcome { records, response, downgrade } = answer?;
+        let GroupOutcome { records, response, downgrade } = response?;
         self.append(records, out);
         if let Some(downgrade) = downgrade {
             self.downgrade(now.now_ms, id.into(), downgrade, out);

@@ -55,7 +55,7 @@ impl GroupCoordinator {
                 let Some(Group::Share(group)) = self.groups.get_mut(&group_id) else { return };
                 let Some((purpose, records)) = group.end_call(now, &results) else { return };
                 self.decide(records, out);
-                return self.answer_operator(&group_id, purpose, Ok(results), out);
+                return self.respond_to_operator(&group_id, purpose, Ok(results), out);
             }
         };
         out.respond(to, group::GroupResponse::Share(response));
@@ -196,11 +196,11 @@ impl GroupCoordinator {
         let waits = change.as_ref().is_ok_and(|change| !change.requests.is_empty());
         let begun = change.and_then(|it| self.change_share_group(id, purpose, it, out));
         if begun.is_err() || !waits {
-            self.answer_operator(id, purpose, begun.map(|()| StateResults::new()), out);
+            self.respond_to_operator(id, purpose, begun.map(|()| StateResults::new()), out);
         }
     }
 
-    fn answer_operator(
+    fn respond_to_operator(
         &mut self,
         id: &str,
         purpose: StateCallPurpose,
@@ -224,7 +224,7 @@ impl GroupCoordinator {
                     }
                     None => self.delete(group_id, out),
                 };
-                out.respond(to, group::GroupResponse::Delete(result));
+                out.respond(to, group::GroupResponse::DeleteGroup(result));
             }
         }
     }

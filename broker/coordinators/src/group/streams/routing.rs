@@ -52,7 +52,7 @@ impl GroupCoordinator {
     ) -> StreamsGroupHeartbeatResponse {
         let id = call.request.group_id.as_str();
         let epoch = call.request.member_epoch;
-        let answer = check::request(&call.request).and_then(|()| match self.groups.get(id) {
+        let response = check::request(&call.request).and_then(|()| match self.groups.get(id) {
             Some(Group::Streams(_)) => self
                 .on_streams(now, id, out, |group, at, effects| group.heartbeat(at, call, effects)),
             Some(old @ Group::Classic(_)) if epoch == EPOCH_JOIN && old.any().is_empty() => {
@@ -62,7 +62,7 @@ impl GroupCoordinator {
             None if epoch == EPOCH_JOIN => self.begin_streams(now, call, StreamsGroupEffects::default(), out),
             _ => Err(self.no_group_for_heartbeat(ModernGroupKind::Streams, id, epoch)),
         });
-        answer.unwrap_or_else(|GroupError { code, message }| StreamsGroupHeartbeatResponse {
+        response.unwrap_or_else(|GroupError { code, message }| StreamsGroupHeartbeatResponse {
             error_code: code,
             error_message: Some(message),
             status: Some(Vec::new()),

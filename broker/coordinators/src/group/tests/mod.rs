@@ -133,7 +133,7 @@ impl<P: membership::GroupProtocol> ModernGroup<P> {
 }
 
 /// The request and the response of a command that must be a reply.
-pub(super) fn reply(command: GroupCommand) -> (RequestTicket, GroupResponse) {
+pub(super) fn response_of(command: GroupCommand) -> (RequestTicket, GroupResponse) {
     match command {
         GroupCommand::Respond { to, response } => (to, response),
         other => panic!("{other:?} is not a reply"),
@@ -146,7 +146,7 @@ pub(super) struct Bench {
     pub topics: TestTopics,
     pub now_ms: i64,
     pub log: Vec<Entry>,
-    pub answers: BTreeMap<RequestTicket, GroupResponse>,
+    pub responses: BTreeMap<RequestTicket, GroupResponse>,
     /// A share group's call to the share coordinator that is in flight.
     pub call: Option<share::StateCall>,
     /// The requests of streams groups for their internal topics.
@@ -166,7 +166,7 @@ impl Bench {
             topics: TestTopics::new(),
             now_ms: 1_000_000,
             log: Vec::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             call: None,
             creations: Vec::new(),
             tickets: 0,
@@ -196,7 +196,7 @@ impl Bench {
                 GroupCommand::CreateTopics(creation) => self.creations.push(creation),
                 GroupCommand::Respond { to, response } => {
                     assert!(to.0 <= self.tickets, "{to:?} was never given out");
-                    assert_eq!(self.answers.insert(to, response), None, "{to:?} is answered twice");
+                    assert_eq!(self.responses.insert(to, response), None, "{to:?} is answered twice");
                 }
             }
         }
@@ -238,7 +238,7 @@ impl Bench {
     /// Sends a request that must be answered at once.
     pub fn ask(&mut self, event: impl FnOnce(RequestTicket) -> GroupEvent) -> GroupResponse {
         let to = self.send(event);
-        self.answers.remove(&to).expect("the request is answered at once")
+        self.responses.remove(&to).expect("the request is answered at once")
     }
 
     /// The records from position `from` on, in a log without transactions.
@@ -277,13 +277,13 @@ impl Bench {
     }
 
     pub fn join(&mut self, JoinBuilder { version, request }: JoinBuilder) -> RequestTicket {
-        self.send(|to| GroupEvent::Join(to, JoinGroup { client: client(), version, request }))
+        self.send(|to| GroupEvent::JoinGroup(to, JoinGroup { client: client(), version, request }))
     }
 
     /// The answer to a JoinGroup.
     pub fn joined(&mut self, ticket: RequestTicket) -> JoinGroupResponse {
-        match self.answers.remove(&ticket) {
-            Some(GroupResponse::Join(response)) => response,
+        match self.responses.remove(&ticket) {
+            Some(GroupResponse::JoinGroup(response)) => response,
             other => panic!("{ticket:?} waits for its generation, and has {other:?}"),
         }
     }
@@ -294,7 +294,7 @@ impl Bench {
     }
 
     pub fn waits(&self, ticket: RequestTicket) -> bool {
-        !self.answers.contains_key(&ticket)
+        !self.responses.contains_key(&ticket)
     }
 
     pub fn sync(&mut self, who: &JoinGroupResponse, parts: &[(&str, &str)]) -> RequestTicket {
@@ -317,7 +317,7 @@ impl Bench {
 
     /// The answer to a SyncGroup.
     pub fn synced(&mut self, ticket: RequestTicket) -> SyncGroupResponse {
-        match self.answers.remove(&ticket) {
+        match self.responses.remove(&ticket) {
             Some(GroupResponse::Sync(response)) => response,
             other => panic!("{ticket:?} waits for its part, and has {other:?}"),
         }

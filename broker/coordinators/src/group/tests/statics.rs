@@ -141,7 +141,7 @@ fn a_rebalance_that_nobody_joins_waits_for_the_sessions_of_static_members() {
     let id = bench.group().members().find(|member| member.instance_id.is_none());
     let member_id = id.unwrap().id.to_string();
     let request = LeaveGroupRequest { group_id: "g".to_owned(), member_id, ..Default::default() };
-    bench.step(GroupEvent::Leave(to, LeaveGroup { version: 0, request }));
+    bench.step(GroupEvent::LeaveGroup(to, LeaveGroup { version: 0, request }));
     assert_eq!(bench.joined(newcomer).error_code, ErrorCode::UnknownMemberId);
     bench.pass(59_000);
     assert_eq!((bench.state(), bench.group().members().count()), ("PreparingRebalance", 2));

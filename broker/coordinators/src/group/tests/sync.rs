@@ -91,7 +91,7 @@ fn a_sync_that_is_asked_again_or_whose_member_leaves_is_answered_too() {
         member_id: members[1].member_id.clone(),
         ..Default::default()
     };
-    bench.step(GroupEvent::Leave(to, LeaveGroup { version: 2, request }));
+    bench.step(GroupEvent::LeaveGroup(to, LeaveGroup { version: 2, request }));
     assert_eq!(bench.synced(second).error_code, ErrorCode::UnknownMemberId);
 }
 

@@ -141,7 +141,7 @@ fn what_is_deleted_takes_its_open_transactions_along() {
     let mut bench = Bench::new();
     commit(&mut bench, 3, request(1, &[(0, 6), (1, 6)]));
     let to = bench.ticket();
-    bench.step(GroupEvent::Delete(to, DeleteGroup { group_id: "g".to_owned() }));
+    bench.step(GroupEvent::DeleteGroup(to, DeleteGroup { group_id: "g".to_owned() }));
     assert_eq!(bench.groups.bytes(), 0);
     end(&mut bench, 1, true);
     assert_eq!(bench.fetch("a", &[0], true), [(-1, ErrorCode::None)]);

@@ -273,12 +273,12 @@ impl ShareStates {
             update.start_offset = stored.start_offset;
             update.delivery_complete_count = stored.delivery_complete_count;
         }
-        self.check_room(key, stored, &mut update)?;
+        self.check_capacity(key, stored, &mut update)?;
         Ok((Some(self.update(env, key, update)), StoredState::default()))
     }
 
     /// Refuses an update that would take a share partition beyond its limit or the memory.
-    fn check_room(
+    fn check_capacity(
         &self,
         key: &ShareKey,
         stored: &StoredShareState,
@@ -291,7 +291,7 @@ impl ShareStates {
         let claim = MemoryClaim::Existing(size);
         // Each batch has two ends, and a merged batch begins at one of those.
         let most = 2 * (held + new);
-        if most <= BATCHES_MAX && self.meter.has_room(claim, growth(most)) {
+        if most <= BATCHES_MAX && self.meter.has_capacity(claim, growth(most)) {
             return Ok(());
         }
         let mut trial = stored.clone();

@@ -191,8 +191,8 @@ impl World {
         let Leader { machine, has_start, .. } = self.leader.as_mut()?;
         let next = machine.next_offset(&self.settings);
         let in_flight = machine.in_flight();
-        let has_room = in_flight.clone().count() < self.settings.partition_max_record_locks;
-        if let Some(due) = self.model.first_due().or(has_room.then_some(in_flight.end)) {
+        let has_capacity = in_flight.clone().count() < self.settings.partition_max_record_locks;
+        if let Some(due) = self.model.first_due().or(has_capacity.then_some(in_flight.end)) {
             assert!(!*has_start || next.is_some_and(|it| it <= due), "{due} waits behind {next:?}");
         }
         next.filter(|next| *next < self.log.end)

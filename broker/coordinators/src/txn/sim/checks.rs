@@ -27,7 +27,7 @@ impl World {
         });
         let waiting: Vec<RequestTicket> = waiting.chain(parked).collect();
         for to in waiting {
-            self.answer(to, ErrorCode::NotCoordinator, None);
+            self.respond(to, ErrorCode::NotCoordinator, None);
         }
         let forgotten = self.asked.iter().find(|asked| asked.stepped && !asked.answered);
         assert!(forgotten.is_none(), "a ticket is forgotten");

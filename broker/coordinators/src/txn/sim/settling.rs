@@ -418,7 +418,7 @@ impl World {
             let next = match asking {
                 Asking::Idle => case.ask(self.leaders[at].view(partition)).map(Asking::Sent),
                 Asking::Sent(question) => {
-                    Some(Asking::Answered(self.answer(partition, question), self.state_losses))
+                    Some(Asking::Answered(self.respond(partition, question), self.state_losses))
                 }
                 Asking::Answered(finding, losses) => {
                     // A deposed leader's marker is never committed.
@@ -434,7 +434,7 @@ impl World {
         }
     }
 
-    fn answer(&mut self, at: usize, question: Question) -> OpenTxnFinding {
+    fn respond(&mut self, at: usize, question: Question) -> OpenTxnFinding {
         let deposed = self.deposed.as_mut().filter(|_| self.rng.chance(1, 3));
         let questions = vec![question.clone()];
         let leader_epochs = vec![Some(self.leaders[at].epoch)];
@@ -455,7 +455,7 @@ impl World {
             Some(_) => {
                 // Its records are never committed, so it answers nothing any more.
                 self.deposed = None;
-                return OpenTxnFinding::NoAnswer;
+                return OpenTxnFinding::NoResponse;
             }
         };
         let has_lost = self.has_lost_batches || self.state_losses > 0;

@@ -260,7 +260,7 @@ impl World {
         match command {
             TxnCommand::Respond { to, response } => {
                 let (code, identity) = read(response);
-                self.answer(to, code, identity);
+                self.respond(to, code, identity);
             }
             TxnCommand::WriteMarkers(TxnMarkers {
                 transactional_id,
@@ -289,7 +289,7 @@ impl World {
         }
     }
 
-    pub(super) fn answer(&mut self, to: RequestTicket, code: ErrorCode, identity: Option<(i64, i16)>) {
+    pub(super) fn respond(&mut self, to: RequestTicket, code: ErrorCode, identity: Option<(i64, i16)>) {
         let asked = &mut self.asked[to.0 as usize];
         assert!(!asked.answered, "a ticket is answered twice: {:?}", asked.what);
         asked.answered = true;

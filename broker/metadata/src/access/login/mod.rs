@@ -82,7 +82,7 @@ pub enum LoginEvent {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoginOutcome {
     /// The whole frame to send. It is empty if the client gets nothing.
-    pub reply: Vec<u8>,
+    pub response: Vec<u8>,
     /// Whether the connection ends. The caller then reads no more, waits for
     /// [`LoginSettings::failure_delay_ms`], sends the reply and closes the connection.
     pub closes: bool,
@@ -212,7 +212,7 @@ impl ServerLogin {
                 if !is_handshake || context.now_ms < session.renewable_from_ms =>
             {
                 let event = Some(LoginEvent::SessionExpired(session.principal.clone()));
-                LoginOutcome { reply: Vec::new(), closes: true, event }
+                LoginOutcome { response: Vec::new(), closes: true, event }
             }
             _ => match prefix.zip(read(&sasl_handshake::API, frame)) {
                 Some((prefix, request)) => self.handshake(prefix, &request),
@@ -243,7 +243,7 @@ impl ServerLogin {
 
     fn handshake(&mut self, prefix: RequestPrefix, request: &SaslHandshakeRequest) -> LoginOutcome {
         let offered = &self.settings.mechanisms;
-        let reply = |error_code| {
+        let response = |error_code| {
             let mechanisms = offered.iter().map(SaslMechanism::to_string).collect();
             respond(&sasl_handshake::API, prefix, &SaslHandshakeResponse { error_code, mechanisms })
         };
@@ -252,12 +252,12 @@ impl ServerLogin {
         else {
             let requested = exchange::quoted(&request.mechanism);
             let why = format!("the mechanism {requested} is not in sasl.enabled.mechanisms");
-            return self.fail(reply(ErrorCode::UnsupportedSaslMechanism), why);
+            return self.fail(response(ErrorCode::UnsupportedSaslMechanism), why);
         };
         let are_bare = prefix.version == 0;
         let expected = ExpectedSaslMessage::First;
         self.state = LoginState::Exchanging { mechanism, are_bare, expected };
-        LoginOutcome { reply: reply(ErrorCode::None), ..LoginOutcome::default() }
+        LoginOutcome { response: response(ErrorCode::None), ..LoginOutcome::default() }
     }
 
     /// Handles one message of the mechanism. `request` is `None` if the message is bare.
@@ -269,7 +269,7 @@ impl ServerLogin {
         request: Option<RequestPrefix>,
         message: &[u8],
     ) -> LoginOutcome {
-        let reply = |auth_bytes: Vec<u8>, session_lifetime_ms| match request {
+        let encode = |auth_bytes: Vec<u8>, session_lifetime_ms| match request {
             None => framed(|out| out.extend(auth_bytes)),
             Some(prefix) => {
                 let empty = SaslAuthenticateResponse::default();
@@ -286,7 +286,7 @@ impl ServerLogin {
             }
             (_, ExpectedSaslMessage::Confirmation) => {
                 return LoginOutcome {
-                    reply: refuse(bearer::REFUSAL.into()),
+                    response: refuse(bearer::REFUSAL.into()),
                     closes: true,
                     event: None,
                 };
@@ -307,7 +307,7 @@ impl ServerLogin {
         };
         let refusal = match progress {
             Ok(SaslProgress::Challenge(bytes)) => {
-                return LoginOutcome { reply: reply(bytes, 0), ..LoginOutcome::default() };
+                return LoginOutcome { response: encode(bytes, 0), ..LoginOutcome::default() };
             }
             Ok(SaslProgress::TokenRefused(why)) => {
                 let are_bare = request.is_none();
@@ -315,15 +315,15 @@ impl ServerLogin {
                 self.state = LoginState::Exchanging { mechanism, are_bare, expected };
                 let event = Some(self.failure(format!("{mechanism}: {why}")));
                 return LoginOutcome {
-                    reply: reply(bearer::REFUSAL.into(), 0),
+                    response: encode(bearer::REFUSAL.into(), 0),
                     closes: false,
                     event,
                 };
             }
             Ok(SaslProgress::Done(identity, bytes)) => match self.begin(context, mechanism, identity) {
                 Ok((event, lifetime_ms)) => {
-                    let reply = reply(bytes, lifetime_ms);
-                    return LoginOutcome { reply, closes: false, event: Some(event) };
+                    let response = encode(bytes, lifetime_ms);
+                    return LoginOutcome { response, closes: false, event: Some(event) };
                 }
                 Err(refusal) => refusal,
             },
@@ -365,8 +365,8 @@ impl ServerLogin {
         if self.session.is_some() { LoginEvent::RenewalFailed(why) } else { LoginEvent::Failed(why) }
     }
 
-    fn fail(&self, reply: Vec<u8>, why: String) -> LoginOutcome {
-        LoginOutcome { reply, closes: true, event: Some(self.failure(why)) }
+    fn fail(&self, response: Vec<u8>, why: String) -> LoginOutcome {
+        LoginOutcome { response, closes: true, event: Some(self.failure(why)) }
     }
 }
 

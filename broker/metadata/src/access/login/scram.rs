@@ -108,7 +108,7 @@ pub(super) fn begin(
         (None, &made_up.0[..], made_up.1)
     };
     let nonce = format!("{}{:032x}", first.nonce, u128::from_be_bytes((context.random)().0));
-    let reply = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
+    let response = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
     let challenge = ScramChallenge {
         hash,
         user,
@@ -116,9 +116,9 @@ pub(super) fn begin(
         binding: STANDARD.encode(first.header),
         client_nonce: first.nonce.into(),
         nonce,
-        transcript: format!("{},{reply}", first.bare),
+        transcript: format!("{},{response}", first.bare),
     };
-    Ok((Box::new(challenge), reply.into_bytes()))
+    Ok((Box::new(challenge), response.into_bytes()))
 }
 
 /// The salt and the iterations for a user who does not exist. They look like those of the first

@@ -1,5 +1,5 @@
-//! Admission to a cluster, the survey of the other brokers' settings, and the deletions that are
-//! suspended because of that survey.
+//! Admission to a cluster, the retention check of the other brokers' settings, and the deletions that are
+//! suspended because of that retention check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use ringlog_wire::records::{
 use super::*;
 use crate::cluster::admission::{self, JoiningBroker};
 use crate::cluster::holds::{GuardedRetentionSetting, RetentionHolds};
-use crate::cluster::survey::{RetentionCheck, RetentionReports};
+use crate::cluster::retention_check::{RetentionCheck, RetentionReports};
 use crate::defaults::BrokerDefaults;
 use crate::image::{DIRECTORY_MIGRATING, RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::internal_topics::CoordinatorKind;
@@ -115,7 +115,7 @@ fn what_does_not_work_is_warned_about() {
     assert_eq!(image.acls.count(), 0);
 }
 
-/// The survey after [`PEER`] has answered with these settings.
+/// The retention check after [`PEER`] has answered with these settings.
 fn surveyed(settings: &[(&str, &str)]) -> RetentionCheck {
     let entry = |(name, value): &(&str, &str)| DescribeConfigsResourceResult {
         name: name.to_string(),
@@ -129,9 +129,9 @@ fn answered_with(configs: Vec<DescribeConfigsResourceResult>) -> RetentionCheck 
     let result =
         DescribeConfigsResult { resource_name: PEER.to_string(), configs, ..Default::default() };
     let response = DescribeConfigsResponse { results: vec![result], ..Default::default() };
-    let mut survey = RetentionCheck::new(NODE, RetentionReports::default());
-    assert!(survey.answered(PEER, 0, &response));
-    survey
+    let mut retention_check = RetentionCheck::new(NODE, RetentionReports::default());
+    assert!(retention_check.answered(PEER, 0, &response));
+    retention_check
 }
 
 /// Returns whether each kind of deletion still runs for topic `t` under `holds`: retention,
@@ -171,11 +171,11 @@ fn each_default_that_keeps_less_is_held_until_it_is_set() {
         ("min.insync.replicas", "2", "1", None),
     ] {
         assert_eq!(surveyed(&[(name, not_more)]).holds(0, &image), RetentionHolds::default(), "{name}");
-        let mut survey = surveyed(&[(name, more)]);
-        let saved = RetentionReports::parse(survey.answers().render().as_bytes());
-        assert_eq!(saved.as_ref(), Ok(survey.answers()), "{name}");
+        let mut retention_check = surveyed(&[(name, more)]);
+        let saved = RetentionReports::parse(retention_check.responses().render().as_bytes());
+        assert_eq!(saved.as_ref(), Ok(retention_check.responses()), "{name}");
 
-        let holds = survey.holds(0, &image);
+        let holds = retention_check.holds(0, &image);
         assert_eq!(running(&holds, sources), std::array::from_fn(|at| Some(at) != held), "{name}");
         let problems = holds.problems(sources);
         assert!(problems[0].starts_with(&format!("Broker 1 has {name}={more},")), "{problems:?}");
@@ -188,8 +188,8 @@ fn each_default_that_keeps_less_is_held_until_it_is_set() {
 
 #[test]
 fn the_first_synonym_with_a_value_counts() {
-    let mut survey = surveyed(&[("log.retention.hours", "336"), ("log.retention.ms", "1000")]);
-    assert_eq!(survey.holds(0, &image_of(&[])), RetentionHolds::default());
+    let mut retention_check = surveyed(&[("log.retention.hours", "336"), ("log.retention.ms", "1000")]);
+    assert_eq!(retention_check.holds(0, &image_of(&[])), RetentionHolds::default());
 }
 
 #[test]
@@ -199,14 +199,14 @@ fn a_cluster_wide_value_is_not_remembered_but_a_static_one_behind_it_is() {
     let forever = || Some("-1".to_string());
     let synonym = |source| DescribeConfigsSynonym { name: name(), value: forever(), source };
     for (synonyms, is_held) in [(vec![synonym(3)], false), (vec![synonym(3), synonym(4)], true)] {
-        let mut survey = answered_with(vec![DescribeConfigsResourceResult {
+        let mut retention_check = answered_with(vec![DescribeConfigsResourceResult {
             name: name(),
             value: forever(),
             config_source: 3,
             synonyms,
             ..Default::default()
         }]);
-        let findings = survey.holds(0, &image_of(&[])).findings;
+        let findings = retention_check.holds(0, &image_of(&[])).findings;
         assert_eq!(findings.contains_key(&GuardedRetentionSetting::RetentionTime), is_held);
     }
 }
@@ -230,12 +230,12 @@ fn brokers_take_turns_and_silent_ones_are_waited_for() {
     let fenced = |id| RegisterBrokerRecord { fenced: true, ..broker(id, &[]) }.into();
     let brokers = [broker(1, &[]).into(), broker(2, &[]).into(), fenced(3), fenced(5)];
     let image = image_of(&[&brokers[..], &replica(3, OTHER_DIRECTORY)].concat());
-    let mut survey = RetentionCheck::new(NODE, RetentionReports::default());
+    let mut retention_check = RetentionCheck::new(NODE, RetentionReports::default());
     assert_eq!(
-        [0; 3].map(|now_ms| survey.choose(now_ms, &image).map(|it| it.id)),
+        [0; 3].map(|now_ms| retention_check.choose(now_ms, &image).map(|it| it.id)),
         [1, 2, 1].map(Some)
     );
-    assert_eq!(survey.holds(0, &image), RetentionHolds::before_survey());
+    assert_eq!(retention_check.holds(0, &image), RetentionHolds::before_check());
 
     let refusal = DescribeConfigsResult {
         resource_name: "2".into(),
@@ -243,8 +243,8 @@ fn brokers_take_turns_and_silent_ones_are_waited_for() {
         ..Default::default()
     };
     let response = DescribeConfigsResponse { results: vec![refusal], ..Default::default() };
-    assert!(!survey.answered(2, 0, &response));
-    let holds = survey.holds(30_000, &image);
+    assert!(!retention_check.answered(2, 0, &response));
+    let holds = retention_check.holds(30_000, &image);
     assert_eq!(holds.overdue, [1, 2, 3], "broker 5 has no replicas");
     let sources = ConfigSources { image: &image, statics: &BTreeMap::new(), node_id: NODE };
     assert_eq!((running(&holds, sources), holds.problems(sources).len()), ([false; 5], 3));

@@ -82,14 +82,14 @@ impl Journal {
         let SegmentExtent { file, base_offset, end_offset, .. } = *extent;
         let mut left = extent.positions.clone();
         while !left.is_empty() && !self.policy.has_setback() {
-            let room = FRAME_BYTES_MAX.saturating_sub(self.frame.size() + ENTRY_HEADER_BYTES);
-            if room == 0 {
+            let available = FRAME_BYTES_MAX.saturating_sub(self.frame.size() + ENTRY_HEADER_BYTES);
+            if available == 0 {
                 self.end_frame(cx);
                 continue;
             }
             let replica = cx.logs.get(log_key).expect("no log leaves while a group is built");
             let slice = replica.partition.log.slice_at(file, left.start);
-            let bytes = &slice[..slice.len().min(room).min((left.end - left.start) as usize)];
+            let bytes = &slice[..slice.len().min(available).min((left.end - left.start) as usize)];
             let topic = replica.topic_partition.topic;
             let partition = replica.topic_partition.index;
             let position = left.start as u32;
@@ -122,7 +122,7 @@ impl Journal {
                 }
             }
             WriteMode::Submitted => {
-                cx.make_room(bytes.len());
+                cx.reclaim_memory(bytes.len());
                 let chunk = piece_sizes(bytes.len()).next().and_then(|it| cx.core.pool().take(it));
                 let Some(mut chunk) = chunk else { return self.policy.frame_lacks_memory() };
                 chunk.append(bytes);

@@ -25,7 +25,7 @@ impl DiskReader {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let found = match replica.partition.log.offset_for_timestamp(target, from, upto) {
-            TimePlan::Found(answer) => Some((answer.offset, answer.timestamp, answer.leader_epoch)),
+            TimePlan::Found(response) => Some((response.offset, response.timestamp, response.leader_epoch)),
             TimePlan::NotFound => None,
             TimePlan::Open(batch) => return self.search_batch(cx, read, batch),
             TimePlan::Disk(plan) => {
@@ -55,8 +55,8 @@ impl DiskReader {
         };
         let log = &replica.partition.log;
         match log.finish_offset_for_timestamp(plan, target, from, upto, raw) {
-            Ok(TimestampLookupStep::Found(answer)) => {
-                let found = Some((answer.offset, answer.timestamp, answer.leader_epoch));
+            Ok(TimestampLookupStep::Found(response)) => {
+                let found = Some((response.offset, response.timestamp, response.leader_epoch));
                 cx.emit(ShardEvent::SearchDone { request, at, found });
             }
             Ok(TimestampLookupStep::Open(batch)) => self.search_batch(cx, read, batch),
@@ -104,9 +104,9 @@ impl DiskReader {
         self.searches_running -= 1;
         let ReadFor::Offsets { request, at, target, upto, .. } = read.purpose else { return };
         match found {
-            Ok(Ok(answer)) => {
-                let found = (answer.offset, answer.timestamp, answer.leader_epoch);
-                let found = Some(found).filter(|_| answer.offset < upto);
+            Ok(Ok(response)) => {
+                let found = (response.offset, response.timestamp, response.leader_epoch);
+                let found = Some(found).filter(|_| response.offset < upto);
                 cx.emit(ShardEvent::SearchDone { request, at, found });
             }
             Ok(Err(from)) => {

@@ -68,16 +68,16 @@ impl PendingFetches {
                 let is_allowed = self.sessions.is_of(id, subject.as_ref());
                 let session = if is_allowed { self.give_up_session(cx, id) } else { None };
                 if let Some(request) = request {
-                    let answer = FetchSessionHandover::Answer { request, session };
-                    cx.post(from, BusMessage::Handover(Box::new(answer)));
+                    let response = FetchSessionHandover::Response { request, session };
+                    cx.post(from, BusMessage::Handover(Box::new(response)));
                 }
             }
-            FetchSessionHandover::Answer { request, session: Some(session) } => {
+            FetchSessionHandover::Response { request, session: Some(session) } => {
                 self.count_sessions(cx);
                 self.sessions.adopt(cx.core.steady_ms(), *session);
                 self.unpark(cx, request);
             }
-            FetchSessionHandover::Answer { request, session: None } => {
+            FetchSessionHandover::Response { request, session: None } => {
                 if self.parked.part_done(request) {
                     self.unpark(cx, request);
                 }

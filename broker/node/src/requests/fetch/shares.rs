@@ -59,7 +59,7 @@ impl PendingFetches {
     }
 
     /// Hands the result of fetch `key` to its share partition.
-    pub(super) fn answer_share(
+    pub(super) fn respond_to_share(
         &mut self,
         cx: &mut Context<'_>,
         key: FetchKey,

@@ -171,19 +171,19 @@ impl PendingProduces {
         &mut self,
         cx: &mut Context<'_>,
         key: VerificationKey,
-        answer: Result<CoordinatorResponse, ErrorCode>,
+        response: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let Some(pending) = self.verifications.remove(key) else { return };
-        let answers = match answer.map(txn::VerifyPartitions::response) {
+        let responses = match response.map(txn::VerifyPartitions::response) {
             Ok(codes) => codes.into_iter().map(|(_, _, code)| code).collect(),
             Err(code) => vec![code; pending.asked.len()],
         };
-        assert!(answers.len() == pending.asked.len(), "a code for each partition");
+        assert!(responses.len() == pending.asked.len(), "a code for each partition");
         for (batch, owner) in pending.waiting {
             self.queues.backlog.remove(&batch.topic_partition.topic, batch.memory.bytes());
             self.queues.unverified_bytes -= batch.memory.bytes();
             let location = pending.asked.binary_search(&batch.topic_partition);
-            let mut code = answers[location.expect("the partition was asked about")];
+            let mut code = responses[location.expect("the partition was asked about")];
             let (producer_id, epoch) = batch.producer;
             if code.is_none() && cx.must_settle_first(batch.log_key, producer_id, epoch) {
                 code = ErrorCode::ConcurrentTransactions;
@@ -235,7 +235,7 @@ impl PendingProduces {
         match on_behalf {
             ProduceFor::Request(request, _) => {
                 let result = ProducedPartition::failed(entry, error, Some(Box::new(refusal)));
-                self.answer(cx, shard, request, result);
+                self.respond(cx, shard, request, result);
             }
             ProduceFor::AcksZero(conn) if is_here => fail_unacked(cx, conn, error),
             ProduceFor::AcksZero(conn) => cx.post(shard, BusMessage::UnackedFailed { conn, error }),

@@ -164,7 +164,7 @@ fn false_claims_of_a_replica_acknowledge_nothing() {
     assert_eq!(leader.high_watermark(), 0);
 }
 
-fn answer(error_code: ErrorCode) -> AlterPartitionResponse {
+fn respond(error_code: ErrorCode) -> AlterPartitionResponse {
     let partitions = vec![PartitionResult { error_code, ..Default::default() }];
     AlterPartitionResponse {
         topics: vec![TopicResult { topic_id: OF.topic, partitions }],
@@ -177,16 +177,16 @@ fn a_proposal_is_repeated_until_it_is_decided() {
     let change = Leading::new(&[1]).fetch(2, 10).unwrap();
     let mut changes = IsrChanges::default();
     changes.propose(OF, change.clone());
-    assert_eq!(changes.answered(&answer(ErrorCode::IneligibleReplica)), [], "of an earlier one");
+    assert_eq!(changes.answered(&respond(ErrorCode::IneligibleReplica)), [], "of an earlier one");
     assert_eq!(changes.request(2, 1, 7).topics[0].partitions[0].new_isr, [1, 2]);
-    assert_eq!(changes.answered(&answer(ErrorCode::NotController)), []);
+    assert_eq!(changes.answered(&respond(ErrorCode::NotController)), []);
     assert!(changes.has_unanswered());
     let request = changes.request(3, 1, 7);
     assert_eq!(request.topics[0].partitions[0].new_isr_with_epochs[1].broker_epoch, BROKER_EPOCH);
-    assert_eq!(changes.answered(&answer(ErrorCode::IneligibleReplica)), [(OF, change.clone())]);
+    assert_eq!(changes.answered(&respond(ErrorCode::IneligibleReplica)), [(OF, change.clone())]);
     changes.propose(OF, change);
     changes.request(3, 1, 7);
-    assert_eq!(changes.answered(&answer(ErrorCode::InvalidUpdateVersion)), [], "perhaps taken");
+    assert_eq!(changes.answered(&respond(ErrorCode::InvalidUpdateVersion)), [], "perhaps taken");
     assert!(changes.is_empty());
 }
 

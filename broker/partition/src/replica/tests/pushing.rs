@@ -57,9 +57,9 @@ impl Leading {
         let replica =
             Ok((crate::slab::LogKey::from_u64(1), &mut self.benches[index as usize].partition));
         let entry = ReportEntry { stream: of(index).stream(1), action };
-        let answer = self.pusher.apply(self.now_ms, LINK, entry, replica, None);
+        let response = self.pusher.apply(self.now_ms, LINK, entry, replica, None);
         self.pusher.partition_changed(of(index));
-        answer
+        response
     }
 
     fn confirm(&mut self, index: i32, offset: i64) -> Option<LeaderPush> {

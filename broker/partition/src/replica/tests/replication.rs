@@ -100,7 +100,7 @@ impl Cluster {
         self.nodes.each_ref().map(|node| node.partition.high_watermark())
     }
 
-    fn answers(&mut self) -> Vec<ErrorCode> {
+    fn responses(&mut self) -> Vec<ErrorCode> {
         self.out.acknowledged.drain(..).map(|(_, code)| code).collect()
     }
 
@@ -153,10 +153,10 @@ fn acks_all_waits_until_every_in_sync_replica_has_written() {
     cluster.catch_up(&[1]);
     cluster.fetch(2);
     assert_eq!(cluster.nodes[2].partition.next_fetch(), None, "it could still lose the record");
-    assert_eq!((cluster.answers(), cluster.high_watermarks()), (vec![], [0, 0, 0]));
+    assert_eq!((cluster.responses(), cluster.high_watermarks()), (vec![], [0, 0, 0]));
     cluster.write(2);
     cluster.fetch(2);
-    assert_eq!(cluster.answers(), [ErrorCode::None]);
+    assert_eq!(cluster.responses(), [ErrorCode::None]);
     assert_eq!(cluster.converge(), [0]);
 }
 
@@ -164,7 +164,7 @@ fn acks_all_waits_until_every_in_sync_replica_has_written() {
 fn acks_1_is_answered_before_consumers_see_the_record() {
     let mut cluster = Cluster::new();
     cluster.produce(Acks::Leader);
-    assert_eq!(cluster.answers(), [ErrorCode::None]);
+    assert_eq!(cluster.responses(), [ErrorCode::None]);
     let read = cluster.nodes[0].partition.read(0, IsolationLevel::Uncommitted, 1000, true);
     assert!(matches!(read, Ok(ReadPlan::Empty)));
 }
@@ -175,7 +175,7 @@ fn a_smaller_isr_raises_the_high_watermark_and_a_larger_one_does_not_lower_it() 
     cluster.produce(Acks::All);
     cluster.catch_up(&[1]);
     cluster.set_isr(&[0, 1]);
-    assert_eq!(cluster.answers(), [ErrorCode::None]);
+    assert_eq!(cluster.responses(), [ErrorCode::None]);
     cluster.set_isr(&[0, 1, 2]);
     assert_eq!(cluster.high_watermarks()[0], 1);
 }
@@ -186,9 +186,9 @@ fn offsets_reported_in_an_earlier_epoch_do_not_count() {
     cluster.produce(Acks::All);
     cluster.catch_up(&[1]);
     cluster.elect(0, &[0, 1]);
-    assert_eq!(cluster.answers(), []);
+    assert_eq!(cluster.responses(), []);
     cluster.fetch(1);
-    assert_eq!(cluster.answers(), [ErrorCode::None]);
+    assert_eq!(cluster.responses(), [ErrorCode::None]);
 }
 
 #[test]
@@ -198,14 +198,14 @@ fn a_deposed_leader_refuses_clients_and_drops_what_only_it_had() {
     cluster.catch_up(&ALL);
     cluster.produce(Acks::All);
     cluster.elect(1, &[0, 1]);
-    assert_eq!(cluster.answers(), [NOT_LEADER]);
+    assert_eq!(cluster.responses(), [NOT_LEADER]);
     let deposed = &mut cluster.nodes[0];
     assert_eq!(deposed.append(0, 1), Err(NOT_LEADER));
     assert_eq!(deposed.partition.check_epoch(-1), Err(NOT_LEADER));
     assert_eq!(deposed.partition.delete_records(1, &mut cluster.out), Err(NOT_LEADER));
     cluster.produce(Acks::All);
     cluster.fetch(0);
-    assert_eq!(cluster.answers(), [], "the offset of a diverged log acknowledges nothing");
+    assert_eq!(cluster.responses(), [], "the offset of a diverged log acknowledges nothing");
     assert_eq!(cluster.converge(), [0, 2]);
 }
 
@@ -278,7 +278,7 @@ fn bad_fetches_acknowledge_nothing() {
     let future_epoch = FetchPosition { last_epoch: 2, ..good };
     assert_eq!(error(1, future_epoch), Some(ErrorCode::OffsetOutOfRange));
     cluster.write(0);
-    assert_eq!(cluster.answers(), []);
+    assert_eq!(cluster.responses(), []);
 }
 
 #[test]
@@ -345,7 +345,7 @@ fn a_shrunken_isr_releases_markers_and_the_consumers_of_a_follower() {
     cluster.nodes[2].partition.watch_session(consumer);
     cluster.set_isr(&[0, 1]);
     assert_eq!(cluster.out.moved, [consumer]);
-    assert_eq!(cluster.answers(), []);
+    assert_eq!(cluster.responses(), []);
     cluster.set_isr(&[0]);
-    assert_eq!(cluster.answers(), [ErrorCode::NotEnoughReplicasAfterAppend]);
+    assert_eq!(cluster.responses(), [ErrorCode::NotEnoughReplicasAfterAppend]);
 }

@@ -129,8 +129,8 @@ impl Tiered {
     fn run(&mut self, bucket: &mut Bucket) {
         for _ in 0..30 {
             self.now_ms += 1000;
-            let mut answers = VecDeque::from([None]);
-            while let Some(answer) = answers.pop_front() {
+            let mut responses = VecDeque::from([None]);
+            while let Some(response) = responses.pop_front() {
                 let context = TierContext {
                     now_ms: self.now_ms,
                     wall_ms: 1000,
@@ -141,15 +141,15 @@ impl Tiered {
                     random: bucket.requests,
                 };
                 let Bench { partition, disk, .. } = &mut self.bench;
-                let mut requests = partition.run_tier(&context, answer, &mut PartitionProgress::default());
+                let mut requests = partition.run_tier(&context, response, &mut PartitionProgress::default());
                 let tier = partition.tier.as_mut().unwrap();
                 while let Some((ticket, mut upload)) = tier.take_upload() {
                     let piece = upload.step(disk, 2500);
                     let puts = tier.stepped(&context, ticket, upload, piece);
                     requests.extend(puts.into_iter().map(|put| (ticket, put)));
                 }
-                answers
-                    .extend(requests.into_iter().map(|(it, ask)| Some((it, bucket.answer(ask)))));
+                responses
+                    .extend(requests.into_iter().map(|(it, ask)| Some((it, bucket.respond(ask)))));
             }
             self.settle();
         }

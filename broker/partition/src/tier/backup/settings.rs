@@ -243,7 +243,7 @@ mod tests {
         let offsets = "offsets.retention.minutes=99999";
         for (old, setting) in [
             (cluster(""), "log.retention.hours=168"),
-            (backup("", "", &RetentionHolds::before_survey()), "log.retention.hours=168"),
+            (backup("", "", &RetentionHolds::before_check()), "log.retention.hours=168"),
             (backup("", offsets, &RetentionHolds::default()), offsets),
         ] {
             assert!(

@@ -11,7 +11,7 @@ struct Bucket {
 }
 
 impl Bucket {
-    fn answer(&mut self, request: BucketRequest) -> BucketResult {
+    fn respond(&mut self, request: BucketRequest) -> BucketResult {
         let version = ObjectVersion(self.puts.to_string());
         match request {
             BucketRequest::Get { .. } => {
@@ -33,7 +33,7 @@ impl Bucket {
     /// Runs a round up to its put, if it has one.
     fn prepare(&mut self, writer: &mut BackupWriter, own: BackupHeader, body: &str) -> Option<BucketRequest> {
         let BackupAction::Ask(get) = writer.begin(0, INTERVAL_MS, own) else { panic!("it reads first") };
-        let BackupAction::Encode(draft) = writer.answered(0, self.answer(get)) else { return None };
+        let BackupAction::Encode(draft) = writer.answered(0, self.respond(get)) else { return None };
         let BackupAction::Ask(put) = writer.sealed(draft.seal(body.into())) else { return None };
         Some(put)
     }
@@ -41,7 +41,7 @@ impl Bucket {
     /// Runs a round, and returns the body that the bucket has afterwards.
     fn round(&mut self, writer: &mut BackupWriter, own: BackupHeader, body: &str) -> String {
         if let Some(put) = self.prepare(writer, own, body) {
-            writer.answered(0, self.answer(put));
+            writer.answered(0, self.respond(put));
         }
         String::from_utf8(Backup::decode(self.object.as_ref().unwrap()).unwrap().body).unwrap()
     }
@@ -79,7 +79,7 @@ fn a_late_put_has_no_effect_even_if_the_successor_has_the_same_state() {
     bucket.round(&mut deposed, head(1, 0, 1), "committed");
     let late = bucket.prepare(&mut deposed, head(1, 0, 2), "never replicated").unwrap();
     bucket.round(&mut writer(), head(1, 1, 1), "committed");
-    assert_eq!(bucket.answer(late), Err(BucketError::ConditionFailed));
+    assert_eq!(bucket.respond(late), Err(BucketError::ConditionFailed));
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_backup_that_is_too_large_is_reported_until_one_fits() {
     let mut bucket = Bucket::default();
     let mut writer = writer();
     let BackupAction::Ask(get) = writer.begin(0, INTERVAL_MS, head(1, 0, 1)) else { panic!("it reads") };
-    assert!(matches!(writer.answered(0, bucket.answer(get)), BackupAction::Encode(_)));
+    assert!(matches!(writer.answered(0, bucket.respond(get)), BackupAction::Encode(_)));
     assert!(matches!(writer.too_large(0), BackupAction::Done));
     assert!(writer.report(0).is_some_and(|it| it.contains("more than 64 MiB")));
     assert_eq!(bucket.round(&mut writer, head(1, 0, 2), "small"), "small");

@@ -178,8 +178,8 @@ impl BackupWriter {
     }
 
     /// Takes the answer to a [`BackupAction::Ask`].
-    pub fn answered(&mut self, now_ms: i64, answer: BucketResult) -> BackupAction {
-        match (std::mem::replace(&mut self.phase, BackupPhase::Idle), answer) {
+    pub fn answered(&mut self, now_ms: i64, response: BucketResult) -> BackupAction {
+        match (std::mem::replace(&mut self.phase, BackupPhase::Idle), response) {
             (BackupPhase::Reading(own), Ok(BucketResponse::Object(bytes, version))) => {
                 match BackupHeader::split(&bytes) {
                     Some((found, _)) => self.compare(now_ms, own, found, version),

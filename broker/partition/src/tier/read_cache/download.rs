@@ -114,10 +114,10 @@ impl RemoteDownload {
     /// [`RemoteDownload::manifest_request`].
     pub fn verify<S: AsRef<[u8]>>(
         &mut self,
-        answer: BucketResult,
+        response: BucketResult,
         keep: impl FnOnce(&[u8]) -> Vec<S>,
     ) -> Result<DownloadedContent<S>, DownloadFault> {
-        let BucketResponse::Object(bytes, _) = answer.map_err(DownloadFault::Unavailable)? else {
+        let BucketResponse::Object(bytes, _) = response.map_err(DownloadFault::Unavailable)? else {
             return Err(DownloadFault::Damaged);
         };
         let Some((chunk, aborted)) = &mut self.chunk else {
@@ -146,8 +146,8 @@ impl RemoteDownload {
     }
 
     /// Why the object is missing, according to the answer to [`RemoteDownload::manifest_request`].
-    pub fn explain(&self, answer: BucketResult) -> DownloadFault {
-        let manifest = match object_in(answer) {
+    pub fn explain(&self, response: BucketResult) -> DownloadFault {
+        let manifest = match object_in(response) {
             Ok(found) => found.and_then(|(bytes, _)| manifest::decode::<Manifest>(&bytes)),
             Err(error) => return DownloadFault::Unavailable(error),
         };

@@ -228,7 +228,7 @@ impl<S> CacheEntries<S> {
         None
     }
 
-    pub fn make_room(&mut self, now_ms: i64) -> Option<usize> {
+    pub fn reclaim_memory(&mut self, now_ms: i64) -> Option<usize> {
         let (_, bytes) = self.first_queued()?;
         let fits = |used: usize, more: usize, most| used == 0 || more == 0 || used + more <= most;
         if self.requests == REQUESTS_MAX
@@ -297,12 +297,12 @@ impl<S> CacheEntries<S> {
     }
 
     pub fn expire(&mut self, now_ms: i64) -> Vec<TopicPartition> {
-        let has_room = self.all.len() < ENTRIES_MAX / 2;
+        let has_capacity = self.all.len() < ENTRIES_MAX / 2;
         let is_over = |(id, entry): &(&ItemId, &CacheEntry<S>)| match entry.state {
             CacheEntryState::Loading => false,
             CacheEntryState::Failed(_) => entry.kept_until_ms <= now_ms,
             CacheEntryState::Queued(_) if !self.is_urgent(**id) => entry.kept_until_ms <= now_ms,
-            CacheEntryState::Index(_) | CacheEntryState::Chunk(_) if entry.is_awaited && has_room => {
+            CacheEntryState::Index(_) | CacheEntryState::Chunk(_) if entry.is_awaited && has_capacity => {
                 entry.used_ms + AWAITED_MS_MAX <= now_ms
             }
             _ => entry.used_ms + UNUSED_MS_MAX <= now_ms,

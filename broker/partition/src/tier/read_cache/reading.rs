@@ -110,11 +110,11 @@ impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
 
     /// Makes room for the most urgent download, and returns the bytes of its chunk. Returns `None`
     /// if no download may begin now.
-    pub fn make_room(&mut self, now_ms: i64) -> Option<usize> {
-        self.entries.make_room(now_ms)
+    pub fn reclaim_memory(&mut self, now_ms: i64) -> Option<usize> {
+        self.entries.reclaim_memory(now_ms)
     }
 
-    /// Begins the download for which [`RemoteReadCache::make_room`] has just made room. The caller
+    /// Begins the download for which [`RemoteReadCache::reclaim_memory`] has just made room. The caller
     /// must pass its result to [`RemoteReadCache::ended`].
     pub fn begin_download(&mut self) -> Box<RemoteDownload> {
         self.entries.begin_download()

@@ -102,7 +102,7 @@ impl World {
         self.objects.insert(self.keys.manifest(), manifest::encode(&self.manifest));
     }
 
-    fn answer(&self, request: BucketRequest) -> BucketResult {
+    fn respond(&self, request: BucketRequest) -> BucketResult {
         let BucketRequest::Get { key, range } = request else { panic!("a reader only gets") };
         if self.is_down {
             return Err(BucketError::Failed("down".into()));
@@ -114,17 +114,17 @@ impl World {
 
     /// Begins all downloads that may begin, and then ends them. Returns how many there were.
     fn round_trip(&mut self) -> usize {
-        let begin = || self.cache.make_room(self.now_ms).map(|_| self.cache.begin_download());
+        let begin = || self.cache.reclaim_memory(self.now_ms).map(|_| self.cache.begin_download());
         let downloads: Vec<_> = std::iter::from_fn(begin).collect();
         let count = downloads.len();
         for mut download in downloads {
             // Headers and batches span these pieces.
             let keep = |bytes: &[u8]| bytes.chunks(50).map(<[u8]>::to_vec).collect();
-            let result = match self.answer(download.request()) {
+            let result = match self.respond(download.request()) {
                 Err(BucketError::NotFound) => {
-                    Err(download.explain(self.answer(download.manifest_request())))
+                    Err(download.explain(self.respond(download.manifest_request())))
                 }
-                answer => download.verify(answer, keep),
+                response => download.verify(response, keep),
             };
             self.downloaded.extend(download.id.chunk);
             self.cache.ended(self.now_ms, &download, result);

@@ -32,10 +32,10 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
     pub(super) fn continue_follower(
         &mut self,
         task: TierTask,
-        answer: BucketResult,
+        response: BucketResult,
     ) -> Result<(), TierProblem> {
         match task {
-            TierTask::ReadManifest(reader) => match self.read_on(reader, answer)? {
+            TierTask::ReadManifest(reader) => match self.read_on(reader, response)? {
                 ManifestRead::More => return Ok(()),
                 ManifestRead::Missing if self.log.starts_remotely() => return Err(TierProblem::NoManifest),
                 ManifestRead::Missing => self.tier.problem = None,
@@ -43,7 +43,7 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
             },
             TierTask::ReadProducers => {
                 // Without the producers, this replica could not recognise duplicates as a leader.
-                let found = self.tier.manifest.clone().zip(producers_in(answer)?);
+                let found = self.tier.manifest.clone().zip(producers_in(response)?);
                 if let Some((manifest, producers)) = found.filter(|(it, _)| self.may_skip(it)) {
                     self.resume_after(&manifest, Some(producers));
                 }

@@ -48,9 +48,9 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
     }
 
     /// Takes the answer to a request of a check. A failure stops no upload.
-    pub(super) fn check_answered(&mut self, ticket: TierRequestTicket, answer: BucketResult) {
+    pub(super) fn check_answered(&mut self, ticket: TierRequestTicket, response: BucketResult) {
         if let Some(check) = self.tier.checks.in_flight.take_if(|it| it.ticket == ticket)
-            && let Err(problem) = self.continue_check(check, answer)
+            && let Err(problem) = self.continue_check(check, response)
         {
             let checks = &mut self.tier.checks;
             let now_ms = self.context.now_ms;
@@ -63,17 +63,17 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         }
     }
 
-    fn continue_check(&mut self, check: RemoteSegmentCheck, answer: BucketResult) -> Result<(), TierProblem> {
+    fn continue_check(&mut self, check: RemoteSegmentCheck, response: BucketResult) -> Result<(), TierProblem> {
         let keys = &self.tier.keys;
         let name = &check.segment.name;
         let prefix = keys.folder(name);
         let Some(parts) = check.parts else {
-            let index = self.index_in(&check.segment, answer)?;
+            let index = self.index_in(&check.segment, response)?;
             let parts = Some(index.chunks.last().map_or(0, |last| last.part.saturating_add(1)));
             self.ask_for_check(RemoteSegmentCheck { parts, ..check }, BucketRequest::List { prefix });
             return Ok(());
         };
-        let BucketResponse::Names(entries) = answer? else { unreachable!("a listing gives names") };
+        let BucketResponse::Names(entries) = response? else { unreachable!("a listing gives names") };
         let listed = BTreeSet::from_iter(entries.iter().map(|entry| format!("{prefix}{entry}")));
         let mut needed = (0..parts).map(|number| keys.part(name, number));
         if let Some(key) = needed.find(|key| !listed.contains(key)) {

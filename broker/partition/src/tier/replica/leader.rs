@@ -105,10 +105,10 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
     pub(super) fn continue_leader(
         &mut self,
         task: TierTask,
-        answer: BucketResult,
+        response: BucketResult,
     ) -> Result<(), TierProblem> {
-        match (task, answer) {
-            (TierTask::ReadManifest(reader), answer) => match self.read_on(reader, answer)? {
+        match (task, response) {
+            (TierTask::ReadManifest(reader), response) => match self.read_on(reader, response)? {
                 ManifestRead::More => {}
                 ManifestRead::Missing if self.log.starts_remotely() => return Err(TierProblem::NoManifest),
                 ManifestRead::Missing => {
@@ -151,9 +151,9 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
                     self.tier.task = TierTask::Upload(uploading);
                 }
             }
-            (TierTask::ReadProducers, answer) => {
+            (TierTask::ReadProducers, response) => {
                 // A partition without its producers is better than one that stays offline.
-                let producers = producers_in(answer)?;
+                let producers = producers_in(response)?;
                 let manifest = self.tier.manifest.clone();
                 if let Some(manifest) = manifest
                     && self.is_reconciling()
@@ -163,7 +163,7 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
                     self.tier.claim = None;
                 }
             }
-            (TierTask::ReadIndex, answer) => self.read_outcomes(answer)?,
+            (TierTask::ReadIndex, response) => self.read_outcomes(response)?,
             (_, Err(error)) => return Err(error.into()),
             (task, Ok(_)) => unreachable!("the bucket's response does not fit {task:?}"),
         }
@@ -248,12 +248,12 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         }
     }
 
-    fn read_outcomes(&mut self, answer: BucketResult) -> Result<(), TierProblem> {
+    fn read_outcomes(&mut self, response: BucketResult) -> Result<(), TierProblem> {
         let manifest = self.tier.manifest.clone().filter(|_| self.is_reconciling());
         let Some(last) = manifest.as_ref().and_then(|it| it.segments().next_back()) else {
             return Ok(());
         };
-        let index = self.index_in(last, answer)?;
+        let index = self.index_in(last, response)?;
         let producers = self.log.producers();
         let lost = producers.open_transactions().filter(|(first, _)| *first < last.end_offset);
         let markers = lost.filter_map(|(first_offset, producer_id)| {

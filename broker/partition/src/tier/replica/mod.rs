@@ -41,15 +41,15 @@ impl TieringState {
         log: &mut Log<M>,
         high_watermark: i64,
         ticket: TierRequestTicket,
-        answer: BucketResult,
+        response: BucketResult,
         out: &mut Vec<TierCommand>,
     ) {
         let leads = self.role.leads;
         let mut replica = TieringReplica { tier: self, context, log, high_watermark, out };
         match ticket.purpose {
-            TierRequestPurpose::Deletion => self.deleted(context, answer),
+            TierRequestPurpose::Deletion => self.deleted(context, response),
             TierRequestPurpose::Check => {
-                replica.check_answered(ticket, answer);
+                replica.check_answered(ticket, response);
                 // A leader frees its disk in each poll.
                 if !leads && replica.tier.problem.is_none() {
                     replica.free_as_follower();
@@ -59,9 +59,9 @@ impl TieringState {
             TierRequestPurpose::Task => {
                 let task = std::mem::replace(&mut replica.tier.task, TierTask::None);
                 let result = if leads {
-                    replica.continue_leader(task, answer)
+                    replica.continue_leader(task, response)
                 } else {
-                    replica.continue_follower(task, answer)
+                    replica.continue_follower(task, response)
                 };
                 if let Err(problem) = result {
                     self.fail(context, problem);

@@ -351,9 +351,9 @@ impl TieringState {
         self.deletions.problem = self.role.leads.then(|| error.into());
     }
 
-    pub(super) fn deleted(&mut self, context: &TierContext, answer: BucketResult) {
+    pub(super) fn deleted(&mut self, context: &TierContext, response: BucketResult) {
         self.deletions.is_in_flight = false;
-        match answer {
+        match response {
             Ok(_) => self.deletions.problem = None,
             Err(error) => self.postpone_deletions(context, error),
         }
@@ -471,9 +471,9 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
     pub fn read_on(
         &mut self,
         mut reader: ManifestReader,
-        answer: BucketResult,
+        response: BucketResult,
     ) -> Result<ManifestRead, TierProblem> {
-        let read = reader.answered(answer)?;
+        let read = reader.answered(response)?;
         match &read {
             ManifestRead::More => {
                 let request = reader.request();
@@ -504,10 +504,10 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
     pub fn index_in(
         &self,
         segment: &RemoteSegment,
-        answer: BucketResult,
+        response: BucketResult,
     ) -> Result<RemoteIndex, TierProblem> {
         let offsets = segment.base_offset..segment.end_offset;
-        let index = object_in(answer)?.and_then(|(bytes, _)| RemoteIndex::decode(offsets, &bytes));
+        let index = object_in(response)?.and_then(|(bytes, _)| RemoteIndex::decode(offsets, &bytes));
         index.ok_or_else(|| TierProblem::Unreadable(self.tier.keys.index(&segment.name)))
     }
 
@@ -541,8 +541,8 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
     }
 }
 
-/// The producer snapshot in `answer`, or `None` if the object is missing or damaged.
-pub(super) fn producers_in(answer: BucketResult) -> Result<Option<Vec<u8>>, TierProblem> {
-    let bytes = object_in(answer)?.map(|(bytes, _)| bytes);
+/// The producer snapshot in `response`, or `None` if the object is missing or damaged.
+pub(super) fn producers_in(response: BucketResult) -> Result<Option<Vec<u8>>, TierProblem> {
+    let bytes = object_in(response)?.map(|(bytes, _)| bytes);
     Ok(bytes.filter(|bytes| ProducerTable::decode_snapshot(bytes, 1).is_ok()))
 }

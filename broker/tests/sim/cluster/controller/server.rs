@@ -109,7 +109,7 @@ impl Voter {
             while let Some(end) = frame::frame_size(&input, frame::FRAME_BYTES_MAX).unwrap()
                 && end <= input.len()
             {
-                stream.send(self.answer(self.parse(&input[frame::SIZE_BYTES..end])).await);
+                stream.send(self.respond(self.parse(&input[frame::SIZE_BYTES..end])).await);
                 input.drain(..end);
             }
         }
@@ -129,7 +129,7 @@ impl Voter {
         Request { api, header, body }
     }
 
-    async fn answer(&self, request: Request<'_>) -> Vec<u8> {
+    async fn respond(&self, request: Request<'_>) -> Vec<u8> {
         let controller = &self.cluster.controller;
         match request.api.name {
             "ApiVersions" => {
@@ -205,7 +205,7 @@ impl Voter {
     fn decide(&self, controller: &mut Controller, request: &Request<'_>) -> Vec<u8> {
         let is_active = controller.quorum.leader() == self.id;
         // The active controller replies with its decision. The others reply with NOT_CONTROLLER.
-        macro_rules! reply {
+        macro_rules! encoded {
             ($decision:expr) => {{
                 let result = if is_active { $decision } else { Err(ErrorCode::NotController) };
                 let error_code = *result.as_ref().err().unwrap_or(&ErrorCode::None);
@@ -215,12 +215,12 @@ impl Voter {
             }};
         }
         match request.api.name {
-            "BrokerRegistration" => reply!(controller.register(request.read())),
-            "BrokerHeartbeat" => reply!(controller.heartbeat(request.read())),
-            "AlterPartition" => reply!(controller.alter_partition(request.read())),
-            "AllocateProducerIds" => reply!(controller.allocate_producer_ids(request.read())),
-            "AssignReplicasToDirs" => reply!(controller.assign_directories(request.read())),
-            "Envelope" => reply!(Ok(self.open_envelope(controller, request.read()))),
+            "BrokerRegistration" => encoded!(controller.register(request.read())),
+            "BrokerHeartbeat" => encoded!(controller.heartbeat(request.read())),
+            "AlterPartition" => encoded!(controller.alter_partition(request.read())),
+            "AllocateProducerIds" => encoded!(controller.allocate_producer_ids(request.read())),
+            "AssignReplicasToDirs" => encoded!(controller.assign_directories(request.read())),
+            "Envelope" => encoded!(Ok(self.open_envelope(controller, request.read()))),
             "CreateTopics" => request.respond(controller.create_topics(request.read(), is_active)),
             "CreatePartitions" => request.respond(controller.create_partitions(request.read())),
             "DeleteTopics" => request.respond(controller.delete_topics(request.read())),

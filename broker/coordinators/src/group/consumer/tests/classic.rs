@@ -56,13 +56,13 @@ impl Fixture {
         request: &JoinGroupRequest,
     ) -> Result<(JoinGroupResponse, Option<DowngradedGroup>), GroupError> {
         let mut refused = Ok(());
-        let answer = self.step(|group, at, ids| {
+        let response = self.step(|group, at, ids| {
             group.classic_join(at, &client(), 9, request, ids).unwrap_or_else(|refusal| {
                 refused = Err(refusal);
                 GroupOutcome::only(Default::default())
             })
         });
-        refused.map(|()| (answer.response, answer.downgrade))
+        refused.map(|()| (response.response, response.downgrade))
     }
 
     fn joined(&mut self, request: &JoinGroupRequest) -> JoinGroupResponse {
@@ -163,8 +163,8 @@ fn rule_75_classic_joins_that_do_not_fit_are_refused() {
     let refused = fixture.classic(&request).expect_err("another protocol");
     assert_eq!(refused.message, "Member d's protocols are not supported.");
     let unknown = [MemberIdentity { member_id: "x".to_string(), ..Default::default() }];
-    let answer = fixture.step(|group, at, _| group.classic_leave(at, &unknown).expect("an answer"));
-    assert_eq!(answer.response[0].error_code, ErrorCode::UnknownMemberId);
+    let response = fixture.step(|group, at, _| group.classic_leave(at, &unknown).expect("an answer"));
+    assert_eq!(response.response[0].error_code, ErrorCode::UnknownMemberId);
     // A member of the consumer protocol is unknown to the classic Heartbeat API.
     assert_eq!(fixture.classic_beat("m", 2), ErrorCode::UnknownMemberId);
     fixture.config.migration_policy = MigrationPolicy::Disabled;

@@ -43,9 +43,9 @@ fn rule_75_who_leaves_makes_room() {
     fixture.good(&join("m", &["a"]));
     fixture.good(&join("n", &["a"]));
     let request = alive("m", -1);
-    let answer = fixture.heartbeat(1, &request);
-    assert_eq!(kinds(&answer.records), ["-current", "-target", "-member", "epoch"]);
-    assert_eq!((answer.response.member_epoch, answer.response.assignment), (-1, None));
+    let response = fixture.heartbeat(1, &request);
+    assert_eq!(kinds(&response.records), ["-current", "-target", "-member", "epoch"]);
+    assert_eq!((response.response.member_epoch, response.response.assignment), (-1, None));
     assert_eq!(fixture.group.state(), "Assigning");
     assert_eq!(assigned(&fixture.good(&alive("n", 3))), fixture.list(&[("a", &[0, 1, 2, 3])]));
     // The last member leaves. The empty group exists until its tombstones are written.
@@ -206,8 +206,8 @@ fn rule_76_a_record_of_kafka_4_0_is_ended() {
     fixture.log.push(GroupRecord::ConsumerGroupPartitionMetadata { key, value });
     fixture.group = read_back(&fixture.log);
     let request = alive("m", 2);
-    let answer = fixture.heartbeat(1, &request);
-    assert_eq!(kinds(&answer.records), ["-partitions"]);
+    let response = fixture.heartbeat(1, &request);
+    assert_eq!(kinds(&response.records), ["-partitions"]);
     assert_eq!(fixture.good(&request).assignment, None);
 }
 

@@ -48,9 +48,9 @@ fn rule_75_malformed_heartbeats_are_refused() {
 fn rule_75_version_0_gets_its_member_id_from_the_broker() {
     let mut fixture = Fixture::new();
     let request = join("", &["a"]);
-    let answer = fixture.heartbeat(0, &request);
-    assert_eq!(answer.response.error_code, ErrorCode::None);
-    assert_eq!(answer.response.member_id, Some(Uuid([1; 16]).to_string()));
+    let response = fixture.heartbeat(0, &request);
+    assert_eq!(response.response.error_code, ErrorCode::None);
+    assert_eq!(response.response.member_id, Some(Uuid([1; 16]).to_string()));
     assert!(fixture.group.members.contains_key(&Uuid([1; 16]).to_string()));
 }
 
@@ -58,10 +58,10 @@ fn rule_75_version_0_gets_its_member_id_from_the_broker() {
 fn rule_75_a_join_writes_kafkas_records_and_is_answered_in_full() {
     let mut fixture = Fixture::new();
     let request = join("m", &["a", "b"]);
-    let answer = fixture.heartbeat(1, &request);
-    assert_eq!(kinds(&answer.records), ["member", "epoch", "target", "target epoch", "current"]);
+    let outcome = fixture.heartbeat(1, &request);
+    assert_eq!(kinds(&outcome.records), ["member", "epoch", "target", "target epoch", "current"]);
     let expected = fixture.list(&[("a", &[0, 1, 2, 3]), ("b", &[0, 1])]);
-    let response = answer.response;
+    let response = outcome.response;
     assert_eq!(assigned(&response), expected);
     // A new group starts in epoch 1, and the first join raises it to 2.
     assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (2, 5_000));

@@ -69,8 +69,8 @@ fn rule_75_an_upgrade_keeps_what_members_have() {
 
     // When that member leaves, the group is downgraded to a classic group again.
     let request = alive("m", -1);
-    let answer = fixture.heartbeat(1, &request);
-    let downgrade = answer.downgrade.expect("only classic members are left");
+    let response = fixture.heartbeat(1, &request);
+    let downgrade = response.downgrade.expect("only classic members are left");
     assert!(downgrade.rebalance);
     assert_eq!(downgrade.group.generation, 6);
     assert_eq!(downgrade.group.protocol_name.as_deref(), Some("range"));
@@ -88,8 +88,8 @@ fn rule_75_a_silent_last_member_downgrades_too() {
     fixture.upgrade(&classic_group(vec![x])).expect("an upgrade");
     fixture.good(&join("m", &["a"]));
     fixture.now_ms += 45_000;
-    let answer = fixture.step(|group, at, _| group.timer(at));
-    assert!(answer.downgrade.is_some_and(|downgrade| downgrade.rebalance));
+    let response = fixture.step(|group, at, _| group.timer(at));
+    assert!(response.downgrade.is_some_and(|downgrade| downgrade.rebalance));
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn rule_75_without_the_policy_the_group_stays() {
     fixture.good(&join("m", &["a"]));
     fixture.config.migration_policy = MigrationPolicy::Upgrade;
     let request = alive("m", -1);
-    let answer = fixture.heartbeat(1, &request);
-    assert_eq!(answer.downgrade, None);
+    let response = fixture.heartbeat(1, &request);
+    assert_eq!(response.downgrade, None);
     assert_eq!(fixture.group.members.len(), 1);
 }

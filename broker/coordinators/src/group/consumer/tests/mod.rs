@@ -72,13 +72,13 @@ impl Fixture {
             self.ids += 1;
             Uuid([self.ids; 16])
         };
-        let answer = step(&mut self.group, &at, &mut ids);
-        self.log.extend(answer.records.iter().cloned());
+        let response = step(&mut self.group, &at, &mut ids);
+        self.log.extend(response.records.iter().cloned());
         self.steps += 1;
-        if answer.downgrade.is_none() && self.steps.is_multiple_of(self.read_back_steps) {
+        if response.downgrade.is_none() && self.steps.is_multiple_of(self.read_back_steps) {
             assert_eq!(self.group.durable(), read_back(&self.log).durable(), "rule 76");
         }
-        answer
+        response
     }
 
     fn heartbeat(
@@ -100,9 +100,9 @@ impl Fixture {
     }
 
     fn beat(&mut self, request: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
-        let answer = self.heartbeat(1, request);
-        assert!(answer.downgrade.is_none(), "the group stays a consumer group");
-        answer.response
+        let response = self.heartbeat(1, request);
+        assert!(response.downgrade.is_none(), "the group stays a consumer group");
+        response.response
     }
 
     /// Sends a heartbeat and asserts that it succeeds.

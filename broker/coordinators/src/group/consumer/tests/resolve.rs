@@ -17,10 +17,10 @@ fn regex_join(member: &str, regex: &str) -> ConsumerGroupHeartbeatRequest {
 fn rule_75_the_broker_resolves_expressions() {
     let mut fixture = Fixture::new();
     let request = regex_join("m", "a|x.*");
-    let answer = fixture.heartbeat(1, &request);
+    let response = fixture.heartbeat(1, &request);
     // The expression matches no topic until it is resolved, so the group stays in epoch 1.
-    assert_eq!(kinds(&answer.records), ["member", "current"]);
-    assert_eq!((answer.response.member_epoch, assigned(&answer.response)), (1, Vec::new()));
+    assert_eq!(kinds(&response.records), ["member", "current"]);
+    assert_eq!((response.response.member_epoch, assigned(&response.response)), (1, Vec::new()));
     assert_eq!(fixture.group.next_deadline_ms(), Some(fixture.now_ms));
     assert_eq!(kinds(&fixture.timer()), ["regex", "epoch"]);
     assert!(fixture.group.reads("a") && !fixture.group.reads("b"));
@@ -67,9 +67,9 @@ fn rule_75_expressions_change_and_go_with_their_last_member() {
     fixture.now_ms += 20_000;
     let mut request = alive("m", 2);
     request.subscribed_topic_regex = Some("b".to_string());
-    let answer = fixture.heartbeat(1, &request);
-    assert_eq!(kinds(&answer.records), ["member", "-regex", "current"]);
-    assert_eq!(assigned(&answer.response), Vec::new());
+    let response = fixture.heartbeat(1, &request);
+    assert_eq!(kinds(&response.records), ["member", "-regex", "current"]);
+    assert_eq!(assigned(&response.response), Vec::new());
     assert_eq!(kinds(&fixture.timer()), ["regex", "epoch"]);
     let told = fixture.good(&owning("m", 2, Vec::new()));
     assert_eq!((told.member_epoch, assigned(&told)), (3, fixture.list(&[("b", &[0, 1])])));
@@ -81,8 +81,8 @@ fn rule_75_expressions_change_and_go_with_their_last_member() {
     fixture.good(&owning("m", 3, Vec::new()));
     fixture.good(&regex_join("n", "b"));
     fixture.now_ms += 20_000;
-    let answer = fixture.heartbeat(1, &alive("n", -1));
-    assert_eq!(kinds(&answer.records), ["-current", "-target", "-member", "-regex", "epoch"]);
+    let response = fixture.heartbeat(1, &alive("n", -1));
+    assert_eq!(kinds(&response.records), ["-current", "-target", "-member", "-regex", "epoch"]);
 }
 
 #[test]

@@ -244,11 +244,11 @@ impl Sim {
         }
         if actor.epoch == 0 || actor.rejoin {
             let request = classic_join(actor, &self.fixture.world);
-            let answer = group.classic_join(&at, &client(), 9, &request, &mut || Uuid::ZERO);
-            let answer = answer.expect("a join that fits");
-            self.fixture.log.extend(answer.records);
+            let outcome = group.classic_join(&at, &client(), 9, &request, &mut || Uuid::ZERO);
+            let outcome = outcome.expect("a join that fits");
+            self.fixture.log.extend(outcome.records);
             if !lost {
-                actor.epoch = answer.response.generation_id;
+                actor.epoch = outcome.response.generation_id;
                 actor.rejoin = false;
                 actor.sync = true;
             }

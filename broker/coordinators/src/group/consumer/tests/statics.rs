@@ -36,11 +36,11 @@ fn rule_75_a_static_member_comes_back_to_its_partitions() {
     assert_eq!(fixture.group.epoch, 2, "nothing is rebalanced");
 
     let request = static_join("n", "i");
-    let answer = fixture.heartbeat(1, &request);
+    let response = fixture.heartbeat(1, &request);
     let expected = ["-current", "-target", "-member", "member", "target", "current", "current"];
-    assert_eq!(kinds(&answer.records), expected);
-    assert_eq!(assigned(&answer.response), first);
-    assert_eq!((answer.response.member_epoch, fixture.group.epoch), (2, 2));
+    assert_eq!(kinds(&response.records), expected);
+    assert_eq!(assigned(&response.response), first);
+    assert_eq!((response.response.member_epoch, fixture.group.epoch), (2, 2));
     assert_eq!(
         fixture.bad(&static_alive("m", 2, "i")),
         (

@@ -158,9 +158,9 @@ fn an_id_belongs_to_one_kind_of_group() {
 
     let request =
         JoinGroupRequest { group_id: group_id(), session_timeout_ms: 9_000, ..Default::default() };
-    let join = it.ask(|to| GroupEvent::Join(to, JoinGroup { client: client(), version: 5, request }));
+    let join = it.ask(|to| GroupEvent::JoinGroup(to, JoinGroup { client: client(), version: 5, request }));
     assert!(
-        matches!(join, GroupResponse::Join(it) if it.error_code == ErrorCode::InconsistentGroupProtocol)
+        matches!(join, GroupResponse::JoinGroup(it) if it.error_code == ErrorCode::InconsistentGroupProtocol)
     );
     let request = consumers::first("c", &[]);
     let delete = OffsetDeleteRequest { group_id: group_id(), topics: vec![] };
@@ -172,8 +172,8 @@ fn an_id_belongs_to_one_kind_of_group() {
             )
         }),
         it.ask(|to| GroupEvent::ConsumerDescribe(to, ConsumerDescribe { group_id: group_id() })),
-        it.ask(|to| GroupEvent::Describe(to, DescribeGroup { version: 6, group_id: group_id() })),
-        it.ask(|to| GroupEvent::Commit(to, CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) })),
+        it.ask(|to| GroupEvent::DescribeGroup(to, DescribeGroup { version: 6, group_id: group_id() })),
+        it.ask(|to| GroupEvent::CommitOffsets(to, CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) })),
         it.ask(|to| GroupEvent::DeleteOffsets(to, DeleteOffsets { request: delete })),
     ] {
         assert!(format!("{response:?}").contains("GroupIdNotFound"), "{response:?}");
@@ -182,7 +182,7 @@ fn an_id_belongs_to_one_kind_of_group() {
 
     let deleted = it.delete_group();
     assert_eq!(it.outcome(deleted), Some(NONE));
-    it.ask(|to| GroupEvent::Commit(to, CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) }));
+    it.ask(|to| GroupEvent::CommitOffsets(to, CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) }));
     let refused = it.beat("m", 0, &["a"]);
     assert_eq!(refused.error_message.as_deref(), Some("Group g is not a share group."));
     for ticket in [it.alter(&[(a(0), 1)]), it.delete_offsets(&[a(0).topic])] {

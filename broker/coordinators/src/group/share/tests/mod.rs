@@ -133,13 +133,13 @@ impl Fixture {
     }
 
     fn delete_group(&mut self) -> RequestTicket {
-        self.send(|to| group::GroupEvent::Delete(to, group::DeleteGroup { group_id: "g".into() }))
+        self.send(|to| group::GroupEvent::DeleteGroup(to, group::DeleteGroup { group_id: "g".into() }))
     }
 
     /// The first error in the response to an operator, or `None` while the request waits.
     fn outcome(&mut self, ticket: RequestTicket) -> Option<ErrorCode> {
-        Some(match self.answers.remove(&ticket)? {
-            group::GroupResponse::Delete(result) => result.error_code,
+        Some(match self.responses.remove(&ticket)? {
+            group::GroupResponse::DeleteGroup(result) => result.error_code,
             group::GroupResponse::Share(ShareGroupResponse::Offsets(Err(error))) => error.code,
             group::GroupResponse::Share(ShareGroupResponse::Offsets(Ok(results))) => {
                 results.into_values().find_map(Result::err).map_or(NONE, |error| error.code)
@@ -168,7 +168,7 @@ impl Fixture {
         Ok(())
     }
 
-    fn answer(&mut self, results: Vec<(TopicPartition, Result<(), ErrorCode>)>) {
+    fn respond(&mut self, results: Vec<(TopicPartition, Result<(), ErrorCode>)>) {
         let error = |code| StateError { code, message: None };
         let results: StateResults =
             results.into_iter().map(|(partition, it)| (partition, it.map_err(error))).collect();
@@ -186,7 +186,7 @@ impl Fixture {
             }
         });
         let results = results.collect();
-        self.answer(results);
+        self.respond(results);
     }
 
     /// The type of each record from position `from` on. A tombstone's type is negative.

@@ -103,7 +103,7 @@ fn deleted_offsets_begin_anew() {
     assert_eq!((it.outcome(deleting), initialized(&mut it)), (Some(NONE), vec![b()]));
     let again = it.delete_offsets(&[a(0).topic]);
     let nothing = group::GroupResponse::Share(ShareGroupResponse::Offsets(Ok(StateResults::new())));
-    assert_eq!(it.answers.remove(&again), Some(nothing));
+    assert_eq!(it.responses.remove(&again), Some(nothing));
     it.beat("m", 0, &["a", "b"]);
     assert_eq!(it.bench.call.map(|call| call.requests.len()), Some(4));
 }

@@ -198,7 +198,7 @@ impl Sim {
 
     fn serve_call(&mut self) {
         if let Some(results) = self.serve_requests() {
-            self.it.answer(results);
+            self.it.respond(results);
         }
     }
 

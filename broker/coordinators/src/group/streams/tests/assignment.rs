@@ -174,6 +174,6 @@ fn warm_up_tasks_and_unknown_states_of_a_later_kafka_are_given_up() {
     bench.groups = read(&GroupConfig::default(), &bench.log);
     assert_eq!(bench.describe().members[0].assignment.warmup_tasks, x.active);
     assert_eq!(bench.refusal(x.request()).0, ErrorCode::FencedMemberEpoch);
-    let answer = bench.beat(&mut Thread::new("x"));
-    assert_eq!((answer.active_tasks, answer.warmup_tasks), (Some(x.active), Some(Vec::new())));
+    let response = bench.beat(&mut Thread::new("x"));
+    assert_eq!((response.active_tasks, response.warmup_tasks), (Some(x.active), Some(Vec::new())));
 }

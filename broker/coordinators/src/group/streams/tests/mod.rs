@@ -19,7 +19,7 @@ use crate::group::tests::{Bench, Entry, compacted, durable_states, read, streams
 use crate::group::{self, GroupConfig, GroupResponse};
 
 type Request = StreamsGroupHeartbeatRequest;
-type Answer = StreamsGroupHeartbeatResponse;
+type HeartbeatResponse = StreamsGroupHeartbeatResponse;
 
 /// The rebalance timeout of all members, in milliseconds.
 const REBALANCE_MS: i32 = 20_000;
@@ -61,9 +61,9 @@ impl Fixture {
         compacted::check(&self.log);
     }
 
-    fn send(&mut self, request: Request) -> Answer {
+    fn send(&mut self, request: Request) -> HeartbeatResponse {
         match self.ask(|to| streams_heartbeat(to, request)) {
-            GroupResponse::StreamsHeartbeat(answer) => answer,
+            GroupResponse::StreamsHeartbeat(response) => response,
             other => panic!("a heartbeat is answered at once, not with {other:?}"),
         }
     }
@@ -71,22 +71,22 @@ impl Fixture {
     /// Sends a heartbeat that must be refused without any change. Returns the error.
     fn refusal(&mut self, request: Request) -> (ErrorCode, String) {
         let before = (self.log.len(), durable_states(&self.groups));
-        let answer = self.send(request);
+        let response = self.send(request);
         assert_eq!((self.log.len(), durable_states(&self.groups)), before);
-        (answer.error_code, answer.error_message.expect("a refusal has a reason"))
+        (response.error_code, response.error_message.expect("a refusal has a reason"))
     }
 
     /// Sends the member's next heartbeat, and lets the member follow the answer.
-    fn beat(&mut self, member: &mut Thread) -> Answer {
-        let answer = self.send(member.request());
-        assert_eq!((answer.error_code, &answer.error_message), (ErrorCode::None, &None));
-        member.epoch = answer.member_epoch;
-        member.endpoints_epoch = answer.endpoint_information_epoch;
-        if let (Some(active), Some(standby)) = (&answer.active_tasks, &answer.standby_tasks) {
+    fn beat(&mut self, member: &mut Thread) -> HeartbeatResponse {
+        let response = self.send(member.request());
+        assert_eq!((response.error_code, &response.error_message), (ErrorCode::None, &None));
+        member.epoch = response.member_epoch;
+        member.endpoints_epoch = response.endpoint_information_epoch;
+        if let (Some(active), Some(standby)) = (&response.active_tasks, &response.standby_tasks) {
             member.active = active.clone();
             member.standby = standby.clone();
         }
-        answer
+        response
     }
 
     /// Lets the members send heartbeats until the group is stable. Checks after each that no task
@@ -185,8 +185,8 @@ impl Thread {
     }
 }
 
-fn statuses(answer: &Answer) -> Vec<i8> {
-    answer.status.iter().flatten().map(|status| status.status_code).collect()
+fn statuses(response: &HeartbeatResponse) -> Vec<i8> {
+    response.status.iter().flatten().map(|status| status.status_code).collect()
 }
 
 impl super::StreamsGroup {

@@ -131,7 +131,7 @@ fn lists_metrics_and_backups_include_the_group() {
         let states_filter = vec![state.into()];
         let types_filter = vec!["Streams".into()];
         let filters = GroupFilters::of(&ListGroupsRequest { states_filter, types_filter }).into();
-        let told = ask!(bench, List { filters });
+        let told = ask!(bench, ListGroups { filters });
         assert_eq!(told.groups[0].protocol_type, "streams");
     }
     let summary = bench.groups.summaries(bench.now_ms, None, &bench.topics).next().unwrap();

@@ -2,14 +2,14 @@
 
 use super::*;
 
-fn detail(answer: &Answer) -> &str {
-    &answer.status.as_ref().unwrap()[0].status_detail
+fn detail(response: &HeartbeatResponse) -> &str {
+    &response.status.as_ref().unwrap()[0].status_detail
 }
 
 fn end_creation(bench: &mut Fixture, failures: Vec<(String, String)>) {
     let event = StreamsGroupEvent::TopicsCreated { group_id: "g".into(), failures };
     bench.step(group::GroupEvent::Streams(event));
-    assert!(bench.answers.is_empty());
+    assert!(bench.responses.is_empty());
 }
 
 #[test]
@@ -54,9 +54,9 @@ fn one_creation_is_in_flight_and_a_failed_one_is_reported_and_repeated_after_a_p
     assert_eq!(bench.creations.len(), 1);
     end_creation(&mut bench, (1..=5).map(|it| (format!("t{it}"), "no".into())).collect());
     bench.0.pass(i64::from(2 * bench.topics.streams.heartbeat_interval_ms - 1));
-    let answer = bench.beat(&mut all[0]);
+    let response = bench.beat(&mut all[0]);
     let end = "; Creation failed: t1 (no), t2 (no), t3 (no) and 2 more.";
-    assert!(detail(&answer).ends_with(end), "{answer:?}");
+    assert!(detail(&response).ends_with(end), "{response:?}");
     assert_eq!(bench.creations.len(), 1);
     bench.pass(1);
     bench.beat(&mut all[1]);

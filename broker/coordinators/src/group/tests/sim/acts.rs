@@ -36,7 +36,7 @@ impl World {
                 let client = ClientInfo { id, host: "/127.0.0.1".to_owned(), rights: None };
                 let version = member.version;
                 let request = member.join();
-                self.step(GroupEvent::Join(to, JoinGroup { client, version, request }));
+                self.step(GroupEvent::JoinGroup(to, JoinGroup { client, version, request }));
             }
             Phase::Joined(assignments) => {
                 let to = self.ticket(Wait::Member(who));
@@ -61,7 +61,7 @@ impl World {
                     member_id: member.id,
                     group_instance_id: member.instance_id,
                 };
-                self.step(GroupEvent::Heartbeat(to, ClassicHeartbeat { request }));
+                self.step(GroupEvent::ClassicHeartbeat(to, ClassicHeartbeat { request }));
             }
             9..16 if !member.partitions.is_empty() => {
                 let at = self.random.pick(&member.partitions);
@@ -74,7 +74,7 @@ impl World {
                     group_instance_id: member.instance_id,
                     ..commits("a", &[(at, self.offset)])
                 };
-                self.step(GroupEvent::Commit(to, CommitOffsets { version: 8, request }));
+                self.step(GroupEvent::CommitOffsets(to, CommitOffsets { version: 8, request }));
             }
             16 => {
                 let ms = self.random.range(1_000..80_000) as i64;
@@ -85,7 +85,7 @@ impl World {
                 let leaves = MemberIdentity { member_id: member.id, ..Default::default() };
                 let request =
                     LeaveGroupRequest { group_id, members: vec![leaves], ..Default::default() };
-                self.step(GroupEvent::Leave(to, LeaveGroup { version: 3, request }));
+                self.step(GroupEvent::LeaveGroup(to, LeaveGroup { version: 3, request }));
                 self.members[who].failed(ErrorCode::UnknownMemberId);
             }
             18 => self.members[who].phase = Phase::Out,
@@ -124,7 +124,7 @@ impl World {
         let topics = self.random.chance(1, 2).then(|| vec![topic]);
         let group = OffsetFetchRequestGroup { group_id, topics, ..Default::default() };
         let require_stable = self.random.chance(1, 2);
-        self.step(GroupEvent::Fetch(to, FetchOffsets { version: 8, require_stable, group }));
+        self.step(GroupEvent::FetchOffsets(to, FetchOffsets { version: 8, require_stable, group }));
     }
 
     pub(super) fn commit_of_nobody(&mut self) {
@@ -133,7 +133,7 @@ impl World {
         self.offset += 1;
         let to = self.ticket(Wait::Commit((group_id.clone(), at), self.offset, false));
         let request = OffsetCommitRequest { group_id, ..commits("a", &[(at, self.offset)]) };
-        self.step(GroupEvent::Commit(to, CommitOffsets { version: 8, request }));
+        self.step(GroupEvent::CommitOffsets(to, CommitOffsets { version: 8, request }));
     }
 
     pub(super) fn transaction(&mut self) {
@@ -194,7 +194,7 @@ impl World {
                 member_id: id,
                 group_instance_id: instance,
             };
-            return self.step(GroupEvent::Heartbeat(to, ClassicHeartbeat { request }));
+            return self.step(GroupEvent::ClassicHeartbeat(to, ClassicHeartbeat { request }));
         }
         let to = self.ticket(Wait::Other);
         match self.random.below(3) {
@@ -208,7 +208,7 @@ impl World {
                     group_instance_id: instance,
                     ..commits("a", &[(at, self.offset)])
                 };
-                self.step(GroupEvent::Commit(to, CommitOffsets { version: 9, request }));
+                self.step(GroupEvent::CommitOffsets(to, CommitOffsets { version: 9, request }));
             }
             1 => {
                 let mut request = member.sync(Vec::new());
@@ -224,7 +224,7 @@ impl World {
                 };
                 let members = vec![leaves];
                 let request = LeaveGroupRequest { group_id, members, ..Default::default() };
-                self.step(GroupEvent::Leave(to, LeaveGroup { version: 3, request }));
+                self.step(GroupEvent::LeaveGroup(to, LeaveGroup { version: 3, request }));
             }
         }
     }
@@ -233,7 +233,7 @@ impl World {
         let group_id = self.random.pick(&["g", "h", "simple", "simple"]).to_owned();
         let to = self.ticket(Wait::Other);
         if self.random.chance(1, 2) {
-            return self.step(GroupEvent::Delete(to, DeleteGroup { group_id }));
+            return self.step(GroupEvent::DeleteGroup(to, DeleteGroup { group_id }));
         }
         let at = self.random.below(PARTITIONS as u64) as i32;
         let partitions = vec![OffsetDeleteRequestPartition { partition_index: at }];

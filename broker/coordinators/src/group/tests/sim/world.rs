@@ -9,7 +9,7 @@ use ringlog_wire::ErrorCode;
 use super::member::{Member, PARTITIONS, Phase};
 use super::model::Model;
 use crate::RequestTicket;
-use crate::group::tests::{Entry, TestTopics, compacted, read, reply, uuid, written};
+use crate::group::tests::{Entry, TestTopics, compacted, read, response_of, uuid, written};
 use crate::group::{GroupCommand, GroupEvent, GroupConfig, GroupCoordinator, GroupOutput, GroupResponse};
 
 /// Counts the events of a simulation.
@@ -186,7 +186,7 @@ impl World {
         for _ in 0..self.random.below(self.flight.len() as u64 + 1) {
             let Some((end, commands)) = self.flight.pop_front() else { break };
             self.durable = end;
-            for (to, response) in commands.into_iter().map(reply) {
+            for (to, response) in commands.into_iter().map(response_of) {
                 let wait = self.waits.remove(&to);
                 let wait = wait.with_context(|| format!("one answer: {to:?} is answered twice"))?;
                 self.told(end, wait, response)?;
@@ -197,7 +197,7 @@ impl World {
 
     pub(super) fn told(&mut self, end: usize, wait: Wait, response: GroupResponse) -> Result<()> {
         match (wait, response) {
-            (Wait::Member(who), GroupResponse::Join(told)) => {
+            (Wait::Member(who), GroupResponse::JoinGroup(told)) => {
                 self.figures.fenced += u64::from(told.error_code == ErrorCode::FencedInstanceId);
                 self.members[who].joined(told);
             }
@@ -212,7 +212,7 @@ impl World {
                     self.model.part(log, group, *generation, &owner, partitions)?;
                 }
             }
-            (Wait::Heartbeat(who, generation), GroupResponse::Heartbeat(told)) => {
+            (Wait::Heartbeat(who, generation), GroupResponse::ClassicHeartbeat(told)) => {
                 let member = &mut self.members[who];
                 if told.error_code.is_none() {
                     self.model.alive(&self.log[..end], &member.group, generation)?;
@@ -220,13 +220,13 @@ impl World {
                     member.failed(told.error_code);
                 }
             }
-            (Wait::Impostor(who, generation), GroupResponse::Heartbeat(told)) => {
+            (Wait::Impostor(who, generation), GroupResponse::ClassicHeartbeat(told)) => {
                 if told.error_code.is_none() {
                     let group = &self.members[who].group;
                     self.model.alive(&self.log[..end], group, generation)?;
                 }
             }
-            (Wait::Commit(place, offset, false), GroupResponse::Commit(told)) => {
+            (Wait::Commit(place, offset, false), GroupResponse::CommitOffsets(told)) => {
                 if told.topics[0].partitions[0].error_code.is_none() {
                     self.figures.commits += 1;
                     self.model.acked(end, &place, offset);
@@ -237,7 +237,7 @@ impl World {
                     self.open.retain(|open| open.place != place || open.offset != offset);
                 }
             }
-            (Wait::Fetch(group), GroupResponse::Fetch(told)) => {
+            (Wait::Fetch(group), GroupResponse::FetchOffsets(told)) => {
                 self.figures.fetches += 1;
                 for told in told.topics.into_iter().flat_map(|topic| topic.partitions) {
                     if told.error_code.is_none() {
@@ -302,7 +302,7 @@ impl World {
             if place < kept {
                 end = upto;
             }
-            let tickets = commands.into_iter().map(|command| reply(command).0);
+            let tickets = commands.into_iter().map(|command| response_of(command).0);
             tickets.into_iter().try_for_each(&mut left_twice)?;
         }
         self.figures.lost += (self.log.len() - end) as u64;

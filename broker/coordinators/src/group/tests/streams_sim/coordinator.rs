@@ -36,15 +36,15 @@ impl Sim {
             self.observe(&record);
             self.log.push(Entry::record(record, None));
         }
-        let mut answer = None;
+        let mut outcome = None;
         for command in out.commands {
             if let GroupCommand::Respond { response, .. } = command {
-                assert!(answer.replace(response).is_none(), "a request is answered once");
+                assert!(outcome.replace(response).is_none(), "a request is answered once");
             } else if let GroupCommand::CreateTopics(creation) = command {
                 self.creations.insert(0, creation);
             }
         }
-        answer
+        outcome
     }
 
     fn thread(&mut self, id: &str) -> Option<&mut Thread> {

@@ -201,8 +201,8 @@ impl Sim {
             self.leave(0);
         }
         self.pass(SESSION_MS);
-        let Some(GroupResponse::Delete(result)) =
-            self.send(GroupEvent::Delete(RequestTicket(0), DeleteGroup { group_id: GROUP.to_owned() }))
+        let Some(GroupResponse::DeleteGroup(result)) =
+            self.send(GroupEvent::DeleteGroup(RequestTicket(0), DeleteGroup { group_id: GROUP.to_owned() }))
         else {
             panic!("a deletion is answered at once")
         };

@@ -79,7 +79,7 @@ impl Sim {
             {
                 let code = response.error_code;
                 let message = &response.error_message;
-                let is_right = self.may_answer(thread, epoch, code);
+                let is_right = self.may_respond(thread, epoch, code);
                 assert!(is_right, "{thread:?} sends epoch {epoch}, and gets {code}: {message:?}");
                 is_accepted = code == ErrorCode::None;
             } else if let GroupCommand::CreateTopics(creation) = command {
@@ -99,7 +99,7 @@ impl Sim {
     }
 
     /// Whether `code` is a right answer to a heartbeat with this epoch.
-    fn may_answer(&self, thread: &Thread, epoch: i32, code: ErrorCode) -> bool {
+    fn may_respond(&self, thread: &Thread, epoch: i32, code: ErrorCode) -> bool {
         let joins = epoch == EPOCH_JOIN;
         let contradicts = joins && self.app.is_some_and(|app| thread.app.contradicts(app));
         let is_current = thread.stored.is_some_and(|it| it.epoch == epoch);
@@ -131,8 +131,8 @@ impl Sim {
         let epoch = (self.threads[index].epoch - self.random.pick(&[0, 0, 1, 3])).max(0);
         let mut request = commit_of(&self.threads[index].id, epoch, topic, partition);
         request.topics[0].partitions[0].committed_offset = self.now_ms;
-        let code = match self.send(GroupEvent::Commit(RequestTicket(0), CommitOffsets { version: 9, request })) {
-            Some(GroupResponse::Commit(response)) => response.topics[0].partitions[0].error_code,
+        let code = match self.send(GroupEvent::CommitOffsets(RequestTicket(0), CommitOffsets { version: 9, request })) {
+            Some(GroupResponse::CommitOffsets(response)) => response.topics[0].partitions[0].error_code,
             other => panic!("a commit is answered at once, not {other:?}"),
         };
         let thread = &self.threads[index];

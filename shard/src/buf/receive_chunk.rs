@@ -1,7 +1,7 @@
-//! A *landing* is a pool buffer that a request is received into directly, so that it can become a
+//! A *receive chunk* is a pool buffer that a request is received into directly, so that it can become a
 //! log chunk without a copy.
 //!
-//! Invariant: a landing owns its piece exclusively, so its bytes may be changed until it becomes a
+//! Invariant: a receive chunk owns its piece exclusively, so its bytes may be changed until it becomes a
 //! chunk.
 
 use std::fmt;
@@ -51,7 +51,7 @@ impl ReceiveChunk {
         self.end = self.start + len;
     }
 
-    /// Turns the landing into a chunk. `before` fills the space before `start`, and must have
+    /// Turns the receive chunk into a chunk. `before` fills the space before `start`, and must have
     /// exactly that length. `head` overwrites the first received bytes.
     pub fn into_chunk(self, before: &[u8], head: &[u8]) -> AppendChunk {
         assert!(before.len() == self.start && head.len() <= self.len, "all bytes are there");
@@ -96,13 +96,13 @@ impl Deref for ReceiveChunk {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: these bytes were filled by `fill` or `advance`; to change them takes the landing.
+        // SAFETY: these bytes were filled by `fill` or `advance`; to change them takes the receive chunk.
         unsafe { std::slice::from_raw_parts(self.piece.at(self.start).as_ptr(), self.len) }
     }
 }
 
 impl fmt::Debug for ReceiveChunk {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "Landing({} bytes, {} missing)", self.len, self.missing())
+        write!(out, "ReceiveChunk({} bytes, {} missing)", self.len, self.missing())
     }
 }

@@ -17,13 +17,13 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 pub(crate) type HttpResponse = Response<Full<Bytes>>;
 
 /// A response that no browser caches, runs as a script of another site, or shows in a frame.
-pub(crate) fn reply(
+pub(crate) fn build_response(
     status: StatusCode,
     kind: &'static str,
     body: impl Into<Bytes>,
 ) -> HttpResponse {
-    let mut reply = Response::new(Full::new(body.into()));
-    *reply.status_mut() = status;
+    let mut response = Response::new(Full::new(body.into()));
+    *response.status_mut() = status;
     for (name, value) in [
         (header::CONTENT_TYPE, kind),
         (header::CACHE_CONTROL, "no-store"),
@@ -31,12 +31,12 @@ pub(crate) fn reply(
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "same-origin"),
     ] {
-        reply.headers_mut().insert(name, HeaderValue::from_static(value));
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
-    reply
+    response
 }
 
 /// A response with one line of plain text.
 pub(crate) fn text(status: StatusCode, line: &str) -> HttpResponse {
-    reply(status, "text/plain; charset=utf-8", format!("{line}\n"))
+    build_response(status, "text/plain; charset=utf-8", format!("{line}\n"))
 }

@@ -23,7 +23,7 @@ fn frame(version: i16, id: i32, topic: &Topic, index: i32, records: Vec<u8>) -> 
     encode_request(&produce::API, version, id, Some("test"), |out| request.write(version, out))
 }
 
-fn answer(client: &mut Client, version: i16, id: i32) -> (ErrorCode, i64) {
+fn respond(client: &mut Client, version: i16, id: i32) -> (ErrorCode, i64) {
     let response: ProduceResponse = client.receive(&produce::API, version, id);
     let partition = &response.responses[0].partition_responses[0];
     (partition.error_code, partition.base_offset)
@@ -75,7 +75,7 @@ fn large_batches_come_in_any_pieces() {
                     sleep(Duration::from_millis(2));
                 }
                 for (at, _) in (0..).zip(&records) {
-                    assert_eq!(answer(&mut client, version, id + at), (ErrorCode::None, offset));
+                    assert_eq!(respond(&mut client, version, id + at), (ErrorCode::None, offset));
                     offset += [2, 1, 2][at as usize];
                 }
                 sent.extend(records);
@@ -103,12 +103,12 @@ fn others_write_while_a_large_batch_comes() {
             sleep(Duration::from_millis(2));
             if round % 3 > 0 {
                 let records = batch_of_size(100 + 1000 * usize::from(round));
-                let answer = other.produce(&topic, index, records.clone());
-                assert_eq!(answer.error_code, ErrorCode::None);
+                let response = other.produce(&topic, index, records.clone());
+                assert_eq!(response.error_code, ErrorCode::None);
                 sent.push(records);
             }
             slow.stream.write_all(rest).expect("the broker reads");
-            assert_eq!(answer(&mut slow, 10, 1000).0, ErrorCode::None);
+            assert_eq!(respond(&mut slow, 10, 1000).0, ErrorCode::None);
             sent.push(records);
         }
         check(&mut other, &topic, index, &sent);
@@ -141,8 +141,8 @@ fn what_is_wrong_with_a_large_batch_is_told_as_ever() {
         (&nobody, 0, good.clone(), ErrorCode::UnknownTopicOrPartition),
     ];
     for (topic, index, records, expected) in cases {
-        let answer = client.produce(topic, index, records);
-        assert_eq!(answer.error_code, expected, "{answer:?}");
+        let response = client.produce(topic, index, records);
+        assert_eq!(response.error_code, expected, "{response:?}");
     }
     // A few extra bytes after the batch are accepted and not stored.
     let padded = [good.clone(), vec![0; 10]].concat();
@@ -170,7 +170,7 @@ fn half_sent_batches_keep_nobody_from_sending() {
     // The remaining slow clients finish their requests.
     for (at, mut slow) in slow.into_iter().enumerate() {
         slow.stream.write_all(&frame[70_000 * at + 200..]).expect("the broker reads");
-        assert_eq!(answer(&mut slow, 10, 1), (ErrorCode::None, 4 + 2 * at as i64));
+        assert_eq!(respond(&mut slow, 10, 1), (ErrorCode::None, 4 + 2 * at as i64));
     }
     let expected = [vec![sent; 2], vec![large(900_000, 1); 6]].concat();
     check(&mut client, &topic, 0, &expected);

@@ -16,7 +16,7 @@ use crate::topic_config::ConfigSource;
 use crate::{BrokerImage, MetadataImage};
 
 /// The file of [`RetentionReports`] at the root of the data directory.
-pub const SURVEY_FILE: &str = "ringlog.survey";
+pub const RETENTION_REPORTS_FILE: &str = "ringlog.survey";
 
 /// How often all brokers are asked again, in milliseconds. Their dynamic settings can change.
 const REPEAT_MS: i64 = 300_000;
@@ -25,7 +25,7 @@ const REPEAT_MS: i64 = 300_000;
 /// delay of the first retention check, so a shorter silence has held nothing up.
 const OVERDUE_MS: i64 = 30_000;
 
-/// A line of [`SURVEY_FILE`] is malformed.
+/// A line of [`RETENTION_REPORTS_FILE`] is malformed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the line {0:?} cannot be read")]
 pub struct UnreadableLine(String);
@@ -38,16 +38,16 @@ pub struct RetentionReports {
 }
 
 impl RetentionReports {
-    /// Reads the content of [`SURVEY_FILE`].
+    /// Reads the content of [`RETENTION_REPORTS_FILE`].
     ///
     /// # Errors
     /// Names the line that cannot be read.
     pub fn parse(bytes: &[u8]) -> Result<RetentionReports, UnreadableLine> {
-        let mut answers = RetentionReports::default();
+        let mut responses = RetentionReports::default();
         for line in String::from_utf8_lossy(bytes).lines().filter(|it| !it.starts_with('#')) {
-            answers.parse_line(line).ok_or_else(|| UnreadableLine(line.into()))?;
+            responses.parse_line(line).ok_or_else(|| UnreadableLine(line.into()))?;
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     fn parse_line(&mut self, line: &str) -> Option<()> {
@@ -64,7 +64,7 @@ impl RetentionReports {
         Some(())
     }
 
-    /// The content of [`SURVEY_FILE`].
+    /// The content of [`RETENTION_REPORTS_FILE`].
     pub fn render(&self) -> String {
         let head = "# Written by Ringlog: the settings by which other brokers keep more than its \
                     defaults.\n";
@@ -75,10 +75,10 @@ impl RetentionReports {
     }
 }
 
-/// The progress of the survey.
+/// The progress of the retention check.
 pub struct RetentionCheck {
     node_id: i32,
-    answers: RetentionReports,
+    responses: RetentionReports,
     /// The broker epoch in which each broker has answered in the current round.
     answered_epochs: BTreeMap<i32, i64>,
     round_began_ms: i64,
@@ -89,11 +89,11 @@ pub struct RetentionCheck {
 }
 
 impl RetentionCheck {
-    /// A survey of broker `node_id` that continues from the `answers` of its earlier runs.
-    pub fn new(node_id: i32, answers: RetentionReports) -> RetentionCheck {
+    /// A retention check of broker `node_id` that continues from the `responses` of its earlier runs.
+    pub fn new(node_id: i32, responses: RetentionReports) -> RetentionCheck {
         RetentionCheck {
             node_id,
-            answers,
+            responses,
             answered_epochs: BTreeMap::new(),
             round_began_ms: 0,
             last_chosen: -1,
@@ -102,8 +102,8 @@ impl RetentionCheck {
     }
 
     /// All answers so far.
-    pub fn answers(&self) -> &RetentionReports {
-        &self.answers
+    pub fn responses(&self) -> &RetentionReports {
+        &self.responses
     }
 
     /// Chooses the next broker to ask: a running one that has not answered since it started.
@@ -159,13 +159,13 @@ impl RetentionCheck {
         for guarded in GuardedRetentionSetting::ALL {
             if let Some((name, value)) = guarded.names().into_iter().find_map(value_of)
                 && guarded.keeps_more(name, value)
-                && self.answers.findings.get(&guarded).is_none_or(|it| it.broker == broker)
+                && self.responses.findings.get(&guarded).is_none_or(|it| it.broker == broker)
             {
                 let value = value.replace(char::is_control, "");
-                self.answers.findings.insert(guarded, RetentionMismatch { broker, name, value });
+                self.responses.findings.insert(guarded, RetentionMismatch { broker, name, value });
             }
         }
-        self.answers.brokers.insert(broker);
+        self.responses.brokers.insert(broker);
         self.answered_epochs.insert(broker, epoch);
         true
     }
@@ -179,14 +179,14 @@ impl RetentionCheck {
         };
         let awaited = image.brokers.values().filter(|it| {
             it.id != self.node_id
-                && !self.answers.brokers.contains(&it.id)
+                && !self.responses.brokers.contains(&it.id)
                 && (!it.fenced || has_replicas(it.id))
         });
         let since_ms = |id| self.awaited_since_ms.get(&id).copied().unwrap_or(now_ms);
         self.awaited_since_ms = awaited.map(|it| (it.id, since_ms(it.id))).collect();
         let overdue = self.awaited_since_ms.iter().filter(|(_, at)| now_ms - **at >= OVERDUE_MS);
         RetentionHolds {
-            findings: self.answers.findings.clone(),
+            findings: self.responses.findings.clone(),
             is_incomplete: !self.awaited_since_ms.is_empty(),
             overdue: overdue.map(|(id, _)| *id).collect(),
         }

@@ -1,11 +1,11 @@
-//! Zero-copy receive for large produce requests, which go directly into pool memory (a *landing*).
+//! Zero-copy receive for large produce requests, which go directly into pool memory (a *receive chunk*).
 //!
-//! If the request has one partition, and this shard leads it, the landing gets the records. The log
-//! can then adopt it ([`ringlog_storage::Log::append_landed`]). Otherwise the landing gets the
+//! If the request has one partition, and this shard leads it, the receive chunk gets the records. The log
+//! can then adopt it ([`ringlog_storage::Log::append_in_place`]). Otherwise the receive chunk gets the
 //! whole body, of which other shards can hold slices.
 //!
-//! The request's first bytes stay in the session, rewritten as a request without the landed part.
-//! [`ClientConnections::take_landed`] supplies that part when the request is handled.
+//! The request's first bytes stay in the session, rewritten as a request without the pooled part.
+//! [`ClientConnections::take_pooled`] supplies that part when the request is handled.
 //!
 //! Invariants: these chunks use at most 1/16 of the pool, however slow the clients are. A request
 //! that gets no chunk is received normally. Only a client that may write to its first topic gets
@@ -32,7 +32,7 @@ const MISSING_BYTES_MIN: usize = 64 << 10;
 /// with more is received normally.
 const AROUND_BYTES_MAX: usize = 4 << 10;
 
-/// Where the part of a request that lands is in its frame.
+/// Where the pooled part of a request is in its frame.
 struct DirectReceivePlan<'a> {
     /// The frame up to the part, without the length of the records.
     head: &'a [u8],
@@ -49,13 +49,13 @@ struct DirectReceivePlan<'a> {
 impl ClientConnections {
     /// Receives the rest of the frame that begins with `bytes` directly into pool memory, if that
     /// is worthwhile. Returns true if so; `bytes` is then consumed.
-    pub fn land(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) -> bool {
+    pub fn receive_into(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) -> bool {
         // An unauthenticated client gets none of the logs' memory.
         if self.logins.frame_bytes_max(conn).is_some() {
             return false;
         }
-        let Some(plan) = self.plan_landing(cx, conn, bytes) else { return false };
-        let Some(landing) = self.landing_for(cx, &plan) else { return false };
+        let Some(plan) = self.plan_direct_receive(cx, conn, bytes) else { return false };
+        let Some(receive_chunk) = self.receive_chunk_for(cx, &plan) else { return false };
         let Some(session) = self.sessions.get_mut(&conn) else { return false };
         let mut head = [plan.head, plan.stub].concat();
         frame::end(&mut head, 0, plan.after_bytes);
@@ -63,13 +63,13 @@ impl ClientConnections {
         session.copied += plan.begun.len();
         let is_body = plan.log_key.is_none();
         let bytes = plan.part_bytes;
-        session.landed = Some(PooledRequestPart { is_body, bytes, landing: None });
-        self.input.landings += 1;
-        cx.core.land(conn, landing);
+        session.pooled = Some(PooledRequestPart { is_body, bytes, receive_chunk: None });
+        self.input.receive_chunks += 1;
+        cx.core.receive_into(conn, receive_chunk);
         true
     }
 
-    fn plan_landing<'a>(
+    fn plan_direct_receive<'a>(
         &self,
         cx: &Context<'_>,
         conn: ConnId,
@@ -123,7 +123,7 @@ impl ClientConnections {
 
     /// Allocates memory for the part. Records are aligned as their log will need them, unless
     /// another append comes first.
-    fn landing_for(&mut self, cx: &mut Context<'_>, plan: &DirectReceivePlan<'_>) -> Option<ReceiveChunk> {
+    fn receive_chunk_for(&mut self, cx: &mut Context<'_>, plan: &DirectReceivePlan<'_>) -> Option<ReceiveChunk> {
         let start = match plan.log_key {
             Some(log_key) => cx.logs.get(log_key)?.partition.log.last_block_bytes(),
             None => 0,
@@ -134,46 +134,46 @@ impl ClientConnections {
         let fits = (end >= size / 2 || plan.log_key.is_none())
             && plan.head.len().max(plan.after_bytes) <= AROUND_BYTES_MAX;
         let budget = cx.core.pool().budget_bytes();
-        let has_room = (self.input.landings + 1) * CHUNK_BYTES_MAX <= budget / 16
-            && cx.make_room(2 * MEMORY_RESERVE);
-        if !fits || !has_room {
+        let has_capacity = (self.input.receive_chunks + 1) * CHUNK_BYTES_MAX <= budget / 16
+            && cx.reclaim_memory(2 * MEMORY_RESERVE);
+        if !fits || !has_capacity {
             return None;
         }
-        let mut landing = cx.core.pool().landing(start..end)?;
-        landing.fill(plan.begun);
-        Some(landing)
+        let mut receive_chunk = cx.core.pool().receive_chunk(start..end)?;
+        receive_chunk.fill(plan.begun);
+        Some(receive_chunk)
     }
 
     /// Handles more bytes that were received into the chunk of `conn`: records, and the fields
     /// after them.
-    pub fn on_landed(
+    pub fn on_chunk_received(
         &mut self,
         cx: &mut Context<'_>,
         components: &mut Components,
         conn: ConnId,
-        mut landing: ReceiveChunk,
+        mut receive_chunk: ReceiveChunk,
     ) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        let Some(part) = session.landed.as_mut().filter(|it| it.landing.is_none()) else { return };
-        if landing.missing() > 0 {
+        let Some(part) = session.pooled.as_mut().filter(|it| it.receive_chunk.is_none()) else { return };
+        if receive_chunk.missing() > 0 {
             session.active_ms = cx.core.steady_ms();
-            return cx.core.land(conn, landing);
+            return cx.core.receive_into(conn, receive_chunk);
         }
-        let after = landing[part.bytes..].to_vec();
-        landing.truncate(part.bytes);
-        part.landing = Some(landing);
+        let after = receive_chunk[part.bytes..].to_vec();
+        receive_chunk.truncate(part.bytes);
+        part.receive_chunk = Some(receive_chunk);
         self.on_bytes(cx, components, conn, &after);
     }
 
     /// The part of the request that is being handled that was received into pool memory, with its
     /// size.
-    pub fn take_landed(&mut self, cx: &Context<'_>, conn: ConnId) -> Option<(PooledProduceData, usize)> {
-        if self.input.landings == 0 {
+    pub fn take_pooled(&mut self, cx: &Context<'_>, conn: ConnId) -> Option<(PooledProduceData, usize)> {
+        if self.input.receive_chunks == 0 {
             return None; // as for most requests: without a look for the session
         }
-        let PooledRequestPart { is_body, bytes, landing } = self.sessions.get_mut(&conn)?.landed.take()?;
-        self.input.landings -= 1;
-        let landed = if is_body { PooledProduceData::body(cx, landing?) } else { PooledProduceData::Records(landing?) };
-        Some((landed, bytes))
+        let PooledRequestPart { is_body, bytes, receive_chunk } = self.sessions.get_mut(&conn)?.pooled.take()?;
+        self.input.receive_chunks -= 1;
+        let pooled = if is_body { PooledProduceData::body(cx, receive_chunk?) } else { PooledProduceData::Records(receive_chunk?) };
+        Some((pooled, bytes))
     }
 }

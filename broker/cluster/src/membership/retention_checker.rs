@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::cluster::holds::RetentionHolds;
-use ringlog_metadata::cluster::survey::{RetentionCheck, RetentionReports, SURVEY_FILE};
+use ringlog_metadata::cluster::retention_check::{RetentionCheck, RetentionReports, RETENTION_REPORTS_FILE};
 use ringlog_net::link::{LinkDestination, OutgoingLink};
 use ringlog_shard::fs::DataDir;
 use ringlog_wire::Address;
@@ -15,7 +15,7 @@ use ringlog_wire::api::describe_configs;
 
 use crate::membership::handle::{ClusterHandle, MembershipCore, MembershipMessage, TICK};
 
-/// How long the surveyor waits for one broker before it asks the next one.
+/// How long the retention check waits for one broker before it asks the next one.
 const TURN: Duration = Duration::from_secs(5);
 
 /// The broker that is being asked.
@@ -26,10 +26,10 @@ struct PeerQuery {
     ends_at: Instant,
 }
 
-/// The survey, its connection and its file.
+/// The retention check, its connection and its file.
 pub struct RetentionChecker {
     pub link: OutgoingLink,
-    survey: RetentionCheck,
+    retention_check: RetentionCheck,
     turn: Option<PeerQuery>,
     /// Whether an answer has arrived since the holds were last computed.
     has_news: bool,
@@ -44,22 +44,22 @@ pub struct RetentionChecker {
 }
 
 impl RetentionChecker {
-    /// `answers` are those in the file in `data`.
-    pub fn new(node_id: i32, data: DataDir, answers: RetentionReports) -> RetentionChecker {
+    /// `responses` are those in the file in `data`.
+    pub fn new(node_id: i32, data: DataDir, responses: RetentionReports) -> RetentionChecker {
         RetentionChecker {
             link: OutgoingLink::to_broker("settings", node_id),
-            survey: RetentionCheck::new(node_id, answers.clone()),
+            retention_check: RetentionCheck::new(node_id, responses.clone()),
             turn: None,
             has_news: true,
-            published: Arc::new(RetentionHolds::before_survey()),
+            published: Arc::new(RetentionHolds::before_check()),
             data,
-            saved: Some(answers),
+            saved: Some(responses),
             is_saving: false,
             has_failed: false,
         }
     }
 
-    /// Goes on with the survey. Returns the holds for the shards if they have changed.
+    /// Goes on with the retention check. Returns the holds for the shards if they have changed.
     pub fn poll(
         &mut self,
         core: &mut MembershipCore,
@@ -80,7 +80,7 @@ impl RetentionChecker {
             return None;
         }
         self.save(core);
-        let holds = self.survey.holds(core.steady_ms(), image);
+        let holds = self.retention_check.holds(core.steady_ms(), image);
         (holds != *self.published).then(|| {
             self.published = Arc::new(holds);
             Arc::clone(&self.published)
@@ -88,7 +88,7 @@ impl RetentionChecker {
     }
 
     fn begin_turn(&mut self, core: &mut MembershipCore, listener: &str, image: &MetadataImage) {
-        let chosen = self.survey.choose(core.steady_ms(), image);
+        let chosen = self.retention_check.choose(core.steady_ms(), image);
         let endpoint = chosen.and_then(|broker| broker.endpoint(listener));
         let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
         let ends_at = core.now() + TURN;
@@ -101,8 +101,8 @@ impl RetentionChecker {
     /// Takes bytes from the broker that is being asked.
     pub fn received(&mut self, core: &mut MembershipCore, bytes: &[u8]) {
         let Some(response) = self.link.received(core, bytes) else { return };
-        let answer = self.turn.zip(self.link.decode(core, &response));
-        if answer.is_some_and(|(turn, it)| self.survey.answered(turn.broker, turn.epoch, &it)) {
+        let outcome = self.turn.zip(self.link.decode(core, &response));
+        if outcome.is_some_and(|(turn, it)| self.retention_check.answered(turn.broker, turn.epoch, &it)) {
             self.turn = None;
             self.has_news = true;
         } else {
@@ -111,16 +111,16 @@ impl RetentionChecker {
     }
 
     fn save(&mut self, core: &mut MembershipCore) {
-        let answers = self.survey.answers();
-        if self.is_saving || self.saved.as_ref() == Some(answers) {
+        let responses = self.retention_check.responses();
+        if self.is_saving || self.saved.as_ref() == Some(responses) {
             return;
         }
-        self.saved = Some(answers.clone());
+        self.saved = Some(responses.clone());
         self.is_saving = true;
         let data = self.data.clone();
-        let text = answers.render();
+        let text = responses.render();
         core.blocking(Box::new(move || {
-            MembershipMessage::SurveySaved(data.replace(SURVEY_FILE, text.as_bytes()))
+            MembershipMessage::RetentionReportsSaved(data.replace(RETENTION_REPORTS_FILE, text.as_bytes()))
         }));
     }
 
@@ -129,7 +129,7 @@ impl RetentionChecker {
         if !self.has_failed
             && let Err(error) = &result
         {
-            tracing::warn!(%error, "{SURVEY_FILE} cannot be written: retrying");
+            tracing::warn!(%error, "{RETENTION_REPORTS_FILE} cannot be written: retrying");
         }
         self.is_saving = false;
         self.has_failed = result.is_err();

@@ -21,7 +21,7 @@ const THREADS: usize = 16;
 /// How often an object is read again because the old cluster has just changed it.
 const ATTEMPTS_MAX: usize = 100;
 
-/// Whether a survey changes the bucket.
+/// Whether the inventory changes the bucket.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RestoreMode {
     Read,

@@ -62,7 +62,7 @@ const DISK_WRITES: MetricColumn = MetricColumn {
     of: |round| round.per_second(|report| report.usage.disk_writes),
 };
 
-pub const FIGURES: [MetricColumn; 15] = [
+pub const METRICS: [MetricColumn; 15] = [
     RATE,
     MetricColumn {
         name: "sustained",
@@ -137,13 +137,13 @@ pub struct TableCell {
     pub verdict: ComparisonVerdict,
 }
 
-pub fn cell(case: &BenchmarkCase, row: &ResultRow, figure: &MetricColumn) -> TableCell {
-    let Some(own) = row.spread(figure.of) else { return TableCell::default() };
+pub fn cell(case: &BenchmarkCase, row: &ResultRow, metric: &MetricColumn) -> TableCell {
+    let Some(own) = row.spread(metric.of) else { return TableCell::default() };
     let [median, low, high] = [own.median(), own.low(), own.high()].map(number);
     let range = if low == high { String::new() } else { format!("{low}–{high}") };
     let first = Some(&case.rows[0]).filter(|it| it.label != row.label && it.failure.is_none());
-    let base = first.filter(|_| row.failure.is_none()).and_then(|it| it.spread(figure.of));
-    let Some((base, kind)) = base.zip(figure.kind) else {
+    let base = first.filter(|_| row.failure.is_none()).and_then(|it| it.spread(metric.of));
+    let Some((base, kind)) = base.zip(metric.kind) else {
         return TableCell { median, range, ..TableCell::default() };
     };
     let ratio = own.median() / base.median();
@@ -172,14 +172,14 @@ pub fn is_worse(case: &BenchmarkCase, row: &ResultRow) -> bool {
         it.rate > 0 && (it.is_rate_missed || it.are_consumers_behind || it.are_disks_behind)
     };
     share(row, is_behind) > 0.5 && share(&case.rows[0], is_behind) == 0.0
-        || FIGURES.iter().any(|figure| cell(case, row, figure).verdict == ComparisonVerdict::Worse)
+        || METRICS.iter().any(|metric| cell(case, row, metric).verdict == ComparisonVerdict::Worse)
 }
 
 /// Whether a case has several rows, and each has a clear verdict on what the case is about: the
 /// rate at full load, and otherwise the p99.
 pub fn is_judged(case: &BenchmarkCase) -> bool {
-    let figure = if case.rate == 0 { &RATE } else { &P99 };
-    let has_verdict = |row| match cell(case, row, figure).verdict {
+    let metric = if case.rate == 0 { &RATE } else { &P99 };
+    let has_verdict = |row| match cell(case, row, metric).verdict {
         ComparisonVerdict::Noise | ComparisonVerdict::Better | ComparisonVerdict::Worse => true,
         ComparisonVerdict::Unjudged | ComparisonVerdict::Withheld | ComparisonVerdict::Uncertain => false,
     };
@@ -200,8 +200,8 @@ pub fn number(value: f64) -> String {
 }
 
 /// The figures that any run has.
-pub fn figures(results: &ComparisonResults) -> Vec<&'static MetricColumn> {
+pub fn metrics(results: &ComparisonResults) -> Vec<&'static MetricColumn> {
     let is_known =
-        |figure: &&MetricColumn| results.rows().any(|(_, row)| row.spread(figure.of).is_some());
-    FIGURES.iter().filter(is_known).collect()
+        |metric: &&MetricColumn| results.rows().any(|(_, row)| row.spread(metric.of).is_some());
+    METRICS.iter().filter(is_known).collect()
 }
