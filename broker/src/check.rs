@@ -10,7 +10,7 @@ use ringlog_bucket::BucketStore;
 use ringlog_config::Config;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_partition::tier::bucket::BucketRequest;
-use ringlog_partition::tier::owner::{OWNER_KEY, BucketOwner, OwnerProblem, ConditionalPutCheck};
+use ringlog_partition::tier::owner::{BucketOwner, ConditionalPutCheck, OWNER_KEY, OwnerProblem};
 use ringlog_shard::probe::{self, Severity};
 
 use crate::serve::{self, DryRun};
@@ -77,18 +77,18 @@ fn test_bucket(
     store: &dyn BucketStore,
     cluster_id: Option<&String>,
 ) -> Result<String, OwnerProblem> {
-    let owner =
-        match BucketOwner::from_response(ringlog_bucket::ask(store, BucketRequest::get(OWNER_KEY.into())))? {
-            None => "no cluster uses it yet".to_string(),
-            Some(owner) if Some(&owner.cluster_id) == cluster_id => {
-                "belongs to this cluster".into()
-            }
-            // This node will learn its cluster's id from the other nodes.
-            Some(owner) if cluster_id.is_none() && !config.is_own_quorum() => {
-                format!("belongs to the cluster {}", owner.cluster_id)
-            }
-            Some(owner) => return Err(OwnerProblem::Foreign(owner)),
-        };
+    let owner = match BucketOwner::from_response(ringlog_bucket::ask(
+        store,
+        BucketRequest::get(OWNER_KEY.into()),
+    ))? {
+        None => "no cluster uses it yet".to_string(),
+        Some(owner) if Some(&owner.cluster_id) == cluster_id => "belongs to this cluster".into(),
+        // This node will learn its cluster's id from the other nodes.
+        Some(owner) if cluster_id.is_none() && !config.is_own_quorum() => {
+            format!("belongs to the cluster {}", owner.cluster_id)
+        }
+        Some(owner) => return Err(OwnerProblem::Foreign(owner)),
+    };
     ringlog_bucket::ask(store, BucketRequest::List { prefix: String::new() })
         .map_err(OwnerProblem::Bucket)?;
     let mut proof = ConditionalPutCheck::new(format_args!("check-{}", config.node_id), 0);

@@ -20,8 +20,8 @@ use ringlog_broker::cli::{BrokerArgs, Cli, Command};
 use ringlog_broker::{check, serve};
 use ringlog_client::Error;
 use ringlog_config::{
-    Config, Flags, LogFormat, MachineResources, HostNetwork, ConfigInputs, canonical_host_name, cores_of_quota,
-    random_uuid,
+    Config, ConfigInputs, Flags, HostNetwork, LogFormat, MachineResources, canonical_host_name,
+    cores_of_quota, random_uuid,
 };
 use ringlog_dirs::blocking::carry_out;
 use ringlog_metrics::loggers;

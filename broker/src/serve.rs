@@ -51,7 +51,7 @@ use ringlog_metrics::status::SharedStatus;
 use ringlog_net::connections;
 use ringlog_net::connections::ConnectionQuotas;
 use ringlog_net::own_controller::BrokerMessage;
-use ringlog_node::{ClosedLog, ShardMessage, ProcessState, ShardStartup, close_logs};
+use ringlog_node::{ClosedLog, ProcessState, ShardMessage, ShardStartup, close_logs};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{FileOperation, PRODUCER_HISTORIES, RootFiles};
 use ringlog_shard::fs::{DataDir, FileLock, Volume};
@@ -65,7 +65,7 @@ pub use self::controller::{ControllerServer, force_quorum};
 pub use self::dry_run::{DryRun, dry_run};
 use self::inspect::{DataDirContents, inspect};
 pub use self::join::{JoiningNode, join};
-use self::log_dirs::{FurtherDirs, LOCKED};
+use self::log_dirs::{AdditionalLogDirs, LOCKED};
 use self::logs::{LockedDir, OpenedLogs};
 use self::progress::LogLoadingProgress;
 use self::steps::run_steps;
@@ -112,7 +112,7 @@ struct StartingBroker {
     data: DataDir,
     /// Whether this start has to format the data directory.
     was_blank: bool,
-    further: FurtherDirs,
+    further: AdditionalLogDirs,
     volume: Arc<Volume>,
     space: Arc<DiskSpace>,
     /// Each thread that writes to the directory holds the lock until it has ended.
@@ -122,7 +122,10 @@ struct StartingBroker {
 
 impl StartingBroker {
     /// Also returns the contents of the directory, or `None` if it has to be formatted.
-    fn new(mut config: Config, clocks: Clocks) -> anyhow::Result<(StartingBroker, Option<DataDirContents>)> {
+    fn new(
+        mut config: Config,
+        clocks: Clocks,
+    ) -> anyhow::Result<(StartingBroker, Option<DataDirContents>)> {
         let begun = (clocks.now)();
         let status = Arc::<SharedStatus>::default();
         let http = ringlog_console::start(&config, clocks, &status)?;
@@ -166,7 +169,9 @@ impl StartingBroker {
         membership: join::MembershipHandle,
     ) -> anyhow::Result<Server> {
         address::record(&self);
-        let StartingBroker { config, clocks, begun, http, status, data, volume, space, lock, .. } = self;
+        let StartingBroker {
+            config, clocks, begun, http, status, data, volume, space, lock, ..
+        } = self;
         // The listeners begin with the stores that dynamic settings name.
         config.tls.reconfigure(image, config.node_id);
         self.watcher.iter().try_for_each(CertificateWatcher::refresh)?;
@@ -262,10 +267,11 @@ fn lock_directory(data: &DataDir, config: &Config) -> anyhow::Result<FileLock> {
 fn take_directory(
     data: &DataDir,
     config: &Config,
-) -> anyhow::Result<(FileLock, Option<DataDirContents>, FurtherDirs)> {
+) -> anyhow::Result<(FileLock, Option<DataDirContents>, AdditionalLogDirs)> {
     let inspect_all = || {
         let contents = inspect(data, config).map_err(in_dir(config))?;
-        FurtherDirs::inspect(config, data, contents.as_ref()).map(|further| (contents, further))
+        AdditionalLogDirs::inspect(config, data, contents.as_ref())
+            .map(|further| (contents, further))
     };
     inspect_all()?;
     let lock = lock_directory(data, config)?;

@@ -6,9 +6,11 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::sync::Arc;
 
 use ringlog_bucket::{BucketStore, ask};
-use ringlog_partition::tier::bucket::{BucketError, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
+use ringlog_partition::tier::bucket::{
+    BucketError, BucketRequest, BucketResponse, ObjectVersion, PutCondition,
+};
 use ringlog_partition::tier::manifest;
-use ringlog_partition::tier::owner::{OWNER_KEY, BucketOwner};
+use ringlog_partition::tier::owner::{BucketOwner, OWNER_KEY};
 use ringlog_wire::ErrorCode;
 
 use crate::common::cli::{outputs, ringlog};
@@ -51,7 +53,9 @@ fn a_directory_behaves_as_a_bucket() {
     assert_eq!([list(store, ""), list(store, "a/b/")], [["a/", "e"], ["c/", "d"]]);
     for (range, expected) in [(2..4, "23"), (8..99, "89"), (50..99, "")] {
         let response = ask(store, BucketRequest::Get { key: "e".into(), range: Some(range) });
-        assert!(matches!(response, Ok(BucketResponse::Object(bytes, _)) if bytes == expected.as_bytes()));
+        assert!(
+            matches!(response, Ok(BucketResponse::Object(bytes, _)) if bytes == expected.as_bytes())
+        );
     }
     let unchanged = PutCondition::Unchanged(ObjectVersion::of(b"0123456789"));
     for request in [put_if("e", "", PutCondition::Absent), put_if("f/g", "", unchanged)] {
@@ -68,7 +72,9 @@ fn a_directory_behaves_as_a_bucket() {
 
     fs::remove_dir_all(dir.path()).unwrap();
     let root = BucketRequest::List { prefix: String::new() };
-    for request in [BucketRequest::get("e".into()), BucketRequest::put("e".into(), Vec::new()), root] {
+    for request in
+        [BucketRequest::get("e".into()), BucketRequest::put("e".into(), Vec::new()), root]
+    {
         let error = ask(store, request).unwrap_err().to_string();
         assert!(error.contains("does not exist; create or mount it"), "{error}");
     }
@@ -109,10 +115,14 @@ fn racing_conditional_puts_to_a_directory_lose_no_update() {
     let dir = Dir::empty();
     ask(&*open(&dir), put_if("n", "", PutCondition::Absent)).unwrap();
     let append = |store: &dyn BucketStore| loop {
-        let Ok(BucketResponse::Object(bytes, version)) = ask(store, BucketRequest::get("n".into())) else {
+        let Ok(BucketResponse::Object(bytes, version)) = ask(store, BucketRequest::get("n".into()))
+        else {
             panic!("the object exists")
         };
-        match ask(store, put_if("n", &"x".repeat(bytes.len() + 1), PutCondition::Unchanged(version))) {
+        match ask(
+            store,
+            put_if("n", &"x".repeat(bytes.len() + 1), PutCondition::Unchanged(version)),
+        ) {
             Err(BucketError::ConditionFailed) => {}
             response => break response.unwrap(),
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_bucket::BucketStore;
 use ringlog_partition::tier::bucket::{
-    BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion,
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
 };
 
 use crate::common::eventually;
@@ -109,8 +109,11 @@ fn the_conditions_of_gcs_are_generation_numbers() {
         for (status, expected) in
             [("200 OK", Ok(&stored)), ("412 Precondition Failed", Err(&failed))]
         {
-            let put =
-                BucketRequest::Put { key: "k".into(), bytes: vec![1], condition: condition.clone() };
+            let put = BucketRequest::Put {
+                key: "k".into(),
+                bytes: vec![1],
+                condition: condition.clone(),
+            };
             let response = server.send(put);
             let request = server.receive();
             assert!(request.head.contains(&format!("x-goog-if-generation-match: {number}")));

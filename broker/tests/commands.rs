@@ -5,7 +5,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ringlog_client::{Admin, BootstrapServers, NewMessage, ReadOptions, ConfigScope, SettingSource};
+use ringlog_client::{
+    Admin, BootstrapServers, ConfigScope, NewMessage, ReadOptions, SettingSource,
+};
 use ringlog_testkit::procfs::Task;
 use ringlog_tools::{output, time};
 use ringlog_wire::api::consumer_group_heartbeat::{

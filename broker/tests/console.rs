@@ -6,7 +6,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Instant;
 
-use ringlog_config::{Config, ConfigError, ConsoleAccess, ConsoleFlag, Flags, ListenerId, MachineResources};
+use ringlog_config::{
+    Config, ConfigError, ConsoleAccess, ConsoleFlag, Flags, ListenerId, MachineResources,
+};
 use ringlog_shard::MaybeTlsStream;
 use ringlog_shard::tls::ClientTls;
 use serde_json::{Value, json};
@@ -33,8 +35,12 @@ fn configure(flags: Flags) -> Result<Config, ConfigError> {
     let cpus = Some("none".into());
     let memory = Some("512M".into());
     let weaker = Flags { cpus, memory, shards: Some(1), ..Flags::default() };
-    let machine =
-        MachineResources { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
+    let machine = MachineResources {
+        cpus: vec![0],
+        siblings: vec![],
+        cpu_quota: None,
+        memory_bytes: 4 << 30,
+    };
     Config::resolve(flags, weaker, &machine)
 }
 
@@ -83,7 +89,8 @@ impl Node {
 
     /// `line` is a method and a path.
     fn send(&self, line: &str, headers: &str, body: &str) -> Response {
-        let mut stream = MaybeTlsStream::open(self.connect(), "localhost:1", self.tls.as_ref()).unwrap();
+        let mut stream =
+            MaybeTlsStream::open(self.connect(), "localhost:1", self.tls.as_ref()).unwrap();
         let length = body.len();
         let head = format!("{line} HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\n");
         stream.write_all(format!("{head}Connection: close\r\n\r\n{body}").as_bytes()).unwrap();

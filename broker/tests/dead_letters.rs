@@ -1,7 +1,7 @@
 //! The dead-letter topics of share groups (KIP-1191). `cargo acceptance queues` compares the
 //! letters with Apache Kafka's.
 
-use ringlog_coordinators::share::letters::{DeadLetterCause, DeadLetter, DeadLetterBatch};
+use ringlog_coordinators::share::letters::{DeadLetter, DeadLetterBatch, DeadLetterCause};
 use ringlog_coordinators::share::state::{ARCHIVING, StateRequest, StoredState};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{self, CreateTopicsRequest, CreateTopicsResponse};
@@ -106,13 +106,15 @@ fn letters_get_smaller_until_their_topic_takes_them() {
 
 #[test]
 fn compressed_records_are_copied_as_far_as_the_batch_has_room() {
-    let letter = |offset| DeadLetter { offset, delivery_count: 1, cause: DeadLetterCause::Rejected };
+    let letter =
+        |offset| DeadLetter { offset, delivery_count: 1, cause: DeadLetterCause::Rejected };
     let originals = compressed(&batch(&[b"a", b"b", b"c"]), Compression::Zstd, 3);
     let written = |batch_bytes_max| {
         let group = "g".into();
         let topic = "t".into();
         let all = [1, 2, 7].map(letter).into();
-        let letters = DeadLetterBatch { group, topic, partition: 0, all, now_ms: 0, batch_bytes_max };
+        let letters =
+            DeadLetterBatch { group, topic, partition: 0, all, now_ms: 0, batch_bytes_max };
         let (batch, offsets) = letters.batch(&originals);
         (values(&batch).concat(), offsets)
     };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clap::{Arg, Command, CommandFactory};
-use ringlog_api::table::{ForwardingMode, ListenerKind, ApiSpec, TABLE};
+use ringlog_api::table::{ApiSpec, ForwardingMode, ListenerKind, TABLE};
 use ringlog_broker::cli::Cli;
 use ringlog_metadata::{
     broker_config, config_docs, group_config, no_effect, topic_config, unused_config,

@@ -1,6 +1,6 @@
 //! The share coordinator's APIs (KIP-932), with the requests that another broker would send.
 
-use ringlog_api::share_state::{Delete, Initialize, Read, StateApi, Summary, Write};
+use ringlog_api::share_state::{Delete, Initialize, Read, ShareStateApi, Summary, Write};
 use ringlog_client::requests;
 use ringlog_coordinators::share::state::{
     ACKNOWLEDGED, AVAILABLE, StateBatch, StateRequest, StoredState,
@@ -34,7 +34,7 @@ fn start(set: Vec<&'static str>) -> (Broker, Topic) {
 }
 
 /// Sends one request for some partitions, and repeats it while a coordinator is loading.
-fn ask_all<A: StateApi>(
+fn ask_all<A: ShareStateApi>(
     group: &str,
     client: &mut Client,
     topic: &Topic,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use ringlog_bucket::{Done, BucketStore};
+use ringlog_bucket::{BucketStore, Done};
 use ringlog_client::requests;
 use ringlog_partition::tier::bucket::{BucketError, BucketRequest};
 use ringlog_wire::ErrorCode;

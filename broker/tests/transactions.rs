@@ -242,7 +242,8 @@ fn a_transaction_is_committed_on_a_full_disk() {
     assert_eq!(producer.produce(&broker, 12, &topic, 0, "v1"), ErrorCode::None);
     fill_up(&mount.at.join("filler"));
     eventually("producers to be refused", || {
-        let response = broker.client().produce(&probe, 0, build(BatchOptions::default(), 0, &[b"v"]));
+        let response =
+            broker.client().produce(&probe, 0, build(BatchOptions::default(), 0, &[b"v"]));
         response.error_message.filter(|why| why.contains("nearly full"))
     });
     assert_eq!(producer.end(&broker, 5, true), ErrorCode::None);

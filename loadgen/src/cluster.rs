@@ -168,7 +168,11 @@ impl Cluster {
     }
 
     /// Asks for the metadata of these topics, and notes the addresses of the brokers.
-    pub fn ask(&self, control: &mut ControlConnection, names: &[String]) -> Result<MetadataResponse, Error> {
+    pub fn ask(
+        &self,
+        control: &mut ControlConnection,
+        names: &[String],
+    ) -> Result<MetadataResponse, Error> {
         let response: MetadataResponse =
             control.call(&metadata::API, &requests::metadata(names, false))?;
         check(response.error_code, || format!("Metadata at {}", control.peer()))?;
@@ -181,7 +185,8 @@ impl Cluster {
     /// Whether the first broker has a setting that only Ringlog knows.
     pub fn is_ringlog(&self) -> bool {
         let Some(broker) = self.view().addresses.keys().next().copied() else { return false };
-        let ask = |mut control: ControlConnection| control.settings(RESOURCE_BROKER, &broker.to_string());
+        let ask =
+            |mut control: ControlConnection| control.settings(RESOURCE_BROKER, &broker.to_string());
         let settings = self.connect(broker).and_then(ask).unwrap_or_default();
         settings.iter().any(|setting| setting.name.starts_with("ringlog."))
     }

@@ -7,8 +7,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
 use self::metrics::ComparisonVerdict;
-use self::plan::{TargetBroker, Configuration};
-use self::results::{ComparisonResults, BenchmarkRound, SearchRow};
+use self::plan::{Configuration, TargetBroker};
+use self::results::{BenchmarkRound, ComparisonResults, SearchRow};
 use self::spread::ROUNDS_MIN;
 use crate::error::Error;
 use crate::interrupt;
@@ -18,10 +18,10 @@ use crate::report::{RunReport, RunStatus, RunSummary, grouped, time};
 use crate::search::RateSearch;
 
 mod caveats;
-mod metrics;
 mod hardware;
 mod highest_rates;
 mod histograms;
+mod metrics;
 mod nodes;
 mod page;
 mod plan;
@@ -188,7 +188,9 @@ fn read_logs(files: &[(String, String)]) -> Result<ComparisonResults, Error> {
             let text = format!("--log: {label} mixes full load and a fixed rate in one round");
             return Err(Error::Usage(text));
         }
-        results.row(&Vec::from_iter(workloads).join(" + "), rate, label).add(BenchmarkRound::merge(&logs));
+        results
+            .row(&Vec::from_iter(workloads).join(" + "), rate, label)
+            .add(BenchmarkRound::merge(&logs));
     }
     Ok(results)
 }
@@ -269,7 +271,8 @@ impl<'a> Comparison<'a> {
     fn search(&mut self, workload: &str) -> Result<(), Error> {
         let mut running = VecDeque::new();
         for configuration in self.configurations_of(workload) {
-            let options = RunOptions { search: self.arguments.search, ..configuration.options(None)? };
+            let options =
+                RunOptions { search: self.arguments.search, ..configuration.options(None)? };
             if let Some(rate) = self.results.row(workload, 0, &configuration.label).sustained_rate()
             {
                 let search = RateSearch::new(&options, rate);
@@ -374,6 +377,9 @@ impl<'a> Comparison<'a> {
         if let Some(nodes) = &nodes {
             nodes.complete(&mut round.settings);
         }
-        Ok(BenchmarkRound { failure: exit.map(|error| error.to_string()).or(round.failure), ..round })
+        Ok(BenchmarkRound {
+            failure: exit.map(|error| error.to_string()).or(round.failure),
+            ..round
+        })
     }
 }

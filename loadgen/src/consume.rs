@@ -21,7 +21,7 @@ use crate::measure::meter::{DueTimes, MILLISECOND, NEVER, Nanos, SECOND};
 use crate::net::SocketReadiness;
 use crate::net::dialer::DialTarget;
 use crate::net::link::{BrokerLink, RETRY_PAUSE, SentRequest};
-use crate::worker::{CHECK_INTERVAL, COORDINATOR, LoadClient, WorkerContext, SILENCE_MAX, token};
+use crate::worker::{CHECK_INTERVAL, COORDINATOR, LoadClient, SILENCE_MAX, WorkerContext, token};
 
 mod commits;
 pub mod reader;
@@ -106,7 +106,12 @@ impl Consumer {
             if self.routes.iter().all(|route| route.broker != broker) {
                 let token = token(self.client, self.routes.len());
                 let link = BrokerLink::new(token, DialTarget::Broker(broker), &[API]);
-                self.routes.push(FetchRoute { broker, link, session: FetchSession::default(), retry_at: 0 });
+                self.routes.push(FetchRoute {
+                    broker,
+                    link,
+                    session: FetchSession::default(),
+                    retry_at: 0,
+                });
             }
         }
         // A partition that moves has been waiting as long as its old route.
@@ -119,7 +124,12 @@ impl Consumer {
                 // The fetch in flight may wait for other partitions, or at a broker that hangs.
                 link.close(cx);
                 let waits_since = since.filter(|_| !readers.is_empty());
-                *session = FetchSession { id: session.id, readers, waits_since, ..FetchSession::default() };
+                *session = FetchSession {
+                    id: session.id,
+                    readers,
+                    waits_since,
+                    ..FetchSession::default()
+                };
             }
         }
     }
@@ -140,7 +150,9 @@ impl Consumer {
             if cx.stop_at == NEVER && !has_enough {
                 cx.check_timeout(*moved_at, &format!("no message followed the first {read}"))?;
             }
-            return Ok(cx.now >= cx.stop_at || has_enough || readers.iter().all(PartitionReader::is_done));
+            return Ok(cx.now >= cx.stop_at
+                || has_enough
+                || readers.iter().all(PartitionReader::is_done));
         };
         if cx.shared.producers_running.load(Ordering::Acquire) > 0 {
             let may_end_soon = cx.now >= cx.stop_at || cx.options.messages.is_some();
@@ -245,7 +257,11 @@ impl LoadClient for Consumer {
 }
 
 impl FetchSession {
-    fn next_request(&mut self, cx: &WorkerContext<'_>, readers: &[PartitionReader]) -> FetchRequest {
+    fn next_request(
+        &mut self,
+        cx: &WorkerContext<'_>,
+        readers: &[PartitionReader],
+    ) -> FetchRequest {
         if self.epoch == 0 {
             // Without a session, the first partitions could fill every response.
             self.readers.rotate_left(1);

@@ -382,7 +382,11 @@ impl RunOptions {
 
     /// Where the consumers begin.
     pub fn start(&self) -> StartPosition {
-        self.consuming.from.unwrap_or(if self.writes() { StartPosition::Latest } else { StartPosition::Earliest })
+        self.consuming.from.unwrap_or(if self.writes() {
+            StartPosition::Latest
+        } else {
+            StartPosition::Earliest
+        })
     }
 
     /// The seconds to measure. It is `None` if `--messages` or the topic's end ends the run.
@@ -413,7 +417,9 @@ impl RunOptions {
         let reads = consuming.groups > 0;
         let has_even_keys = match producing.keys {
             KeyDistribution::None => true,
-            KeyDistribution::Uniform(count) | KeyDistribution::Cycle(count) => count >= topics.partitions as u64,
+            KeyDistribution::Uniform(count) | KeyDistribution::Cycle(count) => {
+                count >= topics.partitions as u64
+            }
             KeyDistribution::Zipf(..) => false,
         };
         let rules = [

@@ -14,7 +14,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::produce::{API, ResponseView};
 use ringlog_wire::codec::Writer;
 
-use self::accumulator::{RecordAccumulator, ProducerBatch, BatchingLimits};
+use self::accumulator::{BatchingLimits, ProducerBatch, RecordAccumulator};
 use self::batches::BatchSpec;
 use self::source::MessageSource;
 use self::transactions::TransactionManager;
@@ -28,7 +28,7 @@ use crate::net::link::BrokerLink;
 use crate::options::Acks;
 use crate::verify::ack_log::AcknowledgedBatch;
 use crate::verify::stamp::MessageStamp;
-use crate::worker::{CHECK_INTERVAL, COORDINATOR, LoadClient, WorkerContext, SILENCE_MAX, token};
+use crate::worker::{CHECK_INTERVAL, COORDINATOR, LoadClient, SILENCE_MAX, WorkerContext, token};
 
 mod accumulator;
 pub mod batches;
@@ -123,7 +123,12 @@ impl Producer {
             leaders.max(1),
         );
         let open = |requests| {
-            TransactionManager::open(cx, token(client, COORDINATOR), format!("loadgen-{id:x}"), requests)
+            TransactionManager::open(
+                cx,
+                token(client, COORDINATOR),
+                format!("loadgen-{id:x}"),
+                requests,
+            )
         };
         let (transactions, mut identity) = options.transactional.map(open).transpose()?.unzip();
         if identity.is_none() && options.is_idempotent() {
@@ -376,7 +381,13 @@ impl ProducerState {
 
     /// Writes the body of a Produce request. Going through `ProduceRequest` would cost an
     /// allocation and another copy for each batch.
-    fn encode(&self, cx: &mut WorkerContext<'_>, request: &mut [ProducerBatch], version: i16, out: &mut Vec<u8>) {
+    fn encode(
+        &self,
+        cx: &mut WorkerContext<'_>,
+        request: &mut [ProducerBatch],
+        version: i16,
+        out: &mut Vec<u8>,
+    ) {
         let cluster = cx.cluster;
         let flexible = API.is_flexible(version);
         let end_structure = |out: &mut Vec<u8>| out.extend(flexible.then_some(0));

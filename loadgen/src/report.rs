@@ -55,7 +55,15 @@ impl LatencyPercentiles {
         let [p50_us, p90_us, p99_us, p999_us, p9999_us, max_us] =
             [0.5, 0.9, 0.99, 0.999, 0.9999, 1.0].map(at);
         let count = histogram.len();
-        (count > 0).then_some(LatencyPercentiles { count, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us })
+        (count > 0).then_some(LatencyPercentiles {
+            count,
+            p50_us,
+            p90_us,
+            p99_us,
+            p999_us,
+            p9999_us,
+            max_us,
+        })
     }
 }
 
@@ -271,7 +279,8 @@ pub struct RunReport {
 impl RunReport {
     /// Whether the run came to its end, and all that was checked was right.
     pub fn is_success(&self) -> bool {
-        self.counts.failure.is_none() && self.counts.verification.iter().all(VerificationResult::is_clean)
+        self.counts.failure.is_none()
+            && self.counts.verification.iter().all(VerificationResult::is_clean)
     }
 
     /// Why the run was no success.

@@ -209,7 +209,11 @@ fn write_backlog(
     failure.map_or(Ok(()), |why| Err(Error::Broker(format!("writing the backlog: {why}"))))
 }
 
-fn measure(options: &RunOptions, cluster: &Arc<Cluster>, plan: RunPlan) -> Result<RunReport, Error> {
+fn measure(
+    options: &RunOptions,
+    cluster: &Arc<Cluster>,
+    plan: RunPlan,
+) -> Result<RunReport, Error> {
     let workers = options.workers();
     let groups = options.consuming.groups;
     let producers = partition_sets(options, cluster).len() * options.producing.producers;
@@ -218,7 +222,8 @@ fn measure(options: &RunOptions, cluster: &Arc<Cluster>, plan: RunPlan) -> Resul
         cluster: Arc::clone(cluster),
         id: new_id(),
         start: Default::default(),
-        arrivals: (producers * groups > 0).then(|| EndToEndTracker::new(cluster.partitions(), groups)),
+        arrivals: (producers * groups > 0)
+            .then(|| EndToEndTracker::new(cluster.partitions(), groups)),
         producers_running: producers.into(),
         workers_running: workers.into(),
         messages_read: 0.into(),
@@ -343,7 +348,8 @@ fn open_worker<'a>(
         clients.push(Box::new(Consumer::open(cx, clients.len(), name, group, readers)?));
     }
     if shared.options.verify {
-        let sees_own_start = shared.options.writes() && shared.options.start() == StartPosition::Latest;
+        let sees_own_start =
+            shared.options.writes() && shared.options.start() == StartPosition::Latest;
         let from_the_start = sees_own_start || plan.starts.iter().all(|start| *start == 0);
         let mut acks = consuming.check_acks.as_deref().map(AckCheck::read).transpose()?;
         cx.checks.resize_with(consuming.groups, || MessageChecks::new(from_the_start, acks.take()));

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::attempt::{RateAttempt, MissReason};
+pub use self::attempt::{MissReason, RateAttempt};
 use crate::error::Error;
 use crate::interrupt;
 use crate::measure::collector::WINDOWS_PER_RUN;
@@ -127,7 +127,8 @@ impl RateSearch {
 
     /// Why a rate is ruled out, if it is.
     fn miss_at(&self, rate: u64) -> Option<MissReason> {
-        let misses: Vec<MissReason> = self.attempts_at(rate).filter_map(|attempt| attempt.miss).collect();
+        let misses: Vec<MissReason> =
+            self.attempts_at(rate).filter_map(|attempt| attempt.miss).collect();
         misses.last().copied().filter(|miss| miss.is_of_broker() || misses.len() > 1)
     }
 
@@ -252,7 +253,10 @@ mod tests {
 
     /// Searches a `broker` that gets the rate, and how often that was tried before. A run takes
     /// a second.
-    fn search(full_load_rate: u64, broker: impl Fn(u64, usize) -> Option<MissReason>) -> RateSearch {
+    fn search(
+        full_load_rate: u64,
+        broker: impl Fn(u64, usize) -> Option<MissReason>,
+    ) -> RateSearch {
         let mut search = RateSearch {
             goal_ms: 100.0,
             full_load_rate,
@@ -271,7 +275,8 @@ mod tests {
     #[test]
     fn a_capacity_is_found_far_below_and_far_above_the_rate_of_full_load() {
         for capacity in (0..150).map(|it| (100.0 * 1.08_f64.powi(it)) as u64) {
-            let search = search(200_000, |rate, _| (rate > capacity).then_some(MissReason::Latency));
+            let search =
+                search(200_000, |rate, _| (rate > capacity).then_some(MissReason::Latency));
             let found = search.rate().unwrap();
             assert!((capacity * 93 / 100..=capacity).contains(&found), "{found} of {capacity}");
         }

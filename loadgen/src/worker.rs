@@ -21,7 +21,7 @@ use crate::consume::reader::MessageChecks;
 use crate::error::Error;
 use crate::measure::arrivals::EndToEndTracker;
 use crate::measure::collector::ClosedInterval;
-use crate::measure::meter::{MILLISECOND, NEVER, Nanos, SECOND, IntervalStats, nanos};
+use crate::measure::meter::{IntervalStats, MILLISECOND, NEVER, Nanos, SECOND, nanos};
 use crate::net::SocketReadiness;
 use crate::net::dialer::Dialer;
 use crate::net::link::BrokerLink;
@@ -58,8 +58,12 @@ pub trait LoadClient {
     /// The link at this position.
     fn link(&mut self, link: usize) -> &mut BrokerLink;
     /// Handles an event of the link at this position.
-    fn receive(&mut self, cx: &mut WorkerContext<'_>, link: usize, ready: SocketReadiness)
-    -> Result<(), Error>;
+    fn receive(
+        &mut self,
+        cx: &mut WorkerContext<'_>,
+        link: usize,
+        ready: SocketReadiness,
+    ) -> Result<(), Error>;
     /// Whether the client has nothing left to do. That never changes back.
     fn is_finished(&self) -> bool;
     /// Ends the run, also after a failure. What is still open counts with its waiting time.
@@ -251,7 +255,12 @@ impl<'a> Worker<'a> {
             cx.counts.verification.get_or_insert_default().add(checks.finish());
         }
         cx.counts.seconds = cx.now.saturating_sub(cx.begin_at) as f64 / SECOND as f64;
-        let _ = self.collector.send(ClosedInterval { worker, number, second: cx.second, is_last: true });
+        let _ = self.collector.send(ClosedInterval {
+            worker,
+            number,
+            second: cx.second,
+            is_last: true,
+        });
         cx.counts
     }
 

@@ -82,7 +82,10 @@ pub fn is_built_in(name: &str) -> bool {
 }
 
 /// The options that make a workload large enough for so many `shards`.
-fn enlarge(RunOptions { topics, producing, consuming, .. }: &RunOptions, shards: usize) -> [String; 2] {
+fn enlarge(
+    RunOptions { topics, producing, consuming, .. }: &RunOptions,
+    shards: usize,
+) -> [String; 2] {
     let least = LOAD_PER_SHARD * shards;
     let partitions = topics.partitions.max(least.div_ceil(topics.count.max(1)));
     let clients = match producing.producers {
@@ -93,7 +96,11 @@ fn enlarge(RunOptions { topics, producing, consuming, .. }: &RunOptions, shards:
 }
 
 /// Like [`resolve`], for brokers that have so many `shards` together.
-pub fn resolve_for(shards: usize, defaults: &[&str], words: &[String]) -> Result<RunOptions, Error> {
+pub fn resolve_for(
+    shards: usize,
+    defaults: &[&str],
+    words: &[String],
+) -> Result<RunOptions, Error> {
     let parse = |file: &[String]| {
         let given = file.iter().chain(words).map(String::as_str);
         let all = ["ringlog-loadgen"].iter().chain(defaults).copied().chain(given);

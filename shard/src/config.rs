@@ -136,7 +136,11 @@ impl Default for ShardConfig {
             receive_small_buffer_bytes: 16 << 10,
             ring_entries: 1024,
             backend: None,
-            host: if cfg!(feature = "glommio") { EventLoopHost::Glommio } else { EventLoopHost::Bare },
+            host: if cfg!(feature = "glommio") {
+                EventLoopHost::Glommio
+            } else {
+                EventLoopHost::Bare
+            },
             zero_copy: ZeroCopy::Never,
             connections_max: 16_384,
             lane_messages: 1024,

@@ -55,7 +55,8 @@ pub(crate) struct Conn {
     pub(crate) starved_since: Option<u64>,
     /// The buffer for the next received bytes, if any. It is `None` while the ring owns the buffer.
     pub(crate) receive_chunk: Option<ReceiveChunk>,
-    /// How many more receives are single-shot, because the service is likely to request a receive chunk.
+    /// How many more receives are single-shot, because the service is likely to request a receive
+    /// chunk.
     pub(crate) heads: u8,
     /// True if a listener accepted the connection, false if this shard initiated it.
     pub(crate) is_accepted: bool,
@@ -161,7 +162,8 @@ impl Conns {
 
     pub(crate) fn insert(&mut self, conn: Conn) -> ConnId {
         self.generation = self.generation.wrapping_add(1);
-        let index = self.slots.insert(ConnSlot { generation: self.generation, conn: Box::new(conn) });
+        let index =
+            self.slots.insert(ConnSlot { generation: self.generation, conn: Box::new(conn) });
         ConnId { index: index as u32, generation: self.generation }
     }
 

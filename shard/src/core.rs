@@ -11,18 +11,18 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::buf::{ReceiveChunk, BufferPool, ReadBuf, Slice, WriteRange};
+use crate::buf::{BufferPool, ReadBuf, ReceiveChunk, Slice, WriteRange};
 use crate::bus::Bus;
 use crate::clock::Clock;
 use crate::config::{ShardConfig, ZeroCopy};
-use crate::conn::{Conn, Conns, ConnPhase, ReceiveState};
+use crate::conn::{Conn, ConnPhase, Conns, ReceiveState};
 use crate::fs::File;
-use crate::helper::{JobRunners, JobQueue};
+use crate::helper::{JobQueue, JobRunners};
 use crate::mailbox::Mailbox;
 use crate::output::SpareBuffers;
 use crate::seam::{Ring, Socket};
 use crate::service::{CloseReason, ConnId, ShardId};
-use crate::stats::{self, CoreStats, IoCounts};
+use crate::stats::{self, IoCounts, ReactorStats};
 use crate::tls::channel;
 use crate::tls::channel::TlsStage;
 use crate::tls::handshakes::Handshakes;
@@ -49,7 +49,7 @@ impl Pipe {
     }
 }
 
-/// Takes one end of a [`UnixStream::pair`], so that a thread without a ring can keep the other.
+/// Takes one end of an [`UnixStream::pair`], so that a thread without a ring can keep the other.
 impl From<UnixStream> for Pipe {
     fn from(stream: UnixStream) -> Pipe {
         Pipe(OwnedFd::from(stream).into())
@@ -128,7 +128,7 @@ pub struct Reactor<M> {
 }
 
 /// The parts a [`Reactor`] is made of.
-pub(crate) struct CoreComponents<M> {
+pub(crate) struct ReactorComponents<M> {
     pub(crate) ring: Ring,
     pub(crate) bus: Bus<M>,
     pub(crate) mailbox: Arc<Mailbox<M>>,
@@ -139,7 +139,7 @@ pub(crate) struct CoreComponents<M> {
 }
 
 impl<M: Send + 'static> Reactor<M> {
-    pub(crate) fn new(parts: CoreComponents<M>) -> Reactor<M> {
+    pub(crate) fn new(parts: ReactorComponents<M>) -> Reactor<M> {
         Reactor {
             ring: parts.ring,
             conns: Conns::default(),
@@ -220,10 +220,10 @@ impl<M: Send + 'static> Reactor<M> {
     }
 
     /// The shard's counters. This costs a system call.
-    pub fn stats(&self) -> CoreStats {
+    pub fn stats(&self) -> ReactorStats {
         let IoCounts { turns, turns_busy, messages, wakeups, connections_refused, sent, copied } =
             self.counts;
-        CoreStats {
+        ReactorStats {
             cpu: stats::thread_cpu(),
             turns,
             turns_busy,
@@ -286,9 +286,9 @@ impl<M: Send + 'static> Reactor<M> {
         })
     }
 
-    /// Receives a connection's next bytes into `receive_chunk`, without a copy if possible, and then
-    /// calls [`crate::Service::chunk_received`], even if the connection is paused meanwhile. Call it while
-    /// handling received bytes.
+    /// Receives a connection's next bytes into `receive_chunk`, without a copy if possible, and
+    /// then calls [`crate::Service::chunk_received`], even if the connection is paused meanwhile.
+    /// Call it while handling received bytes.
     pub fn receive_into(&mut self, conn: ConnId, receive_chunk: ReceiveChunk) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
         found.receive_chunk = Some(receive_chunk);
@@ -325,8 +325,8 @@ impl<M: Send + 'static> Reactor<M> {
 
     /// Turns throttling on or off. While throttled, each accepted connection receives one small
     /// buffer at a time, so a pause takes effect at once. Otherwise the kernel may fill every
-    /// receive buffer for a connection before it can be paused. Receive chunks are not limited. Turning
-    /// throttling on visits every connection.
+    /// receive buffer for a connection before it can be paused. Receive chunks are not limited.
+    /// Turning throttling on visits every connection.
     pub fn throttle_receives(&mut self, is_throttled: bool) {
         let was_throttled = self.is_throttled;
         self.is_throttled = is_throttled;
@@ -494,7 +494,10 @@ impl<M> Reactor<M> {
             Some(TlsStage::Computing) => true,
             _ => found.paused && found.receive_chunk.is_none(),
         };
-        if found.phase != ConnPhase::Open || is_held || found.ended || found.receiving != ReceiveState::Off
+        if found.phase != ConnPhase::Open
+            || is_held
+            || found.ended
+            || found.receiving != ReceiveState::Off
         {
             return;
         }
@@ -502,7 +505,8 @@ impl<M> Reactor<M> {
         let key = Conns::key(conn);
         let fd = found.descriptor();
         if stage.is_some_and(|stage| stage == TlsStage::Handshaking || found.paused) {
-            // The next bytes may end the handshake's step or the receive chunk, and then none may follow.
+            // The next bytes may end the handshake's step or the receive chunk, and then none may
+            // follow.
             self.ring.receive_once(key, fd, BufferGroupId::Small, self.limits.small_buffer_bytes);
         } else if let Some(receive_chunk) = found.receive_chunk.take_if(|_| stage.is_none()) {
             self.ring.receive_into(key, fd, receive_chunk);
@@ -525,7 +529,8 @@ impl<M> Reactor<M> {
     }
 
     /// Cancels the receive in flight. Its last completion starts the next receive, if one is
-    /// wanted. A receive into a receive chunk is not cancelled, because its memory is already reserved.
+    /// wanted. A receive into a receive chunk is not cancelled, because its memory is already
+    /// reserved.
     fn stop_receive(&mut self, conn: ConnId) {
         if let Some(found) = self.conns.get_mut(conn)
             && found.receiving == ReceiveState::On

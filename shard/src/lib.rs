@@ -58,11 +58,11 @@ pub mod uring;
 #[cfg(not(feature = "glommio"))]
 use host_absent as host_glommio;
 
-pub use config::{ReactorBackend, EventLoopHost, ShardConfig, ZeroCopy};
-pub use core::{Reactor, Pipe};
+pub use config::{EventLoopHost, ReactorBackend, ShardConfig, ZeroCopy};
+pub use core::{Pipe, Reactor};
 pub use helper::JobQueue;
 pub use service::{CloseReason, ConnId, Service, ShardId};
-pub use start::{ShardsHandle, ShardSender, StartError, run};
-pub use stats::{CoreStats, SentBytes};
+pub use start::{ShardSender, ShardsHandle, StartError, run};
+pub use stats::{ReactorStats, SentBytes};
 pub use stream::MaybeTlsStream;
 pub use uring::LentBuffer;

@@ -6,7 +6,7 @@
 use std::io::IoSlice;
 
 use crate::buf::Slice;
-use crate::uring::{OutPiece, SendBatch};
+use crate::uring::{SendBatch, SendBuffer};
 
 /// A copied piece grows up to this size before another is begun.
 const PIECE_BYTES_MAX: usize = 64 << 10;
@@ -30,8 +30,8 @@ pub(crate) struct SpareBuffers {
 }
 
 impl SpareBuffers {
-    fn keep(&mut self, piece: OutPiece) {
-        let OutPiece::Bytes(mut bytes) = piece else { return };
+    fn keep(&mut self, piece: SendBuffer) {
+        let SendBuffer::Bytes(mut bytes) = piece else { return };
         let spares = self.of_size(bytes.capacity());
         if spares.len() < SPARES_MAX && bytes.capacity() <= PIECE_BYTES_MAX {
             bytes.clear();
@@ -40,8 +40,8 @@ impl SpareBuffers {
     }
 
     /// An empty piece that is expected to get this many bytes.
-    fn piece(&mut self, bytes: usize) -> OutPiece {
-        OutPiece::Bytes(self.of_size(bytes).pop().unwrap_or_default())
+    fn piece(&mut self, bytes: usize) -> SendBuffer {
+        SendBuffer::Bytes(self.of_size(bytes).pop().unwrap_or_default())
     }
 
     fn of_size(&mut self, bytes: usize) -> &mut Vec<Vec<u8>> {
@@ -65,7 +65,7 @@ impl SpareBuffers {
 /// The queue of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct OutputQueue {
-    pieces: Vec<OutPiece>,
+    pieces: Vec<SendBuffer>,
     bytes: usize,
     /// The bytes of the first piece that [`OutputQueue::advance`] has taken.
     taken: usize,
@@ -80,7 +80,7 @@ impl OutputQueue {
         self.bytes += bytes.len();
         while !bytes.is_empty() {
             match self.pieces.last_mut() {
-                Some(OutPiece::Bytes(last)) if last.len() < PIECE_BYTES_MAX => {
+                Some(SendBuffer::Bytes(last)) if last.len() < PIECE_BYTES_MAX => {
                     let length = PIECE_BYTES_MAX.min(last.len() + bytes.len());
                     let (now, later) = bytes.split_at(length - last.len());
                     // A vector's own growth would make a full piece too large to be a spare.
@@ -88,8 +88,8 @@ impl OutputQueue {
                     last.extend_from_slice(now);
                     bytes = later;
                 }
-                Some(OutPiece::Bytes(_)) => self.pieces.push(spares.piece(PIECE_BYTES_MAX)),
-                Some(OutPiece::Slice(_)) | None => self.pieces.push(spares.piece(bytes.len())),
+                Some(SendBuffer::Bytes(_)) => self.pieces.push(spares.piece(PIECE_BYTES_MAX)),
+                Some(SendBuffer::Slice(_)) | None => self.pieces.push(spares.piece(bytes.len())),
             }
         }
     }
@@ -100,13 +100,13 @@ impl OutputQueue {
         }
         bytes.shrink_to_fit();
         self.bytes += bytes.len();
-        self.pieces.push(OutPiece::Bytes(bytes));
+        self.pieces.push(SendBuffer::Bytes(bytes));
     }
 
     pub(crate) fn push_slice(&mut self, slice: Slice) {
         if !slice.is_empty() {
             self.bytes += slice.len();
-            self.pieces.push(OutPiece::Slice(slice));
+            self.pieces.push(SendBuffer::Slice(slice));
         }
     }
 
@@ -170,7 +170,7 @@ mod tests {
         for _ in 0..10 {
             output.push(&record, &mut spares);
         }
-        let queued = output.pieces.iter().flat_map(OutPiece::bytes);
+        let queued = output.pieces.iter().flat_map(SendBuffer::bytes);
         assert!(queued.eq(&record.repeat(10)));
         output.clear(&mut spares);
         output.push(b"header", &mut spares);

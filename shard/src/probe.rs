@@ -241,11 +241,24 @@ pub fn directory(path: &Path) -> Vec<HostFinding> {
         Err(error) => {
             let remedy = "create it, or give it to the user that runs ringlog";
             let found = format!("{}: {error}", path.display());
-            return vec![finding("data directory", found, expected, false, Severity::Fatal, remedy)];
+            return vec![finding(
+                "data directory",
+                found,
+                expected,
+                false,
+                Severity::Fatal,
+                remedy,
+            )];
         }
     };
-    let mut findings =
-        vec![finding("data directory", path.display().to_string(), expected, true, Severity::Ok, "")];
+    let mut findings = vec![finding(
+        "data directory",
+        path.display().to_string(),
+        expected,
+        true,
+        Severity::Ok,
+        "",
+    )];
     findings.push(file_system(&file));
     findings.push(direct(&file));
     findings.push(alignment(&file));

@@ -12,7 +12,7 @@ use std::time::{Instant, SystemTime};
 
 use socket2::{Domain, Protocol, Type};
 
-use crate::buf::{ReceiveChunk, ReadBuf, WriteRange};
+use crate::buf::{ReadBuf, ReceiveChunk, WriteRange};
 use crate::epoll;
 use crate::fs::File;
 #[cfg(feature = "sim")]

@@ -7,7 +7,7 @@ use crate::conn::ConnPhase;
 use crate::core::Reactor;
 use crate::service::{CloseReason, ConnId, Service};
 use crate::tls::channel::{self, TlsChannel, TlsStage};
-use crate::tls::handshakes::{CLOSED_EARLY, CompletedHandshake, HandshakeStepResult, HandshakeJob};
+use crate::tls::handshakes::{CLOSED_EARLY, CompletedHandshake, HandshakeJob, HandshakeStepResult};
 use crate::tls::{ClientTls, ServerTls};
 
 impl<M: Send + 'static> Reactor<M> {
@@ -137,7 +137,9 @@ pub(crate) fn received<S: Service>(shard: &mut impl PlaintextSink<S>, conn: Conn
 /// Takes the steps that the helper has finished. Returns whether there were any.
 pub(crate) fn finish_steps<S: Service>(shard: &mut impl PlaintextSink<S>) -> bool {
     let mut busy = false;
-    while let Some(HandshakeStepResult { conn, session, outcome }) = shard.parts().1.handshakes.take_done() {
+    while let Some(HandshakeStepResult { conn, session, outcome }) =
+        shard.parts().1.handshakes.take_done()
+    {
         busy = true;
         let core = shard.parts().1;
         let bytes_max = core.handshakes.bytes_max();
@@ -159,7 +161,11 @@ pub(crate) fn finish_steps<S: Service>(shard: &mut impl PlaintextSink<S>) -> boo
     busy
 }
 
-fn establish<S: Service>(shard: &mut impl PlaintextSink<S>, conn: ConnId, completed: CompletedHandshake) {
+fn establish<S: Service>(
+    shard: &mut impl PlaintextSink<S>,
+    conn: ConnId,
+    completed: CompletedHandshake,
+) {
     let (service, core) = shard.parts();
     core.change_channel(conn, |channel| {
         channel.handshake_bytes = 0;

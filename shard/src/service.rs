@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 pub use ringlog_ids::ShardId;
 
-use crate::buf::{ReceiveChunk, ReadBuf};
+use crate::buf::{ReadBuf, ReceiveChunk};
 use crate::core::Reactor;
 
 /// Identifies one connection of one shard. A reused slot gets a new generation, so a stale id never
@@ -92,14 +92,26 @@ pub trait Service: Sized + 'static {
     /// The TLS handshake of a connection has succeeded, and none of its bytes has been delivered
     /// yet. `_subject` is that of the peer's verified certificate, if it has shown one; see
     /// [`crate::tls::Certificate::subject`].
-    fn secured(&mut self, _core: &mut Reactor<Self::Message>, _conn: ConnId, _subject: Option<&str>) {}
+    fn secured(
+        &mut self,
+        _core: &mut Reactor<Self::Message>,
+        _conn: ConnId,
+        _subject: Option<&str>,
+    ) {
+    }
 
     /// Bytes have arrived on a connection, in order. The service must copy any that it keeps.
     fn received(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId, bytes: &[u8]);
 
-    /// Bytes have arrived in the buffer given to [`Reactor::receive_into`]. If the buffer is not full yet,
-    /// call `receive_into` again.
-    fn chunk_received(&mut self, _core: &mut Reactor<Self::Message>, _conn: ConnId, _receive_chunk: ReceiveChunk) {}
+    /// Bytes have arrived in the buffer given to [`Reactor::receive_into`]. If the buffer is not
+    /// full yet, call `receive_into` again.
+    fn chunk_received(
+        &mut self,
+        _core: &mut Reactor<Self::Message>,
+        _conn: ConnId,
+        _receive_chunk: ReceiveChunk,
+    ) {
+    }
 
     /// All output queued so far has been handed to the kernel.
     fn drained(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId);

@@ -14,8 +14,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::buf::BufferPool;
 use crate::bus::{self, Bus};
-use crate::config::{ReactorBackend, EventLoopHost, SHARDS_MAX, ShardConfig, ZeroCopy};
-use crate::core::{Reactor, CoreComponents, ShardLimits, ListeningSocket};
+use crate::config::{EventLoopHost, ReactorBackend, SHARDS_MAX, ShardConfig, ZeroCopy};
+use crate::core::{ListeningSocket, Reactor, ReactorComponents, ShardLimits};
 use crate::epoll::{self, FileThreads};
 use crate::helper::{JobRunner, JobRunners, ThreadPool};
 use crate::mailbox::Mailbox;
@@ -63,7 +63,11 @@ pub struct ShardSender<M> {
 
 impl<M> Clone for ShardSender<M> {
     fn clone(&self) -> Self {
-        ShardSender { shards: self.shards, post: Arc::clone(&self.post), stop: Arc::clone(&self.stop) }
+        ShardSender {
+            shards: self.shards,
+            post: Arc::clone(&self.post),
+            stop: Arc::clone(&self.stop),
+        }
     }
 }
 
@@ -311,7 +315,9 @@ fn check(config: &ShardConfig) -> Result<(), StartError> {
 
 /// Binds one socket per shard and listener. Returns the sockets by shard, and each listener's
 /// address.
-fn listen(config: &ShardConfig) -> Result<(Vec<Vec<ListeningSocket>>, Vec<SocketAddr>), StartError> {
+fn listen(
+    config: &ShardConfig,
+) -> Result<(Vec<Vec<ListeningSocket>>, Vec<SocketAddr>), StartError> {
     let mut sockets: Vec<Vec<ListeningSocket>> = (0..config.shards).map(|_| Vec::new()).collect();
     let mut addrs = Vec::new();
     for (index, listener) in config.listeners.iter().enumerate() {
@@ -421,5 +427,5 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Reactor<M>, StartE
     bus.publish_ring(doorbell.map_err(failed)?);
     pool.touch_ahead(run_in_background).map_err(failed)?;
     let limits = ShardLimits::of(&config);
-    Ok(Reactor::new(CoreComponents { ring, bus, mailbox, helpers, pool, listening, limits }))
+    Ok(Reactor::new(ReactorComponents { ring, bus, mailbox, helpers, pool, listening, limits }))
 }

@@ -34,7 +34,7 @@ pub(crate) struct IoCounts {
 
 /// A shard's figures, as [`crate::Reactor::stats`] gives them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CoreStats {
+pub struct ReactorStats {
     /// Processor time that the shard's thread has used.
     pub cpu: Duration,
     /// Turns of the loop.
@@ -55,8 +55,8 @@ pub struct CoreStats {
     pub connections_refused: u64,
     /// The bytes of all finished sends.
     pub sent: SentBytes,
-    /// Received bytes that were copied before the service got them: into a receive chunk, or into the
-    /// buffer of a paused connection.
+    /// Received bytes that were copied before the service got them: into a receive chunk, or into
+    /// the buffer of a paused connection.
     pub copied: u64,
 }
 

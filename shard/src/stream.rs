@@ -40,7 +40,11 @@ impl<S: Read + Write> MaybeTlsStream<S> {
     ///
     /// # Errors
     /// The socket has failed, or one side has refused the handshake.
-    pub fn open(mut socket: S, address: &str, tls: Option<&ClientTls>) -> io::Result<MaybeTlsStream<S>> {
+    pub fn open(
+        mut socket: S,
+        address: &str,
+        tls: Option<&ClientTls>,
+    ) -> io::Result<MaybeTlsStream<S>> {
         let Some(tls) = tls else { return Ok(MaybeTlsStream::plain(socket)) };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let mut session = tls.connection(host.trim_matches(['[', ']']))?;

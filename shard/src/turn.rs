@@ -11,13 +11,13 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use crate::buf::ReceiveChunk;
-use crate::conn::{Conn, Conns, ConnPhase, ReceiveState};
+use crate::conn::{Conn, ConnPhase, Conns, ReceiveState};
 use crate::core::Reactor;
 use crate::load::LoadMeter;
-use crate::seam::{self, RingBuffer, Ring, Socket};
+use crate::seam::{self, Ring, RingBuffer, Socket};
 use crate::secure::{self, PlaintextSink};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
-use crate::uring::{RingCompletion, BufferGroupId, RawCompletion, ZeroCopyNotification, SendBatch};
+use crate::uring::{BufferGroupId, RawCompletion, RingCompletion, SendBatch, ZeroCopyNotification};
 
 /// The most connections accepted per listener and turn, so that existing ones are not starved.
 const ACCEPTS_ARMED: usize = 8;
@@ -199,7 +199,10 @@ impl<S: Service> Shard<S> {
 
     /// Returns whether there were any. This stays out of line, and so out of io_uring's loop.
     #[inline(never)]
-    fn complete_all(&mut self, all: Vec<RingCompletion<impl Into<Socket>, impl RingBuffer>>) -> bool {
+    fn complete_all(
+        &mut self,
+        all: Vec<RingCompletion<impl Into<Socket>, impl RingBuffer>>,
+    ) -> bool {
         let busy = !all.is_empty();
         for completion in all {
             self.complete(completion);
@@ -278,7 +281,12 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    fn chunk_received(&mut self, conn: ConnId, result: io::Result<usize>, receive_chunk: ReceiveChunk) {
+    fn chunk_received(
+        &mut self,
+        conn: ConnId,
+        result: io::Result<usize>,
+        receive_chunk: ReceiveChunk,
+    ) {
         let found = self.core.conns.get_mut(conn).expect("kept until the ring is done");
         found.receiving = ReceiveState::Off;
         match result {
@@ -297,7 +305,8 @@ impl<S: Service> Shard<S> {
         self.core.free_if_done(conn);
     }
 
-    /// Copies into a receive chunk the bytes that arrived before its own receive began; returns the rest.
+    /// Copies into a receive chunk the bytes that arrived before its own receive began; returns the
+    /// rest.
     fn fill_receive_chunk<'a>(&mut self, conn: ConnId, mut bytes: &'a [u8]) -> &'a [u8] {
         while let Some(found) = self.core.conns.get_mut(conn)
             && found.phase == ConnPhase::Open
@@ -344,7 +353,9 @@ impl<S: Service> Shard<S> {
             return;
         }
         match found.group {
-            BufferGroupId::Small if buffer.len() == small => self.core.move_to(conn, BufferGroupId::Large),
+            BufferGroupId::Small if buffer.len() == small => {
+                self.core.move_to(conn, BufferGroupId::Large)
+            }
             BufferGroupId::Large if buffer.len() <= small / 2 => {
                 found.misfits += 1;
                 if found.misfits >= SMALL_RECEIVES_TO_MOVE {

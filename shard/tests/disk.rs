@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
 use ringlog_shard::fs::{DataDir, File, OpenMode};
-use ringlog_shard::{ReactorBackend, CloseReason, ConnId, Reactor, EventLoopHost, Service, ShardConfig, ShardId, run};
+use ringlog_shard::{
+    CloseReason, ConnId, EventLoopHost, Reactor, ReactorBackend, Service, ShardConfig, ShardId, run,
+};
 
 const CHUNK_BYTES: usize = CHUNK_SIZES[1];
 const WRITES: u64 = 32;
@@ -148,7 +150,8 @@ impl Service for Writer {
 fn round_trip(backend: ReactorBackend, name: &str, change: impl FnOnce(&mut ShardConfig)) {
     let path = format!("{}/disk-{}-{name}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     let dir = DataDir::create(path).unwrap();
-    let mut config = ShardConfig { memory: 4 << 20, host: EventLoopHost::Bare, ..ShardConfig::default() };
+    let mut config =
+        ShardConfig { memory: 4 << 20, host: EventLoopHost::Bare, ..ShardConfig::default() };
     config.backend = Some(backend);
     change(&mut config);
     let wants_glommio = crate::wants_glommio(&config);

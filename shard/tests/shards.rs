@@ -6,7 +6,9 @@ use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
 use ringlog_shard::buf::ReadBuf;
-use ringlog_shard::{ReactorBackend, CloseReason, ConnId, Reactor, EventLoopHost, Service, ShardConfig, ShardId, run};
+use ringlog_shard::{
+    CloseReason, ConnId, EventLoopHost, Reactor, ReactorBackend, Service, ShardConfig, ShardId, run,
+};
 
 enum Message {
     /// Exchange this many round trips with the other shard and report the time.
@@ -154,8 +156,12 @@ impl Service for Player {
 type Running = (ringlog_shard::ShardsHandle<Message>, std::sync::mpsc::Receiver<Report>);
 
 fn start(backend: ReactorBackend, change: impl FnOnce(&mut ShardConfig)) -> Running {
-    let mut config =
-        ShardConfig { shards: 2, memory: 1 << 20, host: EventLoopHost::Bare, ..ShardConfig::default() };
+    let mut config = ShardConfig {
+        shards: 2,
+        memory: 1 << 20,
+        host: EventLoopHost::Bare,
+        ..ShardConfig::default()
+    };
     config.backend = Some(backend);
     change(&mut config);
     let wants_glommio = crate::wants_glommio(&config);

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ringlog_shard::buf::{ReceiveChunk, ReadBuf, Slice};
+use ringlog_shard::buf::{ReadBuf, ReceiveChunk, Slice};
 use ringlog_shard::{
-    ReactorBackend, CloseReason, ConnId, Reactor, ShardsHandle, EventLoopHost, Service, ShardConfig, ShardId, run,
+    CloseReason, ConnId, EventLoopHost, Reactor, ReactorBackend, Service, ShardConfig, ShardId,
+    ShardsHandle, run,
 };
 use ringlog_shard::{SentBytes, ZeroCopy};
 
@@ -109,15 +110,25 @@ impl Service for Echo {
             COMMAND_RECEIVE_INTO => {
                 let (head, begun) = bytes.split_first_chunk::<RECEIVE_HEAD_BYTES>().unwrap();
                 let len = u32::from_be_bytes(head[1..].try_into().unwrap()) as usize;
-                let mut receive_chunk = core.pool().receive_chunk(RECEIVE_START..RECEIVE_START + len).unwrap();
-                assert_eq!(receive_chunk.fill(begun), begun.len(), "the client has not sent all of it");
+                let mut receive_chunk =
+                    core.pool().receive_chunk(RECEIVE_START..RECEIVE_START + len).unwrap();
+                assert_eq!(
+                    receive_chunk.fill(begun),
+                    begun.len(),
+                    "the client has not sent all of it"
+                );
                 core.receive_into(conn, receive_chunk);
             }
             _ => core.send(conn, bytes),
         }
     }
 
-    fn chunk_received(&mut self, core: &mut Reactor<()>, conn: ConnId, receive_chunk: ReceiveChunk) {
+    fn chunk_received(
+        &mut self,
+        core: &mut Reactor<()>,
+        conn: ConnId,
+        receive_chunk: ReceiveChunk,
+    ) {
         assert!(self.live.contains(&conn), "bytes of a live connection");
         assert_eq!(receive_chunk.start(), RECEIVE_START);
         if receive_chunk.missing() > 0 {
@@ -144,7 +155,13 @@ impl Service for Echo {
         self.counts.closed.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn disk_done(&mut self, _: &mut Reactor<()>, _: u64, _: std::io::Result<u32>, _: Option<ReadBuf>) {
+    fn disk_done(
+        &mut self,
+        _: &mut Reactor<()>,
+        _: u64,
+        _: std::io::Result<u32>,
+        _: Option<ReadBuf>,
+    ) {
         unreachable!("no files here");
     }
 
@@ -505,7 +522,12 @@ fn connections_beyond_the_limit_are_closed(backend: ReactorBackend) {
     finish(handle);
 }
 
-fn many(backend: ReactorBackend, host: EventLoopHost, connections: usize, change: impl FnOnce(&mut ShardConfig)) {
+fn many(
+    backend: ReactorBackend,
+    host: EventLoopHost,
+    connections: usize,
+    change: impl FnOnce(&mut ShardConfig),
+) {
     // Both ends of each connection are in this process, and the usual soft limit is 1,024 files.
     ringlog_shard::probe::raise_open_files();
     let (handle, counts, addr) = serve(backend, |config| {

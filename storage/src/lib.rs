@@ -46,11 +46,12 @@ pub use config::{
     SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, TieringConfig,
 };
 pub use log::{
-    AbortedPlan, AbortedSearch, AppendError, AppendInfo, ReadBatches, CHECK_STEP_BYTES, SegmentCheckResult,
-    CopyError, LogCursor, TruncatedTail, CutReason, DiskPlan, EPOCHS_NAME, ExpiredSegments, SegmentExtent, FailedOperation,
-    LogFailure, IndexPlan, Log, LogCopy, LookBack, OpenBatch, OpenError, UploadPiece, PrefetchStage, ReadError,
-    ReadPlan, RecoveryHint, RecoveryReport, GapRefill, UnstoredRecords, RemoteLogState, SEALED_INDEXES_MAX,
-    SegmentCheck, StoredBatches, TimePlan, TimestampLookupStep, TimestampAndOffset, Truncation, SegmentUpload, UploadEnd,
-    UploadError, mark_lost_start,
+    AbortedTxnSearch, AppendError, AppendInfo, CHECK_STEP_BYTES, CopyError, CutReason,
+    DiskReadPlan, EPOCHS_NAME, ExpiredSegments, FailedOperation, GapRefill, IndexLoadPlan, Log,
+    LogCopy, LogCursor, LogFailure, LookBack, OpenBatch, OpenError, PrefetchStage, ReadBatches,
+    ReadError, ReadPlan, RecoveryHint, RecoveryReport, RemoteLogState, SEALED_INDEXES_MAX,
+    SegmentCheck, SegmentCheckResult, SegmentExtent, SegmentUpload, StoredBatches,
+    TimestampAndOffset, TimestampLookupStep, TimestampReadPlan, TruncatedTail, Truncation,
+    TxnIndexReadPlan, UnstoredRecords, UploadEnd, UploadError, UploadPiece, mark_lost_start,
 };
 pub use ops::*;

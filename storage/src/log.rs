@@ -57,19 +57,21 @@ pub use copy::{CopyError, LogCopy, StoredBatches};
 pub use failure::{FailedOperation, LogFailure};
 pub use gaps::{GapRefill, mark_lost_start};
 pub use look_back::LookBack;
-pub use open::{TruncatedTail, CutReason, OpenError, RecoveryHint, RecoveryReport};
+pub use open::{CutReason, OpenError, RecoveryHint, RecoveryReport, TruncatedTail};
 pub use prefetch::PrefetchStage;
-pub use read::{ReadBatches, LogCursor, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
-pub use repair::{CHECK_STEP_BYTES, SegmentCheckResult, SegmentCheck};
+pub use read::{
+    DiskReadPlan, IndexLoadPlan, LogCursor, ReadBatches, ReadError, ReadPlan, SEALED_INDEXES_MAX,
+};
+pub use repair::{CHECK_STEP_BYTES, SegmentCheck, SegmentCheckResult};
 pub use retention::ExpiredSegments;
-pub use time::{OpenBatch, TimePlan, TimestampLookupStep, TimestampAndOffset};
-pub use transactions::{AbortedPlan, AbortedSearch};
+pub use time::{OpenBatch, TimestampAndOffset, TimestampLookupStep, TimestampReadPlan};
+pub use transactions::{AbortedTxnSearch, TxnIndexReadPlan};
 pub use truncate::{RemoteLogState, Truncation};
-pub use upload::{UploadPiece, SegmentUpload, UploadEnd, UploadError};
+pub use upload::{SegmentUpload, UploadEnd, UploadError, UploadPiece};
 
 use crate::config::{Durability, LogConfig};
 use crate::epochs::{EpochCache, EpochEnd};
-use crate::ops::{FileId, ChunkAllocator};
+use crate::ops::{ChunkAllocator, FileId};
 use crate::producer::{ProducerHistory, ProducerTable};
 use crate::segment::{Segment, SegmentWriter};
 use ringlog_wire::Uuid;
@@ -88,7 +90,7 @@ pub(crate) enum DiskOpPurpose {
     Create,
     Allocate { to: u64 },
     Write,
-    Sync { mark: crate::tail::BatchAt },
+    Sync { mark: crate::tail::BatchPosition },
     SealTruncate,
     SealSync,
     SealFile,

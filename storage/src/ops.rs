@@ -1,9 +1,9 @@
 //! The log's interfaces to the outside: memory, asynchronous disk operations and blocking I/O.
 //!
 //! A running log is a state machine that never waits. It issues [`DiskOp`]s ("ops") and receives a
-//! [`DiskDone`] when each completes. Opening, clean closing and truncation may block, so they run
-//! on a helper thread through the [`Disk`] trait. The simulated disk implements both interfaces, so
-//! the crash tests run the production code.
+//! [`DiskOpCompletion`] when each completes. Opening, clean closing and truncation may block, so
+//! they run on a helper thread through the [`Disk`] trait. The simulated disk implements both
+//! interfaces, so the crash tests run the production code.
 //!
 //! The code that executes the ops may rely on these rules, which the simulator checks:
 //! - No op for a file is issued before its `Create` has completed, or after its `Close`. After
@@ -78,17 +78,17 @@ pub struct FileId(pub u32);
 /// One piece of work for the disk.
 #[derive(Debug)]
 pub struct DiskOp<W> {
-    /// The op's id, which is returned in the [`DiskDone`].
+    /// The op's id, which is returned in the [`DiskOpCompletion`].
     pub id: u64,
     /// The segment it belongs to.
     pub file: FileId,
     /// What to do.
-    pub kind: DiskKind<W>,
+    pub kind: DiskOpKind<W>,
 }
 
 /// The kinds of disk operation. Paths are relative to the partition's directory.
 #[derive(Debug)]
-pub enum DiskKind<W> {
+pub enum DiskOpKind<W> {
     /// Open a file for writing, and create it if it is absent. Allocate space so that it has at
     /// least `size` bytes. Never truncate it.
     Create {
@@ -158,7 +158,7 @@ pub fn deleted_name(path: &Path) -> PathBuf {
 
 /// The completion of a [`DiskOp`].
 #[derive(Clone, Debug)]
-pub struct DiskDone {
+pub struct DiskOpCompletion {
     /// The op's id.
     pub id: u64,
     /// The result. A short write is an error.

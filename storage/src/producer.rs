@@ -271,7 +271,11 @@ impl ProducerTable {
     }
 
     /// Decides whether a batch is the next in sequence, a duplicate or invalid. Changes nothing.
-    pub fn check(&self, batch: &ProducerBatch, origin: AppendOrigin) -> Result<SequenceVerdict, ProducerError> {
+    pub fn check(
+        &self,
+        batch: &ProducerBatch,
+        origin: AppendOrigin,
+    ) -> Result<SequenceVerdict, ProducerError> {
         assert!(batch.producer_id >= 0, "only idempotent batches are checked");
         let is_coordinator = origin == AppendOrigin::Coordinator;
         let Some(entry) = self.producers.get(&batch.producer_id) else {

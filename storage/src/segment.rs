@@ -14,7 +14,7 @@ use crate::index::{IndexError, OffsetIndex, SegmentIndexes, TimeEntry, TimeIndex
 use crate::journal::JournalKind;
 use crate::ops::{Chunk, FileId};
 use crate::producer::SnapshotTicket;
-use crate::tail::{BatchAt, TailCache, block_ceil, block_floor};
+use crate::tail::{BatchPosition, TailCache, block_ceil, block_floor};
 use crate::transaction::{AbortedTxn, encode_index};
 
 /// The suffixes of a segment's files, in the order of their removal. The `.log` file is last.
@@ -43,7 +43,7 @@ pub(crate) enum LazyIndexes {
 }
 
 /// The aborted transactions whose markers lie in a segment, in their order.
-pub(crate) enum AbortedIndex {
+pub(crate) enum AbortedTxnIndex {
     /// The index is in memory, as it always is for an open segment.
     Loaded(Vec<AbortedTxn>),
     OnDisk,
@@ -56,7 +56,7 @@ pub(crate) struct Segment<C: Chunk> {
     /// Bytes of whole batches, in memory or on disk.
     pub size: u64,
     pub indexes: LazyIndexes,
-    pub aborted: AbortedIndex,
+    pub aborted: AbortedTxnIndex,
     /// The largest timestamp, also while the indexes are on disk.
     pub max_timestamp: TimeEntry,
     /// The first batch's largest timestamp, or -1.
@@ -82,7 +82,7 @@ impl<C: Chunk> Segment<C> {
             size: 0,
             max_timestamp: indexes.max_timestamp(),
             indexes: LazyIndexes::Loaded(Box::new(indexes)),
-            aborted: AbortedIndex::Loaded(Vec::new()),
+            aborted: AbortedTxnIndex::Loaded(Vec::new()),
             first_timestamp: -1,
             created_ms: None,
             modified_ms: 0,
@@ -129,16 +129,16 @@ impl<C: Chunk> Segment<C> {
     /// The aborted transactions of a segment that is being appended to or sealed.
     pub fn aborted_mut(&mut self) -> &mut Vec<AbortedTxn> {
         match &mut self.aborted {
-            AbortedIndex::Loaded(aborted) => aborted,
-            AbortedIndex::OnDisk => panic!("what an open segment aborts is in memory"),
+            AbortedTxnIndex::Loaded(aborted) => aborted,
+            AbortedTxnIndex::OnDisk => panic!("what an open segment aborts is in memory"),
         }
     }
 
     /// The aborted transactions, if they are in memory.
     pub fn aborted(&self) -> Option<&[AbortedTxn]> {
         match &self.aborted {
-            AbortedIndex::Loaded(aborted) => Some(aborted),
-            AbortedIndex::OnDisk => None,
+            AbortedTxnIndex::Loaded(aborted) => Some(aborted),
+            AbortedTxnIndex::OnDisk => None,
         }
     }
 
@@ -213,7 +213,7 @@ pub(crate) enum FileState {
 
 /// The progress of one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FlightState {
+pub(crate) enum PendingWriteState {
     /// The write waits, because an earlier write of the same block is in flight.
     Waiting,
     /// The write was issued with this op id.
@@ -226,12 +226,12 @@ pub(crate) enum FlightState {
 pub(crate) struct PendingWrite {
     pub start: u64,
     pub end: u64,
-    pub state: FlightState,
+    pub state: PendingWriteState,
 }
 
 /// The state of a checkpoint, which moves the recovery point within a segment.
 pub(crate) struct CheckpointState {
-    pub at: BatchAt,
+    pub at: BatchPosition,
     /// The producer snapshot at the checkpoint's offset, until its write is issued.
     pub snapshot: Option<SnapshotTicket>,
     /// How many files are being written (first the indexes, then the snapshot). It is `None` until
@@ -284,15 +284,15 @@ pub(crate) struct SegmentWriter {
     pub submitted: u64,
     pub written: u64,
     /// The last batch end at or below `written`.
-    pub written_mark: BatchAt,
+    pub written_mark: BatchPosition,
     /// Batch ends above `written`, oldest first.
-    pub marks: VecDeque<BatchAt>,
+    pub marks: VecDeque<BatchPosition>,
     pub syncing: bool,
     /// Requested flushes, oldest first, of which some may be done. Each must reach the end of its
     /// range, and the offsets in the range are not acknowledged until then.
     pub flushes: VecDeque<Range<i64>>,
     /// The last batch end that is flushed.
-    pub synced_mark: BatchAt,
+    pub synced_mark: BatchPosition,
     /// Bytes of `written` at the last recovery point.
     pub checkpointed: u64,
     pub checkpoint: Option<CheckpointState>,
@@ -303,7 +303,7 @@ pub(crate) struct SegmentWriter {
     pub is_write_behind: bool,
     pub due: WriteDemand,
     /// The last batch end that each [`JournalKind`] of journal has.
-    pub journaled: [BatchAt; 2],
+    pub journaled: [BatchPosition; 2],
     /// The position up to which the flushed journal has the bytes, or is about to have them.
     pub held: u64,
 }
@@ -311,7 +311,7 @@ pub(crate) struct SegmentWriter {
 impl SegmentWriter {
     /// A writer for a file that is durable up to `size` bytes and whose next offset is `offset`.
     pub fn new(size: u64, offset: i64) -> SegmentWriter {
-        let mark = BatchAt { offset, position: size };
+        let mark = BatchPosition { offset, position: size };
         SegmentWriter {
             state: FileState::Absent,
             is_dir_entry_synced: false,
@@ -372,7 +372,7 @@ impl SegmentWriter {
     /// Notes the end of a new batch. A later write ends with a block or with the last batch, so
     /// one mark in each block is enough.
     #[inline]
-    pub fn add_mark(&mut self, mark: BatchAt) {
+    pub fn add_mark(&mut self, mark: BatchPosition) {
         match self.marks.back_mut().filter(|last| last.position > self.submitted) {
             Some(last) if block_ceil(last.position) >= mark.position => *last = mark,
             _ => self.marks.push_back(mark),
@@ -388,7 +388,7 @@ impl SegmentWriter {
     /// Whether a write of this block is in flight.
     pub fn block_is_in_flight(&self, block: u64) -> bool {
         self.flights.iter().any(|flight| {
-            matches!(flight.state, FlightState::InFlight(_))
+            matches!(flight.state, PendingWriteState::InFlight(_))
                 && flight.start <= block
                 && block < flight.end
         })
@@ -396,10 +396,10 @@ impl SegmentWriter {
 
     /// Marks a write as complete, and advances `written` over the contiguous completed writes.
     pub fn write_done(&mut self, id: u64) {
-        let flight = self.flights.iter_mut().find(|f| f.state == FlightState::InFlight(id));
-        flight.expect("a write that is done was in flight").state = FlightState::Done;
+        let flight = self.flights.iter_mut().find(|f| f.state == PendingWriteState::InFlight(id));
+        flight.expect("a write that is done was in flight").state = PendingWriteState::Done;
         while let Some(first) = self.flights.front()
-            && first.state == FlightState::Done
+            && first.state == PendingWriteState::Done
         {
             assert!(block_floor(self.written) == first.start, "writes follow one another");
             assert!(first.end > self.written, "a write brings something new");

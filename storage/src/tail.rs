@@ -28,7 +28,7 @@ const CHUNK_FULL_MS: [Range<i64>; CHUNK_SIZES.len()] =
 
 /// Where a batch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BatchAt {
+pub(crate) struct BatchPosition {
     pub offset: i64,
     pub position: u64,
 }
@@ -38,7 +38,7 @@ struct PlacedChunk<C> {
     /// Where the next chunk starts, or will.
     full_at: u64,
     chunk: C,
-    first_batch: Option<BatchAt>,
+    first_batch: Option<BatchPosition>,
     taken_ms: i64,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct TailCache<C> {
     partial_block: Vec<u8>,
     end: u64,
     /// The first batch that begins in the block in which the last batch begins.
-    block_first: Option<BatchAt>,
+    block_first: Option<BatchPosition>,
 }
 
 pub(crate) fn block_floor(position: u64) -> u64 {
@@ -122,12 +122,12 @@ impl<C: Chunk> TailCache<C> {
     }
 
     /// The first batch that begins in memory.
-    pub fn first_batch(&self) -> Option<BatchAt> {
+    pub fn first_batch(&self) -> Option<BatchPosition> {
         self.chunks.iter().find_map(|placed| placed.first_batch)
     }
 
     /// A batch that begins in memory at or before the one that holds `offset`.
-    pub fn batch_before(&self, offset: i64) -> Option<BatchAt> {
+    pub fn batch_before(&self, offset: i64) -> Option<BatchPosition> {
         let in_last = self.chunks.back().and_then(|last| last.first_batch);
         if in_last.is_some_and(|first| first.offset <= offset) {
             return in_last;
@@ -176,7 +176,9 @@ impl<C: Chunk> TailCache<C> {
             return Some(ReservedChunks(Vec::new()));
         }
         let (available, mut class) = match self.chunks.back() {
-            Some(last) => (self.available(), class_after(last.chunk.capacity(), now_ms - last.taken_ms)),
+            Some(last) => {
+                (self.available(), class_after(last.chunk.capacity(), now_ms - last.taken_ms))
+            }
             None => (0, 0),
         };
         let mut missing = bytes - available;
@@ -203,7 +205,13 @@ impl<C: Chunk> TailCache<C> {
     }
 
     /// Adds one batch, in pieces, into room that was reserved for it.
-    pub fn append(&mut self, reserved: ReservedChunks<C>, offset: i64, parts: [&[u8]; 2], now_ms: i64) {
+    pub fn append(
+        &mut self,
+        reserved: ReservedChunks<C>,
+        offset: i64,
+        parts: [&[u8]; 2],
+        now_ms: i64,
+    ) {
         self.place(reserved, now_ms);
         let first = self.begin_batch(offset);
         let placed = self.placed_mut(self.end);
@@ -222,8 +230,8 @@ impl<C: Chunk> TailCache<C> {
     }
 
     /// Records that a batch begins at the tail's end, and returns that place.
-    fn begin_batch(&mut self, offset: i64) -> BatchAt {
-        let at = BatchAt { offset, position: self.end };
+    fn begin_batch(&mut self, offset: i64) -> BatchPosition {
+        let at = BatchPosition { offset, position: self.end };
         self.block_first = self.block_first.filter(|it| it.position >= block_floor(self.end));
         self.block_first.get_or_insert(at);
         at
@@ -267,8 +275,10 @@ impl<C: Chunk> TailCache<C> {
         let chunk = make(&before);
         assert!(chunk.len() >= before.len() + bytes, "the block's bytes, then the batch");
         self.capacity += chunk.capacity() as u64;
-        self.chunks
-            .push_back(PlacedChunk { first_batch: self.block_first, ..PlacedChunk::new(at, chunk, now_ms) });
+        self.chunks.push_back(PlacedChunk {
+            first_batch: self.block_first,
+            ..PlacedChunk::new(at, chunk, now_ms)
+        });
         self.end += bytes as u64;
     }
 

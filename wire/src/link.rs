@@ -181,7 +181,9 @@ impl FollowerReport {
     /// # Errors
     /// The body is malformed, or it has more than [`ENTRIES_MAX`] entries.
     pub fn decode(body: &[u8]) -> Result<FollowerReport, LinkError> {
-        if body.len() > size_of::<ArchivedFollowerReport>() + ENTRIES_MAX * size_of::<ArchivedReportEntry>() {
+        if body.len()
+            > size_of::<ArchivedFollowerReport>() + ENTRIES_MAX * size_of::<ArchivedReportEntry>()
+        {
             return Err(LinkError::TooLarge);
         }
         rkyv::from_bytes::<FollowerReport, Failure>(body).map_err(|_| LinkError::Malformed)
@@ -204,7 +206,9 @@ impl LeaderPush {
     /// The header is malformed, or it announces more than [`RECORDS_BYTES_MAX`] bytes.
     pub fn decode(header: &[u8]) -> Result<LeaderPush, LinkError> {
         match rkyv::from_bytes::<LeaderPush, Failure>(header).map_err(|_| LinkError::Malformed)? {
-            LeaderPush::Records { bytes, .. } if bytes > RECORDS_BYTES_MAX => Err(LinkError::TooLarge),
+            LeaderPush::Records { bytes, .. } if bytes > RECORDS_BYTES_MAX => {
+                Err(LinkError::TooLarge)
+            }
             push => Ok(push),
         }
     }
@@ -227,7 +231,9 @@ impl PushDecoder {
         let mut rest = if self.partial.is_empty() { input } else { &[] };
         std::iter::from_fn(move || {
             let header = &rest.split_off(..PUSH_BYTES)?[..HEADER_BYTES];
-            let Ok(LeaderPush::Records { stream, bytes, .. }) = LeaderPush::decode(header) else { return None };
+            let Ok(LeaderPush::Records { stream, bytes, .. }) = LeaderPush::decode(header) else {
+                return None;
+            };
             Some((stream, rest.split_off(..rest.len().min(bytes as usize))?))
         })
     }

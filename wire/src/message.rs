@@ -231,7 +231,11 @@ fn encode_count(form: FieldEncoding, count: Option<usize>, out: &mut Vec<u8>) {
 
 /// Reads the count of an array, and charges its elements to the reader's limits.
 #[inline(never)]
-fn decode_count(form: FieldEncoding, input: &mut Reader<'_>, element_bytes: usize) -> Result<Option<usize>> {
+fn decode_count(
+    form: FieldEncoding,
+    input: &mut Reader<'_>,
+    element_bytes: usize,
+) -> Result<Option<usize>> {
     let Some(count) = input.count_or_null(form.flexible)? else { return Ok(None) };
     // Single bytes, such as the acknowledgements of records, get no answers of their own.
     input.weigh(if element_bytes == 1 { count / 8 } else { count })?;

@@ -19,7 +19,7 @@ use ringlog_wire::api::{API_LIST, Api, fetch, produce};
 use ringlog_wire::batch::Batch;
 use ringlog_wire::client::encode_request;
 use ringlog_wire::header::{RequestHeader, begin_response};
-use ringlog_wire::link::{StreamAction, ReportEntry, LeaderPush, FollowerReport, StreamId};
+use ringlog_wire::link::{FollowerReport, LeaderPush, ReportEntry, StreamAction, StreamId};
 use ringlog_wire::records::{GroupRecord, MetadataRecord, ShareRecord, TransactionRecord};
 
 /// The maximum size of one corpus input, in bytes.

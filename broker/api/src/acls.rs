@@ -15,7 +15,7 @@ use ringlog_wire::api::describe_acls::{
 };
 use ringlog_wire::message::Message;
 
-use super::{MetadataCache, HandlerOutcome, Request, forward};
+use super::{HandlerOutcome, MetadataCache, Request, forward};
 use crate::controller::{ControllerCall, ControllerOutcome, Handled};
 use crate::guard::AccessPolicy;
 
@@ -27,7 +27,10 @@ pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutco
 }
 
 /// Like [`describe`], on the controller listener.
-pub(crate) fn describe_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn describe_on_controller(
+    call: &mut ControllerCall<'_>,
+    request: &Request<'_>,
+) -> Handled {
     let response = list(call.policy, Message::read(request.version, request.body)?);
     Ok(ControllerOutcome::Now(request.response_target().respond(&response).bytes))
 }

@@ -17,12 +17,16 @@ use ringlog_wire::api::add_partitions_to_txn::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, PARTITIONS_MAX, Request};
 use crate::coordinators::{IDS_MAX, TypedResponses};
 use crate::outcome::CallWeight;
 
 /// Answers an AddPartitionsToTxn request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: AddPartitionsToTxnRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: AddPartitionsToTxnRequest,
+) -> HandlerOutcome {
     let version = request.version;
     let view = &if version > VERSION_OF_CLIENTS_MAX {
         match view.guard.check(ClusterAction, Resource::CLUSTER) {

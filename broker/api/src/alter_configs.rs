@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use ringlog_controller::decisions::alter::{
-    Change, AlterConfigOp, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
+    AlterConfigOp, Change, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
     check_cordon_support, check_repetitions,
 };
 use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
@@ -21,7 +21,9 @@ use ringlog_wire::api::incremental_alter_configs::{
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
-use super::{BadRequest, MetadataCache, HandlerOutcome, Request, broker_loggers, certificates, forward};
+use super::{
+    BadRequest, HandlerOutcome, MetadataCache, Request, broker_loggers, certificates, forward,
+};
 use crate::config_results::{Resource, build_response};
 use crate::outcome::Check;
 
@@ -38,8 +40,10 @@ struct CheckedResources {
 fn check_cordons(metadata: &MetadataCache, change: &ResourceChange) -> Result<(), MetadataError> {
     let is_own =
         change.kind == RESOURCE_BROKER && change.name == Ok(metadata.config.node_id.to_string());
-    let added =
-        change.changes.iter().filter(|(name, op, _)| name == CORDONED && *op != AlterConfigOp::Subtract);
+    let added = change
+        .changes
+        .iter()
+        .filter(|(name, op, _)| name == CORDONED && *op != AlterConfigOp::Subtract);
     let mut values = added.filter(|_| is_own).filter_map(|(.., value)| value.as_deref());
     let checked = values.try_for_each(|value| check_cordoned(value, &metadata.config.log_dirs));
     checked.map_err(|why| MetadataError::new(ErrorCode::InvalidRequest, why))
@@ -134,7 +138,11 @@ pub fn replace(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcom
     let changes = body.resources.iter().map(|it| ResourceChange {
         kind: it.resource_type,
         name: name_inside(metadata, it.resource_type, &it.resource_name),
-        changes: it.configs.iter().map(|it| (it.name.clone(), AlterConfigOp::Set, it.value.clone())).collect(),
+        changes: it
+            .configs
+            .iter()
+            .map(|it| (it.name.clone(), AlterConfigOp::Set, it.value.clone()))
+            .collect(),
     });
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
     let changes: Vec<_> = changes.collect();
@@ -157,8 +165,9 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome
     };
     let changes = body.resources.iter().map(|resource| {
         let changes = resource.configs.iter();
-        let changes = changes
-            .map(|it| (it.name.clone(), AlterConfigOp::from_code(it.config_operation), it.value.clone()));
+        let changes = changes.map(|it| {
+            (it.name.clone(), AlterConfigOp::from_code(it.config_operation), it.value.clone())
+        });
         let kind = resource.resource_type;
         let name = &resource.resource_name;
         let changes: Vec<_> = changes.collect();
@@ -175,7 +184,10 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
     if let [loggers @ ResourceChange { kind: RESOURCE_BROKER_LOGGER, .. }] = &changes[..] {
         let result = broker_loggers::alter(loggers, body.validate_only);
-        return HandlerOutcome::Respond(build_response(request.response_target(), named.zip([result])));
+        return HandlerOutcome::Respond(build_response(
+            request.response_target(),
+            named.zip([result]),
+        ));
     }
     let checked = CheckedResources::new(metadata, named, &changes);
     let check = checked.tls_check(metadata, &changes, false);
@@ -190,8 +202,9 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome
 
 /// Whether the changes delete rates of replication, and do nothing else.
 fn removes_throttle(changes: &[Change]) -> bool {
-    let is_removal =
-        |(name, op, _): &Change| *op == AlterConfigOp::Delete && name.ends_with(".replication.throttled.rate");
+    let is_removal = |(name, op, _): &Change| {
+        *op == AlterConfigOp::Delete && name.ends_with(".replication.throttled.rate")
+    };
     !changes.is_empty() && changes.iter().all(is_removal)
 }
 

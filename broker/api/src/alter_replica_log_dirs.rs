@@ -20,7 +20,7 @@ use ringlog_wire::api::alter_replica_log_dirs::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, denied};
+use super::{HandlerOutcome, MetadataCache, PARTITIONS_MAX, Request, denied};
 
 /// Answers an AlterReplicaLogDirs request.
 pub fn handle(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
@@ -74,7 +74,10 @@ pub fn refuse(request: &Request<'_>) -> HandlerOutcome {
 }
 
 /// Gives each partition the code that `decide` makes of its directory, its topic and its index.
-fn respond_to_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorCode) -> HandlerOutcome {
+fn respond_to_each(
+    request: &Request<'_>,
+    decide: impl Fn(&str, &str, i32) -> ErrorCode,
+) -> HandlerOutcome {
     let view = match AlterReplicaLogDirsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return HandlerOutcome::malformed(request.api, error),
@@ -82,7 +85,9 @@ fn respond_to_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> Er
     let topics = view.dirs.iter().flat_map(|dir| &dir.topics);
     if topics.map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
         let name = request.api.name;
-        return HandlerOutcome::TooLarge(format!("{name} names more than {PARTITIONS_MAX} partitions"));
+        return HandlerOutcome::TooLarge(format!(
+            "{name} names more than {PARTITIONS_MAX} partitions"
+        ));
     }
     let mut found = BTreeMap::<&str, BTreeMap<i32, &str>>::new();
     for dir in &view.dirs {

@@ -13,7 +13,7 @@ use ringlog_wire::api::api_versions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, Request, frame_response};
+use super::{HandlerOutcome, MetadataCache, Request, frame_response};
 use crate::controller::{ControllerCall, ControllerOutcome, Handled};
 
 /// Answers an ApiVersions request. `served` are the APIs of the listener that received it.

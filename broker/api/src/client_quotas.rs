@@ -2,14 +2,14 @@
 //!
 //! A broker describes quotas from its own metadata, and forwards changes to the controller.
 
-use ringlog_metadata::quota::{CLIENT_ID, QuotaEntity, IP, ClientQuotas, USER};
+use ringlog_metadata::quota::{CLIENT_ID, ClientQuotas, IP, QuotaEntity, USER};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData,
     EntryData, MATCH_ANY, MATCH_DEFAULT, MATCH_EXACT, ValueData,
 };
 
-use super::{MetadataCache, HandlerOutcome, Request};
+use super::{HandlerOutcome, MetadataCache, Request};
 
 type QuotaError = (ErrorCode, &'static str);
 
@@ -18,7 +18,10 @@ pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutco
     request.respond(|filter| matching(&metadata.image.quotas, &filter))
 }
 
-fn matching(quotas: &ClientQuotas, filter: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
+fn matching(
+    quotas: &ClientQuotas,
+    filter: &DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
     if let Err((code, text)) = check_filter(&filter.components) {
         return refusal(code, text);
     }

@@ -10,7 +10,7 @@ use ringlog_wire::api::consumer_group_describe::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, each_once};
 use crate::outcome::CallWeight;
 
@@ -29,7 +29,8 @@ pub fn handle(
     }
     let subrequests =
         ids.clone().into_iter().map(|id| (id.clone(), group::ConsumerDescribe { group_id: id }));
-    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<group::ConsumerDescribe>| {
+    let respond = move |view: &AuthorizedView<'_>,
+                        responses: TypedResponses<group::ConsumerDescribe>| {
         let each = ids.into_iter().zip(responses).map(|(id, response)| match response {
             Ok(told) => unless_hidden(view, told),
             Err(code) => refused(id, code),

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_controller::decisions::alter::{ConfigChanges, AlterConfigOp, ResourceChange};
+use ringlog_controller::decisions::alter::{AlterConfigOp, ConfigChanges, ResourceChange};
 use ringlog_controller::decisions::users::NodeUsers;
 use ringlog_controller::decisions::{Batches, Controller, ControllerNode};
 use ringlog_controller::quorum::{ReplicaKey, VoterChange};
@@ -345,7 +345,10 @@ pub(crate) fn unregister_broker(call: &mut ControllerCall<'_>, request: &Request
     call.decided(request, &status(done.map_err(|code| MetadataError::new(code, code.name()))))
 }
 
-pub(crate) fn unregister_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn unregister_controller(
+    call: &mut ControllerCall<'_>,
+    request: &Request<'_>,
+) -> Handled {
     let UnregisterControllerRequest { controller_id: id } = read(request)?;
     let is_voter = call.node.quorum.voters().iter().any(|voter| voter.id == id);
     let done =
@@ -437,7 +440,8 @@ pub(crate) fn update_features(call: &mut ControllerCall<'_>, request: &Request<'
 pub(crate) fn replace_configs(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
     let asked: AlterConfigsRequest = read(request)?;
     let resources = asked.resources.into_iter().map(|it| {
-        let changes = it.configs.into_iter().map(|it| (it.name, AlterConfigOp::Set, it.value)).collect();
+        let changes =
+            it.configs.into_iter().map(|it| (it.name, AlterConfigOp::Set, it.value)).collect();
         ResourceChange { kind: it.resource_type, name: Ok(it.resource_name), changes }
     });
     let resources = resources.collect();
@@ -449,7 +453,8 @@ pub(crate) fn change_configs(call: &mut ControllerCall<'_>, request: &Request<'_
     let asked: IncrementalAlterConfigsRequest = read(request)?;
     let resources = asked.resources.into_iter().map(|it| {
         let changes = it.configs.into_iter();
-        let changes = changes.map(|it| (it.name, AlterConfigOp::from_code(it.config_operation), it.value));
+        let changes =
+            changes.map(|it| (it.name, AlterConfigOp::from_code(it.config_operation), it.value));
         ResourceChange {
             kind: it.resource_type,
             name: Ok(it.resource_name),
@@ -461,7 +466,11 @@ pub(crate) fn change_configs(call: &mut ControllerCall<'_>, request: &Request<'_
     alter_configs(call, request, ConfigChanges { resources, replace: false, validate_only })
 }
 
-fn alter_configs(call: &mut ControllerCall<'_>, request: &Request<'_>, changes: ConfigChanges) -> Handled {
+fn alter_configs(
+    call: &mut ControllerCall<'_>,
+    request: &Request<'_>,
+    changes: ConfigChanges,
+) -> Handled {
     let named = |it: &ResourceChange| (it.kind, it.name.clone().unwrap_or_default());
     let named: Vec<_> = changes.resources.iter().map(named).collect();
     let results = call.try_decide(|controller, now_ms, out| {
@@ -471,7 +480,8 @@ fn alter_configs(call: &mut ControllerCall<'_>, request: &Request<'_>, changes: 
         Ok(results)
     });
     let Ok(results) = results else { return Ok(ControllerOutcome::NotActive) };
-    let response = config_results::build_response(request.response_target(), named.into_iter().zip(results));
+    let response =
+        config_results::build_response(request.response_target(), named.into_iter().zip(results));
     call.errors = Some((request.api, response.errors));
     Ok(ControllerOutcome::WhenCommitted(response.bytes))
 }

@@ -11,8 +11,8 @@ use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
-use crate::outcome::{CoordinatorCall, CoordinatorResponses, Respond, CallWeight};
+use super::{AuthorizedView, HandlerOutcome, Request};
+use crate::outcome::{CallWeight, CoordinatorCall, CoordinatorResponses, Respond};
 
 /// The most group ids or transactional ids in a request that is not cut into pieces.
 pub const IDS_MAX: usize = 10_000;
@@ -115,7 +115,8 @@ impl Request<'_> {
     ) -> HandlerOutcome {
         let mut untyped = subrequests.map(|(id, subrequest)| (id, subrequest.untyped()));
         let subrequests = addressed(view, operation, Q::KIND, weight, &mut untyped);
-        let respond = self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
+        let respond =
+            self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
         HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
@@ -130,7 +131,8 @@ impl Request<'_> {
         let here = view.own_coordinators(Q::KIND).into_iter();
         let subrequests =
             here.map(|topic_partition| (Ok(topic_partition), subrequest().untyped())).collect();
-        let respond = self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
+        let respond =
+            self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
         let weight = CallWeight::Listing(self.body.len());
         HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }

@@ -84,7 +84,11 @@ pub struct RequestCostLimit {
 impl RequestCostLimit {
     /// The limit for most APIs.
     pub const fn of(api: &Api) -> RequestCostLimit {
-        RequestCostLimit { decode: decoder(api), elements_max: elements_max(api), bytes_max: BODY_BYTES_MAX }
+        RequestCostLimit {
+            decode: decoder(api),
+            elements_max: elements_max(api),
+            bytes_max: BODY_BYTES_MAX,
+        }
     }
 
     /// The limit for a request in which a broker can name all its replicas. An Apache broker puts

@@ -3,10 +3,14 @@
 use ringlog_metadata::access::Principal;
 use ringlog_wire::api::create_topics::CreateTopicsRequest;
 
-use super::{MetadataCache, HandlerOutcome, Request, forward};
+use super::{HandlerOutcome, MetadataCache, Request, forward};
 
 /// Forwards a CreateTopics request.
-pub fn handle(_: &MetadataCache, request: &Request<'_>, body: CreateTopicsRequest) -> HandlerOutcome {
+pub fn handle(
+    _: &MetadataCache,
+    request: &Request<'_>,
+    body: CreateTopicsRequest,
+) -> HandlerOutcome {
     if *request.principal == Principal::OWN_NODE {
         return forward::create_as_broker(request, body);
     }

@@ -26,7 +26,7 @@ use ringlog_wire::message::Message;
 use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::sasl::Secret;
 
-use super::{HandlerOutcome, Request, AuthorizedView, forward};
+use super::{AuthorizedView, HandlerOutcome, Request, forward};
 use crate::controller::{ControllerCall, Handled};
 use crate::guard::AccessGuard;
 
@@ -110,9 +110,11 @@ pub fn create(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutcom
     };
     match check_creation(&view.guard, request, &body) {
         Ok(()) => forward::handle(request),
-        Err(code) => {
-            HandlerOutcome::Respond(request.response_target().respond(&creation(request, &body, Err(code))))
-        }
+        Err(code) => HandlerOutcome::Respond(request.response_target().respond(&creation(
+            request,
+            &body,
+            Err(code),
+        ))),
     }
 }
 
@@ -132,7 +134,10 @@ pub fn expire(request: &Request<'_>) -> HandlerOutcome {
     }
 }
 
-pub(crate) fn create_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn create_on_controller(
+    call: &mut ControllerCall<'_>,
+    request: &Request<'_>,
+) -> Handled {
     let guard = call.policy.guard(request);
     let wall_ms = call.wall_ms;
     let id = (call.new_uuid)();
@@ -159,7 +164,10 @@ pub(crate) fn renew_on_controller(call: &mut ControllerCall<'_>, request: &Reque
     })
 }
 
-pub(crate) fn expire_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn expire_on_controller(
+    call: &mut ControllerCall<'_>,
+    request: &Request<'_>,
+) -> Handled {
     let wall_ms = call.wall_ms;
     call.administer(request, |controller, now_ms, body: &ExpireDelegationTokenRequest, out| {
         let caller = TokenCaller { principal: request.principal, now_ms, wall_ms };

@@ -11,12 +11,16 @@ use ringlog_wire::api::delete_groups::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, each_once};
 use crate::outcome::CallWeight;
 
 /// Answers a DeleteGroups request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DeleteGroupsRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: DeleteGroupsRequest,
+) -> HandlerOutcome {
     let ids = each_once(body.groups_names);
     let subrequests =
         ids.clone().into_iter().map(|id| (id.clone(), group::DeleteGroup { group_id: id }));

@@ -15,11 +15,15 @@ use ringlog_wire::api::delete_records::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::partitions::{DeleteRecords, PartitionOperationList, Results};
 
 /// Deletes the oldest records of partitions.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DeleteRecordsRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: DeleteRecordsRequest,
+) -> HandlerOutcome {
     let mut subrequests = PartitionOperationList::new();
     for topic in &body.topics {
         let metadata = view.open(Delete, Resource::topic(&topic.name));

@@ -34,7 +34,8 @@ fn message() -> Option<String> {
 
 /// For an API that brokers forward.
 pub fn forwarded(request: &Request<'_>) -> HandlerOutcome {
-    forward::refusal(request, CODE, message_of(CODE)).map_or_else(HandlerOutcome::from, HandlerOutcome::Respond)
+    forward::refusal(request, CODE, message_of(CODE))
+        .map_or_else(HandlerOutcome::from, HandlerOutcome::Respond)
 }
 
 /// For an API that has no response.

@@ -12,7 +12,7 @@ use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::api::metadata::OPERATIONS_UNKNOWN;
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, Request};
+use super::{HandlerOutcome, MetadataCache, Request};
 
 /// Answers a DescribeCluster request.
 pub fn handle(

@@ -10,7 +10,7 @@ use ringlog_controller::decisions::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIE
 use ringlog_metadata::access::AclOperation::DescribeConfigs;
 use ringlog_metadata::describe::{ConfigEntry, RequestedConfigs};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use ringlog_metadata::topic_config::{ConfigSources, ConfigSource};
+use ringlog_metadata::topic_config::{ConfigSource, ConfigSources};
 use ringlog_metadata::{MetadataError, names};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::describe_configs::{
@@ -21,7 +21,9 @@ use ringlog_wire::codec::Writer;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::{FieldEncoding, Message, Wire};
 
-use super::{EncodedResponse, MetadataCache, HandlerOutcome, Request, AuthorizedView, screens, topology};
+use super::{
+    AuthorizedView, EncodedResponse, HandlerOutcome, MetadataCache, Request, screens, topology,
+};
 use crate::controller::{ControllerCall, ControllerOutcome, Handled};
 use crate::guard::message_of;
 use crate::pieces::DESCRIBED_RESOURCES_MAX;
@@ -36,9 +38,15 @@ const SOURCE_LOGGER: i8 = 6;
 type Statics = Option<BTreeMap<String, String>>;
 
 /// Answers a DescribeConfigs request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribeConfigsRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: DescribeConfigsRequest,
+) -> HandlerOutcome {
     let mut statics = None;
-    HandlerOutcome::Respond(build_response(request, &body, |resource| describe(view, resource, &mut statics)))
+    HandlerOutcome::Respond(build_response(request, &body, |resource| {
+        describe(view, resource, &mut statics)
+    }))
 }
 
 /// Answers a DescribeConfigs request on a controller's listener. The quorum runs on the same

@@ -11,21 +11,30 @@ use ringlog_wire::api::describe_groups::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{IDS_MAX, TypedResponses, each_once};
 use crate::outcome::CallWeight;
 
 /// Answers a DescribeGroups request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribeGroupsRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: DescribeGroupsRequest,
+) -> HandlerOutcome {
     if body.groups.len() > IDS_MAX {
-        return HandlerOutcome::TooLarge(format!("DescribeGroups names more than {IDS_MAX} groups"));
+        return HandlerOutcome::TooLarge(format!(
+            "DescribeGroups names more than {IDS_MAX} groups"
+        ));
     }
     let version = request.version;
     let with_operations = body.include_authorized_operations;
     let ids = each_once(body.groups);
-    let subrequests =
-        ids.clone().into_iter().map(|id| (id.clone(), group::DescribeGroup { version, group_id: id }));
-    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<group::DescribeGroup>| {
+    let subrequests = ids
+        .clone()
+        .into_iter()
+        .map(|id| (id.clone(), group::DescribeGroup { version, group_id: id }));
+    let respond = move |view: &AuthorizedView<'_>,
+                        responses: TypedResponses<group::DescribeGroup>| {
         let each = ids
             .into_iter()
             .zip(responses)

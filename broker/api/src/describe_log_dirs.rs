@@ -23,7 +23,7 @@ use ringlog_wire::api::describe_log_dirs::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request};
+use super::{HandlerOutcome, MetadataCache, PARTITIONS_MAX, Request};
 use crate::partitions::{MeasureSize, PartitionOperationList, Results};
 
 /// A requested partition: its topic and its index.
@@ -84,9 +84,13 @@ pub fn handle(
         DescribeLogDirsResponse { results, write_health, unfit_dirs, ..Default::default() }
     };
     if body.topics.is_some_and(|topics| topics.is_empty()) {
-        return HandlerOutcome::Diagnose(request.respond_later(move |HealthFindings { problems, warnings }| {
-            DescribeLogDirsResponse { problems, warnings, ..describe(Vec::new()) }
-        }));
+        return HandlerOutcome::Diagnose(request.respond_later(
+            move |HealthFindings { problems, warnings }| DescribeLogDirsResponse {
+                problems,
+                warnings,
+                ..describe(Vec::new())
+            },
+        ));
     }
     request.call_partitions_unlimited(subrequests, describe)
 }

@@ -13,11 +13,15 @@ use ringlog_wire::api::describe_producers::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::partitions::{ListProducers, PartitionOperationList, Results};
 
 /// Answers a DescribeProducers request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: DescribeProducersRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: DescribeProducersRequest,
+) -> HandlerOutcome {
     let mut subrequests = PartitionOperationList::new();
     for topic in &body.topics {
         let metadata = match check_topic_name(&topic.name) {

@@ -20,7 +20,7 @@ use ringlog_wire::api::describe_share_group_offsets::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, PARTITIONS_MAX, Request};
 use crate::outcome::Respond;
 use crate::share_group_offsets::explained;
 
@@ -95,7 +95,9 @@ fn wanted(
         return Err(ErrorCode::UnsupportedVersion);
     }
     let Some(topics) = asked.topics else {
-        return view.coordinator_of(Describe, CoordinatorKind::Groups, &asked.group_id).map(RequestedShareOffsets::All);
+        return view
+            .coordinator_of(Describe, CoordinatorKind::Groups, &asked.group_id)
+            .map(RequestedShareOffsets::All);
     };
     view.guard.check(Describe, Resource::group(&asked.group_id))?;
     let mut partitions = Vec::new();

@@ -17,7 +17,7 @@ use ringlog_wire::api::describe_topic_partitions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, MetadataCache, Request};
 
 /// The most partitions in one page of the response (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_PER_PAGE_MAX: i32 = 2000;

@@ -9,7 +9,7 @@ use ringlog_wire::api::describe_transactions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, each_once};
 use crate::outcome::CallWeight;
 
@@ -20,9 +20,12 @@ pub fn handle(
     body: DescribeTransactionsRequest,
 ) -> HandlerOutcome {
     let ids = each_once(body.transactional_ids);
-    let subrequests =
-        ids.clone().into_iter().map(|id| (id.clone(), txn::DescribeTransaction { transactional_id: id }));
-    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<txn::DescribeTransaction>| {
+    let subrequests = ids
+        .clone()
+        .into_iter()
+        .map(|id| (id.clone(), txn::DescribeTransaction { transactional_id: id }));
+    let respond = move |view: &AuthorizedView<'_>,
+                        responses: TypedResponses<txn::DescribeTransaction>| {
         let each = ids.into_iter().zip(responses).map(|(id, response)| match response {
             Ok(mut told) => {
                 told.topics.retain(|it| view.may_describe(&it.topic));

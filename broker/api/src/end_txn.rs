@@ -8,10 +8,14 @@ use ringlog_coordinators::txn;
 use ringlog_metadata::access::AclOperation::Write;
 use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse};
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 
 /// Answers an EndTxn request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: EndTxnRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: EndTxnRequest,
+) -> HandlerOutcome {
     let id = body.transactional_id.clone();
     let version = request.version;
     let subrequest = txn::EndTxn { version, request: body };

@@ -8,7 +8,7 @@ use std::collections::{HashMap, hash_map};
 use std::sync::Arc;
 
 use ringlog_config::ListenerId;
-use ringlog_metadata::access::{AclOperation, Resource, AclSubject};
+use ringlog_metadata::access::{AclOperation, AclSubject, Resource};
 use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::topics::PartitionLocation;
@@ -21,7 +21,9 @@ use ringlog_wire::batch::outlines;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::{Uuid, frame, header};
 
-use super::{EncodedResponse, MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, ResponseTarget};
+use super::{
+    EncodedResponse, HandlerOutcome, MetadataCache, PARTITIONS_MAX, Request, ResponseTarget,
+};
 use crate::guard::AccessGuard;
 
 /// Up to this many partitions, duplicates in a request are found by linear search. Larger requests

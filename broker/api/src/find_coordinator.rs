@@ -17,7 +17,7 @@ use ringlog_wire::api::find_coordinator::{
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView, forward};
+use super::{AuthorizedView, HandlerOutcome, Request, forward};
 use crate::forward::AutoTopicCreator;
 use crate::guard::message_of;
 use crate::view::resource_of;
@@ -32,7 +32,11 @@ const NOT_AVAILABLE: &str = "The coordinator is not available.";
 const NO_ERROR: &str = "NONE";
 
 /// Answers a FindCoordinator request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: FindCoordinatorRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: FindCoordinatorRequest,
+) -> HandlerOutcome {
     let to = request.response_target();
     let keys = match request.version {
         ..4 => std::slice::from_ref(&body.key),
@@ -50,7 +54,8 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: FindCoordi
         });
         let topics = vec![topic_of(view.config(), kind)];
         // Only an envelope lets the response wait for the topic, so use one if any client may.
-        let creator = if view.guard.is_on() { AutoTopicCreator::Broker } else { AutoTopicCreator::Client };
+        let creator =
+            if view.guard.is_on() { AutoTopicCreator::Broker } else { AutoTopicCreator::Client };
         return forward::create_on_first_use(request, creator, topics, |metadata| {
             respond(metadata, ())
         });

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_metadata::MetadataError;
-use ringlog_metadata::access::{Principal, AclSubject};
+use ringlog_metadata::access::{AclSubject, Principal};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{
@@ -21,7 +21,7 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
 
 use self::refusals::ForwardableRequest;
-use super::{BadRequest, ELEMENTS_MAX, EncodedResponse, MetadataCache, HandlerOutcome, Request};
+use super::{BadRequest, ELEMENTS_MAX, EncodedResponse, HandlerOutcome, MetadataCache, Request};
 use crate::outcome::EnvelopedRequest;
 
 pub use crate::outcome::ForwardFailure;
@@ -40,37 +40,42 @@ pub const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// Forwards a request as it is, and passes the controller's response on.
 pub fn handle(request: &Request<'_>) -> HandlerOutcome {
-    decode(request).map_or_else(HandlerOutcome::from, |forwardable| handle_decoded(request, forwardable))
+    decode(request)
+        .map_or_else(HandlerOutcome::from, |forwardable| handle_decoded(request, forwardable))
 }
 
 /// Like [`handle`], for a caller that has decoded the request and knows that it is not too large.
-pub(crate) fn handle_decoded(request: &Request<'_>, forwardable: ForwardableRequest) -> HandlerOutcome {
+pub(crate) fn handle_decoded(
+    request: &Request<'_>,
+    forwardable: ForwardableRequest,
+) -> HandlerOutcome {
     let ForwardableRequest { timeout_ms, errors, .. } = forwardable;
     let to = request.response_target();
     let timeout_ms = timeout_ms.and_then(|ms| u64::try_from(ms).ok());
     let wait =
         timeout_ms.map_or(WAIT_MAX, |ms| Duration::from_millis(ms).clamp(WAIT_MIN, WAIT_MAX));
-    let after =
-        move |_: &MetadataCache, envelope: &EnvelopeRequest, result: Result<Vec<u8>, ForwardFailure>| {
-            match result.map_err(explain) {
-                Ok(response) => {
-                    let parsed = header::parse_response(to.api, to.version, &response);
-                    let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
-                    HandlerOutcome::Respond(EncodedResponse { errors, ..framed(&response) })
-                }
-                // On a new connection the client asks for the API versions again.
-                Err(MetadataError { code: code @ ErrorCode::UnsupportedVersion, .. }) => {
-                    HandlerOutcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
-                }
-                Err(MetadataError { code, message }) => {
-                    let parsed = RequestHeader::parse(to.api, &envelope.request_data);
-                    let (_, body) = parsed.expect("this broker has encoded the header");
-                    let decoded = ForwardableRequest::decode(to.api, to.version, body);
-                    let refuse = decoded.expect("it was decoded before").refuse;
-                    HandlerOutcome::Respond(refuse(to, code, Some(message)))
-                }
+    let after = move |_: &MetadataCache,
+                      envelope: &EnvelopeRequest,
+                      result: Result<Vec<u8>, ForwardFailure>| {
+        match result.map_err(explain) {
+            Ok(response) => {
+                let parsed = header::parse_response(to.api, to.version, &response);
+                let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
+                HandlerOutcome::Respond(EncodedResponse { errors, ..framed(&response) })
             }
-        };
+            // On a new connection the client asks for the API versions again.
+            Err(MetadataError { code: code @ ErrorCode::UnsupportedVersion, .. }) => {
+                HandlerOutcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
+            }
+            Err(MetadataError { code, message }) => {
+                let parsed = RequestHeader::parse(to.api, &envelope.request_data);
+                let (_, body) = parsed.expect("this broker has encoded the header");
+                let decoded = ForwardableRequest::decode(to.api, to.version, body);
+                let refuse = decoded.expect("it was decoded before").refuse;
+                HandlerOutcome::Respond(refuse(to, code, Some(message)))
+            }
+        }
+    };
     HandlerOutcome::Forward(Box::new(EnvelopedRequest { wait, ..wrap(request) }), Box::new(after))
 }
 
@@ -87,10 +92,11 @@ pub fn call<R: Message>(
     body.write(version, &mut bytes);
     let mut wrapped = wrap(&Request { api, version, body: &bytes, ..*request });
     wrapped.bytes += request.body.len();
-    let after =
-        move |metadata: &MetadataCache, _: &EnvelopeRequest, result: Result<Vec<u8>, ForwardFailure>| {
-            HandlerOutcome::Respond(then(metadata, decoded(api, version, result)))
-        };
+    let after = move |metadata: &MetadataCache,
+                      _: &EnvelopeRequest,
+                      result: Result<Vec<u8>, ForwardFailure>| {
+        HandlerOutcome::Respond(then(metadata, decoded(api, version, result)))
+    };
     HandlerOutcome::Forward(Box::new(wrapped), Box::new(after))
 }
 
@@ -141,29 +147,33 @@ pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> H
 }
 
 /// Topics that a client has caused to be created, without waiting for them.
-pub struct AutoCreation {
+pub struct AutoTopicCreation {
     /// The topics.
     pub topics: Vec<CreatableTopic>,
     subject: AclSubject,
     client_id: String,
 }
 
-impl AutoCreation {
-    pub(crate) fn new(request: &Request<'_>, topics: Vec<CreatableTopic>) -> AutoCreation {
+impl AutoTopicCreation {
+    pub(crate) fn new(request: &Request<'_>, topics: Vec<CreatableTopic>) -> AutoTopicCreation {
         let subject = AclSubject { principal: request.principal.clone(), host: request.peer };
-        AutoCreation { topics, subject, client_id: request.client_id.unwrap_or_default().into() }
+        AutoTopicCreation {
+            topics,
+            subject,
+            client_id: request.client_id.unwrap_or_default().into(),
+        }
     }
 }
 
 /// The request that creates a streams group's internal topics as if its member had sent it.
 pub fn for_streams_group(creation: TopicCreation) -> EnvelopedRequest {
     let TopicCreation { subject, client_id, topics, .. } = creation;
-    for_client(AutoCreation { topics, subject, client_id })
+    for_client(AutoTopicCreation { topics, subject, client_id })
 }
 
 /// The request that creates topics as if their client had sent it.
-pub fn for_client(creation: AutoCreation) -> EnvelopedRequest {
-    let AutoCreation { topics, subject, client_id } = creation;
+pub fn for_client(creation: AutoTopicCreation) -> EnvelopedRequest {
+    let AutoTopicCreation { topics, subject, client_id } = creation;
     let api = &create_topics::API;
     let version = CREATE_TOPICS_VERSION;
     let mut body = Vec::new();
@@ -188,7 +198,10 @@ pub fn for_broker(topic: CreatableTopic) -> EnvelopedRequest {
 
 /// The topics that [`for_client`] or [`for_broker`] asked for by these `names` and that do
 /// not exist now, each with the reason.
-pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, ForwardFailure>) -> Vec<(String, String)> {
+pub fn not_created(
+    names: Vec<String>,
+    result: Result<Vec<u8>, ForwardFailure>,
+) -> Vec<(String, String)> {
     match decoded::<CreateTopicsResponse>(&create_topics::API, CREATE_TOPICS_VERSION, result) {
         Ok(response) => (response.topics.into_iter())
             .filter(|it| ![ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&it.error_code))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringlog_metadata::access::acls::{Acls, host_text};
 use ringlog_metadata::access::{
-    Authorizer, KeptRights, AclOperation, Principal, Resource, ClientRights, AclSubject,
+    AclOperation, AclSubject, Authorizer, CachedRights, ClientRights, Principal, Resource,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
@@ -42,7 +42,13 @@ impl AuthorizationAudit {
         }
     }
 
-    fn record(&self, rights: &ClientRights<'_>, api: &Api, operation: AclOperation, resource: Resource<'_>) {
+    fn record(
+        &self,
+        rights: &ClientRights<'_>,
+        api: &Api,
+        operation: AclOperation,
+        resource: Resource<'_>,
+    ) {
         self.refusals.set(self.refusals() + 1);
         if self.refusals() - self.at_tick.get() <= LINES_PER_TICK_MAX {
             // The `Debug` form of a string is quoted, and escapes control characters.
@@ -79,7 +85,12 @@ impl<'a> AccessPolicy<'a> {
 
     /// Judges a client whose request is not at hand.
     #[inline]
-    pub fn guard_of(self, api: &'static Api, principal: &'a Principal, host: IpAddr) -> AccessGuard<'a> {
+    pub fn guard_of(
+        self,
+        api: &'static Api,
+        principal: &'a Principal,
+        host: IpAddr,
+    ) -> AccessGuard<'a> {
         AccessGuard { policy: self, api, principal, host }
     }
 }
@@ -98,7 +109,12 @@ impl<'a> AccessGuard<'a> {
     fn rights(&self) -> Option<ClientRights<'a>> {
         let authorizer = self.policy.authorizer?;
         let acls = self.policy.acls;
-        Some(ClientRights { authorizer, acls, principal: self.principal, host: self.host.to_canonical() })
+        Some(ClientRights {
+            authorizer,
+            acls,
+            principal: self.principal,
+            host: self.host.to_canonical(),
+        })
     }
 
     /// Whether anything can be refused.
@@ -186,10 +202,10 @@ impl<'a> AccessGuard<'a> {
     }
 
     /// The client's present rights, for another shard. `None` if nothing can be refused.
-    pub fn kept(&self) -> Option<Arc<KeptRights>> {
+    pub fn kept(&self) -> Option<Arc<CachedRights>> {
         let authorizer = self.policy.authorizer?.clone();
         let acls = self.policy.acls.clone();
-        Some(Arc::new(KeptRights { authorizer, acls, subject: self.subject()? }))
+        Some(Arc::new(CachedRights { authorizer, acls, subject: self.subject()? }))
     }
 }
 

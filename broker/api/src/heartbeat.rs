@@ -7,10 +7,14 @@ use ringlog_metadata::access::AclOperation::Read;
 use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 
 /// Answers a Heartbeat request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: HeartbeatRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: HeartbeatRequest,
+) -> HandlerOutcome {
     let id = body.group_id.clone();
     let subrequest = group::ClassicHeartbeat { request: body };
     request.call_coordinator(view, Read, &id, subrequest, |outcome| match outcome {

@@ -12,10 +12,14 @@ use ringlog_shard::buf::Slice;
 use ringlog_wire::api::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{EncodedResponse, HandlerOutcome, Request, ResponseTarget, AuthorizedView};
+use super::{AuthorizedView, EncodedResponse, HandlerOutcome, Request, ResponseTarget};
 
 /// Answers an InitProducerId request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: InitProducerIdRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: InitProducerIdRequest,
+) -> HandlerOutcome {
     let to = request.response_target();
     let allowed = match &body.transactional_id {
         Some(id) => view.guard.check(Write, Resource::transactional_id(id)),

@@ -11,10 +11,14 @@ use ringlog_metadata::access::AclOperation::Read;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 
 /// Answers a JoinGroup request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: JoinGroupRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: JoinGroupRequest,
+) -> HandlerOutcome {
     let id = body.group_id.clone();
     let member_id = body.member_id.clone();
     let client = request.client(view);

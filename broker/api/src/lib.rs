@@ -1,12 +1,12 @@
 //! Kafka's APIs, one file each: `(metadata, request) → outcome`.
 //!
 //! A handler takes a [`Request`], usually with its decoded body, reads the [`MetadataCache`], and
-//! returns an [`HandlerOutcome`]: the reply, or whom the node has to ask and how their answers
+//! returns a [`HandlerOutcome`]: the reply, or whom the node has to ask and how their answers
 //! become the reply. It changes nothing and never waits. Produce and Fetch borrow from the receive
 //! buffer, so their files only parse and encode; `node::requests` runs them.
 //!
 //! A handler gets the whole [`MetadataCache`] only after its row's [`right`] has been checked. If
-//! the right depends on what the request names, the handler gets a [`AuthorizedView`] instead.
+//! the right depends on what the request names, the handler gets an [`AuthorizedView`] instead.
 //!
 //! To add an API: describe its messages in `wire/src/api` and list it in `wire/src/api.rs`, write a
 //! file here (`heartbeat.rs` and `describe_cluster.rs` are small), and add a row to [`table`] and a

@@ -11,7 +11,7 @@ use ringlog_wire::api::list_config_resources::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, Request};
+use super::{HandlerOutcome, MetadataCache, Request};
 
 /// The resource types, in the order in which Kafka lists them.
 const KINDS: [i8; 5] = [

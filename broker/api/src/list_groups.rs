@@ -10,11 +10,15 @@ use ringlog_metadata::access::Resource;
 use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, available};
 
 /// Answers a ListGroups request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListGroupsRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: ListGroupsRequest,
+) -> HandlerOutcome {
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
     let filters = Arc::new(GroupFilters::of(&body));

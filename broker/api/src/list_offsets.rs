@@ -23,11 +23,15 @@ use ringlog_wire::api::list_offsets::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
-use crate::partitions::{OffsetFound, OffsetLookup};
+use super::{AuthorizedView, HandlerOutcome, PARTITIONS_MAX, Request};
+use crate::partitions::{OffsetLookup, OffsetLookupResult};
 
 /// Answers a ListOffsets request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListOffsetsRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: ListOffsetsRequest,
+) -> HandlerOutcome {
     if body.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
         return HandlerOutcome::TooLarge(format!(
             "ListOffsets names more than {PARTITIONS_MAX} partitions"
@@ -87,7 +91,7 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListOffset
         topics.push((name, indexes));
     }
     let version = request.version;
-    let respond = request.respond_later(move |mut found: Vec<OffsetFound>| {
+    let respond = request.respond_later(move |mut found: Vec<OffsetLookupResult>| {
         // Clients from before KIP-207 do not know OFFSET_NOT_AVAILABLE.
         let unknown =
             found.iter_mut().filter(|it| version < 5 && it.error == ErrorCode::OffsetNotAvailable);
@@ -127,7 +131,10 @@ fn speaks(version: i16, timestamp: i64) -> bool {
     }
 }
 
-fn response(topics: &[(Arc<str>, Vec<i32>)], results: &[OffsetFound]) -> ListOffsetsResponse {
+fn response(
+    topics: &[(Arc<str>, Vec<i32>)],
+    results: &[OffsetLookupResult],
+) -> ListOffsetsResponse {
     let mut results = results.iter();
     let topics = topics.iter().map(|(name, indexes)| ListOffsetsTopicResponse {
         name: name.to_string(),

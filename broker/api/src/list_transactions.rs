@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringlog_coordinators::group::consumer::regex;
 use ringlog_coordinators::txn::settle::OpenTxnFinding;
-use ringlog_coordinators::txn::{self, TxnFilters, IdFilter};
+use ringlog_coordinators::txn::{self, TransactionalIdFilter, TxnFilters};
 use ringlog_metadata::access::AclOperation::{ClusterAction, Describe};
-use ringlog_metadata::access::{KeptRights, Resource};
+use ringlog_metadata::access::{CachedRights, Resource};
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::api::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, QUESTIONS_MAX,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, available};
 
 /// The steps of matching that each id has for free. They suffice for a small expression and an id
@@ -43,7 +43,11 @@ impl RegexBudget {
 }
 
 /// Answers a ListTransactions request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListTransactionsRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: ListTransactionsRequest,
+) -> HandlerOutcome {
     if !body.questions.is_empty() {
         return inquire(view, request, body).unwrap_or_else(|error_code| {
             let response = ListTransactionsResponse { error_code, ..Default::default() };
@@ -62,7 +66,8 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ListTransa
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
     let subrequest = move || txn::ListTransactions { filters: Arc::clone(&filters) };
-    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<txn::ListTransactions>| {
+    let respond = move |view: &AuthorizedView<'_>,
+                        responses: TypedResponses<txn::ListTransactions>| {
         if budget.is_exceeded() {
             let error_code = ErrorCode::InvalidRegularExpression;
             return ListTransactionsResponse { error_code, ..Default::default() };
@@ -94,10 +99,12 @@ fn inquire(
         return Err(ErrorCode::NotCoordinator);
     }
     let subrequest = move || txn::QueryTxnOutcomes::new(questions.clone());
-    let respond = move |_: &AuthorizedView<'_>, responses: TypedResponses<txn::QueryTxnOutcomes>| {
+    let respond = move |_: &AuthorizedView<'_>,
+                        responses: TypedResponses<txn::QueryTxnOutcomes>| {
         let responses: Vec<_> = responses.collect();
         let greatest = |at| responses.iter().map(|it| OpenTxnFinding::in_response(it, at)).max();
-        let findings = (0..count).map(|at| greatest(at).unwrap_or(OpenTxnFinding::NoResponse) as i8);
+        let findings =
+            (0..count).map(|at| greatest(at).unwrap_or(OpenTxnFinding::NoResponse) as i8);
         ListTransactionsResponse { findings: findings.collect(), ..Default::default() }
     };
     Ok(request.call_each_coordinator(view, subrequest, respond))
@@ -106,13 +113,13 @@ fn inquire(
 /// Parses the request's filters. Also returns the state names that are unknown.
 fn filters(
     request: ListTransactionsRequest,
-    rights: Option<Arc<KeptRights>>,
+    rights: Option<Arc<CachedRights>>,
     budget: Arc<RegexBudget>,
 ) -> Result<(TxnFilters, Vec<String>), ErrorCode> {
     let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
     let id = pattern.map(|pattern| {
         let regex = regex::compile(&pattern).map_err(|_| ErrorCode::InvalidRegularExpression)?;
-        Ok(IdFilter(Arc::new(move |id| {
+        Ok(TransactionalIdFilter(Arc::new(move |id| {
             // The rights come first, or the time of the match would tell about a hidden id.
             let resource = Resource::transactional_id(id);
             rights.as_ref().is_none_or(|it| it.allows(Describe, resource))

@@ -21,15 +21,21 @@ use ringlog_wire::api::metadata::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, Request, ResponseTarget, AuthorizedView, find_coordinator};
-use crate::forward::AutoCreation;
+use super::{
+    AuthorizedView, HandlerOutcome, MetadataCache, Request, ResponseTarget, find_coordinator,
+};
+use crate::forward::AutoTopicCreation;
 
 /// The most topics that one request may auto-create. Further topics are reported as unknown until
 /// the client retries.
 const CREATED_PER_REQUEST_MAX: usize = 1000;
 
 /// Answers a Metadata request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: MetadataRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: MetadataRequest,
+) -> HandlerOutcome {
     let to = request.response_target();
     if is_contradictory(request.version, &body) {
         let response = invalid_request(request.version, &body);
@@ -52,7 +58,10 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: MetadataRe
             ..CreatableTopic::default()
         },
     });
-    HandlerOutcome::RespondAndCreate(encoded, Box::new(AutoCreation::new(request, topics.collect())))
+    HandlerOutcome::RespondAndCreate(
+        encoded,
+        Box::new(AutoTopicCreation::new(request, topics.collect())),
+    )
 }
 
 /// Whether the request uses fields that its version does not allow (rule 59 of `wire/PROTOCOL.md`).

@@ -21,7 +21,7 @@ use ringlog_storage::LogConfig;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::{Address, ErrorCode, Uuid};
 
-use crate::guard::{AuthorizationAudit, AccessPolicy};
+use crate::guard::{AccessPolicy, AuthorizationAudit};
 
 /// The broker as one shard sees it. The node changes it between requests.
 pub struct MetadataCache {
@@ -103,7 +103,8 @@ impl MetadataCache {
     /// The partition of `__consumer_offsets` that a group belongs to. If that topic does not exist
     /// yet, its configured number of partitions is used.
     pub fn offsets_partition_of(&self, group: &str) -> i32 {
-        let there_are = self.topics.named(CoordinatorKind::Groups.topic()).map(|topic| topic.locations.len());
+        let there_are =
+            self.topics.named(CoordinatorKind::Groups.topic()).map(|topic| topic.locations.len());
         let will_be = || self.config.defaults.number("offsets.topic.num.partitions");
         let partitions = there_are.map_or_else(will_be, |count| count as i64);
         partition_of(group, i32::try_from(partitions).unwrap_or(i32::MAX).max(1))
@@ -200,7 +201,9 @@ impl MetadataCache {
     /// This node's role for a partition, whichever shard has it.
     pub fn role(&self, topic_partition: TopicPartition) -> ReplicaRole {
         let metadata = self.image.partition(topic_partition.topic, topic_partition.index);
-        metadata.map_or(ReplicaRole::NoReplica, |metadata| ReplicaRole::of(self.config.node_id, metadata))
+        metadata.map_or(ReplicaRole::NoReplica, |metadata| {
+            ReplicaRole::of(self.config.node_id, metadata)
+        })
     }
 
     /// The current leader and leader epoch to return with `error`, if that error means that the

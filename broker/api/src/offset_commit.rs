@@ -14,11 +14,15 @@ use ringlog_wire::api::offset_commit::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::with_code;
 
 /// Answers an OffsetCommit request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, mut body: OffsetCommitRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    mut body: OffsetCommitRequest,
+) -> HandlerOutcome {
     let to = request.response_target();
     let version = request.version;
     if let Err(code) = view.guard.check(Read, Resource::group(&body.group_id)) {

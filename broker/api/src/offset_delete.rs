@@ -11,10 +11,14 @@ use ringlog_wire::api::offset_delete::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 
 /// Answers an OffsetDelete request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, mut body: OffsetDeleteRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    mut body: OffsetDeleteRequest,
+) -> HandlerOutcome {
     let id = body.group_id.clone();
     let forbidden = if view.guard.allows(Delete, Resource::group(&id)) {
         view.take_refused(Read, &mut body.topics, |it| Ok(&it.name))

@@ -14,12 +14,16 @@ use ringlog_wire::api::offset_fetch::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, PARTITIONS_MAX, Request};
 use crate::coordinators::TypedResponses;
 use crate::outcome::CallWeight;
 
 /// Answers an OffsetFetch request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: OffsetFetchRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: OffsetFetchRequest,
+) -> HandlerOutcome {
     let version = request.version;
     let require_stable = body.require_stable;
     let mut groups = match version {
@@ -35,9 +39,10 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: OffsetFetc
     let forbidden: Vec<_> = groups.iter_mut().map(|it| take_forbidden(view, version, it)).collect();
     let subrequests = groups.into_iter().map(|group| {
         let id = group.group_id.clone();
-        (id, group::FetchOffsets { version, require_stable, group })
+        (id, group::FetchCommittedOffsets { version, require_stable, group })
     });
-    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<group::FetchOffsets>| {
+    let respond = move |view: &AuthorizedView<'_>,
+                        responses: TypedResponses<group::FetchCommittedOffsets>| {
         let groups = unheard.into_iter().zip(responses).map(|(group, outcome)| match outcome {
             // Version 1 has no group-level error code, so each partition gets the error.
             Ok(told) if version == 1 => match told.error_code {

@@ -14,7 +14,7 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::partitions::{FindEpochEnd, PartitionOperationList, Results};
 
 /// Answers an OffsetForLeaderEpoch request.

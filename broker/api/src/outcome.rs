@@ -16,11 +16,11 @@ use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
 
 use crate::describe_share_group_offsets::ShareOffsetsCall;
-use crate::forward::AutoCreation;
+use crate::forward::AutoTopicCreation;
 use crate::metadata_cache::MetadataCache;
 use crate::partitions::{
-    OffsetFound, OffsetLookup, PartitionOperationList, PartitionOperation, PartitionRequests,
-    PartitionResponses, Results,
+    OffsetLookup, OffsetLookupResult, PartitionOperation, PartitionOperationList,
+    PartitionRequests, PartitionResponses, Results,
 };
 use crate::request::{ELEMENTS_MAX, EncodedResponse, PARTITIONS_MAX, Request};
 
@@ -39,7 +39,7 @@ pub enum HandlerOutcome {
     /// Send this reply.
     Respond(EncodedResponse<Slice>),
     /// Send this reply, and then have these topics created.
-    RespondAndCreate(EncodedResponse<Slice>, Box<AutoCreation>),
+    RespondAndCreate(EncodedResponse<Slice>, Box<AutoTopicCreation>),
     /// Close the connection, and log this reason.
     Close(String),
     /// The same for a request that exceeds a limit of Ringlog's. `/health` shows the reason too.
@@ -51,7 +51,7 @@ pub enum HandlerOutcome {
     /// Look up offsets in partitions, which may take reads from the disk.
     FindOffsets(
         Vec<(OffsetLookup, Result<PartitionLocation, ErrorCode>)>,
-        Respond<Vec<OffsetFound>>,
+        Respond<Vec<OffsetLookupResult>>,
     ),
     /// Read the offsets and the lag of share groups.
     ReadShareOffsets(ShareOffsetsCall),
@@ -137,8 +137,9 @@ pub enum ForwardFailure {
 
 /// Decides what a client gets, from the envelope that was forwarded and the controller's response
 /// with its header.
-pub type AfterForward =
-    Box<dyn FnOnce(&MetadataCache, &EnvelopeRequest, Result<Vec<u8>, ForwardFailure>) -> HandlerOutcome>;
+pub type AfterForward = Box<
+    dyn FnOnce(&MetadataCache, &EnvelopeRequest, Result<Vec<u8>, ForwardFailure>) -> HandlerOutcome,
+>;
 
 /// Why a request is not run, and ends its connection. `api` is the name of the request's API.
 #[allow(missing_docs, reason = "each variant has its text")]
@@ -187,7 +188,10 @@ impl HandlerOutcome {
 
     /// A request with more than [`PARTITIONS_MAX`] partitions ends its connection.
     pub fn too_many_partitions(api: &Api) -> HandlerOutcome {
-        HandlerOutcome::TooLarge(format!("{} names more than {PARTITIONS_MAX} partitions", api.name))
+        HandlerOutcome::TooLarge(format!(
+            "{} names more than {PARTITIONS_MAX} partitions",
+            api.name
+        ))
     }
 }
 
@@ -216,7 +220,10 @@ impl Request<'_> {
 
     /// Wraps `respond`, which builds a response from results, so that the response is framed as the
     /// reply to this request.
-    pub fn respond_later<A, R: Message>(&self, respond: impl FnOnce(A) -> R + 'static) -> Respond<A> {
+    pub fn respond_later<A, R: Message>(
+        &self,
+        respond: impl FnOnce(A) -> R + 'static,
+    ) -> Respond<A> {
         let to = self.response_target();
         Box::new(move |_, responses| to.respond(&respond(responses)))
     }

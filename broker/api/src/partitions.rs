@@ -174,7 +174,7 @@ pub struct OffsetLookup {
 
 /// The ListOffsets result for one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct OffsetFound {
+pub struct OffsetLookupResult {
     /// The partition's position in the request.
     pub entry: u32,
     /// The error code, or `ErrorCode::None` on success.
@@ -190,15 +190,27 @@ pub struct OffsetFound {
 /// The result of a lookup as (offset, timestamp, leader epoch), or `None` if no record matches.
 pub type Found = Option<(i64, i64, i32)>;
 
-impl OffsetFound {
+impl OffsetLookupResult {
     /// An error instead of an offset.
-    pub fn error(lookup: &OffsetLookup, error: ErrorCode) -> OffsetFound {
-        OffsetFound { entry: lookup.entry, error, offset: -1, timestamp: -1, leader_epoch: -1 }
+    pub fn error(lookup: &OffsetLookup, error: ErrorCode) -> OffsetLookupResult {
+        OffsetLookupResult {
+            entry: lookup.entry,
+            error,
+            offset: -1,
+            timestamp: -1,
+            leader_epoch: -1,
+        }
     }
 
     /// The result of a lookup.
-    pub fn of(lookup: &OffsetLookup, found: Found) -> OffsetFound {
+    pub fn of(lookup: &OffsetLookup, found: Found) -> OffsetLookupResult {
         let (offset, timestamp, leader_epoch) = found.unwrap_or((-1, -1, -1));
-        OffsetFound { entry: lookup.entry, error: ErrorCode::None, offset, timestamp, leader_epoch }
+        OffsetLookupResult {
+            entry: lookup.entry,
+            error: ErrorCode::None,
+            offset,
+            timestamp,
+            leader_epoch,
+        }
     }
 }

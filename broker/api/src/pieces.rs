@@ -74,7 +74,10 @@ const LISTS: &[ListLayout] = {
         list::<offset_fetch::OffsetFetchRequestGroup>(offset_fetch::API, 8),
         list::<share_offsets::DescribeShareGroupOffsetsRequestGroup>(share_offsets::API, 0),
         ListLayout { head_bytes: 1, ..list::<String>(wire::find_coordinator::API, 4) },
-        ListLayout { head_bytes: 5, ..list::<list_offsets::ListOffsetsTopic>(list_offsets::API, 2) },
+        ListLayout {
+            head_bytes: 5,
+            ..list::<list_offsets::ListOffsetsTopic>(list_offsets::API, 2)
+        },
         ListLayout {
             piece_entries: DESCRIBED_RESOURCES_MAX,
             ..list::<describe_configs::DescribeConfigsResource>(describe_configs::API, 0)

@@ -12,7 +12,7 @@ use ringlog_wire::api::produce::{PartitionResult, RecordError, RequestView, Resp
 use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, ResponseTarget};
+use super::{HandlerOutcome, MetadataCache, PARTITIONS_MAX, Request, ResponseTarget};
 use crate::guard::{AccessGuard, message_of};
 
 /// The most record errors that one response lists, over all batches. An error entry can be larger
@@ -57,12 +57,18 @@ impl ProduceResponseEntry {
     /// Refused with a code and a message.
     pub fn refused_for(index: i32, refusal: ProduceError) -> ProduceResponseEntry {
         let error = refusal.code;
-        ProduceResponseEntry { refusal: Some(Box::new(refusal)), ..ProduceResponseEntry::refused(index, error) }
+        ProduceResponseEntry {
+            refusal: Some(Box::new(refusal)),
+            ..ProduceResponseEntry::refused(index, error)
+        }
     }
 
     /// Not acknowledged yet.
     pub fn waiting(index: i32) -> ProduceResponseEntry {
-        ProduceResponseEntry { done: false, ..ProduceResponseEntry::refused(index, ErrorCode::None) }
+        ProduceResponseEntry {
+            done: false,
+            ..ProduceResponseEntry::refused(index, ErrorCode::None)
+        }
     }
 
     /// An entry that was accepted with acks = 0.

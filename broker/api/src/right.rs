@@ -14,7 +14,8 @@ use crate::guard::AccessGuard;
 pub type Refuse = fn(&Request<'_>) -> HandlerOutcome;
 
 /// Takes the resources on which the client lacks the right out of a request that brokers forward.
-pub type Screen = fn(&AccessGuard<'_>, &MetadataImage, &Request<'_>) -> Result<AuthorizedPart, DecodeError>;
+pub type Screen =
+    fn(&AccessGuard<'_>, &MetadataImage, &Request<'_>) -> Result<AuthorizedPart, DecodeError>;
 
 /// Adds the refused resources to the handler's response, which is a whole frame.
 pub type Complete = Box<dyn FnOnce(Vec<u8>) -> EncodedResponse<Slice>>;
@@ -58,7 +59,9 @@ impl RequiredRight {
     ) -> Result<Option<AuthorizedPart>, HandlerOutcome> {
         match *self {
             _ if !guard.is_on() => Ok(None),
-            RequiredRight::Nothing | RequiredRight::Viewed(_) | RequiredRight::Checked(_) => Ok(None),
+            RequiredRight::Nothing | RequiredRight::Viewed(_) | RequiredRight::Checked(_) => {
+                Ok(None)
+            }
             RequiredRight::Cluster(operations, refuse) => {
                 let is_allowed =
                     operations[1..].iter().any(|it| guard.allows(*it, Resource::CLUSTER))
@@ -81,9 +84,9 @@ impl fmt::Display for RequiredRight {
                 let names: Vec<_> = operations.iter().map(|it| format!("{it:?}")).collect();
                 write!(out, "{} on the cluster", names.join(" or "))
             }
-            RequiredRight::Screened(text, _) | RequiredRight::Viewed(text) | RequiredRight::Checked(text) => {
-                out.write_str(text)
-            }
+            RequiredRight::Screened(text, _)
+            | RequiredRight::Viewed(text)
+            | RequiredRight::Checked(text) => out.write_str(text),
         }
     }
 }

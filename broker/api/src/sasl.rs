@@ -35,10 +35,16 @@ pub fn authenticate(request: &Request<'_>) -> HandlerOutcome {
     request.respond(|_: SaslAuthenticateRequest| no_exchange())
 }
 
-pub(crate) fn handshake_on_controller(_: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn handshake_on_controller(
+    _: &mut ControllerCall<'_>,
+    request: &Request<'_>,
+) -> Handled {
     Ok(ControllerOutcome::Now(request.response_target().respond(&no_handshake()).bytes))
 }
 
-pub(crate) fn authenticate_on_controller(_: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
+pub(crate) fn authenticate_on_controller(
+    _: &mut ControllerCall<'_>,
+    request: &Request<'_>,
+) -> Handled {
     Ok(ControllerOutcome::Now(request.response_target().respond(&no_exchange()).bytes))
 }

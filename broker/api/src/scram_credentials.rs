@@ -14,7 +14,7 @@ use ringlog_wire::api::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResult,
 };
 
-use super::{MetadataCache, HandlerOutcome, Request, forward, screens};
+use super::{HandlerOutcome, MetadataCache, Request, forward, screens};
 use crate::controller::{ControllerCall, Handled};
 use crate::right;
 use crate::right::AuthorizedPart;

@@ -69,7 +69,11 @@ fn take_refused<T>(
 }
 
 /// Screens CreateTopics. The response describes a new topic only to a client with DescribeConfigs.
-pub fn create_topics(guard: &AccessGuard<'_>, _: &MetadataImage, request: &Request<'_>) -> Screening {
+pub fn create_topics(
+    guard: &AccessGuard<'_>,
+    _: &MetadataImage,
+    request: &Request<'_>,
+) -> Screening {
     let mut body = CreateTopicsRequest::read(request.version, request.body)?;
     let may_create = |name: &str| guard.check_topic_or_cluster(Create, name).is_ok();
     let refused = take_refused(&mut body.topics, |it| &it.name, may_create);
@@ -94,7 +98,11 @@ pub fn create_topics(guard: &AccessGuard<'_>, _: &MetadataImage, request: &Reque
 }
 
 /// Screens CreatePartitions.
-pub fn create_partitions(guard: &AccessGuard<'_>, _: &MetadataImage, request: &Request<'_>) -> Screening {
+pub fn create_partitions(
+    guard: &AccessGuard<'_>,
+    _: &MetadataImage,
+    request: &Request<'_>,
+) -> Screening {
     let mut body = CreatePartitionsRequest::read(request.version, request.body)?;
     let may_alter = |name: &str| guard.check(Alter, Resource::topic(name)).is_ok();
     let refused = take_refused(&mut body.topics, |it| &it.name, may_alter);
@@ -107,7 +115,11 @@ pub fn create_partitions(guard: &AccessGuard<'_>, _: &MetadataImage, request: &R
 
 /// Screens DeleteTopics. Only a client with Describe learns whether a name exists, or which name
 /// an id has.
-pub fn delete_topics(guard: &AccessGuard<'_>, image: &MetadataImage, request: &Request<'_>) -> Screening {
+pub fn delete_topics(
+    guard: &AccessGuard<'_>,
+    image: &MetadataImage,
+    request: &Request<'_>,
+) -> Screening {
     let mut body = DeleteTopicsRequest::read(request.version, request.body)?;
     let may_delete_all = guard.allows(Delete, Resource::CLUSTER);
     let guard = if may_delete_all { guard.lifted() } else { *guard };

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_coordinators::share::partition::{Acknowledgement, AcquiredOffsets, FetchDemand, Refusal, AcknowledgeType};
+use ringlog_coordinators::share::partition::{
+    AcknowledgeType, Acknowledgement, AcquiredOffsets, FetchDemand, Refusal,
+};
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::{AclOperation, Resource};
@@ -23,7 +25,9 @@ use ringlog_wire::api::share_fetch::{
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame, header};
 
-use super::{EncodedResponse, MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, ResponseTarget};
+use super::{
+    EncodedResponse, HandlerOutcome, MetadataCache, PARTITIONS_MAX, Request, ResponseTarget,
+};
 use crate::guard::{AccessGuard, message_of};
 
 /// The most acknowledge types in one request. Each can become a range that takes 24 bytes.
@@ -118,7 +122,10 @@ pub struct ShareResult {
 ///
 /// # Errors
 /// The reply, or the end of the connection for a request that is malformed or too large.
-pub fn parse(metadata: &MetadataCache, request: &Request<'_>) -> Result<ShareRequest, HandlerOutcome> {
+pub fn parse(
+    metadata: &MetadataCache,
+    request: &Request<'_>,
+) -> Result<ShareRequest, HandlerOutcome> {
     let is_fetch = *request.api == share_fetch::API;
     let version = request.version;
     let body = if is_fetch {
@@ -194,7 +201,8 @@ fn check(
         return Err((ErrorCode::UnsupportedVersion, "The feature share.version is disabled."));
     }
     let Some(group) = &body.group_id else { return invalid("The group id is null.") };
-    let allowed = metadata.policy().guard(request).check(AclOperation::Read, Resource::group(group));
+    let allowed =
+        metadata.policy().guard(request).check(AclOperation::Read, Resource::group(group));
     allowed.map_err(|code| (code, message_of(code)))?;
     let member = body.member_id.as_deref().unwrap_or_default();
     let limits = [body.max_bytes, body.min_bytes, body.max_records, body.max_wait_ms];

@@ -8,12 +8,16 @@ use ringlog_wire::api::share_group_describe::{
     DescribedGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, each_once};
 use crate::outcome::CallWeight;
 
 /// Answers a ShareGroupDescribe request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ShareGroupDescribeRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: ShareGroupDescribeRequest,
+) -> HandlerOutcome {
     let ids = each_once(body.group_ids);
     let with_operations = body.include_authorized_operations;
     if !view.has_share_groups() {
@@ -25,7 +29,8 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ShareGroup
         let group_id = id.clone();
         (id, share::DescribeShareGroup { group_id })
     });
-    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<share::DescribeShareGroup>| {
+    let respond = move |view: &AuthorizedView<'_>,
+                        responses: TypedResponses<share::DescribeShareGroup>| {
         let groups = ids.into_iter().zip(responses).map(|(id, response)| match response {
             Ok(group) => shown(view, group, with_operations),
             Err(code) => refused(id, code),
@@ -36,7 +41,11 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ShareGroup
 }
 
 /// The group as the client may see it: not at all, if it is assigned a topic that is hidden.
-fn shown(view: &AuthorizedView<'_>, mut group: DescribedGroup, with_operations: bool) -> DescribedGroup {
+fn shown(
+    view: &AuthorizedView<'_>,
+    mut group: DescribedGroup,
+    with_operations: bool,
+) -> DescribedGroup {
     let allowed = (group.members.iter().flat_map(|it| &it.assignment.topic_partitions))
         .try_for_each(|it| view.guard.check(Describe, Resource::topic(&it.topic_name)));
     if let Err(code) = allowed {

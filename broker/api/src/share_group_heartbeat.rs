@@ -8,13 +8,17 @@ use ringlog_wire::api::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 
 /// The length of the longest member id in UTF-16 units, as in Kafka: a UUID with its dashes.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 
 /// Answers a ShareGroupHeartbeat request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ShareGroupHeartbeatRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: ShareGroupHeartbeatRequest,
+) -> HandlerOutcome {
     let refused = |error_code| ShareGroupHeartbeatResponse { error_code, ..Default::default() };
     if let Err(code) = check(view, &body) {
         return HandlerOutcome::Respond(request.response_target().respond(&refused(code)));
@@ -22,8 +26,9 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: ShareGroup
     let id = body.group_id.clone();
     let client = request.client(view);
     let subrequest = share::ShareHeartbeat { client, request: body };
-    request
-        .call_coordinator(view, Read, &id, subrequest, move |response| response.unwrap_or_else(refused))
+    request.call_coordinator(view, Read, &id, subrequest, move |response| {
+        response.unwrap_or_else(refused)
+    })
 }
 
 fn check(view: &AuthorizedView<'_>, body: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCode> {

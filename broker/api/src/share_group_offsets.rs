@@ -22,7 +22,7 @@ use ringlog_wire::api::delete_share_group_offsets::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{ELEMENTS_MAX, HandlerOutcome, PARTITIONS_MAX, Request, AuthorizedView};
+use super::{AuthorizedView, ELEMENTS_MAX, HandlerOutcome, PARTITIONS_MAX, Request};
 use crate::coordinators::each_once;
 use crate::guard::message_of;
 
@@ -45,7 +45,11 @@ fn code_and_message(result: Result<(), StateError>) -> (ErrorCode, Option<String
     result.map_or_else(|error| (error.code, error.message), |()| (ErrorCode::None, None))
 }
 
-fn check_group(view: &AuthorizedView<'_>, operation: AclOperation, id: &str) -> Result<(), StateError> {
+fn check_group(
+    view: &AuthorizedView<'_>,
+    operation: AclOperation,
+    id: &str,
+) -> Result<(), StateError> {
     if !view.has_share_groups() {
         return Err(explained(ErrorCode::UnsupportedVersion));
     }

@@ -7,8 +7,8 @@
 //! - ReadShareGroupStateSummary · key 87 · v0–1.  v1: the same count.
 //!
 //! Each request names one group and some of its partitions, and each partition has its own
-//! coordinator. [`StateApi`] converts the messages in both directions, because this broker also
-//! sends them.
+//! coordinator. [`ShareStateApi`] converts the messages in both directions, because this broker
+//! also sends them.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -27,9 +27,9 @@ use ringlog_wire::api::{
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{MetadataCache, HandlerOutcome, PARTITIONS_MAX, Request, denied};
+use super::{HandlerOutcome, MetadataCache, PARTITIONS_MAX, Request, denied};
 use crate::guard::message_of;
-use crate::outcome::{CoordinatorCall, CoordinatorResponses, CallWeight};
+use crate::outcome::{CallWeight, CoordinatorCall, CoordinatorResponses};
 
 /// The most bytes of group ids in the keys of one request. The id is hashed and written once for
 /// each partition.
@@ -39,7 +39,7 @@ const KEY_BYTES_MAX: usize = 32 << 20;
 pub type Entry<T> = (Uuid, i32, T);
 
 /// One of the five APIs.
-pub trait StateApi {
+pub trait ShareStateApi {
     /// Its key and versions.
     const API: &'static Api;
     /// Its request.
@@ -78,8 +78,8 @@ macro_rules! push_partition {
     }};
 }
 
-/// Implements [`StateApi`]. The five APIs differ only in the fields of a partition, which the four
-/// clauses write and read.
+/// Implements [`ShareStateApi`]. The five APIs differ only in the fields of a partition, which the
+/// four clauses write and read.
 macro_rules! state_api {
     (
         $name:ident in $module:ident: $request:ident, $response:ident;
@@ -91,7 +91,7 @@ macro_rules! state_api {
         #[doc = concat!("The API of `", stringify!($request), "`.")]
         pub struct $name;
 
-        impl StateApi for $name {
+        impl ShareStateApi for $name {
             const API: &'static Api = &$module::API;
             type Request = $module::$request;
             type Response = $module::$response;
@@ -226,7 +226,7 @@ state_api! {
     };
 }
 
-fn parse<A: StateApi>(
+fn parse<A: ShareStateApi>(
     request: &Request<'_>,
 ) -> Result<(String, Vec<Entry<StateRequest>>), HandlerOutcome> {
     let body = A::Request::read(request.version, request.body).map(A::entries);
@@ -236,7 +236,9 @@ fn parse<A: StateApi>(
     }
     if entries.len() * group.len() > KEY_BYTES_MAX {
         let name = request.api.name;
-        return Err(HandlerOutcome::TooLarge(format!("the keys in {name} exceed {KEY_BYTES_MAX} bytes")));
+        return Err(HandlerOutcome::TooLarge(format!(
+            "the keys in {name} exceed {KEY_BYTES_MAX} bytes"
+        )));
     }
     Ok((group, entries))
 }
@@ -246,7 +248,7 @@ fn has_repeats(partitions: &[(Uuid, i32)]) -> bool {
 }
 
 /// Answers a request of API `A`.
-pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
+pub fn handle<A: ShareStateApi>(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
     let (group, entries) = match parse::<A>(request) {
         Ok(parsed) => parsed,
         Err(outcome) => return outcome,
@@ -265,7 +267,9 @@ pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> H
     let group: Arc<str> = group.into();
     let subrequest = |(topic, partition, asked)| {
         let key = ShareKey { group: Arc::clone(&group), topic, partition };
-        let of = metadata.coordinator_of(CoordinatorKind::Shares, &key).or(Err(ErrorCode::NotCoordinator));
+        let of = metadata
+            .coordinator_of(CoordinatorKind::Shares, &key)
+            .or(Err(ErrorCode::NotCoordinator));
         (of, CoordinatorRequest::Share(key, asked))
     };
     let subrequests = entries.into_iter().map(subrequest).collect();
@@ -277,7 +281,7 @@ pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> H
 }
 
 /// Answers a client that lacks the right on the cluster.
-pub fn refuse<A: StateApi>(request: &Request<'_>) -> HandlerOutcome {
+pub fn refuse<A: ShareStateApi>(request: &Request<'_>) -> HandlerOutcome {
     let error = StateError { code: denied::CODE, message: Some(message_of(denied::CODE).into()) };
     match parse::<A>(request) {
         Ok((_, entries)) => {

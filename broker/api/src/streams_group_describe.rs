@@ -8,7 +8,7 @@ use ringlog_wire::api::streams_group_describe::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, each_once};
 use crate::outcome::CallWeight;
 
@@ -25,21 +25,29 @@ pub fn handle(
         let refusal = StreamsGroupDescribeResponse { throttle_time_ms: 0, groups };
         return HandlerOutcome::Respond(request.response_target().respond(&refusal));
     }
-    let subrequests =
-        ids.clone().into_iter().map(|id| (id.clone(), streams::DescribeStreamsGroup { group_id: id }));
-    let respond = move |view: &AuthorizedView<'_>, responses: TypedResponses<streams::DescribeStreamsGroup>| {
-        let each = ids.into_iter().zip(responses).map(|(id, response)| match response {
-            Ok(told) => shown(view, told, with_operations),
-            Err(code) => refused(id, code),
-        });
-        StreamsGroupDescribeResponse { throttle_time_ms: 0, groups: each.collect() }
-    };
+    let subrequests = ids
+        .clone()
+        .into_iter()
+        .map(|id| (id.clone(), streams::DescribeStreamsGroup { group_id: id }));
+    let respond =
+        move |view: &AuthorizedView<'_>,
+              responses: TypedResponses<streams::DescribeStreamsGroup>| {
+            let each = ids.into_iter().zip(responses).map(|(id, response)| match response {
+                Ok(told) => shown(view, told, with_operations),
+                Err(code) => refused(id, code),
+            });
+            StreamsGroupDescribeResponse { throttle_time_ms: 0, groups: each.collect() }
+        };
     request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
 }
 
 /// A group as this client gets it. The whole group is refused if its topology has a topic that the
 /// client may not describe.
-fn shown(view: &AuthorizedView<'_>, mut group: DescribedGroup, with_operations: bool) -> DescribedGroup {
+fn shown(
+    view: &AuthorizedView<'_>,
+    mut group: DescribedGroup,
+    with_operations: bool,
+) -> DescribedGroup {
     let subtopologies = group.topology.iter().flat_map(|it| it.subtopologies.iter().flatten());
     let allowed = subtopologies
         .flat_map(|it| {

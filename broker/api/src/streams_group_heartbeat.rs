@@ -6,13 +6,13 @@
 use ringlog_coordinators::group::GroupError;
 use ringlog_coordinators::group::streams::{StreamsHeartbeat, topology};
 use ringlog_metadata::access::AclOperation::{Describe, Read};
-use ringlog_metadata::access::{Resource, AclSubject};
+use ringlog_metadata::access::{AclSubject, Resource};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 
 /// The largest request, in bytes. What a larger one says could never be stored in one batch.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
@@ -33,7 +33,8 @@ pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>) -> HandlerOutcom
     }
     let id = body.group_id.clone();
     let subject = AclSubject { principal: request.principal.clone(), host: request.peer };
-    let subrequest = Box::new(StreamsHeartbeat { client: request.client(view), subject, request: body });
+    let subrequest =
+        Box::new(StreamsHeartbeat { client: request.client(view), subject, request: body });
     request.call_coordinator(view, Read, &id, subrequest, |response| {
         response.unwrap_or_else(|code| refused(code, None))
     })

@@ -10,10 +10,14 @@ use ringlog_metadata::access::AclOperation::Read;
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 
 /// Answers a SyncGroup request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, body: SyncGroupRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    body: SyncGroupRequest,
+) -> HandlerOutcome {
     // From v5 on, protocol type and name are mandatory (KIP-559), whatever the group's state.
     if request.version >= 5 && (body.protocol_type.is_none() || body.protocol_name.is_none()) {
         let response = refused(ErrorCode::InconsistentGroupProtocol);

@@ -11,27 +11,27 @@ use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::link;
 use ringlog_wire::message::Message;
 
+use self::ApiHandler::{Fetch, Produce, Share};
 use self::ForwardingMode::{AfterChecks, Always, Never};
 use self::HandlerFunction::{Plain, Stateless, Viewing};
-use self::ApiHandler::{Fetch, Produce, Share};
 use super::{
-    MetadataCache, HandlerOutcome, Request, AuthorizedView, acls, add_offsets_to_txn, add_partitions_to_txn,
-    alter_configs, alter_replica_log_dirs, api_versions, client_quotas, consumer_group_describe,
-    consumer_group_heartbeat, delegation_tokens, delete_groups, delete_records, denied,
-    describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
-    describe_share_group_offsets, describe_topic_partitions, describe_transactions, end_txn,
-    find_coordinator, forward, heartbeat, init_producer_id, join_group, leave_group,
-    list_config_resources, list_groups, list_offsets, list_transactions, metadata, offset_commit,
-    offset_delete, offset_fetch, offset_for_leader_epoch, sasl, scram_credentials, screens,
-    share_group_describe, share_group_heartbeat, share_group_offsets, sync_group,
-    txn_offset_commit, write_txn_markers,
+    AuthorizedView, HandlerOutcome, MetadataCache, Request, acls, add_offsets_to_txn,
+    add_partitions_to_txn, alter_configs, alter_replica_log_dirs, api_versions, client_quotas,
+    consumer_group_describe, consumer_group_heartbeat, delegation_tokens, delete_groups,
+    delete_records, denied, describe_cluster, describe_configs, describe_groups, describe_log_dirs,
+    describe_producers, describe_share_group_offsets, describe_topic_partitions,
+    describe_transactions, end_txn, find_coordinator, forward, heartbeat, init_producer_id,
+    join_group, leave_group, list_config_resources, list_groups, list_offsets, list_transactions,
+    metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, sasl,
+    scram_credentials, screens, share_group_describe, share_group_heartbeat, share_group_offsets,
+    sync_group, txn_offset_commit, write_txn_markers,
 };
 use crate::controller::{ControllerCall, Handled};
 use crate::cost::RequestCostLimit;
 use crate::pieces::{ListLayout, PIECE_BYTES};
 use crate::right::RequiredRight::{Nothing, Screened, Viewed};
 use crate::right::{Refuse, RequiredRight};
-use crate::share_state::StateApi;
+use crate::share_state::ShareStateApi;
 use crate::{controller, share_state};
 
 /// The code that handles the requests of an API.
@@ -50,7 +50,7 @@ pub enum ApiHandler {
     Function(HandlerFunction),
 }
 
-/// A handler that turns a request into an [`HandlerOutcome`].
+/// A handler that turns a request into a [`HandlerOutcome`].
 #[derive(Clone, Copy, Debug)]
 pub enum HandlerFunction {
     /// A function of the request and of the shard's view of the cluster.
@@ -151,7 +151,8 @@ const fn cluster(operations: &'static [AclOperation], refuse: Refuse) -> Require
 const fn served(api: &'static Api, right: RequiredRight, handler: ApiHandler) -> ApiSpec {
     let is_function = matches!(handler, ApiHandler::Function(_));
     assert!(is_function || !matches!(right, Screened(..)), "only a function gets a screened body");
-    let checks_itself = matches!(handler, ApiHandler::Function(Viewing(_)) | Produce | Fetch | Share);
+    let checks_itself =
+        matches!(handler, ApiHandler::Function(Viewing(_)) | Produce | Fetch | Share);
     assert!(checks_itself == matches!(right, Viewed(_)), "the handler must fit the right");
     assert!(!matches!(right, RequiredRight::Checked(_)), "on a broker, the handler takes a view");
     ApiSpec { handler: Some(handler), ..unserved(api, right) }
@@ -199,7 +200,10 @@ const fn unserved(api: &'static Api, right: RequiredRight) -> ApiSpec {
 }
 
 impl ApiSpec {
-    const fn and_controllers(self, handle: fn(&mut ControllerCall<'_>, &Request<'_>) -> Handled) -> ApiSpec {
+    const fn and_controllers(
+        self,
+        handle: fn(&mut ControllerCall<'_>, &Request<'_>) -> Handled,
+    ) -> ApiSpec {
         self.and_controllers_with(self.right, handle)
     }
 
@@ -494,13 +498,14 @@ pub static TABLE: &[ApiSpec] = &[
 ];
 
 /// The row of an API of the share coordinator.
-const fn share_state<A: StateApi>() -> ApiSpec {
+const fn share_state<A: ShareStateApi>() -> ApiSpec {
     let right = cluster(&[ClusterAction], share_state::refuse::<A>);
     row(A::API, right, Plain(share_state::handle::<A>))
 }
 
 /// Ringlog's own API for peer links. It is not in [`TABLE`], because clients are not told of it.
-static LINK: ApiSpec = served(&link::API, cluster(&[ClusterAction], denied::close), ApiHandler::Link);
+static LINK: ApiSpec =
+    served(&link::API, cluster(&[ClusterAction], denied::close), ApiHandler::Link);
 
 /// One more than the largest key that the table has room for.
 const KEYS: usize = 128;
@@ -540,7 +545,10 @@ fn respond_to_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> H
     api_versions::handle(metadata, request, served_by(ListenerKind::Broker).chain(link))
 }
 
-fn respond_with_controller_versions(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
+fn respond_with_controller_versions(
+    call: &mut ControllerCall<'_>,
+    request: &Request<'_>,
+) -> Handled {
     api_versions::handle_on_controller(call, request, served_by(ListenerKind::Controller))
 }
 

@@ -16,11 +16,15 @@ use ringlog_wire::api::txn_offset_commit::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{HandlerOutcome, Request, AuthorizedView};
+use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::with_code;
 
 /// Answers a TxnOffsetCommit request.
-pub fn handle(view: &AuthorizedView<'_>, request: &Request<'_>, mut body: TxnOffsetCommitRequest) -> HandlerOutcome {
+pub fn handle(
+    view: &AuthorizedView<'_>,
+    request: &Request<'_>,
+    mut body: TxnOffsetCommitRequest,
+) -> HandlerOutcome {
     let to = request.response_target();
     let version = request.version;
     let allowed = view.guard.check(Write, Resource::transactional_id(&body.transactional_id));

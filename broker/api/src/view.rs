@@ -1,6 +1,6 @@
 //! The broker as one client may see it.
 //!
-//! A handler whose request names topics, groups or transactional ids gets a [`AuthorizedView`] in
+//! A handler whose request names topics, groups or transactional ids gets an [`AuthorizedView`] in
 //! place of the [`MetadataCache`]. Whatever a view returns about these needs an operation or checks
 //! Describe itself, so a handler that asks for no right has nothing to work on.
 
@@ -8,7 +8,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ringlog_config::{Config, ListenerId};
-use ringlog_metadata::access::{AclOperation, Principal, Resource, ResourceKind, AclSubject, tokens};
+use ringlog_metadata::access::{
+    AclOperation, AclSubject, Principal, Resource, ResourceKind, tokens,
+};
 use ringlog_metadata::features::GROUP_VERSION;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::{TopicImage, TopicPartition};
@@ -129,7 +131,11 @@ impl<'a> AuthorizedView<'a> {
     ///
     /// # Errors
     /// UNKNOWN_TOPIC_ID for every client, or the client lacks the right on the topic's name.
-    pub fn topic_with_id(&self, operation: AclOperation, id: Uuid) -> Result<Visible<'a>, ErrorCode> {
+    pub fn topic_with_id(
+        &self,
+        operation: AclOperation,
+        id: Uuid,
+    ) -> Result<Visible<'a>, ErrorCode> {
         let topic = self.metadata.image.topic(id).ok_or(ErrorCode::UnknownTopicId)?;
         Ok((self.open(operation, Resource::topic(&topic.name))?, topic))
     }

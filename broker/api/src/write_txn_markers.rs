@@ -14,7 +14,7 @@ use ringlog_wire::api::write_txn_markers::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, HandlerOutcome, Request, denied};
+use super::{HandlerOutcome, MetadataCache, Request, denied};
 use crate::partitions::{MarkerSource, PartitionOperationList, Results, WriteMarker};
 
 /// Answers a WriteTxnMarkers request.

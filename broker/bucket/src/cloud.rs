@@ -17,14 +17,14 @@ use object_store::{
     BackoffConfig, Error, GetOptions, GetRange, ObjectStore, PutMode, RetryConfig, UpdateVersion,
 };
 use ringlog_partition::tier::bucket::{
-    BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion,
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
 };
 use ringlog_shard::uring;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tracing::Dispatch;
 
-use crate::{Done, MESSAGE_END, MESSAGE_START, OpenError, REQUESTS_MAX, BucketStore};
+use crate::{BucketStore, Done, MESSAGE_END, MESSAGE_START, OpenError, REQUESTS_MAX};
 
 /// One attempt ends after 30 seconds, unless `AWS_TIMEOUT` or `GOOGLE_TIMEOUT` says otherwise. A
 /// failed put costs the upload of a whole segment, so the retries outlast one hung connection. They
@@ -294,7 +294,8 @@ impl CloudClient {
     }
 
     async fn carry_out(&self, request: BucketRequest) -> Result<BucketResult, Error> {
-        let is_large = matches!(&request, BucketRequest::Put { bytes, .. } if bytes.len() >= LARGE_BYTES);
+        let is_large =
+            matches!(&request, BucketRequest::Put { bytes, .. } if bytes.len() >= LARGE_BYTES);
         let _large = if is_large { Some(self.large_puts.acquire().await) } else { None };
         let _turn = self.requests.acquire().await;
         match request {
@@ -351,7 +352,9 @@ impl CloudClient {
             }
         };
         match self.store.put_opts(&path, bytes.into(), mode.into()).await {
-            Ok(stored) => Ok(Ok(BucketResponse::Stored(self.version(stored.e_tag, stored.version)))),
+            Ok(stored) => {
+                Ok(Ok(BucketResponse::Stored(self.version(stored.e_tag, stored.version))))
+            }
             Err(error @ (Error::Precondition { .. } | Error::AlreadyExists { .. }))
                 if is_conditional && element(&cause(&error), "Code") != Some("NoSuchBucket") =>
             {

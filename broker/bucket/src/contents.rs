@@ -9,7 +9,7 @@ use ringlog_partition::tier::bucket::{BucketError, BucketRequest};
 use ringlog_partition::tier::layout;
 use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_partition::tier::manifest::Manifest;
-use ringlog_partition::tier::reader::{ManifestError, ManifestReader, ManifestRead};
+use ringlog_partition::tier::reader::{ManifestError, ManifestRead, ManifestReader};
 use ringlog_wire::Uuid;
 
 use crate::{BucketStore, ask};
@@ -26,14 +26,20 @@ pub fn topics(store: &dyn BucketStore) -> Result<Vec<Uuid>, BucketError> {
 }
 
 /// The partitions of a topic that have objects.
-pub fn partitions(store: &dyn BucketStore, topic: Uuid) -> Result<BTreeSet<TopicPartition>, BucketError> {
+pub fn partitions(
+    store: &dyn BucketStore,
+    topic: Uuid,
+) -> Result<BTreeSet<TopicPartition>, BucketError> {
     let names = names(store, layout::topic_prefix(topic))?;
     let indexes = names.iter().filter_map(|name| layout::parse_partition(name));
     Ok(indexes.map(|index| TopicPartition { topic, index }).collect())
 }
 
 /// Reads a manifest with its pages. A page can expire meanwhile, so this tries twice.
-pub fn manifest(store: &dyn BucketStore, keys: &ObjectKeys) -> Result<Option<Manifest>, ManifestError> {
+pub fn manifest(
+    store: &dyn BucketStore,
+    keys: &ObjectKeys,
+) -> Result<Option<Manifest>, ManifestError> {
     let attempt = || {
         let mut reader = ManifestReader::new(keys.clone(), None);
         loop {

@@ -27,13 +27,13 @@ use std::thread;
 use std::time::Duration;
 
 use ringlog_partition::tier::bucket::{
-    BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion,
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
 };
 use ringlog_partition::tier::layout;
 use ringlog_shard::uring;
 use rustix::fs::OFlags;
 
-use crate::{Done, OpenError, BucketStore};
+use crate::{BucketStore, Done, OpenError};
 
 /// How many requests run at a time.
 const THREADS: usize = 8;
@@ -169,7 +169,9 @@ impl DirectoryBucket {
         let result = match request {
             BucketRequest::Get { key, range } => self.get(&key, range),
             BucketRequest::Put { key, bytes, condition } => self.put(&key, &bytes, &condition),
-            BucketRequest::List { prefix } => self.list(&prefix).map(|names| Ok(BucketResponse::Names(names))),
+            BucketRequest::List { prefix } => {
+                self.list(&prefix).map(|names| Ok(BucketResponse::Names(names)))
+            }
             BucketRequest::Delete { key } | BucketRequest::DeleteAll { prefix: key } => {
                 self.delete(&key).map(|()| Ok(BucketResponse::Deleted))
             }

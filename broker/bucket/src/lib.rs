@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, mpsc};
 
-use ringlog_partition::tier::bucket::{BucketError, BucketResult, BucketRequest};
+use ringlog_partition::tier::bucket::{BucketError, BucketRequest, BucketResult};
 
 /// The most requests that a store runs at the same time, for all shards together. Each takes a
 /// socket or a file, so the broker reserves that many file descriptors.
@@ -73,7 +73,10 @@ pub enum OpenError {
 ///
 /// # Errors
 /// The URL or a variable is malformed. The message quotes no secret.
-pub fn open(url: &str, variables: &BTreeMap<String, String>) -> Result<Arc<dyn BucketStore>, OpenError> {
+pub fn open(
+    url: &str,
+    variables: &BTreeMap<String, String>,
+) -> Result<Arc<dyn BucketStore>, OpenError> {
     match url.split_once("://") {
         Some(("file", path)) if path.starts_with('/') => directory::open(path.into()),
         Some(("file", _)) => Err(OpenError::RelativePath),

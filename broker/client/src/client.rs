@@ -15,7 +15,7 @@ use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::message::Message;
 use ringlog_wire::sasl::login::SaslCredentials;
 
-use crate::connection::{CallError, FailureCause, Connection, open_stream};
+use crate::connection::{CallError, Connection, FailureCause, open_stream};
 use crate::error::{Error, ErrorKind, Result, check};
 use crate::security::SecurityConfig;
 
@@ -170,7 +170,10 @@ impl BrokerClient {
     ///
     /// # Errors
     /// The broker does not answer.
-    pub fn within_process(socket: UnixStream, bootstrap: &BootstrapServers) -> Result<BrokerClient> {
+    pub fn within_process(
+        socket: UnixStream,
+        bootstrap: &BootstrapServers,
+    ) -> Result<BrokerClient> {
         let timeout = Some(bootstrap.timeout);
         let limited = socket.set_read_timeout(timeout).and(socket.set_write_timeout(timeout));
         limited.map_err(|error| cannot_connect(error.to_string()))?;
@@ -251,7 +254,9 @@ impl BrokerClient {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, TimedOut, UnexpectedEof, WouldBlock};
         let error = match cause {
             FailureCause::Io(error) => error,
-            FailureCause::Size(_) => invalid_data("the response is too large, or not in Kafka's protocol"),
+            FailureCause::Size(_) => {
+                invalid_data("the response is too large, or not in Kafka's protocol")
+            }
             FailureCause::OutOfOrder { .. } => invalid_data(NOT_KAFKA),
             FailureCause::Decode(error) => {
                 invalid_data(format!("the response cannot be decoded: {error}"))

@@ -287,7 +287,8 @@ impl Admin {
         let brokers = Vec::from_iter(cluster.brokers.iter().map(|it| broker(it, &topics)));
         let running = Vec::from_iter(brokers.iter().filter(|it| !it.is_fenced));
         let bootstrap = &self.bootstrap;
-        let mut reports = threads::map(running.len(), running, |it| BrokerReport::ask(bootstrap, it));
+        let mut reports =
+            threads::map(running.len(), running, |it| BrokerReport::ask(bootstrap, it));
         reports.sort_by_key(|it| it.id);
         problems.splice(..0, reports.iter().filter_map(|it| it.write_problem.clone()));
         problems.extend(merged(&reports, |it| &it.problems));
@@ -323,7 +324,10 @@ struct BrokerReport {
 }
 
 impl BrokerReport {
-    fn ask(bootstrap: &BootstrapServers, BrokerStatus { id, address, .. }: &BrokerStatus) -> BrokerReport {
+    fn ask(
+        bootstrap: &BootstrapServers,
+        BrokerStatus { id, address, .. }: &BrokerStatus,
+    ) -> BrokerReport {
         let direct = bootstrap.at(address.clone()).with_timeout(WRITE_HEALTH_TIMEOUT);
         let began = now();
         let request = DescribeLogDirsRequest::default();
@@ -385,7 +389,11 @@ fn broker(broker: &DescribeClusterBroker, topics: &[TopicDescription]) -> Broker
 }
 
 /// A sentence about the partitions that pass `test`, if there are any. They have `what`.
-fn shortage(topics: &[TopicDescription], what: &str, test: fn(&PartitionDescription) -> bool) -> Option<String> {
+fn shortage(
+    topics: &[TopicDescription],
+    what: &str,
+    test: fn(&PartitionDescription) -> bool,
+) -> Option<String> {
     let found: Vec<_> = partitions(topics).filter(|(_, it)| test(it)).collect();
     let missing = found.iter().flat_map(|(_, it)| {
         it.replicas.iter().filter(|id| !it.isr.contains(id)).chain(&it.offline_replicas)

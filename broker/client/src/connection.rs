@@ -13,7 +13,7 @@ use ringlog_wire::api::{Api, sasl_authenticate};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::frame::{self, FrameError};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::login::{self, SaslCredentials, ClientLogin};
+use ringlog_wire::sasl::login::{self, ClientLogin, SaslCredentials};
 use ringlog_wire::{DecodeError, ErrorCode, header};
 
 /// The default of [`Connection::response_bytes_max`]. A response with 100,000 partitions takes
@@ -90,7 +90,9 @@ pub fn open_stream(
 ) -> io::Result<MaybeTlsStream<TcpStream>> {
     let mut refusal = io::Error::other("the name has no address");
     for to in to.to_socket_addrs()? {
-        match net::connect(to, timeout).and_then(|socket| MaybeTlsStream::open(socket, address, tls)) {
+        match net::connect(to, timeout)
+            .and_then(|socket| MaybeTlsStream::open(socket, address, tls))
+        {
             Ok(stream) => return Ok(stream),
             Err(error) => refusal = error,
         }
@@ -126,8 +128,10 @@ impl Connection {
     /// Reads the next response, which must have the correlation id `sent`, and returns its body.
     pub fn receive(&mut self, api: &Api, version: i16, sent: i32) -> Result<Vec<u8>, CallError> {
         let failed = |cause: FailureCause| cause.of(api, version);
-        let mut content = read_frame(&mut self.stream, self.response_bytes_max)
-            .map_err(|error| failed(error.downcast().map_or_else(FailureCause::Io, FailureCause::Size)))?;
+        let mut content =
+            read_frame(&mut self.stream, self.response_bytes_max).map_err(|error| {
+                failed(error.downcast().map_or_else(FailureCause::Io, FailureCause::Size))
+            })?;
         let (received, body) = header::parse_response(api, version, &content)
             .map_err(|error| failed(FailureCause::Decode(error)))?;
         if received != sent {

@@ -10,7 +10,7 @@ use ringlog_wire::batch::Codecs;
 use serde::Deserialize;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::fetched::{PartitionCursor, MessageDelivery, FETCH};
+use crate::fetched::{FETCH, MessageDelivery, PartitionCursor};
 use crate::handle::{Admin, PartitionKey, RETRY_PAUSE, now};
 use crate::message::Message;
 use crate::requests;
@@ -187,7 +187,9 @@ impl Consumer {
             for (_, index) in &keys {
                 if self.options.follow && !self.unplaced.contains(index) {
                     // Everything in a partition that was added meanwhile is new.
-                    self.cursors.entry(*index).or_insert(PartitionCursor { position: 0, end: i64::MAX });
+                    self.cursors
+                        .entry(*index)
+                        .or_insert(PartitionCursor { position: 0, end: i64::MAX });
                 }
             }
         }
@@ -210,7 +212,9 @@ impl Consumer {
                 StartPosition::End => bounds.end,
                 StartPosition::Offset(offset) => *offset,
                 StartPosition::Time(_) => bounds.found_or_end(at_time[&key].clone()?),
-                StartPosition::Offsets(offsets) => offsets.get(&key.1).copied().unwrap_or(bounds.start),
+                StartPosition::Offsets(offsets) => {
+                    offsets.get(&key.1).copied().unwrap_or(bounds.start)
+                }
             });
             let end = if *follow { i64::MAX } else { bounds.end };
             self.cursors.insert(key.1, PartitionCursor { position, end });
@@ -362,7 +366,11 @@ impl Admin {
     ///
     /// # Errors
     /// As for [`Admin::last_messages`].
-    pub fn tail(&mut self, options: &ReadOptions, count: usize) -> Result<(Vec<Message>, StartPosition)> {
+    pub fn tail(
+        &mut self,
+        options: &ReadOptions,
+        count: usize,
+    ) -> Result<(Vec<Message>, StartPosition)> {
         let options = ReadOptions { follow: false, ..options.clone() };
         let keys = self.partitions(&options.topic, &options.partitions)?;
         let mut unread = BTreeMap::new();
@@ -377,7 +385,8 @@ impl Admin {
                 Err(error) => return Err(error),
             }
         }
-        let behind = StartPosition::Offsets(unread.iter().map(|(index, it)| (*index, it.end)).collect());
+        let behind =
+            StartPosition::Offsets(unread.iter().map(|(index, it)| (*index, it.end)).collect());
         let mut newest = BTreeMap::new();
         let mut found = BTreeMap::<i32, usize>::new();
         // Compaction and transactions leave offsets without a message, so the window may have to
@@ -391,7 +400,10 @@ impl Admin {
             }
             let cursors = unread.iter_mut().map(|(index, it)| {
                 let position = it.nearest(it.end.saturating_sub(window));
-                (*index, PartitionCursor { position, end: std::mem::replace(&mut it.end, position) })
+                (
+                    *index,
+                    PartitionCursor { position, end: std::mem::replace(&mut it.end, position) },
+                )
             });
             let mut consumer = Consumer::with_cursors(&options, cursors.collect());
             while !consumer.is_done() {

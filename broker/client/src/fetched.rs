@@ -170,7 +170,11 @@ impl MessageDelivery<'_> {
         skip(input, left)
     }
 
-    fn outcome(&self, aborted: &mut AbortedTransactions, batch: &BatchHeader) -> Option<UncommittedReason> {
+    fn outcome(
+        &self,
+        aborted: &mut AbortedTransactions,
+        batch: &BatchHeader,
+    ) -> Option<UncommittedReason> {
         if self.is_unstable {
             batch.is_transactional().then_some(UncommittedReason::Undecided)
         } else {

@@ -254,7 +254,9 @@ impl GroupDescription {
         })
     }
 
-    pub(crate) fn of_consumer(found: consumer_group_describe::DescribedGroup) -> Result<GroupDescription> {
+    pub(crate) fn of_consumer(
+        found: consumer_group_describe::DescribedGroup,
+    ) -> Result<GroupDescription> {
         check_group(&found.group_id, found.error_code, &found.error_message)?;
         let members = found.members.into_iter().map(|it| {
             let topics = it.assignment.topic_partitions.into_iter();
@@ -278,7 +280,9 @@ impl GroupDescription {
         })
     }
 
-    pub(crate) fn of_share(found: share_group_describe::DescribedGroup) -> Result<GroupDescription> {
+    pub(crate) fn of_share(
+        found: share_group_describe::DescribedGroup,
+    ) -> Result<GroupDescription> {
         check_group(&found.group_id, found.error_code, &found.error_message)?;
         let members = found.members.into_iter().map(|it| {
             let topics = it.assignment.topic_partitions.into_iter();
@@ -302,7 +306,9 @@ impl GroupDescription {
         })
     }
 
-    pub(crate) fn of_streams(found: streams_group_describe::DescribedGroup) -> Result<GroupDescription> {
+    pub(crate) fn of_streams(
+        found: streams_group_describe::DescribedGroup,
+    ) -> Result<GroupDescription> {
         check_group(&found.group_id, found.error_code, &found.error_message)?;
         let subtopologies = found.topology.and_then(|it| it.subtopologies).into_iter().flatten();
         let inputs = subtopologies.map(|mut it| {
@@ -361,8 +367,8 @@ impl GroupDescription {
         }
     }
 
-    /// Takes the memory for the assignments from `available`, or else drops them. A group gets at most
-    /// half of the room, so that it cannot take the place of all others.
+    /// Takes the memory for the assignments from `available`, or else drops them. A group gets at
+    /// most half of the room, so that it cannot take the place of all others.
     pub(crate) fn within(mut self, available: &mut usize) -> GroupDescription {
         let of_member = |member: &MemberDescription| -> usize {
             let row = |topic: &String| ROW_BYTES + 5 * topic.len() + 3 * member.id.len();

@@ -31,8 +31,8 @@ use ringlog_wire::api::streams_group_describe::{
 use crate::client::address;
 use crate::error::{Error, ErrorKind, Result, check, only};
 use crate::group::{
-    ASSIGNMENTS_BYTES_MAX, CLASSIC, GroupDescription, GroupPartition, GroupSummary, GroupProgress, ConsumingGroup,
-    check_group, missing,
+    ASSIGNMENTS_BYTES_MAX, CLASSIC, ConsumingGroup, GroupDescription, GroupPartition,
+    GroupProgress, GroupSummary, check_group, missing,
 };
 use crate::handle::{Admin, by_topic, name_of};
 
@@ -59,25 +59,33 @@ const DESCRIBES: [Describe; 4] = [
         let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
         let ConsumerGroupDescribeResponse { groups, .. } =
             admin.call_at(coordinator, &consumer_group_describe::API, &request)?;
-        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_consumer(it)))))
+        Ok(Box::new(
+            groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_consumer(it))),
+        ))
     },
     |admin, coordinator, groups| {
         let request = DescribeGroupsRequest { groups, ..Default::default() };
         let DescribeGroupsResponse { groups, .. } =
             admin.call_at(coordinator, &describe_groups::API, &request)?;
-        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_classic(it)))))
+        Ok(Box::new(
+            groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_classic(it))),
+        ))
     },
     |admin, coordinator, group_ids| {
         let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
         let ShareGroupDescribeResponse { groups, .. } =
             admin.call_at(coordinator, &share_group_describe::API, &request)?;
-        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_share(it)))))
+        Ok(Box::new(
+            groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_share(it))),
+        ))
     },
     |admin, coordinator, group_ids| {
         let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
         let StreamsGroupDescribeResponse { groups, .. } =
             admin.call_at(coordinator, &streams_group_describe::API, &request)?;
-        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_streams(it)))))
+        Ok(Box::new(
+            groups.into_iter().map(|it| (it.group_id.clone(), GroupDescription::of_streams(it))),
+        ))
     },
 ];
 
@@ -157,7 +165,15 @@ impl Admin {
                     ),
                     _ => error.message,
                 });
-                GroupDescription { name, state, kind, protocol_type, coordinator, problem, ..GroupDescription::default() }
+                GroupDescription {
+                    name,
+                    state,
+                    kind,
+                    protocol_type,
+                    coordinator,
+                    problem,
+                    ..GroupDescription::default()
+                }
             })
         });
         let mut groups: Vec<GroupDescription> = groups.collect();
@@ -224,7 +240,11 @@ impl Admin {
 
     /// Asks the coordinators once for the members and the committed offsets of the groups.
     /// `available` is what is left of [`ASSIGNMENTS_BYTES_MAX`].
-    fn read_groups(&mut self, names: &[String], available: &mut usize) -> Result<ByGroup<GroupDescription>> {
+    fn read_groups(
+        &mut self,
+        names: &[String],
+        available: &mut usize,
+    ) -> Result<ByGroup<GroupDescription>> {
         let mut groups = ByGroup::new();
         let mut by_coordinator = BTreeMap::<i32, Vec<_>>::new();
         for (name, coordinator) in self.coordinators(names)? {
@@ -257,7 +277,12 @@ impl Admin {
         progress.extend(self.start_offsets(coordinator, names(true))?);
         let groups = groups.into_iter().map(|(name, group)| {
             let progress = progress.remove(&name).unwrap_or(Err(Error::incomplete()));
-            (name, group.and_then(|it| Ok(GroupDescription { coordinator, ..it }.with_progress(progress?))))
+            (
+                name,
+                group.and_then(|it| {
+                    Ok(GroupDescription { coordinator, ..it }.with_progress(progress?))
+                }),
+            )
         });
         Ok(groups.collect())
     }
@@ -290,7 +315,11 @@ impl Admin {
     }
 
     /// The start offsets and lags of share groups.
-    fn start_offsets(&mut self, coordinator: i32, names: Vec<String>) -> Result<ByGroup<GroupProgress>> {
+    fn start_offsets(
+        &mut self,
+        coordinator: i32,
+        names: Vec<String>,
+    ) -> Result<ByGroup<GroupProgress>> {
         if names.is_empty() {
             return Ok(ByGroup::new());
         }
@@ -321,8 +350,8 @@ impl Admin {
                 known.map(|it| ((topic.name.clone(), it.partition_index), it.committed_offset))
             });
             let checked = check_group(&group.group_id, group.error_code, &None);
-            let commits =
-                checked.map(|()| GroupProgress { offsets: commits.collect(), ..GroupProgress::default() });
+            let commits = checked
+                .map(|()| GroupProgress { offsets: commits.collect(), ..GroupProgress::default() });
             (group.group_id, commits)
         });
         Ok(found.collect())

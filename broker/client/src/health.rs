@@ -41,9 +41,10 @@ pub(crate) fn judge(
     let in_sync = isr_nodes.iter().filter(|id| !offline_replicas.contains(id)).count();
     let count = format!("Only {in_sync} of {} replicas are in sync", replica_nodes.len());
     let (health, effect) = match min_isr.map(|needed| needed.min(replica_nodes.len())) {
-        _ if *leader_id < 0 => {
-            (PartitionHealth::Offline, "The partition has no leader, so nobody can read or write it.".into())
-        }
+        _ if *leader_id < 0 => (
+            PartitionHealth::Offline,
+            "The partition has no leader, so nobody can read or write it.".into(),
+        ),
         _ if offline_replicas.contains(leader_id) => {
             (PartitionHealth::Offline, "The leader refuses writes.".into())
         }
@@ -80,11 +81,46 @@ mod tests {
         let none: &[i32] = &[];
         for (leader_id, isr, offline, stopped, health, words) in [
             (1, &[1, 2, 3][..], none, none, PartitionHealth::Healthy, ""),
-            (1, &[1, 2], none, none, PartitionHealth::UnderReplicated, "Broker 3 is running, but has not"),
-            (1, &[1, 2], &[3], &[3], PartitionHealth::UnderReplicated, "2 of 3 replicas are in sync. Br"),
-            (1, &[1], &[2, 3], &[2, 3], PartitionHealth::BelowMinIsr, "Start it. Broker 3 is stopped"),
-            (1, &[1, 2, 3], &[1], none, PartitionHealth::Offline, "1 cannot use its log. Its /health"),
-            (-1, &[1], &[1], &[1], PartitionHealth::Offline, "Broker 2 is running, but may lack records"),
+            (
+                1,
+                &[1, 2],
+                none,
+                none,
+                PartitionHealth::UnderReplicated,
+                "Broker 3 is running, but has not",
+            ),
+            (
+                1,
+                &[1, 2],
+                &[3],
+                &[3],
+                PartitionHealth::UnderReplicated,
+                "2 of 3 replicas are in sync. Br",
+            ),
+            (
+                1,
+                &[1],
+                &[2, 3],
+                &[2, 3],
+                PartitionHealth::BelowMinIsr,
+                "Start it. Broker 3 is stopped",
+            ),
+            (
+                1,
+                &[1, 2, 3],
+                &[1],
+                none,
+                PartitionHealth::Offline,
+                "1 cannot use its log. Its /health",
+            ),
+            (
+                -1,
+                &[1],
+                &[1],
+                &[1],
+                PartitionHealth::Offline,
+                "Broker 2 is running, but may lack records",
+            ),
         ] {
             let partition = MetadataResponsePartition {
                 leader_id,

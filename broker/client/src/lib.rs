@@ -40,18 +40,24 @@ pub use self::client::{BootstrapServers, BrokerClient};
 pub use self::cluster::{
     BrokerStatus, ClusterStatus, PlanProgress, QuorumStatus, UnhealthyPartition, VoterStatus,
 };
-pub use self::connection::{CallError, FailureCause, Connection, open_stream, read_frame};
+pub use self::connection::{CallError, Connection, FailureCause, open_stream, read_frame};
 pub use self::consumer::{Consumer, ReadOptions, StartPosition};
 pub use self::error::{Error, ErrorKind, Result, check};
-pub use self::group::{GroupDescription, GroupPartition, GroupSummary, MemberDescription, ConsumingGroup, StreamsTasks};
+pub use self::group::{
+    ConsumingGroup, GroupDescription, GroupPartition, GroupSummary, MemberDescription, StreamsTasks,
+};
 pub use self::handle::{Admin, now, wall_ms};
 pub use self::health::PartitionHealth;
-pub use self::message::{DecodedPayload, Header, Message, Payload, UncommittedReason, UndecodablePayload};
-pub use self::producer::{ProducerIdentity, NewMessage, Producer, RecordMetadata};
-pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, PartitionSelection};
+pub use self::message::{
+    DecodedPayload, Header, Message, Payload, UncommittedReason, UndecodablePayload,
+};
+pub use self::producer::{NewMessage, Producer, ProducerIdentity, RecordMetadata};
+pub use self::reset::{PartitionSelection, ResetPartition, ResetPlan, ResetTarget};
 pub use self::security::SecurityConfig;
 pub use self::settings::{ConfigScope, Setting, SettingSource};
-pub use self::topics::{CreatedTopic, NewTopic, PartitionDescription, TopicDescription, TopicSummary};
+pub use self::topics::{
+    CreatedTopic, NewTopic, PartitionDescription, TopicDescription, TopicSummary,
+};
 pub use self::transactions::OpenTransaction;
 pub use self::trim::RecordsToDelete;
 pub use self::words::counted;

@@ -48,7 +48,8 @@ impl Admin {
         let known = starts.iter().filter(|(_, start)| start.is_ok()).map(|(key, _)| key.clone());
         let ends = self.offsets(&known.collect::<Vec<_>>(), LATEST, read_committed);
         let bounds = starts.into_iter().map(|(key, start)| {
-            let bounds = start.and_then(|start| Ok(OffsetBounds { start, end: ends[&key].clone()? }));
+            let bounds =
+                start.and_then(|start| Ok(OffsetBounds { start, end: ends[&key].clone()? }));
             (key, bounds)
         });
         bounds.collect()

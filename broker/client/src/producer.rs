@@ -297,7 +297,8 @@ impl Producer {
         written: &mut dyn FnMut(usize, RecordMetadata),
     ) -> Result<()> {
         let partition = result.index;
-        let PendingBatch { places, bytes } = pending.get(&partition).ok_or_else(Error::incomplete)?;
+        let PendingBatch { places, bytes } =
+            pending.get(&partition).ok_or_else(Error::incomplete)?;
         match result.error_code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
                 let sequence = self.sequences.entry(partition).or_default();

@@ -6,7 +6,7 @@ use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
 use ringlog_wire::Uuid;
 
 use crate::error::invalid;
-use crate::origin::{GivenValue, SourcePriority, ConfigOrigin, ConfigReport};
+use crate::origin::{ConfigOrigin, ConfigReport, GivenValue, SourcePriority};
 use crate::sources::{ConfigInputs, overrides};
 use crate::volumes;
 
@@ -50,7 +50,10 @@ pub(crate) fn resolve(sources: &ConfigInputs, report: &mut ConfigReport) -> Node
     NodeDirectories { data_dir, log_dirs, lost: lost.unwrap_or_default(), origin }
 }
 
-fn log_dirs(sources: &ConfigInputs, report: &mut ConfigReport) -> (Vec<PathBuf>, Option<ConfigOrigin>) {
+fn log_dirs(
+    sources: &ConfigInputs,
+    report: &mut ConfigReport,
+) -> (Vec<PathBuf>, Option<ConfigOrigin>) {
     let list = sources.setting("log.dirs");
     let single = sources.setting("log.dir");
     if let (Some(list), Some(single)) = (&list, &single) {

@@ -6,7 +6,9 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer};
 
 use crate::flags::Flags;
-use crate::origin::{SourcePriority, ConfigOrigin, ConfigOrigins, ConfigReport, GivenSetting, WrittenFor};
+use crate::origin::{
+    ConfigDialect, ConfigOrigin, ConfigOrigins, ConfigReport, GivenSetting, SourcePriority,
+};
 use crate::retired_option;
 
 /// What a file gives.
@@ -75,7 +77,7 @@ impl ConfigFile {
             return report.problem(location, why);
         }
         let origin = ConfigOrigin::new(format!("{location}: {name}"), SourcePriority::File);
-        self.settings.push(GivenSetting::new(name, value, origin, WrittenFor::Ringlog));
+        self.settings.push(GivenSetting::new(name, value, origin, ConfigDialect::Ringlog));
     }
 }
 

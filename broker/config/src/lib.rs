@@ -49,7 +49,7 @@ use self::cluster::ControllerConfig;
 use self::error::invalid;
 pub use self::error::{ConfigError, InvalidValue};
 pub use self::flags::{
-    ConsoleFlag, DurabilityFlag, FetchPath, Flags, IoMode, IoBackend, LogFormat, ReplicationMode,
+    ConsoleFlag, DurabilityFlag, FetchPath, Flags, IoBackend, IoMode, LogFormat, ReplicationMode,
     retired_option,
 };
 pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen};
@@ -60,7 +60,7 @@ pub use self::origin::ConfigOrigins;
 use self::origin::ConfigReport;
 use self::role::{ControllerRole, NodeRole};
 pub use self::sasl::{KeySource, LoginConfig};
-pub use self::sources::{HostNetwork, ConfigInputs, canonical_host_name};
+pub use self::sources::{ConfigInputs, HostNetwork, canonical_host_name};
 pub use self::tier::TierConfig;
 
 /// The most shards that one process may run.
@@ -400,7 +400,11 @@ impl Config {
     ///
     /// # Errors
     /// As [`Config::from_sources`].
-    pub fn resolve(flags: Flags, weaker: Flags, machine: &MachineResources) -> Result<Config, ConfigError> {
+    pub fn resolve(
+        flags: Flags,
+        weaker: Flags,
+        machine: &MachineResources,
+    ) -> Result<Config, ConfigError> {
         let mut sources = ConfigInputs::default();
         sources.add_flags(flags.or(weaker));
         Config::from_sources(sources, machine)
@@ -410,7 +414,10 @@ impl Config {
     ///
     /// # Errors
     /// One line for each problem: where the value was given, what is wrong, and what to do.
-    pub fn from_sources(mut sources: ConfigInputs, machine: &MachineResources) -> Result<Config, ConfigError> {
+    pub fn from_sources(
+        mut sources: ConfigInputs,
+        machine: &MachineResources,
+    ) -> Result<Config, ConfigError> {
         let mut report = std::mem::take(&mut sources.report);
         providers::resolve(&mut sources, &mut report);
         let node_id = role::node_id(&sources, &mut report);
@@ -616,7 +623,11 @@ pub fn parse_bytes(text: &str) -> Result<u64, InvalidValue> {
 /// The sizes of one journal, from its part of the broker's `memory` and of the `page_cache`, in
 /// bytes. Its records stay in memory too. And Linux begins to write them back when they take a
 /// tenth of the page cache.
-fn journal_sizes(given: Option<&str>, memory: u64, page_cache: u64) -> Result<JournalSizes, InvalidValue> {
+fn journal_sizes(
+    given: Option<&str>,
+    memory: u64,
+    page_cache: u64,
+) -> Result<JournalSizes, InvalidValue> {
     let Some(bytes) = given.map(parse_bytes).transpose()? else {
         let burst = (page_cache / 10).clamp(memory / 16, memory / 3).min(2 << 30);
         return Ok(JournalSizes { usual: burst.min(memory / 4).min(256 << 20), burst });
@@ -633,7 +644,12 @@ mod tests {
     use super::*;
 
     fn machine() -> MachineResources {
-        MachineResources { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 8 << 30 }
+        MachineResources {
+            cpus: vec![0, 1],
+            siblings: vec![],
+            cpu_quota: None,
+            memory_bytes: 8 << 30,
+        }
     }
 
     fn resolve(flags: Flags) -> Result<Config, ConfigError> {
@@ -709,7 +725,8 @@ mod tests {
     #[test]
     fn shards_are_as_many_as_may_run() {
         let of = |quota, shards| {
-            let machine = MachineResources { cpus: (0..8).collect(), cpu_quota: quota, ..machine() };
+            let machine =
+                MachineResources { cpus: (0..8).collect(), cpu_quota: quota, ..machine() };
             let flags = Flags { shards, ..Flags::default() };
             let config = Config::resolve(flags, Flags::default(), &machine).unwrap();
             (config.shards, config.cpus.is_some())
@@ -732,7 +749,8 @@ mod tests {
     #[test]
     fn little_memory_means_fewer_shards_unless_their_number_is_given() {
         let on = |mib: u64, flags| {
-            let machine = MachineResources { cpus: (0..8).collect(), memory_bytes: mib << 20, ..machine() };
+            let machine =
+                MachineResources { cpus: (0..8).collect(), memory_bytes: mib << 20, ..machine() };
             Config::resolve(flags, Flags::default(), &machine)
         };
         let small = on(600, Flags::default()).unwrap();

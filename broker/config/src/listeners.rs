@@ -13,8 +13,8 @@ use ringlog_wire::security::SecurityProtocol;
 
 use crate::cluster::ControllerConfig;
 use crate::error::{InvalidValue, invalid};
-use crate::origin::{GivenValue, SourcePriority, ConfigOrigin, ConfigReport};
-use crate::sources::{HostNetwork, ConfigInputs, overrides};
+use crate::origin::{ConfigOrigin, ConfigReport, GivenValue, SourcePriority};
+use crate::sources::{ConfigInputs, HostNetwork, overrides};
 
 /// The most listeners of a broker. Each takes a file descriptor on every shard.
 const LISTENERS_MAX: usize = 64;
@@ -162,7 +162,11 @@ fn choose(
 
 impl ListenerEntries {
     /// Reads `NAME://HOST:PORT,…`. With a `default_name`, an item may be a plain `HOST:PORT`.
-    fn parse(given: GivenValue, default_name: Option<&str>, report: &mut ConfigReport) -> Option<ListenerEntries> {
+    fn parse(
+        given: GivenValue,
+        default_name: Option<&str>,
+        report: &mut ConfigReport,
+    ) -> Option<ListenerEntries> {
         let problems_before = report.problems.len();
         let mut items = Vec::<ListenerEntry>::new();
         for text in given.items() {
@@ -282,7 +286,11 @@ impl<'a> AdvertisedOverrides<'a> {
             let why = format!("there are several listeners. Give their ports in {ADVERTISED}");
             report.problem(&port.origin, why);
         }
-        AdvertisedOverrides { host, port: port.and(flags.advertised_port), network: &sources.network }
+        AdvertisedOverrides {
+            host,
+            port: port.and(flags.advertised_port),
+            network: &sources.network,
+        }
     }
 
     /// The address that the clients of the listener `entry` are told.
@@ -316,7 +324,11 @@ impl<'a> AdvertisedOverrides<'a> {
     }
 }
 
-fn inter_broker_name(sources: &ConfigInputs, bound: &ListenerEntries, report: &mut ConfigReport) -> String {
+fn inter_broker_name(
+    sources: &ConfigInputs,
+    bound: &ListenerEntries,
+    report: &mut ConfigReport,
+) -> String {
     let Some(given) = inter_broker_setting(sources) else {
         if let [only] = &bound.items[..] {
             return only.name.clone();
@@ -350,8 +362,10 @@ pub(crate) fn of_controller(
     let name = controller_name(sources);
     let find = |setting: &str| {
         let given = sources.setting(setting)?;
-        let entry =
-            given.items().filter_map(|it| ListenerEntry::parse(it, None)).find(|it| it.name == name)?;
+        let entry = given
+            .items()
+            .filter_map(|it| ListenerEntry::parse(it, None))
+            .find(|it| it.name == name)?;
         Some((entry.address, given.origin))
     };
     let option = sources.option("--controller-listen", sources.flags.controller_listen.as_ref());
@@ -385,7 +399,11 @@ fn controller_names(sources: &ConfigInputs) -> Vec<String> {
 }
 
 /// Checks the protocol map, and refuses each of the broker's listeners that has no protocol.
-fn check_protocols(sources: &ConfigInputs, bound: Option<&ListenerEntries>, report: &mut ConfigReport) {
+fn check_protocols(
+    sources: &ConfigInputs,
+    bound: Option<&ListenerEntries>,
+    report: &mut ConfigReport,
+) {
     let protocols = protocol_map(sources, report);
     let controllers = controller_names(sources);
     let Some(ListenerEntries { items, origin }) = bound else { return };
@@ -402,13 +420,18 @@ fn check_protocols(sources: &ConfigInputs, bound: Option<&ListenerEntries>, repo
 
 /// Refuses a controller listener without a protocol if another listener is protected. It would be
 /// PLAINTEXT, and whoever reaches a controller can change every password.
-pub(crate) fn check_controller_is_mapped(sources: &ConfigInputs, own: &[Listener], report: &mut ConfigReport) {
+pub(crate) fn check_controller_is_mapped(
+    sources: &ConfigInputs,
+    own: &[Listener],
+    report: &mut ConfigReport,
+) {
     let name = controller_name(sources);
     let map = sources.setting(PROTOCOL_MAP);
     let protects = |item: &str| !item.to_uppercase().ends_with(":PLAINTEXT");
     let is_any_protected = map.iter().flat_map(GivenValue::items).any(protects)
         || own.iter().any(|listener| listener.protocol != SecurityProtocol::Plaintext);
-    if is_any_protected && !protocol_map(sources, &mut ConfigReport::default()).contains_key(&name) {
+    if is_any_protected && !protocol_map(sources, &mut ConfigReport::default()).contains_key(&name)
+    {
         let origin = sources.setting(CONTROLLER_NAMES).or(map).map(|given| given.origin.origin);
         let why = format!("the listener {name} has no security protocol. Add it to {PROTOCOL_MAP}");
         report.problem(origin.unwrap_or(PROTOCOL_MAP.into()), why);
@@ -425,7 +448,8 @@ fn has_protected(sources: &ConfigInputs, listeners: &GivenValue) -> bool {
 /// The names that a listener of this cluster may have, in capitals. Nodes that share a file have
 /// settings for each other's listeners.
 pub(crate) fn all_names(sources: &ConfigInputs) -> Vec<String> {
-    let mut names: Vec<_> = protocol_map(sources, &mut ConfigReport::default()).into_keys().collect();
+    let mut names: Vec<_> =
+        protocol_map(sources, &mut ConfigReport::default()).into_keys().collect();
     names.push(controller_name(sources));
     names.extend(named_for_brokers(sources));
     names.sort();
@@ -461,7 +485,10 @@ pub(crate) fn controller_name(sources: &ConfigInputs) -> String {
 
 /// The security protocol of each listener name. The name of a protocol stands for that protocol
 /// unless the map says otherwise.
-fn protocol_map(sources: &ConfigInputs, report: &mut ConfigReport) -> BTreeMap<String, SecurityProtocol> {
+fn protocol_map(
+    sources: &ConfigInputs,
+    report: &mut ConfigReport,
+) -> BTreeMap<String, SecurityProtocol> {
     let mut protocols = BTreeMap::from(SecurityProtocol::ALL.map(|it| (it.name().into(), it)));
     let Some(given) = sources.setting(PROTOCOL_MAP) else { return protocols };
     for item in given.items() {
@@ -485,7 +512,8 @@ pub(crate) fn is_own_controller(sources: &ConfigInputs, address: &Address) -> bo
     let items = lists.iter().flatten().flat_map(GivenValue::items);
     let entries: Vec<_> = items.filter_map(|text| ListenerEntry::parse(text, None)).collect();
     let controllers = controller_names(sources);
-    let has_port = |it: &ListenerEntry| controllers.contains(&it.name) && it.address.port == address.port;
+    let has_port =
+        |it: &ListenerEntry| controllers.contains(&it.name) && it.address.port == address.port;
     let full_name = sources.network.host_name.as_str();
     let names = ["localhost", full_name, full_name.split('.').next().unwrap_or(full_name)];
     let mut hosts = entries.iter().map(|entry| entry.address.host.as_str()).chain(names);

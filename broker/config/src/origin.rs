@@ -49,7 +49,7 @@ impl GivenValue {
 
 /// Whom the operator wrote a setting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WrittenFor {
+pub(crate) enum ConfigDialect {
     /// `--set` or the TOML file. An unknown name is a mistake there.
     Ringlog,
     /// `server.properties` or a `KAFKA_*` variable. Kafka starts in spite of unknown names, so real
@@ -62,11 +62,16 @@ pub(crate) enum WrittenFor {
 pub(crate) struct GivenSetting {
     pub name: String,
     pub given: GivenValue,
-    pub written_for: WrittenFor,
+    pub written_for: ConfigDialect,
 }
 
 impl GivenSetting {
-    pub fn new(name: &str, value: &str, origin: ConfigOrigin, written_for: WrittenFor) -> GivenSetting {
+    pub fn new(
+        name: &str,
+        value: &str,
+        origin: ConfigOrigin,
+        written_for: ConfigDialect,
+    ) -> GivenSetting {
         let given = GivenValue { value: value.trim().to_string(), origin };
         GivenSetting { name: name.trim().to_string(), given, written_for }
     }
@@ -84,7 +89,10 @@ impl ConfigOrigins {
 
     /// The place of the value of `flag`. It is the command line unless another place was noted.
     pub(crate) fn of(&self, flag: &str) -> ConfigOrigin {
-        self.0.get(flag).cloned().unwrap_or_else(|| ConfigOrigin::new(flag, SourcePriority::CommandLine))
+        self.0
+            .get(flag)
+            .cloned()
+            .unwrap_or_else(|| ConfigOrigin::new(flag, SourcePriority::CommandLine))
     }
 
     /// An error about an option begins with its flag, as in `--memory: expected …`. This replaces

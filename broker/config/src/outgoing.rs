@@ -50,7 +50,8 @@ fn credentials(
     }
     let given = sources.setting(choice);
     let mechanism = given.as_ref().and_then(|given| SaslMechanism::named(&given.value));
-    let Some(mechanism) = mechanism.filter(|mechanism| *mechanism != SaslMechanism::OAuthBearer) else {
+    let Some(mechanism) = mechanism.filter(|mechanism| *mechanism != SaslMechanism::OAuthBearer)
+    else {
         let why = format!(
             "nodes log in to the listener {listener}, so this must be PLAIN, SCRAM-SHA-256 or \
              SCRAM-SHA-512"
@@ -61,6 +62,8 @@ fn credentials(
     let lower = [listener, mechanism.name()].map(str::to_lowercase).join(".");
     let credentials = login_module(sources, listener, mechanism, report)
         .ok_or_else(|| invalid!("this must give the username and password with which nodes log in"))
-        .and_then(|module| SaslCredentials::of_module(mechanism, &module).map_err(InvalidValue::new));
+        .and_then(|module| {
+            SaslCredentials::of_module(mechanism, &module).map_err(InvalidValue::new)
+        });
     report.check(format!("listener.name.{lower}.sasl.jaas.config"), credentials).map(Arc::new)
 }

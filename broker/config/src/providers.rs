@@ -102,7 +102,12 @@ fn substitute(
 }
 
 #[allow(clippy::disallowed_methods, reason = "the files are read before there is a shard")]
-fn look_up(sources: &ConfigInputs, name: &str, kind: ProviderKind, origin: &str) -> Result<String, InvalidValue> {
+fn look_up(
+    sources: &ConfigInputs,
+    name: &str,
+    kind: ProviderKind,
+    origin: &str,
+) -> Result<String, InvalidValue> {
     let parameter = |key: &str| sources.setting(&format!("{PROVIDERS}.{name}.param.{key}"));
     let (path, key) = origin.split_once(':').unwrap_or(("", origin));
     if kind == ProviderKind::Environment {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ringlog_wire::Address;
 
 use crate::listeners::{is_own_controller, of_controller};
-use crate::origin::{GivenValue, ConfigReport, WrittenFor};
+use crate::origin::{ConfigDialect, ConfigReport, GivenValue};
 use crate::sources::{ConfigInputs, overrides};
 
 const ROLES: &str = "process.roles";
@@ -95,7 +95,11 @@ pub(crate) fn node_id(sources: &ConfigInputs, report: &mut ConfigReport) -> Opti
 }
 
 /// Decides the role of the node with the id `node_id`.
-pub(crate) fn resolve(sources: &ConfigInputs, node_id: Option<i32>, report: &mut ConfigReport) -> NodeRole {
+pub(crate) fn resolve(
+    sources: &ConfigInputs,
+    node_id: Option<i32>,
+    report: &mut ConfigReport,
+) -> NodeRole {
     let setting = sources.setting(ROLES);
     let option = sources.option("--roles", sources.flags.roles.as_ref());
     let option = option.filter(|it| overrides(it, setting.as_ref(), report));
@@ -137,7 +141,7 @@ pub(crate) fn resolve(sources: &ConfigInputs, node_id: Option<i32>, report: &mut
         let mut settings = sources.effective_settings();
         let has_own_defaults = is_from_flag
             || has_voters
-                && settings.any(|it| it.name == VOTERS && it.written_for == WrittenFor::Ringlog);
+                && settings.any(|it| it.name == VOTERS && it.written_for == ConfigDialect::Ringlog);
         if has("broker") && !has_own_defaults && is_only_controller(sources, node_id, &lists) {
             return only_controller(sources, lists);
         }
@@ -165,7 +169,10 @@ pub(crate) fn resolve(sources: &ConfigInputs, node_id: Option<i32>, report: &mut
 }
 
 /// As in Kafka, a node opens the controller listener that its configuration describes.
-fn only_controller(sources: &ConfigInputs, lists: Vec<(Vec<ControllerAddress>, GivenValue)>) -> NodeRole {
+fn only_controller(
+    sources: &ConfigInputs,
+    lists: Vec<(Vec<ControllerAddress>, GivenValue)>,
+) -> NodeRole {
     if lists.is_empty() || of_controller(sources, None, &mut ConfigReport::default()).is_none() {
         return NodeRole::SingleNode;
     }

@@ -22,7 +22,7 @@ use crate::environment::PASSWORD_VARIABLE;
 use crate::error::{InvalidValue, invalid};
 use crate::listeners;
 use crate::listeners::{Listener, ListenerId};
-use crate::origin::{GivenValue, ConfigReport};
+use crate::origin::{ConfigReport, GivenValue};
 use crate::sources::ConfigInputs;
 
 /// The longest time that a login may take, in milliseconds. Clients give up after 30 s by default.
@@ -79,7 +79,12 @@ pub(crate) fn resolve(
 
 /// The value of a setting for one mechanism: `listener.name.LISTENER.MECHANISM.NAME`, or else the
 /// listener's value.
-fn setting(sources: &ConfigInputs, listener: &str, mechanism: SaslMechanism, name: &str) -> Option<GivenValue> {
+fn setting(
+    sources: &ConfigInputs,
+    listener: &str,
+    mechanism: SaslMechanism,
+    name: &str,
+) -> Option<GivenValue> {
     let own = sources.setting(&full_name(listener, mechanism, name));
     own.or_else(|| sources.setting_of_listener(listener, name))
 }
@@ -146,7 +151,11 @@ fn of_listener(
     }
 }
 
-fn mechanisms(sources: &ConfigInputs, listener: &str, report: &mut ConfigReport) -> Vec<SaslMechanism> {
+fn mechanisms(
+    sources: &ConfigInputs,
+    listener: &str,
+    report: &mut ConfigReport,
+) -> Vec<SaslMechanism> {
     let supported = SaslMechanism::ALL.map(SaslMechanism::name).join(", ");
     let given = sources.setting_of_listener(listener, MECHANISMS);
     let Some(given) = given.filter(|it| it.items().next().is_some()) else {

@@ -8,7 +8,7 @@ use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::{access, broker_config, defaults, group_config, no_effect};
 
 use crate::error::{InvalidValue, invalid};
-use crate::origin::{ConfigReport, GivenSetting, WrittenFor};
+use crate::origin::{ConfigDialect, ConfigReport, GivenSetting};
 use crate::sources::ConfigInputs;
 use crate::{providers, sasl, tls};
 
@@ -97,7 +97,7 @@ fn check(setting: &GivenSetting) -> Result<(), InvalidValue> {
     let name = setting.name.as_str();
     let value = setting.given.value.as_str();
     let base = broker_config::without_listener(name).unwrap_or(name);
-    let is_for_ringlog = setting.written_for == WrittenFor::Ringlog;
+    let is_for_ringlog = setting.written_for == ConfigDialect::Ringlog;
     check_authorization(name, value)?;
     if name == "client.quota.callback.class" && !value.trim().is_empty() {
         return Err(invalid!(
@@ -140,7 +140,11 @@ fn is_listeners_rate(name: &str) -> bool {
 
 /// As in Kafka, `log.retention.ms` wins over `log.retention.hours` wherever each is given. That
 /// surprises an operator who gives the latter in a stronger source.
-fn warn_of_stronger_synonym(sources: &ConfigInputs, setting: &GivenSetting, report: &mut ConfigReport) {
+fn warn_of_stronger_synonym(
+    sources: &ConfigInputs,
+    setting: &GivenSetting,
+    report: &mut ConfigReport,
+) {
     let synonyms = broker_config::synonyms_of(&setting.name);
     let mut stronger = synonyms.into_iter().take_while(|name| *name != setting.name);
     if let Some(winner) = stronger.find_map(|name| sources.setting(name)) {

@@ -19,7 +19,8 @@ fn resolve(file: &str, words: &str) -> Result<Config, ConfigError> {
 }
 
 fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, ConfigError> {
-    let mut sources = ConfigInputs::new(HostNetwork { host_name: "box.example".into(), has_ipv6: false });
+    let mut sources =
+        ConfigInputs::new(HostNetwork { host_name: "box.example".into(), has_ipv6: false });
     if !file.is_empty() {
         sources.add_file(path, file.as_bytes());
     }
@@ -34,7 +35,12 @@ fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, ConfigErr
     sources.add_flags(Flags::from_arg_matches(&command.get_matches_from(flags)).unwrap());
     Config::from_sources(
         sources,
-        &MachineResources { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 1 << 30 },
+        &MachineResources {
+            cpus: vec![0],
+            siblings: vec![],
+            cpu_quota: None,
+            memory_bytes: 1 << 30,
+        },
     )
 }
 

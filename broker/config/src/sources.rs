@@ -11,7 +11,10 @@ use ringlog_wire::properties;
 use ringlog_wire::sasl::Secret;
 
 use crate::flags::Flags;
-use crate::origin::{GivenValue, SourcePriority, ConfigOrigin, ConfigOrigins, ConfigReport, GivenSetting, WrittenFor};
+use crate::origin::{
+    ConfigDialect, ConfigOrigin, ConfigOrigins, ConfigReport, GivenSetting, GivenValue,
+    SourcePriority,
+};
 use crate::{environment, file};
 
 /// What the machine offers to a listener that names no host, as in `:9092`.
@@ -88,13 +91,16 @@ impl ConfigInputs {
         for (line, pair) in entries {
             let location = format!("{path}:{line}");
             let Some((name, value)) = self.report.check(&location, pair) else { continue };
-            let origin = ConfigOrigin::new(format!("{location}: {}", name.escape_debug()), SourcePriority::File);
+            let origin = ConfigOrigin::new(
+                format!("{location}: {}", name.escape_debug()),
+                SourcePriority::File,
+            );
             if is_ringlogs(&name) {
                 let why = "this belongs in Ringlog's TOML file. Beside a properties file, give \
                            Ringlog's own options as flags or as RINGLOG_* variables";
                 self.report.problem(origin, why);
             } else {
-                self.settings.push(GivenSetting::new(&name, &value, origin, WrittenFor::Kafka));
+                self.settings.push(GivenSetting::new(&name, &value, origin, ConfigDialect::Kafka));
             }
         }
     }
@@ -129,7 +135,7 @@ impl ConfigInputs {
             let origin = ConfigOrigin::new(variable, SourcePriority::KafkaVariable);
             let (name, text) =
                 environment::secret_file(variable, &text).unwrap_or((name, text.into()));
-            self.settings.push(GivenSetting::new(&name, &text, origin, WrittenFor::Kafka));
+            self.settings.push(GivenSetting::new(&name, &text, origin, ConfigDialect::Kafka));
         }
         // Other software uses the name CLUSTER_ID too, so it counts only beside Kafka's settings.
         if !self.has_kafka_configuration() {
@@ -138,7 +144,10 @@ impl ConfigInputs {
         for variable in environment::CLUSTER_ID_VARIABLES {
             if let Some(id) = variables.get(variable).filter(|id| !id.is_empty()) {
                 self.flags.cluster_id = Some(id.to_string_lossy().trim().to_string());
-                self.origins.set("--cluster-id", ConfigOrigin::new(variable, SourcePriority::KafkaVariable));
+                self.origins.set(
+                    "--cluster-id",
+                    ConfigOrigin::new(variable, SourcePriority::KafkaVariable),
+                );
             }
         }
     }
@@ -161,8 +170,9 @@ impl ConfigInputs {
                 self.report.problem("--set", file::lacks_equals_sign(line));
                 continue;
             };
-            let origin = ConfigOrigin::new(format!("--set {}", name.trim()), SourcePriority::CommandLine);
-            self.settings.push(GivenSetting::new(name, value, origin, WrittenFor::Ringlog));
+            let origin =
+                ConfigOrigin::new(format!("--set {}", name.trim()), SourcePriority::CommandLine);
+            self.settings.push(GivenSetting::new(name, value, origin, ConfigDialect::Ringlog));
         }
         self.flags = flags.or(std::mem::take(&mut self.flags));
     }
@@ -170,7 +180,7 @@ impl ConfigInputs {
     /// Whether there is a properties file, or a `KAFKA_*` variable that is a broker setting.
     pub(crate) fn has_kafka_configuration(&self) -> bool {
         let is_kafkas = |setting: &GivenSetting| {
-            setting.written_for == WrittenFor::Kafka && broker_config::is_known(&setting.name)
+            setting.written_for == ConfigDialect::Kafka && broker_config::is_known(&setting.name)
         };
         self.has_properties_file || self.settings.iter().any(is_kafkas)
     }
@@ -202,7 +212,11 @@ impl ConfigInputs {
 
 /// Whether one of Ringlog's options wins over the setting of Kafka's that has the same purpose.
 /// To have both in one source is a problem.
-pub(crate) fn overrides(option: &GivenValue, setting: Option<&GivenValue>, report: &mut ConfigReport) -> bool {
+pub(crate) fn overrides(
+    option: &GivenValue,
+    setting: Option<&GivenValue>,
+    report: &mut ConfigReport,
+) -> bool {
     let Some(setting) = setting else { return true };
     if option.origin.level == setting.origin.level {
         let why = format!("this conflicts with {}. Remove one of them", option.origin);

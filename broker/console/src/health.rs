@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::time::Duration;
 
-use ringlog_metrics::resources::{ExhaustedResource, ShortageDescription};
 use ringlog_metadata::cluster::availability::{PartitionList, ReplicaShortage};
 use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_metrics::ShardSnapshot;
 use ringlog_metrics::offline::OfflineCause;
-use ringlog_metrics::outcomes::{FailingRequests, LATE, FailureSymptom};
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::outcomes::{FailingRequests, FailureSymptom, LATE};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::{ExhaustedResource, ShortageDescription};
 use ringlog_metrics::snapshot::{LogDirMetrics, shortages};
 use ringlog_metrics::status::{ControllerOutage, HealthFindings, NewAddress, ProcessStatus};
 use ringlog_metrics::waits::WaitingRequests;
@@ -181,7 +181,11 @@ pub fn findings(broker: &BrokerSnapshot) -> HealthFindings {
 }
 
 /// Like [`findings`], for a shard that has surveyed the broker itself.
-pub fn diagnose(shards: usize, snapshots: Vec<ShardSnapshot>, status: ProcessStatus) -> HealthFindings {
+pub fn diagnose(
+    shards: usize,
+    snapshots: Vec<ShardSnapshot>,
+    status: ProcessStatus,
+) -> HealthFindings {
     findings(&BrokerSnapshot { shards, snapshots, status, was_ready: true })
 }
 
@@ -417,8 +421,10 @@ const LONG_WAIT: Duration = Duration::from_secs(5);
 const FAILING_WAIT: Duration = Duration::from_secs(15);
 
 fn is_failing(broker: &BrokerSnapshot, waiting: &WaitingRequests) -> bool {
-    let is_backpressure = matches!(waiting.reason, ExhaustedResource::RecordMemory | ExhaustedResource::RequestMemory)
-        && broker.log_dirs().iter().any(|dir| dir.is_saturated);
+    let is_backpressure = matches!(
+        waiting.reason,
+        ExhaustedResource::RecordMemory | ExhaustedResource::RequestMemory
+    ) && broker.log_dirs().iter().any(|dir| dir.is_saturated);
     waiting.reason.is_fault_of_broker() && waiting.longest >= FAILING_WAIT && !is_backpressure
 }
 
@@ -438,7 +444,8 @@ fn describe_waits(broker: &BrokerSnapshot, test: impl Fn(&WaitingRequests) -> bo
         let seconds = first.longest.as_secs();
         let ShortageDescription { name, remedy, .. } = reason.description();
         let who = &first.who;
-        test(first).then(|| format!("Requests of {who} have waited {seconds} s for {name}. {remedy}"))
+        test(first)
+            .then(|| format!("Requests of {who} have waited {seconds} s for {name}. {remedy}"))
     };
     ExhaustedResource::AWAITED.into_iter().filter_map(describe).collect()
 }
@@ -679,8 +686,11 @@ mod tests {
             ..shard(number)
         };
         let full = |number| offline(OfflineCause::DiskFull, number);
-        let dead =
-            |number| ShardSnapshot { logs_lost: 2, logs_open: 0, ..offline(OfflineCause::FlushFailed, number) };
+        let dead = |number| ShardSnapshot {
+            logs_lost: 2,
+            logs_open: 0,
+            ..offline(OfflineCause::FlushFailed, number)
+        };
         // Healthy, ready, and a word of why not.
         let cases = [
             (vec![shard(0), shard(1)], true, true, ""),
@@ -691,7 +701,12 @@ mod tests {
             (vec![], false, false, "Shard 0 does not answer"),
             (vec![shard(0), stopping], true, false, "stopping"),
             (vec![shard(0), fenced()], false, false, "This broker is fenced"),
-            (vec![shard(0), ShardSnapshot { is_leaving: true, ..fenced() }], true, false, "stopping"),
+            (
+                vec![shard(0), ShardSnapshot { is_leaving: true, ..fenced() }],
+                true,
+                false,
+                "stopping",
+            ),
         ];
         for (snapshots, healthy, is_ready, why) in cases {
             let broker = BrokerSnapshot { shards: 2, snapshots, ..BrokerSnapshot::default() };
@@ -764,7 +779,12 @@ mod tests {
         let mut snapshots = vec![ShardSnapshot { failing, ..shard(0) }, shard(1)];
         assert_eq!(diagnose(2, snapshots.clone(), Default::default()).problems.len(), 1);
         let mut refusals = ringlog_metrics::refusals::RefusalCounters::default();
-        refusals.note(0, ExhaustedResource::CoordinatorMemory, ResponsibleParty::Client, &"the group huge");
+        refusals.note(
+            0,
+            ExhaustedResource::CoordinatorMemory,
+            ResponsibleParty::Client,
+            &"the group huge",
+        );
         snapshots[1].shortages = refusals.metrics(0);
         let HealthFindings { problems, warnings } = diagnose(2, snapshots, Default::default());
         assert!(problems.is_empty() && warnings[0].contains("the group huge"));

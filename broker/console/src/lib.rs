@@ -138,7 +138,8 @@ impl HttpServer {
         let remote = Arc::new(OnceLock::new());
         let shards = ShardQuerier::new(remote.clone(), status.clone(), config, clocks);
         let endpoints = MonitoringEndpoints::start(shards)?;
-        let registry = registry::RegistryService::new(config, listen, clocks, status, remote.clone())?;
+        let registry =
+            registry::RegistryService::new(config, listen, clocks, status, remote.clone())?;
         let console = (config.console.access != ConsoleAccess::Off).then(|| {
             let listen = HttpListen { address, ..listen };
             Console::start(config, listen, clocks, status, &endpoints, &registry, remote.clone())

@@ -140,7 +140,8 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<HttpServices>, conne
         if open.len() >= connections_max {
             close_one(&mut open);
         }
-        let progress = Arc::new(SharedActivity(Mutex::new(ConnectionActivity::idle_for(READ_TIMEOUT))));
+        let progress =
+            Arc::new(SharedActivity(Mutex::new(ConnectionActivity::idle_for(READ_TIMEOUT))));
         let task = tokio::spawn(connection(stream, peer.ip(), site.clone(), progress.clone()));
         open.push(OpenConnection { progress, task, source: source(peer.ip()) });
         // The new connection reads its request before a flood of others can replace it.
@@ -148,7 +149,12 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<HttpServices>, conne
     }
 }
 
-async fn connection(mut stream: TcpStream, peer: IpAddr, site: Arc<HttpServices>, progress: Arc<SharedActivity>) {
+async fn connection(
+    mut stream: TcpStream,
+    peer: IpAddr,
+    site: Arc<HttpServices>,
+    progress: Arc<SharedActivity>,
+) {
     // Without this option, a response only arrives later.
     let _ = stream.set_nodelay(true);
     let Some(tls) = &site.tls else {
@@ -194,7 +200,8 @@ async fn serve(
         let (site, progress, chain) = shared.clone();
         async move {
             let own = progress.clone();
-            let begin_response = move || own.set(ConnectionActivity::Answering { since: Instant::now() });
+            let begin_response =
+                move || own.set(ConnectionActivity::Answering { since: Instant::now() });
             if request.body().is_end_stream() {
                 begin_response();
             } else {
@@ -203,7 +210,11 @@ async fn serve(
             }
             let response = route(&site, request, peer, chain).await;
             let is_small = response.body().size_hint().lower() <= SMALL_BYTES as u64;
-            progress.set(ConnectionActivity::idle_for(if is_small { IDLE_TIMEOUT } else { WRITE_TIMEOUT }));
+            progress.set(ConnectionActivity::idle_for(if is_small {
+                IDLE_TIMEOUT
+            } else {
+                WRITE_TIMEOUT
+            }));
             Ok::<_, Infallible>(response)
         }
     });

@@ -18,7 +18,7 @@ use ringlog_metrics::report::{PARTITIONS_MAX, ProcessInfo};
 use ringlog_metrics::snapshot::{CACHE_TIME, SNAPSHOT_TIMEOUT};
 use ringlog_metrics::status::SharedStatus;
 use ringlog_metrics::{MetricsDetail, ShardQuery, ShardSnapshot, report};
-use ringlog_shard::{ShardSender, ShardId, process};
+use ringlog_shard::{ShardId, ShardSender, process};
 use tokio::sync::oneshot;
 
 use crate::health;
@@ -68,13 +68,19 @@ impl EndpointResponse {
 
 impl From<EndpointResponse> for HttpResponse {
     fn from(EndpointResponse { is_good, kind, body }: EndpointResponse) -> HttpResponse {
-        build_response(if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, kind, body)
+        build_response(
+            if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE },
+            kind,
+            body,
+        )
     }
 }
 
 /// A handle to the thread, which ends with the last clone.
 #[derive(Clone)]
-pub(crate) struct MonitoringEndpoints(SyncSender<(MonitoringEndpoint, oneshot::Sender<EndpointResponse>)>);
+pub(crate) struct MonitoringEndpoints(
+    SyncSender<(MonitoringEndpoint, oneshot::Sender<EndpointResponse>)>,
+);
 
 impl MonitoringEndpoints {
     pub(crate) fn start(mut shards: ShardQuerier) -> io::Result<MonitoringEndpoints> {
@@ -157,7 +163,8 @@ impl ShardQuerier {
         }
         // Drop the old page first, so that two pages are not in memory at once.
         self.page = None;
-        let broker_snapshot = self.take_snapshot(MetricsDetail::All { partitions_max: PARTITIONS_MAX });
+        let broker_snapshot =
+            self.take_snapshot(MetricsDetail::All { partitions_max: PARTITIONS_MAX });
         if broker_snapshot.snapshots.len() < broker_snapshot.shards {
             // Sums that lack one shard would look like counters that were reset.
             return EndpointResponse::of_silent_shard();
@@ -208,7 +215,8 @@ impl ShardQuerier {
 
     fn fresh_snapshot(&mut self) -> &BrokerSnapshot {
         let shards = self.shards();
-        let cached = self.broker_snapshot.take().filter(|it| self.is_fresh(it) && it.value.shards == shards);
+        let cached =
+            self.broker_snapshot.take().filter(|it| self.is_fresh(it) && it.value.shards == shards);
         let cached = cached.unwrap_or_else(|| {
             let value = self.take_snapshot(MetricsDetail::Health);
             CachedResult { at: (self.clocks.now)(), value }
@@ -243,7 +251,10 @@ impl ShardQuerier {
 }
 
 /// Asks every shard for a snapshot. The answers arrive in any order.
-pub(crate) fn request_snapshots(remote: &ShardSender<ShardQuery>, detail: MetricsDetail) -> Receiver<ShardSnapshot> {
+pub(crate) fn request_snapshots(
+    remote: &ShardSender<ShardQuery>,
+    detail: MetricsDetail,
+) -> Receiver<ShardSnapshot> {
     let (to, responses) = channel();
     for shard in ShardId::all(remote.shards()) {
         remote.post(shard, ShardQuery::Snapshot { detail, to: to.clone() });

@@ -78,8 +78,10 @@ impl ClockReadings {
             }
         }
         for command in &mut output.commands {
-            if let txn::TxnCommand::Respond { response: txn::TxnResponse::Describe(described), .. } =
-                command
+            if let txn::TxnCommand::Respond {
+                response: txn::TxnResponse::Describe(described),
+                ..
+            } = command
             {
                 self.to_wall(&mut described.transaction_start_time_ms);
             }

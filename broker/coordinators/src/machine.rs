@@ -11,10 +11,12 @@ use crate::group::{self, GroupCoordinator};
 use crate::memory::CoordinatorMemory;
 use crate::replay::{ReplayOutcome, ReplayTarget, UnreadableRecord};
 use crate::request::wrong_response;
-use crate::share::coordinator::{ShareCoordinatorContext, ShareStates};
+use crate::share::coordinator::{ShareCoordinator, ShareCoordinatorContext};
 use crate::share::state::{ShareKey, StateError, StateRequest, StateResult};
-use crate::txn::{self, TxnMarkers, TransactionCoordinator};
-use crate::{ClockReadings, ImageView, RequestTicket, group_config, share_config, transaction_config};
+use crate::txn::{self, TransactionCoordinator, TxnMarkers};
+use crate::{
+    ClockReadings, ImageView, RequestTicket, group_config, share_config, transaction_config,
+};
 
 /// A request to a coordinator, which becomes an event once it has a [`RequestTicket`].
 pub enum CoordinatorRequest {
@@ -52,27 +54,33 @@ impl CoordinatorEvent {
     /// Whether handling this event takes time in proportion to the coordinator's whole state.
     pub fn visits_everything(&self) -> bool {
         match self {
-            CoordinatorEvent::Transaction(txn::TxnEvent::Inquire(_, txn::QueryTxnOutcomes { questions, .. })) => {
-                questions.iter().any(|it| it.is_abandoned)
-            }
+            CoordinatorEvent::Transaction(txn::TxnEvent::Inquire(
+                _,
+                txn::QueryTxnOutcomes { questions, .. },
+            )) => questions.iter().any(|it| it.is_abandoned),
             _ => self.query() == Some(QueryKind::List),
         }
     }
 
     /// The kind of query that this event is, if it changes nothing.
     pub fn query(&self) -> Option<QueryKind> {
-        use group::GroupEvent::{ConsumerDescribe, DescribeGroup, FetchOffsets, ListGroups};
+        use group::GroupEvent::{
+            ConsumerDescribe, DescribeGroup, FetchCommittedOffsets, ListGroups,
+        };
         match self {
-            CoordinatorEvent::Group(group::GroupEvent::Streams(group::streams::StreamsGroupEvent::Describe(..))) => {
-                Some(QueryKind::Lookup)
-            }
-            CoordinatorEvent::Group(ListGroups(..)) | CoordinatorEvent::Transaction(txn::TxnEvent::List(..)) => {
-                Some(QueryKind::List)
-            }
-            CoordinatorEvent::Group(DescribeGroup(..) | ConsumerDescribe(..) | FetchOffsets(..))
+            CoordinatorEvent::Group(group::GroupEvent::Streams(
+                group::streams::StreamsGroupEvent::Describe(..),
+            )) => Some(QueryKind::Lookup),
+            CoordinatorEvent::Group(ListGroups(..))
+            | CoordinatorEvent::Transaction(txn::TxnEvent::List(..)) => Some(QueryKind::List),
+            CoordinatorEvent::Group(
+                DescribeGroup(..) | ConsumerDescribe(..) | FetchCommittedOffsets(..),
+            )
             | CoordinatorEvent::Share(_, _, StateRequest::Summary)
             | CoordinatorEvent::Transaction(txn::TxnEvent::Describe(..)) => Some(QueryKind::Lookup),
-            CoordinatorEvent::Group(group::GroupEvent::Share(it)) if it.is_query() => Some(QueryKind::Lookup),
+            CoordinatorEvent::Group(group::GroupEvent::Share(it)) if it.is_query() => {
+                Some(QueryKind::Lookup)
+            }
             _ => None,
         }
     }
@@ -84,7 +92,9 @@ impl CoordinatorRequest {
         match self {
             CoordinatorRequest::Group(event) => CoordinatorEvent::Group(event(ticket)),
             CoordinatorRequest::Transaction(event) => CoordinatorEvent::Transaction(event(ticket)),
-            CoordinatorRequest::Share(key, request) => CoordinatorEvent::Share(ticket, key, request),
+            CoordinatorRequest::Share(key, request) => {
+                CoordinatorEvent::Share(ticket, key, request)
+            }
         }
     }
 }
@@ -156,7 +166,7 @@ pub enum CoordinatorCommand {
     /// The records below this offset are no longer needed.
     Prune(i64),
     /// A share group's requests go to the share coordinator.
-    CallState(group::share::StateCall),
+    CallState(group::share::ShareStateCall),
 }
 
 /// The output of one coordinator step: records to append, and commands to run once they are
@@ -186,22 +196,32 @@ enum CoordinatorState {
     /// A transaction coordinator.
     Transactions(Box<TransactionCoordinator>),
     /// A share coordinator.
-    Shares(Box<ShareStates>),
+    Shares(Box<ShareCoordinator>),
 }
 
 impl CoordinatorMachine {
     /// An empty coordinator, ready to replay its log.
-    pub fn new(kind: CoordinatorKind, defaults: &BrokerDefaults, clock: ClockReadings, memory: &CoordinatorMemory) -> CoordinatorMachine {
-        let state = match kind {
-            CoordinatorKind::Groups => CoordinatorState::Groups(Box::new(GroupCoordinator::new(group_config(defaults), memory))),
-            CoordinatorKind::Transactions => {
-                let config = transaction_config(defaults);
-                CoordinatorState::Transactions(Box::new(TransactionCoordinator::new(config, memory)))
-            }
-            CoordinatorKind::Shares => {
-                CoordinatorState::Shares(Box::new(ShareStates::new(share_config(defaults), memory)))
-            }
-        };
+    pub fn new(
+        kind: CoordinatorKind,
+        defaults: &BrokerDefaults,
+        clock: ClockReadings,
+        memory: &CoordinatorMemory,
+    ) -> CoordinatorMachine {
+        let state =
+            match kind {
+                CoordinatorKind::Groups => CoordinatorState::Groups(Box::new(
+                    GroupCoordinator::new(group_config(defaults), memory),
+                )),
+                CoordinatorKind::Transactions => {
+                    let config = transaction_config(defaults);
+                    CoordinatorState::Transactions(Box::new(TransactionCoordinator::new(
+                        config, memory,
+                    )))
+                }
+                CoordinatorKind::Shares => CoordinatorState::Shares(Box::new(
+                    ShareCoordinator::new(share_config(defaults), memory),
+                )),
+            };
         CoordinatorMachine { state, clock }
     }
 
@@ -224,7 +244,10 @@ impl CoordinatorMachine {
 
     /// Whether the event may be answered only after a [`group::GroupEvent::ConfirmLeadership`].
     pub fn needs_confirmed_leadership(&self, event: &CoordinatorEvent) -> bool {
-        let CoordinatorEvent::Group(group::GroupEvent::FetchOffsets(_, fetch)) = event else { return false };
+        let CoordinatorEvent::Group(group::GroupEvent::FetchCommittedOffsets(_, fetch)) = event
+        else {
+            return false;
+        };
         let group_id = &fetch.group.group_id;
         fetch.require_stable && self.groups().is_some_and(|it| it.uses_transactions(group_id))
     }
@@ -249,7 +272,9 @@ impl CoordinatorMachine {
     pub fn suspend_expiration(&mut self, is_suspended: bool) {
         match &mut self.state {
             CoordinatorState::Groups(groups) => groups.suspend_expiration(is_suspended),
-            CoordinatorState::Transactions(transactions) => transactions.suspend_expiration(is_suspended),
+            CoordinatorState::Transactions(transactions) => {
+                transactions.suspend_expiration(is_suspended)
+            }
             CoordinatorState::Shares(_) => {}
         }
     }
@@ -259,7 +284,9 @@ impl CoordinatorMachine {
         self.clock = context.clock;
         let now_ms = self.clock.now_ms;
         match &mut self.state {
-            CoordinatorState::Groups(groups) => of_groups(groups.loaded(now_ms, &context.topics), self.clock),
+            CoordinatorState::Groups(groups) => {
+                of_groups(groups.loaded(now_ms, &context.topics), self.clock)
+            }
             CoordinatorState::Transactions(transactions) => {
                 of_transactions(transactions.loaded(now_ms, leader_epoch), self.clock)
             }
@@ -279,7 +306,10 @@ impl CoordinatorMachine {
             (CoordinatorState::Groups(groups), CoordinatorEvent::Group(event)) => {
                 of_groups(groups.step(clock.now_ms, event, &topics, new_uuid), clock)
             }
-            (CoordinatorState::Transactions(transactions), CoordinatorEvent::Transaction(mut event)) => {
+            (
+                CoordinatorState::Transactions(transactions),
+                CoordinatorEvent::Transaction(mut event),
+            ) => {
                 if let txn::TxnEvent::Inquire(_, inquire) = &mut event {
                     inquire.look_up_leaders(topics.metadata.image);
                 }
@@ -289,7 +319,10 @@ impl CoordinatorMachine {
             (CoordinatorState::Shares(shares), CoordinatorEvent::Share(to, key, request)) => {
                 let env = ShareCoordinatorContext { clock, end_offset, topics: &topics };
                 let (record, result) = shares.request(env, &key, request);
-                let command = CoordinatorCommand::Respond { to, response: CoordinatorResponse::Share(result) };
+                let command = CoordinatorCommand::Respond {
+                    to,
+                    response: CoordinatorResponse::Share(result),
+                };
                 of_shares(record.as_slice(), Some(command))
             }
             (CoordinatorState::Shares(shares), CoordinatorEvent::SharedTopicsDeleted(topics)) => {
@@ -324,13 +357,16 @@ impl CoordinatorMachine {
         let StepContext { clock, end_offset, topics, next_producer_id, .. } = context;
         self.clock = clock;
         match &mut self.state {
-            CoordinatorState::Groups(groups) => of_groups(groups.timer(clock.now_ms, &topics), clock),
+            CoordinatorState::Groups(groups) => {
+                of_groups(groups.timer(clock.now_ms, &topics), clock)
+            }
             CoordinatorState::Transactions(transactions) => {
                 transactions.follow_features(topics.metadata.image);
                 of_transactions(transactions.timer(clock.now_ms, next_producer_id), clock)
             }
             CoordinatorState::Shares(shares) => {
-                let upkeep = shares.timer(ShareCoordinatorContext { clock, end_offset, topics: &topics });
+                let upkeep =
+                    shares.timer(ShareCoordinatorContext { clock, end_offset, topics: &topics });
                 of_shares(&upkeep.records, upkeep.prune_before.map(CoordinatorCommand::Prune))
             }
         }
@@ -408,12 +444,20 @@ fn of_transactions(mut output: txn::TxnOutput, clock: ClockReadings) -> Coordina
         }
         txn::TxnCommand::WriteMarkers(markers) => CoordinatorCommand::WriteMarkers(markers),
     });
-    CoordinatorResult { records: records.collect(), transactional: None, commands: commands.collect() }
+    CoordinatorResult {
+        records: records.collect(),
+        transactional: None,
+        commands: commands.collect(),
+    }
 }
 
 fn of_shares(records: &[ShareRecord], command: Option<CoordinatorCommand>) -> CoordinatorResult {
     let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
-    CoordinatorResult { records: records.collect(), transactional: None, commands: Vec::from_iter(command) }
+    CoordinatorResult {
+        records: records.collect(),
+        transactional: None,
+        commands: Vec::from_iter(command),
+    }
 }
 
 /// A record's key and value; `encode` says whether there is a value.

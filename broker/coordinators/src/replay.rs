@@ -184,8 +184,12 @@ mod tests {
             offset: i64,
         ) -> Result<ReplayOutcome, UnreadableRecord> {
             let clock = ClockReadings { now_ms: 0, wall_ms: 0 };
-            let mut machine =
-                CoordinatorMachine::new(self.kind, &BrokerDefaults::default(), clock, &Default::default());
+            let mut machine = CoordinatorMachine::new(
+                self.kind,
+                &BrokerDefaults::default(),
+                clock,
+                &Default::default(),
+            );
             let read = machine.record(key, value, producer, offset)?;
             if read == ReplayOutcome::Known {
                 self.offsets.push(offset);
@@ -349,6 +353,9 @@ mod tests {
             rebodied(&builder.finish(), |header| header.records_count = 0, &[])
         };
         let log = [emptied(3, false), batch(10, &[commit(7)]), emptied(20, true)].concat();
-        assert_eq!(read(CoordinatorKind::Groups, &log), (vec![10], ReplaySummary { next: 21, ..ReplaySummary::default() }));
+        assert_eq!(
+            read(CoordinatorKind::Groups, &log),
+            (vec![10], ReplaySummary { next: 21, ..ReplaySummary::default() })
+        );
     }
 }

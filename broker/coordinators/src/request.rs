@@ -84,8 +84,8 @@ pairs! {
         group::GroupEvent::CommitOffsets, group::GroupResponse::CommitOffsets;
     group::TxnCommit => txn_offset_commit::TxnOffsetCommitResponse:
         group::GroupEvent::TxnCommit, group::GroupResponse::TxnCommit;
-    group::FetchOffsets => offset_fetch::OffsetFetchResponseGroup:
-        group::GroupEvent::FetchOffsets, group::GroupResponse::FetchOffsets;
+    group::FetchCommittedOffsets => offset_fetch::OffsetFetchResponseGroup:
+        group::GroupEvent::FetchCommittedOffsets, group::GroupResponse::FetchCommittedOffsets;
     group::ListGroups => list_groups::ListGroupsResponse:
         group::GroupEvent::ListGroups, group::GroupResponse::ListGroups;
     group::DescribeGroup => describe_groups::DescribedGroup:

@@ -113,7 +113,7 @@ impl Disk for BlockingDisk {
     }
 }
 
-/// Renames files of `dir` to `.deleted`, as [`ringlog_storage::DiskKind::Retire`] asks. A file is
+/// Renames files of `dir` to `.deleted`, as [`ringlog_storage::DiskOpKind::Retire`] asks. A file is
 /// removed at once if the disk is too full for its new name.
 pub fn mark_deleted(data: &DataDir, dir: &Path, names: &[PathBuf]) -> io::Result<()> {
     data.sync_dir(dir)?;

@@ -208,8 +208,10 @@ impl LogDirs {
         let usable = DirIndex::enumerate(&self.open).filter(|(_, dir)| dir.takes_logs());
         let usable: Vec<_> = usable.map(|(at, dir)| (drawbacks(dir), at)).collect();
         let fewest = usable.iter().min()?.0;
-        let candidate =
-            |dir: DirIndex| CandidateDir { dir, headroom_bytes: self.open[dir].available(FREE_SHARE_MIN) };
+        let candidate = |dir: DirIndex| CandidateDir {
+            dir,
+            headroom_bytes: self.open[dir].available(FREE_SHARE_MIN),
+        };
         let best: Vec<_> =
             usable.iter().filter(|it| it.0 == fewest).map(|it| candidate(it.1)).collect();
         let topic = sources.image.topic(topic_partition.topic).map_or("", |it| &it.name);

@@ -71,8 +71,14 @@ pub enum IoClass {
     Background,
 }
 
-const CLASSES: [IoClass; 6] =
-    [IoClass::Commit, IoClass::Behind, IoClass::CatchUp, IoClass::Load, IoClass::Read, IoClass::Background];
+const CLASSES: [IoClass; 6] = [
+    IoClass::Commit,
+    IoClass::Behind,
+    IoClass::CatchUp,
+    IoClass::Load,
+    IoClass::Read,
+    IoClass::Background,
+];
 
 impl IoClass {
     /// The class's weight, in bytes relative to the others.
@@ -216,8 +222,8 @@ impl<T> IoScheduler<T> {
         if !wants_volume && self.has_claim() {
             self.release_unused_claim();
         }
-        let [has_commits, has_behind] =
-            [IoClass::Commit, IoClass::Behind].map(|class| !self.waiting[class as usize].is_empty());
+        let [has_commits, has_behind] = [IoClass::Commit, IoClass::Behind]
+            .map(|class| !self.waiting[class as usize].is_empty());
         recount(&self.volume.waiting_writers, self.is_waiting_writer, has_behind);
         self.is_waiting_writer = has_behind;
         let is_busy = has_behind || self.accounts[IoClass::Behind as usize].in_flight > 0;
@@ -251,7 +257,8 @@ impl<T> IoScheduler<T> {
         }
         let volume = &self.volume;
         let released = volume.released();
-        let age = self.waiting[IoClass::Behind as usize].keys().next().map(|(since, _)| now - *since);
+        let age =
+            self.waiting[IoClass::Behind as usize].keys().next().map(|(since, _)| now - *since);
         let pending = self.pending.get_or_insert_with(|| PendingClaim {
             claim: if may_read {
                 volume.claim(PORTION_BYTES_MAX)

@@ -51,7 +51,11 @@ pub fn data_batch(stamp: BatchStamp, records: &[MetadataRecord]) -> Vec<u8> {
 }
 
 /// One batch of metadata records, at the given metadata version.
-pub fn data_batch_at(metadata_version: i16, stamp: BatchStamp, records: &[MetadataRecord]) -> Vec<u8> {
+pub fn data_batch_at(
+    metadata_version: i16,
+    stamp: BatchStamp,
+    records: &[MetadataRecord],
+) -> Vec<u8> {
     let mut batch = builder(stamp, false);
     let mut value = Vec::new();
     for record in records {

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use crate::config_value::{
-    CODECS, DURABILITIES, INT_MAX, ConfigType, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
+    CODECS, ConfigType, DURABILITIES, INT_MAX, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
     VALIDATIONS, check_size, check_value, retired, trim,
 };
 use crate::{InvalidSetting, unused_config};

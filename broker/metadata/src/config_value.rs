@@ -266,14 +266,21 @@ impl ConfigType {
         let trimmed = trim(value);
         let number = |parsed: Option<String>| parsed.unwrap_or_else(|| trimmed.to_string());
         match self {
-            ConfigType::Int(..) | ConfigType::Long(..) | ConfigType::Short | ConfigType::GzipLevel => {
+            ConfigType::Int(..)
+            | ConfigType::Long(..)
+            | ConfigType::Short
+            | ConfigType::GzipLevel => {
                 number(trimmed.parse::<i64>().ok().map(|number| number.to_string()))
             }
-            ConfigType::Ratio | ConfigType::Double => number(parse_double(trimmed).map(java_double)),
-            ConfigType::Boolean => trimmed.to_ascii_lowercase(),
-            ConfigType::Word(_) | ConfigType::Text | ConfigType::Class | ConfigType::Password | ConfigType::AddressLimits => {
-                trimmed.to_string()
+            ConfigType::Ratio | ConfigType::Double => {
+                number(parse_double(trimmed).map(java_double))
             }
+            ConfigType::Boolean => trimmed.to_ascii_lowercase(),
+            ConfigType::Word(_)
+            | ConfigType::Text
+            | ConfigType::Class
+            | ConfigType::Password
+            | ConfigType::AddressLimits => trimmed.to_string(),
             ConfigType::Words(_) | ConfigType::ThrottledReplicas | ConfigType::List => {
                 let mut seen = HashSet::new();
                 let words = trimmed.split(',').map(trim).filter(|word| seen.insert(*word));
@@ -328,7 +335,11 @@ mod tests {
             ("", None),
         ] {
             assert_eq!(parse_double(value).map(java_double).as_deref(), shown, "{value}");
-            assert_eq!(check_value("x", ConfigType::Double, value).is_ok(), shown.is_some(), "{value}");
+            assert_eq!(
+                check_value("x", ConfigType::Double, value).is_ok(),
+                shown.is_some(),
+                "{value}"
+            );
         }
     }
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::broker_config::BrokerSetting;
 use crate::config_value::ConfigType;
 use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::topic_config::{ConfigSources, ConfigSource};
+use crate::topic_config::{ConfigSource, ConfigSources};
 use crate::{broker_config, config_docs, group_config, no_effect, topic_config, unused_config};
 
 /// The value of a setting in one source.
@@ -69,7 +69,12 @@ impl ConfigSources<'_> {
         let cluster = self.dynamic("");
         let names = broker_config::synonyms_of(name);
         let mut found = Vec::new();
-        for source in [ConfigSource::Broker, ConfigSource::Cluster, ConfigSource::Static, ConfigSource::Default] {
+        for source in [
+            ConfigSource::Broker,
+            ConfigSource::Cluster,
+            ConfigSource::Static,
+            ConfigSource::Default,
+        ] {
             for name in &names {
                 let value = match source {
                     ConfigSource::Broker => broker.and_then(|configs| configs.get(*name)),
@@ -122,7 +127,11 @@ impl ConfigSources<'_> {
     }
 
     /// A group's settings, all or those named. The group need not exist.
-    pub fn describe_group(&self, group_id: &str, wanted: &RequestedConfigs<'_>) -> Vec<ConfigEntry> {
+    pub fn describe_group(
+        &self,
+        group_id: &str,
+        wanted: &RequestedConfigs<'_>,
+    ) -> Vec<ConfigEntry> {
         let own = self.image.configs_of(RESOURCE_GROUP, group_id);
         let entry = |setting: &group_config::GroupSetting| {
             let name = setting.name;
@@ -133,7 +142,8 @@ impl ConfigSources<'_> {
                 source,
             };
             let own = own.and_then(|own| own.get(name));
-            let mut synonyms = Vec::from_iter(own.map(|value| synonym(name, value, ConfigSource::Group)));
+            let mut synonyms =
+                Vec::from_iter(own.map(|value| synonym(name, value, ConfigSource::Group)));
             synonyms.extend(broker_name.iter().flat_map(|name| self.broker_synonyms(name)));
             if synonyms.last().is_none_or(|last| last.source != ConfigSource::Default) {
                 let name = broker_name.as_deref().unwrap_or(name);

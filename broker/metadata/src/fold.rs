@@ -1,4 +1,4 @@
-//! Replays the metadata log into an [`MetadataImage`], batch by batch in log order
+//! Replays the metadata log into a [`MetadataImage`], batch by batch in log order
 //! (`broker/KRAFT.md` B4, B5). Applying a record to the image is called folding it.
 //!
 //! Invariants:
@@ -231,7 +231,11 @@ impl ImageBuilder {
     }
 
     /// Folds a control record.
-    pub fn apply_control(&mut self, record: &ControlRecord, at: MetadataPosition) -> Result<(), FoldError> {
+    pub fn apply_control(
+        &mut self,
+        record: &ControlRecord,
+        at: MetadataPosition,
+    ) -> Result<(), FoldError> {
         self.step_to(at)?;
         // The quorum's own records are not part of a metadata transaction.
         let images = std::iter::once(&mut self.image).chain(self.before.as_deref_mut());
@@ -253,7 +257,11 @@ impl ImageBuilder {
     }
 
     /// Folds a metadata record.
-    pub fn apply(&mut self, record: &MetadataRecord, at: MetadataPosition) -> Result<(), FoldError> {
+    pub fn apply(
+        &mut self,
+        record: &MetadataRecord,
+        at: MetadataPosition,
+    ) -> Result<(), FoldError> {
         let applied = self.image.applied;
         self.step_to(at)?;
         let result = match record {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use ConfigType::*;
 
 use crate::broker_config::ConfigUpdateMode;
-use crate::config_value::{INT_MAX, ConfigType, LONG_MAX, check_size, check_value, is_true, trim};
+use crate::config_value::{ConfigType, INT_MAX, LONG_MAX, check_size, check_value, is_true, trim};
 use crate::features::{DEAD_LETTERS_FROM, SHARE_VERSION};
 use crate::image::{MetadataImage, RESOURCE_GROUP};
 pub use crate::offset_reset::OffsetReset;

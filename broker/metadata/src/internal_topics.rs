@@ -24,7 +24,8 @@ pub enum CoordinatorKind {
 
 impl CoordinatorKind {
     /// All kinds.
-    pub const ALL: [CoordinatorKind; 3] = [CoordinatorKind::Groups, CoordinatorKind::Transactions, CoordinatorKind::Shares];
+    pub const ALL: [CoordinatorKind; 3] =
+        [CoordinatorKind::Groups, CoordinatorKind::Transactions, CoordinatorKind::Shares];
 
     /// The internal topic that stores the state of this kind of coordinator.
     pub const fn topic(self) -> &'static str {

@@ -11,7 +11,7 @@
 //! - [`cluster`]: how a broker joins its cluster and follows the log.
 //!
 //! Invariants:
-//! - An [`MetadataImage`] depends only on the log's records up to its position. Which shard owns a
+//! - A [`MetadataImage`] depends only on the log's records up to its position. Which shard owns a
 //!   partition is not in the log, and each node chooses it ([`placement`]).
 //! - The cost of a change is proportional to its size: images share their unchanged entries, and a
 //!   [`MetadataDelta`] lists the changed ones.
@@ -60,8 +60,10 @@ pub use bootstrap::NodeIdentity;
 pub use delta::MetadataDelta;
 pub use delta_queue::DeltaQueue;
 pub use error::{InvalidSetting, MetadataError};
-pub use fold::{ImageBuilder, FoldError};
-pub use image::{BrokerImage, Endpoint, MetadataImage, PartitionImage, MetadataPosition, TopicImage};
+pub use fold::{FoldError, ImageBuilder};
+pub use image::{
+    BrokerImage, Endpoint, MetadataImage, MetadataPosition, PartitionImage, TopicImage,
+};
 pub use isolation::IsolationLevel;
 pub use ringlog_wire::{TopicPartition, by_topic};
 

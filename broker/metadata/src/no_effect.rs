@@ -68,7 +68,9 @@ pub fn warnings(delta: &MetadataDelta) -> Vec<String> {
             let (noun, reason) = match *kind {
                 _ if before.is_some_and(|before| before.get(name) == Some(value)) => continue,
                 // The broker itself chooses the settings with which these topics are created.
-                RESOURCE_TOPIC if before.is_none() && CoordinatorKind::of_topic(resource).is_some() => {
+                RESOURCE_TOPIC
+                    if before.is_none() && CoordinatorKind::of_topic(resource).is_some() =>
+                {
                     continue;
                 }
                 RESOURCE_TOPIC => ("topic", of_topic(name)),

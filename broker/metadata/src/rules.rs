@@ -6,7 +6,8 @@
 
 use ringlog_storage::cleaner::CleanerLimits;
 use ringlog_storage::{
-    CleanupPolicy, CompactionConfig, Durability, FlushPolicy, LogConfig, RetentionConfig, TieringConfig,
+    CleanupPolicy, CompactionConfig, Durability, FlushPolicy, LogConfig, RetentionConfig,
+    TieringConfig,
 };
 use ringlog_wire::batch::{Compression, TimestampType};
 

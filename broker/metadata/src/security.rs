@@ -38,9 +38,11 @@ impl SecurityImage {
         &self,
         from: &str,
     ) -> impl Iterator<Item = &UserScramCredentialRecord> + use<'_> {
-        self.0.range(SecurityRecordKey::Scram(from.into(), i8::MIN)..).map_while(|(_, record)| match record {
-            MetadataRecord::UserScramCredential(credential) => Some(credential),
-            _ => None,
+        self.0.range(SecurityRecordKey::Scram(from.into(), i8::MIN)..).map_while(|(_, record)| {
+            match record {
+                MetadataRecord::UserScramCredential(credential) => Some(credential),
+                _ => None,
+            }
         })
     }
 
@@ -58,10 +60,12 @@ impl SecurityImage {
 
     /// The delegation tokens, ascending by id. Some may have expired.
     pub fn tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord> {
-        self.0.range(SecurityRecordKey::Token(String::new())..).map_while(|(_, record)| match record {
-            MetadataRecord::DelegationToken(token) => Some(token),
-            _ => None,
-        })
+        self.0.range(SecurityRecordKey::Token(String::new())..).map_while(
+            |(_, record)| match record {
+                MetadataRecord::DelegationToken(token) => Some(token),
+                _ => None,
+            },
+        )
     }
 
     /// The delegation token with this id. It may have expired.

@@ -21,9 +21,9 @@ use ringlog_wire::records::{
 use crate::batches::{BatchStamp, control_batch, data_batch_at};
 use crate::bootstrap;
 use crate::features::METADATA_VERSION;
-use crate::fold::{ImageBuilder, FoldError};
+use crate::fold::{FoldError, ImageBuilder};
 use crate::format::{footer, header};
-use crate::image::{BrokerImage, ControllerImage, MetadataImage, PartitionImage, MetadataPosition};
+use crate::image::{BrokerImage, ControllerImage, MetadataImage, MetadataPosition, PartitionImage};
 
 /// The most records in one batch of a snapshot. Even with 3 strings of 32 KiB in each record, a
 /// batch stays within Kafka's limit of 8 MiB.
@@ -81,7 +81,8 @@ pub fn encode(image: &MetadataImage, last_record_ms: i64) -> Vec<u8> {
         }));
         first.push(bootstrap::voters(&image.quorum.voters));
     }
-    let mut stamp = BatchStamp { base_offset: 0, epoch: image.applied.epoch, now_ms: last_record_ms };
+    let mut stamp =
+        BatchStamp { base_offset: 0, epoch: image.applied.epoch, now_ms: last_record_ms };
     let mut bytes = control_batch(stamp, &first);
     stamp.base_offset += first.len() as i64;
     let mut records = records(image).peekable();
@@ -98,7 +99,11 @@ pub fn encode(image: &MetadataImage, last_record_ms: i64) -> Vec<u8> {
 ///
 /// # Errors
 /// See [`SnapshotError`].
-pub fn decode(cluster_id: &str, id: SnapshotId, mut bytes: &[u8]) -> Result<MetadataImage, SnapshotError> {
+pub fn decode(
+    cluster_id: &str,
+    id: SnapshotId,
+    mut bytes: &[u8],
+) -> Result<MetadataImage, SnapshotError> {
     let mut fold = ImageBuilder::new(MetadataImage::new(cluster_id));
     let mut has_footer = false;
     while !bytes.is_empty() {

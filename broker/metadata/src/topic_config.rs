@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::InvalidSetting;
 use crate::config_value::{
-    CODECS, DURABILITIES, INT_MAX, ConfigType, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
+    CODECS, ConfigType, DURABILITIES, INT_MAX, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
     VALIDATIONS, check_size, check_value, is_true, list_items, trim,
 };
 use crate::image::{MetadataImage, RESOURCE_TOPIC};
@@ -113,7 +113,9 @@ pub const INTERNAL_SEGMENT_BYTES: TopicConfigDef = TopicConfigDef {
 };
 
 /// The settings to show for a topic whose own configs are `own`.
-pub fn shown(own: Option<&BTreeMap<String, String>>) -> impl Iterator<Item = &'static TopicConfigDef> {
+pub fn shown(
+    own: Option<&BTreeMap<String, String>>,
+) -> impl Iterator<Item = &'static TopicConfigDef> {
     let is_set = own.is_some_and(|own| own.contains_key(INTERNAL_SEGMENT_BYTES.name));
     SETTINGS.iter().chain(is_set.then_some(&INTERNAL_SEGMENT_BYTES))
 }

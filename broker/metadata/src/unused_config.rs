@@ -11,7 +11,7 @@
 use ConfigType::*;
 
 use crate::broker_config::{BrokerSetting, ConfigUpdateMode, NONE, settings};
-use crate::config_value::{INT_MAX, ConfigType, LONG_MAX};
+use crate::config_value::{ConfigType, INT_MAX, LONG_MAX};
 
 const INT: ConfigType = Int(i32::MIN, INT_MAX);
 const LONG: ConfigType = Long(i64::MIN, LONG_MAX);
@@ -231,7 +231,9 @@ pub fn find(name: &str) -> Option<&'static BrokerSetting> {
 
 /// The type of an unused dynamic setting; `None` for any other name.
 pub fn dynamic(name: &str) -> Option<ConfigType> {
-    find(name).filter(|setting| setting.mode == ConfigUpdateMode::Dynamic).map(|setting| setting.kind)
+    find(name)
+        .filter(|setting| setting.mode == ConfigUpdateMode::Dynamic)
+        .map(|setting| setting.kind)
 }
 
 /// Whether this is an unused static setting.

@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringlog_partition::tier::bucket::{BucketError, BucketResult, BucketRequest, BucketResponse};
+use ringlog_partition::tier::bucket::{BucketError, BucketRequest, BucketResponse, BucketResult};
 
 use crate::status::{BucketMetrics, BucketStatus};
 use crate::text::{MetricKind, PrometheusText};

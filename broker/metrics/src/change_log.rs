@@ -57,7 +57,13 @@ pub fn record_elections(delta: &MetadataDelta, at_ms: i64, status: &SharedStatus
         indexes.iter().filter_map(move |&partition| {
             let from = broker(delta.old.partition(topic.id, partition)?.leader);
             let to = broker(topic.partitions.get(&partition)?.leader);
-            (from != to).then(|| LeaderChange { at_ms, topic: topic.name.clone(), partition, from, to })
+            (from != to).then(|| LeaderChange {
+                at_ms,
+                topic: topic.name.clone(),
+                partition,
+                from,
+                to,
+            })
         })
     });
     let found: Vec<_> = found.take(ELECTIONS_MAX).collect();

@@ -94,7 +94,7 @@ pub struct ApiCounters {
 
 /// The kinds of disk operation that the metrics distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskKindOf {
+pub enum DiskOpCategory {
     /// A write to a segment. It is direct unless the broker is configured for buffered I/O.
     Write,
     /// A write to a journal.
@@ -107,33 +107,33 @@ pub enum DiskKindOf {
     Other,
 }
 
-impl DiskKindOf {
+impl DiskOpCategory {
     /// All kinds, in the order of the counter arrays.
-    pub const ALL: [DiskKindOf; 5] = [
-        DiskKindOf::Write,
-        DiskKindOf::Journal,
-        DiskKindOf::Read,
-        DiskKindOf::Flush,
-        DiskKindOf::Other,
+    pub const ALL: [DiskOpCategory; 5] = [
+        DiskOpCategory::Write,
+        DiskOpCategory::Journal,
+        DiskOpCategory::Read,
+        DiskOpCategory::Flush,
+        DiskOpCategory::Other,
     ];
 
     /// The value of the metric label.
     pub fn name(self) -> &'static str {
         match self {
-            DiskKindOf::Write => "write",
-            DiskKindOf::Journal => "journal",
-            DiskKindOf::Read => "read",
-            DiskKindOf::Flush => "flush",
-            DiskKindOf::Other => "other",
+            DiskOpCategory::Write => "write",
+            DiskOpCategory::Journal => "journal",
+            DiskOpCategory::Read => "read",
+            DiskOpCategory::Flush => "flush",
+            DiskOpCategory::Other => "other",
         }
     }
 }
 
 /// A disk operation in flight.
 #[derive(Clone, Copy, Debug)]
-pub struct DiskBegun {
+pub struct StartedDiskOp {
     /// The kind of operation.
-    pub kind: DiskKindOf,
+    pub kind: DiskOpCategory,
     /// When the operation was submitted.
     pub at: Instant,
 }
@@ -198,7 +198,7 @@ impl DisconnectReason {
 
 /// Connections that have ended.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ClosedConnections {
+pub struct ClosedConnectionCounts {
     /// All closed connections, whatever the reason.
     pub all: u64,
     /// Connections closed for exceeding `connections.max.idle.ms`.
@@ -221,10 +221,10 @@ pub struct ShardCounters {
     pub apis: Box<[ApiCounters]>,
     /// Errors that were answered, by API key and code. Bounded by APIs times codes.
     pub errors: HashMap<(i16, ErrorCode), u64>,
-    /// The disk counters, indexed by [`DiskKindOf`].
-    pub disk: [DiskCounters; DiskKindOf::ALL.len()],
+    /// The disk counters, indexed by [`DiskOpCategory`].
+    pub disk: [DiskCounters; DiskOpCategory::ALL.len()],
     /// Connections that have ended.
-    pub connections_closed: ClosedConnections,
+    pub connections_closed: ClosedConnectionCounts,
     /// Refused connections, indexed by [`DisconnectReason`].
     pub connections_refused: [u64; DisconnectReason::ALL.len()],
     /// What was refused for lack of a resource.
@@ -232,7 +232,7 @@ pub struct ShardCounters {
     /// Throttling, indexed by [`QuotaType`].
     pub throttled: [ThrottleCounters; QuotaType::ALL.len()],
     /// The longest disk operation since this was last taken.
-    pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
+    pub slowest_disk_operation: Option<(Duration, DiskOpCategory)>,
     /// Counts of log failures and corrupt reads.
     pub faults: LogFaults,
     /// The replication metrics.
@@ -304,7 +304,7 @@ impl Default for ShardCounters {
             apis: vec![ApiCounters::default(); API_KEYS_MAX].into(),
             errors: HashMap::new(),
             disk: Default::default(),
-            connections_closed: ClosedConnections::default(),
+            connections_closed: ClosedConnectionCounts::default(),
             connections_refused: [0; DisconnectReason::ALL.len()],
             refusals: RefusalCounters::default(),
             throttled: Default::default(),
@@ -360,13 +360,13 @@ impl ShardCounters {
     }
 
     /// A disk operation is handed out.
-    pub fn disk_begun(&mut self, kind: DiskKindOf, at: Instant) -> DiskBegun {
+    pub fn disk_begun(&mut self, kind: DiskOpCategory, at: Instant) -> StartedDiskOp {
         self.disk[kind as usize].begun += 1;
-        DiskBegun { kind, at }
+        StartedDiskOp { kind, at }
     }
 
     /// Records the end of a disk operation. `bytes` is `None` if the operation failed.
-    pub fn disk_ended(&mut self, begun: DiskBegun, now: Instant, bytes: Option<u64>) {
+    pub fn disk_ended(&mut self, begun: StartedDiskOp, now: Instant, bytes: Option<u64>) {
         let counters = &mut self.disk[begun.kind as usize];
         let took = now.saturating_duration_since(begun.at);
         counters.latency.record(took);
@@ -402,7 +402,7 @@ mod tests {
 
     #[test]
     fn tables_are_in_the_order_of_their_kinds() {
-        for (at, kind) in DiskKindOf::ALL.into_iter().enumerate() {
+        for (at, kind) in DiskOpCategory::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, at);
         }
         for (at, why) in DisconnectReason::ALL.into_iter().enumerate() {

@@ -122,7 +122,8 @@ fn choose<'a>(
     let mut candidates = Vec::new();
     let mut series_all = 0;
     for group in groups {
-        let topics: Vec<_> = group.topics.iter().map(|topic| TopicProgress::of(topic, ends)).collect();
+        let topics: Vec<_> =
+            group.topics.iter().map(|topic| TopicProgress::of(topic, ends)).collect();
         series_all += SERIES_PER_GROUP + topics.iter().map(TopicProgress::series).sum::<usize>();
         if is_printable(&group.id) {
             candidates.extend(topics.is_empty().then_some((group, None)));
@@ -227,7 +228,11 @@ fn partitions(text: &mut PrometheusText, listed: &Listed<'_>, available: usize) 
         }
     }
     let help = "Partitions of listed groups that have no series, because of --group-series.";
-    text.gauge("ringlog_group_partitions_not_listed", help, all.len().saturating_sub(available / 2));
+    text.gauge(
+        "ringlog_group_partitions_not_listed",
+        help,
+        all.len().saturating_sub(available / 2),
+    );
     all.sort_by_key(|(.., (_, _, lag))| Reverse(*lag));
     all.truncate(available / 2);
     let mut family = |name, help, figure: fn(&PartitionProgress) -> Option<i64>| {

@@ -53,7 +53,10 @@ pub mod tier_reads;
 mod tls;
 pub mod waits;
 
-pub use counters::{ClosedConnections, ShardCounters, DiskBegun, DiskKindOf, DisconnectReason, TopicCounters};
+pub use counters::{
+    ClosedConnectionCounts, DisconnectReason, DiskOpCategory, ShardCounters, StartedDiskOp,
+    TopicCounters,
+};
 pub use histogram::Histogram;
 pub use query::ShardQuery;
-pub use snapshot::{MetricsDetail, PartitionMetrics, ShardSnapshot, TopicMetrics, ShardTotals};
+pub use snapshot::{MetricsDetail, PartitionMetrics, ShardSnapshot, ShardTotals, TopicMetrics};

@@ -26,7 +26,9 @@ pub fn record_login(
         } += 1;
     }
     match event {
-        LoginEvent::LoggedIn(who) => tracing::debug!(%peer, listener, user = &*who.name, "logged in"),
+        LoginEvent::LoggedIn(who) => {
+            tracing::debug!(%peer, listener, user = &*who.name, "logged in")
+        }
         LoginEvent::Renewed => tracing::debug!(%peer, listener, "re-authenticated"),
         _ if !lines.allow() => {}
         LoginEvent::Failed(why) => tracing::warn!(%peer, listener, why, "login failed"),

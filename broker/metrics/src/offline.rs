@@ -40,7 +40,11 @@ pub enum OfflineCause {
 impl OfflineCause {
     /// The cause of an open log's failure.
     pub fn of_failure(failure: &LogFailure) -> OfflineCause {
-        if failure.is_flush() { OfflineCause::FlushFailed } else { OfflineCause::of_error(failure.error) }
+        if failure.is_flush() {
+            OfflineCause::FlushFailed
+        } else {
+            OfflineCause::of_error(failure.error)
+        }
     }
 
     /// The cause of a failure to open a log.
@@ -80,8 +84,12 @@ impl OfflineCause {
                 "writing is not permitted: check the mount and the owner, writing resumes by itself"
             }
             OfflineCause::Io => "disk error: check the disk (dmesg), writing resumes by itself",
-            OfflineCause::FlushFailed => "a flush failed: check the disk (dmesg), then restart the broker",
-            OfflineCause::RecordsLost => "records are missing: check the disk, then restart the broker",
+            OfflineCause::FlushFailed => {
+                "a flush failed: check the disk (dmesg), then restart the broker"
+            }
+            OfflineCause::RecordsLost => {
+                "records are missing: check the disk, then restart the broker"
+            }
             OfflineCause::Stranded => {
                 "records wait in the journal: free space or check the disk; restart if it lasts"
             }

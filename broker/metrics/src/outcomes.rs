@@ -12,7 +12,6 @@ use ringlog_wire::ErrorCode;
 use crate::resources::ExhaustedResource;
 use ringlog_wire::api::{self, Api};
 
-
 /// A request is late once it has waited this much longer than it asked for. Shards look once a
 /// second, so they also see the requests of a client that gives up after 5 s.
 pub const LATE: Duration = Duration::from_secs(4);
@@ -40,7 +39,9 @@ impl FailureSymptom {
             FailureSymptom::Error(CoordinatorNotAvailable | NotEnoughReplicas) => {
                 resource == ExhaustedResource::CoordinatorMemory
             }
-            FailureSymptom::Error(CoordinatorLoadInProgress) => resource == ExhaustedResource::CallMemory,
+            FailureSymptom::Error(CoordinatorLoadInProgress) => {
+                resource == ExhaustedResource::CallMemory
+            }
             FailureSymptom::Error(_) | FailureSymptom::Late => false,
         }
     }
@@ -121,7 +122,11 @@ impl WatchedApi {
 
     /// Whether an error of this API is the broker's fault. `has_topic` says whether the topic of a
     /// kind of coordinator exists.
-    pub fn is_brokers_fault(&self, code: ErrorCode, has_topic: impl Fn(CoordinatorKind) -> bool) -> bool {
+    pub fn is_brokers_fault(
+        &self,
+        code: ErrorCode,
+        has_topic: impl Fn(CoordinatorKind) -> bool,
+    ) -> bool {
         match code {
             ErrorCode::KafkaStorageError
             | ErrorCode::NotEnoughReplicas
@@ -205,7 +210,8 @@ mod tests {
         let seconds = (0..60).filter(|second| {
             let now = start + Duration::from_secs(*second);
             if cases.contains(second) {
-                outcomes.note(now, FailingRequests { api: "Produce", symptom: FailureSymptom::Late });
+                outcomes
+                    .note(now, FailingRequests { api: "Produce", symptom: FailureSymptom::Late });
             }
             !outcomes.lasting(now).is_empty()
         });

@@ -5,7 +5,7 @@ use ringlog_controller::quorum::Quorum;
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metadata::{MetadataImage, MetadataPosition};
 
-use crate::text::{MetricKind, Row, PrometheusText};
+use crate::text::{MetricKind, PrometheusText, Row};
 
 /// What has passed over the connections that a node has made, since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

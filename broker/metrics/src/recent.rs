@@ -60,11 +60,19 @@ pub struct RecentSamples {
 impl RecentSamples {
     /// The state at the start of the process, when all counters are 0.
     pub fn new(started: Instant) -> RecentSamples {
-        RecentSamples { older: (started, CounterSample::default()), newer: (started, CounterSample::default()) }
+        RecentSamples {
+            older: (started, CounterSample::default()),
+            newer: (started, CounterSample::default()),
+        }
     }
 
     /// Renders these metrics for a scrape that has collected `snapshots` from all shards.
-    pub fn page(&mut self, now: Instant, snapshots: &[ShardSnapshot], status: &ProcessStatus) -> String {
+    pub fn page(
+        &mut self,
+        now: Instant,
+        snapshots: &[ShardSnapshot],
+        status: &ProcessStatus,
+    ) -> String {
         let sample = CounterSample::of(snapshots, status);
         if now >= self.newer.0 + SAMPLE_TIME {
             self.older = std::mem::replace(&mut self.newer, (now, sample.clone()));
@@ -99,7 +107,12 @@ fn latencies(text: &mut PrometheusText, now: &CounterSample, before: &CounterSam
     text.repeat(TOTAL, "kafka_network_requestmetrics_remotetimems");
 }
 
-fn listeners(text: &mut PrometheusText, now: &CounterSample, before: &CounterSample, rate: impl Fn(u64, u64) -> f64) {
+fn listeners(
+    text: &mut PrometheusText,
+    now: &CounterSample,
+    before: &CounterSample,
+    rate: impl Fn(u64, u64) -> f64,
+) {
     let mut family = |name, help, count: fn(&ListenerMetrics) -> u64| {
         text.family(name, MetricKind::Gauge, help);
         for (listener, metrics) in &now.listeners {

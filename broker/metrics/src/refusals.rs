@@ -123,7 +123,12 @@ mod tests {
     fn a_refusal_is_shown_for_a_while_and_counted_for_good() {
         let mut refusals = RefusalCounters::default();
         for now_ms in 0..=5000 {
-            refusals.note(now_ms, ExhaustedResource::Connections, ResponsibleParty::Broker, &now_ms);
+            refusals.note(
+                now_ms,
+                ExhaustedResource::Connections,
+                ResponsibleParty::Broker,
+                &now_ms,
+            );
         }
         assert!(refusals.metrics(6000)[0].recent.as_ref().unwrap().contains("for 5000. Raise"));
         let later = refusals.metrics(5000 + RECENT_MS).remove(0);
@@ -133,8 +138,11 @@ mod tests {
 
     #[test]
     fn a_clients_id_cannot_forge_or_flood_the_log() {
-        let text =
-            message(ExhaustedResource::CoordinatorMemory, ResponsibleParty::Client, &"a\nERROR".repeat(5000));
+        let text = message(
+            ExhaustedResource::CoordinatorMemory,
+            ResponsibleParty::Client,
+            &"a\nERROR".repeat(5000),
+        );
         assert!(text.len() < 1000 && !text.contains('\n'), "{text}");
     }
 }

@@ -4,7 +4,7 @@ use ringlog_partition::replica::Partition;
 use ringlog_storage::ChunkAllocator;
 
 use crate::snapshot::{PartitionMetrics, ReplicaCounts};
-use crate::text::{MetricKind, Row, PrometheusText};
+use crate::text::{MetricKind, PrometheusText, Row};
 
 /// One shard's figures. The counters run all the time; the gauges are filled for a snapshot.
 #[derive(Clone, Copy, Debug, Default)]

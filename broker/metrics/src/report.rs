@@ -12,14 +12,14 @@ use ringlog_shard::process::ProcessStats;
 use ringlog_wire::api;
 use ringlog_wire::error::ErrorCode;
 
-use super::{DiskKindOf, Histogram, DisconnectReason, ShardSnapshot};
-use crate::resources::ExhaustedResource;
+use super::{DisconnectReason, DiskOpCategory, Histogram, ShardSnapshot};
 use crate::counters::{ApiCounters, DiskCounters, TopicCounters};
 use crate::log_dirs;
-use crate::refusals::{ResponsibleParty};
+use crate::refusals::ResponsibleParty;
+use crate::resources::ExhaustedResource;
 use crate::snapshot::{PartitionMetrics, ShardMetrics, shortages};
 use crate::status::{ControllerStatus, HealthFindings, ProcessStatus};
-use crate::text::{MetricKind, Row, PrometheusText};
+use crate::text::{MetricKind, PrometheusText, Row};
 
 /// The most topics that get their own series, in order of name. The remaining topics are summed
 /// under [`OTHER`].
@@ -118,9 +118,9 @@ fn refusals(text: &mut PrometheusText, snapshots: &[ShardSnapshot], status: &Pro
     let help = "Rights that this node's broker and controller have refused to clients.";
     let count = snapshots.iter().map(|shard| shard.refusals).sum::<u64>() + of_controller;
     text.counter("ringlog_authorization_refusals_total", help, count);
-    let all = ExhaustedResource::REFUSING
-        .iter()
-        .flat_map(|resource| [(*resource, ResponsibleParty::Broker), (*resource, ResponsibleParty::Client)]);
+    let all = ExhaustedResource::REFUSING.iter().flat_map(|resource| {
+        [(*resource, ResponsibleParty::Broker), (*resource, ResponsibleParty::Client)]
+    });
     let mut counts = BTreeMap::from_iter(all.map(|kind| (kind, 0)));
     for it in shortages(snapshots, status) {
         *counts.entry((it.resource, it.fault)).or_default() += it.count;
@@ -347,9 +347,12 @@ fn cleaner(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
             "Rounds abandoned because of a full disk, an I/O error or a corrupt file.",
             |it| it.cleanup.rounds_failed,
         ),
-        ("ringlog_cleaner_read_bytes_total", MetricKind::Counter, "Bytes read by compaction.", |it| {
-            it.cleanup.traffic.read
-        }),
+        (
+            "ringlog_cleaner_read_bytes_total",
+            MetricKind::Counter,
+            "Bytes read by compaction.",
+            |it| it.cleanup.traffic.read,
+        ),
         (
             "ringlog_cleaner_written_bytes_total",
             MetricKind::Counter,
@@ -659,9 +662,12 @@ fn loops(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
             "Messages from other shards that wait to be processed.",
             |metrics| metrics.core.messages_waiting as u64,
         ),
-        ("ringlog_shard_leaders", MetricKind::Gauge, "Partitions that the shard leads.", |metrics| {
-            metrics.replication.leaders
-        }),
+        (
+            "ringlog_shard_leaders",
+            MetricKind::Gauge,
+            "Partitions that the shard leads.",
+            |metrics| metrics.replication.leaders,
+        ),
         (
             "ringlog_shard_bus_held",
             MetricKind::Gauge,
@@ -725,16 +731,21 @@ fn shard_memory(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
 
 fn disks(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let families: [Row<DiskCounters>; 4] = [
-        ("ringlog_disk_operations_total", MetricKind::Counter, "Disk operations completed.", |disk| {
-            disk.latency.count()
-        }),
+        (
+            "ringlog_disk_operations_total",
+            MetricKind::Counter,
+            "Disk operations completed.",
+            |disk| disk.latency.count(),
+        ),
         (
             "ringlog_disk_operations_failed_total",
             MetricKind::Counter,
             "Disk operations that ended with an error.",
             |disk| disk.failed,
         ),
-        ("ringlog_disk_bytes_total", MetricKind::Counter, "Bytes read or written.", |disk| disk.bytes),
+        ("ringlog_disk_bytes_total", MetricKind::Counter, "Bytes read or written.", |disk| {
+            disk.bytes
+        }),
         (
             "ringlog_disk_operations_in_flight",
             MetricKind::Gauge,
@@ -745,7 +756,7 @@ fn disks(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     for (name, kind, help, figure) in families {
         text.family(name, kind, help);
         for shard in shards {
-            for (of, disk) in DiskKindOf::ALL.into_iter().zip(&shard.metrics.disk) {
+            for (of, disk) in DiskOpCategory::ALL.into_iter().zip(&shard.metrics.disk) {
                 text.sample(&[("shard", &shard.name), ("op", of.name())], figure(disk));
             }
         }
@@ -755,7 +766,7 @@ fn disks(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
         MetricKind::Histogram,
         "Time from submitting a disk operation until the shard sees its completion.",
     );
-    for (at, of) in DiskKindOf::ALL.into_iter().enumerate() {
+    for (at, of) in DiskOpCategory::ALL.into_iter().enumerate() {
         let mut sum = Histogram::default();
         for shard in shards {
             sum.add(&shard.metrics.disk[at].latency);
@@ -795,7 +806,11 @@ fn process(text: &mut PrometheusText, info: &ProcessInfo) {
         text.family("ringlog_io_backend_info", MetricKind::Gauge, help);
         text.sample(&[("backend", backend.name())], 1);
     }
-    text.family("ringlog_build_info", MetricKind::Gauge, "Always 1. The labels describe the build.");
+    text.family(
+        "ringlog_build_info",
+        MetricKind::Gauge,
+        "Always 1. The labels describe the build.",
+    );
     let node = info.node_id.to_string();
     text.sample(&[("version", env!("CARGO_PKG_VERSION")), ("node_id", &node)], 1);
 }

@@ -97,7 +97,17 @@ impl ExhaustedResource {
     ];
 
     /// The resources for which requests can wait.
-    pub const AWAITED: [ExhaustedResource; 9] = [Self::RequestMemory, Self::OversizedRequest, Self::RecordMemory, Self::CallMemory, Self::FetchMemory, Self::TopicBacklog, Self::CodecThread, Self::SegmentRoll, Self::OpenLog];
+    pub const AWAITED: [ExhaustedResource; 9] = [
+        Self::RequestMemory,
+        Self::OversizedRequest,
+        Self::RecordMemory,
+        Self::CallMemory,
+        Self::FetchMemory,
+        Self::TopicBacklog,
+        Self::CodecThread,
+        Self::SegmentRoll,
+        Self::OpenLog,
+    ];
 
     /// Whether a long wait means that the broker is unhealthy. A tenant can cause the other waits
     /// for itself, while everybody else is served.
@@ -263,4 +273,3 @@ impl ExhaustedResource {
         }
     }
 }
-

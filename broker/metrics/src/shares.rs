@@ -2,7 +2,7 @@
 
 use ringlog_coordinators::share::partition::DeliveryCounts;
 
-use crate::text::{MetricKind, Row, PrometheusText};
+use crate::text::{MetricKind, PrometheusText, Row};
 
 /// One shard's figures.
 #[derive(Clone, Copy, Debug, Default)]

@@ -8,11 +8,13 @@ use ringlog_ids::DirIndex;
 use ringlog_metadata::cluster::availability::UnavailablePartitions;
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::tier::replica::TierProblem;
-use ringlog_shard::CoreStats;
+use ringlog_shard::ReactorStats;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Histogram, TopicCounters};
-use crate::counters::{ApiCounters, CleanupCounters, ClosedConnections, DiskCounters, TrafficCounters};
+use crate::counters::{
+    ApiCounters, CleanupCounters, ClosedConnectionCounts, DiskCounters, TrafficCounters,
+};
 use crate::outcomes::FailingRequests;
 use crate::refusals::RefusalMetrics;
 use crate::status::ProcessStatus;
@@ -128,7 +130,7 @@ pub struct HeldBack {
 #[derive(Clone, Debug)]
 pub struct ShardMetrics {
     /// The statistics of the shard's loop.
-    pub core: CoreStats,
+    pub core: ReactorStats,
     /// The copies of requests.
     pub copied: crate::counters::CopiedBytes,
     /// The request counters, indexed by API key.
@@ -142,7 +144,7 @@ pub struct ShardMetrics {
     /// The fetch sessions, and the fetches of followers.
     pub fetches: FetchMetrics,
     /// Connections that have ended.
-    pub connections_closed: ClosedConnections,
+    pub connections_closed: ClosedConnectionCounts,
     /// Refused connections, by [`crate::DisconnectReason`].
     pub connections_refused: Vec<u64>,
     /// Connections whose next request waits.

@@ -152,8 +152,10 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "any time will do")]
     fn clients_take_turns_however_many_connections_they_have() {
         let now = Instant::now();
-        let client =
-            |name| ClientIdentity { principal: Rc::new(Principal::user(name)), address: [0; 4].into() };
+        let client = |name| ClientIdentity {
+            principal: Rc::new(Principal::user(name)),
+            address: [0; 4].into(),
+        };
         let mut line = WaitQueue::default();
         for conn in 1..=3 {
             line.push(now, client("greedy"), conn);

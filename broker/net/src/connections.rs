@@ -11,11 +11,11 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metadata::config_value::{parse_overrides, trim};
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metrics::DisconnectReason;
+use ringlog_metrics::resources::ExhaustedResource;
 
 /// `/health` warns when this percentage of a limit is in use.
 const WARNING_PERCENT: usize = 80;

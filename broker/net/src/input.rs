@@ -90,7 +90,13 @@ impl RequestMemory {
     }
 
     /// Lets a paused connection wait for its turn.
-    pub fn queue(&mut self, now: Instant, conn: ConnId, session: &ClientSession<Slice>, budget: usize) {
+    pub fn queue(
+        &mut self,
+        now: Instant,
+        conn: ConnId,
+        session: &ClientSession<Slice>,
+        budget: usize,
+    ) {
         if is_oversized(session, budget) {
             self.waiting_oversized.push(now, session.client(), conn)
         } else {
@@ -106,7 +112,9 @@ impl RequestMemory {
     /// The connections that wait, for `/health` and `/metrics`.
     pub fn waits(&self, now: Instant) -> impl Iterator<Item = WaitingRequests> {
         let ordinary = self.waiting.describe(now, ExhaustedResource::RequestMemory);
-        ordinary.into_iter().chain(self.waiting_oversized.describe(now, ExhaustedResource::OversizedRequest))
+        ordinary
+            .into_iter()
+            .chain(self.waiting_oversized.describe(now, ExhaustedResource::OversizedRequest))
     }
 
     /// Releases the memory that was reserved for a request that has been handled.

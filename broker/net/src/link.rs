@@ -16,10 +16,12 @@ use ringlog_shard::{CloseReason, ConnId, Reactor};
 use ringlog_wire::api::Api;
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::login::{self, ClientLoginStep, SaslCredentials, ClientLogin};
+use ringlog_wire::sasl::login::{self, ClientLogin, ClientLoginStep, SaslCredentials};
 use ringlog_wire::{Address, ErrorCode, client, frame, header};
 
-use crate::resolver::{ConnectOutcome, LOOKUP_POLL, ListenerSecurity, AddressResolver, TargetListener};
+use crate::resolver::{
+    AddressResolver, ConnectOutcome, LOOKUP_POLL, ListenerSecurity, TargetListener,
+};
 
 /// How long connecting and ApiVersions may take: enough for one lost packet to be sent again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -217,7 +219,11 @@ impl OutgoingLink {
 
     /// Like [`OutgoingLink::set_destination`], for an owner that finds out by itself who has
     /// answered.
-    pub fn set_address<M: Send + 'static>(&mut self, core: &mut Reactor<M>, address: Option<Address>) {
+    pub fn set_address<M: Send + 'static>(
+        &mut self,
+        core: &mut Reactor<M>,
+        address: Option<Address>,
+    ) {
         let anyone =
             |address| LinkDestination { address, socket: None, cluster_id: None, node_id: None };
         self.set_destination(core, address.map(anyone));
@@ -316,7 +322,8 @@ impl OutgoingLink {
         }
         self.check_at = Some(core.now() + CHECK_INTERVAL);
         let is_in_doubt = match self.state {
-            LinkState::Waiting { timeout, deadline, .. } | LinkState::Streaming { timeout, deadline } => {
+            LinkState::Waiting { timeout, deadline, .. }
+            | LinkState::Streaming { timeout, deadline } => {
                 !self.is_identified || deadline + SILENCE_TRUSTED <= core.now() + timeout
             }
             LinkState::Idle => !self.is_identified && has_work,
@@ -387,7 +394,8 @@ impl OutgoingLink {
 
     /// Begins the first login of the connection, or a further one. It does nothing if none is due.
     fn log_in<M: Send + 'static>(&mut self, core: &mut Reactor<M>) {
-        let (LoginPhase::Due(credentials) | LoginPhase::Until(credentials, _)) = &self.session else {
+        let (LoginPhase::Due(credentials) | LoginPhase::Until(credentials, _)) = &self.session
+        else {
             return;
         };
         let mut nonce = login::Nonce::default();
@@ -484,8 +492,8 @@ impl OutgoingLink {
 
     /// Notes that bytes have arrived, and whether they have completed a valid message.
     pub fn heard(&mut self, now: Instant, is_valid: bool) {
-        if let LinkState::Waiting { timeout, deadline, .. } | LinkState::Streaming { timeout, deadline } =
-            &mut self.state
+        if let LinkState::Waiting { timeout, deadline, .. }
+        | LinkState::Streaming { timeout, deadline } = &mut self.state
         {
             *deadline = now + *timeout;
         }
@@ -526,7 +534,11 @@ impl OutgoingLink {
         Some(response)
     }
 
-    fn assemble(&mut self, now: Instant, bytes: &[u8]) -> Result<Option<ResponseFrame>, BadResponse> {
+    fn assemble(
+        &mut self,
+        now: Instant,
+        bytes: &[u8],
+    ) -> Result<Option<ResponseFrame>, BadResponse> {
         let LinkState::Waiting { api, version, timeout, ref mut deadline } = self.state else {
             return Err(BadResponse::Unasked);
         };

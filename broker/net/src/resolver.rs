@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_config::cluster::ClusterConfig;
 use ringlog_shard::tls::ClientTls;
-use ringlog_shard::{ConnId, Reactor, Pipe};
+use ringlog_shard::{ConnId, Pipe, Reactor};
 use ringlog_wire::Address;
 use ringlog_wire::sasl::login::SaslCredentials;
 
@@ -46,7 +46,8 @@ pub enum ConnectOutcome {
 impl ConnectOutcome {
     /// Begins a connection without a lookup.
     pub fn to<M: Send + 'static>(core: &mut Reactor<M>, socket: SocketAddr) -> ConnectOutcome {
-        core.connect(socket).map_or(ConnectOutcome::Failed, |conn| ConnectOutcome::Begun(conn, Some(socket)))
+        core.connect(socket)
+            .map_or(ConnectOutcome::Failed, |conn| ConnectOutcome::Begun(conn, Some(socket)))
     }
 }
 
@@ -99,7 +100,9 @@ impl AddressResolver {
     /// What the listener at `address` demands. The process's own controller demands nothing.
     pub fn protection(&self, target: TargetListener, address: &Address) -> &ListenerSecurity {
         match target {
-            _ if self.own_at(address).is_some() => &ListenerSecurity { tls: None, credentials: None },
+            _ if self.own_at(address).is_some() => {
+                &ListenerSecurity { tls: None, credentials: None }
+            }
             TargetListener::Broker => &self.brokers,
             TargetListener::Controller => &self.controllers,
         }

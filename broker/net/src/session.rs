@@ -128,7 +128,7 @@ impl EncodedBytes {
 
 /// The bytes of a connection's output that were held, and that had been sent, at a tick.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct OutputSeen {
+pub struct OutputProgress {
     held: usize,
     sent: u64,
     /// The shard's clock at the last tick that found new output or progress, milliseconds.
@@ -139,7 +139,7 @@ pub struct OutputSeen {
 
 /// A connection's incomplete request at a tick.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct InputSeen {
+pub struct InputProgress {
     /// The bytes that had arrived.
     pub bytes: usize,
     /// The number of consecutive ticks in which the client sent slowly.
@@ -176,9 +176,9 @@ pub struct ClientSession<S> {
     blocking_request: Option<u64>,
 
     /// The state of the output at the last tick.
-    pub output_seen: OutputSeen,
+    pub output_seen: OutputProgress,
     /// The state of the input at the last tick.
-    pub input_seen: InputSeen,
+    pub input_seen: InputProgress,
     /// Bytes set aside for the rest of a request that had to wait for memory.
     pub reserved: usize,
     /// The client's address, for log lines.
@@ -211,8 +211,8 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
             closing: false,
             blocking_request: None,
 
-            output_seen: OutputSeen::default(),
-            input_seen: InputSeen::default(),
+            output_seen: OutputProgress::default(),
+            input_seen: InputProgress::default(),
             reserved: 0,
             peer,
             principal: Rc::new(Principal::ANONYMOUS),
@@ -232,7 +232,7 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         let stuck_ticks = if has_read_nothing { seen.stuck_ticks + 1 } else { 0 };
         let has_moved = sent != seen.sent || (seen.held == 0 && held > 0);
         let moved_ms = if has_moved { Some(now_ms) } else { seen.moved_ms };
-        self.output_seen = OutputSeen { held, sent, moved_ms, stuck_ticks };
+        self.output_seen = OutputProgress { held, sent, moved_ms, stuck_ticks };
         stuck_ticks >= STUCK_TICKS
     }
 
@@ -375,13 +375,17 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         assert!(self.slots.len() < INFLIGHT_PER_CONNECTION_MAX, "the caller stalls before");
         self.unanswered_bytes += started.bytes as usize;
         self.slots.push_back(ResponseSlot::Waiting(started));
-        self.input_seen = InputSeen::default();
+        self.input_seen = InputProgress::default();
         self.first + self.slots.len() as u64 - 1
     }
 
     /// Stores the reply to request `sequence`; `None` means that nothing is sent. Returns the value
     /// that was passed to [`ClientSession::begin`].
-    pub fn respond(&mut self, sequence: u64, response: Option<EncodedResponse<S>>) -> InFlightRequest {
+    pub fn respond(
+        &mut self,
+        sequence: u64,
+        response: Option<EncodedResponse<S>>,
+    ) -> InFlightRequest {
         self.blocking_request.take_if(|it| *it == sequence);
         let index = sequence.checked_sub(self.first).expect("a request is answered once");
         // The oldest request's reply is sent at once, so it does not count as queued.
@@ -415,7 +419,9 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         while let Some(&ResponseSlot::Ready { bytes, .. }) = self.slots.front() {
             self.first += 1;
             self.ready_bytes -= bytes;
-            if let Some(ResponseSlot::Ready { response: Some(response), .. }) = self.slots.pop_front() {
+            if let Some(ResponseSlot::Ready { response: Some(response), .. }) =
+                self.slots.pop_front()
+            {
                 return Some(response);
             }
         }

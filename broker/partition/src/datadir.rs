@@ -49,7 +49,10 @@ use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_storage::journal;
 use ringlog_wire::Uuid;
-pub use start::{FoundDirectories, LivePartition, OwnedFiles, PartitionDirs, RootFiles, open, place, removed_topics};
+pub use start::{
+    FoundDirectories, LivePartition, OwnedFiles, PartitionDirs, RootFiles, open, place,
+    removed_topics,
+};
 pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, stray_dir};
 
 /// The file that marks a data directory as Ringlog's. Kafka ignores it.
@@ -280,7 +283,11 @@ impl std::error::Error for DataDirError {}
 ///
 /// # Errors
 /// The directory must not be used or modified.
-pub fn classify(entries: &[DataDirEntry], ours: Option<&[u8]>, user: DataDirUser) -> Result<DataDirKind, DataDirError> {
+pub fn classify(
+    entries: &[DataDirEntry],
+    ours: Option<&[u8]>,
+    user: DataDirUser,
+) -> Result<DataDirKind, DataDirError> {
     let Some(ours) = ours else {
         if has(entries, META_PROPERTIES) {
             return Ok(DataDirKind::Ours);
@@ -306,14 +313,20 @@ pub fn classify(entries: &[DataDirEntry], ours: Option<&[u8]>, user: DataDirUser
         Some("ready") => match (user, owner) {
             (DataDirUser::Controller, _)
             | (DataDirUser::SingleNode, DataDirError::SingleNode)
-            | (DataDirUser::Broker, DataDirError::Member | DataDirError::Controller) => Ok(DataDirKind::Ours),
+            | (DataDirUser::Broker, DataDirError::Member | DataDirError::Controller) => {
+                Ok(DataDirKind::Ours)
+            }
             (_, owner) => Err(owner),
         },
         Some(restore::RESTORING) => Err(DataDirError::Restoring),
         Some("formatting") => {
             let known = [RINGLOG_PROPERTIES, METADATA_DIR, BOOTSTRAP_CHECKPOINT];
             let names = unexpected_entries(entries, &known);
-            if names.is_empty() { Ok(DataDirKind::Blank) } else { Err(DataDirError::Unfinished { names }) }
+            if names.is_empty() {
+                Ok(DataDirKind::Blank)
+            } else {
+                Err(DataDirError::Unfinished { names })
+            }
         }
         state => {
             let found = state.unwrap_or("nothing");

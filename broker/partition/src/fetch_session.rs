@@ -182,7 +182,13 @@ impl FetchSession {
     }
 
     /// Adds a partition, or updates its fetch parameters.
-    fn put(&mut self, named: &TopicNameOrId, name: &Arc<TopicName>, index: i32, wanted: PartitionFetchParams) {
+    fn put(
+        &mut self,
+        named: &TopicNameOrId,
+        name: &Arc<TopicName>,
+        index: i32,
+        wanted: PartitionFetchParams,
+    ) {
         if !self.topics.contains_key(named) {
             let member = CachedTopic { name: Arc::clone(name), places: HashMap::new() };
             self.topics.insert(named.clone(), member);
@@ -201,7 +207,14 @@ impl FetchSession {
         self.turns += 1;
         let sent_high_watermark = NEVER_SENT;
         let sent_log_start = NEVER_SENT;
-        let entry = Some(CachedPartition { topic, index, wanted, sent_high_watermark, sent_log_start, turn });
+        let entry = Some(CachedPartition {
+            topic,
+            index,
+            wanted,
+            sent_high_watermark,
+            sent_log_start,
+            turn,
+        });
         let session_index = match self.free.pop() {
             Some(session_index) => session_index,
             None => {
@@ -575,7 +588,11 @@ mod tests {
         }
     }
 
-    fn create(sessions: &mut FetchSessionCache, now_ms: i64, indexes: &[i32]) -> Option<SessionKey> {
+    fn create(
+        sessions: &mut FetchSessionCache,
+        now_ms: i64,
+        indexes: &[i32],
+    ) -> Option<SessionKey> {
         sessions.create(now_ms, &mut counter(), ShardId(0), 1, CONSUMER, asked(indexes))
     }
 

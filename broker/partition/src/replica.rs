@@ -37,13 +37,16 @@ use ringlog_metadata::{IsolationLevel, PartitionImage};
 use ringlog_storage::producer::{AppendOrigin, ProducerError};
 use ringlog_storage::transaction::TxnMarker;
 use ringlog_storage::{
-    AppendError, AppendInfo, Chunk, ExpiredSegments, Log, LogConfig, ChunkAllocator, ReadError, ReadPlan,
+    AppendError, AppendInfo, Chunk, ChunkAllocator, ExpiredSegments, Log, LogConfig, ReadError,
+    ReadPlan,
 };
 use ringlog_wire::Uuid;
 use ringlog_wire::api::delete_records::HIGH_WATERMARK;
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
-pub use verification::{ClaimedTransactionalId, VerificationGuard, VERIFICATIONS_MAX, TxnVerifications};
+pub use verification::{
+    ClaimedTransactionalId, TxnVerifications, VERIFICATIONS_MAX, VerificationGuard,
+};
 
 use crate::datadir::assignments::LogExtent;
 use crate::slab::{
@@ -103,7 +106,7 @@ pub enum Acks {
 
 /// The request that waits for an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WaitsFor {
+pub enum AckCondition {
     /// A part of a Produce request.
     Produce(ProduceKey),
     /// A transaction marker, requested by this shard.
@@ -114,7 +117,7 @@ pub enum WaitsFor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckWaiter {
     /// The request.
-    pub what: WaitsFor,
+    pub what: AckCondition,
     /// The shard on which the request waits.
     pub shard: ShardId,
     /// The partition's index among the entries of that request.
@@ -247,7 +250,8 @@ impl<M: ChunkAllocator> Partition<M> {
         let has_changed = leads != self.is_leader() || metadata.leader_epoch != self.leader_epoch;
         self.leader_epoch = metadata.leader_epoch;
         let leader_id = if role == ReplicaRole::Follower { metadata.leader } else { NO_LEADER };
-        let follows_it = matches!(&self.state, RoleState::Follower(it) if it.leader_id == leader_id);
+        let follows_it =
+            matches!(&self.state, RoleState::Follower(it) if it.leader_id == leader_id);
         if has_changed && leads {
             let start = self.log.log_start_offset();
             let end = self.log.end_offset();
@@ -328,7 +332,12 @@ impl<M: ChunkAllocator> Partition<M> {
     }
 
     /// Whether the producer's transaction is open here, and was verified under this claim.
-    fn continues_transaction(&self, id: i64, epoch: i16, claim: ClaimedTransactionalId<'_>) -> bool {
+    fn continues_transaction(
+        &self,
+        id: i64,
+        epoch: i16,
+        claim: ClaimedTransactionalId<'_>,
+    ) -> bool {
         self.log.has_open_transaction(id, epoch) && self.verifications.is_confirmed(id, claim)
     }
 
@@ -357,7 +366,12 @@ impl<M: ChunkAllocator> Partition<M> {
     }
 
     /// The verification request in flight for this producer and the claim of `guard`, if any.
-    pub fn verifying(&self, producer_id: i64, epoch: i16, guard: VerificationGuard) -> Option<VerificationKey> {
+    pub fn verifying(
+        &self,
+        producer_id: i64,
+        epoch: i16,
+        guard: VerificationGuard,
+    ) -> Option<VerificationKey> {
         self.verifications.in_flight(producer_id, epoch, guard)
     }
 
@@ -632,7 +646,7 @@ impl<M: ChunkAllocator> Partition<M> {
             // Fail waiting markers: they have no timeout, and their coordinator may have other
             // markers to retry.
             self.all_waiters.retain(|&(_, waiter)| {
-                let is_marker = matches!(waiter.what, WaitsFor::Marker(_));
+                let is_marker = matches!(waiter.what, AckCondition::Marker(_));
                 if is_marker {
                     out.acknowledged.push((waiter, ErrorCode::NotEnoughReplicasAfterAppend));
                 }
@@ -695,7 +709,11 @@ impl<M: ChunkAllocator> Partition<M> {
 
     /// Deletes the segments that have expired at wall clock time `now_ms`, on a leader or a
     /// follower. Waiting fetches are woken, because their offset may be gone.
-    pub fn apply_retention(&mut self, now_ms: i64, out: &mut PartitionProgress) -> Option<ExpiredSegments> {
+    pub fn apply_retention(
+        &mut self,
+        now_ms: i64,
+        out: &mut PartitionProgress,
+    ) -> Option<ExpiredSegments> {
         let expired = self.log.apply_retention(now_ms, self.high_watermark)?;
         self.wake_all(out);
         Some(expired)
@@ -708,7 +726,11 @@ impl<M: ChunkAllocator> Partition<M> {
     /// # Errors
     /// POLICY_VIOLATION for a log that is compacted only, OFFSET_OUT_OF_RANGE above the high
     /// watermark, KAFKA_STORAGE_ERROR for a log that failed.
-    pub fn delete_records(&mut self, before: i64, out: &mut PartitionProgress) -> Result<i64, ErrorCode> {
+    pub fn delete_records(
+        &mut self,
+        before: i64,
+        out: &mut PartitionProgress,
+    ) -> Result<i64, ErrorCode> {
         self.check_leader()?;
         if self.log.is_failed() {
             return Err(ErrorCode::KafkaStorageError);

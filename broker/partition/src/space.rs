@@ -73,7 +73,8 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
-    const SMALL: VolumeUsage = VolumeUsage { total: 256 * MIB, free: 100 * MIB, reserved: 16 * MIB };
+    const SMALL: VolumeUsage =
+        VolumeUsage { total: 256 * MIB, free: 100 * MIB, reserved: 16 * MIB };
 
     #[test]
     fn producers_leave_the_margin_and_what_the_reserve_lacks() {

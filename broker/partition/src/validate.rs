@@ -11,7 +11,7 @@
 //! Invariants: a batch that needs no change is not copied, and a valid uncompressed batch is
 //! scanned only once. Memory is bounded by [`Codecs`]. A batch is accepted or refused as a whole.
 
-use ringlog_metadata::rules::{RecompressionMode, TopicRules, BatchValidation};
+use ringlog_metadata::rules::{BatchValidation, RecompressionMode, TopicRules};
 use ringlog_wire::batch::{
     Batch, BatchError, BatchHeader, Codecs, Compression, HEADER_BYTES, INFLATED_BYTES_MAX, MAGIC,
     NO_PRODUCER_ID, OVERHEAD_BYTES, ScannedRecord, TimestampType, WalkSummary,
@@ -357,7 +357,9 @@ impl RecordDefect {
     fn code(&self) -> ErrorCode {
         match self {
             RecordDefect::NoKey => ErrorCode::InvalidRecord,
-            RecordDefect::Marked | RecordDefect::TimestampOutOfRange { .. } => ErrorCode::InvalidTimestamp,
+            RecordDefect::Marked | RecordDefect::TimestampOutOfRange { .. } => {
+                ErrorCode::InvalidTimestamp
+            }
         }
     }
 
@@ -372,7 +374,11 @@ impl RecordDefect {
     }
 }
 
-fn problem_of(seen: &ScannedRecord, is_ours: bool, context: BatchContext<'_>) -> Option<RecordDefect> {
+fn problem_of(
+    seen: &ScannedRecord,
+    is_ours: bool,
+    context: BatchContext<'_>,
+) -> Option<RecordDefect> {
     let BatchContext { rules, now_ms, .. } = context;
     if rules.compacted && !seen.has_key {
         return Some(RecordDefect::NoKey);

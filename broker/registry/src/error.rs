@@ -76,7 +76,10 @@ impl Error {
     }
 
     pub(crate) fn unsupported(feature: &str) -> Self {
-        Self::new(RegistryErrorCode::NotPermitted, format!("Ringlog's registry does not support {feature}."))
+        Self::new(
+            RegistryErrorCode::NotPermitted,
+            format!("Ringlog's registry does not support {feature}."),
+        )
     }
 
     /// The answer's HTTP status.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{RegistryErrorCode, Error};
+use crate::error::{Error, RegistryErrorCode};
 use crate::schema::{Guid, ResolvedSchema};
 use crate::settings::CompatibilityDirection;
 use crate::versions::{SchemaDigests, SchemaEntry};
@@ -21,7 +21,11 @@ pub trait SchemaParser {
     fn parse(&mut self, schema: &ResolvedSchema) -> Result<SchemaTexts, Error>;
 
     /// The reasons why `reader` cannot read the data of `writer`, which has the same format.
-    fn check(&mut self, reader: &ResolvedSchema, writer: &ResolvedSchema) -> Result<Vec<String>, Error>;
+    fn check(
+        &mut self,
+        reader: &ResolvedSchema,
+        writer: &ResolvedSchema,
+    ) -> Result<Vec<String>, Error>;
 
     /// The descriptor of a Protobuf schema, in base64.
     fn serialize(&mut self, schema: &ResolvedSchema) -> Result<String, Error>;
@@ -80,7 +84,11 @@ pub(crate) struct ParseResult {
 
 impl ParserResults {
     /// Asks the parser the question that resulted from these findings. An error ends the request.
-    pub fn learn(&mut self, question: ParserRequest, parser: &mut dyn SchemaParser) -> Result<(), Error> {
+    pub fn learn(
+        &mut self,
+        question: ParserRequest,
+        parser: &mut dyn SchemaParser,
+    ) -> Result<(), Error> {
         let ParserRequest { schema, task } = question;
         match task {
             ParserTask::ParseNew => {
@@ -103,7 +111,9 @@ impl ParserResults {
                 };
                 new.problems.insert((guid, reader), problems);
             }
-            ParserTask::Serialize(guid) => _ = self.serialized.insert(guid, parser.serialize(&schema)?),
+            ParserTask::Serialize(guid) => {
+                _ = self.serialized.insert(guid, parser.serialize(&schema)?)
+            }
         }
         Ok(())
     }

@@ -30,15 +30,15 @@ mod state;
 mod tests;
 mod versions;
 
-pub use error::{RegistryErrorCode, Error};
-pub use findings::{ParserResults, SchemaParser, ParserRequest, SchemaTexts};
-pub use handle::{RegistryAction, CompatibilityVerdict, RegistryWrite};
+pub use error::{Error, RegistryErrorCode};
+pub use findings::{ParserRequest, ParserResults, SchemaParser, SchemaTexts};
+pub use handle::{CompatibilityVerdict, RegistryAction, RegistryWrite};
 pub use record::{RegistryRecord, SkipReason};
 pub use request::{BODY_BYTES_MAX, RegistryRequest};
 pub use rights::{RegistryRight, topic_of};
 pub use schema::{
-    SchemaFormat, Guid, SchemaImport, SchemaMetadata, SchemaReference, RegisteredSchema, ResolvedSchema, Schema, SchemaId,
-    SubjectVersion,
+    Guid, RegisteredSchema, ResolvedSchema, Schema, SchemaFormat, SchemaId, SchemaImport,
+    SchemaMetadata, SchemaReference, SubjectVersion,
 };
 pub use settings::{CompatibilityLevel, RegistryMode};
 pub use state::{Registry, RegistryStatistics};

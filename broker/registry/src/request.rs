@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::{RegistryErrorCode, Error, refuse};
+use crate::error::{Error, RegistryErrorCode, refuse};
 use crate::record::has_context;
 use crate::rights::{RegistryRight, topic_of};
 use crate::schema::{Guid, Schema, SchemaId};
@@ -136,19 +136,27 @@ impl RegistryRequest {
     /// Whether the request asks for the schema of an id or a GUID. That schema never changes, so a
     /// state that is out of date may answer, unless it gives an error.
     pub fn is_by_id(&self) -> bool {
-        matches!(self.call, RegistryCall::Id(_, IdCall::Schema | IdCall::Text) | RegistryCall::Guid(_))
+        matches!(
+            self.call,
+            RegistryCall::Id(_, IdCall::Schema | IdCall::Text) | RegistryCall::Guid(_)
+        )
     }
 
     /// The right that the path demands. Lists, ids and references are checked as they are found.
     pub(crate) fn right(&self) -> Option<RegistryRight<'_>> {
         match &self.call {
-            RegistryCall::Formats | RegistryCall::Contexts | RegistryCall::Subjects | RegistryCall::Schemas => None,
+            RegistryCall::Formats
+            | RegistryCall::Contexts
+            | RegistryCall::Subjects
+            | RegistryCall::Schemas => None,
             RegistryCall::Id(..) | RegistryCall::Guid(_) => None,
             RegistryCall::Subject(subject, call) => Some(call.right(topic_of(subject))),
             RegistryCall::Settings(subject, SettingsCall::GetConfig | SettingsCall::GetMode) => {
                 subject.as_deref().map(topic_of).map(RegistryRight::Read)
             }
-            RegistryCall::Settings(Some(subject), _) => Some(RegistryRight::Configure(topic_of(subject))),
+            RegistryCall::Settings(Some(subject), _) => {
+                Some(RegistryRight::Configure(topic_of(subject)))
+            }
             RegistryCall::Settings(None, _) => Some(RegistryRight::ConfigureCluster),
         }
     }
@@ -178,7 +186,10 @@ fn segments(path: &str) -> impl Iterator<Item = &str> {
 fn route(method: &str, path: &[&str], body: &[u8]) -> Result<RegistryCall, Error> {
     let unknown = || {
         let path = path.join("/");
-        Error::new(RegistryErrorCode::NotFound, format!("The registry has no request {method} /{path}."))
+        Error::new(
+            RegistryErrorCode::NotFound,
+            format!("The registry has no request {method} /{path}."),
+        )
     };
     Ok(match (method, path) {
         ("GET", ["subjects"]) => RegistryCall::Subjects,
@@ -232,7 +243,10 @@ fn route(method: &str, path: &[&str], body: &[u8]) -> Result<RegistryCall, Error
         (_, ["dek-registry", ..]) => return Err(Error::unsupported("data rules and their keys")),
         // Serializers ask for associations first, and use the topic's name only after a 404.
         (_, ["associations", ..]) => {
-            return Err(Error { code: RegistryErrorCode::NotFound, ..Error::unsupported("associations") });
+            return Err(Error {
+                code: RegistryErrorCode::NotFound,
+                ..Error::unsupported("associations")
+            });
         }
         _ => return Err(unknown()),
     })
@@ -287,8 +301,9 @@ impl QueryOptions {
 }
 
 fn parse<T: FromStr>(name: &str, text: &str) -> Result<T, Error> {
-    text.parse()
-        .map_err(|_| Error::new(RegistryErrorCode::BadRequest, format!("'{text}' is invalid as {name}.")))
+    text.parse().map_err(|_| {
+        Error::new(RegistryErrorCode::BadRequest, format!("'{text}' is invalid as {name}."))
+    })
 }
 
 fn which(segment: &str) -> Result<VersionSelector, Error> {
@@ -333,7 +348,11 @@ fn proposal(body: &[u8]) -> Result<ProposedSchema, Error> {
         reference.subject = without_context(&reference.subject)?.to_owned();
     }
     // Clients send 0 or -1 for none.
-    Ok(ProposedSchema { id: id.filter(|id| id.0 > 0), version: version.filter(|it| *it > 0), schema })
+    Ok(ProposedSchema {
+        id: id.filter(|id| id.0 > 0),
+        version: version.filter(|it| *it > 0),
+        schema,
+    })
 }
 
 fn config(body: &[u8]) -> Result<CompatibilityConfig, Error> {

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::error::{RegistryErrorCode, Error};
+use crate::error::{Error, RegistryErrorCode};
 
 /// What a new version must be compatible with. It is displayed as the API spells it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +42,9 @@ impl CompatibilityLevel {
             Self::None => &[],
             Self::Backward | Self::BackwardTransitive => &[CompatibilityDirection::New],
             Self::Forward | Self::ForwardTransitive => &[CompatibilityDirection::Old],
-            Self::Full | Self::FullTransitive => &[CompatibilityDirection::New, CompatibilityDirection::Old],
+            Self::Full | Self::FullTransitive => {
+                &[CompatibilityDirection::New, CompatibilityDirection::Old]
+            }
         }
     }
 
@@ -62,7 +64,10 @@ impl FromStr for CompatibilityLevel {
 
     fn from_str(name: &str) -> Result<Self, Error> {
         Self::deserialize(Value::from(name.to_uppercase())).map_err(|error| {
-            Error::new(RegistryErrorCode::InvalidLevel, format!("The compatibility level is invalid: {error}."))
+            Error::new(
+                RegistryErrorCode::InvalidLevel,
+                format!("The compatibility level is invalid: {error}."),
+            )
         })
     }
 }

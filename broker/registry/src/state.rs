@@ -9,11 +9,12 @@ use md5::{Digest, Md5};
 use serde_json::from_slice;
 
 use crate::record::{
-    RecordKey, RegistryRecord, SalvagedFields, RetiredSchemaId, SkipReason, StoredKey, StoredVersion, has_context,
+    RecordKey, RegistryRecord, RetiredSchemaId, SalvagedFields, SkipReason, StoredKey,
+    StoredVersion, has_context,
 };
 use crate::schema::{Guid, SchemaId, SubjectVersion, to_json};
 use crate::settings::{CompatibilityConfig, RegistryMode, StoredMode};
-use crate::versions::{VersionFilter, SchemaVersions};
+use crate::versions::{SchemaVersions, VersionFilter};
 
 /// The bytes of state at which only deletions are accepted: about 300,000 versions of 1 KB.
 const STATE_BYTES_MAX: usize = 512 << 20;
@@ -115,7 +116,12 @@ impl Registry {
     }
 
     /// Applies the topic's next record. An error is only for the log.
-    pub fn apply(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) -> Result<(), SkipReason> {
+    pub fn apply(
+        &mut self,
+        offset: i64,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), SkipReason> {
         if self.statistics().bytes >= 2 * self.bytes_max {
             self.is_incomplete = true;
             return Err(SkipReason::Full);

@@ -165,7 +165,12 @@ impl SchemaVersions {
     }
 
     /// The subject's latest version with exactly this schema.
-    pub fn find(&self, subject: &str, schema: &Schema, show: VersionFilter) -> Option<SchemaVersion<'_>> {
+    pub fn find(
+        &self,
+        subject: &str,
+        schema: &Schema,
+        show: VersionFilter,
+    ) -> Option<SchemaVersion<'_>> {
         let names = self.ids_of(schema).flat_map(|id| {
             let (first, last) = up_to(subject, i32::MAX).into_inner();
             self.by_id.range((id, first)..=(id, last))

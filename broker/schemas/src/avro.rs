@@ -31,7 +31,7 @@ use ringlog_registry::{ResolvedSchema, SchemaTexts};
 use self::decode::Datum;
 use self::document::{AvroDocument, PropertyOrder};
 use self::library::NamedTypes;
-use crate::format::{SchemaCodec, Incompatibility, InvalidInput, ParsedSchema, invalid};
+use crate::format::{Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid};
 use crate::json;
 
 /// A schema with all the types that it refers to.

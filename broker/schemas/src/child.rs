@@ -10,14 +10,14 @@ use std::thread;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_registry::{SchemaFormat, ResolvedSchema};
+use ringlog_registry::{ResolvedSchema, SchemaFormat};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::avro::AvroSchema;
-use crate::format::{SchemaCodec, Incompatibility, InvalidInput, ParsedSchema, shortened};
+use crate::format::{Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, shortened};
 use crate::json;
 use crate::json_schema::JsonSchema;
 use crate::protobuf::ProtobufSchema;
@@ -127,7 +127,9 @@ fn run(job: WorkerJob<'_>, slots: &mut Vec<LoadedSchema>) -> Result<Value, Inval
             match slots[slot].schema.format {
                 // JSON is readable even if its schema is not.
                 SchemaFormat::Json => json::compact(&data)?.into(),
-                SchemaFormat::Avro | SchemaFormat::Protobuf => slots[slot].codec()?.decode(&data)?.into(),
+                SchemaFormat::Avro | SchemaFormat::Protobuf => {
+                    slots[slot].codec()?.decode(&data)?.into()
+                }
             }
         }
         WorkerJob::Encode { slot, json, message } => {
@@ -136,7 +138,10 @@ fn run(job: WorkerJob<'_>, slots: &mut Vec<LoadedSchema>) -> Result<Value, Inval
     })
 }
 
-fn check<T: ParsedSchema>(reader: &ResolvedSchema, writer: &ResolvedSchema) -> Result<Vec<String>, InvalidInput> {
+fn check<T: ParsedSchema>(
+    reader: &ResolvedSchema,
+    writer: &ResolvedSchema,
+) -> Result<Vec<String>, InvalidInput> {
     let found = T::parse(reader)?.check(&T::parse(writer)?);
     let describe = |it: &Incompatibility| shortened(&it.to_string());
     Ok(found.iter().take(INCOMPATIBILITIES_MAX).map(describe).collect())

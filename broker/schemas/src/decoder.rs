@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringlog_client::{DecodedPayload, Header, Message, Payload, UndecodablePayload, now};
-use ringlog_registry::{SchemaFormat, ResolvedSchema, SchemaId, topic_of};
+use ringlog_registry::{ResolvedSchema, SchemaFormat, SchemaId, topic_of};
 
 use crate::format::shortened;
 use crate::source::{SchemaCache, resolve, text_bytes};
-use crate::{Error, SchemaName, SchemaSource, SourceError, SchemaWorkers, framing};
+use crate::{Error, SchemaName, SchemaSource, SchemaWorkers, SourceError, framing};
 
 /// The largest payload that is decoded, in bytes. It is Kafka's default limit for a message.
 const PAYLOAD_BYTES_MAX: usize = 1 << 20;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringlog_registry::{SchemaFormat, RegisteredSchema, ResolvedSchema, SchemaId};
+use ringlog_registry::{RegisteredSchema, ResolvedSchema, SchemaFormat, SchemaId};
 
 use crate::format::invalid;
 use crate::source::resolve;
@@ -33,7 +33,12 @@ impl MessageEncoder {
             return Err(invalid!("only a Protobuf schema has message types").into());
         }
         let schema = Arc::new(resolve(source, &registered.schema)?);
-        Ok(MessageEncoder { workers, id: registered.id, schema, message: message.map(String::from) })
+        Ok(MessageEncoder {
+            workers,
+            id: registered.id,
+            schema,
+            message: message.map(String::from),
+        })
     }
 
     /// The payload for one JSON value. It begins with the schema's id.

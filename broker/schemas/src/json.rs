@@ -18,7 +18,8 @@ const DEPTH_MAX: usize = 64;
 
 /// The JSON of `value`. Bytes become Base64, as in Protobuf's JSON mapping.
 pub(crate) fn write(value: &impl Serialize) -> serde_json::Result<String> {
-    let mut serializer = Serializer::with_formatter(BoundedBuffer::default(), DepthLimit::default());
+    let mut serializer =
+        Serializer::with_formatter(BoundedBuffer::default(), DepthLimit::default());
     value.serialize(&mut serializer)?;
     Ok(String::from_utf8_lossy(&serializer.into_inner().0).into_owned())
 }

@@ -35,7 +35,7 @@ pub use self::encoder::MessageEncoder;
 pub use self::format::InvalidInput;
 pub use self::framing::SchemaName;
 pub use self::source::{SchemaSource, SourceError};
-pub use self::workers::{WORKERS_MAX, SchemaWorkers};
+pub use self::workers::{SchemaWorkers, WORKERS_MAX};
 
 /// Why the work with a schema has failed.
 #[derive(Debug, thiserror::Error)]
@@ -64,8 +64,9 @@ fn resolved(
     text: &str,
     imports: &[(&str, &str)],
 ) -> ringlog_registry::ResolvedSchema {
-    let imports = imports
-        .iter()
-        .map(|&(name, text)| ringlog_registry::SchemaImport { name: name.into(), text: text.into() });
+    let imports = imports.iter().map(|&(name, text)| ringlog_registry::SchemaImport {
+        name: name.into(),
+        text: text.into(),
+    });
     ringlog_registry::ResolvedSchema { format, text: text.into(), imports: imports.collect() }
 }

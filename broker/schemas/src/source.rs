@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use ringlog_client::now;
-use ringlog_registry::{SchemaImport, SchemaReference, ResolvedSchema, Schema, SchemaId};
+use ringlog_registry::{ResolvedSchema, Schema, SchemaId, SchemaImport, SchemaReference};
 
 use crate::SchemaName;
 
@@ -53,9 +53,13 @@ pub enum SourceError {
 }
 
 /// Fetches all that a schema refers to.
-pub(crate) fn resolve(source: &dyn SchemaSource, schema: &Schema) -> Result<ResolvedSchema, SourceError> {
+pub(crate) fn resolve(
+    source: &dyn SchemaSource,
+    schema: &Schema,
+) -> Result<ResolvedSchema, SourceError> {
     let until = now() + RESOLVE_TIME_MAX;
-    let mut walk = ReferenceWalk { source, until, seen: HashSet::new(), bytes: 0, imports: Vec::new() };
+    let mut walk =
+        ReferenceWalk { source, until, seen: HashSet::new(), bytes: 0, imports: Vec::new() };
     walk.follow(&schema.references)?;
     Ok(ResolvedSchema { format: schema.format, text: schema.text.clone(), imports: walk.imports })
 }
@@ -130,7 +134,8 @@ impl<T: Clone> SchemaCache<T> {
             return Ok(response.clone());
         }
         self.failures.retain(|it| now < it.until);
-        let applies = |it: &&LookupFailure| it.name == name || matches!(it.error, SourceError::Down(_));
+        let applies =
+            |it: &&LookupFailure| it.name == name || matches!(it.error, SourceError::Down(_));
         if let Some(failure) = self.failures.iter().find(applies) {
             return Err(failure.error.clone());
         } else if self.failures.len() >= FAILURES_MAX {

@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringlog_client::now;
-use ringlog_registry::{self as registry, RegistryErrorCode, SchemaParser, ResolvedSchema, SchemaTexts};
+use ringlog_registry::{
+    self as registry, RegistryErrorCode, ResolvedSchema, SchemaParser, SchemaTexts,
+};
 use serde::de::DeserializeOwned;
 
 use crate::child::{COMMAND, WorkerJob};
@@ -56,7 +58,11 @@ struct PoolState {
 }
 
 impl SchemaWorkers {
-    pub(crate) fn decode(&self, schema: &Arc<ResolvedSchema>, data: &[u8]) -> Result<String, Error> {
+    pub(crate) fn decode(
+        &self,
+        schema: &Arc<ResolvedSchema>,
+        data: &[u8],
+    ) -> Result<String, Error> {
         self.with_worker(|worker| {
             let slot = worker.load(schema)?;
             worker.ask(&WorkerJob::Decode { slot, data: STANDARD.encode(data) })
@@ -76,7 +82,10 @@ impl SchemaWorkers {
         Ok(STANDARD.decode(data).map_err(InvalidInput::new)?)
     }
 
-    fn ask_for_registry<T: DeserializeOwned>(&self, job: &WorkerJob<'_>) -> Result<T, registry::Error> {
+    fn ask_for_registry<T: DeserializeOwned>(
+        &self,
+        job: &WorkerJob<'_>,
+    ) -> Result<T, registry::Error> {
         self.with_worker(|worker| worker.ask(job)).map_err(|error| {
             let (code, verdict) = match error {
                 Error::Invalid(_) => (RegistryErrorCode::InvalidSchema, "is invalid"),
@@ -95,7 +104,9 @@ impl SchemaWorkers {
         let mut worker = self.reserve()?;
         let result = match &mut worker {
             Some(worker) => work(worker),
-            None => WorkerProcess::start().map_err(Error::Start).and_then(|it| work(worker.insert(it))),
+            None => {
+                WorkerProcess::start().map_err(Error::Start).and_then(|it| work(worker.insert(it)))
+            }
         };
         let worker = worker.filter(|_| !matches!(result, Err(Error::Limit)));
 
@@ -184,7 +195,12 @@ impl WorkerProcess {
         let mut command = Command::new("/proc/self/exe");
         command.arg(COMMAND).env_clear().stderr(Stdio::null());
         let child = command.stdin(theirs.try_clone()?).stdout(theirs).spawn()?;
-        Ok(WorkerProcess { child, socket: BufReader::new(ours), loaded: Vec::new(), used_at: now() })
+        Ok(WorkerProcess {
+            child,
+            socket: BufReader::new(ours),
+            loaded: Vec::new(),
+            used_at: now(),
+        })
     }
 
     /// Returns the schema's slot, and sends the schema if the child lacks it.

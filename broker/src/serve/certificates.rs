@@ -38,8 +38,11 @@ impl CertificateWatcher {
         }
         let (stop, stopped) = channel();
         let refreshing = Arc::default();
-        let watcher =
-            CertificateWatcher { tls: tls.clone(), refreshing: Arc::clone(&refreshing), _stop: stop };
+        let watcher = CertificateWatcher {
+            tls: tls.clone(),
+            refreshing: Arc::clone(&refreshing),
+            _stop: stop,
+        };
         let tls = tls.clone();
         let status = Arc::clone(status);
         let mut warns_at = i64::MIN;

@@ -13,7 +13,7 @@ use ringlog_cluster::controller::logins::{ControllerLogins, first_users};
 use ringlog_cluster::controller::{ControllerMessage, ControllerThread};
 use ringlog_config::cluster::ControllerConfig;
 use ringlog_config::{Config, random_uuid};
-use ringlog_controller::decisions::{ControllerNode, NodeStart, ControllerSettings};
+use ringlog_controller::decisions::{ControllerNode, ControllerSettings, NodeStart};
 use ringlog_controller::quorum::founding::FoundingVerdict;
 use ringlog_controller::quorum::{Quorum, QuorumConfig, ReplicaKey, SUPERSEDED, force};
 use ringlog_metadata::cluster::admission;
@@ -22,13 +22,15 @@ use ringlog_metrics::clocks::Clocks;
 use ringlog_net::own_controller::{BrokerMessage, OwnController};
 use ringlog_net::resolver::AddressResolver;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{DataDirIdentity, METADATA_DIR, RINGLOG_PROPERTIES, RootFiles, takeover};
+use ringlog_partition::datadir::{
+    DataDirIdentity, METADATA_DIR, RINGLOG_PROPERTIES, RootFiles, takeover,
+};
 use ringlog_shard::fs::DataDir;
-use ringlog_shard::{ReactorBackend, ShardsHandle, EventLoopHost, ShardConfig, ShardId};
+use ringlog_shard::{EventLoopHost, ReactorBackend, ShardConfig, ShardId, ShardsHandle};
 use ringlog_wire::Uuid;
 
 use super::inspect::{DataDirContents, applicant, inspect, read_root};
-use super::log_dirs::FurtherDirs;
+use super::log_dirs::AdditionalLogDirs;
 use super::steps::run_steps;
 use super::{StartingBroker, in_dir};
 
@@ -188,7 +190,8 @@ impl FoundingController {
         };
         self.thread.join()?;
         let StartingBroker { config, data, clocks, .. } = starting;
-        let identity = DataDirIdentity { cluster_id: cluster_id.clone(), directory: self.directory };
+        let identity =
+            DataDirIdentity { cluster_id: cluster_id.clone(), directory: self.directory };
         let steps =
             datadir::controller_format_steps((clocks.wall_ms)(), config.node_id, identity, &voters);
         run_steps(data, &steps).map_err(in_dir(config))?;
@@ -248,7 +251,7 @@ pub(super) fn load(
     controller: &ControllerConfig,
     data: &DataDir,
     contents: &DataDirContents,
-    further: &FurtherDirs,
+    further: &AdditionalLogDirs,
 ) -> anyhow::Result<LoadedMetadataLog> {
     let root = &contents.root;
     let loaded = LoadedMetadataLog::read(data, root)?;
@@ -307,7 +310,7 @@ fn check_alone(
     quorum: &Quorum,
     image: &MetadataImage,
     contents: &DataDirContents,
-    further: &FurtherDirs,
+    further: &AdditionalLogDirs,
 ) -> anyhow::Result<()> {
     let has_listener = !config.is_single_node();
     takeover::check_alone(&contents.root, image, quorum.voters(), config.node_id, has_listener)?;
@@ -471,7 +474,8 @@ impl ControllerServer {
         let controller = config.controller.clone().context("this node is not a controller")?;
         let (starting, mut contents) = StartingBroker::new(config, clocks)?;
         if contents.is_none() {
-            contents = FoundingController::begin(&starting, &controller)?.finish(&starting, true)?;
+            contents =
+                FoundingController::begin(&starting, &controller)?.finish(&starting, true)?;
         }
         let contents = contents.context("the data directory is empty")?;
         super::address::record(&starting);

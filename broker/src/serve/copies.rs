@@ -175,7 +175,8 @@ pub(super) fn set_duplicates_aside(
     config: &Config,
 ) -> anyhow::Result<()> {
     let mut logs = BTreeMap::<_, Vec<_>>::new();
-    for (at, LogDirListing { found, ids }) in listings.iter().enumerate().filter(|_| dirs.len() > 1) {
+    for (at, LogDirListing { found, ids }) in listings.iter().enumerate().filter(|_| dirs.len() > 1)
+    {
         for (name, topic, index) in &found.partitions {
             let Some(&id) = ids.get(name) else { continue };
             let topic_partition = TopicPartition { topic: id, index: *index };
@@ -249,7 +250,9 @@ pub(super) fn check_absent(
                 ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
             let recorded = topic_partition
                 .and_then(|topic_partition| recorded_dir(image, topic_partition, node_id));
-            if let Some(ListedDirectory { id, path }) = missing.iter().find(|it| Some(it.id) == recorded) {
+            if let Some(ListedDirectory { id, path }) =
+                missing.iter().find(|it| Some(it.id) == recorded)
+            {
                 bail!(
                     "{name} is in {}, but the metadata has it in {path}, which is absent and may \
                      have newer records. Bring it back, or give it up with --lost-dirs {id}",

@@ -10,7 +10,7 @@ use ringlog_partition::datadir;
 use ringlog_partition::datadir::METADATA_DIR;
 
 use super::inspect::inspect;
-use super::log_dirs::FurtherDirs;
+use super::log_dirs::AdditionalLogDirs;
 use super::{in_dir, join, lock_directory};
 
 /// What a start would say.
@@ -41,7 +41,7 @@ fn run_checks(config: &Config, result: &mut DryRun) -> anyhow::Result<()> {
         result.refusals.extend(lock_directory(&data, config).err());
     }
     let contents = inspect(&data, config).map_err(in_dir(config))?;
-    let further = FurtherDirs::inspect(config, &data, contents.as_ref())?;
+    let further = AdditionalLogDirs::inspect(config, &data, contents.as_ref())?;
     let absent = |AbsentDir { path, problem }: &AbsentDir| format!("{path} is offline: {problem}");
     result.warnings.extend(further.absent.iter().map(absent));
     result.cluster_id = contents.as_ref().map(|it| it.root.cluster_id.clone());

@@ -7,19 +7,20 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, random_uuid};
 use ringlog_metadata::cluster::admission::JoiningBroker;
-use ringlog_metadata::cluster::retention_check::{RetentionReports, RETENTION_REPORTS_FILE};
+use ringlog_metadata::cluster::retention_check::{RETENTION_REPORTS_FILE, RetentionReports};
 use ringlog_metadata::{MetadataImage, ids, tiering};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::several::DIRECTORIES;
 use ringlog_partition::datadir::{
-    DataDirError, DataDirEntry, FileOperation, FoundDirectories, DataDirIdentity, DataDirKind, OwnedFiles, RootFiles, DataDirUser, takeover,
+    DataDirEntry, DataDirError, DataDirIdentity, DataDirKind, DataDirUser, FileOperation,
+    FoundDirectories, OwnedFiles, RootFiles, takeover,
 };
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::EPOCHS_NAME;
 use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
 use ringlog_wire::Uuid;
 
-use super::log_dirs::FurtherDirs;
+use super::log_dirs::AdditionalLogDirs;
 use super::moved::FormerDir;
 
 /// What a data directory holds that has been formatted.
@@ -61,7 +62,8 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
             let others = entries.iter().filter(|it| it.name != datadir::METADATA_DIR);
             datadir::classify_further(&Vec::from_iter(others.cloned()))?;
             let cluster_id = former.root.cluster_id.clone();
-            let identity = DataDirIdentity { cluster_id, ..DataDirIdentity::draw(&mut random_uuid) };
+            let identity =
+                DataDirIdentity { cluster_id, ..DataDirIdentity::draw(&mut random_uuid) };
             let meta = identity.meta_properties(config.node_id);
             inherited.push(FileOperation::Replace(meta::META_PROPERTIES.into(), meta.clone()));
             files.meta = Some(meta);
@@ -71,7 +73,9 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         inherited.extend(
             ours.clone().map(|it| FileOperation::Replace(datadir::RINGLOG_PROPERTIES.into(), it)),
         );
-        entries.extend(inherited.iter().map(|it| DataDirEntry { name: it.path().into(), is_dir: false }));
+        entries.extend(
+            inherited.iter().map(|it| DataDirEntry { name: it.path().into(), is_dir: false }),
+        );
     }
     let kind = datadir::classify(&entries, ours.as_deref(), config.user());
     if kind? == DataDirKind::Blank {
@@ -100,8 +104,10 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         }
     };
     checked?;
-    let responses = RetentionReports::parse(&read(data, RETENTION_REPORTS_FILE)?.unwrap_or_default())
-        .map_err(|why| DataDirError::Damaged { file: RETENTION_REPORTS_FILE, why: why.to_string() })?;
+    let responses = RetentionReports::parse(
+        &read(data, RETENTION_REPORTS_FILE)?.unwrap_or_default(),
+    )
+    .map_err(|why| DataDirError::Damaged { file: RETENTION_REPORTS_FILE, why: why.to_string() })?;
     // `kafka-storage format` may put a first snapshot on a new disk.
     let is_only_formatted = has_log
         && found.partitions.is_empty()
@@ -136,7 +142,7 @@ pub(super) fn applicant(
     config: &Config,
     first: Uuid,
     contents: Option<&DataDirContents>,
-    further: &FurtherDirs,
+    further: &AdditionalLogDirs,
 ) -> JoiningBroker {
     let found =
         contents.map(|it| &it.found).into_iter().chain(further.usable.iter().map(|it| &it.found));
@@ -212,7 +218,10 @@ fn has_remains(
 /// The entries at the root of the directory.
 pub(super) fn list(data: &DataDir) -> io::Result<Vec<datadir::DataDirEntry>> {
     let entries = data.list("")?;
-    Ok(entries.into_iter().map(|e| datadir::DataDirEntry { name: e.name, is_dir: e.is_dir }).collect())
+    Ok(entries
+        .into_iter()
+        .map(|e| datadir::DataDirEntry { name: e.name, is_dir: e.is_dir })
+        .collect())
 }
 
 /// The content of a file, or `None` if there is no such file.

@@ -28,7 +28,7 @@ use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature,
 
 use super::controller::{self, FoundingController, OwnedThread, thread_config};
 use super::inspect::{DataDirContents, applicant, read_root};
-use super::log_dirs::FurtherDirs;
+use super::log_dirs::AdditionalLogDirs;
 use super::steps::run_steps;
 use super::{Clocks, Server, StartingBroker, in_dir};
 
@@ -125,7 +125,10 @@ pub fn join(config: Config, clocks: Clocks) -> anyhow::Result<JoiningNode> {
 }
 
 impl RegisteringBroker {
-    fn begin(starting: &StartingBroker, contents: Option<DataDirContents>) -> anyhow::Result<RegisteringBroker> {
+    fn begin(
+        starting: &StartingBroker,
+        contents: Option<DataDirContents>,
+    ) -> anyhow::Result<RegisteringBroker> {
         let StartingBroker { config, data, further, status, lock, .. } = starting;
         let incarnation = random_uuid();
         let own = config.controller.as_ref().zip(contents.as_ref());
@@ -146,12 +149,18 @@ impl RegisteringBroker {
         Ok(RegisteringBroker { membership, root: contents.map(|it| it.root), directory, cluster })
     }
 
-    fn open_directory(&mut self, starting: &StartingBroker, image: &MetadataImage) -> anyhow::Result<RootFiles> {
+    fn open_directory(
+        &mut self,
+        starting: &StartingBroker,
+        image: &MetadataImage,
+    ) -> anyhow::Result<RootFiles> {
         let data = &starting.data;
         let node_id = starting.config.node_id;
         let Some(root) = self.root.take() else {
-            let identity =
-                DataDirIdentity { cluster_id: image.cluster_id.to_string(), directory: self.directory };
+            let identity = DataDirIdentity {
+                cluster_id: image.cluster_id.to_string(),
+                directory: self.directory,
+            };
             run_steps(data, &datadir::member_format_steps(node_id, identity))?;
             tracing::info!(cluster_id = &*image.cluster_id, "formatted a new data directory");
             return read_root(data, &starting.config);
@@ -169,7 +178,7 @@ impl RegisteringBroker {
 pub(super) fn dry_run(
     config: &Config,
     data: &DataDir,
-    further: &FurtherDirs,
+    further: &AdditionalLogDirs,
     contents: Option<&DataDirContents>,
 ) -> anyhow::Result<Vec<String>> {
     let status = Arc::<SharedStatus>::default();
@@ -197,7 +206,7 @@ pub(super) fn dry_run(
 fn start_membership(
     config: &Config,
     data: &DataDir,
-    further: &FurtherDirs,
+    further: &AdditionalLogDirs,
     contents: Option<&DataDirContents>,
     status: &Arc<SharedStatus>,
     process: Option<BrokerProcess>,

@@ -22,7 +22,8 @@ use ringlog_shard::fs::{DataDir, File, Volume};
 use ringlog_shard::threads;
 use ringlog_storage::DiskError;
 use ringlog_storage::journal::{
-    self, JournalContents, DIR, JournalEntry, JournalFence, JournalFiles, ReplayFlush, JournalKind, LIST, LeftoverEntries, JournalName, RestoredEntries, JournalSizes,
+    self, DIR, JournalContents, JournalEntry, JournalFence, JournalFiles, JournalKind, JournalName,
+    JournalSizes, LIST, LeftoverEntries, ReplayFlush, RestoredEntries,
 };
 use ringlog_wire::Uuid;
 
@@ -205,7 +206,8 @@ fn restore(
     for (&name, paths) in &files.journals {
         let journal = name.path("*");
         let bytes = paths.iter().map(read).collect::<anyhow::Result<Vec<_>>>()?;
-        let JournalContents { logs, lost_bytes, is_torn } = JournalContents::parse(name, &bytes, &files.fences);
+        let JournalContents { logs, lost_bytes, is_torn } =
+            JournalContents::parse(name, &bytes, &files.fences);
         let is_damaged = lost_bytes > 0 && files.is_listed;
         if is_damaged {
             let what = "a journal is damaged, and logs end where their records are missing: \
@@ -249,7 +251,10 @@ fn restore_durably(
         let replayed = restore(dir, root, listing, replicas, ReplayFlush::Volume)?;
         match dir.volume.sync() {
             Ok(()) => {
-                return Ok(ReplayedJournals { flushed_volume: Some(Arc::clone(&dir.volume)), ..replayed });
+                return Ok(ReplayedJournals {
+                    flushed_volume: Some(Arc::clone(&dir.volume)),
+                    ..replayed
+                });
             }
             Err(error) => {
                 let what = "the volume cannot be flushed, so each log is flushed: check the disk";
@@ -274,7 +279,8 @@ pub(super) fn complete_duplicates(
     if replicas.duplicates().next().is_none() {
         return Ok(());
     }
-    let ReplayedJournals { stranded, .. } = restore(dir, root, listing, replicas, ReplayFlush::EachFile)?;
+    let ReplayedJournals { stranded, .. } =
+        restore(dir, root, listing, replicas, ReplayFlush::EachFile)?;
     match replicas.duplicates().find(|(log, _)| stranded.contains_key(log)) {
         None => Ok(()),
         Some((_, name)) => Err(anyhow!(
@@ -289,8 +295,8 @@ pub(super) fn forget(dir: &LogDir, topic_partition: TopicPartition) -> anyhow::R
     if find(&dir.data)?.journals.is_empty() {
         return Ok(());
     }
-    let written =
-        JournalFence::last(topic_partition.topic, topic_partition.index).write(&mut dir.blocking(), None);
+    let written = JournalFence::last(topic_partition.topic, topic_partition.index)
+        .write(&mut dir.blocking(), None);
     written.with_context(|| format!("{}/{DIR} cannot be written", dir.path))
 }
 

@@ -13,7 +13,9 @@ use ringlog_dirs::blocking::BlockingDisk;
 use ringlog_dirs::log_dirs::AbsentDir;
 use ringlog_metadata::ids;
 use ringlog_partition::datadir::several::{DIRECTORIES, ListedDirectory, MoveNames};
-use ringlog_partition::datadir::{self, DataDirError, FoundDirectories, DataDirKind, RootFiles, DataDirUser};
+use ringlog_partition::datadir::{
+    self, DataDirError, DataDirKind, DataDirUser, FoundDirectories, RootFiles,
+};
 use ringlog_shard::fs::{DataDir, FileLock};
 use ringlog_storage::journal::JournalFiles;
 use ringlog_wire::Uuid;
@@ -37,7 +39,7 @@ pub(super) struct AdditionalLogDir {
 
 /// What a start knows about the further log directories.
 #[derive(Default)]
-pub(super) struct FurtherDirs {
+pub(super) struct AdditionalLogDirs {
     pub usable: Vec<AdditionalLogDir>,
     /// The directories of `log.dirs` that are absent.
     pub absent: Vec<AbsentDir>,
@@ -68,7 +70,7 @@ fn refusal(path: &Path, why: impl std::fmt::Display) -> anyhow::Error {
     anyhow!("the log directory {}: {why:#}", path.display())
 }
 
-impl FurtherDirs {
+impl AdditionalLogDirs {
     /// Reads all directories without changing them. `first` is the one that has the metadata.
     ///
     /// # Errors
@@ -77,8 +79,8 @@ impl FurtherDirs {
         config: &Config,
         first: &DataDir,
         contents: Option<&DataDirContents>,
-    ) -> anyhow::Result<FurtherDirs> {
-        let mut dirs = FurtherDirs::default();
+    ) -> anyhow::Result<AdditionalLogDirs> {
+        let mut dirs = AdditionalLogDirs::default();
         let mut troubled = Vec::new();
         if !config.is_broker && contents.is_none() {
             check_no_metadata_elsewhere(config)?;
@@ -99,7 +101,9 @@ impl FurtherDirs {
         for (path, trouble) in troubled {
             match trouble {
                 LogDirProblem::Unreadable(why) => dirs.note_absent(path, &format!("{why:#}")),
-                LogDirProblem::Foreign(why) if !dirs.is_missing(path) => return Err(refusal(path, why)),
+                LogDirProblem::Foreign(why) if !dirs.is_missing(path) => {
+                    return Err(refusal(path, why));
+                }
                 _ => dirs.note_absent(path, NOT_MOUNTED),
             }
         }
@@ -126,8 +130,8 @@ impl FurtherDirs {
             let in_dir = |why| refusal(data.root(), why);
             if let Some(bytes) = read(data, DIRECTORIES).map_err(in_dir)? {
                 let damaged = |why| anyhow!(DataDirError::Damaged { file: DIRECTORIES, why });
-                self.listed =
-                    ListedDirectory::parse(&bytes).map_err(|why| in_dir(damaged(why.to_string())))?;
+                self.listed = ListedDirectory::parse(&bytes)
+                    .map_err(|why| in_dir(damaged(why.to_string())))?;
                 break;
             }
         }
@@ -135,7 +139,8 @@ impl FurtherDirs {
             contents.is_some_and(|it| it.root.directory == id)
                 || self.usable.iter().any(|it| it.id == id)
         };
-        let is_missing = |it: &&ListedDirectory| !is_found(it.id) && !config.lost_dirs.contains(&it.id);
+        let is_missing =
+            |it: &&ListedDirectory| !is_found(it.id) && !config.lost_dirs.contains(&it.id);
         self.missing = self.listed.iter().filter(is_missing).cloned().collect();
         Ok(())
     }
@@ -368,7 +373,11 @@ pub(super) fn absent(path: String, why: &str, id: Option<Uuid>) -> AbsentDir {
     AbsentDir { path, problem }
 }
 
-fn inspect_one(config: &Config, disk: usize, path: &Path) -> Result<AdditionalLogDir, LogDirProblem> {
+fn inspect_one(
+    config: &Config,
+    disk: usize,
+    path: &Path,
+) -> Result<AdditionalLogDir, LogDirProblem> {
     let unreadable = |error| LogDirProblem::Unreadable(anyhow!("it cannot be read ({error})"));
     let data = DataDir::create(path).map_err(unreadable)?;
     let entries = list(&data).map_err(unreadable)?;
@@ -377,14 +386,16 @@ fn inspect_one(config: &Config, disk: usize, path: &Path) -> Result<AdditionalLo
         DataDirKind::Ours => {
             let files = read_root_files(&data).map_err(LogDirProblem::Unreadable)?;
             let root = parse_root(config, &files).map_err(LogDirProblem::Refused)?;
-            let ours = read(&data, datadir::RINGLOG_PROPERTIES).map_err(LogDirProblem::Unreadable)?;
+            let ours =
+                read(&data, datadir::RINGLOG_PROPERTIES).map_err(LogDirProblem::Unreadable)?;
             // A former first directory may have any format that this build knows.
             datadir::classify(&entries, ours.as_deref(), DataDirUser::Controller)
                 .map_err(|it| LogDirProblem::Refused(it.into()))?;
             if entries.iter().any(|entry| entry.name == datadir::METADATA_DIR) {
                 return Err(LogDirProblem::HasMetadata { cluster_id: root.cluster_id });
             }
-            let found = FoundDirectories::sort(&entries).map_err(|it| LogDirProblem::Refused(it.into()))?;
+            let found =
+                FoundDirectories::sort(&entries).map_err(|it| LogDirProblem::Refused(it.into()))?;
             // Later in the start, an error of this disk would stop the whole broker.
             LogDirListing::read(&data).map_err(LogDirProblem::Unreadable)?;
             let journals = JournalFiles::find(&mut BlockingDisk(data.clone()));

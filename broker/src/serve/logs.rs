@@ -21,7 +21,8 @@ use ringlog_node::{OpenedLog, open_at_start};
 use ringlog_partition::datadir::assignments::DirAssignments;
 use ringlog_partition::datadir::several::{self, DIRECTORIES, ListedDirectory};
 use ringlog_partition::datadir::{
-    self, FileOperation, DataDirIdentity, LivePartition, PRODUCER_HISTORIES, PartitionEnd, RootFiles,
+    self, DataDirIdentity, FileOperation, LivePartition, PRODUCER_HISTORIES, PartitionEnd,
+    RootFiles,
 };
 use ringlog_shard::fs::{DataDir, FileLock, Volume};
 use ringlog_shard::probe::{self, Severity};
@@ -32,8 +33,8 @@ use ringlog_wire::Uuid;
 use super::copies::{self, LogDirListing};
 use super::inspect::{self, read_root};
 use super::journals::{self, ReplayedJournals, ReplicaLocations};
-use super::log_dirs::{AdditionalLogDir, FurtherDirs, absent};
-use super::progress::{DISK_THREADS, OpeningDisk, LogLoadingProgress};
+use super::log_dirs::{AdditionalLogDir, AdditionalLogDirs, absent};
+use super::progress::{DISK_THREADS, LogLoadingProgress, OpeningDisk};
 use super::steps::run_steps;
 
 /// Bytes of all logs together that are read once more at a start for what the snapshots of their
@@ -86,7 +87,7 @@ fn partition_of(live: &LivePartition) -> TopicPartition {
 pub(super) fn open(
     config: &Config,
     first: LockedDir,
-    mut further: FurtherDirs,
+    mut further: AdditionalLogDirs,
     image: &MetadataImage,
     placement: &ShardPlacement,
     progress: &LogLoadingProgress<'_>,
@@ -133,7 +134,8 @@ pub(super) fn open(
     let may_create = |live: &LivePartition| !has_absent && !settled.unproven.contains(&live.dir);
     let homeless = assign_dirs(config, &dirs, &mut recovered, image, shard_of, may_create);
     let mut is_intact = !has_given_up;
-    let first = ListedDirectory { id: first_id, path: absolute(&config.data_dir).display().to_string() };
+    let first =
+        ListedDirectory { id: first_id, path: absolute(&config.data_dir).display().to_string() };
     save_list(&mut dirs, first, &metadata, further.missing, homeless.is_empty())?;
     for (dir, it) in dirs.open.iter().zip(&mut recovered) {
         is_intact &= forget_lost_logs(&dir.data, it).map_err(in_dir(dir))?;
@@ -221,7 +223,11 @@ fn prepare(
     Ok(all.into_iter().map(log_dir).unzip())
 }
 
-fn prepare_further(config: &Config, further: AdditionalLogDir, image: &MetadataImage) -> anyhow::Result<LockedDir> {
+fn prepare_further(
+    config: &Config,
+    further: AdditionalLogDir,
+    image: &MetadataImage,
+) -> anyhow::Result<LockedDir> {
     let AdditionalLogDir { data, id, root, lock, .. } = further;
     let volume = data.volume().map(Arc::new)?;
     let space = Arc::new(DiskSpace::new(data.clone()));
@@ -232,7 +238,8 @@ fn prepare_further(config: &Config, further: AdditionalLogDir, image: &MetadataI
         }
         Some(root) => run_steps(&data, &root.steps).map(|()| root)?,
         None => {
-            let identity = DataDirIdentity { cluster_id: image.cluster_id.to_string(), directory: id };
+            let identity =
+                DataDirIdentity { cluster_id: image.cluster_id.to_string(), directory: id };
             let format = several::further_format_step(config.node_id, identity);
             run_steps(&data, &[datadir::blank_step(), format])?;
             tracing::info!(dir = %data.root().display(), %id, "formatted a new log directory");

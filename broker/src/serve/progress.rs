@@ -175,7 +175,8 @@ mod tests {
     #[test]
     fn the_progress_within_one_large_log_is_reported() {
         let status = SharedStatus::default();
-        let progress = LogLoadingProgress::new(&status, Clocks { wall_ms: || 0, now: racing_clock });
+        let progress =
+            LogLoadingProgress::new(&status, Clocks { wall_ms: || 0, now: racing_clock });
         let data = DataDir::create("/dev").unwrap();
         let mut disk = OpeningDisk::new(data, &progress);
         let (mut reader, writer) = std::io::pipe().unwrap();

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use ringlog_api::share_state as state;
-use ringlog_api::share_state::StateApi;
+use ringlog_api::share_state::ShareStateApi;
 use ringlog_api::table::ListenerKind;
 use ringlog_api::table::ListenerKind::{Broker, Controller};
 use ringlog_coordinators::share::state::StateRequest;
@@ -550,7 +550,7 @@ fn share_groups() -> Vec<Case> {
 }
 
 /// A request to the share coordinator about the first partition of `T`.
-fn about_state<A: StateApi>(request: StateRequest) -> Case {
+fn about_state<A: ShareStateApi>(request: StateRequest) -> Case {
     let call = move |client: &mut Client, scene: &Scene, version| {
         let request = A::of("group-s", vec![(scene.topic.id, 0, request.clone())]);
         summary(&client.call::<_, A::Response>(A::API, version, &request))

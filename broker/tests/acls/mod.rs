@@ -69,7 +69,12 @@ fn close_to_others(admin: &mut Client) {
     create(admin, all.map(|it| acl(Ipv4Addr::LOCALHOST, ALLOW, AclOperation::All, it)).into());
 }
 
-fn acl(host: Ipv4Addr, permission_type: i8, operation: AclOperation, of: Resource<'_>) -> AclCreation {
+fn acl(
+    host: Ipv4Addr,
+    permission_type: i8,
+    operation: AclOperation,
+    of: Resource<'_>,
+) -> AclCreation {
     AclCreation {
         resource_type: of.kind as i8,
         resource_name: of.name.into(),

@@ -207,8 +207,12 @@ fn resolve(path: &Path, options: &Options) -> Config {
         set: [NO_RETENTION_CHECK].iter().chain(&options.set).map(|line| line.to_string()).collect(),
         ..Flags::default()
     };
-    let machine =
-        MachineResources { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
+    let machine = MachineResources {
+        cpus: vec![0, 1],
+        siblings: vec![],
+        cpu_quota: None,
+        memory_bytes: 4 << 30,
+    };
     Config::resolve(flags, Flags::default(), &machine).expect("a good configuration")
 }
 

@@ -120,8 +120,9 @@ pub fn check(target: &Target, topic: &Topic, cases: Vec<Case>) {
         let expected = kafka.filter(|_| target.is_kafka()).unwrap_or(expected);
         let found = told(&response, end);
         // Only Ringlog must send an error message. Kafka sends one for few of these errors.
-        let says_why =
-            version < 8 || response.error_code == ErrorCode::None || response.error_message.is_some();
+        let says_why = version < 8
+            || response.error_code == ErrorCode::None
+            || response.error_message.is_some();
         assert!(says_why || target.is_kafka(), "{what}: refused without a word");
         if found != expected {
             let why = response.error_message.unwrap_or_default();

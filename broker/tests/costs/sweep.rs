@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use ringlog_api::cost::BODY_BYTES_MAX;
-use ringlog_api::table::{ListenerKind, ApiSpec, TABLE};
+use ringlog_api::table::{ApiSpec, ListenerKind, TABLE};
 use ringlog_wire::Uuid;
 use ringlog_wire::codec::{REQUEST_ELEMENTS_MAX, STRING_BYTES_MAX};
 use ringlog_wire::edit::Field;

@@ -8,7 +8,7 @@ use ringlog_controller::decisions::users::first_user;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::access::jwt::{JwtRules, SigningKeys};
 use ringlog_metadata::access::login::{
-    ListenerCredentials, LoginEvent, ServerLogin, LoginContext, LoginOutcome, LoginSettings,
+    ListenerCredentials, LoginContext, LoginEvent, LoginOutcome, LoginSettings, ServerLogin,
 };
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metadata::security::SecurityImage;
@@ -65,7 +65,11 @@ impl Listener {
             frame_bytes_max: 1000,
             failure_delay_ms: 100,
             login_ms_max: 30_000,
-            credentials: ListenerCredentials { passwords, token_key: None, jwt: Some(rules(&provider)) },
+            credentials: ListenerCredentials {
+                passwords,
+                token_key: None,
+                jwt: Some(rules(&provider)),
+            },
         });
         let users = ["alice", "a,b=c"].map(|it| first_user(it, &"alice-secret".into(), counter));
         let security = SecurityImage::of_users(&users.concat());
@@ -73,7 +77,11 @@ impl Listener {
     }
 
     fn connect(&self) -> Connection<'_> {
-        Connection { listener: self, login: ServerLogin::new(Arc::clone(&self.settings)), now_ms: 0 }
+        Connection {
+            listener: self,
+            login: ServerLogin::new(Arc::clone(&self.settings)),
+            now_ms: 0,
+        }
     }
 
     fn with(&self, mechanism: &str) -> Connection<'_> {
@@ -120,7 +128,11 @@ impl Connection<'_> {
     }
 
     /// Runs SCRAM as `name`, and lets `nonce` change the nonce of the second message.
-    fn scram(&mut self, name: &str, nonce: impl Fn(&str) -> String) -> (String, Option<LoginEvent>) {
+    fn scram(
+        &mut self,
+        name: &str,
+        nonce: impl Fn(&str) -> String,
+    ) -> (String, Option<LoginEvent>) {
         let bare = format!("n={name},r=client");
         let challenge = self.say(format!("n,,{bare}")).0.auth_bytes;
         let proof = scram_proof(ScramHash::Sha256, "alice-secret", &bare, &challenge, nonce);
@@ -252,7 +264,8 @@ fn scram_treats_an_unknown_user_like_a_wrong_password() {
         let bare = format!("n={name},r=client");
         let (first, event) = connection.say(format!("n,,{bare}"));
         assert_eq!((first.error_code, event), (ErrorCode::None, None));
-        let proof = scram_proof(ScramHash::Sha256, "wrong", &bare, &first.auth_bytes, str::to_string);
+        let proof =
+            scram_proof(ScramHash::Sha256, "wrong", &bare, &first.auth_bytes, str::to_string);
         let (refusal, event) = connection.say(proof);
         assert!(has_failed(event));
         let challenge = String::from_utf8(first.auth_bytes).unwrap();
@@ -409,9 +422,10 @@ fn random_frames_admit_nobody_who_has_not_shown_a_secret() {
             for round in 0..8 {
                 let message = random.choice(&messages).unwrap();
                 let mut frame = match if round == 0 { random.u8(..2) } else { random.u8(..8) } {
-                    0 | 1 => {
-                        handshake(random.i16(0..2), random.choice(SaslMechanism::ALL).unwrap().name())
-                    }
+                    0 | 1 => handshake(
+                        random.i16(0..2),
+                        random.choice(SaslMechanism::ALL).unwrap().name(),
+                    ),
                     2 => metadata(),
                     3 => message.clone(),
                     4 => token(message),

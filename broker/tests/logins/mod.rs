@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, EncodingKey};
-use ringlog_config::{Config, ConfigError, Flags, MachineResources, ConfigInputs};
+use ringlog_config::{Config, ConfigError, ConfigInputs, Flags, MachineResources};
 use ringlog_testkit::http;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::sasl_authenticate::{
@@ -48,8 +48,12 @@ fn configure(file: &str, variables: &[(&str, &str)], flags: Flags) -> Result<Con
     let cpus = Some("none".into());
     let memory = Some("64M".into());
     sources.add_flags(Flags { cpus, memory, shards: Some(1), ..flags });
-    let machine =
-        MachineResources { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
+    let machine = MachineResources {
+        cpus: vec![0],
+        siblings: vec![],
+        cpu_quota: None,
+        memory_bytes: 4 << 30,
+    };
     Config::from_sources(sources, &machine)
 }
 
@@ -151,7 +155,10 @@ fn scram(
     password: &str,
     extension: &str,
 ) -> SaslAuthenticateResponse {
-    assert_eq!(shake_hands(client, 1, SaslMechanism::Scram(hash).name()).error_code, ErrorCode::None);
+    assert_eq!(
+        shake_hands(client, 1, SaslMechanism::Scram(hash).name()).error_code,
+        ErrorCode::None
+    );
     let bare = format!("n={name},r=client{extension}");
     let first = authenticate(client, format!("n,,{bare}").as_bytes());
     if first.error_code != ErrorCode::None {

@@ -346,7 +346,11 @@ fn check(code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
     Err(error)
 }
 
-fn add(client: &mut BrokerClient, filters: Vec<DeleteAclsFilter>, rows: &mut Rows) -> Result<(), Error> {
+fn add(
+    client: &mut BrokerClient,
+    filters: Vec<DeleteAclsFilter>,
+    rows: &mut Rows,
+) -> Result<(), Error> {
     let creation = |it: DeleteAclsFilter| {
         Ok(AclCreation {
             resource_type: it.resource_type_filter,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use ringlog_client::{
-    Admin, BootstrapServers, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result, StartPosition,
-    UncommittedReason, UndecodablePayload, counted,
+    Admin, BootstrapServers, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result,
+    StartPosition, UncommittedReason, UndecodablePayload, counted,
 };
 use ringlog_config::parse_bytes;
 use ringlog_schemas::{MessageDecoder, SchemaWorkers};
@@ -126,7 +126,8 @@ impl MessagePrinter<'_> {
         if self.args.json {
             return self.out.write_all(json_line(&MessageLine::of(message)).as_bytes());
         }
-        let has_field = self.args.print.iter().any(|field| matches!(field, OutputField::Transaction));
+        let has_field =
+            self.args.print.iter().any(|field| matches!(field, OutputField::Transaction));
         match message.transaction.filter(|_| !has_field) {
             Some(outcome) if self.is_terminal => write!(self.out, "[{}] ", outcome.name())?,
             outcome => self.unmarked += u64::from(outcome == Some(UncommittedReason::Aborted)),
@@ -142,9 +143,11 @@ impl MessagePrinter<'_> {
                 OutputField::Key => self.write_payload(&message.key)?,
                 OutputField::Value => self.write_payload(&message.value)?,
                 OutputField::Headers => self.write_headers(message)?,
-                OutputField::Transaction => {
-                    write!(self.out, "{}", message.transaction.map_or("-", UncommittedReason::name))?
-                }
+                OutputField::Transaction => write!(
+                    self.out,
+                    "{}",
+                    message.transaction.map_or("-", UncommittedReason::name)
+                )?,
             }
         }
         self.out.write_all(b"\n")
@@ -215,7 +218,8 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
     let registry = args.registry.client(&brokers.clone().with_timeout(DECODE_TIMEOUT))?;
     let mut printer = MessagePrinter {
         args,
-        decoder: (!args.raw).then(|| MessageDecoder::new(SchemaWorkers::default(), RegistrySchemas(registry))),
+        decoder: (!args.raw)
+            .then(|| MessageDecoder::new(SchemaWorkers::default(), RegistrySchemas(registry))),
         has_warned_of_schema: false,
         unmarked: 0,
         out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
@@ -241,7 +245,11 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
     }
 }
 
-fn read(args: &ConsumeArgs, brokers: &BootstrapServers, printer: &mut MessagePrinter<'_>) -> Result<()> {
+fn read(
+    args: &ConsumeArgs,
+    brokers: &BootstrapServers,
+    printer: &mut MessagePrinter<'_>,
+) -> Result<()> {
     let admin = &mut Admin::connect(brokers)?;
     let start = args.offset.map(StartPosition::Offset).or(args.since.map(StartPosition::Time));
     let mut options = ReadOptions {

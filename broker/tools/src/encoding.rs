@@ -4,7 +4,7 @@ use clap::Args;
 use ringlog_client::{BootstrapServers, Error, NewMessage, Result};
 use ringlog_schemas::{MessageEncoder, SchemaWorkers};
 
-use crate::registry::{RegistryReader, RegistryArgs, RegistrySchemas};
+use crate::registry::{RegistryArgs, RegistryReader, RegistrySchemas};
 
 /// The options that choose the schemas.
 #[derive(Args, Clone, Debug)]
@@ -45,7 +45,8 @@ impl MessageEncoders {
         let encoder = |subject: &Option<String>, version, message: &Option<String>| {
             let Some(subject) = subject else { return Ok(None) };
             let registered = schemas.0.version(subject, version)?;
-            let encoder = MessageEncoder::new(workers.clone(), &schemas, &registered, message.as_deref());
+            let encoder =
+                MessageEncoder::new(workers.clone(), &schemas, &registered, message.as_deref());
             encoder.map(Some).map_err(|why| failure(why).about(subject))
         };
         Ok(MessageEncoders {

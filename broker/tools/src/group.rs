@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use ringlog_client::{
-    Admin, Error, GroupDescription, GroupPartition, MemberDescription, ResetPartition, ResetPlan, ResetTarget, Result,
-    PartitionSelection, counted,
+    Admin, Error, GroupDescription, GroupPartition, MemberDescription, PartitionSelection,
+    ResetPartition, ResetPlan, ResetTarget, Result, counted,
 };
 use serde_json::json;
 

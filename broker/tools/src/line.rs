@@ -3,7 +3,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_client::{Error, Message, NewMessage, Payload, Result, UncommittedReason, UndecodablePayload};
+use ringlog_client::{
+    Error, Message, NewMessage, Payload, Result, UncommittedReason, UndecodablePayload,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 

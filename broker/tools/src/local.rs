@@ -148,7 +148,8 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<()> {
         // This fails only if the process has just ended.
         let _ = kill_process(Pid::from_child(&node.process), Signal::TERM);
     }
-    let is_clean = |node: &mut NodeProcess| node.process.wait().is_ok_and(|status| status.success());
+    let is_clean =
+        |node: &mut NodeProcess| node.process.wait().is_ok_and(|status| status.success());
     let failures = nodes.iter_mut().map(is_clean).filter(|is_clean| !is_clean).count();
     outcome?;
     println!("The cluster has stopped{}.", if failures == 0 { " cleanly" } else { "" });

@@ -10,7 +10,7 @@ use ringlog_wire::batch::Compression;
 use ringlog_wire::frame::FRAME_BYTES_MAX;
 
 use crate::connect::ConnectArgs;
-use crate::encoding::{MessageEncoders, EncodingArgs};
+use crate::encoding::{EncodingArgs, MessageEncoders};
 use crate::line::MessageLine;
 use crate::names::TopicName;
 use crate::output::{json_line, say, warn};

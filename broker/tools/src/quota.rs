@@ -3,7 +3,7 @@
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use ringlog_client::{BrokerClient, Error, check};
-use ringlog_metadata::quota::{CLIENT_ID, QuotaEntity, IP, QuotaType, USER};
+use ringlog_metadata::quota::{CLIENT_ID, IP, QuotaEntity, QuotaType, USER};
 use ringlog_wire::api::alter_client_quotas::{
     self, AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
 };
@@ -169,7 +169,10 @@ fn delete(
 ///
 /// # Errors
 /// The caller lacks DescribeConfigs on the cluster.
-pub fn describe(client: &mut BrokerClient, filter: &QuotaEntity) -> Result<Vec<(QuotaEntity, String, f64)>, Error> {
+pub fn describe(
+    client: &mut BrokerClient,
+    filter: &QuotaEntity,
+) -> Result<Vec<(QuotaEntity, String, f64)>, Error> {
     let components = filter.parts().map(|(kind, name)| ComponentData {
         entity_type: kind.into(),
         match_type: if name.is_some() { MATCH_EXACT } else { MATCH_DEFAULT },

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use ringlog_client::{Admin, Error, Result, ConfigScope, Setting, SettingSource};
+use ringlog_client::{Admin, ConfigScope, Error, Result, Setting, SettingSource};
 
 use crate::connect::ConnectArgs;
 use crate::output::{json_line, printable};
@@ -71,7 +71,11 @@ struct ScopeArgs {
 
 impl ScopeArgs {
     fn get(&self) -> ConfigScope {
-        let named = self.topic.clone().map(ConfigScope::Topic).or(self.group.clone().map(ConfigScope::Group));
+        let named = self
+            .topic
+            .clone()
+            .map(ConfigScope::Topic)
+            .or(self.group.clone().map(ConfigScope::Group));
         named.or(self.broker.map(ConfigScope::Broker)).unwrap_or(ConfigScope::Cluster)
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args, Subcommand};
 use ringlog_client::{
-    Admin, Error, ErrorKind, PartitionHealth, NewTopic, PartitionDescription, ConsumingGroup, Result, ConfigScope, StartPosition, TopicDescription,
-    TopicSummary, RecordsToDelete, counted,
+    Admin, ConfigScope, ConsumingGroup, Error, ErrorKind, NewTopic, PartitionDescription,
+    PartitionHealth, RecordsToDelete, Result, StartPosition, TopicDescription, TopicSummary,
+    counted,
 };
 use ringlog_wire::ErrorCode;
 use serde_json::{Value, json};
@@ -189,13 +190,16 @@ fn delete_records(admin: &mut Admin, args: &TrimArgs, is_json: bool, tell: Tell<
     if is_json && !args.yes {
         return Err(Error::invalid("with --json the command cannot ask, so it needs --yes"));
     }
-    let first_kept = args.before_offset.map(StartPosition::Offset).or(args.before.map(StartPosition::Time));
+    let first_kept =
+        args.before_offset.map(StartPosition::Offset).or(args.before.map(StartPosition::Time));
     let name = args.topic.get();
     let plan = admin.plan_trim(name, &args.partition, first_kept.unwrap_or(StartPosition::End))?;
     let offsets = plan.iter().map(|it| it.before - it.start).sum::<i64>();
     let offsets = counted(offsets, "offset", "offsets");
     if !plan.is_empty() && !is_json {
-        let row = |it: &RecordsToDelete| vec![it.partition.to_string(), span(Some(it.start), Some(it.before))];
+        let row = |it: &RecordsToDelete| {
+            vec![it.partition.to_string(), span(Some(it.start), Some(it.before))]
+        };
         let rows: Vec<_> = plan.iter().map(row).collect();
         say(table::render(&["PARTITION", "OFFSETS TO DELETE"], &rows).trim_end());
     }
@@ -269,7 +273,8 @@ fn describe(
     let mut unhealthy = BTreeMap::<PartitionHealth, usize>::new();
     topics.retain_mut(|topic| {
         let whole = topic.summary();
-        for partition in topic.partitions.iter().filter(|it| it.health != PartitionHealth::Healthy) {
+        for partition in topic.partitions.iter().filter(|it| it.health != PartitionHealth::Healthy)
+        {
             *unhealthy.entry(partition.health).or_default() += 1;
         }
         topic.partitions.retain(|it| !only_unhealthy || it.health != PartitionHealth::Healthy);

@@ -118,7 +118,10 @@ fn existing(
 }
 
 /// A request may change each user only once, so each mechanism needs a request of its own.
-fn alter(client: &mut BrokerClient, request: AlterUserScramCredentialsRequest) -> Result<(), Error> {
+fn alter(
+    client: &mut BrokerClient,
+    request: AlterUserScramCredentialsRequest,
+) -> Result<(), Error> {
     let response: AlterUserScramCredentialsResponse =
         client.call(&alter_user_scram_credentials::API, &request)?;
     response.results.iter().try_for_each(|it| check(it.error_code, &it.error_message))

@@ -30,7 +30,8 @@ pub struct LogDirectory {
 }
 
 fn directories(control: &mut ControlConnection) -> Result<Vec<LogDirectory>, Error> {
-    let response: DescribeLogDirsResponse = control.call(&API, &DescribeLogDirsRequest::default())?;
+    let response: DescribeLogDirsResponse =
+        control.call(&API, &DescribeLogDirsRequest::default())?;
     let directories = response.results.into_iter().map(|result| LogDirectory {
         broker: control.peer().into(),
         path: result.log_dir,

@@ -91,7 +91,9 @@ impl Caveats {
             }
         }
         // A generator that holds back the winner makes a difference smaller, but not wrong.
-        rows.sort_by(|one, other| median(one, BenchmarkRound::rate).total_cmp(&median(other, BenchmarkRound::rate)));
+        rows.sort_by(|one, other| {
+            median(one, BenchmarkRound::rate).total_cmp(&median(other, BenchmarkRound::rate))
+        });
         let [slower, _] = rows;
         if share(slower, |it| it.is_generator_saturated) > 0.5 {
             let why = format!("The generator may have been the limit of {}.", slower.label);

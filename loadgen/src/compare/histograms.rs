@@ -176,7 +176,10 @@ mod tests {
         let bars = bars(&latencies);
         assert_eq!(bars, Bars::from([(-12, 0.75), (12, 0.25)]));
 
-        let chart = HistogramChart { title: String::new(), series: vec![HistogramSeries { colour: GREY, bars }] };
+        let chart = HistogramChart {
+            title: String::new(),
+            series: vec![HistogramSeries { colour: GREY, bars }],
+        };
         let svg = chart.draw(-36..=36);
         for expected in [
             ">80 %<",

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::caveats::{Caveats, MetricKind, share};
-use super::results::{BenchmarkCase, ComparisonResults, BenchmarkRound, ResultRow};
+use super::results::{BenchmarkCase, BenchmarkRound, ComparisonResults, ResultRow};
 use crate::report::{RunReport, grouped};
 
 /// A column of the table.
@@ -21,20 +21,30 @@ impl MetricColumn {
     }
 }
 
-const fn latency(name: &'static str, kind: MetricKind, of: fn(&BenchmarkRound) -> Option<f64>) -> MetricColumn {
+const fn latency(
+    name: &'static str,
+    kind: MetricKind,
+    of: fn(&BenchmarkRound) -> Option<f64>,
+) -> MetricColumn {
     MetricColumn { name, unit: "ms", kind: Some(kind), of }
 }
 
-pub const RATE: MetricColumn =
-    MetricColumn { name: "rate", unit: "msg/s", kind: Some(MetricKind::Rate), of: |round| Some(round.rate()) };
+pub const RATE: MetricColumn = MetricColumn {
+    name: "rate",
+    unit: "msg/s",
+    kind: Some(MetricKind::Rate),
+    of: |round| Some(round.rate()),
+};
 pub const VOLUME: MetricColumn = MetricColumn {
     name: "volume",
     unit: "MB/s",
     kind: None,
     of: |round| Some(round.sum(|report| report.work.megabytes_per_second)),
 };
-pub const P99: MetricColumn = latency("p99", MetricKind::Tail, |round| round.percentile(round.tag(), 0.99));
-pub const P999: MetricColumn = latency("p99.9", MetricKind::Tail, |round| round.percentile(round.tag(), 0.999));
+pub const P99: MetricColumn =
+    latency("p99", MetricKind::Tail, |round| round.percentile(round.tag(), 0.99));
+pub const P999: MetricColumn =
+    latency("p99.9", MetricKind::Tail, |round| round.percentile(round.tag(), 0.999));
 /// It counts messages, because their bytes depend on compression and on the size of the batches.
 pub const BROKER_CPU: MetricColumn = MetricColumn {
     name: "broker CPU",
@@ -83,7 +93,9 @@ pub const METRICS: [MetricColumn; 15] = [
     P99,
     P999,
     latency("end-to-end p99", MetricKind::Consuming, |round| round.percentile("end-to-end", 0.99)),
-    latency("end-to-end p99.9", MetricKind::Consuming, |round| round.percentile("end-to-end", 0.999)),
+    latency("end-to-end p99.9", MetricKind::Consuming, |round| {
+        round.percentile("end-to-end", 0.999)
+    }),
     MetricColumn {
         name: "lag at the end",
         unit: "messages",
@@ -154,7 +166,9 @@ pub fn cell(case: &BenchmarkCase, row: &ResultRow, metric: &MetricColumn) -> Tab
     let is_rate_missed = rounds.flat_map(|it| &it.reports).any(|it| it.is_rate_missed);
     let verdict = match own.differs_from(&base) {
         // Only a broker that was behind at the end of the warm-up can exceed a fixed rate.
-        _ if kind == MetricKind::Rate && case.rate > 0 && !is_rate_missed => ComparisonVerdict::Unjudged,
+        _ if kind == MetricKind::Rate && case.rate > 0 && !is_rate_missed => {
+            ComparisonVerdict::Unjudged
+        }
         _ if lacks_rounds || caveats.withheld.contains(&kind) => ComparisonVerdict::Withheld,
         None => ComparisonVerdict::Unjudged,
         Some(false) if own.is_apart_from(&base) => ComparisonVerdict::Uncertain,
@@ -181,7 +195,9 @@ pub fn is_judged(case: &BenchmarkCase) -> bool {
     let metric = if case.rate == 0 { &RATE } else { &P99 };
     let has_verdict = |row| match cell(case, row, metric).verdict {
         ComparisonVerdict::Noise | ComparisonVerdict::Better | ComparisonVerdict::Worse => true,
-        ComparisonVerdict::Unjudged | ComparisonVerdict::Withheld | ComparisonVerdict::Uncertain => false,
+        ComparisonVerdict::Unjudged
+        | ComparisonVerdict::Withheld
+        | ComparisonVerdict::Uncertain => false,
     };
     case.rows.len() > 1 && case.rows[1..].iter().all(has_verdict)
 }

@@ -115,7 +115,11 @@ impl RunningNodes {
     }
 
     /// What the first node runs with. An option that it does not report counts as it was given.
-    fn read_settings(&self, plan: &NodesPlan, first: &mut ControlConnection) -> Result<ReportedSettings, Error> {
+    fn read_settings(
+        &self,
+        plan: &NodesPlan,
+        first: &mut ControlConnection,
+    ) -> Result<ReportedSettings, Error> {
         // The topic's `ringlog.durability` tells what has become of --durability.
         let options =
             plan.given.iter().filter(|(key, _)| !key.contains('.') && key != "durability");

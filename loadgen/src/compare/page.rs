@@ -9,14 +9,17 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::caveats::{Caveats, share};
-use super::metrics::{
-    BROKER_CPU, TableCell, METRICS, MetricColumn, P99, P999, RATE, VOLUME, ComparisonVerdict, WRITE_AMPLIFICATION, cell,
-    metrics,
-};
 use super::highest_rates;
 use super::histograms::{self, COLOURS, STEPS_PER_DECADE, escape};
+use super::metrics::{
+    BROKER_CPU, ComparisonVerdict, METRICS, MetricColumn, P99, P999, RATE, TableCell, VOLUME,
+    WRITE_AMPLIFICATION, cell, metrics,
+};
 use super::plan::broker_name;
-use super::results::{self, BenchmarkCase, ComparisonResults, BenchmarkRound, ResultRow, SearchRow, milliseconds, title};
+use super::results::{
+    self, BenchmarkCase, BenchmarkRound, ComparisonResults, ResultRow, SearchRow, milliseconds,
+    title,
+};
 use super::spread::ROUNDS_MIN;
 use crate::error::Error;
 use crate::measure::settings::OR;
@@ -102,7 +105,8 @@ fn conclusion(case: &BenchmarkCase, row: &ResultRow) -> Option<Vec<String>> {
         let names: Vec<_> = cells.map(|(name, cell)| format!("{name} ({})", cell.ratio)).collect();
         (!names.is_empty()).then(|| format!("{word} in {}", names.join(", ")))
     };
-    let lists = [(ComparisonVerdict::Better, "better"), (ComparisonVerdict::Worse, "worse")].map(list);
+    let lists =
+        [(ComparisonVerdict::Better, "better"), (ComparisonVerdict::Worse, "worse")].map(list);
     let withheld = list((ComparisonVerdict::Withheld, "There is no verdict on the difference"));
     let found = match lists.into_iter().flatten().collect::<Vec<_>>().join(", and ") {
         _ if row.rounds.len().min(first.rounds.len()) < ROUNDS_MIN => {
@@ -238,8 +242,16 @@ pub fn overview(results: &ComparisonResults) -> Option<String> {
         for metric in &metrics {
             line.push([first, second].map(|row| cell(case, row, metric).median).join(" → "));
         }
-        line.push(figures_with(case, second, &[ComparisonVerdict::Noise, ComparisonVerdict::Worse]));
-        let open = [ComparisonVerdict::Withheld, ComparisonVerdict::Uncertain, ComparisonVerdict::Unjudged];
+        line.push(figures_with(
+            case,
+            second,
+            &[ComparisonVerdict::Noise, ComparisonVerdict::Worse],
+        ));
+        let open = [
+            ComparisonVerdict::Withheld,
+            ComparisonVerdict::Uncertain,
+            ComparisonVerdict::Unjudged,
+        ];
         line.push(figures_with(case, second, &open));
         table.add_row(line);
     }
@@ -262,7 +274,9 @@ pub fn text(results: &ComparisonResults) -> String {
             });
             table.add_row([metric.heading()].into_iter().chain(cells));
         }
-        for ComparedSetting { name, values, .. } in settings(case).into_iter().filter(|it| it.prominent) {
+        for ComparedSetting { name, values, .. } in
+            settings(case).into_iter().filter(|it| it.prominent)
+        {
             table.add_row([name].into_iter().chain(values));
         }
         text += &format!("\n{table}\n");

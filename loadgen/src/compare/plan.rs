@@ -7,7 +7,7 @@ use std::process::Command;
 
 use ringlog_shard::placement::Cpus;
 
-use super::nodes::{RunningNodes, NodesPlan, flag};
+use super::nodes::{NodesPlan, RunningNodes, flag};
 use super::{CompareArguments, trial};
 use crate::error::Error;
 use crate::machine::{is_local, load_cores};
@@ -268,7 +268,14 @@ fn configuration(
         if dirs.iter().any(is_tmpfs) {
             warnings.push("--data-dir is in memory, where a flush costs nothing.".into());
         }
-        TargetBroker::Started(NodesPlan { program, version, given, cpus, dirs, is_memory_limited: false })
+        TargetBroker::Started(NodesPlan {
+            program,
+            version,
+            given,
+            cpus,
+            dirs,
+            is_memory_limited: false,
+        })
     };
     let shards = match &broker {
         TargetBroker::Running(address) => {

@@ -70,8 +70,10 @@ impl BenchmarkRound {
         // This is Little's law.
         let mean_seconds = round.latencies.get(round.tag()).map_or(0.0, Histogram::mean) / 1e9;
         round.in_flight = round.rate() * mean_seconds;
-        let point =
-            |it: &Histogram<u64>| TimelinePoint { messages: it.len(), p99_ms: milliseconds(it, 0.99) };
+        let point = |it: &Histogram<u64>| TimelinePoint {
+            messages: it.len(),
+            p99_ms: milliseconds(it, 0.99),
+        };
         BenchmarkRound { timeline: seconds.values().map(point).collect(), ..round }
     }
 
@@ -146,7 +148,8 @@ impl ResultRow {
         {
             self.warnings.insert("The load machines did not start together.".into());
         }
-        let differs = |it: &BenchmarkRound| it.setup() != round.setup() || it.settings != round.settings;
+        let differs =
+            |it: &BenchmarkRound| it.setup() != round.setup() || it.settings != round.settings;
         if round.failure.is_none() && self.rounds.iter().any(differs) {
             self.warnings
                 .insert("The rounds of one configuration differ in their settings.".into());
@@ -251,7 +254,11 @@ impl ComparisonResults {
             round.reports = logged.reports;
             round.latencies = logged.latencies;
         }
-        results.cases.iter_mut().flat_map(|case| &mut case.rows).for_each(ResultRow::merge_settings);
+        results
+            .cases
+            .iter_mut()
+            .flat_map(|case| &mut case.rows)
+            .for_each(ResultRow::merge_settings);
         Ok(results)
     }
 

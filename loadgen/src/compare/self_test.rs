@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::results::{BenchmarkCase, ComparisonResults, BenchmarkRound, ResultRow};
+use super::results::{BenchmarkCase, BenchmarkRound, ComparisonResults, ResultRow};
 use super::{Comparison, create_folder, hardware, plan};
 use crate::error::Error;
 use crate::interrupt;
@@ -136,7 +136,8 @@ fn limit(shares: [Option<f64>; 3]) -> String {
 fn curve(case: &BenchmarkCase, shards: &[usize], disks: f64) -> String {
     let title = format!("{}: shards", case.workload);
     let mut table = table([&title, "msg/s", "", "cores", "disks", "load", "limited by"]);
-    let best = case.rows.iter().flat_map(|row| &row.rounds).map(BenchmarkRound::rate).fold(1.0, f64::max);
+    let best =
+        case.rows.iter().flat_map(|row| &row.rounds).map(BenchmarkRound::rate).fold(1.0, f64::max);
     for (ResultRow { rounds, failure, .. }, count) in case.rows.iter().zip(shards) {
         let Some(round) = rounds.first().filter(|_| failure.is_none()) else {
             table.add_row([count.to_string(), "failed".into()]);

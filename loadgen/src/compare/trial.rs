@@ -36,7 +36,10 @@ pub fn check(arguments: &CompareArguments, all: &[Configuration]) -> Result<(), 
 }
 
 /// The options for each rate. One rate stands for all those of `--percent`.
-fn runs_of(arguments: &CompareArguments, configuration: &Configuration) -> Result<Vec<RunOptions>, Error> {
+fn runs_of(
+    arguments: &CompareArguments,
+    configuration: &Configuration,
+) -> Result<Vec<RunOptions>, Error> {
     let mut rates = plan::rates(arguments);
     rates.extend(arguments.percentages().first().map(|_| Some("1")));
     rates.into_iter().map(|rate| configuration.options(rate)).collect()

@@ -26,7 +26,11 @@ pub struct OffsetCommitter {
 
 impl OffsetCommitter {
     /// Connects to the coordinator of `group`, unless the run makes no commits.
-    pub fn open(cx: &WorkerContext<'_>, token: Token, group: &str) -> Result<Option<OffsetCommitter>, Error> {
+    pub fn open(
+        cx: &WorkerContext<'_>,
+        token: Token,
+        group: &str,
+    ) -> Result<Option<OffsetCommitter>, Error> {
         let interval = Nanos::from(cx.options.consuming.commit_ms) * MILLISECOND;
         if interval == 0 {
             return Ok(None);
@@ -34,7 +38,12 @@ impl OffsetCommitter {
         let target = DialTarget::Coordinator { key_type: KEY_GROUP, key: group.into() };
         let mut link = BrokerLink::new(token, target, &[API]);
         link.connect_now(cx)?;
-        Ok(Some(OffsetCommitter { link, group: group.into(), interval, due_at: fastrand::u64(..interval) }))
+        Ok(Some(OffsetCommitter {
+            link,
+            group: group.into(),
+            interval,
+            due_at: fastrand::u64(..interval),
+        }))
     }
 
     /// Commits the positions of `readers` if it is time. The next commit replaces a failed one.
@@ -63,7 +72,11 @@ impl OffsetCommitter {
     }
 
     /// Handles an event of the link.
-    pub fn receive(&mut self, cx: &mut WorkerContext<'_>, ready: SocketReadiness) -> Result<(), Error> {
+    pub fn receive(
+        &mut self,
+        cx: &mut WorkerContext<'_>,
+        ready: SocketReadiness,
+    ) -> Result<(), Error> {
         let mut error = None;
         self.link.receive(cx, ready, |cx, sent, body| {
             error = OffsetCommitResponse::read(sent.version, body)?.errors().pop();

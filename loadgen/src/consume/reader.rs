@@ -6,7 +6,7 @@
 use ringlog_wire::api::fetch::AbortedTransaction;
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Compression};
 
-use crate::measure::meter::{TrafficMeter, NEVER, Nanos};
+use crate::measure::meter::{NEVER, Nanos, TrafficMeter};
 use crate::verify::ack_log::AckCheck;
 use crate::verify::checker::{SequenceChecker, VerificationResult};
 use crate::verify::stamp;
@@ -179,14 +179,18 @@ mod tests {
         options.producing.compression = compression;
         let stamp = MessageStamp { producer: 5, sequence: first, timestamp_ns: 1, partition: 0 };
         let mut batches = BatchGenerator::new(&options, 1).unwrap();
-        let batch = batches.make(&BatchSpec { messages: 4, sequence: None, stamp, partitions: 0..1 });
+        let batch =
+            batches.make(&BatchSpec { messages: 4, sequence: None, stamp, partitions: 0..1 });
         let mut bytes = [&batch.header().encode(), batch.body()].concat();
         let head: &mut [u8; 16] = bytes.first_chunk_mut().unwrap();
         batch::encode_offset_and_epoch(head, base_offset, 0);
         bytes
     }
 
-    fn read(start: i64, responses: &[&[u8]]) -> (PartitionReader, TrafficMeter, VerificationResult) {
+    fn read(
+        start: i64,
+        responses: &[&[u8]],
+    ) -> (PartitionReader, TrafficMeter, VerificationResult) {
         let mut reader = PartitionReader::new(0, start, None);
         let mut meter = TrafficMeter::default();
         let mut checks = MessageChecks::new(start == 0, None);

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
-use super::meter::{DueTimes, TrafficMeter, Nanos};
+use super::meter::{DueTimes, Nanos, TrafficMeter};
 
 /// The most batches of all partitions that wait for a group. They take less than 400 MB.
 const BATCHES_MAX: usize = 1 << 21;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::hdr_log::HdrLog;
 use super::live::LiveDisplay;
-use super::meter::{TrafficMeter, IntervalStats, nanos};
+use super::meter::{IntervalStats, TrafficMeter, nanos};
 use crate::options::RunOptions;
 
 /// A run of a search has this many windows of `--duration`. One window of 40 s would end just after
@@ -135,7 +135,8 @@ mod tests {
         let mut options = crate::workload::resolve(&["--json", "--p99-goal=100"], &[]).unwrap();
         (options.producing.rate, options.duration) = (100, Some(30.0));
         let has_missed = |stalls: [i64; 2]| {
-            let mut collector = IntervalCollector { reached: vec![-9], ..IntervalCollector::new(&options, None) };
+            let mut collector =
+                IntervalCollector { reached: vec![-9], ..IntervalCollector::new(&options, None) };
             for number in 0..30 {
                 let mut second = IntervalStats::default();
                 second.produce.arrived(MILLISECOND, &DueTimes::at(0, 94), 9);
@@ -151,13 +152,19 @@ mod tests {
     #[test]
     fn a_second_has_the_samples_of_all_workers_and_waits_only_for_those_that_run() {
         let options = crate::workload::resolve(&["--json"], &[]).unwrap();
-        let mut collector = IntervalCollector { reached: vec![-9; 2], ..IntervalCollector::new(&options, None) };
+        let mut collector =
+            IntervalCollector { reached: vec![-9; 2], ..IntervalCollector::new(&options, None) };
         // Worker 0 has 99 fast answers in each second, and worker 1 has a single slow one.
         let passed_on = [(0, -1), (0, 0), (0, 1), (1, -1), (1, 0)].map(|(worker, number)| {
             let mut second = IntervalStats::default();
             let (millis, count) = [(1, 99), (500, 1)][worker];
             second.produce.arrived(millis * MILLISECOND, &DueTimes::at(0, count), 9);
-            collector.take(ClosedInterval { worker, number, second, is_last: (worker, number) == (1, 0) });
+            collector.take(ClosedInterval {
+                worker,
+                number,
+                second,
+                is_last: (worker, number) == (1, 0),
+            });
             (collector.warm_up.produce.messages, collector.measured.produce.messages)
         });
         assert_eq!(passed_on, [(0, 0), (0, 0), (0, 0), (100, 0), (100, 199)]);

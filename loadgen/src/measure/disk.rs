@@ -52,7 +52,10 @@ pub struct DiskCost {
 impl BlockDevice {
     /// The disk that holds `directory`, if that exists.
     pub fn of(directory: &Path) -> Option<BlockDevice> {
-        Some(BlockDevice { device: fs::metadata(directory).ok()?.dev(), directory: directory.into() })
+        Some(BlockDevice {
+            device: fs::metadata(directory).ok()?.dev(),
+            directory: directory.into(),
+        })
     }
 
     fn in_sysfs(&self) -> PathBuf {

@@ -97,7 +97,8 @@ pub fn read(path: &Path) -> Result<LoggedHistograms, Error> {
     let report = text.lines().last().and_then(|line| line.strip_prefix(REPORT_PREFIX));
     let report = report.and_then(|json| serde_json::from_str(json).ok());
     let incomplete = || failed(io::Error::other("it is not a complete log of --hdr-log"));
-    let mut logged = LoggedHistograms { report: report.ok_or_else(incomplete)?, intervals: Vec::new() };
+    let mut logged =
+        LoggedHistograms { report: report.ok_or_else(incomplete)?, intervals: Vec::new() };
     for (entry, number) in IntervalLogIterator::new(text.as_bytes()).zip(1..) {
         let damaged = || failed(io::Error::other(format!("entry {number} is damaged")));
         let LogEntry::Interval(line) = entry.map_err(|_| damaged())? else { continue };

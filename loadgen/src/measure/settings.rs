@@ -10,7 +10,7 @@ use std::net::ToSocketAddrs;
 use ringlog_wire::api::describe_configs::DescribeConfigsResourceResult;
 
 use crate::cluster::Cluster;
-use crate::options::{Acks, ConsumerOptions, RunOptions, ProducerOptions};
+use crate::options::{Acks, ConsumerOptions, ProducerOptions, RunOptions};
 use crate::produce::payload::PayloadKind;
 
 /// What separates the values of a setting that was not the same everywhere.
@@ -49,7 +49,9 @@ impl ReportedSettings {
     }
 
     /// The settings of several runs. Each has all values that any of the runs had.
-    pub(crate) fn merge<'a>(runs: impl Iterator<Item = &'a ReportedSettings> + Clone) -> ReportedSettings {
+    pub(crate) fn merge<'a>(
+        runs: impl Iterator<Item = &'a ReportedSettings> + Clone,
+    ) -> ReportedSettings {
         let names = runs.clone().flat_map(|run| run.0.keys());
         let merged = BTreeSet::from_iter(names).into_iter().map(|name| {
             let values = runs.clone().flat_map(|run| run.get(name).unwrap_or("–").split(OR));
@@ -86,7 +88,9 @@ impl ReportedSettings {
 
     fn add_producing(&mut self, producing: &ProducerOptions) {
         match producing.payload() {
-            PayloadKind::Sample(path) => self.set("message-bytes", format!("as in {}", path.display())),
+            PayloadKind::Sample(path) => {
+                self.set("message-bytes", format!("as in {}", path.display()))
+            }
             generated @ (PayloadKind::Json | PayloadKind::Random(_)) => {
                 self.set("message-bytes", producing.message_bytes);
                 self.set("payload", lowercase(generated));

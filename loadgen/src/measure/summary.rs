@@ -6,7 +6,7 @@ use super::settings::ReportedSettings;
 use super::usage::ResourceUsage;
 use crate::machine::{self, HostInfo};
 use crate::options::{Acks, RunOptions};
-use crate::report::{RunCounts, LatencyPercentiles, RunReport, TrafficSummary};
+use crate::report::{LatencyPercentiles, RunCounts, RunReport, TrafficSummary};
 use crate::worker::SharedRunState;
 
 /// A rate counts as missed if more than this fraction of the messages was overdue at the end.
@@ -68,7 +68,10 @@ impl RunReport {
             work: TrafficSummary::of(meter, seconds.max(0.0)),
             messages_total,
             has_producers: options.has_producers(),
-            fetch: shared.arrivals.as_ref().map(|_| TrafficSummary::of(&measured.fetch, counts.seconds)),
+            fetch: shared
+                .arrivals
+                .as_ref()
+                .map(|_| TrafficSummary::of(&measured.fetch, counts.seconds)),
             end_to_end_latency: LatencyPercentiles::of(&measured.end_to_end.latencies),
             consumer_lag: shared
                 .arrivals
@@ -225,7 +228,11 @@ mod tests {
     #[test]
     fn consumers_that_catch_up_only_after_the_producers_have_ended_were_behind() {
         let is_behind = |lag, seconds| {
-            let work = TrafficSummary { duration: 40.0, messages_per_second: 1000.0, ..TrafficSummary::default() };
+            let work = TrafficSummary {
+                duration: 40.0,
+                messages_per_second: 1000.0,
+                ..TrafficSummary::default()
+            };
             let counts = RunCounts { seconds, ..RunCounts::default() };
             RunReport { work, counts, consumer_lag: Some(lag), ..RunReport::default() }
                 .has_slow_consumers(0.5)

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mio::{Registry, Token};
-use ringlog_client::{CallError, FailureCause, ProducerIdentity, SecurityConfig, open_stream, requests};
+use ringlog_client::{
+    CallError, FailureCause, ProducerIdentity, SecurityConfig, open_stream, requests,
+};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResponse};
 use ringlog_wire::api::init_producer_id::InitProducerIdResponse;
@@ -141,8 +143,10 @@ impl ControlConnection {
         request.include_synonyms = true;
         let mut response: DescribeConfigsResponse =
             self.call(&api::describe_configs::API, &request)?;
-        let result =
-            response.results.pop().ok_or_else(|| Error::protocol("DescribeConfigs has no result"))?;
+        let result = response
+            .results
+            .pop()
+            .ok_or_else(|| Error::protocol("DescribeConfigs has no result"))?;
         check(result.error_code, || format!("DescribeConfigs of {name} at {}", self.peer))?;
         Ok(result.configs)
     }

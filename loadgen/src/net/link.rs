@@ -78,7 +78,11 @@ impl BrokerLink {
     }
 
     /// Takes over an open connection to the target.
-    pub fn attach(&mut self, cx: &WorkerContext<'_>, control: ControlConnection) -> Result<(), Error> {
+    pub fn attach(
+        &mut self,
+        cx: &WorkerContext<'_>,
+        control: ControlConnection,
+    ) -> Result<(), Error> {
         let versions = self.apis.iter().map(|api| control.negotiate(api));
         self.versions = versions.collect::<Result<_, _>>()?;
         self.state = LinkState::Open(Box::new(control.attach(&cx.registry, self.token)?));

@@ -179,7 +179,8 @@ impl RecordAccumulator {
         let first = own.messages;
         own.messages += due.count();
         self.unacknowledged += due.count();
-        let batch = ProducerBatch { partition, first, due, begun_at, sequence: None, bytes: 0, is_closed };
+        let batch =
+            ProducerBatch { partition, first, due, begun_at, sequence: None, bytes: 0, is_closed };
         own.waiting.push_back(batch);
         self.list(begun_at, partition);
     }
@@ -312,7 +313,8 @@ mod tests {
     #[test]
     fn only_its_first_batch_may_make_a_request_too_large() {
         for (request_messages, batches) in [(1, 1), (3, 1), (4, 2)] {
-            let mut waiting = RecordAccumulator::new(BatchingLimits { request_messages, ..LIMITS }, &[7; 3]);
+            let mut waiting =
+                RecordAccumulator::new(BatchingLimits { request_messages, ..LIMITS }, &[7; 3]);
             for partition in [0, 0, 1, 1, 2, 2] {
                 waiting.append(0, partition, 0);
             }

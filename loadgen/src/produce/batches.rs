@@ -17,7 +17,7 @@ use ringlog_wire::batch::{
 use super::keys::KeySampler;
 use crate::error::Error;
 use crate::options::RunOptions;
-use crate::verify::stamp::{self, STAMP_BYTES, MessageStamp};
+use crate::verify::stamp::{self, MessageStamp, STAMP_BYTES};
 
 /// The templates of a set have about this many bytes, so that they stay in the CPU's cache.
 const TEMPLATE_BYTES: usize = 256 << 10;
@@ -71,7 +71,11 @@ impl BatchTemplate {
         };
         let records = batch.records().map(|record| record.expect("the batch was just built"));
         let places = records.map(|it| FieldRanges { key: place(it.key), value: place(it.value) });
-        BatchTemplate { header: *batch.header(), places: places.collect(), records: batch.body().into() }
+        BatchTemplate {
+            header: *batch.header(),
+            places: places.collect(),
+            records: batch.body().into(),
+        }
     }
 
     /// A batch of the first `count` records, without a valid checksum.
@@ -227,7 +231,11 @@ impl BatchGenerator {
     }
 
     /// Writes new keys and stamps into the template at this position of the order's set.
-    fn overwrite(&mut self, template: usize, BatchSpec { messages, stamp, partitions, .. }: &BatchSpec) {
+    fn overwrite(
+        &mut self,
+        template: usize,
+        BatchSpec { messages, stamp, partitions, .. }: &BatchSpec,
+    ) {
         let BatchTemplate { records, places, .. } = &mut self.sets[set_for(*messages)][template];
         if let Some(keys) = &mut self.keys {
             let position = u64::from(stamp.partition) - partitions.start as u64;
@@ -240,7 +248,8 @@ impl BatchGenerator {
             }
         }
         if self.has_stamps {
-            for (FieldRanges { value, .. }, sequence) in places[..*messages].iter().zip(stamp.sequence..)
+            for (FieldRanges { value, .. }, sequence) in
+                places[..*messages].iter().zip(stamp.sequence..)
             {
                 stamp::write(&mut records[value.clone()], &MessageStamp { sequence, ..*stamp });
             }

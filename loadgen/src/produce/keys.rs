@@ -161,7 +161,10 @@ mod tests {
         ] {
             assert_eq!(text.parse::<KeyDistribution>().unwrap(), keys);
         }
-        assert_eq!("zipf:50".parse::<KeyDistribution>().unwrap(), KeyDistribution::Zipf(50, EXPONENT_DEFAULT));
+        assert_eq!(
+            "zipf:50".parse::<KeyDistribution>().unwrap(),
+            KeyDistribution::Zipf(50, EXPONENT_DEFAULT)
+        );
         for text in ["", "uniform", "uniform:0", "zipf:5:0", "zipf:5:x", "zipf:5:NaN", "even:4"] {
             assert!(text.parse::<KeyDistribution>().is_err(), "{text}");
         }

@@ -48,7 +48,9 @@ impl PayloadKind {
     pub fn values(&self, bytes: usize) -> Result<Box<dyn Iterator<Item = Vec<u8>>>, Error> {
         let mut random = Rng::with_seed(1);
         Ok(match *self {
-            PayloadKind::Json => Box::new((0..).map(move |number| event(&mut random, number, bytes))),
+            PayloadKind::Json => {
+                Box::new((0..).map(move |number| event(&mut random, number, bytes)))
+            }
             PayloadKind::Random(fraction) => Box::new(std::iter::repeat_with(move || {
                 let mut value = vec![0; bytes];
                 random.fill(&mut value[..(bytes as f64 * fraction) as usize]);

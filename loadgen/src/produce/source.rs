@@ -12,7 +12,7 @@ use super::accumulator::RecordAccumulator;
 use super::batches::BatchGenerator;
 use super::keys::KeySampler;
 use super::schedule::ArrivalSchedule;
-use crate::measure::meter::{DueTimes, TrafficMeter, NEVER, Nanos, SECOND};
+use crate::measure::meter::{DueTimes, NEVER, Nanos, SECOND, TrafficMeter};
 use crate::options::RunOptions;
 
 /// Kafka's default `buffer.memory`. Later messages stay due, as if `send()` were blocked.
@@ -96,8 +96,12 @@ impl MessageSource {
         let gap = event_messages as f64 * SECOND as f64 / producing.rate as f64;
         let schedule = match (producing.rate, producing.batch_messages) {
             (0, _) => None,
-            (_, Some(_)) => Some(ArrivalSchedule::even(gap * number as f64, gap * producers as f64)),
-            (_, None) => Some(ArrivalSchedule::random(remaining, gap * events as f64, random.fork())),
+            (_, Some(_)) => {
+                Some(ArrivalSchedule::even(gap * number as f64, gap * producers as f64))
+            }
+            (_, None) => {
+                Some(ArrivalSchedule::random(remaining, gap * events as f64, random.fork()))
+            }
         };
         let window = match (producing.rate, producing.batch_messages) {
             (0, Some(_)) => in_flight,
@@ -143,7 +147,12 @@ impl MessageSource {
 
     /// Hands the messages that are due to the accumulator, and returns when to call again. `delay`
     /// gets the time by which this call was late.
-    pub fn admit(&mut self, now: Nanos, to: &mut RecordAccumulator, delay: &mut TrafficMeter) -> Nanos {
+    pub fn admit(
+        &mut self,
+        now: Nanos,
+        to: &mut RecordAccumulator,
+        delay: &mut TrafficMeter,
+    ) -> Nanos {
         if std::mem::take(&mut self.is_blocked) {
             self.blocked_at = now;
         }
@@ -211,7 +220,9 @@ mod tests {
         };
         let count = options.producing.producers as u64;
         let source = |number| MessageSource::new(&options, &batches, number, count, PARTITIONS, 1);
-        (0..count).map(|it| (source(it), RecordAccumulator::new(limits, &[1; PARTITIONS]))).collect()
+        (0..count)
+            .map(|it| (source(it), RecordAccumulator::new(limits, &[1; PARTITIONS])))
+            .collect()
     }
 
     #[test]

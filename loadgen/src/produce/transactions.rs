@@ -141,7 +141,8 @@ impl TransactionManager {
         self.link.receive(cx, ready, |_, sent, body| {
             if sent.api.key == end::API.key {
                 let response = end::EndTxnResponse::read(sent.version, body)?;
-                let identity = ProducerIdentity { id: response.producer_id, epoch: response.producer_epoch };
+                let identity =
+                    ProducerIdentity { id: response.producer_id, epoch: response.producer_epoch };
                 code = Some(response.error_code);
                 next = (identity.id >= 0).then_some(identity);
             } else {
@@ -171,7 +172,13 @@ impl TransactionManager {
     }
 }
 
-fn send(cx: &WorkerContext<'_>, link: &mut BrokerLink, id: String, identity: ProducerIdentity, request: &TxnRequest) {
+fn send(
+    cx: &WorkerContext<'_>,
+    link: &mut BrokerLink,
+    id: String,
+    identity: ProducerIdentity,
+    request: &TxnRequest,
+) {
     let ProducerIdentity { id: producer_id, epoch: producer_epoch } = identity;
     let TxnRequest::Add(partitions) = request else {
         let request = end::EndTxnRequest {

@@ -144,7 +144,8 @@ impl AckCheck {
 
     /// Adds the counts of acknowledged messages that were found and missing to `verdict`.
     pub fn finish(self, checker: &SequenceChecker, verdict: &mut VerificationResult) {
-        for RangeProgress { range, seen } in self.partitions.iter().flat_map(|expected| &expected.ranges)
+        for RangeProgress { range, seen } in
+            self.partitions.iter().flat_map(|expected| &expected.ranges)
         {
             let missing = range.last - range.first + 1 - seen;
             add(verdict, range, *seen, missing, "not read at that offset");
@@ -160,7 +161,13 @@ impl AckCheck {
     }
 }
 
-fn add(verdict: &mut VerificationResult, range: &AcknowledgedBatch, seen: u64, missing: u64, what: &str) {
+fn add(
+    verdict: &mut VerificationResult,
+    range: &AcknowledgedBatch,
+    seen: u64,
+    missing: u64,
+    what: &str,
+) {
     verdict.acknowledged += seen;
     verdict.acknowledged_missing += missing;
     if missing > 0 {
@@ -237,7 +244,10 @@ mod tests {
         text += "a1 0 10 1";
         std::fs::write(&path, &text).unwrap();
         let check = AckCheck::read(&path).unwrap();
-        assert_eq!(check.partitions[0].ranges, [RangeProgress { range: line(0, 0, 9, 0), seen: 0 }]);
+        assert_eq!(
+            check.partitions[0].ranges,
+            [RangeProgress { range: line(0, 0, 9, 0), seen: 0 }]
+        );
         assert_eq!(check.unplaced, [line(2, 0, 9, -1)]);
         text += "\n";
         std::fs::write(&path, &text).unwrap();

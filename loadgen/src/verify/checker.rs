@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use crate::verify::stamp::{PayloadError, MessageStamp};
+use crate::verify::stamp::{MessageStamp, PayloadError};
 
 /// The maximum number of problems that a verdict describes individually.
 pub const OFFENDERS_MAX: usize = 20;
@@ -128,7 +128,12 @@ impl SequenceChecker {
     }
 
     /// One message, read from `partition` at `offset`.
-    pub fn message(&mut self, partition: i32, offset: i64, read: Result<MessageStamp, PayloadError>) {
+    pub fn message(
+        &mut self,
+        partition: i32,
+        offset: i64,
+        read: Result<MessageStamp, PayloadError>,
+    ) {
         let stamp = match read {
             Ok(stamp) => stamp,
             Err(error) => {

@@ -25,7 +25,12 @@ pub(super) struct PoolAllocation {
 }
 
 impl PoolAllocation {
-    pub(super) fn new(shared: Arc<SharedPoolState>, offset: usize, bytes: usize, serial: u64) -> PoolAllocation {
+    pub(super) fn new(
+        shared: Arc<SharedPoolState>,
+        offset: usize,
+        bytes: usize,
+        serial: u64,
+    ) -> PoolAllocation {
         assert!(offset.is_multiple_of(bytes) && offset + bytes <= shared.region.bytes());
         PoolAllocation { shared, offset, bytes, serial }
     }
@@ -105,7 +110,9 @@ impl AppendChunk {
     pub fn prefetch(&self, bytes: usize) {
         match bytes {
             0 => super::prefetch(&*self.piece),
-            _ => super::prefetch_bytes(self.piece.at(self.len).as_ptr(), bytes.min(self.available())),
+            _ => {
+                super::prefetch_bytes(self.piece.at(self.len).as_ptr(), bytes.min(self.available()))
+            }
         }
     }
 

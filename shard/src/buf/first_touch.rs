@@ -30,7 +30,10 @@ pub(super) struct Prefaulter {
 
 impl Prefaulter {
     /// Starts the thread on the caller's core, so that the memory is local to that core.
-    pub(super) fn start(shared: Arc<SharedPoolState>, lower_priority: fn()) -> io::Result<Prefaulter> {
+    pub(super) fn start(
+        shared: Arc<SharedPoolState>,
+        lower_priority: fn(),
+    ) -> io::Result<Prefaulter> {
         let (wake, queue) = sync_channel(1);
         let target = Arc::new(AtomicUsize::new(0));
         let wanted = Arc::clone(&target);
@@ -40,7 +43,8 @@ impl Prefaulter {
             lower_priority();
             let mut pace = CpuShareMeter::start();
             // The time without work does not count as time without a core.
-            let wait = |pace: &mut CpuShareMeter| queue.recv().inspect(|_| *pace = CpuShareMeter::start());
+            let wait =
+                |pace: &mut CpuShareMeter| queue.recv().inspect(|_| *pace = CpuShareMeter::start());
             while let Ok(()) = queue.try_recv().or_else(|_| wait(&mut pace)) {
                 while let Some(at) = touch_next(&shared, wanted.load(Relaxed)) {
                     if done.send(at).is_err() {

@@ -18,16 +18,16 @@
 
 mod chunk;
 mod first_touch;
-mod receive_chunk;
 mod pool;
+mod receive_chunk;
 mod region;
 mod returns;
 mod write_range;
 
 pub use chunk::{AppendChunk, ReadBuf, Slice};
-pub use receive_chunk::ReceiveChunk;
 pub use pool::BufferPool;
 pub(crate) use pool::PoolMemory;
+pub use receive_chunk::ReceiveChunk;
 pub use region::{MemoryRegion, trim_heap};
 pub use write_range::WriteRange;
 

@@ -1,7 +1,8 @@
 //! The pool: one region cut into megabytes, each megabyte cut into pieces of one size.
 //!
 //! The region's size is the pool's *capacity*, at which allocations fail. The *budget* is lower and
-//! can change. The pool does not enforce it: whoever can wait asks [`BufferPool::has_capacity`] first.
+//! can change. The pool does not enforce it: whoever can wait asks [`BufferPool::has_capacity`]
+//! first.
 //!
 //! Invariant: a megabyte holds pieces of only one size. When its last piece returns, it can serve
 //! any size again, so fragmentation does not permanently reduce the budget.
@@ -15,7 +16,7 @@ use super::chunk::PoolAllocation;
 use super::first_touch::Prefaulter;
 use super::region::{LARGE_PAGE_BYTES, MemoryRegion};
 use super::returns::FreeList;
-use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, ReceiveChunk, ReadBuf};
+use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, ReadBuf, ReceiveChunk};
 
 /// How many megabytes a pool keeps pre-faulted beyond those in use, at least.
 const READY: usize = 16;
@@ -234,8 +235,8 @@ impl BufferPool {
         self.take_piece(class_of(bytes), true).map(AppendChunk::new)
     }
 
-    /// Allocates a receive chunk that receives into `range` of a future chunk. Returns `None` if the
-    /// capacity is exhausted.
+    /// Allocates a receive chunk that receives into `range` of a future chunk. Returns `None` if
+    /// the capacity is exhausted.
     pub fn receive_chunk(&mut self, range: Range<usize>) -> Option<ReceiveChunk> {
         self.take_piece(class_for(range.end), false).map(|piece| ReceiveChunk::new(piece, range))
     }

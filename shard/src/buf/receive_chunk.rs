@@ -1,8 +1,8 @@
-//! A *receive chunk* is a pool buffer that a request is received into directly, so that it can become a
-//! log chunk without a copy.
+//! A *receive chunk* is a pool buffer that a request is received into directly, so that it can
+//! become a log chunk without a copy.
 //!
-//! Invariant: a receive chunk owns its piece exclusively, so its bytes may be changed until it becomes a
-//! chunk.
+//! Invariant: a receive chunk owns its piece exclusively, so its bytes may be changed until it
+//! becomes a chunk.
 
 use std::fmt;
 use std::io;
@@ -96,7 +96,8 @@ impl Deref for ReceiveChunk {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: these bytes were filled by `fill` or `advance`; to change them takes the receive chunk.
+        // SAFETY: these bytes were filled by `fill` or `advance`; to change them takes the receive
+        // chunk.
         unsafe { std::slice::from_raw_parts(self.piece.at(self.start).as_ptr(), self.len) }
     }
 }

@@ -24,12 +24,14 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
 use rustix::time::{timerfd_create, timerfd_settime};
 
-use crate::buf::{ReceiveChunk, ReadBuf, WriteRange};
+use crate::buf::{ReadBuf, ReceiveChunk, WriteRange};
 use crate::fs::File;
-use crate::uring::{self, EventFd, BufferGroupId, RingConfig, SendBatch, SubmitWait, with_descriptor};
+use crate::uring::{
+    self, BufferGroupId, EventFd, RingConfig, SendBatch, SubmitWait, with_descriptor,
+};
 
-pub(crate) use files::FileThreads;
 use files::FileOps;
+pub(crate) use files::FileThreads;
 pub(crate) use sockets::ReceivedBuffer;
 use sockets::{Completion, SocketRead, SocketWrite, Sockets};
 
@@ -137,7 +139,13 @@ impl Ring {
         self.sockets.start_input(conn, fd, receive);
     }
 
-    pub(crate) fn receive_once(&mut self, conn: u64, fd: RawFd, group: BufferGroupId, bytes: usize) {
+    pub(crate) fn receive_once(
+        &mut self,
+        conn: u64,
+        fd: RawFd,
+        group: BufferGroupId,
+        bytes: usize,
+    ) {
         let receive = SocketRead::Receive { group, bytes_max: bytes, is_multishot: false };
         self.sockets.start_input(conn, fd, receive);
     }

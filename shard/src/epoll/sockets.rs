@@ -243,7 +243,9 @@ impl WatchedSocket {
         }
         match self.input.take_if(|_| self.is_readable) {
             Some(SocketRead::Accept { count }) => self.accept(fd, count, done),
-            Some(SocketRead::ReceiveInto(receive_chunk)) => done.extend(self.receive_into(fd, receive_chunk)),
+            Some(SocketRead::ReceiveInto(receive_chunk)) => {
+                done.extend(self.receive_into(fd, receive_chunk))
+            }
             Some(input @ SocketRead::Receive { group, bytes_max, is_multishot }) => {
                 self.input = Some(input);
                 let buffers = &mut buffers[group as usize];
@@ -306,8 +308,13 @@ impl WatchedSocket {
         self.received(wanted, result.map(|(bytes, _)| bytes).map_err(Into::into))
     }
 
-    fn receive_into(&mut self, fd: BorrowedFd<'_>, mut receive_chunk: ReceiveChunk) -> Option<Completion> {
-        let Some(result) = self.received(receive_chunk.missing(), receive_chunk.receive_from(fd)) else {
+    fn receive_into(
+        &mut self,
+        fd: BorrowedFd<'_>,
+        mut receive_chunk: ReceiveChunk,
+    ) -> Option<Completion> {
+        let Some(result) = self.received(receive_chunk.missing(), receive_chunk.receive_from(fd))
+        else {
             self.input = Some(SocketRead::ReceiveInto(receive_chunk));
             return None;
         };
@@ -346,7 +353,11 @@ impl WatchedSocket {
                 done.push(Completion::Received { conn, result: Err(error.into()), more: false });
             }
             Some(SocketRead::ReceiveInto(receive_chunk)) => {
-                done.push(Completion::ChunkReceived { conn, result: Err(error.into()), receive_chunk });
+                done.push(Completion::ChunkReceived {
+                    conn,
+                    result: Err(error.into()),
+                    receive_chunk,
+                });
             }
             None => {}
         }

@@ -5,10 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, RwLock};
 
 use super::*;
-use crate::buf::{BLOCK_BYTES, CHUNK_BYTES_MIN, BufferPool};
+use crate::buf::{BLOCK_BYTES, BufferPool, CHUNK_BYTES_MIN};
 use crate::fs::OpenMode;
 use crate::uring::BufferConfig;
-use crate::uring::OutPiece;
+use crate::uring::SendBuffer;
 
 const BUFFER_BYTES: usize = 16;
 
@@ -105,7 +105,7 @@ fn cancelling_completes_each_operation_once_and_returns_its_memory() {
     ring.cancel_receive(fd);
     assert!(!ring.has_completions(), "a receive chunk goes on");
     let mut batch = Box::<SendBatch>::default();
-    batch.fill(&mut vec![OutPiece::Bytes(vec![1])]);
+    batch.fill(&mut vec![SendBuffer::Bytes(vec![1])]);
     ring.send(1, fd, batch, false);
     ring.cancel_all_of(fd);
     ring.cancel_all_of(fd);

@@ -209,7 +209,12 @@ impl DataDir {
             };
             let since_1970 = found.modified()?.duration_since(std::time::UNIX_EPOCH);
             let modified_ms = since_1970.map_or(0, |span| span.as_millis() as i64);
-            entries.push(DirEntry { name, is_dir: found.is_dir(), bytes: found.len(), modified_ms });
+            entries.push(DirEntry {
+                name,
+                is_dir: found.is_dir(),
+                bytes: found.len(),
+                modified_ms,
+            });
         }
         entries.sort();
         Ok(entries)

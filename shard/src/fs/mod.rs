@@ -8,7 +8,7 @@
 mod dir;
 mod file;
 
-pub use dir::{DataDir, DirEntry, FileLock, REPLACEMENT_SUFFIX, VolumeSpace, Volume};
+pub use dir::{DataDir, DirEntry, FileLock, REPLACEMENT_SUFFIX, Volume, VolumeSpace};
 pub use file::{DirectAlignment, File, OpenMode};
 
 use std::io::{self, Read};

@@ -23,7 +23,10 @@ fn a_directory_does_what_it_is_told() {
     assert_eq!(dir.size("a/b/two").unwrap(), 10);
     let listed = dir.list("a/b").unwrap();
     let one = DirEntry { name: "one".into(), is_dir: false, bytes: 6, ..listed[0] };
-    assert_eq!(listed, [one, DirEntry { name: "two".into(), is_dir: false, bytes: 10, ..listed[1] }]);
+    assert_eq!(
+        listed,
+        [one, DirEntry { name: "two".into(), is_dir: false, bytes: 10, ..listed[1] }]
+    );
     dir.rename("a/b/two", "a/three").unwrap();
     dir.remove("a/three").unwrap();
     assert!(!dir.exists("a/three").unwrap());

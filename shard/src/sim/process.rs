@@ -16,10 +16,10 @@ use super::ring::{Completion, FileOp};
 use super::{Machine, Micros, NOW, Ring, Socket, World, after, current, with};
 use crate::buf::BufferPool;
 use crate::bus;
-use crate::core::{Reactor, CoreComponents, ShardLimits, ListeningSocket};
+use crate::core::{ListeningSocket, Reactor, ReactorComponents, ShardLimits};
 use crate::mailbox::Mailbox;
 use crate::turn::{Shard, TurnOutcome};
-use crate::{ReactorBackend, ShardsHandle, Service, ShardConfig, ShardId, helper, seam};
+use crate::{ReactorBackend, Service, ShardConfig, ShardId, ShardsHandle, helper, seam};
 
 /// The typical interval, in microseconds, between runs of a background thread.
 const BACKGROUND_INTERVAL: Micros = 1_000_000;
@@ -90,7 +90,7 @@ pub(crate) fn start_shards<S: Service>(
         let groups = (0..helper::JobRunners::group_count(config.disks)).map(group).collect();
         let helpers = helper::JobRunners { groups, handshakes: helper(0, true) };
         let limits = ShardLimits::of(config);
-        let parts = CoreComponents { ring, bus, mailbox, helpers, pool, listening, limits };
+        let parts = ReactorComponents { ring, bus, mailbox, helpers, pool, listening, limits };
         let mut shard = Shard::new(make(id), Reactor::new(parts));
         shard.start();
         with(|world| {

@@ -11,10 +11,10 @@ use std::os::fd::RawFd;
 use super::disk::{Disk, DiskFault};
 use super::net::{Reader, Socket, SocketId};
 use super::{Micros, NOW, World, current, error, with};
-use crate::buf::{ReceiveChunk, ReadBuf, WriteRange};
+use crate::buf::{ReadBuf, ReceiveChunk, WriteRange};
 use crate::fs::File;
 use crate::seam;
-use crate::uring::{self, BufferGroupId, ZeroCopyNotification, SendBatch};
+use crate::uring::{self, BufferGroupId, SendBatch, ZeroCopyNotification};
 
 /// How long the network keeps the memory of a zero-copy send.
 const RELEASE_DELAY: Micros = 200;
@@ -167,7 +167,13 @@ impl Ring {
         self.start_receive(conn, fd, Receive::Buffers { group, bytes_max, multishot: true });
     }
 
-    pub(crate) fn receive_once(&mut self, conn: u64, fd: RawFd, group: BufferGroupId, bytes: usize) {
+    pub(crate) fn receive_once(
+        &mut self,
+        conn: u64,
+        fd: RawFd,
+        group: BufferGroupId,
+        bytes: usize,
+    ) {
         let bytes_max = self.buffer_bytes[group as usize].min(bytes);
         self.start_receive(conn, fd, Receive::Buffers { group, bytes_max, multishot: false });
     }
@@ -373,7 +379,9 @@ impl World {
 
     fn fail_receive(&mut self, Owner { shard, key: conn }: Owner, receive: Receive, code: i32) {
         let completion = match receive {
-            Receive::ReceiveChunk(receive_chunk) => Completion::ChunkReceived { conn, result: error(code), receive_chunk },
+            Receive::ReceiveChunk(receive_chunk) => {
+                Completion::ChunkReceived { conn, result: error(code), receive_chunk }
+            }
             Receive::Buffers { .. } => {
                 Completion::Received { conn, result: error(code), more: false }
             }

@@ -13,7 +13,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::certificate::Certificate;
-use super::material::{TlsMaterial, SettingError, WallClock, about, system_certificates};
+use super::material::{SettingError, TlsMaterial, WallClock, about, system_certificates};
 use super::trust::TrustedCertificates;
 use super::version_1::with_version;
 

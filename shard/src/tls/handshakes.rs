@@ -64,7 +64,11 @@ impl<C> HandshakeJob<C> {
             let own = session.peer_certificates().and_then(<[_]>::first);
             let own = own.map(|der| Certificate::parse(der)).transpose();
             let own = own.map_err(|_| "the peer's certificate is malformed")?;
-            Ok(Some(CompletedHandshake { subject: own.map(|it| it.subject), plaintext, has_peer_closed }))
+            Ok(Some(CompletedHandshake {
+                subject: own.map(|it| it.subject),
+                plaintext,
+                has_peer_closed,
+            }))
         });
         HandshakeStepResult { conn, session, outcome }
     }

@@ -11,7 +11,7 @@ use rustls::time_provider::TimeProvider;
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
 use super::certificate::Certificate;
-use super::stores::{self, StorePasswords, StoreContents, StoreError};
+use super::stores::{self, StoreContents, StoreError, StorePasswords};
 use super::trust::TrustedCertificates;
 use super::{failure, version_1};
 use crate::seam;
@@ -274,7 +274,9 @@ fn key_store(
     let (name, store) = match (given(KEY_STORE), given(INLINE_KEY), given(INLINE_CHAIN)) {
         (None, None, None) => return Ok(None),
         (Some(path), None, None) => (KEY_STORE, StoreContents::of_file(&path, passwords)),
-        (None, Some(key), Some(chain)) => (INLINE_KEY, StoreContents::of_pem(&(key + &chain), passwords)),
+        (None, Some(key), Some(chain)) => {
+            (INLINE_KEY, StoreContents::of_pem(&(key + &chain), passwords))
+        }
         (Some(_), ..) => (KEY_STORE, Err(StoreError::ConflictsWith(INLINE_KEY))),
         (None, Some(_), None) => (INLINE_KEY, Err(StoreError::Needs(INLINE_CHAIN))),
         (None, None, Some(_)) => (INLINE_CHAIN, Err(StoreError::Needs(INLINE_KEY))),
@@ -302,7 +304,9 @@ fn identity(
     Ok((chain, key))
 }
 
-fn trust_store(given: Lookup<'_>) -> Result<Option<(Vec<Certificate>, TrustedCertificates)>, SettingError> {
+fn trust_store(
+    given: Lookup<'_>,
+) -> Result<Option<(Vec<Certificate>, TrustedCertificates)>, SettingError> {
     let password = given(TRUST_STORE_PASSWORD).unwrap_or_default();
     let passwords = StorePasswords { store: &password, key: None };
     let (name, store) = match (given(TRUST_STORE), given(INLINE_TRUSTED)) {
@@ -329,7 +333,9 @@ pub(super) fn system_certificates() -> Result<Vec<Certificate>, SettingError> {
         "/etc/ssl/ca-bundle.pem",
         "/etc/ssl/cert.pem",
     ];
-    let read = |path| Some(certificates_of(&StoreContents::of_file(path, StorePasswords::default()).ok()?));
+    let read = |path| {
+        Some(certificates_of(&StoreContents::of_file(path, StorePasswords::default()).ok()?))
+    };
     BUNDLES.into_iter().filter_map(read).find(|found| !found.is_empty()).ok_or_else(|| {
         about(TRUST_STORE)(format!("this is needed, because the system has no {}", BUNDLES[0]))
     })

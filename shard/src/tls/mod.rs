@@ -31,5 +31,5 @@ pub use self::certificate::Certificate;
 pub use self::client::ClientTls;
 pub(crate) use self::failure::UNSUPPORTED;
 pub use self::failure::explain;
-pub use self::material::{TlsMaterial, SETTINGS, SettingError, ValueError, check_setting};
+pub use self::material::{SETTINGS, SettingError, TlsMaterial, ValueError, check_setting};
 pub use self::server::ServerTls;

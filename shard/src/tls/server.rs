@@ -10,7 +10,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ServerConfig, ServerConnection};
 
 use super::certificate::Certificate;
-use super::material::{ClientAuth, TlsMaterial, SettingError, WallClock, about, now};
+use super::material::{ClientAuth, SettingError, TlsMaterial, WallClock, about, now};
 use super::trust::ClientVerifier;
 
 /// How one listener accepts TLS connections. All clones follow [`ServerTls::replace`].

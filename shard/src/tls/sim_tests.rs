@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::tests::{sides, stores};
 use super::{ClientTls, ServerTls};
-use crate::buf::{ReceiveChunk, ReadBuf};
+use crate::buf::{ReadBuf, ReceiveChunk};
 use crate::sim::{self, Listener, Machine, Stream};
 use crate::{CloseReason, ConnId, Reactor, Service, ShardConfig, ShardId};
 
@@ -95,7 +95,12 @@ impl Service for Side {
         }
     }
 
-    fn chunk_received(&mut self, core: &mut Reactor<()>, conn: ConnId, receive_chunk: ReceiveChunk) {
+    fn chunk_received(
+        &mut self,
+        core: &mut Reactor<()>,
+        conn: ConnId,
+        receive_chunk: ReceiveChunk,
+    ) {
         core.send_slice(conn, receive_chunk.into_chunk(&[], &[]).slice(0..DIRECT_RECEIVE_BYTES));
         self.count_echo(core, conn, DIRECT_RECEIVE_BYTES);
     }

@@ -40,7 +40,10 @@ impl TrustedCertificates {
         let signers = certificates.iter().filter(|it| it.is_authority);
         let mut authorities = RootCertStore::empty();
         authorities.add_parsable_certificates(signers.map(|it| it.der[..].into()));
-        Ok(TrustedCertificates { authorities: Arc::new(authorities), pinned: certificates.to_vec() })
+        Ok(TrustedCertificates {
+            authorities: Arc::new(authorities),
+            pinned: certificates.to_vec(),
+        })
     }
 
     /// The verdict on a certificate that is pinned, or `None` if it is not.
@@ -153,7 +156,8 @@ mod tests {
         let key = || KeyPair::generate().unwrap();
         let eve = CertifiedIssuer::self_signed(params("eve"), key()).unwrap();
         let forged = params("admin").signed_by(&key(), &eve).unwrap();
-        let trust = Arc::new(TrustedCertificates::new(&[Certificate::parse(eve.der()).unwrap()]).unwrap());
+        let trust =
+            Arc::new(TrustedCertificates::new(&[Certificate::parse(eve.der()).unwrap()]).unwrap());
         let clients =
             ClientVerifier::new(trust.clone(), aws_lc_rs::default_provider().into(), true);
         for (own, is_accepted) in [(eve.der(), true), (forged.der(), false)] {

@@ -21,12 +21,12 @@ use std::time::{Duration, Instant};
 use io_uring::types::{CancelBuilder, Fd, FsyncFlags};
 use io_uring::{IoUring, cqueue, opcode, squeue};
 
-use crate::buf::{BLOCK_BYTES, ReceiveChunk, ReadBuf, WriteRange};
+use crate::buf::{BLOCK_BYTES, ReadBuf, ReceiveChunk, WriteRange};
 use crate::fs::File;
 
 pub use receive::{LentBuffer, ReceivedBuffer};
 pub use registered::RegisteredBuffers;
-pub use send::{OutPiece, ZeroCopyNotification, SendBatch};
+pub use send::{SendBatch, SendBuffer, ZeroCopyNotification};
 pub use setup::{BufferConfig, RingConfig, try_out, unsupported};
 pub use sys::{EventFd, disconnect, forbid, run_in_background, write_back};
 pub(crate) use sys::{signal, unacknowledged_bytes, with_descriptor};
@@ -266,10 +266,13 @@ impl Ring {
         self.push(entry.user_data(user_data(RECEIVE, conn)));
     }
 
-    /// Receives once into a receive chunk. The receive does not wait until the receive chunk is full: io_uring
-    /// moves a receive that has waited often enough to a worker thread, which it then occupies.
+    /// Receives once into a receive chunk. The receive does not wait until the receive chunk is
+    /// full: io_uring moves a receive that has waited often enough to a worker thread, which it
+    /// then occupies.
     pub fn receive_into(&mut self, conn: u64, fd: RawFd, mut receive_chunk: ReceiveChunk) {
-        let entry = opcode::Recv::new(Fd(fd), receive_chunk.address(), receive_chunk.missing() as u32).build();
+        let entry =
+            opcode::Recv::new(Fd(fd), receive_chunk.address(), receive_chunk.missing() as u32)
+                .build();
         self.start(entry, InFlightOp::ReceiveInto { conn, receive_chunk });
     }
 
@@ -498,7 +501,8 @@ impl Ring {
                     return Some(RingCompletion::Sent { conn, result, batch: Some(batch) });
                 }
                 // No notification follows, because the kernel has refused the send.
-                let released = ZeroCopyNotification { batch, result, was_copied: false, is_reported: false };
+                let released =
+                    ZeroCopyNotification { batch, result, was_copied: false, is_reported: false };
                 Some(RingCompletion::Released { conn, released })
             }
             InFlightOp::Lent { conn, mut released } => {
@@ -522,7 +526,9 @@ impl Ring {
             InFlightOp::Read { token, file, at, buf, wanted, filled } => {
                 self.read_done(token, file, at, buf, wanted, filled, result)
             }
-            InFlightOp::Plain { token, .. } => Some(RingCompletion::Disk { token, result, read: None }),
+            InFlightOp::Plain { token, .. } => {
+                Some(RingCompletion::Disk { token, result, read: None })
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use io_uring::types::Fd;
 use io_uring::{IoUring, opcode, squeue};
 
 use crate::buf::PoolMemory;
-use crate::buf::{CHUNK_BYTES_MAX, BufferPool};
+use crate::buf::{BufferPool, CHUNK_BYTES_MAX};
 
 /// The most buffers that the kernel registers with one ring (`IORING_MAX_REG_BUFFERS`).
 const BUFFERS_MAX: usize = 1 << 14;

@@ -45,19 +45,19 @@ pub struct ZeroCopyNotification {
 
 /// A piece of a connection's output.
 #[derive(Debug)]
-pub enum OutPiece {
+pub enum SendBuffer {
     /// Copied bytes.
     Bytes(Vec<u8>),
     /// Referenced bytes.
     Slice(Slice),
 }
 
-impl OutPiece {
+impl SendBuffer {
     /// The bytes.
     pub fn bytes(&self) -> &[u8] {
         match self {
-            OutPiece::Bytes(bytes) => bytes,
-            OutPiece::Slice(slice) => slice,
+            SendBuffer::Bytes(bytes) => bytes,
+            SendBuffer::Slice(slice) => slice,
         }
     }
 }
@@ -67,7 +67,7 @@ impl OutPiece {
 /// Invariant: while a ring holds the batch nothing in it changes: `vectors` points into `pieces`,
 /// and `header` to `vectors`.
 pub struct SendBatch {
-    pieces: Vec<OutPiece>,
+    pieces: Vec<SendBuffer>,
     vectors: Vec<libc::iovec>,
     header: libc::msghdr,
     first: usize,
@@ -89,10 +89,10 @@ impl Default for SendBatch {
 
 impl SendBatch {
     /// Fills an empty batch with the first pieces of `from`, as many as one send takes.
-    pub fn fill(&mut self, from: &mut Vec<OutPiece>) {
+    pub fn fill(&mut self, from: &mut Vec<SendBuffer>) {
         assert!(self.pieces.is_empty(), "a batch is filled when empty");
         let mut bytes = 0;
-        let has_capacity = |piece: &&OutPiece| {
+        let has_capacity = |piece: &&SendBuffer| {
             let had = bytes;
             bytes += piece.bytes().len();
             had < SEND_BYTES
@@ -155,7 +155,7 @@ impl SendBatch {
     }
 
     /// Empties the batch; `keep` is given the pieces, to use their memory again.
-    pub fn clear(&mut self, mut keep: impl FnMut(OutPiece)) {
+    pub fn clear(&mut self, mut keep: impl FnMut(SendBuffer)) {
         self.vectors.clear();
         self.first = 0;
         self.bytes = 0;
@@ -213,7 +213,7 @@ mod tests {
     fn a_partial_send_goes_on_where_it_stopped() {
         let pieces = [&b"one"[..], b"", b"three"];
         for sent in 0..=8 {
-            let mut from = pieces.map(|bytes| OutPiece::Bytes(bytes.to_vec())).into();
+            let mut from = pieces.map(|bytes| SendBuffer::Bytes(bytes.to_vec())).into();
             let mut batch = SendBatch::default();
             batch.fill(&mut from);
             batch.advance(sent);
@@ -227,7 +227,7 @@ mod tests {
         for (pieces, bytes, is_lent) in [(1, 20_000, false), (100, 2000, false), (2, 20_000, true)]
         {
             let mut batch = SendBatch::default();
-            batch.fill(&mut (0..pieces).map(|_| OutPiece::Bytes(vec![0; bytes])).collect());
+            batch.fill(&mut (0..pieces).map(|_| SendBuffer::Bytes(vec![0; bytes])).collect());
             assert_eq!(batch.is_worth_lending(), is_lent, "{pieces} pieces of {bytes} bytes");
         }
     }
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn more_pieces_than_fit_stay_behind() {
         let mut from: Vec<_> =
-            (0..1100_usize).map(|n| OutPiece::Bytes(n.to_be_bytes().into())).collect();
+            (0..1100_usize).map(|n| SendBuffer::Bytes(n.to_be_bytes().into())).collect();
         let mut batch = SendBatch::default();
         batch.fill(&mut from);
         assert_eq!((batch.bytes(), from.len()), (8 * PIECES_MAX, 1100 - PIECES_MAX));
@@ -245,11 +245,11 @@ mod tests {
     #[test]
     fn a_large_answer_leaves_in_several_sends() {
         let half = SEND_BYTES / 2 + 1;
-        let mut from: Vec<_> = (0..5).map(|_| OutPiece::Bytes(vec![0; half])).collect();
+        let mut from: Vec<_> = (0..5).map(|_| SendBuffer::Bytes(vec![0; half])).collect();
         let mut batch = SendBatch::default();
         batch.fill(&mut from);
         assert_eq!((batch.bytes(), from.len()), (2 * half, 3));
-        let mut one = vec![OutPiece::Bytes(vec![0; 3 * SEND_BYTES])];
+        let mut one = vec![SendBuffer::Bytes(vec![0; 3 * SEND_BYTES])];
         batch.clear(drop);
         batch.fill(&mut one);
         assert_eq!((batch.bytes(), one.len()), (3 * SEND_BYTES, 0), "a piece leaves whole");

@@ -95,7 +95,11 @@ impl CompactionFilter {
     }
 
     /// Adds a batch's keys to the map, as far as they fit. Returns the bytes of records looked at.
-    pub fn map_batch(&mut self, plan: &CleaningPlan, batch: &Batch<'_>) -> Result<usize, BatchError> {
+    pub fn map_batch(
+        &mut self,
+        plan: &CleaningPlan,
+        batch: &Batch<'_>,
+    ) -> Result<usize, BatchError> {
         let header = batch.header();
         let is_aborted = self.aborted_txn(header).is_some();
         if is_aborted || header.is_control() || header.last_offset() < plan.dirty.start {
@@ -119,7 +123,12 @@ impl CompactionFilter {
         Ok(plain.body().len())
     }
 
-    fn status(&mut self, plan: &CleaningPlan, batch: &Batch<'_>, output: &mut OutputSegment) -> BatchTxnStatus {
+    fn status(
+        &mut self,
+        plan: &CleaningPlan,
+        batch: &Batch<'_>,
+        output: &mut OutputSegment,
+    ) -> BatchTxnStatus {
         let header = batch.header();
         let aborted = self.aborted_txn(header);
         if !header.is_control() {
@@ -135,7 +144,11 @@ impl CompactionFilter {
             output.aborted.extend(aborted.filter(|txn| txn.last_offset == header.last_offset()));
             return BatchTxnStatus::Live;
         }
-        if is_past_horizon(plan, header) { BatchTxnStatus::Obsolete } else { BatchTxnStatus::Expiring }
+        if is_past_horizon(plan, header) {
+            BatchTxnStatus::Obsolete
+        } else {
+            BatchTxnStatus::Expiring
+        }
     }
 
     /// Appends what stays of a batch to `output`. Returns the bytes of records looked at.

@@ -74,7 +74,11 @@ impl OutputSegment {
     }
 
     /// Adds the indexes to a written segment, and makes all of its files durable.
-    pub fn finish(mut self, disk: &mut dyn Disk, plan: &CleaningPlan) -> Result<SegmentSwap, CleanError> {
+    pub fn finish(
+        mut self,
+        disk: &mut dyn Disk,
+        plan: &CleaningPlan,
+    ) -> Result<SegmentSwap, CleanError> {
         assert!(self.buffer.is_empty(), "the batches were written");
         disk.sync(&self.path)?;
         self.indexes.close();

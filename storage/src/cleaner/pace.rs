@@ -38,7 +38,13 @@ pub struct CleanerPace {
 impl CleanerPace {
     /// An idle cleaner has found work.
     pub fn new(backlog: CleanerBacklog) -> CleanerPace {
-        CleanerPace { shortfall: 0, moved: 0, sample: backlog, low: backlog, is_falling_behind: false }
+        CleanerPace {
+            shortfall: 0,
+            moved: 0,
+            sample: backlog,
+            low: backlog,
+            is_falling_behind: false,
+        }
     }
 
     /// A round begins.

@@ -38,7 +38,11 @@ impl JournalName {
         // In version 0.3, a journal had one file without a number.
         let ([shard, salt, kind] | [shard, salt, _, kind]) = parts else { return None };
         let kind = JournalKind::ALL.into_iter().find(|it| it.name() == *kind)?;
-        Some(JournalName { shard: shard.parse().ok()?, salt: u64::from_str_radix(salt, 16).ok()?, kind })
+        Some(JournalName {
+            shard: shard.parse().ok()?,
+            salt: u64::from_str_radix(salt, 16).ok()?,
+            kind,
+        })
     }
 }
 

@@ -34,13 +34,14 @@ mod replay;
 mod tests;
 
 pub use fences::JournalFences;
-pub use files::{DIR, FILES, JournalFence, JournalFiles, LIST, JournalName, create, remove};
-pub use frame::{ENTRY_HEADER_BYTES, JournalEntry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader};
+pub use files::{DIR, FILES, JournalFence, JournalFiles, JournalName, LIST, create, remove};
+pub use frame::{ENTRY_HEADER_BYTES, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader, JournalEntry};
 pub use policy::{
-    BypassReason, JournalConditions, DeviceCache, FRAME_BYTES_MAX, FileAction, FileJob, HeldMemory,
-    JournalGroupProgress, LogMut, LogTable, FramePlacement, JournalPolicy, WriteRoute, JournalUsage, WriteMode,
+    BypassReason, DeviceCache, FRAME_BYTES_MAX, FileAction, FileJob, FramePlacement,
+    JournalConditions, JournalGroupProgress, JournalPolicy, JournalUsage, LogMut, LogTable,
+    UnwrittenMemoryUsage, WriteMode, WriteRoute,
 };
-pub use replay::{JournalContents, ReplayFlush, LeftoverEntries, RestoredEntries, restore, select};
+pub use replay::{JournalContents, LeftoverEntries, ReplayFlush, RestoredEntries, restore, select};
 
 use crate::ops::BLOCK_BYTES;
 

@@ -30,7 +30,11 @@ pub struct JournalContents<'a> {
 
 impl<'a> JournalContents<'a> {
     /// Reads all `files` of the journal `name`, in any order. Any bytes are accepted.
-    pub fn parse(name: JournalName, files: &'a [Vec<u8>], fences: &BTreeMap<(Uuid, i32), u64>) -> Self {
+    pub fn parse(
+        name: JournalName,
+        files: &'a [Vec<u8>],
+        fences: &BTreeMap<(Uuid, i32), u64>,
+    ) -> Self {
         let mut frames = Vec::new();
         let mut broken = Vec::new();
         for mut rest in files.iter().map(Vec::as_slice) {
@@ -64,7 +68,8 @@ impl<'a> JournalContents<'a> {
         // The damage may be in the salt or in the sequence number, so either one shows a frame.
         let is_torn = |next: &[u8]| {
             (expected > 0 && JournalFrame::claimed_sequence(next) == Some(expected))
-                || (next.starts_with(&name.salt.to_be_bytes()) && JournalFrame::parse(next).is_none())
+                || (next.starts_with(&name.salt.to_be_bytes())
+                    && JournalFrame::parse(next).is_none())
         };
         contents.is_torn = broken.contains(&expected)
             || files.iter().map(Vec::as_slice).chain(after_last).any(is_torn);
@@ -150,7 +155,9 @@ pub struct LeftoverEntries(Vec<(JournalEntry<'static>, Vec<u8>)>);
 impl LeftoverEntries {
     /// Adds copies of `entries`.
     pub fn extend(&mut self, entries: &[JournalEntry<'_>]) {
-        self.0.extend(entries.iter().map(|it| (JournalEntry { bytes: &[], ..*it }, it.bytes.to_vec())));
+        self.0.extend(
+            entries.iter().map(|it| (JournalEntry { bytes: &[], ..*it }, it.bytes.to_vec())),
+        );
     }
 
     /// Tries [`restore`] again, and then makes the entries void for later starts.
@@ -163,8 +170,11 @@ impl LeftoverEntries {
         dir: &Path,
         recovery_point: i64,
     ) -> Result<(), DiskError> {
-        let Some((JournalEntry { topic, partition, .. }, _)) = self.0.first() else { return Ok(()) };
-        let entries = self.0.iter().map(|(entry, bytes)| JournalEntry { bytes, ..*entry }).collect();
+        let Some((JournalEntry { topic, partition, .. }, _)) = self.0.first() else {
+            return Ok(());
+        };
+        let entries =
+            self.0.iter().map(|(entry, bytes)| JournalEntry { bytes, ..*entry }).collect();
         match restore(disk, dir, recovery_point, entries, ReplayFlush::EachFile) {
             // An operator may be repairing the file.
             Ok(it) if !it.missing.is_empty() => {

@@ -9,7 +9,8 @@ use super::*;
 use crate::Disk;
 use crate::sim::SimDisk;
 
-const NAME: JournalName = JournalName { shard: 0, salt: 0x1234_5678_9abc_def0, kind: JournalKind::Cached };
+const NAME: JournalName =
+    JournalName { shard: 0, salt: 0x1234_5678_9abc_def0, kind: JournalKind::Cached };
 const LOG: (Uuid, i32) = (Uuid([7; 16]), 3);
 /// The size of each frame in these tests.
 const SPAN: u64 = 88;

@@ -7,7 +7,7 @@ use super::Log;
 use crate::index::NO_TIMESTAMP;
 use crate::ops::{BLOCK_BYTES, ChunkAllocator};
 use crate::producer::{AppendOrigin, ProducerBatch, ProducerError, ProducerTable, SequenceVerdict};
-use crate::tail::{BatchAt, TailCache};
+use crate::tail::{BatchPosition, TailCache};
 use crate::transaction::{CompletedTxn, TxnMarker};
 
 /// The maximum number of unsealed segments in one log. Each holds an open file and a producer
@@ -151,8 +151,8 @@ impl<M: ChunkAllocator> Log<M> {
     }
 
     /// Like [`Log::append`], but without a copy, for a batch that is already in a chunk at the
-    /// position given by [`Log::position_in_block`]. `make` receives the bytes that the chunk must begin
-    /// with and the header to store. It is called only if the batch is appended.
+    /// position given by [`Log::position_in_block`]. `make` receives the bytes that the chunk must
+    /// begin with and the header to store. It is called only if the batch is appended.
     pub fn append_in_place(
         &mut self,
         now_ms: i64,
@@ -283,7 +283,7 @@ impl<M: ChunkAllocator> Log<M> {
         assert!(segment.tail.end() == segment.size, "the tail ends where the segment does");
         segment.created_ms.get_or_insert(now_ms);
         segment.modified_ms = now_ms;
-        let mark = BatchAt { offset: header.next_offset(), position: segment.size };
+        let mark = BatchPosition { offset: header.next_offset(), position: segment.size };
         let writer = segment.writer.as_mut().expect("the active segment has a writer");
         writer.add_mark(mark);
         if leader_epoch >= 0 && self.epochs.latest().is_none_or(|e| e.epoch < leader_epoch) {

@@ -15,9 +15,9 @@ use std::path::PathBuf;
 use super::Log;
 use crate::config::Durability;
 use crate::journal::{BypassReason, JournalKind};
-use crate::ops::{Chunk, Disk, DiskError, FileId, ChunkAllocator};
+use crate::ops::{Chunk, ChunkAllocator, Disk, DiskError, FileId};
 use crate::segment::{Segment, SegmentWriter};
-use crate::tail::BatchAt;
+use crate::tail::BatchPosition;
 
 /// A range of an open segment that ends with a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl<M: ChunkAllocator> Log<M> {
         let is_failed = self.is_failed();
         for index in self.first_open()..self.segments.len() {
             let Segment { file, base_offset, size, .. } = self.segments[index];
-            let end = BatchAt { offset: self.segment_end(index), position: size };
+            let end = BatchPosition { offset: self.segment_end(index), position: size };
             let writer = self.writer_mut(index);
             let (from, end) = if is_failed {
                 (writer.stored(kind), writer.journaled[kind as usize])
@@ -148,7 +148,7 @@ impl<M: ChunkAllocator> Log<M> {
         }
         let index = self.segment_index(extent.file);
         if let Some(writer) = index.and_then(|index| self.segments[index].writer.as_mut()) {
-            let end = BatchAt { offset: extent.end_offset, position: extent.positions.end };
+            let end = BatchPosition { offset: extent.end_offset, position: extent.positions.end };
             writer.journaled[kind as usize] = end;
             self.settle_offsets();
         }
@@ -225,7 +225,9 @@ impl<M: ChunkAllocator> Log<M> {
     }
 
     /// The segments that have a writer, newest first.
-    pub(super) fn open_segments(&self) -> impl Iterator<Item = (&Segment<M::Chunk>, &SegmentWriter)> {
+    pub(super) fn open_segments(
+        &self,
+    ) -> impl Iterator<Item = (&Segment<M::Chunk>, &SegmentWriter)> {
         self.segments.iter().rev().map_while(|it| Some((it, it.writer.as_ref()?)))
     }
 }

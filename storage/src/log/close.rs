@@ -6,7 +6,7 @@
 
 use super::open::remove_if_there;
 use super::{EPOCHS_NAME, Log};
-use crate::ops::{Disk, DiskError, ChunkAllocator};
+use crate::ops::{ChunkAllocator, Disk, DiskError};
 use crate::segment::{SealState, file_name};
 use crate::tail::{block_ceil, block_floor};
 

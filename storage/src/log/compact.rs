@@ -8,11 +8,11 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use super::{FailedOperation, LogFailure, Log};
+use super::{FailedOperation, Log, LogFailure};
 use crate::cleaner::plan::{LastBatch, SourceSegment};
 use crate::cleaner::{CleaningPlan, SegmentSwap};
-use crate::ops::{DiskError, ChunkAllocator};
-use crate::segment::{AbortedIndex, LazyIndexes, Segment};
+use crate::ops::{ChunkAllocator, DiskError};
+use crate::segment::{AbortedTxnIndex, LazyIndexes, Segment};
 use crate::tail::TailCache;
 
 /// How far a log is compacted.
@@ -151,9 +151,9 @@ impl<M: ChunkAllocator> Log<M> {
             size: swap.size,
             indexes: LazyIndexes::OnDisk,
             aborted: if swap.has_aborted {
-                AbortedIndex::OnDisk
+                AbortedTxnIndex::OnDisk
             } else {
-                AbortedIndex::Loaded(Vec::new())
+                AbortedTxnIndex::Loaded(Vec::new())
             },
             max_timestamp: swap.max_timestamp,
             first_timestamp: swap.first_timestamp,

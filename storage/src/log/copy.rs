@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use ringlog_wire::batch::{Batch, BatchHeader};
 
 use super::Log;
-use crate::ops::{DirEntry, Disk, DiskError, DiskErrorKind, FileId, ChunkAllocator};
+use crate::ops::{ChunkAllocator, DirEntry, Disk, DiskError, DiskErrorKind, FileId};
 use crate::segment::{Segment, file_name, parse_name};
 
 /// The files that belong to a segment beside its batches. They are final once it is closed.

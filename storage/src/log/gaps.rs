@@ -21,8 +21,8 @@ use super::walk::damage;
 use super::{EPOCHS_NAME, Log};
 use crate::epochs::EpochCache;
 use crate::index::SegmentIndexes;
-use crate::ops::{Disk, DiskError, DiskErrorKind, ChunkAllocator};
-use crate::segment::{AbortedIndex, LazyIndexes, Segment, file_name, parse_name};
+use crate::ops::{ChunkAllocator, Disk, DiskError, DiskErrorKind};
+use crate::segment::{AbortedTxnIndex, LazyIndexes, Segment, file_name, parse_name};
 use crate::tail::TailCache;
 use crate::transaction::{AbortedTxn, TxnMarker, encode_index};
 
@@ -191,9 +191,9 @@ impl<M: ChunkAllocator> Log<M> {
             size,
             indexes: LazyIndexes::OnDisk,
             aborted: if refill.aborted.is_empty() {
-                AbortedIndex::Loaded(Vec::new())
+                AbortedTxnIndex::Loaded(Vec::new())
             } else {
-                AbortedIndex::OnDisk
+                AbortedTxnIndex::OnDisk
             },
             max_timestamp: refill.indexes.max_timestamp(),
             first_timestamp: refill.first_timestamp,

@@ -9,7 +9,7 @@
 use super::append::note_producer;
 use super::open::{OpenError, at};
 use super::recover::RecoveryAttempt;
-use super::scan::ScanFrom;
+use super::scan::ScanStart;
 use crate::producer::{ProducerHistory, ProducerTable};
 use crate::segment::file_name;
 use crate::transaction::TxnMarker;
@@ -56,7 +56,7 @@ impl RecoveryAttempt<'_> {
         let mut earlier = ProducerTable::new(self.config.producers_max);
         let counted = (self.scanner.scanned_bytes, self.scanner.scanned_batches);
         for part in self.parts_before(upto)?.into_iter().rev() {
-            let from = ScanFrom {
+            let from = ScanStart {
                 base_offset: part.base_offset,
                 position: part.from,
                 size: part.upto,

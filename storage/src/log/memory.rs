@@ -3,7 +3,7 @@
 use super::Log;
 use crate::index::SegmentIndexes;
 use crate::ops::{Chunk, ChunkAllocator};
-use crate::segment::{AbortedIndex, LazyIndexes, Segment};
+use crate::segment::{AbortedTxnIndex, LazyIndexes, Segment};
 
 impl<M: ChunkAllocator> Log<M> {
     /// Cached bytes that [`Log::evict`] could free now.
@@ -63,7 +63,7 @@ impl<M: ChunkAllocator> Log<M> {
             segment.indexes = LazyIndexes::OnDisk;
             // An empty transaction index has no file.
             if segment.aborted().is_some_and(|aborted| !aborted.is_empty()) {
-                segment.aborted = AbortedIndex::OnDisk;
+                segment.aborted = AbortedTxnIndex::OnDisk;
             }
         }
         freed

@@ -24,12 +24,14 @@ use super::look_back::LookBack;
 use super::recover::{RecoveryAttempt, RecoveryOutcome};
 use super::recover_swap::recover_swaps;
 pub use super::scan::CutReason;
-use super::{RecoveryCheckpoints, EPOCHS_NAME, Log, FileRemovals};
+use super::{EPOCHS_NAME, FileRemovals, Log, RecoveryCheckpoints};
 use crate::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use crate::config::LogConfig;
 use crate::epochs::EpochCache;
-use crate::ops::{Chunk, Disk, DiskError, DiskErrorKind, FileId, ChunkAllocator};
-use crate::segment::{LazyIndexes, SEGMENT_SUFFIXES, Segment, SegmentWriter, file_name, parse_name};
+use crate::ops::{Chunk, ChunkAllocator, Disk, DiskError, DiskErrorKind, FileId};
+use crate::segment::{
+    LazyIndexes, SEGMENT_SUFFIXES, Segment, SegmentWriter, file_name, parse_name,
+};
 use crate::tail::TailCache;
 use crate::transaction::encode_index;
 
@@ -472,7 +474,8 @@ impl<M: ChunkAllocator> Log<M> {
         // last stop or this recovery flushes.
         let is_dir_entry_synced = self.segments.len() > 1 || self.active().size > 0;
         let active = self.active_mut();
-        active.writer = Some(SegmentWriter { is_dir_entry_synced, ..SegmentWriter::new(active.size, end) });
+        active.writer =
+            Some(SegmentWriter { is_dir_entry_synced, ..SegmentWriter::new(active.size, end) });
         Ok(())
     }
 

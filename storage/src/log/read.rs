@@ -1,9 +1,9 @@
 //! Reads whole batches, either directly from memory or from the disk in 2 steps.
 //!
 //! [`Log::read`] returns slices if the first requested batch begins in memory. Otherwise it returns
-//! a [`DiskPlan`]. The caller reads that range, and [`Log::finish_read`] finds the whole batches in
-//! it or asks for another range. If a segment's indexes are not in memory, loading them is an extra
-//! step ([`IndexPlan`], [`Log::load_index`]). A plan never crosses a segment's end.
+//! a [`DiskReadPlan`]. The caller reads that range, and [`Log::finish_read`] finds the whole
+//! batches in it or asks for another range. If a segment's indexes are not in memory, loading them
+//! is an extra step ([`IndexLoadPlan`], [`Log::load_index`]). A plan never crosses a segment's end.
 //!
 //! Invariant: unwritten data is always read from memory. A disk plan ends at the last written
 //! batch, so it never returns bytes that a write is changing.
@@ -16,7 +16,7 @@ use ringlog_wire::batch::BatchHeader;
 use super::Log;
 use super::walk::{BatchParseResult, TailWalk, damage, look};
 use crate::index::SegmentIndexes;
-use crate::ops::{BLOCK_BYTES, Chunk, FileId, ChunkAllocator};
+use crate::ops::{BLOCK_BYTES, Chunk, ChunkAllocator, FileId};
 use crate::segment::{LazyIndexes, Segment, decode_indexes, file_name};
 use crate::tail::{block_ceil, block_floor};
 
@@ -37,9 +37,9 @@ pub enum ReadPlan<S> {
         bytes: usize,
     },
     /// Read this range, then call [`Log::finish_read`].
-    Disk(DiskPlan),
+    Disk(DiskReadPlan),
     /// Read these index files, call [`Log::load_index`], then retry.
-    Index(IndexPlan),
+    Index(IndexLoadPlan),
 }
 
 /// A place at which an open log has ended. It is valid until that log is opened again.
@@ -51,7 +51,7 @@ pub struct LogCursor {
 
 /// A range of a segment to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DiskPlan {
+pub struct DiskReadPlan {
     /// The segment.
     pub file: FileId,
     /// Its file, relative to the partition's directory.
@@ -81,7 +81,7 @@ pub struct ReadBatches {
 
 /// A segment's index files to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IndexPlan {
+pub struct IndexLoadPlan {
     /// The segment.
     pub file: FileId,
     /// Its `.index`, relative to the partition's directory.
@@ -101,7 +101,7 @@ pub enum ReadError {
         end: i64,
     },
     /// The bytes do not contain the requested batch. Read this range instead.
-    NeedMore(DiskPlan),
+    NeedMore(DiskReadPlan),
     /// The rest of this segment has no records. Read again where the next one begins, unless
     /// [`Log::is_gap_suspect`].
     Continue {
@@ -131,7 +131,7 @@ pub enum ReadError {
     Stale,
 }
 
-impl DiskPlan {
+impl DiskReadPlan {
     /// Where in the file the first batch begins.
     pub fn position(&self) -> u64 {
         self.at + self.skip as u64
@@ -140,18 +140,18 @@ impl DiskPlan {
     /// A copy of this plan that continues an earlier read, whose verified batches ended at
     /// `position` and before `offset`. It reads at most `bytes`, a multiple of the block size.
     /// Returns `None` if this plan begins behind `position`, or has no batch there.
-    pub fn continuing(&self, position: u64, offset: i64, bytes: usize) -> Option<DiskPlan> {
+    pub fn continuing(&self, position: u64, offset: i64, bytes: usize) -> Option<DiskReadPlan> {
         let bytes = bytes as u64 - (position - block_floor(position));
         let is_within = (self.position()..self.end_position).contains(&position);
-        is_within.then(|| DiskPlan { lowest_offset: offset, ..self.moved(position, bytes) })
+        is_within.then(|| DiskReadPlan { lowest_offset: offset, ..self.moved(position, bytes) })
     }
 
     /// A copy of this plan that begins with the batch at `position` and covers `bytes` from there.
-    fn moved(&self, position: u64, bytes: u64) -> DiskPlan {
+    fn moved(&self, position: u64, bytes: u64) -> DiskReadPlan {
         let at = block_floor(position);
         let end = (position + bytes).min(self.end_position);
         let bytes = (block_ceil(end) - at) as usize;
-        DiskPlan { at, bytes, skip: (position - at) as usize, ..self.clone() }
+        DiskReadPlan { at, bytes, skip: (position - at) as usize, ..self.clone() }
     }
 
     /// The part of `raw` that lies before the plan's `end_position`.
@@ -214,7 +214,7 @@ impl<M: ChunkAllocator> Log<M> {
         if segment.size == 0 {
             // This read ends with `ReadError::Continue`, as at any other gap.
             let bytes = BLOCK_BYTES as usize;
-            return Ok(ReadPlan::Disk(DiskPlan { bytes, ..self.disk_plan(index, 0, 0) }));
+            return Ok(ReadPlan::Disk(DiskReadPlan { bytes, ..self.disk_plan(index, 0, 0) }));
         }
         Ok(match segment.loaded() {
             Some(indexes) => {
@@ -267,7 +267,7 @@ impl<M: ChunkAllocator> Log<M> {
     /// and is an error if the first batch is damaged.
     pub fn finish_read(
         &self,
-        plan: &DiskPlan,
+        plan: &DiskReadPlan,
         from: i64,
         upto: i64,
         bytes_max: usize,
@@ -294,12 +294,16 @@ impl<M: ChunkAllocator> Log<M> {
                 break Err(if behind { go_on } else { ReadError::Stale });
             }
             match look(raw, at) {
-                BatchParseResult::Batch(header) | BatchParseResult::Part(header) if header.last_offset() < from => {
+                BatchParseResult::Batch(header) | BatchParseResult::Part(header)
+                    if header.last_offset() < from =>
+                {
                     skipped = Some((at, header, lowest));
                     at += header.size();
                     lowest = header.next_offset();
                 }
-                BatchParseResult::Batch(header) | BatchParseResult::Part(header) => break Ok(header),
+                BatchParseResult::Batch(header) | BatchParseResult::Part(header) => {
+                    break Ok(header);
+                }
                 BatchParseResult::Short(need) => return Err(plan.more(at, need, base_offset)),
                 BatchParseResult::Corrupt => {
                     break Err(ReadError::Corrupt { base_offset, position: plan.at + at as u64 });
@@ -335,8 +339,8 @@ impl<M: ChunkAllocator> Log<M> {
         Ok(ReadBatches { range: at..end, next_offset })
     }
 
-    /// Loads the index files that an [`IndexPlan`] asked for. Pass a missing file as empty bytes.
-    /// Invalid indexes are replaced by empty ones, so lookups then scan the segment.
+    /// Loads the index files that an [`IndexLoadPlan`] asked for. Pass a missing file as empty
+    /// bytes. Invalid indexes are replaced by empty ones, so lookups then scan the segment.
     pub fn load_index(&mut self, file: FileId, index: &[u8], timeindex: &[u8]) {
         let Some(at) = self.segment_index(file) else { return };
         let bytes_max = self.config.segment_index_bytes;
@@ -383,13 +387,13 @@ impl<M: ChunkAllocator> Log<M> {
     }
 
     /// A plan for the batch at `position` and `bytes` from there.
-    pub(super) fn disk_plan(&self, index: usize, position: u64, bytes: u64) -> DiskPlan {
+    pub(super) fn disk_plan(&self, index: usize, position: u64, bytes: u64) -> DiskReadPlan {
         let segment = &self.segments[index];
         let (end_position, end_offset) = match &segment.writer {
             Some(writer) => (writer.written_mark.position, writer.written_mark.offset),
             None => (segment.size, self.segment_end(index)),
         };
-        let whole = DiskPlan {
+        let whole = DiskReadPlan {
             file: segment.file,
             path: segment.log_name(),
             at: 0,
@@ -404,8 +408,8 @@ impl<M: ChunkAllocator> Log<M> {
 }
 
 /// The step before a disk plan when the indexes are not in memory.
-pub(super) fn index_plan<C: Chunk>(segment: &Segment<C>) -> IndexPlan {
-    IndexPlan {
+pub(super) fn index_plan<C: Chunk>(segment: &Segment<C>) -> IndexLoadPlan {
+    IndexLoadPlan {
         file: segment.file,
         index: file_name(segment.base_offset, "index"),
         timeindex: file_name(segment.base_offset, "timeindex"),

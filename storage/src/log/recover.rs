@@ -12,18 +12,18 @@ use super::EPOCHS_NAME;
 use super::append::note_producer;
 use super::look_back::LookBack;
 use super::open::{
-    TruncatedTail, CutReason, PartitionDirListing, OpenError, RecoveryHint, RecoveryReport, SegmentFiles, at, flushed,
-    next_file, remove_if_there,
+    CutReason, OpenError, PartitionDirListing, RecoveryHint, RecoveryReport, SegmentFiles,
+    TruncatedTail, at, flushed, next_file, remove_if_there,
 };
-use super::scan::{ScanEnd, ScanFrom, SegmentScanner};
+use super::scan::{ScanEnd, ScanStart, SegmentScanner};
 use crate::config::LogConfig;
 use crate::epochs::EpochCache;
 use crate::index::{OffsetIndex, SegmentIndexes, TIME_ENTRY_BYTES, TimeIndex};
 use crate::ops::{Chunk, Disk, DiskError, DiskErrorKind};
 use crate::producer::ProducerTable;
-use crate::segment::{AbortedIndex, LazyIndexes, SEGMENT_SUFFIXES, Segment, file_name};
+use crate::segment::{AbortedTxnIndex, LazyIndexes, SEGMENT_SUFFIXES, Segment, file_name};
 use crate::tail::TailCache;
-use crate::transaction::{AbortedTxn, TxnMarker, TXN_ENTRY_BYTES, check_index_size, decode_index};
+use crate::transaction::{AbortedTxn, TXN_ENTRY_BYTES, TxnMarker, check_index_size, decode_index};
 use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
 
 /// The memory limit, in bytes, for the producer snapshots that an attempt creates at segment base
@@ -205,7 +205,8 @@ impl<'a> RecoveryAttempt<'a> {
         let (segments, end) = attempt.segments(scan_from)?;
         attempt.epochs.truncate_from_end(end);
         attempt.look_back()?;
-        let RecoveryAttempt { epochs, producers, mut report, scanned, files, scanner, .. } = attempt;
+        let RecoveryAttempt { epochs, producers, mut report, scanned, files, scanner, .. } =
+            attempt;
         let RecoveryAttempt { base_snapshots, aborted_changed, distrusted, .. } = attempt;
         report.scanned_bytes = scanner.scanned_bytes;
         report.scanned_batches = scanner.scanned_batches;
@@ -303,7 +304,8 @@ impl<'a> RecoveryAttempt<'a> {
                     if let (None, Some(last)) = (self.report.cut, kept.back()) {
                         let base_offset = last.base_offset;
                         let position = last.size;
-                        let cut = TruncatedTail { offset: end, base_offset, position, bytes: 0, reason };
+                        let cut =
+                            TruncatedTail { offset: end, base_offset, position, bytes: 0, reason };
                         self.report.cut = Some(cut);
                     }
                     break;
@@ -405,7 +407,7 @@ impl<'a> RecoveryAttempt<'a> {
             return Ok(None);
         };
         let believed = found.partition_point(|txn| txn.last_offset < self.producers_from);
-        segment.aborted = AbortedIndex::Loaded(found[..believed].to_vec());
+        segment.aborted = AbortedTxnIndex::Loaded(found[..believed].to_vec());
         Ok(Some(found))
     }
 
@@ -448,9 +450,12 @@ impl<'a> RecoveryAttempt<'a> {
 
     /// Accepts a closed segment's `.txnindex` if its size and last entry are valid, which detects a
     /// zeroed or truncated file. Returns `None` if the file is invalid.
-    fn adopt_aborted(&mut self, files: &SegmentFiles) -> Result<Option<AbortedIndex>, OpenError> {
+    fn adopt_aborted(
+        &mut self,
+        files: &SegmentFiles,
+    ) -> Result<Option<AbortedTxnIndex>, OpenError> {
         let size = match files.txnindex_size {
-            None | Some(0) => return Ok(Some(AbortedIndex::Loaded(Vec::new()))),
+            None | Some(0) => return Ok(Some(AbortedTxnIndex::Loaded(Vec::new()))),
             Some(size) if check_index_size(size).is_err() => return Ok(None),
             Some(size) => size,
         };
@@ -460,7 +465,7 @@ impl<'a> RecoveryAttempt<'a> {
         let from = size - last.len() as u64;
         let read = at(&path, self.scanner.disk().read_at(&path, from, &mut last))?;
         let is_good = read == last.len() && decode_index(base, &last).is_ok();
-        Ok(is_good.then_some(AbortedIndex::OnDisk))
+        Ok(is_good.then_some(AbortedTxnIndex::OnDisk))
     }
 
     /// Scans a segment from the last trusted position to its end.
@@ -508,7 +513,7 @@ impl<'a> RecoveryAttempt<'a> {
         } else {
             self.trusted.max(self.listing.snapshots.last().copied().unwrap_or(0))
         };
-        let from = ScanFrom {
+        let from = ScanStart {
             base_offset,
             position,
             size: files.size,

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::open::{OpenError, at};
-use super::scan::{ScanFrom, SegmentScanner};
+use super::scan::{ScanStart, SegmentScanner};
 use crate::cleaner::swap::{CLEANED, SWAP, replace_logs};
 use crate::ops::{DirEntry, Disk};
 
@@ -63,7 +63,7 @@ fn offsets_of(
     base_offset: i64,
     entry: &DirEntry,
 ) -> Result<Range<i64>, OpenError> {
-    let from = ScanFrom {
+    let from = ScanStart {
         base_offset,
         position: 0,
         size: entry.size,

@@ -16,7 +16,7 @@ use ringlog_wire::batch::{Batch, HEADER_BYTES};
 
 use super::Log;
 use super::walk::{BatchParseResult, damage, look};
-use crate::ops::{Disk, DiskError, FileId, ChunkAllocator};
+use crate::ops::{ChunkAllocator, Disk, DiskError, FileId};
 use crate::tail::TailCache;
 
 /// How many bytes one step of a check reads, unless a batch is larger.
@@ -157,7 +157,9 @@ impl SegmentCheck {
     /// replacement ends where both replicas continue with the same offset, or with the segment.
     fn replacement_bytes(&self, own: &[u8], copy: &[u8]) -> Option<usize> {
         let base_offset_at = |bytes, at| match look(bytes, at) {
-            BatchParseResult::Batch(header) | BatchParseResult::Part(header) => Some(header.base_offset),
+            BatchParseResult::Batch(header) | BatchParseResult::Part(header) => {
+                Some(header.base_offset)
+            }
             BatchParseResult::Short(_) | BatchParseResult::Corrupt => None,
         };
         let mut end = 0;

@@ -16,8 +16,8 @@
 use std::path::PathBuf;
 
 use super::write::WriteOf;
-use super::{RecoveryCheckpoints, Log, DiskOpPurpose};
-use crate::ops::{DiskKind, DiskOp, FileId, ChunkAllocator, deleted_name};
+use super::{DiskOpPurpose, Log, RecoveryCheckpoints};
+use crate::ops::{ChunkAllocator, DiskOp, DiskOpKind, FileId, deleted_name};
 use crate::segment::{FileState, file_name};
 
 /// The suffixes of the files that are renamed, in this order. The log is last because indexes can
@@ -63,7 +63,7 @@ impl<M: ChunkAllocator> Log<M> {
         }
         let base = self.segments[0].base_offset;
         let paths = RENAMED.map(|suffix| file_name(base, suffix)).into();
-        self.hand_out(0, DiskOpPurpose::Retire, DiskKind::Retire { paths }, out);
+        self.hand_out(0, DiskOpPurpose::Retire, DiskOpKind::Retire { paths }, out);
     }
 
     pub(super) fn may_retire(&self) -> bool {

@@ -53,7 +53,7 @@ pub enum CutReason {
 
 /// Where a scan starts, and which checks it applies.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ScanFrom {
+pub(super) struct ScanStart {
     pub base_offset: i64,
     pub position: u64,
     /// The file's length.
@@ -104,7 +104,7 @@ impl<'a> SegmentScanner<'a> {
     pub fn scan(
         &mut self,
         path: &Path,
-        from: ScanFrom,
+        from: ScanStart,
         mut found: impl FnMut(&BatchHeader, u64, Option<&TxnMarker>),
     ) -> Result<ScanEnd, DiskError> {
         self.buffer.clear();
@@ -137,7 +137,7 @@ impl<'a> SegmentScanner<'a> {
     fn header(
         &mut self,
         path: &Path,
-        from: &ScanFrom,
+        from: &ScanStart,
         position: u64,
         next: Option<i64>,
         epoch: i32,
@@ -174,7 +174,7 @@ impl<'a> SegmentScanner<'a> {
     fn belongs_at(
         &mut self,
         path: &Path,
-        from: &ScanFrom,
+        from: &ScanStart,
         position: u64,
         header: BatchHeader,
     ) -> Result<bool, DiskError> {
@@ -187,14 +187,14 @@ impl<'a> SegmentScanner<'a> {
         let read = self.disk.read_at(path, position + header.size() as u64, &mut next)?;
         let fits = (next_offset == from.recovery_point && from.are_gaps_flushed)
             || (read == next.len() && i64::from_be_bytes(next) == next_offset);
-        let always = ScanFrom { crc_from: i64::MIN, ..*from };
+        let always = ScanStart { crc_from: i64::MIN, ..*from };
         Ok(fits && self.crc_is_right(path, &always, position, &header)?)
     }
 
     fn crc_is_right(
         &mut self,
         path: &Path,
-        from: &ScanFrom,
+        from: &ScanStart,
         position: u64,
         header: &BatchHeader,
     ) -> Result<bool, DiskError> {
@@ -222,7 +222,7 @@ impl<'a> SegmentScanner<'a> {
     fn marker(
         &mut self,
         path: &Path,
-        from: &ScanFrom,
+        from: &ScanStart,
         position: u64,
         header: &BatchHeader,
     ) -> Result<Option<TxnMarker>, DiskError> {
@@ -266,7 +266,7 @@ impl<'a> SegmentScanner<'a> {
 /// Validates everything in a header except its CRC.
 fn check(
     header: &BatchHeader,
-    from: &ScanFrom,
+    from: &ScanStart,
     position: u64,
     next: Option<i64>,
     epoch: i32,

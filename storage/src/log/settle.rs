@@ -5,13 +5,13 @@
 //! replaces an earlier error, because it is more severe: the log must not be reopened. A checkpoint
 //! that cannot be written does not fail the log. It is abandoned, and the next checkpoint retries.
 
-use super::{FailedOperation, LogFailure, Log, PendingDiskOp, DiskOpPurpose};
-use crate::ops::{DiskDone, DiskError, DiskErrorKind, FileId, ChunkAllocator};
+use super::{DiskOpPurpose, FailedOperation, Log, LogFailure, PendingDiskOp};
+use crate::ops::{ChunkAllocator, DiskError, DiskErrorKind, DiskOpCompletion, FileId};
 use crate::segment::{CheckpointState, FileState, SealStep, SegmentWriter};
 
 impl<M: ChunkAllocator> Log<M> {
     /// Handles the completion of an op from [`Log::take_ops`]. Call `take_ops` again afterwards.
-    pub fn done(&mut self, done: DiskDone) {
+    pub fn done(&mut self, done: DiskOpCompletion) {
         let at = self.pending.iter().position(|pending| pending.id == done.id);
         let at = at.expect("every op is answered once");
         let PendingDiskOp { id, file, purpose } = self.pending.swap_remove(at);
@@ -35,7 +35,8 @@ impl<M: ChunkAllocator> Log<M> {
         let is_known = self.failure.is_some_and(|failure| failure.is_flush());
         if !is_known && let Some(index) = self.segment_index(file) {
             let base_offset = self.segments[index].base_offset;
-            self.failure = Some(LogFailure { operation: FailedOperation::Flush, base_offset, error });
+            self.failure =
+                Some(LogFailure { operation: FailedOperation::Flush, base_offset, error });
         }
     }
 

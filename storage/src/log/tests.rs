@@ -17,7 +17,7 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use super::{AppendError, AppendInfo, Log, ReadError, ReadPlan, RecoveryHint, RecoveryReport};
-use crate::ops::{Disk, DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
+use crate::ops::{Disk, DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOpKind};
 use crate::sim::{SimDisk, SimMemory, SimWrite};
 use crate::{LogConfig, OpenError};
 
@@ -125,12 +125,12 @@ impl Bench {
     }
 
     fn done(&mut self, id: u64) {
-        self.log().done(DiskDone { id, result: Ok(()) });
+        self.log().done(DiskOpCompletion { id, result: Ok(()) });
     }
 
     fn failed(&mut self, id: u64) {
         let error = DiskError::new(DiskErrorKind::Io);
-        self.log().done(DiskDone { id, result: Err(error) });
+        self.log().done(DiskOpCompletion { id, result: Err(error) });
     }
 
     /// Runs ops on the disk until there are none.
@@ -155,7 +155,7 @@ impl Bench {
             let ops = self.take();
             let is_idle = ops.is_empty();
             for op in ops {
-                let is_replace = matches!(op.kind, DiskKind::Replace { .. });
+                let is_replace = matches!(op.kind, DiskOpKind::Replace { .. });
                 if is_replace && replaced == failing {
                     self.failed(op.id);
                 } else {
@@ -254,19 +254,19 @@ impl Bench {
     }
 }
 
-fn describe(kind: &DiskKind<SimWrite>) -> String {
+fn describe(kind: &DiskOpKind<SimWrite>) -> String {
     let name = |path: &Path| path.to_str().expect("text").trim_start_matches('0').to_owned();
     match kind {
-        DiskKind::Create { path, size, .. } => format!("create {} {size}", name(path)),
-        DiskKind::Allocate { from, to } => format!("allocate {from}..{to}"),
-        DiskKind::Write { at, data } => format!("write {at}+{}", data.len()),
-        DiskKind::Sync { entry: false } => "sync".to_owned(),
-        DiskKind::Sync { entry: true } => "sync with its entry".to_owned(),
-        DiskKind::Truncate { size } => format!("truncate {size}"),
-        DiskKind::Close => "close".to_owned(),
-        DiskKind::Replace { path, bytes } => format!("replace {} {}", name(path), bytes.len()),
-        DiskKind::Remove { path } => format!("remove {}", name(path)),
-        DiskKind::Retire { paths } => {
+        DiskOpKind::Create { path, size, .. } => format!("create {} {size}", name(path)),
+        DiskOpKind::Allocate { from, to } => format!("allocate {from}..{to}"),
+        DiskOpKind::Write { at, data } => format!("write {at}+{}", data.len()),
+        DiskOpKind::Sync { entry: false } => "sync".to_owned(),
+        DiskOpKind::Sync { entry: true } => "sync with its entry".to_owned(),
+        DiskOpKind::Truncate { size } => format!("truncate {size}"),
+        DiskOpKind::Close => "close".to_owned(),
+        DiskOpKind::Replace { path, bytes } => format!("replace {} {}", name(path), bytes.len()),
+        DiskOpKind::Remove { path } => format!("remove {}", name(path)),
+        DiskOpKind::Retire { paths } => {
             format!("retire {}", paths.iter().map(|path| name(path)).collect::<Vec<_>>().join(" "))
         }
     }

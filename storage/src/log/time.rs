@@ -11,7 +11,7 @@ use ringlog_wire::batch::{
 };
 
 use super::Log;
-use super::read::{DiskPlan, IndexPlan, ReadError, index_plan, memory_start};
+use super::read::{DiskReadPlan, IndexLoadPlan, ReadError, index_plan, memory_start};
 use super::walk::{BatchParseResult, TailWalk, look};
 use crate::index::TimeEntry;
 use crate::ops::{Chunk, ChunkAllocator};
@@ -82,7 +82,7 @@ enum InBatch {
 
 /// The answer to a search by timestamp, or the search's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TimePlan {
+pub enum TimestampReadPlan {
     /// The record was found.
     Found(TimestampAndOffset),
     /// Search this compressed batch. An answer at or after `upto` means "not found". If the batch
@@ -91,10 +91,10 @@ pub enum TimePlan {
     /// No record below `upto` has a timestamp at or after the target.
     NotFound,
     /// Read this range, then call [`Log::finish_offset_for_timestamp`].
-    Disk(DiskPlan),
+    Disk(DiskReadPlan),
     /// Read these index files, call [`Log::load_index`], then retry from this offset. Earlier
     /// segments have no match, and a retry from there could load their indexes and evict these.
-    Index(IndexPlan, i64),
+    Index(IndexLoadPlan, i64),
 }
 
 /// The result of searching a range that was read from disk.
@@ -102,7 +102,7 @@ pub enum TimePlan {
 pub enum TimestampLookupStep {
     /// The record was found.
     Found(TimestampAndOffset),
-    /// As [`TimePlan::Open`].
+    /// As [`TimestampReadPlan::Open`].
     Open(OpenBatch),
     /// No record below `upto` has a timestamp at or after the target.
     NotFound,
@@ -116,11 +116,11 @@ pub enum TimestampLookupStep {
 impl<M: ChunkAllocator> Log<M> {
     /// The first record with a timestamp of at least `target`, at or after `from` and below
     /// `upto`. Begin with `from` = [`Log::local_start_offset`].
-    pub fn offset_for_timestamp(&self, target: i64, from: i64, upto: i64) -> TimePlan {
+    pub fn offset_for_timestamp(&self, target: i64, from: i64, upto: i64) -> TimestampReadPlan {
         let from = from.max(self.local_start);
         let upto = upto.min(self.end);
         if from >= upto {
-            return TimePlan::NotFound;
+            return TimestampReadPlan::NotFound;
         }
         for index in self.segment_for(from)..self.segments.len() {
             let segment = &self.segments[index];
@@ -129,29 +129,32 @@ impl<M: ChunkAllocator> Log<M> {
                 continue;
             }
             let Some(indexes) = segment.loaded() else {
-                return TimePlan::Index(index_plan(segment), from.max(segment.base_offset));
+                return TimestampReadPlan::Index(
+                    index_plan(segment),
+                    from.max(segment.base_offset),
+                );
             };
             let start = from.max(indexes.time.lookup(target).offset).max(segment.base_offset);
             if segment.tail.first_batch().is_none_or(|first| first.offset > start) {
                 let position = u64::from(indexes.offset.lookup(start).position);
-                return TimePlan::Disk(self.disk_plan(index, position, WALK_BYTES));
+                return TimestampReadPlan::Disk(self.disk_plan(index, position, WALK_BYTES));
             }
             match find_in_memory(segment, start, from, upto, target) {
                 Some(InBatch::Found(response)) if response.offset < upto => {
-                    return TimePlan::Found(response);
+                    return TimestampReadPlan::Found(response);
                 }
-                Some(InBatch::Found(_)) => return TimePlan::NotFound,
-                Some(InBatch::Open(open)) => return TimePlan::Open(open),
+                Some(InBatch::Found(_)) => return TimestampReadPlan::NotFound,
+                Some(InBatch::Open(open)) => return TimestampReadPlan::Open(open),
                 None => {}
             }
         }
-        TimePlan::NotFound
+        TimestampReadPlan::NotFound
     }
 
     /// Searches the bytes that were read for a plan.
     pub fn finish_offset_for_timestamp(
         &self,
-        plan: &DiskPlan,
+        plan: &DiskReadPlan,
         target: i64,
         from: i64,
         upto: i64,
@@ -184,12 +187,18 @@ impl<M: ChunkAllocator> Log<M> {
                     at += header.size();
                     next = Some(header.next_offset());
                 }
-                (BatchParseResult::Part(_) | BatchParseResult::Short(_), Some(next)) if next > from => {
+                (BatchParseResult::Part(_) | BatchParseResult::Short(_), Some(next))
+                    if next > from =>
+                {
                     return Ok(TimestampLookupStep::Continue { from: next });
                 }
-                (BatchParseResult::Part(header), _) => return Err(plan.more(at, header.size(), base_offset)),
+                (BatchParseResult::Part(header), _) => {
+                    return Err(plan.more(at, header.size(), base_offset));
+                }
                 (BatchParseResult::Short(need), _) => return Err(plan.more(at, need, base_offset)),
-                (BatchParseResult::Corrupt, _) => return Err(ReadError::Corrupt { base_offset, position }),
+                (BatchParseResult::Corrupt, _) => {
+                    return Err(ReadError::Corrupt { base_offset, position });
+                }
             }
         }
     }

@@ -16,8 +16,8 @@ use ringlog_wire::batch::Batch;
 use super::Log;
 use super::append::{AppendError, AppendInfo};
 use super::read::{ReadError, SEALED_INDEXES_MAX};
-use crate::ops::{FileId, ChunkAllocator};
-use crate::segment::{AbortedIndex, Segment, file_name};
+use crate::ops::{ChunkAllocator, FileId};
+use crate::segment::{AbortedTxnIndex, Segment, file_name};
 use crate::transaction::{AbortedTxn, CompletedTxn, TxnMarker, decode_index};
 
 /// A transaction whose marker is in the log, but perhaps not on every replica.
@@ -29,7 +29,7 @@ pub(crate) struct UnreplicatedTxn {
 
 /// A search for the aborted transactions that overlap a range of offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AbortedSearch {
+pub struct AbortedTxnSearch {
     from: i64,
     upto: i64,
     /// The segments whose base offset is below this value have been searched.
@@ -39,10 +39,10 @@ pub struct AbortedSearch {
     swaps: Option<u64>,
 }
 
-impl AbortedSearch {
+impl AbortedTxnSearch {
     /// For the records in `from..upto`.
-    pub fn new(from: i64, upto: i64) -> AbortedSearch {
-        AbortedSearch { from, upto, next: None, found: Vec::new(), swaps: None }
+    pub fn new(from: i64, upto: i64) -> AbortedTxnSearch {
+        AbortedTxnSearch { from, upto, next: None, found: Vec::new(), swaps: None }
     }
 
     /// The transactions found, in marker order. The list is complete once the search has ended.
@@ -68,7 +68,7 @@ impl AbortedSearch {
 
 /// An index of aborted transactions to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AbortedPlan {
+pub struct TxnIndexReadPlan {
     /// The segment.
     pub file: FileId,
     /// Its `.txnindex`, relative to the partition's directory.
@@ -146,8 +146,8 @@ impl<M: ChunkAllocator> Log<M> {
     /// must not be sent, because their aborted transactions may no longer be known.
     pub fn find_aborted(
         &self,
-        search: &mut AbortedSearch,
-    ) -> Result<Option<AbortedPlan>, ReadError> {
+        search: &mut AbortedTxnSearch,
+    ) -> Result<Option<TxnIndexReadPlan>, ReadError> {
         self.check_local(search.from)?;
         search.swaps.get_or_insert(self.cleaning.swaps);
         let first = match search.next {
@@ -156,11 +156,11 @@ impl<M: ChunkAllocator> Log<M> {
         };
         for segment in self.segments.range(first..) {
             match &segment.aborted {
-                AbortedIndex::OnDisk => {
+                AbortedTxnIndex::OnDisk => {
                     let path = file_name(segment.base_offset, "txnindex");
-                    return Ok(Some(AbortedPlan { file: segment.file, path }));
+                    return Ok(Some(TxnIndexReadPlan { file: segment.file, path }));
                 }
-                AbortedIndex::Loaded(aborted) => {
+                AbortedTxnIndex::Loaded(aborted) => {
                     if search.take(segment.base_offset, aborted) {
                         break;
                     }
@@ -173,20 +173,20 @@ impl<M: ChunkAllocator> Log<M> {
     /// Whether compaction has replaced segments since a search began. The new indexes need not name
     /// what was aborted among the records read before, so these have to be read again. The same
     /// holds if the records have been left to the bucket meanwhile.
-    pub fn is_outdated(&self, search: &AbortedSearch) -> bool {
+    pub fn is_outdated(&self, search: &AbortedTxnSearch) -> bool {
         search.swaps.is_some_and(|swaps| swaps != self.cleaning.swaps)
             || (self.log_start..self.local_start).contains(&search.from)
     }
 
-    /// Loads the index that an [`AbortedPlan`] asked for, and returns whether the search is
+    /// Loads the index that a [`TxnIndexReadPlan`] asked for, and returns whether the search is
     /// complete. If not, call [`Log::find_aborted`] again.
     ///
     /// # Errors
     /// The file is corrupt or its segment is gone. The records that were read must not be sent.
     pub fn load_aborted(
         &mut self,
-        search: &mut AbortedSearch,
-        plan: &AbortedPlan,
+        search: &mut AbortedTxnSearch,
+        plan: &TxnIndexReadPlan,
         bytes: &[u8],
     ) -> Result<bool, ReadError> {
         let index = self.segment_index(plan.file).ok_or(ReadError::Stale)?;
@@ -196,8 +196,8 @@ impl<M: ChunkAllocator> Log<M> {
             return Err(ReadError::Corrupt { base_offset, position: 0 });
         };
         let has_ended = search.take(base_offset, &aborted);
-        if matches!(segment.aborted, AbortedIndex::OnDisk) {
-            segment.aborted = AbortedIndex::Loaded(aborted);
+        if matches!(segment.aborted, AbortedTxnIndex::OnDisk) {
+            segment.aborted = AbortedTxnIndex::Loaded(aborted);
             self.keep_aborted(plan.file);
         }
         Ok(has_ended)
@@ -208,13 +208,13 @@ impl<M: ChunkAllocator> Log<M> {
     pub(super) fn keep_aborted(&mut self, file: FileId) {
         let is_kept = |segment: &Segment<M::Chunk>| {
             let is_loaded =
-                matches!(&segment.aborted, AbortedIndex::Loaded(aborted) if !aborted.is_empty());
+                matches!(&segment.aborted, AbortedTxnIndex::Loaded(aborted) if !aborted.is_empty());
             segment.writer.is_none() && is_loaded
         };
         let mut count = self.segments.iter().filter(|segment| is_kept(segment)).count();
         for segment in &mut self.segments {
             if count > SEALED_INDEXES_MAX && is_kept(segment) && segment.file != file {
-                segment.aborted = AbortedIndex::OnDisk;
+                segment.aborted = AbortedTxnIndex::OnDisk;
                 count -= 1;
             }
         }

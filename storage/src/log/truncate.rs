@@ -13,10 +13,10 @@ use std::sync::Arc;
 use super::look_back::LookBack;
 use super::open::{OpenError, OpenReason, RecoveryHint, RecoveryReport};
 use super::open::{at, flushed, remove_if_there};
-use super::scan::{ScanFrom, SegmentScanner};
+use super::scan::{ScanStart, SegmentScanner};
 use super::{EPOCHS_NAME, Log};
 use crate::epochs::EpochCache;
-use crate::ops::{Disk, ChunkAllocator};
+use crate::ops::{ChunkAllocator, Disk};
 use crate::segment::{SEGMENT_SUFFIXES, file_name};
 
 /// What a follower does to its log when the log has diverged from the leader's.
@@ -209,7 +209,7 @@ impl<M: ChunkAllocator> Log<M> {
         let segment = &self.segments[index];
         let position =
             segment.loaded().map_or(0, |i| u64::from(i.offset.lookup(offset - 1).position));
-        let from = ScanFrom {
+        let from = ScanStart {
             base_offset: segment.base_offset,
             position,
             size: segment.size,

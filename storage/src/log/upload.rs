@@ -7,9 +7,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::Log;
-use super::transactions::AbortedSearch;
+use super::transactions::AbortedTxnSearch;
 use super::walk::{BatchParseResult, damage, look};
-use crate::ops::{Disk, DiskError, DiskErrorKind, ChunkAllocator};
+use crate::ops::{ChunkAllocator, Disk, DiskError, DiskErrorKind};
 use crate::producer::ProducerTable;
 use crate::remote_index::{RemoteChunk, RemoteIndex};
 use crate::segment::file_name;
@@ -45,7 +45,7 @@ pub struct SegmentUpload {
     age_timestamp: i64,
 }
 
-/// The result of one step of an [`SegmentUpload`].
+/// The result of one step of a [`SegmentUpload`].
 #[derive(Debug)]
 pub enum UploadPiece {
     /// The step has only passed batches that the bucket has already.
@@ -107,7 +107,8 @@ impl<M: ChunkAllocator> Log<M> {
             let Some(loaded) = later.aborted() else {
                 return Some((later.base_offset, SegmentAbortedTxns::OnDisk));
             };
-            (!loaded.is_empty()).then(|| (later.base_offset, SegmentAbortedTxns::Loaded(loaded.to_vec())))
+            (!loaded.is_empty())
+                .then(|| (later.base_offset, SegmentAbortedTxns::Loaded(loaded.to_vec())))
         });
         Some(SegmentUpload {
             dir: self.dir.clone(),
@@ -141,7 +142,11 @@ impl SegmentUpload {
     ///
     /// # Errors
     /// See [`UploadError`]. The upload cannot go on.
-    pub fn step(&mut self, disk: &mut dyn Disk, part_bytes: usize) -> Result<UploadPiece, UploadError> {
+    pub fn step(
+        &mut self,
+        disk: &mut dyn Disk,
+        part_bytes: usize,
+    ) -> Result<UploadPiece, UploadError> {
         let path = self.dir.join(file_name(self.segment, "log"));
         if self.position == self.size {
             if self.is_gap_suspect && self.next_offset < self.offsets.end {
@@ -205,7 +210,7 @@ impl SegmentUpload {
     }
 
     fn end(&mut self, disk: &mut dyn Disk) -> Result<UploadEnd, UploadError> {
-        let mut search = AbortedSearch::new(self.offsets.start, self.offsets.end);
+        let mut search = AbortedTxnSearch::new(self.offsets.start, self.offsets.end);
         for (base_offset, aborted) in std::mem::take(&mut self.aborted) {
             let aborted = match aborted {
                 SegmentAbortedTxns::Loaded(aborted) => aborted,

@@ -65,7 +65,9 @@ pub(super) fn look(bytes: &[u8], at: usize) -> BatchParseResult {
     }
     match BatchHeader::parse(rest) {
         Err(_) => BatchParseResult::Corrupt,
-        Ok(header) if header.last_offset_delta < 0 || header.base_offset < 0 => BatchParseResult::Corrupt,
+        Ok(header) if header.last_offset_delta < 0 || header.base_offset < 0 => {
+            BatchParseResult::Corrupt
+        }
         Ok(header) if header.size() <= rest.len() => BatchParseResult::Batch(header),
         Ok(header) => BatchParseResult::Part(header),
     }

@@ -14,15 +14,16 @@
 
 use std::path::PathBuf;
 
-use super::{EPOCHS_NAME, Log, MID_SNAPSHOTS_MAX, PendingDiskOp, DiskOpPurpose};
+use super::{DiskOpPurpose, EPOCHS_NAME, Log, MID_SNAPSHOTS_MAX, PendingDiskOp};
 use crate::config::{Durability, LogConfig};
 use crate::journal::JournalKind;
-use crate::ops::{BLOCK_BYTES, Chunk, DiskKind, DiskOp, FileId, ChunkAllocator};
+use crate::ops::{BLOCK_BYTES, Chunk, ChunkAllocator, DiskOp, DiskOpKind, FileId};
 use crate::producer::{ProducerTable, SnapshotTicket};
 use crate::segment::{
-    CheckpointState, FileState, PendingWrite, FlightState, SealStep, Segment, SegmentWriter, file_name,
+    CheckpointState, FileState, PendingWrite, PendingWriteState, SealStep, Segment, SegmentWriter,
+    file_name,
 };
-use crate::tail::{BatchAt, block_ceil, block_floor};
+use crate::tail::{BatchPosition, block_ceil, block_floor};
 
 pub(super) type WriteOf<M> = <<M as ChunkAllocator>::Chunk as Chunk>::Write;
 
@@ -49,7 +50,7 @@ struct DiskOpSubmitter<'a, W> {
 }
 
 impl<W> DiskOpSubmitter<'_, W> {
-    fn hand_out(&mut self, file: FileId, purpose: DiskOpPurpose, kind: DiskKind<W>) -> u64 {
+    fn hand_out(&mut self, file: FileId, purpose: DiskOpPurpose, kind: DiskOpKind<W>) -> u64 {
         let id = *self.next_id;
         *self.next_id += 1;
         self.pending.push(PendingDiskOp { id, file, purpose });
@@ -80,7 +81,7 @@ impl<M: ChunkAllocator> Log<M> {
         }
         self.take_epochs(first_open, out);
         for path in std::mem::take(&mut self.removals.immediate) {
-            let kind = DiskKind::Remove { path };
+            let kind = DiskOpKind::Remove { path };
             self.hand_out(self.segments.len() - 1, DiskOpPurpose::Remove, kind, out);
         }
         self.take_retirement(out);
@@ -97,7 +98,8 @@ impl<M: ChunkAllocator> Log<M> {
     /// need not compete with this file for the disk.
     fn take_epochs(&mut self, first_open: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         let mut writers = self.segments.range(first_open..).filter_map(|it| it.writer.as_ref());
-        let is_wanted = |writer: &SegmentWriter| writer.checkpoint.is_some() || writer.seal.is_some();
+        let is_wanted =
+            |writer: &SegmentWriter| writer.checkpoint.is_some() || writer.seal.is_some();
         if !self.checkpoints.epochs_dirty
             || self.checkpoints.epochs_in_flight
             || !(self.checkpoints.epochs_trimmed || writers.any(is_wanted))
@@ -108,7 +110,7 @@ impl<M: ChunkAllocator> Log<M> {
         self.checkpoints.epochs_in_flight = true;
         self.checkpoints.epochs_trimmed = false;
         let bytes = self.epochs.render().into_bytes();
-        let kind = DiskKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes };
+        let kind = DiskOpKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes };
         self.hand_out(self.segments.len() - 1, DiskOpPurpose::Epochs, kind, out);
     }
 
@@ -137,7 +139,8 @@ impl<M: ChunkAllocator> Log<M> {
             // name of this file says where the log ends.
             writer.state = FileState::Opening;
             writer.is_dir_entry_synced = true;
-            let kind = DiskKind::Create { path: segment.log_name(), size: 0, durable: true, ordered };
+            let kind =
+                DiskOpKind::Create { path: segment.log_name(), size: 0, durable: true, ordered };
             return self.hand_out(index, DiskOpPurpose::Create, kind, out);
         }
         let is_absent = writer.state == FileState::Absent;
@@ -161,7 +164,7 @@ impl<M: ChunkAllocator> Log<M> {
                 || (index == 0 && (segment.base_offset > 0 || is_synced));
             let durable = needs_entry && !writer.is_dir_entry_synced;
             writer.is_dir_entry_synced |= durable;
-            let kind = DiskKind::Create { path: segment.log_name(), size, durable, ordered };
+            let kind = DiskOpKind::Create { path: segment.log_name(), size, durable, ordered };
             return self.hand_out(index, DiskOpPurpose::Create, kind, out);
         }
         if writer.state == FileState::Opening {
@@ -169,7 +172,7 @@ impl<M: ChunkAllocator> Log<M> {
         }
         if let Some(to) = next_allocation(&self.config, segment.size, writer) {
             writer.allocating = true;
-            let kind = DiskKind::Allocate { from: writer.allocated, to };
+            let kind = DiskOpKind::Allocate { from: writer.allocated, to };
             self.hand_out(index, DiskOpPurpose::Allocate { to }, kind, out);
         }
         self.take_sync(index, out);
@@ -217,7 +220,7 @@ impl<M: ChunkAllocator> Log<M> {
         let mark = writer.written_mark;
         let entry = !writer.is_dir_entry_synced;
         self.writer_mut(index).syncing = true;
-        self.hand_out(index, DiskOpPurpose::Sync { mark }, DiskKind::Sync { entry }, out);
+        self.hand_out(index, DiskOpPurpose::Sync { mark }, DiskOpKind::Sync { entry }, out);
     }
 
     /// Writes a checkpoint's indexes and then its snapshot, once its data is flushed.
@@ -247,7 +250,7 @@ impl<M: ChunkAllocator> Log<M> {
         let checkpoint = self.writer_mut(index).checkpoint.as_mut();
         checkpoint.expect("the checkpoint is in progress").files = Some(files.len());
         for (path, bytes) in files {
-            let kind = DiskKind::Replace { path, bytes };
+            let kind = DiskOpKind::Replace { path, bytes };
             self.hand_out(index, DiskOpPurpose::CheckpointFile, kind, out);
         }
     }
@@ -266,12 +269,17 @@ impl<M: ChunkAllocator> Log<M> {
         match seal.step {
             SealStep::Draining if is_idle => {
                 seal.step = SealStep::Truncating;
-                self.hand_out(index, DiskOpPurpose::SealTruncate, DiskKind::Truncate { size }, out);
+                self.hand_out(
+                    index,
+                    DiskOpPurpose::SealTruncate,
+                    DiskOpKind::Truncate { size },
+                    out,
+                );
             }
             SealStep::Truncated => {
                 seal.step = SealStep::Syncing;
                 let entry = !writer.is_dir_entry_synced;
-                self.hand_out(index, DiskOpPurpose::SealSync, DiskKind::Sync { entry }, out);
+                self.hand_out(index, DiskOpPurpose::SealSync, DiskOpKind::Sync { entry }, out);
             }
             // Oldest first, because a recovery point after this segment covers all earlier
             // segments.
@@ -287,7 +295,7 @@ impl<M: ChunkAllocator> Log<M> {
             }
             SealStep::Filed => {
                 seal.step = SealStep::Closing;
-                self.hand_out(index, DiskOpPurpose::SealClose, DiskKind::Close, out);
+                self.hand_out(index, DiskOpPurpose::SealClose, DiskOpKind::Close, out);
             }
             _ => {}
         }
@@ -302,7 +310,7 @@ impl<M: ChunkAllocator> Log<M> {
         let seal = self.writer_mut(index).seal.as_mut().expect("the segment is being sealed");
         seal.step = SealStep::Files(files.len());
         for (path, bytes) in files {
-            let kind = DiskKind::Replace { path, bytes };
+            let kind = DiskOpKind::Replace { path, bytes };
             self.hand_out(index, DiskOpPurpose::SealFile, kind, out);
         }
     }
@@ -341,7 +349,7 @@ impl<M: ChunkAllocator> Log<M> {
         if !self.checkpoints.requested || index + 1 != self.segments.len() {
             return;
         }
-        let at = BatchAt { offset: self.end, position: self.active().size };
+        let at = BatchPosition { offset: self.end, position: self.active().size };
         if self.writer_mut(index).checkpoint.is_some() {
             return;
         }
@@ -384,7 +392,7 @@ impl<M: ChunkAllocator> Log<M> {
         &mut self,
         index: usize,
         purpose: DiskOpPurpose,
-        kind: DiskKind<WriteOf<M>>,
+        kind: DiskOpKind<WriteOf<M>>,
         out: &mut Vec<DiskOp<WriteOf<M>>>,
     ) {
         let Log { segments, next_id, pending, .. } = self;
@@ -481,13 +489,13 @@ fn take_waiting<C: Chunk>(segment: &mut Segment<C>, submitter: &mut DiskOpSubmit
     let writer = segment.writer.as_mut().expect("an open segment has a writer");
     for at in 0..writer.flights.len() {
         let PendingWrite { start, state, .. } = writer.flights[at];
-        if state != FlightState::Waiting || writer.block_is_in_flight(start) {
+        if state != PendingWriteState::Waiting || writer.block_is_in_flight(start) {
             continue;
         }
         let data = segment.tail.write(start..start + BLOCK_BYTES);
-        let kind = DiskKind::Write { at: start, data };
+        let kind = DiskOpKind::Write { at: start, data };
         let id = submitter.hand_out(segment.file, DiskOpPurpose::Write, kind);
-        writer.flights[at].state = FlightState::InFlight(id);
+        writer.flights[at].state = PendingWriteState::InFlight(id);
     }
 }
 
@@ -516,11 +524,15 @@ fn take_fresh<C: Chunk>(
     if has_partial_block {
         let start = block_floor(writer.submitted);
         let state = if writer.block_is_in_flight(start) {
-            FlightState::Waiting
+            PendingWriteState::Waiting
         } else {
             let data = segment.tail.write(start..start + BLOCK_BYTES);
-            let kind = DiskKind::Write { at: start, data };
-            FlightState::InFlight(submitter.hand_out(segment.file, DiskOpPurpose::Write, kind))
+            let kind = DiskOpKind::Write { at: start, data };
+            PendingWriteState::InFlight(submitter.hand_out(
+                segment.file,
+                DiskOpPurpose::Write,
+                kind,
+            ))
         };
         writer.flights.push_back(PendingWrite { start, end: upto.min(fresh_from), state });
         writer.submitted = upto.min(fresh_from);
@@ -532,9 +544,13 @@ fn take_fresh<C: Chunk>(
         let end = upto.min(start + piece).min(chunk_end);
         quota.left = quota.left.saturating_sub(end - start);
         let data = segment.tail.write(start..block_ceil(end));
-        let kind = DiskKind::Write { at: start, data };
+        let kind = DiskOpKind::Write { at: start, data };
         let id = submitter.hand_out(segment.file, DiskOpPurpose::Write, kind);
-        writer.flights.push_back(PendingWrite { start, end, state: FlightState::InFlight(id) });
+        writer.flights.push_back(PendingWrite {
+            start,
+            end,
+            state: PendingWriteState::InFlight(id),
+        });
         writer.submitted = end;
     }
 }

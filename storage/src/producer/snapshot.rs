@@ -139,7 +139,8 @@ impl ProducerTable {
 
     /// The snapshot's bytes, if it is complete. They are handed out once.
     pub(crate) fn take_snapshot(&mut self, ticket: &SnapshotTicket) -> Option<Vec<u8>> {
-        let is_its = |encoding: &SnapshotEncoder| encoding.ticket.as_ptr() == Arc::as_ptr(&ticket.0);
+        let is_its =
+            |encoding: &SnapshotEncoder| encoding.ticket.as_ptr() == Arc::as_ptr(&ticket.0);
         let at = self.encodings.iter().position(is_its).expect("a ticket has its snapshot");
         if self.encodings[at].next.is_some() {
             return None;

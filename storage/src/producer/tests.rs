@@ -22,7 +22,9 @@ fn offer(table: &mut ProducerTable, b: ProducerBatch, base_offset: i64) -> Strin
             table.update(&ProducerBatch { base_offset, timestamp: base_offset, ..b });
             "append".into()
         }
-        Ok(SequenceVerdict::Duplicate(known)) => format!("{}..{}", known.base_offset(), known.last_offset),
+        Ok(SequenceVerdict::Duplicate(known)) => {
+            format!("{}..{}", known.base_offset(), known.last_offset)
+        }
         Err(ProducerError::OutOfOrderSequence { expected, .. }) => format!("want {expected}"),
         Err(ProducerError::InvalidEpoch { current, .. }) => format!("epoch {current}"),
         Err(ProducerError::TableFull) => "full".into(),
@@ -161,7 +163,10 @@ fn a_full_table_forgets_the_longest_silent() {
     assert!(table.get(7).is_some() && table.get(8).is_none());
     let mut table = ProducerTable::new(1);
     table.update(&ProducerBatch { transactional: true, ..batch(1, 0, 0, 1) });
-    assert_eq!(table.check(&batch(2, 0, 0, 1), AppendOrigin::Client), Err(ProducerError::TableFull));
+    assert_eq!(
+        table.check(&batch(2, 0, 0, 1), AppendOrigin::Client),
+        Err(ProducerError::TableFull)
+    );
     table.update_marker(&marker(2, 0, 0), 7, 0);
     assert_eq!((table.count(), table.first_unstable_offset()), (2, Some(0)), "one marker more");
     assert_eq!(offer(&mut table, batch(3, 0, 0, 1), 9), "append");

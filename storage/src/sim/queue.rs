@@ -9,7 +9,8 @@ use ringlog_simulation::SECTOR_BYTES;
 use super::disk::{Fault, SimDisk};
 use super::memory::SimWrite;
 use crate::ops::{
-    BLOCK_BYTES, DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FileId, deleted_name,
+    BLOCK_BYTES, DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOpKind, FileId,
+    deleted_name,
 };
 
 /// A file the log has opened.
@@ -86,7 +87,7 @@ impl SimDisk {
     }
 
     /// Completes a randomly chosen op. Returns `None` if there is none or the machine has stopped.
-    pub fn step(&mut self) -> Option<DiskDone> {
+    pub fn step(&mut self) -> Option<DiskOpCompletion> {
         if self.stopped || self.queue.waiting.is_empty() {
             return None;
         }
@@ -104,7 +105,7 @@ impl SimDisk {
             }
             _ => self.perform(op, covers),
         };
-        Some(DiskDone { id, result })
+        Some(DiskOpCompletion { id, result })
     }
 
     /// Simulates the end of the process. Each op in flight is skipped, partly done or completed.
@@ -125,7 +126,7 @@ impl SimDisk {
         let node = self.queue.open.get(&op.file).map(|file| file.node);
         let node = node.ok_or(DiskError::new(DiskErrorKind::NotFound));
         match op.kind {
-            DiskKind::Create { path, size, durable, ordered } => {
+            DiskOpKind::Create { path, size, durable, ordered } => {
                 if ordered {
                     self.sync_names(&self.queue.dir.clone());
                 }
@@ -134,16 +135,16 @@ impl SimDisk {
                     self.sync_names(&self.queue.dir.clone());
                 }
             }
-            DiskKind::Allocate { to, .. } => {
+            DiskOpKind::Allocate { to, .. } => {
                 let node = node?;
                 let size = self.volume.files[node].size().max(to as usize);
                 self.resize(node, size);
                 self.queue.set_size(op.file, to);
             }
-            DiskKind::Write { at, data: bytes } => {
+            DiskOpKind::Write { at, data: bytes } => {
                 self.volume.files[node?].write(at as usize, &bytes);
             }
-            DiskKind::Sync { entry } => {
+            DiskOpKind::Sync { entry } => {
                 let node = node?;
                 if entry {
                     self.sync_names(&self.queue.dir.clone());
@@ -154,17 +155,17 @@ impl SimDisk {
                 self.volume.files[node].flush_first((covers + extra).min(unsynced));
                 self.shrink_covers(op.file, covers + extra);
             }
-            DiskKind::Truncate { size } => {
+            DiskOpKind::Truncate { size } => {
                 self.resize(node?, size as usize);
                 self.queue.set_size(op.file, size);
             }
-            DiskKind::Close => {
+            DiskOpKind::Close => {
                 self.queue.open.remove(&op.file);
                 self.queue.closed.insert(op.file);
             }
-            DiskKind::Replace { path, bytes } => self.put(&self.queue.dir.join(path), &bytes)?,
-            DiskKind::Remove { path } => _ = self.unlink(&self.queue.dir.join(path)),
-            DiskKind::Retire { paths } => {
+            DiskOpKind::Replace { path, bytes } => self.put(&self.queue.dir.join(path), &bytes)?,
+            DiskOpKind::Remove { path } => _ = self.unlink(&self.queue.dir.join(path)),
+            DiskOpKind::Retire { paths } => {
                 self.mark_deleted(paths);
                 let dir = self.queue.dir.clone();
                 self.sync_names(&dir);
@@ -204,7 +205,7 @@ impl SimDisk {
 
     fn fail(&mut self, op: DiskOp<SimWrite>) {
         match (&op.kind, self.queue.open.get(&op.file)) {
-            (DiskKind::Sync { .. }, Some(file)) => {
+            (DiskOpKind::Sync { .. }, Some(file)) => {
                 self.fail_flush(file.node);
                 self.shrink_covers(op.file, usize::MAX);
             }
@@ -216,7 +217,7 @@ impl SimDisk {
     fn partly(&mut self, op: DiskOp<SimWrite>) {
         let node = self.queue.open.get(&op.file).map(|file| file.node);
         match op.kind {
-            DiskKind::Create { path, size, ordered, .. } => {
+            DiskOpKind::Create { path, size, ordered, .. } => {
                 if ordered {
                     self.sync_names(&self.queue.dir.clone());
                 }
@@ -227,14 +228,14 @@ impl SimDisk {
                     self.resize(node, size);
                 }
             }
-            DiskKind::Allocate { from, to } => {
+            DiskOpKind::Allocate { from, to } => {
                 if let Some(node) = node {
                     let size = self.volume.files[node].size();
                     let part = self.random.range(from..to + 1) as usize;
                     self.resize(node, size.max(part));
                 }
             }
-            DiskKind::Write { at, data: bytes } => {
+            DiskOpKind::Write { at, data: bytes } => {
                 // A random run of the write's sectors is stored.
                 let sectors: Vec<_> = bytes.chunks(SECTOR_BYTES).collect();
                 let first =
@@ -245,21 +246,21 @@ impl SimDisk {
                     self.volume.files[node].write(at, &sectors[first..end].concat());
                 }
             }
-            DiskKind::Replace { path, bytes } => {
+            DiskOpKind::Replace { path, bytes } => {
                 self.put_partly(&self.queue.dir.join(path), &bytes);
             }
-            DiskKind::Sync { .. } => {
+            DiskOpKind::Sync { .. } => {
                 if let Some(node) = node {
                     let unsynced = self.volume.files[node].unflushed_count();
                     let part = self.random.index(unsynced + 1);
                     self.volume.files[node].flush_first(part);
                 }
             }
-            DiskKind::Retire { mut paths } => {
+            DiskOpKind::Retire { mut paths } => {
                 paths.truncate(self.random.index(paths.len() + 1));
                 self.mark_deleted(paths);
             }
-            DiskKind::Truncate { .. } | DiskKind::Close | DiskKind::Remove { .. } => {}
+            DiskOpKind::Truncate { .. } | DiskOpKind::Close | DiskOpKind::Remove { .. } => {}
         }
     }
 }
@@ -277,36 +278,36 @@ impl Queue {
         if !self.ids.insert(op.id) {
             return Err("its id was used before");
         }
-        let in_flight = |kind: fn(&DiskKind<SimWrite>) -> bool| {
+        let in_flight = |kind: fn(&DiskOpKind<SimWrite>) -> bool| {
             self.waiting.iter().any(|w| w.op.file == op.file && kind(&w.op.kind))
         };
         match &op.kind {
-            DiskKind::Replace { .. } | DiskKind::Remove { .. } => return Ok(()),
-            DiskKind::Retire { .. } if self.open.contains_key(&op.file) => {
+            DiskOpKind::Replace { .. } | DiskOpKind::Remove { .. } => return Ok(()),
+            DiskOpKind::Retire { .. } if self.open.contains_key(&op.file) => {
                 return Err("a segment that is open is removed");
             }
-            DiskKind::Retire { .. } => return Ok(()),
-            DiskKind::Create { .. } => {
+            DiskOpKind::Retire { .. } => return Ok(()),
+            DiskOpKind::Create { .. } => {
                 if self.open.contains_key(&op.file) || self.closed.contains(&op.file) {
                     return Err("the file was opened before");
                 }
                 return Ok(());
             }
-            DiskKind::Truncate { .. } if in_flight(is_write) => {
+            DiskOpKind::Truncate { .. } if in_flight(is_write) => {
                 return Err("a cut while a write is in flight");
             }
-            DiskKind::Close if in_flight(|kind| !is_replace(kind)) => {
+            DiskOpKind::Close if in_flight(|kind| !is_replace(kind)) => {
                 return Err("closed while an op is in flight");
             }
             _ => {}
         }
-        if in_flight(|kind| matches!(kind, DiskKind::Close | DiskKind::Truncate { .. })) {
+        if in_flight(|kind| matches!(kind, DiskOpKind::Close | DiskOpKind::Truncate { .. })) {
             return Err("the file is being closed or cut");
         }
         let Some(file) = self.open.get_mut(&op.file) else {
             return Err("the file is not open");
         };
-        let DiskKind::Write { at, data } = &op.kind else { return Ok(()) };
+        let DiskOpKind::Write { at, data } = &op.kind else { return Ok(()) };
         let end = at + data.len() as u64;
         if !at.is_multiple_of(BLOCK_BYTES) || !end.is_multiple_of(BLOCK_BYTES) || *at >= end {
             return Err("a write is in whole blocks");
@@ -319,7 +320,7 @@ impl Queue {
         }
         file.written = file.written.max(end);
         let overlaps = self.waiting.iter().any(|w| match &w.op.kind {
-            DiskKind::Write { at: other, data } => {
+            DiskOpKind::Write { at: other, data } => {
                 w.op.file == op.file && *other < end && *at < other + data.len() as u64
             }
             _ => false,
@@ -328,18 +329,18 @@ impl Queue {
     }
 }
 
-fn is_write(kind: &DiskKind<SimWrite>) -> bool {
-    matches!(kind, DiskKind::Write { .. } | DiskKind::Allocate { .. })
+fn is_write(kind: &DiskOpKind<SimWrite>) -> bool {
+    matches!(kind, DiskOpKind::Write { .. } | DiskOpKind::Allocate { .. })
 }
 
-fn is_replace(kind: &DiskKind<SimWrite>) -> bool {
-    matches!(kind, DiskKind::Replace { .. } | DiskKind::Remove { .. })
+fn is_replace(kind: &DiskOpKind<SimWrite>) -> bool {
+    matches!(kind, DiskOpKind::Replace { .. } | DiskOpKind::Remove { .. })
 }
 
-fn describe(kind: &DiskKind<SimWrite>) -> String {
+fn describe(kind: &DiskOpKind<SimWrite>) -> String {
     match kind {
-        DiskKind::Write { at, data } => format!("Write {at}..{}", at + data.len() as u64),
-        DiskKind::Replace { path, .. } => format!("Replace {}", path.display()),
+        DiskOpKind::Write { at, data } => format!("Write {at}..{}", at + data.len() as u64),
+        DiskOpKind::Replace { path, .. } => format!("Replace {}", path.display()),
         other => format!("{other:?}"),
     }
 }

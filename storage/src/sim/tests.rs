@@ -4,7 +4,7 @@ use std::panic::catch_unwind;
 
 use ringlog_simulation::seeds;
 
-use super::world::{SimulationCounts, Plan, World};
+use super::world::{Plan, SimulationCounts, World};
 use super::{Crash, Fault, FaultPoint, SimDisk, SimMemory};
 use crate::ops::DiskErrorKind;
 use crate::{Disk, Log, LogConfig, RecoveryHint};

@@ -34,7 +34,7 @@ use ringlog_wire::consumer_protocol::{
 };
 use ringlog_wire::frame::{FRAME_BYTES_MAX, SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
-use ringlog_wire::link::{ENTRIES_MAX, LeaderPush, PushDecoder, FollowerReport};
+use ringlog_wire::link::{ENTRIES_MAX, FollowerReport, LeaderPush, PushDecoder};
 use ringlog_wire::records::{
     ControlRecord, GroupRecord, MetadataRecord, ShareRecord, TransactionRecord,
 };

@@ -6,7 +6,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::sasl::Secret;
-use crate::sasl::scram::{ScramHash, ITERATIONS};
+use crate::sasl::scram::{ITERATIONS, ScramHash};
 
 /// The API's key and versions.
 pub const API: Api = Api {

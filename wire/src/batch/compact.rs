@@ -46,7 +46,8 @@ impl BatchHeader {
         let codec = self.compression()?;
         let default_level = if codec == Compression::Zstd { 3 } else { -1 };
         let bytes_max = i32::MAX as usize - HEADER_BYTES;
-        let mut encoder = BatchCompressor::new(&mut codecs.deflate, codec, default_level, bytes_max)?;
+        let mut encoder =
+            BatchCompressor::new(&mut codecs.deflate, codec, default_level, bytes_max)?;
         let mut header = BatchHeader { records_count: 0, max_timestamp: -1, ..*self };
         let mut base_timestamp = delete_horizon;
         let mut piece = Vec::new();

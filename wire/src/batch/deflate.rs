@@ -128,7 +128,9 @@ impl<'a> BatchCompressor<'a> {
             EncoderKind::Snappy(blocks, encoder) => {
                 blocks.put(bytes, SNAPPY_BLOCK_BYTES, |blocks| blocks.end_snappy(encoder))
             }
-            EncoderKind::Lz4(blocks) => blocks.put(bytes, LZ4_BLOCK_BYTES, BlockCompressor::end_lz4),
+            EncoderKind::Lz4(blocks) => {
+                blocks.put(bytes, LZ4_BLOCK_BYTES, BlockCompressor::end_lz4)
+            }
             EncoderKind::Zstd(context, scratch, out) => {
                 put_zstd(context, scratch, out, bytes, ZSTD_EndDirective::ZSTD_e_continue)
             }

@@ -138,15 +138,27 @@ impl Codecs {
         let source = match compression {
             Compression::None => CompressedSource::Plain(body),
             Compression::Gzip => CompressedSource::Gzip(Box::new(MultiGzDecoder::new(body))),
-            Compression::Snappy => CompressedSource::Snappy(SnappyReader::new(body, &mut self.block)),
+            Compression::Snappy => {
+                CompressedSource::Snappy(SnappyReader::new(body, &mut self.block))
+            }
             Compression::Lz4 => CompressedSource::Lz4(Lz4Reader::new(body, &mut self.block)?),
-            Compression::Zstd => CompressedSource::Zstd(ZstdReader::new(body, &mut self.inflate_zstd)?),
+            Compression::Zstd => {
+                CompressedSource::Zstd(ZstdReader::new(body, &mut self.inflate_zstd)?)
+            }
         };
         let left = STREAMED_BYTES_MAX.min(self.left);
         let window = &mut self.window;
         let budget = &mut self.left;
-        let stream =
-            DecompressedStream { source, window, start: 0, end: 0, left, given: 0, counted: 0, budget };
+        let stream = DecompressedStream {
+            source,
+            window,
+            start: 0,
+            end: 0,
+            left,
+            given: 0,
+            counted: 0,
+            budget,
+        };
         Ok((stream, &mut self.deflate))
     }
 }
@@ -275,7 +287,9 @@ impl CompressedSource<'_> {
     /// reader.
     fn opened(&self) -> Option<u64> {
         match self {
-            CompressedSource::Plain(_) | CompressedSource::Gzip(_) | CompressedSource::Zstd(_) => None,
+            CompressedSource::Plain(_) | CompressedSource::Gzip(_) | CompressedSource::Zstd(_) => {
+                None
+            }
             CompressedSource::Snappy(snappy) => Some(snappy.opened()),
             CompressedSource::Lz4(lz4) => Some(lz4.opened()),
         }
@@ -343,7 +357,10 @@ struct ZstdReader<'a> {
 }
 
 impl<'a> ZstdReader<'a> {
-    fn new(body: &'a [u8], kept: &'a mut Option<DCtx<'static>>) -> Result<ZstdReader<'a>, BatchError> {
+    fn new(
+        body: &'a [u8],
+        kept: &'a mut Option<DCtx<'static>>,
+    ) -> Result<ZstdReader<'a>, BatchError> {
         let context = match kept {
             Some(context) => context,
             None => kept.insert(DCtx::try_create().ok_or(BatchError::Corrupt("zstd"))?),

@@ -332,7 +332,12 @@ pub(super) struct SummaryBuilder {
 impl Default for SummaryBuilder {
     #[inline(always)]
     fn default() -> SummaryBuilder {
-        SummaryBuilder { delta_min: i64::MAX, delta_max: i64::MIN, delta_max_index: 0, null_keys: 0 }
+        SummaryBuilder {
+            delta_min: i64::MAX,
+            delta_max: i64::MIN,
+            delta_max_index: 0,
+            null_keys: 0,
+        }
     }
 }
 

@@ -154,7 +154,11 @@ mod tests {
         for bit in 0..8 * LOOKED_AT_BYTES {
             let mut flipped = bytes.clone();
             flipped[batch(5, 3).len() + bit / 8] ^= 1 << (bit % 8);
-            assert_ne!(BatchRun::of(flipped.chunks(7)).unwrap().headers_crc, run.headers_crc, "{bit}");
+            assert_ne!(
+                BatchRun::of(flipped.chunks(7)).unwrap().headers_crc,
+                run.headers_crc,
+                "{bit}"
+            );
         }
     }
 }

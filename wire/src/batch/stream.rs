@@ -42,7 +42,8 @@ pub(super) fn walk_whole(
     dense: bool,
     tee: &mut Tee<'_>,
 ) -> Result<WalkSummary, BatchError> {
-    let WalkOutcome::Whole(summary) = walk_stream(header, stream, dense, tee, |_| None::<Infallible>)?;
+    let WalkOutcome::Whole(summary) =
+        walk_stream(header, stream, dense, tee, |_| None::<Infallible>)?;
     Ok(summary)
 }
 

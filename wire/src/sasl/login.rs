@@ -121,7 +121,8 @@ impl SaslCredentials {
 
     /// The name and the password, if these are the credentials of a SCRAM user.
     pub fn scram_user(&self) -> Option<(&str, &Secret)> {
-        let is_user = matches!(self.mechanism, SaslMechanism::Scram(_)) && !self.is_delegation_token;
+        let is_user =
+            matches!(self.mechanism, SaslMechanism::Scram(_)) && !self.is_delegation_token;
         is_user.then_some((&self.user, &self.secret))
     }
 
@@ -183,7 +184,10 @@ pub struct ClientLogin {
 
 impl ClientLogin {
     /// Begins a login, and returns its first step.
-    pub fn begin(credentials: &Arc<SaslCredentials>, nonce: Nonce) -> (ClientLogin, ClientLoginStep) {
+    pub fn begin(
+        credentials: &Arc<SaslCredentials>,
+        nonce: Nonce,
+    ) -> (ClientLogin, ClientLoginStep) {
         let request = SaslHandshakeRequest { mechanism: credentials.mechanism.name().into() };
         let credentials = Arc::clone(credentials);
         let nonce = URL_SAFE_NO_PAD.encode(nonce);
@@ -244,7 +248,11 @@ impl ClientLogin {
         }))
     }
 
-    fn after_message(&mut self, awaited: AwaitedResponse, body: &[u8]) -> Result<ClientLoginStep, LoginFailure> {
+    fn after_message(
+        &mut self,
+        awaited: AwaitedResponse,
+        body: &[u8],
+    ) -> Result<ClientLoginStep, LoginFailure> {
         let response = SaslAuthenticateResponse::read(VERSION, body)?;
         if !response.error_code.is_none() {
             let reason =
@@ -272,7 +280,12 @@ impl ClientLogin {
 
     /// Answers SCRAM's `challenge`, unless it is malformed, replayed, or asks for a number of
     /// iterations that would weaken the password or stall this thread.
-    fn respond(&mut self, hash: ScramHash, first: &str, challenge: &str) -> Option<ClientLoginStep> {
+    fn respond(
+        &mut self,
+        hash: ScramHash,
+        first: &str,
+        challenge: &str,
+    ) -> Option<ClientLoginStep> {
         let mut parts = challenge.split(',');
         let mut part = |name: &str| parts.next()?.strip_prefix(name);
         let nonce = part("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
@@ -337,7 +350,8 @@ mod tests {
     /// The login of RFC 7677's example, which waits for its challenge.
     fn example() -> ClientLogin {
         let module = LoginModule::parse("A required username=user password=pencil;").unwrap();
-        let credentials = SaslCredentials::of_module(SaslMechanism::Scram(ScramHash::Sha256), &module).unwrap();
+        let credentials =
+            SaslCredentials::of_module(SaslMechanism::Scram(ScramHash::Sha256), &module).unwrap();
         let (mut login, _) = ClientLogin::begin(&Arc::new(credentials), Nonce::default());
         login.nonce = NONCE.into();
         assert!(login.advance(&body(&SaslHandshakeResponse::default())).is_ok());

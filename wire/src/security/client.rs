@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::SecurityProtocol;
 use crate::properties;
 use crate::sasl::jaas::{JaasError, LoginModule};
-use crate::sasl::login::{SaslCredentials, MissingOption};
+use crate::sasl::login::{MissingOption, SaslCredentials};
 use crate::sasl::{SaslMechanism, Secret};
 
 const PROTOCOL: &str = "security.protocol";

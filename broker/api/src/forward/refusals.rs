@@ -115,17 +115,27 @@ impl ForwardableRequest {
                 let request = ListPartitionReassignmentsRequest::read(version, body)?;
                 let topics = request.topics.iter().flatten();
                 let elements = topics.map(|it| 1 + it.partition_indexes.len()).sum();
-                ForwardableRequest::new(Some(request.timeout_ms), elements, |error_code, error_message| {
-                    let empty = ListPartitionReassignmentsResponse::default();
-                    ListPartitionReassignmentsResponse { error_code, error_message, ..empty }
-                })
+                ForwardableRequest::new(
+                    Some(request.timeout_ms),
+                    elements,
+                    |error_code, error_message| {
+                        let empty = ListPartitionReassignmentsResponse::default();
+                        ListPartitionReassignmentsResponse { error_code, error_message, ..empty }
+                    },
+                )
             }
             update_features::API => {
                 let request = UpdateFeaturesRequest::read(version, body)?;
                 let elements = request.feature_updates.len();
-                ForwardableRequest::new(Some(request.timeout_ms), elements, |error_code, error_message| {
-                    UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
-                })
+                ForwardableRequest::new(
+                    Some(request.timeout_ms),
+                    elements,
+                    |error_code, error_message| UpdateFeaturesResponse {
+                        error_code,
+                        error_message,
+                        ..Default::default()
+                    },
+                )
             }
             describe_quorum::API => {
                 let topics = DescribeQuorumRequest::read(version, body)?.topics;
@@ -177,9 +187,8 @@ fn of_users(request: AlterUserScramCredentialsRequest) -> ForwardableRequest {
 }
 
 fn of_new_token(request: CreateDelegationTokenRequest) -> ForwardableRequest {
-    ForwardableRequest::new(None, request.renewers.len(), |error_code, _| CreateDelegationTokenResponse {
-        error_code,
-        ..Default::default()
+    ForwardableRequest::new(None, request.renewers.len(), |error_code, _| {
+        CreateDelegationTokenResponse { error_code, ..Default::default() }
     })
 }
 

@@ -13,9 +13,9 @@ use ringlog_api::table::ListenerKind;
 use ringlog_config::Config;
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::acls::Acls;
-use ringlog_metadata::access::{Authorizer, AclOperation, Principal, Resource, ClientRights};
+use ringlog_metadata::access::{AclOperation, Authorizer, ClientRights, Principal, Resource};
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_net::connections::{ConnectionQuotas, ConnectionLimits};
+use ringlog_net::connections::{ConnectionLimits, ConnectionQuotas};
 use ringlog_shard::{ConnId, probe};
 
 /// Clients get 1 in this many file descriptors, because a broker in the process needs the rest.
@@ -52,7 +52,10 @@ impl ConnectionAdmission {
     pub fn new(config: &Config) -> ConnectionAdmission {
         let descriptors = (probe::raise_open_files() / DESCRIPTOR_SHARE) as usize;
         ConnectionAdmission {
-            connections: ConnectionQuotas::new(ConnectionLimits::new(&config.defaults, descriptors)),
+            connections: ConnectionQuotas::new(ConnectionLimits::new(
+                &config.defaults,
+                descriptors,
+            )),
             trials: VecDeque::new(),
             authorizer: config.authorizer.clone(),
             acls: None,

@@ -56,7 +56,12 @@ impl ConnectionGroup {
 
     /// Pauses a connection whose input has grown, if it holds too much. `stashed` further bytes
     /// count against the budget.
-    pub fn limit<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId, stashed: usize) {
+    pub fn limit<M: Send + 'static>(
+        &mut self,
+        core: &mut Reactor<M>,
+        conn: ConnId,
+        stashed: usize,
+    ) {
         let Some(session) = self.sessions.get(&conn) else { return };
         let stall = if is_full(session) {
             StallReason::Responses
@@ -95,7 +100,9 @@ impl ConnectionGroup {
         session.input_seen = Default::default();
         self.input.bytes -= size;
         self.input.handled(conn, session);
-        if !is_full(session) && session.stalled.take_if(|why| *why == StallReason::Responses).is_some() {
+        if !is_full(session)
+            && session.stalled.take_if(|why| *why == StallReason::Responses).is_some()
+        {
             core.resume(conn);
         }
         Some((frame, session))

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use ringlog_api as api;
 use ringlog_config::Config;
 use ringlog_config::cluster::ControllerConfig;
-use ringlog_controller::quorum::founding::{PeerStatus, FoundingVerdict};
+use ringlog_controller::quorum::founding::{FoundingVerdict, PeerStatus};
 use ringlog_controller::quorum::{HostPort, founding};
 use ringlog_metadata::access::Authorizer;
 use ringlog_metrics::status::{ControllerStatus, SharedStatus};
@@ -172,7 +172,13 @@ impl Service for FoundingThread {
 
     fn start(&mut self, _: &mut Reactor<()>) {}
 
-    fn accepted(&mut self, core: &mut Reactor<()>, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
+    fn accepted(
+        &mut self,
+        core: &mut Reactor<()>,
+        conn: ConnId,
+        _: usize,
+        peer: SocketAddr,
+    ) -> bool {
         self.inbound.accept(core, conn, peer);
         true
     }

@@ -10,7 +10,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api as api;
 use ringlog_api::Request;
 use ringlog_config::tls::ListenerTls;
@@ -18,7 +17,8 @@ use ringlog_config::{Config, ListenerId};
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_metrics::refusals::{ResponsibleParty, RefusalCounters};
+use ringlog_metrics::refusals::{RefusalCounters, ResponsibleParty};
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_net::fair::RoundRobin;
 use ringlog_net::input::INPUT_SMALL;
 use ringlog_net::session::ClientSession;
@@ -30,7 +30,7 @@ use rustc_hash::FxHashSet;
 
 use super::admission::{ConnectionAdmission, is_for_nodes};
 use super::connections::ConnectionGroup;
-use super::logins::{LoginVerdict, ControllerLogins};
+use super::logins::{ControllerLogins, LoginVerdict};
 
 /// The most connections that count as those of nodes. A broker needs 4 or 5, and a controller 3.
 const NODE_CONNECTIONS_MAX: usize = 8192;
@@ -171,7 +171,12 @@ impl ControllerListener {
         self.count_client(core, conn, peer.ip());
     }
 
-    fn count_client<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId, peer: IpAddr) {
+    fn count_client<M: Send + 'static>(
+        &mut self,
+        core: &mut Reactor<M>,
+        conn: ConnId,
+        peer: IpAddr,
+    ) {
         if let Some(displaced) = self.admission.enter(core.steady_ms(), conn, peer) {
             self.refuse_over_limit(core, displaced);
         }
@@ -394,12 +399,22 @@ impl ControllerListener {
     }
 
     /// Whether a response of `bytes` fits beside those that are `held` for the same kind of peer.
-    pub fn has_capacity_for(&self, conn: ConnId, bytes: usize, held: impl FnOnce() -> usize) -> bool {
+    pub fn has_capacity_for(
+        &self,
+        conn: ConnId,
+        bytes: usize,
+        held: impl FnOnce() -> usize,
+    ) -> bool {
         bytes <= OUTPUT_BYTES_GRANTED || held() <= 2 * self.group(conn).budget
     }
 
     /// Sends the response to the connection's request in progress.
-    pub fn respond<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId, frame: &[u8]) {
+    pub fn respond<M: Send + 'static>(
+        &mut self,
+        core: &mut Reactor<M>,
+        conn: ConnId,
+        frame: &[u8],
+    ) {
         if !self.has_capacity_for(conn, frame.len(), || self.group(conn).unsent_bytes(core)) {
             self.refuse_for_memory(core, conn, "too many responses of the controller are unread");
         } else if self.busy.remove(&conn) {
@@ -456,7 +471,12 @@ impl ControllerListener {
         why: &dyn Display,
     ) {
         if let Some(peer) = self.group(conn).sessions.get(&conn).map(|it| it.peer.ip()) {
-            self.refusals.note(now_ms, resource, ResponsibleParty::Client, &format_args!("{peer} ({why})"));
+            self.refusals.note(
+                now_ms,
+                resource,
+                ResponsibleParty::Client,
+                &format_args!("{peer} ({why})"),
+            );
         }
     }
 

@@ -12,19 +12,23 @@ use std::sync::Arc;
 
 use ringlog_config::Config;
 use ringlog_controller::quorum::recovery::{FLUSHED_FILE, RecoveryScan};
-use ringlog_controller::quorum::{CommitState, ElectionState, ReplicaKey, StoredRaftState, recovery};
+use ringlog_controller::quorum::{
+    CommitState, ElectionState, ReplicaKey, StoredRaftState, recovery,
+};
 use ringlog_dirs::space::DiskSpace;
 use ringlog_metadata::names::METADATA_TOPIC_ID;
 use ringlog_metadata::snapshot::{SnapshotError, SnapshotId};
 use ringlog_metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule, SnapshotSettings};
-use ringlog_metadata::{ImageBuilder, FoldError, MetadataImage, MetadataPosition, bootstrap, snapshot};
+use ringlog_metadata::{
+    FoldError, ImageBuilder, MetadataImage, MetadataPosition, bootstrap, snapshot,
+};
 use ringlog_partition::datadir::{BOOTSTRAP_CHECKPOINT, METADATA_DIR, RootFiles};
 use ringlog_shard::fs::{DataDir, DirEntry};
 use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_wire::records::MetadataRecord;
 
-use super::store::{RollPolicy, MetadataSegment, MetadataLogStore, path, segment_path};
+use super::store::{MetadataLogStore, MetadataSegment, RollPolicy, path, segment_path};
 
 /// The ends of the names of files that only describe the segments, or that were left unfinished.
 /// They would become stale, because the controller does not maintain them.
@@ -229,7 +233,8 @@ impl LoadedMetadataLog {
             let base_offset = it.name.strip_suffix(".log")?.parse().ok()?;
             Some(MetadataSegment { base_offset, size: it.bytes })
         };
-        let mut segments: Vec<MetadataSegment> = self.repairs.entries.iter().filter_map(segment).collect();
+        let mut segments: Vec<MetadataSegment> =
+            self.repairs.entries.iter().filter_map(segment).collect();
         let start = self.image.applied;
         let first =
             segments.partition_point(|it| it.base_offset <= start.offset + 1).saturating_sub(1);

@@ -14,7 +14,9 @@ use std::sync::Arc;
 use ringlog_config::{Config, random_uuid};
 use ringlog_controller::decisions::users::{self, NodeUsers};
 use ringlog_metadata::access::Principal;
-use ringlog_metadata::access::login::{LoginEvent, ServerLogin, LoginContext, LoginOutcome, LoginSettings};
+use ringlog_metadata::access::login::{
+    LoginContext, LoginEvent, LoginOutcome, LoginSettings, ServerLogin,
+};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metadata::security::SecurityImage;
 use ringlog_metadata::{MetadataImage, MetadataPosition};
@@ -74,7 +76,11 @@ pub struct ControllerLogins {
 
 impl ControllerLogins {
     /// `initial` are the records with which a new cluster would begin.
-    pub fn new(config: &Config, initial: &[MetadataRecord], status: Arc<SharedStatus>) -> ControllerLogins {
+    pub fn new(
+        config: &Config,
+        initial: &[MetadataRecord],
+        status: Arc<SharedStatus>,
+    ) -> ControllerLogins {
         ControllerLogins {
             settings: config.logins.of_controller.clone(),
             by_connection: FxHashMap::default(),
@@ -123,7 +129,8 @@ impl ControllerLogins {
 
     /// Demands a login of a new connection if the listener has SASL.
     pub fn accepted(&mut self, conn: ConnId, peer: IpAddr) {
-        self.by_connection.extend(self.settings.clone().map(|it| (conn, (ServerLogin::new(it), peer))));
+        self.by_connection
+            .extend(self.settings.clone().map(|it| (conn, (ServerLogin::new(it), peer))));
     }
 
     /// Drops the login of a connection that has ended, or that needs none.

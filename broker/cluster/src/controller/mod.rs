@@ -144,7 +144,10 @@ impl ControllerThread {
             store: Arc::new(Mutex::new(store)),
             status,
             resolver,
-            requests: ControllerRequests::new(ControllerListener::new(config, logins), config.authorizer.clone()),
+            requests: ControllerRequests::new(
+                ControllerListener::new(config, logins),
+                config.authorizer.clone(),
+            ),
             probes: LivenessProbes::default(),
             is_alone,
             is_writing: false,
@@ -180,7 +183,8 @@ impl ControllerThread {
             self.node.quorum.stop(core.steady_ms());
             self.requests.close_all(core);
             if self.is_alone {
-                self.stop = Some(StopPhase::HandingOver { until_ms: core.steady_ms() + FAREWELL_MS });
+                self.stop =
+                    Some(StopPhase::HandingOver { until_ms: core.steady_ms() + FAREWELL_MS });
             }
         }
     }
@@ -266,7 +270,9 @@ impl ControllerThread {
     fn log_changes(&mut self) -> bool {
         for notice in self.node.take_notices() {
             match notice {
-                OperatorNotice::Fenced(broker, why) => tracing::warn!(broker, why, "fenced a broker"),
+                OperatorNotice::Fenced(broker, why) => {
+                    tracing::warn!(broker, why, "fenced a broker")
+                }
                 OperatorNotice::UncleanElections(partitions) => {
                     self.meter.metrics.unclean_elections += partitions as u64;
                     tracing::warn!(
@@ -287,16 +293,22 @@ impl ControllerThread {
                 OperatorNotice::Rebalanced(partitions) => {
                     tracing::info!(partitions, "returned partitions to their preferred leaders")
                 }
-                OperatorNotice::PlanStalls(why) => tracing::warn!(%why, "the plan makes no progress"),
+                OperatorNotice::PlanStalls(why) => {
+                    tracing::warn!(%why, "the plan makes no progress")
+                }
                 OperatorNotice::MovesBegin { task, partitions } => {
                     tracing::info!(%task, partitions, "moving partitions for a plan")
                 }
-                OperatorNotice::GoalsMissed { uneven_partitions, crowded_brokers } => tracing::warn!(
-                    uneven_partitions,
-                    ?crowded_brokers,
-                    "the plan leaves partitions uneven over the racks, or disks over 80 % full"
-                ),
-                OperatorNotice::PlanCompleted(task) => tracing::info!(%task, "the plan is carried out"),
+                OperatorNotice::GoalsMissed { uneven_partitions, crowded_brokers } => {
+                    tracing::warn!(
+                        uneven_partitions,
+                        ?crowded_brokers,
+                        "the plan leaves partitions uneven over the racks, or disks over 80 % full"
+                    )
+                }
+                OperatorNotice::PlanCompleted(task) => {
+                    tracing::info!(%task, "the plan is carried out")
+                }
             }
         }
         let quorum = &self.node.quorum;

@@ -16,7 +16,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ringlog_controller::decisions::ControllerNode;
-use ringlog_net::resolver::{ConnectOutcome, LOOKUP_POLL, AddressResolver};
+use ringlog_net::resolver::{AddressResolver, ConnectOutcome, LOOKUP_POLL};
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::Address;
 use rustc_hash::FxHashMap;
@@ -126,7 +126,12 @@ impl LivenessProbes {
     }
 
     /// Ends the probes that are no longer needed, and starts the attempts that are due.
-    pub fn poll(&mut self, core: &mut ControllerCore, resolver: &AddressResolver, node: &ControllerNode) {
+    pub fn poll(
+        &mut self,
+        core: &mut ControllerCore,
+        resolver: &AddressResolver,
+        node: &ControllerNode,
+    ) {
         self.by_broker.retain(|id, probe| {
             let began = *probe.began.get_or_insert(core.now());
             let is_needed = probe.is_needed(node, *id) && core.now() < began + SPAN_MAX;

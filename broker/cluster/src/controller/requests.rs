@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::controller::{ControllerCall, ControllerOutcome};
-use ringlog_api::guard::{AuthorizationAudit, AccessPolicy};
-use ringlog_api::right::{RequiredRight, AuthorizedPart};
-use ringlog_api::table::{ControllerHandler, ForwardingMode, ListenerKind, ApiSpec};
+use ringlog_api::guard::{AccessPolicy, AuthorizationAudit};
+use ringlog_api::right::{AuthorizedPart, RequiredRight};
+use ringlog_api::table::{ApiSpec, ControllerHandler, ForwardingMode, ListenerKind};
 use ringlog_api::{BadRequest, HandlerOutcome, Request, ResponseTarget, forward, table};
 use ringlog_config::random_uuid;
 use ringlog_controller::decisions::ControllerNode;
@@ -15,6 +14,7 @@ use ringlog_metadata::access::{Authorizer, Principal};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::{MetadataImage, MetadataPosition};
 use ringlog_metrics::outcomes::may_be_fixed_limit;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_net::link::OutgoingLink;
 use ringlog_shard::ConnId;
 use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
@@ -24,7 +24,7 @@ use ringlog_wire::{ErrorCode, frame};
 use rustc_hash::FxHashMap;
 
 use super::ControllerCore;
-use super::inbound::{RequestFrame, HeaderError, ControllerListener, ParsedRequest};
+use super::inbound::{ControllerListener, HeaderError, ParsedRequest, RequestFrame};
 use super::probes::{LivenessProbes, ProbeReason};
 
 /// The longest time that a fetch of the metadata log is held, in milliseconds.
@@ -86,7 +86,10 @@ fn row_of(key: i16) -> Option<&'static ApiSpec> {
 }
 
 impl ControllerRequests {
-    pub fn new(inbound: ControllerListener, authorizer: Option<Arc<Authorizer>>) -> ControllerRequests {
+    pub fn new(
+        inbound: ControllerListener,
+        authorizer: Option<Arc<Authorizer>>,
+    ) -> ControllerRequests {
         ControllerRequests {
             inbound,
             waiting: FxHashMap::default(),
@@ -128,13 +131,16 @@ impl ControllerRequests {
             let waiting = parsed.map_err(RequestError::from).and_then(|parsed| {
                 let request = match parsed {
                     ParsedRequest::Request(request) => request,
-                    ParsedRequest::Answered(response) => return Ok(DelayedRequest::Ready(response)),
+                    ParsedRequest::Answered(response) => {
+                        return Ok(DelayedRequest::Ready(response));
+                    }
                 };
                 let authorizer = self.authorizer.as_ref();
                 let acls = &Arc::clone(&node.image().acls);
                 let policy = AccessPolicy { authorizer, acls, audit: &self.audit };
                 let users = || self.inbound.logins.node_users(|conn| self.inbound.is_node(conn));
-                let mut call = ControllerCall::new(node, policy, &users, now_ms, core.wall_ms(), random_uuid);
+                let mut call =
+                    ControllerCall::new(node, policy, &users, now_ms, core.wall_ms(), random_uuid);
                 let outcome = if self.inbound.trusted.contains(&frame.conn) {
                     run(&mut call, &request)
                 } else {
@@ -280,13 +286,18 @@ fn run_if_allowed(
             })
         }
         Err(HandlerOutcome::Respond(refusal)) => Ok(ControllerOutcome::Now(refusal.bytes)),
-        Err(HandlerOutcome::Close(why) | HandlerOutcome::TooLarge(why)) => Err(RequestError::Denied(why)),
+        Err(HandlerOutcome::Close(why) | HandlerOutcome::TooLarge(why)) => {
+            Err(RequestError::Denied(why))
+        }
         Err(_) => unreachable!("a refusal is a reply or closes the connection"),
     }
 }
 
 /// Runs one request.
-fn run(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Result<ControllerOutcome, RequestError> {
+fn run(
+    call: &mut ControllerCall<'_>,
+    request: &Request<'_>,
+) -> Result<ControllerOutcome, RequestError> {
     let malformed = |error| BadRequest::Malformed { api: request.api.name, error };
     let row = row_of(request.api.key).expect("the request's header was checked");
     row.limit.check(request)?;
@@ -319,8 +330,12 @@ fn unwrap(
     };
     let wrap = |response: Vec<u8>, metadata_offset| {
         let response_data = response.get(frame::SIZE_BYTES..).map(<[u8]>::to_vec);
-        to.respond(&EnvelopeResponse { response_data, error_code: ErrorCode::None, metadata_offset })
-            .bytes
+        to.respond(&EnvelopeResponse {
+            response_data,
+            error_code: ErrorCode::None,
+            metadata_offset,
+        })
+        .bytes
     };
     if call.node.active().is_none() {
         return refuse(ErrorCode::NotController);

@@ -22,7 +22,7 @@ use ringlog_wire::message::Message as _;
 use ringlog_wire::{ErrorCode, frame};
 
 use super::requests::RETRY_PAUSE;
-use crate::membership::handle::{ForwardedRequest, MembershipCore, ClusterNotice};
+use crate::membership::handle::{ClusterNotice, ForwardedRequest, MembershipCore};
 
 /// How long the connection may be silent before it is closed. Each request's own deadline is
 /// earlier.
@@ -59,12 +59,16 @@ pub struct ForwardingManager {
     search_at: Option<Instant>,
 }
 
-fn respond(shards: &ShardSender<ClusterNotice>, request: ForwardedRequest, result: Result<Vec<u8>, ForwardFailure>) {
+fn respond(
+    shards: &ShardSender<ClusterNotice>,
+    request: ForwardedRequest,
+    result: Result<Vec<u8>, ForwardFailure>,
+) {
     let ForwardedRequest { shard, key, wrapped } = request;
     shards.post(shard, ClusterNotice::Forwarded(key, Box::new(wrapped.envelope), result));
 }
 
-/// Turns the response to a [`EnvelopedRequest::own`] request into that of an envelope.
+/// Turns the response to an [`EnvelopedRequest::own`] request into that of an envelope.
 fn as_if_wrapped(response: CreateTopicsResponse) -> EnvelopeResponse {
     if response.errors().contains(&ErrorCode::NotController) {
         return EnvelopeResponse { error_code: ErrorCode::NotController, ..Default::default() };
@@ -127,7 +131,8 @@ impl ForwardingManager {
         }
         let count = self.queue.iter().len();
         for index in (0..count).rev() {
-            let Some(&mut QueuedRequest { deadline, was_sent, ref request }) = self.queue.get_mut(index)
+            let Some(&mut QueuedRequest { deadline, was_sent, ref request }) =
+                self.queue.get_mut(index)
             else {
                 continue;
             };
@@ -150,8 +155,14 @@ impl ForwardingManager {
     }
 
     /// Passes on the responses that need no record after `applied_offset`, or whose time is up.
-    pub fn release(&mut self, now: Instant, shards: &ShardSender<ClusterNotice>, applied_offset: i64) {
-        let is_due = |it: &mut HeldResponse| it.offset <= applied_offset || it.queued.deadline <= now;
+    pub fn release(
+        &mut self,
+        now: Instant,
+        shards: &ShardSender<ClusterNotice>,
+        applied_offset: i64,
+    ) {
+        let is_due =
+            |it: &mut HeldResponse| it.offset <= applied_offset || it.queued.deadline <= now;
         for HeldResponse { queued, response, .. } in self.held.extract_if(.., is_due) {
             let EnvelopedRequest { principal, bytes, .. } = &queued.request.wrapped;
             self.queue.release(principal, bytes + response.len());
@@ -160,10 +171,16 @@ impl ForwardingManager {
     }
 
     /// Sends the next request, if there is one and the connection is free.
-    pub fn poll(&mut self, core: &mut MembershipCore, resolver: &AddressResolver, has_controller: bool) {
+    pub fn poll(
+        &mut self,
+        core: &mut MembershipCore,
+        resolver: &AddressResolver,
+        has_controller: bool,
+    ) {
         // Send nothing without a controller: an unsent request is known to have changed nothing.
         // The link stays connected when idle, because the process may run out of descriptors.
-        let has_capacity = self.held.iter().map(|it| it.response.len()).sum::<usize>() < HELD_BYTES_MAX;
+        let has_capacity =
+            self.held.iter().map(|it| it.response.len()).sum::<usize>() < HELD_BYTES_MAX;
         if self.link.poll(core, resolver, has_controller)
             && has_capacity
             && let Some(next) = self.queue.get_mut(0)
@@ -178,7 +195,12 @@ impl ForwardingManager {
     }
 
     /// Takes bytes from the controller.
-    pub fn received(&mut self, core: &mut MembershipCore, shards: &ShardSender<ClusterNotice>, bytes: &[u8]) {
+    pub fn received(
+        &mut self,
+        core: &mut MembershipCore,
+        shards: &ShardSender<ClusterNotice>,
+        bytes: &[u8],
+    ) {
         let response = self.link.received(core, bytes).and_then(|it| match *it.api {
             create_topics::API => self.link.decode(core, &it).map(as_if_wrapped),
             _ => self.link.decode(core, &it),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use ringlog_api::outcome::{ForwardFailure, EnvelopedRequest};
+use ringlog_api::outcome::{EnvelopedRequest, ForwardFailure};
 use ringlog_config::cluster::ClusterConfig;
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_ids::DirIndex;
@@ -20,7 +20,7 @@ use ringlog_net::own_controller::{BrokerMessage, OwnController};
 use ringlog_net::resolver::AddressResolver;
 use ringlog_partition::replica::IsrChange;
 use ringlog_partition::slab::ForwardKey;
-use ringlog_shard::{ShardSender, ShardId};
+use ringlog_shard::{ShardId, ShardSender};
 use ringlog_wire::api::broker_heartbeat::{LogEnd, PartitionUsage};
 use ringlog_wire::api::envelope::EnvelopeRequest;
 
@@ -48,7 +48,8 @@ pub enum ClusterNotice {
     Delta(Arc<MetadataDelta>),
     /// The broker is unfenced for the first time, and every shard knows it. Serve clients.
     Ready,
-    /// The retention check of the other brokers' settings has changed which deletions are held back.
+    /// The retention check of the other brokers' settings has changed which deletions are held
+    /// back.
     Holds(Arc<RetentionHolds>),
     /// The controller has refused a leader's proposal.
     IsrChangeRefused(TopicPartition, IsrChange),

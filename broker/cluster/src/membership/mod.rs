@@ -20,15 +20,17 @@ use std::time::{Duration, Instant};
 use ringlog_api::outcome::ForwardFailure;
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_metadata::cluster::admission::{JoiningBroker, NotAdmitted};
-use ringlog_metadata::cluster::balance::{self, LoadReportCollector, DiskCapacity};
+use ringlog_metadata::cluster::balance::{self, DiskCapacity, LoadReportCollector};
 use ringlog_metadata::cluster::directories::{DirAssignmentTracker, is_cordoned};
-use ringlog_metadata::cluster::membership::{BrokerLifecycle, BrokerPhase, RegistrationError, LifecycleRequest};
+use ringlog_metadata::cluster::membership::{
+    BrokerLifecycle, BrokerPhase, LifecycleRequest, RegistrationError,
+};
 use ringlog_metadata::cluster::observer::ObserverError;
 use ringlog_metadata::cluster::retention_check::RetentionReports;
 use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_metadata::cluster::{admission, availability};
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{MetadataDelta, DeltaQueue, MetadataImage, TopicPartition};
+use ringlog_metadata::{DeltaQueue, MetadataDelta, MetadataImage, TopicPartition};
 use ringlog_metrics::change_log::log_brokers;
 use ringlog_metrics::offline::{OfflineCause, OfflinePartitions};
 use ringlog_metrics::status::{ControllerStatus, SharedStatus};
@@ -36,18 +38,20 @@ use ringlog_net::link::OutgoingLink;
 use ringlog_net::own_controller::BrokerMessage;
 use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::fs::DataDir;
-use ringlog_shard::{CloseReason, ConnId, ShardSender, Service, ShardId};
+use ringlog_shard::{CloseReason, ConnId, Service, ShardId, ShardSender};
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 use ringlog_wire::api::broker_registration::BrokerRegistrationResponse;
 use ringlog_wire::api::{broker_heartbeat, broker_registration};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use self::forwarding::ForwardingManager;
-use self::quorum::{OWN_CONTROLLER_POLL, MetadataFetcher};
+use self::quorum::{MetadataFetcher, OWN_CONTROLLER_POLL};
 use self::requests::ControllerChannel;
 use self::retention_checker::RetentionChecker;
 use self::watchdog::WriteHealthWatchdog;
-use crate::membership::handle::{ClusterHandle, MembershipCore, MembershipMessage, ClusterNotice, TICK};
+use crate::membership::handle::{
+    ClusterHandle, ClusterNotice, MembershipCore, MembershipMessage, TICK,
+};
 
 /// How long a shutdown waits for the controller. If heartbeats do not get through, the broker is
 /// fenced by then.
@@ -194,12 +198,22 @@ impl MembershipThread {
         let controllers = start.cluster.settings.controllers.clone();
         let cluster_id = start.cluster_id.as_deref();
         let status = Arc::clone(&start.status);
-        let mut quorum =
-            MetadataFetcher::new(controllers, cluster_id, node_id, directory, start.is_controller, status);
+        let mut quorum = MetadataFetcher::new(
+            controllers,
+            cluster_id,
+            node_id,
+            directory,
+            start.is_controller,
+            status,
+        );
         quorum.own = start.cluster.resolver.own_controller().map(|own| own.address.clone());
         MembershipThread {
             quorum,
-            retention_checker: RetentionChecker::new(node_id, start.data.clone(), start.responses.clone()),
+            retention_checker: RetentionChecker::new(
+                node_id,
+                start.data.clone(),
+                start.responses.clone(),
+            ),
             watchdog: WriteHealthWatchdog::new(node_id, start.shards, start.log_dirs.len()),
             directories: DirAssignmentTracker::new(node_id, start.log_dirs.clone(), has_bucket),
             start,
@@ -334,7 +348,9 @@ impl MembershipThread {
                 LifecycleRequest::Register(it) => {
                     link.send(core, &broker_registration::API, timeout, |_| it)
                 }
-                LifecycleRequest::Heartbeat(it) => link.send(core, &broker_heartbeat::API, timeout, |_| it),
+                LifecycleRequest::Heartbeat(it) => {
+                    link.send(core, &broker_heartbeat::API, timeout, |_| it)
+                }
             }
         }
         core.now() + Duration::from_millis(wait_ms as u64)
@@ -417,7 +433,8 @@ impl MembershipThread {
         cluster.set_broker_epoch(self.membership.epoch());
         if is_tick && !balance::is_active(&self.image) {
             shards.usage = LoadReportCollector::default();
-            let is_nearly_full = shards.disks(&self.membership).is_some_and(DiskCapacity::is_nearly_full);
+            let is_nearly_full =
+                shards.disks(&self.membership).is_some_and(DiskCapacity::is_nearly_full);
             self.membership.usage = Some(BrokerUsage { is_nearly_full, ..BrokerUsage::default() });
         }
         if let Some(delta) = self.unsent.take()
@@ -506,7 +523,9 @@ impl Service for MembershipThread {
             _ if self.heartbeats.owns(conn) => {
                 self.failure = self.heartbeat_received(core, bytes).err()
             }
-            _ if self.retention_checker.link.owns(conn) => self.retention_checker.received(core, bytes),
+            _ if self.retention_checker.link.owns(conn) => {
+                self.retention_checker.received(core, bytes)
+            }
             _ if self.watchdog.owns(conn) => self.watchdog.received(core, conn, bytes),
             Some(shards) if self.requests.link.owns(conn) => {
                 self.requests.received(core, &shards.remote, &self.start.cluster.placement, bytes)
@@ -600,7 +619,9 @@ impl Service for MembershipThread {
                 let is_remote = self.quorum.active != self.quorum.own;
                 self.forwarding.push(core.now(), &shards.remote, request, is_remote)
             }
-            (MembershipMessage::RetentionReportsSaved(result), _) => self.retention_checker.saved(result),
+            (MembershipMessage::RetentionReportsSaved(result), _) => {
+                self.retention_checker.saved(result)
+            }
             (MembershipMessage::Fail(why), _) => {
                 self.failure.get_or_insert(MembershipError::Shard(why));
             }
@@ -642,8 +663,9 @@ impl Service for MembershipThread {
         self.watchdog.poll(core, &self.start.cluster, &self.image);
         self.poll_serving(core, is_tick);
         let own = [Some(self.poll_membership(core)), self.quorum.deadline(), self.next_tick];
-        let own =
-            own.into_iter().chain([self.retention_checker.link.deadline(), self.forwarding.deadline()]);
+        let own = own
+            .into_iter()
+            .chain([self.retention_checker.link.deadline(), self.forwarding.deadline()]);
         let deadlines = self.links().map(|link| link.deadline()).into_iter().chain(own);
         let deadlines = deadlines.chain(self.watchdog.links().map(OutgoingLink::deadline));
         core.wake_at(deadlines.flatten().filter(|at| *at > now).min());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::MetadataDelta;
-use ringlog_metadata::cluster::observer::{ObserverOutcome, MetadataObserver, ObserverError};
+use ringlog_metadata::cluster::observer::{MetadataObserver, ObserverError, ObserverOutcome};
 use ringlog_metrics::status::{ControllerOutage, SharedStatus};
 use ringlog_net::link::{LinkDestination, OutgoingLink, ResponseFrame, backoff};
 use ringlog_net::resolver::AddressResolver;
@@ -59,7 +59,12 @@ pub struct MetadataFetcher {
     status: Arc<SharedStatus>,
 }
 
-fn observer(cluster_id: &str, node_id: i32, directory: Uuid, is_controller: bool) -> MetadataObserver {
+fn observer(
+    cluster_id: &str,
+    node_id: i32,
+    directory: Uuid,
+    is_controller: bool,
+) -> MetadataObserver {
     let observer = MetadataObserver::new(cluster_id, node_id, directory);
     if is_controller { observer.beside_controller() } else { observer }
 }

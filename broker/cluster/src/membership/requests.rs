@@ -16,7 +16,7 @@ use ringlog_wire::api::allocate_producer_ids::{
 use ringlog_wire::api::alter_partition;
 use ringlog_wire::api::assign_replicas_to_dirs::{self, AssignReplicasToDirsRequest, Directory};
 
-use crate::membership::handle::{MembershipCore, ClusterNotice};
+use crate::membership::handle::{ClusterNotice, MembershipCore};
 
 /// How long a response may take. Every request here may be repeated.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::cluster::holds::RetentionHolds;
-use ringlog_metadata::cluster::retention_check::{RetentionCheck, RetentionReports, RETENTION_REPORTS_FILE};
+use ringlog_metadata::cluster::retention_check::{
+    RETENTION_REPORTS_FILE, RetentionCheck, RetentionReports,
+};
 use ringlog_net::link::{LinkDestination, OutgoingLink};
 use ringlog_shard::fs::DataDir;
 use ringlog_wire::Address;
@@ -102,7 +104,9 @@ impl RetentionChecker {
     pub fn received(&mut self, core: &mut MembershipCore, bytes: &[u8]) {
         let Some(response) = self.link.received(core, bytes) else { return };
         let outcome = self.turn.zip(self.link.decode(core, &response));
-        if outcome.is_some_and(|(turn, it)| self.retention_check.answered(turn.broker, turn.epoch, &it)) {
+        if outcome
+            .is_some_and(|(turn, it)| self.retention_check.answered(turn.broker, turn.epoch, &it))
+        {
             self.turn = None;
             self.has_news = true;
         } else {
@@ -120,7 +124,9 @@ impl RetentionChecker {
         let data = self.data.clone();
         let text = responses.render();
         core.blocking(Box::new(move || {
-            MembershipMessage::RetentionReportsSaved(data.replace(RETENTION_REPORTS_FILE, text.as_bytes()))
+            MembershipMessage::RetentionReportsSaved(
+                data.replace(RETENTION_REPORTS_FILE, text.as_bytes()),
+            )
         }));
     }
 

@@ -120,7 +120,8 @@ impl WriteHealthWatchdog {
         }
         // Nothing tells for which disk a thread waits, so all of them have to be alive.
         for (shard, thread) in &self.threads {
-            let may_wait = |disk: &WatchedDisk| disk.symptoms.is_silent_beside_writes(shard.index());
+            let may_wait =
+                |disk: &WatchedDisk| disk.symptoms.is_silent_beside_writes(shard.index());
             if self.disks.iter().all(may_wait) && thread.waits_for_disk() {
                 for disk in &mut self.disks {
                     disk.symptoms.waiting(shard.index());
@@ -189,7 +190,12 @@ impl WriteHealthWatchdog {
     }
 
     /// Asks each other broker once a second, for as long as this one cannot write.
-    pub fn poll(&mut self, core: &mut MembershipCore, cluster: &ClusterHandle, image: &MetadataImage) {
+    pub fn poll(
+        &mut self,
+        core: &mut MembershipCore,
+        cluster: &ClusterHandle,
+        image: &MetadataImage,
+    ) {
         let asks = self.has_problem();
         if asks {
             let new = || ProbedPeer {

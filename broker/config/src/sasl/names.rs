@@ -6,7 +6,7 @@ use ringlog_metadata::broker_config;
 use ringlog_wire::sasl::SaslMechanism;
 
 use crate::listeners;
-use crate::origin::{ConfigReport, GivenSetting, WrittenFor};
+use crate::origin::{ConfigDialect, ConfigReport, GivenSetting};
 use crate::sources::ConfigInputs;
 
 const OAUTH_PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
@@ -18,7 +18,8 @@ const VALIDATORS: [&str; 2] =
 fn split(name: &str) -> (Option<&str>, Option<&str>, &str) {
     let prefixed = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
     let Some((listener, rest)) = prefixed else { return (None, None, name) };
-    let is_mechanism = |it: &str| it == "gssapi" || SaslMechanism::named(&it.to_uppercase()).is_some();
+    let is_mechanism =
+        |it: &str| it == "gssapi" || SaslMechanism::named(&it.to_uppercase()).is_some();
     match rest.split_once('.').filter(|(first, _)| is_mechanism(first)) {
         Some((mechanism, base)) => (Some(listener), Some(mechanism), base),
         None => (Some(listener), None, rest),
@@ -54,7 +55,7 @@ pub(super) fn check(sources: &ConfigInputs, is_used: bool, report: &mut ConfigRe
             let why = "Kafka 4.4 has no broker setting of this name. The names of listeners and \
                        mechanisms are written in lower case here";
             match written_for {
-                WrittenFor::Kafka if !is_used => report.warn(&given.origin, why),
+                ConfigDialect::Kafka if !is_used => report.warn(&given.origin, why),
                 _ => report.problem(&given.origin, why),
             }
         } else if listener.as_ref().is_some_and(|it| !listeners::all_names(sources).contains(it)) {
@@ -67,7 +68,7 @@ pub(super) fn check(sources: &ConfigInputs, is_used: bool, report: &mut ConfigRe
             let why = "has no effect without a listener whose protocol is SASL_PLAINTEXT or \
                        SASL_SSL. Clients of other listeners do not log in";
             match written_for {
-                WrittenFor::Ringlog if !is_used => report.problem(&given.origin, why),
+                ConfigDialect::Ringlog if !is_used => report.problem(&given.origin, why),
                 _ => report.warn(&given.origin, why),
             }
         } else if base.ends_with(".class") && !is_built_in(base, &given.value) {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::image::RESOURCE_BROKER;
-use ringlog_shard::tls::{Certificate, ClientTls, TlsMaterial, ServerTls, SettingError};
+use ringlog_shard::tls::{Certificate, ClientTls, ServerTls, SettingError, TlsMaterial};
 use ringlog_shard::{ConnId, Reactor};
 use ringlog_wire::security::SecurityProtocol;
 
@@ -98,7 +98,11 @@ struct LoadedKeyStores {
 }
 
 impl LoadedKeyStores {
-    fn new(settings: &ListenerSettings, dynamic: &Values, used: ListenerUse) -> Result<LoadedKeyStores, SettingError> {
+    fn new(
+        settings: &ListenerSettings,
+        dynamic: &Values,
+        used: ListenerUse,
+    ) -> Result<LoadedKeyStores, SettingError> {
         let material = TlsMaterial::load(&|name| settings.get(dynamic, name))?;
         let server = used.accepts.then(|| ServerTls::new(&material)).transpose()?;
         let client = used.connects.then(|| ClientTls::new(&material)).transpose()?;
@@ -107,13 +111,20 @@ impl LoadedKeyStores {
 }
 
 impl ListenerTls {
-    pub(super) fn load(settings: ListenerSettings, used: ListenerUse) -> Result<ListenerTls, SettingError> {
+    pub(super) fn load(
+        settings: ListenerSettings,
+        used: ListenerUse,
+    ) -> Result<ListenerTls, SettingError> {
         let dynamic = Arc::<Values>::default();
-        let rules = PrincipalMappingRules::parse(&settings.get(&dynamic, MAPPING_RULES).unwrap_or_default())
-            .map_err(|why| SettingError { setting: MAPPING_RULES, why: why.to_string() })?;
+        let rules = PrincipalMappingRules::parse(
+            &settings.get(&dynamic, MAPPING_RULES).unwrap_or_default(),
+        )
+        .map_err(|why| SettingError { setting: MAPPING_RULES, why: why.to_string() })?;
         let fingerprint = TlsMaterial::fingerprint(&|name| settings.get(&dynamic, name));
-        let LoadedKeyStores { material, server, client } = LoadedKeyStores::new(&settings, &dynamic, used)?;
-        let state = ActiveKeyStores { material: Arc::new(material), refusal: None, fingerprint, dynamic };
+        let LoadedKeyStores { material, server, client } =
+            LoadedKeyStores::new(&settings, &dynamic, used)?;
+        let state =
+            ActiveKeyStores { material: Arc::new(material), refusal: None, fingerprint, dynamic };
         let name = settings.name.clone();
         Ok(ListenerTls { name, server, client, rules, settings, state: Mutex::new(state) })
     }
@@ -195,7 +206,8 @@ impl ListenerTls {
     /// Reads stores, and checks that they can follow the present ones.
     fn load_successor(&self, dynamic: &Values) -> Result<LoadedKeyStores, InvalidValue> {
         let used = ListenerUse { accepts: self.server.is_some(), connects: self.client.is_some() };
-        let loaded = LoadedKeyStores::new(&self.settings, dynamic, used).map_err(InvalidValue::new)?;
+        let loaded =
+            LoadedKeyStores::new(&self.settings, dynamic, used).map_err(InvalidValue::new)?;
         let old = self.state().material;
         let new = &loaded.material;
         match (old.chain.first(), new.chain.first()) {

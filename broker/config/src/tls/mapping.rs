@@ -71,7 +71,10 @@ impl PrincipalMappingRule {
         };
         let whole = compile(&format!("^(?:{pattern})$"))?;
         let pattern = compile(pattern)?;
-        Ok((PrincipalMappingRule::Replace { whole, pattern, replacement: replacement.into(), case }, rest))
+        Ok((
+            PrincipalMappingRule::Replace { whole, pattern, replacement: replacement.into(), case },
+            rest,
+        ))
     }
 }
 
@@ -133,7 +136,10 @@ mod tests {
             assert_eq!(rules.apply(subject).as_deref(), name, "{subject}");
         }
         for text in ["", "RULE:x/y/ , DEFAULT "] {
-            assert_eq!(PrincipalMappingRules::parse(text).unwrap().apply("CN=a").as_deref(), Some("CN=a"));
+            assert_eq!(
+                PrincipalMappingRules::parse(text).unwrap().apply("CN=a").as_deref(),
+                Some("CN=a")
+            );
         }
     }
 

@@ -13,14 +13,14 @@ use ringlog_metadata::MetadataImage;
 use ringlog_shard::tls::{self, ClientTls, SettingError};
 use ringlog_wire::security::SecurityProtocol;
 
-pub use self::listener::{ListenerTls, ActiveKeyStores, UnmappedSubject};
+pub use self::listener::{ActiveKeyStores, ListenerTls, UnmappedSubject};
 use self::listener::{ListenerSettings, ListenerUse};
 use self::mapping::PrincipalMappingRules;
 use crate::cluster::{ClusterConfig, ControllerConfig};
 use crate::error::{InvalidValue, invalid};
 use crate::http::HTTPS_LISTENER;
 use crate::listeners::Listener;
-use crate::origin::{ConfigReport, GivenSetting, WrittenFor};
+use crate::origin::{ConfigDialect, ConfigReport, GivenSetting};
 use crate::sources::ConfigInputs;
 use crate::{http, listeners};
 
@@ -215,10 +215,14 @@ fn check(sources: &ConfigInputs, setting: &GivenSetting) -> Result<(), InvalidVa
 /// Kafka's own configurations often have such settings left over. An operator who gives them to
 /// Ringlog expects a protection that no listener has.
 fn report_unused(given: &[&GivenSetting], report: &mut ConfigReport) {
-    for GivenSetting { given, written_for, .. } in given.iter().filter(|it| it.name.contains("ssl.")) {
+    for GivenSetting { given, written_for, .. } in
+        given.iter().filter(|it| it.name.contains("ssl."))
+    {
         match written_for {
-            WrittenFor::Kafka => report.warn(&given.origin, "has no effect: no listener uses TLS"),
-            WrittenFor::Ringlog => report.problem(
+            ConfigDialect::Kafka => {
+                report.warn(&given.origin, "has no effect: no listener uses TLS")
+            }
+            ConfigDialect::Ringlog => report.problem(
                 &given.origin,
                 "no listener uses TLS. Name one, as in --listen SSL://HOST:PORT",
             ),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::histogram::BOUNDS;
 use ringlog_metrics::{Histogram, ShardQuery, ShardTotals};
-use ringlog_shard::{ShardSender, ShardId};
+use ringlog_shard::{ShardId, ShardSender};
 use serde_json::{Value, json};
 
 /// The most samples: one hour, at one sample in 5 seconds. They take about 450 KiB.
@@ -40,7 +40,11 @@ pub(super) struct MetricsSampler(Option<(Instant, Vec<ShardTotals>)>);
 
 impl MetricsSampler {
     /// There is no sample at the first call, or if a shard does not answer within a second.
-    pub async fn sample(&mut self, remote: &ShardSender<ShardQuery>, clocks: Clocks) -> Option<MetricsSample> {
+    pub async fn sample(
+        &mut self,
+        remote: &ShardSender<ShardQuery>,
+        clocks: Clocks,
+    ) -> Option<MetricsSample> {
         let (to, responses) = channel();
         let now = (clocks.now)();
         for shard in ShardId::all(remote.shards()) {
@@ -61,7 +65,12 @@ impl MetricsSampler {
 }
 
 impl MetricsSample {
-    fn between(old: &[ShardTotals], new: &[ShardTotals], elapsed: Duration, at_ms: i64) -> MetricsSample {
+    fn between(
+        old: &[ShardTotals],
+        new: &[ShardTotals],
+        elapsed: Duration,
+        at_ms: i64,
+    ) -> MetricsSample {
         let seconds = elapsed.as_secs_f64().max(0.001);
         let latencies = [[0; BOUNDS + 1]; 3];
         let mut sample = MetricsSample { at_ms, rates: [0.0; 3], latencies, shards: Vec::new() };
@@ -124,8 +133,9 @@ impl MetricsHistory {
     /// The samples from `since_ms` on, as one column for each curve. Latencies are in microseconds.
     pub fn since(&self, since_ms: i64) -> Value {
         let samples: Vec<_> = self.0.iter().filter(|it| it.at_ms >= since_ms).collect();
-        let column =
-            |of: &dyn Fn(&MetricsSample) -> Value| Value::from_iter(samples.iter().map(|it| of(it)));
+        let column = |of: &dyn Fn(&MetricsSample) -> Value| {
+            Value::from_iter(samples.iter().map(|it| of(it)))
+        };
         let rate = |at: usize| column(&|it| ((it.rates[at] * 10.0).round() / 10.0).into());
         let mut columns = json!({
             "at_ms": column(&|it| it.at_ms.into()),

@@ -8,7 +8,9 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use regex::bytes::{Regex, RegexBuilder};
-use ringlog_client::{Admin, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, StartPosition};
+use ringlog_client::{
+    Admin, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, StartPosition,
+};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_schemas::{MessageDecoder, names_schema};
 use serde::{Deserialize, Serialize};
@@ -87,7 +89,11 @@ struct MessageScan<'a> {
 }
 
 impl<'a> MessageScan<'a> {
-    fn new(search: &MessageSearch, clocks: Clocks, decoder: &'a MessageDecoder<'a>) -> Result<Self, ConsoleError> {
+    fn new(
+        search: &MessageSearch,
+        clocks: Clocks,
+        decoder: &'a MessageDecoder<'a>,
+    ) -> Result<Self, ConsoleError> {
         let too_long = || ConsoleError::invalid("The text of the filter is too long.");
         let filter = match search.text.len() {
             0 => None,

@@ -40,7 +40,7 @@ use self::clients::{AdminClientPool, RefreshLimiter};
 use self::history::MetricsSampler;
 use self::operations::{ConsoleCall, NodeInfo};
 use self::problem::{ConsoleError, parse};
-use self::sessions::{LoginForm, RunningRequests, ConsoleSessions, ConsoleUser};
+use self::sessions::{ConsoleSessions, ConsoleUser, LoginForm, RunningRequests};
 use crate::body::read_body;
 use crate::lock::lock;
 use crate::response::{HttpResponse, JSON, build_response};
@@ -200,7 +200,8 @@ impl Console {
             }
             _ => {
                 let operation = operations::find(request.method(), name)?;
-                self.run(operation, user.ok_or_else(ConsoleError::needs_login)?, request, peer).await
+                self.run(operation, user.ok_or_else(ConsoleError::needs_login)?, request, peer)
+                    .await
             }
         }
     }
@@ -348,8 +349,15 @@ impl Console {
             let node = &console.node;
             let name = user.name.as_str();
             let registry = console.registry.session(user.credentials.as_ref(), peer);
-            let call =
-                ConsoleCall { query: &query, body: &body, health, node, user: name, peer, registry };
+            let call = ConsoleCall {
+                query: &query,
+                body: &body,
+                health,
+                node,
+                user: name,
+                peer,
+                registry,
+            };
             let response = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));
             let has_failed = |kind| response.as_ref().is_err_and(|problem| problem.is(kind));
             if has_failed(ErrorKind::LoginFailed) {

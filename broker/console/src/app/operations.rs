@@ -12,15 +12,15 @@ use std::sync::{Arc, Mutex};
 
 use hyper::Method;
 use ringlog_client::{
-    Admin, Error, ErrorKind, NewMessage, NewTopic, ResetPlan, ResetTarget, ConfigScope, PartitionSelection, StartPosition,
-    RecordsToDelete,
+    Admin, ConfigScope, Error, ErrorKind, NewMessage, NewTopic, PartitionSelection,
+    RecordsToDelete, ResetPlan, ResetTarget, StartPosition,
 };
 use ringlog_config::Config;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::{LeaderChange, SharedStatus};
 use ringlog_schemas::{MessageDecoder, SchemaWorkers};
 use ringlog_tools::acl::Acl;
-use ringlog_tools::registry::{DECODE_TIMEOUT, RestClient, RegistrySchemas};
+use ringlog_tools::registry::{DECODE_TIMEOUT, RegistrySchemas, RestClient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -44,11 +44,17 @@ pub(super) struct ConsoleOperation {
     pub run: fn(&mut Admin, &ConsoleCall<'_>) -> OperationResult,
 }
 
-const fn get(name: &'static str, run: fn(&mut Admin, &ConsoleCall<'_>) -> OperationResult) -> ConsoleOperation {
+const fn get(
+    name: &'static str,
+    run: fn(&mut Admin, &ConsoleCall<'_>) -> OperationResult,
+) -> ConsoleOperation {
     ConsoleOperation { method: Method::GET, name, needs_health: false, run }
 }
 
-const fn post(name: &'static str, run: fn(&mut Admin, &ConsoleCall<'_>) -> OperationResult) -> ConsoleOperation {
+const fn post(
+    name: &'static str,
+    run: fn(&mut Admin, &ConsoleCall<'_>) -> OperationResult,
+) -> ConsoleOperation {
     ConsoleOperation { method: Method::POST, name, needs_health: false, run }
 }
 
@@ -156,7 +162,10 @@ impl ConsoleCall<'_> {
     fn decoder(&self) -> Arc<MessageDecoder<'_>> {
         match &self.node.outside_decoder {
             Some(decoder) => decoder.clone(),
-            None => Arc::new(MessageDecoder::new(self.node.workers.clone(), RegistrySchemas(self.registry))),
+            None => Arc::new(MessageDecoder::new(
+                self.node.workers.clone(),
+                RegistrySchemas(self.registry),
+            )),
         }
     }
 

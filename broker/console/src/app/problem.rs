@@ -23,11 +23,17 @@ impl ConsoleError {
     }
 
     pub fn other_site() -> ConsoleError {
-        ConsoleError::rejected(StatusCode::FORBIDDEN, "Only the console's own pages may call this API.")
+        ConsoleError::rejected(
+            StatusCode::FORBIDDEN,
+            "Only the console's own pages may call this API.",
+        )
     }
 
     pub fn busy() -> ConsoleError {
-        ConsoleError::rejected(StatusCode::TOO_MANY_REQUESTS, "The console is busy. Try again soon.")
+        ConsoleError::rejected(
+            StatusCode::TOO_MANY_REQUESTS,
+            "The console is busy. Try again soon.",
+        )
     }
 
     pub fn too_many_logins() -> ConsoleError {
@@ -71,7 +77,9 @@ impl From<BodyError> for ConsoleError {
     fn from(error: BodyError) -> ConsoleError {
         let message = error.to_string();
         match error {
-            BodyError::TooLarge { .. } => ConsoleError::rejected(StatusCode::PAYLOAD_TOO_LARGE, message),
+            BodyError::TooLarge { .. } => {
+                ConsoleError::rejected(StatusCode::PAYLOAD_TOO_LARGE, message)
+            }
             BodyError::Late => ConsoleError::invalid(message),
         }
     }
@@ -87,6 +95,9 @@ impl From<ConsoleError> for HttpResponse {
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ConsoleError> {
     // The error's own text could quote a password.
     serde_json::from_slice(body).map_err(|error| {
-        ConsoleError::invalid(format!("The request has a wrong value near column {}.", error.column()))
+        ConsoleError::invalid(format!(
+            "The request has a wrong value near column {}.",
+            error.column()
+        ))
     })
 }

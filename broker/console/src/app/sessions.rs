@@ -59,7 +59,10 @@ impl LoginForm {
         let (name, credentials) = match mechanism {
             SaslMechanism::OAuthBearer => {
                 let token = self.password.trim();
-                (subject_of(token).unwrap_or("token".into()), SaslCredentials::of_token(token.into()))
+                (
+                    subject_of(token).unwrap_or("token".into()),
+                    SaslCredentials::of_token(token.into()),
+                )
             }
             _ => {
                 let credentials =

@@ -26,7 +26,7 @@ use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::groups::{EndOffsets, GroupQuery};
 use ringlog_metrics::text::PrometheusText;
 use ringlog_metrics::{ShardQuery, groups};
-use ringlog_shard::{ShardSender, ShardId};
+use ringlog_shard::{ShardId, ShardSender};
 
 use self::leaders::LeaderConnections;
 use self::shares::ShareLagCache;

@@ -10,7 +10,7 @@ use ringlog_coordinators::share::state::ShareKey;
 use ringlog_metadata::MetadataImage;
 use ringlog_metrics::ShardQuery;
 use ringlog_metrics::groups::GroupQuery;
-use ringlog_shard::{ShardSender, ShardId};
+use ringlog_shard::{ShardId, ShardSender};
 
 /// The most share partitions in one question. Each becomes a call of its own.
 const PARTITIONS_PER_QUESTION: usize = 200;

@@ -15,7 +15,7 @@ use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC as TOPIC};
 use ringlog_metadata::{MetadataImage, PartitionImage};
 use ringlog_metrics::ShardQuery;
 use ringlog_partition::condition::AppendCondition;
-use ringlog_registry::{RegistryErrorCode, Error, RegistryRecord};
+use ringlog_registry::{Error, RegistryErrorCode, RegistryRecord};
 use ringlog_shard::ShardId;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
@@ -84,7 +84,8 @@ impl BrokerConnections {
 
     fn connect(&self, broker: i32) -> Result<BrokerClient, Error> {
         let image = self.node.image()?;
-        let bootstrap = BootstrapServers::new("").with_timeout(TIMEOUT).with_client_id("ringlog-registry");
+        let bootstrap =
+            BootstrapServers::new("").with_timeout(TIMEOUT).with_client_id("ringlog-registry");
         if broker == self.node.config.node_id {
             let (near, far) = UnixStream::pair().map_err(unavailable)?;
             let shards = self.node.shards.get().expect("the broker serves");
@@ -96,7 +97,8 @@ impl BrokerConnections {
         let endpoint = endpoint.ok_or_else(|| unavailable("it has no leader"))?;
         let address = Address { host: endpoint.host.clone(), port: endpoint.port };
         let bootstrap = bootstrap.at(address.to_string()).with_tls(cluster.broker_tls.clone());
-        BrokerClient::connect(&bootstrap.with_credentials(cluster.broker_login.clone())).map_err(explain)
+        BrokerClient::connect(&bootstrap.with_credentials(cluster.broker_login.clone()))
+            .map_err(explain)
     }
 
     /// Asks the controller whether the topic exists. This node's metadata may not have it yet.
@@ -176,7 +178,12 @@ impl BrokerConnections {
     }
 
     /// Whether the leader has the records that were written up to `end` in `epoch` (KIP-320).
-    pub fn has_records(&mut self, leader: SchemasTopicLeader, epoch: i32, end: i64) -> Result<bool, Error> {
+    pub fn has_records(
+        &mut self,
+        leader: SchemasTopicLeader,
+        epoch: i32,
+        end: i64,
+    ) -> Result<bool, Error> {
         let partitions = vec![OffsetForLeaderPartition {
             partition: 0,
             current_leader_epoch: leader.epoch,
@@ -191,7 +198,11 @@ impl BrokerConnections {
     }
 
     /// The batches from `offset` on, or `None` if the log does not have that offset.
-    pub fn fetch(&mut self, leader: SchemasTopicLeader, offset: i64) -> Result<Option<Vec<u8>>, Error> {
+    pub fn fetch(
+        &mut self,
+        leader: SchemasTopicLeader,
+        offset: i64,
+    ) -> Result<Option<Vec<u8>>, Error> {
         let mut request = requests::fetch(TOPIC, [(0, offset)], FETCH_BYTES);
         request.min_bytes = 1;
         request.max_wait_ms = WORK_MS;
@@ -227,9 +238,10 @@ impl BrokerConnections {
         let mut request = requests::produce(TOPIC, [(0, batch.finish())], -1, WORK_MS);
         request.topic_data[0].topic_id = leader.topic;
         let in_doubt = |error: Error| match error.code {
-            RegistryErrorCode::Unavailable => {
-                Error::new(RegistryErrorCode::Timeout, format!("{error} The change may have been stored."))
-            }
+            RegistryErrorCode::Unavailable => Error::new(
+                RegistryErrorCode::Timeout,
+                format!("{error} The change may have been stored."),
+            ),
             _ => error,
         };
         let result = self

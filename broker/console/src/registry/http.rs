@@ -11,8 +11,8 @@ use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use ringlog_config::ConsoleAccess;
 use ringlog_config::tls::ListenerTls;
-use ringlog_metadata::access::{Principal, AclSubject};
-use ringlog_registry::{BODY_BYTES_MAX, RegistryErrorCode, Error, MEDIA_TYPE, RegistryRequest};
+use ringlog_metadata::access::{AclSubject, Principal};
+use ringlog_registry::{BODY_BYTES_MAX, Error, MEDIA_TYPE, RegistryErrorCode, RegistryRequest};
 use ringlog_wire::sasl::login::SaslCredentials;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -63,7 +63,8 @@ impl RegistryService {
             _ => self.node.status.lock().registry.refused += 1,
         }
         let status = StatusCode::from_u16(status).expect("each code begins with an HTTP status");
-        let mut response = build_response(status, MEDIA_TYPE, result.unwrap_or_else(|it| it.body().into()));
+        let mut response =
+            build_response(status, MEDIA_TYPE, result.unwrap_or_else(|it| it.body().into()));
         if status == StatusCode::UNAUTHORIZED {
             let challenge = HeaderValue::from_static("Basic realm=\"Ringlog\"");
             response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
@@ -81,7 +82,10 @@ impl RegistryService {
         guard::check_browser(headers, &self.node.config.console.hosts)
             .map_err(|why| Error::new(RegistryErrorCode::Forbidden, why))?;
         if guard::is_from_other_site(headers) {
-            return Err(Error::new(RegistryErrorCode::Forbidden, "Other sites' pages may not call this API."));
+            return Err(Error::new(
+                RegistryErrorCode::Forbidden,
+                "Other sites' pages may not call this API.",
+            ));
         }
         if !self.node.config.is_broker {
             let why = "This node is only a controller. Use the schema registry of a broker.";
@@ -96,7 +100,9 @@ impl RegistryService {
         let method = request.method().clone();
         let uri = request.uri().clone();
         let body = read_body(request, BODY_BYTES_MAX).await.map_err(|error| match error {
-            BodyError::TooLarge { .. } => Error::new(RegistryErrorCode::TooLarge, error.to_string()),
+            BodyError::TooLarge { .. } => {
+                Error::new(RegistryErrorCode::TooLarge, error.to_string())
+            }
             BodyError::Late => Error::new(RegistryErrorCode::BadRequest, error.to_string()),
         })?;
         let is_small = body.len() <= SMALL_BYTES;
@@ -147,7 +153,12 @@ impl RegistrySession<'_> {
     pub fn respond(&self, target: &str) -> Result<String, Error> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let user = AclSubject { principal: self.principal()?, host: self.peer };
-        let call = PendingRequest::new(RegistryRequest::parse("GET", path, query, &[])?, Method::GET, path, user);
+        let call = PendingRequest::new(
+            RegistryRequest::parse("GET", path, query, &[])?,
+            Method::GET,
+            path,
+            user,
+        );
         let service = self.service.clone();
         let (to, response) = mpsc::channel();
         self.service.runtime.spawn(async move {

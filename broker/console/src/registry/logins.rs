@@ -16,11 +16,11 @@ use ringlog_config::tls::ListenerTls;
 use ringlog_config::{Config, HttpListen, Listener, ListenerId, random_uuid};
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
-use ringlog_metadata::access::login::{LoginEvent, ServerLogin, LoginContext, LoginSettings};
+use ringlog_metadata::access::login::{LoginContext, LoginEvent, LoginSettings, ServerLogin};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::login_events::record_login;
-use ringlog_registry::{RegistryErrorCode, Error};
+use ringlog_registry::{Error, RegistryErrorCode};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::frame::SIZE_BYTES;
 use ringlog_wire::header::parse_response;
@@ -111,7 +111,9 @@ impl OfferedMechanisms {
         match self.certified {
             Some(principal) => Ok(principal),
             None if self.is_anonymous => Ok(Principal::ANONYMOUS),
-            None if self.logins.is_empty() => Err(Error::new(RegistryErrorCode::Forbidden, NO_CERTIFICATE)),
+            None if self.logins.is_empty() => {
+                Err(Error::new(RegistryErrorCode::Forbidden, NO_CERTIFICATE))
+            }
             None => Err(unauthorized()),
         }
     }
@@ -164,7 +166,12 @@ impl RegistryLogins {
         self.direct.iter().filter_map(|it| it.tls.as_deref())
     }
 
-    async fn offer(&self, headers: &HeaderMap, peer: IpAddr, chain: Chain) -> Result<OfferedMechanisms, Error> {
+    async fn offer(
+        &self,
+        headers: &HeaderMap,
+        peer: IpAddr,
+        chain: Chain,
+    ) -> Result<OfferedMechanisms, Error> {
         let is_proxied = guard::is_proxied(headers);
         let listeners = if is_proxied { &self.proxied } else { &self.direct }.clone();
         if listeners.is_empty() {
@@ -256,12 +263,20 @@ pub(super) fn unauthorized() -> Error {
 }
 
 /// Tries an `Authorization` header with each mechanism of each listener.
-fn check(node: &NodeContext, image: &MetadataImage, logins: &[Arc<LoginSettings>], header: &str) -> CheckedCredentials {
+fn check(
+    node: &NodeContext,
+    image: &MetadataImage,
+    logins: &[Arc<LoginSettings>],
+    header: &str,
+) -> CheckedCredentials {
     let accepted = logins.iter().find_map(|settings| {
         let mut candidates = settings.mechanisms.iter().filter_map(|it| credentials(header, *it));
         candidates.find_map(|it| log_in(node, image, settings, &Arc::new(it)))
     });
-    accepted.unwrap_or(CheckedCredentials { principal: None, until: (node.clocks.now)() + REFUSAL_KEPT })
+    accepted.unwrap_or(CheckedCredentials {
+        principal: None,
+        until: (node.clocks.now)() + REFUSAL_KEPT,
+    })
 }
 
 /// The credentials in an `Authorization` header, if its scheme suits `mechanism`.
@@ -300,7 +315,8 @@ pub(super) fn log_in(
     while let client::ClientLoginStep::Call(api, body) = step {
         let request = encode_request(api, VERSION, 0, None, |out| out.extend(body));
         let outcome = server.advance(&mut context, &request[SIZE_BYTES..]);
-        let (_, response) = parse_response(api, VERSION, outcome.response.get(SIZE_BYTES..)?).ok()?;
+        let (_, response) =
+            parse_response(api, VERSION, outcome.response.get(SIZE_BYTES..)?).ok()?;
         step = client.advance(response).ok()?;
         if let client::ClientLoginStep::Done(lifetime) = &step
             && let Some(LoginEvent::LoggedIn(principal)) = outcome.event

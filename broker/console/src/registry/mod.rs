@@ -29,8 +29,11 @@ use ringlog_metrics::ShardQuery;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::status::SharedStatus;
-use ringlog_registry::{RegistryErrorCode, Error, ParserResults, ParserRequest, RegistryRecord, RegistryAction, RegistryRequest, RegistryRight};
-use ringlog_schemas::{WORKERS_MAX, SchemaWorkers};
+use ringlog_registry::{
+    Error, ParserRequest, ParserResults, RegistryAction, RegistryErrorCode, RegistryRecord,
+    RegistryRequest, RegistryRight,
+};
+use ringlog_schemas::{SchemaWorkers, WORKERS_MAX};
 use ringlog_shard::ShardSender;
 use tokio::runtime::Handle;
 use tokio::sync::{MutexGuard, OwnedSemaphorePermit, Semaphore};
@@ -42,7 +45,7 @@ use self::logins::RegistryLogins;
 use self::node::NodeContext;
 use self::replay::ReplayPosition;
 use self::threads::{RequestOwner, ThreadPool};
-use self::topic::{SharedRegistryState, SchemasTopic};
+use self::topic::{SchemasTopic, SharedRegistryState};
 use crate::lock::lock;
 
 /// The longest time that a request may take, with all its checks of compatibility.
@@ -72,10 +75,22 @@ struct PendingRequest {
 }
 
 impl PendingRequest {
-    fn new(request: RegistryRequest, method: Method, path: &str, user: AclSubject) -> Arc<PendingRequest> {
+    fn new(
+        request: RegistryRequest,
+        method: Method,
+        path: &str,
+        user: AclSubject,
+    ) -> Arc<PendingRequest> {
         let path = format!("{path:.300}");
         let findings = Mutex::default();
-        Arc::new(PendingRequest { request, method, path, user, findings, parser_share: OnceLock::new() })
+        Arc::new(PendingRequest {
+            request,
+            method,
+            path,
+            user,
+            findings,
+            parser_share: OnceLock::new(),
+        })
     }
 }
 
@@ -118,8 +133,12 @@ impl RegistryService {
         status: &Arc<SharedStatus>,
         shards: Arc<OnceLock<ShardSender<ShardQuery>>>,
     ) -> io::Result<Arc<RegistryService>> {
-        let node =
-            Arc::new(NodeContext { config: config.clone(), clocks, status: status.clone(), shards });
+        let node = Arc::new(NodeContext {
+            config: config.clone(),
+            clocks,
+            status: status.clone(),
+            shards,
+        });
         let state = Arc::new(SharedRegistryState::new(&node));
         Ok(Arc::new(RegistryService {
             runtime: Handle::current(),
@@ -156,7 +175,11 @@ impl RegistryService {
     }
 
     /// Answers a request. While the topic is not available, this tries again for `retry_time`.
-    async fn run(self: &Arc<Self>, call: Arc<PendingRequest>, retry_time: Duration) -> Result<String, Error> {
+    async fn run(
+        self: &Arc<Self>,
+        call: Arc<PendingRequest>,
+        retry_time: Duration,
+    ) -> Result<String, Error> {
         let work = self.retry(&call, Instant::now() + retry_time);
         let late = "The request has taken too long. If it was a change, that may have been stored.";
         let result = timeout(REQUEST_TIME_MAX, work).await;
@@ -175,7 +198,11 @@ impl RegistryService {
         result
     }
 
-    async fn retry(self: &Arc<Self>, call: &Arc<PendingRequest>, until: Instant) -> Result<String, Error> {
+    async fn retry(
+        self: &Arc<Self>,
+        call: &Arc<PendingRequest>,
+        until: Instant,
+    ) -> Result<String, Error> {
         if call.request.is_by_id()
             && let Ok(response) = self.attempt(call, until).await
         {
@@ -202,7 +229,11 @@ impl RegistryService {
     }
 
     /// Carries out the steps that the rules ask for, until they have an answer.
-    async fn attempt(self: &Arc<Self>, call: &Arc<PendingRequest>, until: Instant) -> Result<String, Error> {
+    async fn attempt(
+        self: &Arc<Self>,
+        call: &Arc<PendingRequest>,
+        until: Instant,
+    ) -> Result<String, Error> {
         let mut turn: Option<MutexGuard<'_, WritePermit>> = None;
         loop {
             let (step, seen) = self.decide(call).await?;
@@ -219,7 +250,9 @@ impl RegistryService {
                         turn = Some(self.turn.lock().await);
                         continue;
                     };
-                    if self.write(turn, call, seen, write.records).await? == AppendOutcome::Committed {
+                    if self.write(turn, call, seen, write.records).await?
+                        == AppendOutcome::Committed
+                    {
                         return Ok(write.response);
                     }
                     if Instant::now() > until {
@@ -258,7 +291,11 @@ impl RegistryService {
     }
 
     /// Has a child process answer the question, or else waits for the user's share of them.
-    async fn learn(&self, call: &Arc<PendingRequest>, question: ParserRequest) -> Result<(), Error> {
+    async fn learn(
+        &self,
+        call: &Arc<PendingRequest>,
+        question: ParserRequest,
+    ) -> Result<(), Error> {
         if call.parser_share.get().is_none() {
             // A question can have megabytes, and the rules will ask it again.
             drop(question);

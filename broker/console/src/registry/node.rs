@@ -4,12 +4,12 @@ use std::sync::{Arc, OnceLock};
 
 use ringlog_config::Config;
 use ringlog_metadata::MetadataImage;
-use ringlog_metadata::access::{AclOperation, Resource, ClientRights, AclSubject};
+use ringlog_metadata::access::{AclOperation, AclSubject, ClientRights, Resource};
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metrics::ShardQuery;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
-use ringlog_registry::{RegistryErrorCode, Error, RegistryRight};
+use ringlog_registry::{Error, RegistryErrorCode, RegistryRight};
 use ringlog_shard::ShardSender;
 
 pub(super) struct NodeContext {
@@ -32,11 +32,17 @@ impl NodeContext {
     }
 
     /// Whether the ACLs give `user` this right.
-    pub fn allows(&self, image: &MetadataImage, user: &AclSubject, right: RegistryRight<'_>) -> bool {
+    pub fn allows(
+        &self,
+        image: &MetadataImage,
+        user: &AclSubject,
+        right: RegistryRight<'_>,
+    ) -> bool {
         use AclOperation::{AlterConfigs, Delete, Read, Write};
         let Some(authorizer) = &self.config.authorizer else { return true };
         let host = user.host.to_canonical();
-        let rights = ClientRights { authorizer, acls: &image.acls, principal: &user.principal, host };
+        let rights =
+            ClientRights { authorizer, acls: &image.acls, principal: &user.principal, host };
         let may = |operation, topic| rights.allows(operation, Resource::topic(topic));
         match right {
             RegistryRight::Read(topic) => may(Read, topic) || may(Write, topic),

@@ -5,8 +5,8 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use ringlog_metadata::access::{Principal, AclSubject};
-use ringlog_registry::{RegistryErrorCode, Error};
+use ringlog_metadata::access::{AclSubject, Principal};
+use ringlog_registry::{Error, RegistryErrorCode};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 

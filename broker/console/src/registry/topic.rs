@@ -11,7 +11,7 @@ use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::internal_topics::SCHEMAS_TOPIC as TOPIC;
 use ringlog_metadata::{MetadataImage, topic_config};
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_registry::{RegistryErrorCode, Error, FULL, RegistryRecord};
+use ringlog_registry::{Error, FULL, RegistryErrorCode, RegistryRecord};
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 
 use super::brokers::{AppendOutcome, BrokerConnections, SchemasTopicLeader, unavailable, unusable};
@@ -88,7 +88,11 @@ impl SchemasTopic {
     }
 
     /// Appends the records of a decision that has seen the topic up to `seen`.
-    pub fn append(&mut self, seen: ReplayPosition, records: &[RegistryRecord]) -> Result<AppendOutcome, Error> {
+    pub fn append(
+        &mut self,
+        seen: ReplayPosition,
+        records: &[RegistryRecord],
+    ) -> Result<AppendOutcome, Error> {
         self.check_writable()?;
         let Some(leader) = seen.leader else {
             return self.brokers.create_topic().map(|()| AppendOutcome::Outdated);
@@ -129,8 +133,11 @@ impl SchemasTopic {
             return Err(unusable("it has more than 1 partition, so its records have no order"));
         }
         self.check_retention(&image)?;
-        let leader =
-            SchemasTopicLeader { topic: topic.id, broker: partition.leader, epoch: partition.leader_epoch };
+        let leader = SchemasTopicLeader {
+            topic: topic.id,
+            broker: partition.leader,
+            epoch: partition.leader_epoch,
+        };
         let end = self.brokers.offset(leader, LATEST)?;
         if !self.try_continue(leader, end)? {
             self.load(leader, end)?;
@@ -228,7 +235,9 @@ impl SchemasTopic {
         };
         self.read_only = why.map(|why| format!("The schema registry is read-only, because {why}."));
         self.report();
-        self.read_only.as_ref().map_or(Ok(()), |why| Err(Error::new(RegistryErrorCode::NotPermitted, why)))
+        self.read_only
+            .as_ref()
+            .map_or(Ok(()), |why| Err(Error::new(RegistryErrorCode::NotPermitted, why)))
     }
 
     /// Updates the metrics, `/health` and the log.

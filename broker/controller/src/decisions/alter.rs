@@ -15,8 +15,8 @@ use ringlog_metadata::config_value::{list_items, retired, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{
-    MetadataImage, InvalidSetting, MetadataError, TopicImage, broker_config, features, group_config, names,
-    tiering, topic_config,
+    InvalidSetting, MetadataError, MetadataImage, TopicImage, broker_config, features,
+    group_config, names, tiering, topic_config,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord};
@@ -322,9 +322,15 @@ impl Controller {
 ///
 /// # Errors
 /// INVALID_CONFIG.
-pub fn check_cordon_support(image: &MetadataImage, resource: &ResourceChange) -> Result<(), MetadataError> {
+pub fn check_cordon_support(
+    image: &MetadataImage,
+    resource: &ResourceChange,
+) -> Result<(), MetadataError> {
     let is_set = resource.kind == RESOURCE_BROKER
-        && resource.changes.iter().any(|(name, op, _)| name == CORDONED && *op != AlterConfigOp::Delete);
+        && resource
+            .changes
+            .iter()
+            .any(|(name, op, _)| name == CORDONED && *op != AlterConfigOp::Delete);
     if is_set && image.written_version() < features::CORDONS_FROM {
         let text = format!("{CORDONED} needs metadata.version 4.3-IV0.");
         return refuse(ErrorCode::InvalidConfig, text);
@@ -462,7 +468,12 @@ pub fn apply_changes(
 }
 
 /// The current items of a list: the resource's own, else Kafka's default.
-fn list_of(kind: i8, name: &str, op: AlterConfigOp, existing: &Configs) -> Result<Vec<String>, MetadataError> {
+fn list_of(
+    kind: i8,
+    name: &str,
+    op: AlterConfigOp,
+    existing: &Configs,
+) -> Result<Vec<String>, MetadataError> {
     let (setting, default) = match kind {
         RESOURCE_TOPIC => {
             let setting = topic_config::find(name);

@@ -22,7 +22,7 @@ use ringlog_metadata::cluster::balance::{self, BalancingJob, BalancingTask};
 use ringlog_metadata::image::{NO_LEADER, RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{
-    MetadataImage, MetadataError, PartitionImage, TopicImage, TopicPartition, features, tiering,
+    MetadataError, MetadataImage, PartitionImage, TopicImage, TopicPartition, features, tiering,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_partition_reassignments::ReassignablePartition;
@@ -30,13 +30,13 @@ use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 use ringlog_wire::api::list_partition_reassignments::PlanStatus;
 use ringlog_wire::records::{ConfigRecord, MetadataRecord};
 
-use super::alter::{ConfigChanges, AlterConfigOp, ResourceChange};
-use super::balancer::{ClusterBalancer, BalancingStatus, BalancingObstacle, BalancingPhase};
+use super::alter::{AlterConfigOp, ConfigChanges, ResourceChange};
+use super::balancer::{BalancingObstacle, BalancingPhase, BalancingStatus, ClusterBalancer};
 use super::elections::PartitionChange;
 use super::leaders::PartitionChangeBatch;
 use super::machine::{Batches, Controller};
 use super::sessions::OperatorNotice;
-use crate::plan::{self, PartitionMove, NoBroker, ReassignmentPlanner, ReassignmentRound};
+use crate::plan::{self, NoBroker, PartitionMove, ReassignmentPlanner, ReassignmentRound};
 
 /// How often all partitions are searched for moves, in milliseconds.
 const SEARCH_INTERVAL_MS: i64 = 1000;
@@ -67,7 +67,9 @@ fn setting(name: &str, value: Option<String>) -> MetadataRecord {
     })
 }
 
-fn all_partitions(image: &MetadataImage) -> impl Iterator<Item = (TopicPartition, &PartitionImage)> {
+fn all_partitions(
+    image: &MetadataImage,
+) -> impl Iterator<Item = (TopicPartition, &PartitionImage)> {
     image.topics.values().flat_map(|topic| {
         topic.partitions.iter().map(|(&index, it)| (TopicPartition { topic: topic.id, index }, it))
     })
@@ -86,7 +88,11 @@ fn obstacle_to(task: BalancingTask, image: &MetadataImage) -> Option<BalancingOb
     all_partitions(image).find_map(|(topic_partition, it)| {
         let name = || &image.topics[&topic_partition.topic].name;
         if it.leader == NO_LEADER && task.demands_copy(name(), &it.replicas) {
-            return Some(BalancingObstacle::NoLeader(format!("{}-{}", name(), topic_partition.index)));
+            return Some(BalancingObstacle::NoLeader(format!(
+                "{}-{}",
+                name(),
+                topic_partition.index
+            )));
         }
         is_moving(it).then_some(BalancingObstacle::Moves)
     })
@@ -304,7 +310,11 @@ impl Controller {
         running.find(|id| !self.sessions.balancer.reports.contains_key(id))
     }
 
-    fn begin_planning(&mut self, now_ms: i64, task: BalancingTask) -> Result<(), BalancingObstacle> {
+    fn begin_planning(
+        &mut self,
+        now_ms: i64,
+        task: BalancingTask,
+    ) -> Result<(), BalancingObstacle> {
         let image = self.image();
         let balancer = &self.sessions.balancer;
         if now_ms < balancer.rests_until_ms || !matches!(balancer.phase, BalancingPhase::Waiting) {
@@ -368,14 +378,17 @@ impl Controller {
         };
         let mut batch = PartitionChangeBatch::default();
         let mut refusal = None;
-        for PartitionMove { topic, index, to, .. } in round.moves.iter().filter(is_current).take(MOVES_MAX) {
+        for PartitionMove { topic, index, to, .. } in
+            round.moves.iter().filter(is_current).take(MOVES_MAX)
+        {
             let asked =
                 ReassignablePartition { partition_index: *index, replicas: Some(to.clone()) };
             if let Err(MetadataError { message: why, .. }) =
                 self.plan_move(topic, &asked, true, &mut batch)
             {
-                refusal =
-                    Some(BalancingObstacle::Refused(format!("{topic}-{index} cannot be moved. {why}")));
+                refusal = Some(BalancingObstacle::Refused(format!(
+                    "{topic}-{index} cannot be moved. {why}"
+                )));
             }
         }
         let partitions = batch.records.len();
@@ -389,7 +402,9 @@ impl Controller {
         let is_last = round.is_last && partitions == round.moves.len();
         let ReassignmentRound { uneven_partitions, crowded_brokers, .. } = round;
         if is_last && (uneven_partitions > 0 || !crowded_brokers.is_empty()) {
-            self.sessions.notices.push(OperatorNotice::GoalsMissed { uneven_partitions, crowded_brokers });
+            self.sessions
+                .notices
+                .push(OperatorNotice::GoalsMissed { uneven_partitions, crowded_brokers });
         }
         self.sessions.balancer.phase = BalancingPhase::Moving { is_last };
         self.watch_moves(now_ms, Some(job), out)
@@ -437,7 +452,8 @@ impl Controller {
         task: Option<BalancingTask>,
         out: &mut Batches,
     ) -> Result<(), BalancingObstacle> {
-        let was_last = matches!(self.sessions.balancer.phase, BalancingPhase::Moving { is_last: true });
+        let was_last =
+            matches!(self.sessions.balancer.phase, BalancingPhase::Moving { is_last: true });
         self.sessions.balancer.rest_until(now_ms + REST_MS);
         self.store(now_ms, balance::THROTTLE, None, out);
         let Some(task) = task else { return Ok(()) };
@@ -453,7 +469,12 @@ impl Controller {
         Ok(())
     }
 
-    fn complete(&mut self, now_ms: i64, task: BalancingTask, out: &mut Batches) -> Result<(), BalancingObstacle> {
+    fn complete(
+        &mut self,
+        now_ms: i64,
+        task: BalancingTask,
+        out: &mut Batches,
+    ) -> Result<(), BalancingObstacle> {
         if let BalancingTask::Balance { min_isr: count @ 1.., .. } = task {
             self.set_min_isr(now_ms, count, out)
                 .map_err(|error| BalancingObstacle::Refused(error.message))?;
@@ -461,7 +482,9 @@ impl Controller {
         let ends_pending = match task {
             BalancingTask::Grow | BalancingTask::Balance { .. } => true,
             // Balancing would fill a running broker again. Its removal asks for it anew.
-            BalancingTask::Decommission(id) => self.image().brokers.get(&id).is_some_and(|it| !it.fenced),
+            BalancingTask::Decommission(id) => {
+                self.image().brokers.get(&id).is_some_and(|it| !it.fenced)
+            }
             BalancingTask::Relieve => false,
         };
         if ends_pending {
@@ -484,7 +507,11 @@ impl Controller {
         let resource = |kind, name: &str| ResourceChange {
             kind,
             name: Ok(name.into()),
-            changes: vec![(MIN_INSYNC_REPLICAS.into(), AlterConfigOp::Set, Some(count.to_string()))],
+            changes: vec![(
+                MIN_INSYNC_REPLICAS.into(),
+                AlterConfigOp::Set,
+                Some(count.to_string()),
+            )],
         };
         let logs = balance::OWN_MIN_ISR.iter().filter(|it| self.image().topic_named(it).is_some());
         let logs = logs.map(|name| resource(RESOURCE_TOPIC, name));

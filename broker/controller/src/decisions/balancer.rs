@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::cluster::balance::{DiskCapacity, BalancingTask};
+use ringlog_metadata::cluster::balance::{BalancingTask, DiskCapacity};
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 
 use crate::plan::ReassignmentPlanner;

@@ -19,7 +19,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::elections::{self, LeavingBroker};
 use super::machine::{Batches, Controller};
-use super::sessions::{OperatorNotice, BrokerSession};
+use super::sessions::{BrokerSession, OperatorNotice};
 
 /// Kafka's default for `broker.session.timeout.ms`, which allows for garbage collection.
 const SESSION_MS: i64 = 9000;
@@ -45,7 +45,13 @@ impl Controller {
                 last_contact.filter(|(id, _)| *id == broker.id && self.is_fast(broker));
             let earliest_ms = now_ms + GRACE_MS - FAST_SESSION_MS;
             let heard_ms = silent_since.map_or(now_ms, |(_, at)| at.max(earliest_ms));
-            (broker.id, BrokerSession { is_excused: silent_since.is_none(), ..BrokerSession::new(heard_ms) })
+            (
+                broker.id,
+                BrokerSession {
+                    is_excused: silent_since.is_none(),
+                    ..BrokerSession::new(heard_ms)
+                },
+            )
         };
         let unfenced = self.image().brokers.values().filter(|broker| !broker.fenced);
         self.sessions.by_broker = unfenced.map(session).collect();
@@ -214,8 +220,11 @@ impl Controller {
             if is_unclean {
                 self.note_last_pairs(id);
             }
-            let records =
-                self.settled(Some(LeavingBroker { id, is_unclean, directories: &broker.directories }));
+            let records = self.settled(Some(LeavingBroker {
+                id,
+                is_unclean,
+                directories: &broker.directories,
+            }));
             self.append_split(now_ms, records, out);
             broker.epoch = self.next_offset();
             self.sessions.by_broker.remove(&id);

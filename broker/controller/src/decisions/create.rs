@@ -124,7 +124,11 @@ impl Controller {
         if CoordinatorKind::of_topic(&topic.name).is_none() {
             self.mutations.admit(partitions.len())?;
         }
-        Ok(ValidatedTopic { topic: ids::draw(ids, |id| image.topics.contains_key(id)), configs, partitions })
+        Ok(ValidatedTopic {
+            topic: ids::draw(ids, |id| image.topics.contains_key(id)),
+            configs,
+            partitions,
+        })
     }
 
     /// Assigns replicas to a topic without a manual assignment.

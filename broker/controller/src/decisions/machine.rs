@@ -65,7 +65,12 @@ pub(super) struct TooLarge;
 
 impl Controller {
     /// A controller that continues the log after the records in `fold`, which are all committed.
-    pub(crate) fn new(node: NodeIdentity, settings: ControllerSettings, fold: ImageBuilder, epoch: i32) -> Controller {
+    pub(crate) fn new(
+        node: NodeIdentity,
+        settings: ControllerSettings,
+        fold: ImageBuilder,
+        epoch: i32,
+    ) -> Controller {
         let fenced = fold.staged().brokers.values().filter(|it| it.fenced);
         let long_absent = fenced.map(|it| it.epoch).collect();
         let sessions = BrokerSessions { long_absent, ..BrokerSessions::default() };

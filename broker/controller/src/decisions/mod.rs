@@ -44,7 +44,7 @@ pub mod tokens;
 mod upgrade;
 pub mod users;
 
-pub use balancer::{BalancingStatus, BalancingObstacle};
+pub use balancer::{BalancingObstacle, BalancingStatus};
 pub use machine::{Batches, Controller, ControllerSettings};
 pub use node::{AdvanceError, ControllerNode, NodeStart, OwnRequest};
 pub use sessions::OperatorNotice;

@@ -8,7 +8,8 @@
 use ringlog_metadata::features::CONTROLLERS_FROM;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{
-    Endpoint, ImageBuilder, FoldError, MetadataImage, MetadataError, NodeIdentity, MetadataPosition, bootstrap, features,
+    Endpoint, FoldError, ImageBuilder, MetadataError, MetadataImage, MetadataPosition,
+    NodeIdentity, bootstrap, features,
 };
 use ringlog_wire::api::add_raft_voter::AddRaftVoterRequest;
 use ringlog_wire::api::broker_registration::{Feature, Listener};

@@ -143,7 +143,9 @@ impl Controller {
         let (since_ms, had_warned) =
             before.map_or((now_ms, false), |it| (it.since_ms, it.has_warned));
         let has_warned = now_ms - since_ms >= 2 * WAIT_MS;
-        self.sessions.log_ends.insert(id, LogEndReport { broker_epoch, since_ms, has_warned, ends });
+        self.sessions
+            .log_ends
+            .insert(id, LogEndReport { broker_epoch, since_ms, has_warned, ends });
 
         let mut records = Vec::new();
         let mut replaced = 0;
@@ -168,7 +170,8 @@ impl Controller {
         }
         let waiting = request.log_ends.len() - records.len();
         notices.extend(
-            (has_warned && !had_warned && waiting > 0).then_some(OperatorNotice::ElectionsWait(waiting)),
+            (has_warned && !had_warned && waiting > 0)
+                .then_some(OperatorNotice::ElectionsWait(waiting)),
         );
         self.append_split(now_ms, records, out);
     }
@@ -216,7 +219,8 @@ impl Controller {
         let replicas = partition.replicas.len();
         let min_isr = PartitionChange::new(self.config_sources(), topic, topic_partition.index)
             .min_isr(replicas);
-        let chosen = ReplicaComparison { logs, last_leader: last, partner, replicas, min_isr }.best()?;
+        let chosen =
+            ReplicaComparison { logs, last_leader: last, partner, replicas, min_isr }.best()?;
         Some((chosen, chosen == last))
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_metadata::cluster::balance;
-use ringlog_metadata::{BrokerImage, MetadataImage, MetadataError};
+use ringlog_metadata::{BrokerImage, MetadataError, MetadataImage};
 use ringlog_wire::ErrorCode;
 
 /// The replicas of `count` partitions. `first` is the number of partitions that were placed before;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::quota::{QuotaEntity, QuotaType, ClientQuotas, ThrottleTime};
+use ringlog_metadata::quota::{ClientQuotas, QuotaEntity, QuotaType, ThrottleTime};
 use ringlog_metadata::{InvalidSetting, MetadataError};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_client_quotas::{
@@ -76,7 +76,8 @@ impl Controller {
         let result = decision(self);
         let has_refused = self.mutations.end();
         let bucket = bucket.filter(|_| has_refused || !understands_refusal);
-        let throttle = bucket.and_then(|it| ThrottleTime::of(QuotaType::Mutations, it.wait_ms(now_ms)));
+        let throttle =
+            bucket.and_then(|it| ThrottleTime::of(QuotaType::Mutations, it.wait_ms(now_ms)));
         (result, throttle.map_or(0, |throttle| throttle.ms))
     }
 }

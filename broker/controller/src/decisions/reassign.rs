@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::{MetadataImage, MetadataError, PartitionImage, names, tiering};
+use ringlog_metadata::{MetadataError, MetadataImage, PartitionImage, names, tiering};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::balance::BalancingTask;
 
-use super::balancer::{ClusterBalancer, BalancingObstacle};
+use super::balancer::{BalancingObstacle, ClusterBalancer};
 use super::outage::LogEndReport;
 
 /// Something that the operator should read in the controller's log.

@@ -84,7 +84,8 @@ impl NodeUsers {
 
 fn has_password(asked: &ScramCredentialUpsertion, password: &Secret) -> bool {
     let iterations = asked.iterations as u32;
-    let hash = ScramHash::with_id(asked.mechanism).filter(|_| scram::ITERATIONS.contains(&iterations));
+    let hash =
+        ScramHash::with_id(asked.mechanism).filter(|_| scram::ITERATIONS.contains(&iterations));
     hash.is_some_and(|hash| {
         let salted = hash.salt_password(password.expose().as_bytes(), &asked.salt, iterations);
         scram::are_equal(&salted, &asked.salted_password)

@@ -7,7 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use ringlog_metadata::cluster::balance::{DiskCapacity, FREE_SHARE_MIN, FREE_SHARE_WANTED, BalancingTask};
+use ringlog_metadata::cluster::balance::{
+    BalancingTask, DiskCapacity, FREE_SHARE_MIN, FREE_SHARE_WANTED,
+};
 
 use super::{BYTES_MIN, BrokerModel, PartitionModel, TopicModel};
 
@@ -189,7 +191,11 @@ pub struct ReplicaLayout {
 }
 
 impl ReplicaLayout {
-    pub fn new(task: BalancingTask, brokers: &[BrokerModel], topics: &[TopicModel]) -> ReplicaLayout {
+    pub fn new(
+        task: BalancingTask,
+        brokers: &[BrokerModel],
+        topics: &[TopicModel],
+    ) -> ReplicaLayout {
         let mut racks = BTreeMap::new();
         let mut nodes = Vec::new();
         for BrokerModel { id, rack, is_running, has_bucket, disks } in brokers {
@@ -209,7 +215,11 @@ impl ReplicaLayout {
         // A replica can be on a broker that is no longer registered. These share a further rack.
         let mut position = |id: &i32| {
             *positions.entry(*id).or_insert_with(|| {
-                nodes.push(PlannedBroker { id: *id, rack: racks.len(), ..PlannedBroker::default() });
+                nodes.push(PlannedBroker {
+                    id: *id,
+                    rack: racks.len(),
+                    ..PlannedBroker::default()
+                });
                 nodes.len() - 1
             })
         };
@@ -250,7 +260,8 @@ impl ReplicaLayout {
 
     /// Gives each broker its fair share and its limits. Larger disks get a larger share of bytes.
     fn set_shares(&mut self, brokers: &[BrokerModel]) {
-        let sum = |of: fn(&PlannedAssignment) -> f64| self.topics.iter().flatten().map(of).sum::<f64>();
+        let sum =
+            |of: fn(&PlannedAssignment) -> f64| self.topics.iter().flatten().map(of).sum::<f64>();
         let inverse = |counts: bool, total: f64| if counts { 1.0 / total } else { 0.0 };
         let bytes = sum(|it| it.bytes);
         let traffic = sum(|it| it.traffic);
@@ -544,7 +555,8 @@ impl ReplicaLayout {
                     for &to in &partitions[partition].target {
                         if nodes[to].may_lead && !is_seen[to] {
                             is_seen[to] = true;
-                            reached_by[to] = Some(ReplicaSwap { from, to, partition, partner: None });
+                            reached_by[to] =
+                                Some(ReplicaSwap { from, to, partition, partner: None });
                             queue.push_back(to);
                         }
                     }

@@ -18,9 +18,9 @@ mod tests;
 use std::cmp::Reverse;
 use std::fmt;
 
-use ringlog_metadata::cluster::balance::{DiskCapacity, BalancingTask};
+use ringlog_metadata::cluster::balance::{BalancingTask, DiskCapacity};
 
-use self::layout::{ReplicaSwap, BalancingGoal, ReplicaLayout};
+use self::layout::{BalancingGoal, ReplicaLayout, ReplicaSwap};
 
 /// The bytes are no part of the load while all partitions together have fewer than this.
 pub const BYTES_MIN: i64 = 100_000_000;
@@ -168,7 +168,11 @@ pub struct ReassignmentPlanner {
 
 impl ReassignmentPlanner {
     /// Begins the search.
-    pub fn new(task: BalancingTask, brokers: &[BrokerModel], mut topics: Vec<TopicModel>) -> ReassignmentPlanner {
+    pub fn new(
+        task: BalancingTask,
+        brokers: &[BrokerModel],
+        mut topics: Vec<TopicModel>,
+    ) -> ReassignmentPlanner {
         topics.retain(|topic| !topic.partitions.is_empty());
         if task.leaving().is_some() {
             // The largest partitions are the hardest to fit.
@@ -256,8 +260,10 @@ impl ReassignmentPlanner {
         if std::mem::take(&mut self.has_topic_changed) {
             self.has_changed = true;
             self.partition = 0;
-        } else if matches!(stage, PlanningStage::Improve(BalancingGoal::Leaders) | PlanningStage::Finish)
-            && self.layout.pass_leadership_on()
+        } else if matches!(
+            stage,
+            PlanningStage::Improve(BalancingGoal::Leaders) | PlanningStage::Finish
+        ) && self.layout.pass_leadership_on()
         {
             self.has_changed = true;
         } else {
@@ -282,7 +288,12 @@ impl ReassignmentPlanner {
             for (it, to) in topic.partitions.iter().zip(self.layout.targets(at)) {
                 if to != it.replicas {
                     let topic = topic.name.clone();
-                    moves.push(PartitionMove { topic, index: it.index, from: it.replicas.clone(), to });
+                    moves.push(PartitionMove {
+                        topic,
+                        index: it.index,
+                        from: it.replicas.clone(),
+                        to,
+                    });
                 }
             }
         }

@@ -11,7 +11,7 @@ use ringlog_wire::api::vote::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{DiskOp, ElectionState, HostPort, Quorum, ReplicaKey, RaftRole, only, rank};
+use super::{DiskOp, ElectionState, HostPort, Quorum, RaftRole, ReplicaKey, only, rank};
 
 /// How soon a request of an election is repeated if it has not succeeded.
 const RETRY_MS: i64 = 50;
@@ -294,7 +294,9 @@ impl Quorum {
             return Err(ErrorCode::InvalidVoterKey);
         }
         let own_last = self.lost_until.unwrap_or(self.log.last());
-        if rank(MetadataPosition { offset: ballot.last_offset - 1, epoch: last_epoch }) < rank(own_last) {
+        if rank(MetadataPosition { offset: ballot.last_offset - 1, epoch: last_epoch })
+            < rank(own_last)
+        {
             return Ok(false);
         }
         if ballot.pre_vote {

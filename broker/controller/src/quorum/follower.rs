@@ -1,7 +1,7 @@
 //! Following: finding the leader, and copying its log or its snapshot (`broker/KRAFT.md` C3, E5).
 
 use ringlog_metadata::batches::BATCH_BYTES_MAX;
-use ringlog_metadata::download::{SnapshotDownload, DownloadProgress, SnapshotTooLarge};
+use ringlog_metadata::download::{DownloadProgress, SnapshotDownload, SnapshotTooLarge};
 use ringlog_metadata::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use ringlog_metadata::snapshot::{SnapshotError, SnapshotId};
 use ringlog_metadata::{FoldError, MetadataPosition, snapshot};
@@ -12,7 +12,7 @@ use ringlog_wire::api::fetch::{
 use ringlog_wire::api::fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotResponse};
 
 use super::election::STAGGER_MS;
-use super::{CommitMode, DiskOp, LogEntry, HostPort, MemoryLog, Quorum, RaftRole, only, rank};
+use super::{CommitMode, DiskOp, HostPort, LogEntry, MemoryLog, Quorum, RaftRole, only, rank};
 
 /// The pause after a fetch that did not reach the leader.
 const RETRY_MS: i64 = 25;

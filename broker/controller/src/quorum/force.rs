@@ -6,7 +6,7 @@
 
 use ringlog_metadata::batches::{BatchStamp, control_batch, data_batch_at};
 use ringlog_metadata::image::Voter;
-use ringlog_metadata::{ImageBuilder, FoldError, MetadataImage, bootstrap, snapshot};
+use ringlog_metadata::{FoldError, ImageBuilder, MetadataImage, bootstrap, snapshot};
 use ringlog_wire::records::{MetadataRecord, ProducerIdsRecord};
 
 use super::{CommitState, DiskOp, DiskWork, ElectionState, LogEntry, StoredRaftState};

@@ -87,7 +87,9 @@ pub fn decide(
     }
     match voters.keys().next() {
         Some(lowest) if *lowest == own.node_id => FoundingVerdict::Found(founders, cluster_id),
-        Some(lowest) => FoundingVerdict::Wait(format!("voter {lowest} has not founded the cluster yet")),
+        Some(lowest) => {
+            FoundingVerdict::Wait(format!("voter {lowest} has not founded the cluster yet"))
+        }
         None => FoundingVerdict::Wait(
             "no controller that belongs to a cluster can be reached. To found a new cluster, give \
              --voters or controller.quorum.voters"

@@ -19,7 +19,7 @@ use ringlog_wire::api::fetch_snapshot::{
 use ringlog_wire::api::leader::{LeaderIdAndEpoch, NodeEndpoint};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{ElectionState, LogEntry, Quorum, ReplicaKey, RaftRole, only};
+use super::{ElectionState, LogEntry, Quorum, RaftRole, ReplicaKey, only};
 
 /// An observer is forgotten after this long without a fetch, as in Kafka.
 const OBSERVER_KEPT_MS: i64 = 300_000;
@@ -215,7 +215,9 @@ impl Quorum {
         }
         let before = leader.replicas.get(&key).map_or(-1, |it| it.caught_up_ms);
         let caught_up_ms = if end_offset >= self.log.end_offset() { now_ms } else { before };
-        leader.replicas.insert(key, ReplicaProgress { end_offset, fetched_ms: now_ms, caught_up_ms });
+        leader
+            .replicas
+            .insert(key, ReplicaProgress { end_offset, fetched_ms: now_ms, caught_up_ms });
         if let Some(due_ms) = self.due_ms.get_mut(&key.id).filter(|_| is_voter) {
             // A voter that fetches needs no BeginQuorumEpoch.
             *due_ms = now_ms + self.config.fetch_timeout_ms / 2;

@@ -155,7 +155,8 @@ fn rank(last: MetadataPosition) -> (i32, i64) {
 impl Quorum {
     /// Starts a node as a follower. `seed` drives its random timeouts.
     pub fn new(now_ms: i64, config: QuorumConfig, stored: StoredRaftState, seed: u64) -> Quorum {
-        let StoredRaftState { election, snapshot, voters, log, flushed, commits, is_preformatted } = stored;
+        let StoredRaftState { election, snapshot, voters, log, flushed, commits, is_preformatted } =
+            stored;
         let last = log.last();
         let mut history = VoterHistory::new(&config.static_voters, is_preformatted);
         history.reset(log.start().offset, voters);
@@ -164,7 +165,8 @@ impl Quorum {
         }
         let current = election.filter(|it| it.epoch >= last.epoch);
         let mut quorum = Quorum {
-            election: current.unwrap_or(ElectionState { epoch: last.epoch, ..ElectionState::default() }),
+            election: current
+                .unwrap_or(ElectionState { epoch: last.epoch, ..ElectionState::default() }),
             role: RaftRole::Follower,
             deadline_ms: now_ms,
             due_ms: BTreeMap::new(),

@@ -53,7 +53,10 @@ pub fn parse_commits(bytes: &[u8]) -> CommitState {
         Some(_) => CommitMode::Superseded,
         None => find_line(bytes, "alone ").map_or(CommitMode::Shared, CommitMode::AloneAfter),
     };
-    CommitState { last: find_line(bytes, "committed ").unwrap_or(MetadataPosition::START), commit_mode }
+    CommitState {
+        last: find_line(bytes, "committed ").unwrap_or(MetadataPosition::START),
+        commit_mode,
+    }
 }
 
 /// Collects the batches that continue a snapshot, from segments in ascending order.
@@ -70,7 +73,11 @@ pub struct RecoveryScan {
 
 impl RecoveryScan {
     /// Starts after the snapshot whose last record is at `start`.
-    pub fn new(start: MetadataPosition, epoch_max: Option<i32>, flushed: Option<MetadataPosition>) -> RecoveryScan {
+    pub fn new(
+        start: MetadataPosition,
+        epoch_max: Option<i32>,
+        flushed: Option<MetadataPosition>,
+    ) -> RecoveryScan {
         RecoveryScan {
             log: MemoryLog::after(start),
             previous: None,
@@ -82,7 +89,8 @@ impl RecoveryScan {
     /// Reads a segment, and returns how many of its bytes are intact and continue the log. If that
     /// is not all of them, later segments must not be read.
     pub fn segment(&mut self, base_offset: i64, bytes: &[u8]) -> usize {
-        let mut previous = self.previous.unwrap_or(MetadataPosition { offset: base_offset - 1, epoch: 0 });
+        let mut previous =
+            self.previous.unwrap_or(MetadataPosition { offset: base_offset - 1, epoch: 0 });
         let start = self.log.start();
         let mut intact = 0;
         // The CRC covers neither a batch's offset nor its epoch, so both are checked here.

@@ -10,7 +10,7 @@ use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use ringlog_wire::records::{ConfigRecord, FeatureLevelRecord};
 
 use super::*;
-use crate::decisions::alter::{Change, ConfigChanges, AlterConfigOp, ResourceChange};
+use crate::decisions::alter::{AlterConfigOp, Change, ConfigChanges, ResourceChange};
 
 /// A controller with the topics `t1` and `t2`.
 fn with_topics() -> Controller {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::topic_config::DURABILITY;
-use ringlog_metadata::{MetadataDelta, DeltaQueue, no_effect, rules};
+use ringlog_metadata::{DeltaQueue, MetadataDelta, no_effect, rules};
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use ringlog_wire::api::delete_topics::DeleteTopicsRequest;
 
@@ -25,7 +25,10 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn commit<R>(&mut self, decision: impl FnOnce(&mut Controller, &mut Batches) -> R) -> MetadataDelta {
+    fn commit<R>(
+        &mut self,
+        decision: impl FnOnce(&mut Controller, &mut Batches) -> R,
+    ) -> MetadataDelta {
         let mut out = Batches::new();
         decision(&mut self.controller, &mut out);
         self.broker.apply_batches(&out.concat()).expect("the log folds");

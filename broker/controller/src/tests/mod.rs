@@ -74,7 +74,8 @@ pub fn start(log: &[u8], epoch: i32) -> (Controller, Vec<u8>) {
     let mut out = Batches::new();
     fold.apply_batches(log).expect("the log folds");
     let incarnation = Uuid([0xb0 + epoch as u8; 16]);
-    let mut controller = Controller::new(NodeIdentity { incarnation, ..node() }, settings(), fold, epoch);
+    let mut controller =
+        Controller::new(NodeIdentity { incarnation, ..node() }, settings(), fold, epoch);
     let quorum = [bootstrap::kraft_version(), bootstrap::voters(&[node().as_voter()])];
     for record in [bootstrap::leader_change(1, &[1], [1].into_iter())].into_iter().chain(quorum) {
         controller.append_control(NOW_MS, record, &mut out);

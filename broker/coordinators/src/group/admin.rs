@@ -15,7 +15,7 @@ use super::classic::{ClassicGroup, ClassicGroupMember, ClassicGroupState};
 use super::event::{GroupFilters, GroupOutput, GroupResponse};
 use super::kind::Group;
 use super::records::{self, GroupRecord};
-use super::{GroupCoordinator, EventContext};
+use super::{EventContext, GroupCoordinator};
 use crate::{RequestTicket, TopicsView};
 
 /// From this DescribeGroups version on, an unknown group gives GROUP_ID_NOT_FOUND instead of the
@@ -49,7 +49,13 @@ impl GroupCoordinator {
     }
 
     /// Handles one group of a DeleteGroups.
-    pub(super) fn delete_any(&mut self, now: EventContext<'_>, to: RequestTicket, id: String, out: &mut GroupOutput) {
+    pub(super) fn delete_any(
+        &mut self,
+        now: EventContext<'_>,
+        to: RequestTicket,
+        id: String,
+        out: &mut GroupOutput,
+    ) {
         if let Some(Group::Share(_)) = self.groups.get(id.as_str()) {
             return self.delete_share_group(now, to, &id, out);
         }
@@ -58,7 +64,11 @@ impl GroupCoordinator {
     }
 
     /// Deletes an empty group and its offsets.
-    pub(super) fn delete(&mut self, group_id: String, out: &mut GroupOutput) -> DeletableGroupResult {
+    pub(super) fn delete(
+        &mut self,
+        group_id: String,
+        out: &mut GroupOutput,
+    ) -> DeletableGroupResult {
         let told = |error_code| DeletableGroupResult {
             group_id: group_id.clone(),
             error_code,

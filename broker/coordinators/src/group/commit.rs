@@ -17,7 +17,7 @@ use super::event::{GroupOutput, GroupResponse};
 use super::kind::Group;
 use super::records::{self, GroupRecord, OffsetCommitValue};
 use super::{GroupCoordinator, classic};
-use crate::memory::MemoryClaim;
+use crate::memory::AllocationPurpose;
 use crate::{RequestTicket, TopicsView};
 
 /// From this OffsetCommit version on, topics are identified by id.
@@ -120,7 +120,10 @@ impl GroupCoordinator {
                 .collect(),
         };
         let topics = responses.into_iter().map(tell).collect();
-        out.respond(to, GroupResponse::CommitOffsets(OffsetCommitResponse { topics, ..Default::default() }));
+        out.respond(
+            to,
+            GroupResponse::CommitOffsets(OffsetCommitResponse { topics, ..Default::default() }),
+        );
     }
 
     pub(super) fn txn_commit(
@@ -308,9 +311,9 @@ impl GroupCoordinator {
         };
         if bytes > 0 {
             let claim = if self.groups.contains_key(context.group_id) {
-                MemoryClaim::Existing(self.offsets.bytes_of(context.group_id))
+                AllocationPurpose::Existing(self.offsets.bytes_of(context.group_id))
             } else {
-                MemoryClaim::New
+                AllocationPurpose::New
             };
             if !self.meter.admit(context.group_id, claim, *added + bytes) {
                 return Err(ErrorCode::CoordinatorNotAvailable);

@@ -75,7 +75,7 @@ pub enum GroupEvent {
     Streams(streams::StreamsGroupEvent),
     CommitOffsets(RequestTicket, CommitOffsets),
     TxnCommit(RequestTicket, TxnCommit),
-    FetchOffsets(RequestTicket, FetchOffsets),
+    FetchCommittedOffsets(RequestTicket, FetchCommittedOffsets),
     ListGroups(RequestTicket, ListGroups),
     DescribeGroup(RequestTicket, DescribeGroup),
     DeleteGroup(RequestTicket, DeleteGroup),
@@ -183,7 +183,7 @@ pub struct TxnCommit {
 
 /// One group of an OffsetFetch.
 #[derive(Clone, Debug, PartialEq)]
-pub struct FetchOffsets {
+pub struct FetchCommittedOffsets {
     /// The request's version.
     pub version: i16,
     /// Whether to answer UNSTABLE_OFFSET_COMMIT for offsets in open transactions.
@@ -246,7 +246,7 @@ pub enum GroupResponse {
     /// The response to TxnOffsetCommit.
     TxnCommit(TxnOffsetCommitResponse),
     /// The result for one group of an OffsetFetch.
-    FetchOffsets(OffsetFetchResponseGroup),
+    FetchCommittedOffsets(OffsetFetchResponseGroup),
     /// The response to ListGroups.
     ListGroups(ListGroupsResponse),
     /// The result for one group of a DescribeGroups.
@@ -264,7 +264,9 @@ impl GroupResponse {
     /// large.
     pub fn bytes(&self) -> usize {
         let more = match self {
-            GroupResponse::FetchOffsets(told) => told.topics.iter().map(fetched_bytes).sum(),
+            GroupResponse::FetchCommittedOffsets(told) => {
+                told.topics.iter().map(fetched_bytes).sum()
+            }
             GroupResponse::StreamsDescribe(told) => streams::described_bytes(told),
             GroupResponse::DescribeGroup(told) => told.members.iter().map(described_bytes).sum(),
             GroupResponse::ConsumerDescribe(told) => told.members.iter().map(consumer_bytes).sum(),
@@ -323,7 +325,7 @@ pub enum GroupCommand {
         response: GroupResponse,
     },
     /// Sends a share group's requests to the share coordinator.
-    CallState(share::StateCall),
+    CallState(share::ShareStateCall),
 }
 
 /// What a step decided.

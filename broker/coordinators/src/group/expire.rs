@@ -14,7 +14,7 @@ use super::kind::Group;
 use super::offsets::CommittedOffset;
 use super::records::{self, GroupRecord};
 use super::timers::GroupTimer;
-use super::{GroupCoordinator, EventContext};
+use super::{EventContext, GroupCoordinator};
 
 /// The most groups that one step of a sweep visits.
 const GROUPS_PER_STEP: usize = 2_000;
@@ -153,7 +153,12 @@ impl GroupCoordinator {
         tombstones
     }
 
-    fn is_expired(&self, now_ms: i64, committed: &CommittedOffset, retention: RetentionStart) -> bool {
+    fn is_expired(
+        &self,
+        now_ms: i64,
+        committed: &CommittedOffset,
+        retention: RetentionStart,
+    ) -> bool {
         if committed.expire_ms != -1 {
             return now_ms >= committed.expire_ms;
         }

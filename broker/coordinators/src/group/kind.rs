@@ -106,9 +106,9 @@ impl AnyGroup for ClassicGroup {
             return Some(RetentionStart::SinceCommit);
         }
         match self.state() {
-            ClassicGroupState::Empty => {
-                Some(self.state_since_ms().map_or(RetentionStart::SinceCommit, RetentionStart::Since))
-            }
+            ClassicGroupState::Empty => Some(
+                self.state_since_ms().map_or(RetentionStart::SinceCommit, RetentionStart::Since),
+            ),
             ClassicGroupState::Stable if self.is_consumers() && self.knows_topics() => {
                 Some(RetentionStart::SinceCommit)
             }

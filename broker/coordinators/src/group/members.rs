@@ -10,12 +10,12 @@ use ringlog_wire::api::leave_group::{
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::classic::{self, ClassicGroup, JoiningMember, ClassicContext};
+use super::classic::{self, ClassicContext, ClassicGroup, JoiningMember};
 use super::config::MEMBER_ID_BYTES_MAX;
-use super::consumer::{GroupOutcome, ConsumerGroupMember};
+use super::consumer::{ConsumerGroupMember, GroupOutcome};
 use super::event::{GroupOutput, GroupResponse};
 use super::kind::Group;
-use super::{GroupCoordinator, EventContext, records};
+use super::{EventContext, GroupCoordinator, records};
 use crate::RequestTicket;
 
 /// Up to this LeaveGroup version, the request names 1 member and the response has no member list.
@@ -37,7 +37,11 @@ impl GroupCoordinator {
         let id = joining.request.member_id.clone();
         let refuse = |error_code| {
             let member_id = id.clone();
-            GroupResponse::JoinGroup(JoinGroupResponse { member_id, error_code, ..Default::default() })
+            GroupResponse::JoinGroup(JoinGroupResponse {
+                member_id,
+                error_code,
+                ..Default::default()
+            })
         };
         if group_id.is_empty() {
             return out.respond(joining.to, refuse(ErrorCode::InvalidGroupId));
@@ -73,7 +77,10 @@ impl GroupCoordinator {
             let joined = self.on_consumer(at, &group_id, out, |group, at| {
                 group.classic_join(at, &client, version, &request, ids)
             });
-            return out.respond(to, joined.map_or_else(|error| refuse(error.code), GroupResponse::JoinGroup));
+            return out.respond(
+                to,
+                joined.map_or_else(|error| refuse(error.code), GroupResponse::JoinGroup),
+            );
         }
         if is_replaced && let Some(group) = self.groups.get(group_id.as_str()) {
             let tombstones = group.any().tombstones();
@@ -119,8 +126,9 @@ impl GroupCoordinator {
         out: &mut GroupOutput,
     ) {
         let group_id = request.group_id.clone();
-        let refuse =
-            |error_code| GroupResponse::Sync(SyncGroupResponse { error_code, ..Default::default() });
+        let refuse = |error_code| {
+            GroupResponse::Sync(SyncGroupResponse { error_code, ..Default::default() })
+        };
         if group_id.is_empty() {
             return out.respond(to, refuse(ErrorCode::InvalidGroupId));
         }
@@ -130,7 +138,8 @@ impl GroupCoordinator {
                 let synced = self.on_consumer(at, &group_id, out, |group, at| {
                     group.classic_sync(at, &request).map(GroupOutcome::only)
                 });
-                return out.respond(to, synced.map_or_else(|it| refuse(it.code), GroupResponse::Sync));
+                return out
+                    .respond(to, synced.map_or_else(|it| refuse(it.code), GroupResponse::Sync));
             }
             _ => return out.respond(to, refuse(ErrorCode::UnknownMemberId)),
         };
@@ -151,9 +160,8 @@ impl GroupCoordinator {
         }
         let GroupCoordinator { config, groups, timers, .. } = self;
         match groups.get_mut(request.group_id.as_str()) {
-            Some(Group::Classic(group)) => {
-                group.heartbeat(&mut ClassicContext { now_ms: at.now_ms, config, timers, out }, request)
-            }
+            Some(Group::Classic(group)) => group
+                .heartbeat(&mut ClassicContext { now_ms: at.now_ms, config, timers, out }, request),
             Some(Group::Consumer(_)) => {
                 let result = self.on_consumer(at, &request.group_id, out, |group, at| {
                     group.classic_heartbeat(at, request).map(GroupOutcome::only)

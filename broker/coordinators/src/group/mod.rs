@@ -58,11 +58,12 @@ use std::sync::Arc;
 
 pub use any::ClientInfo;
 pub use backup::OffsetsCursor;
-use classic::{ClassicGroup, JoiningMember, ClassicContext};
+use classic::{ClassicContext, ClassicGroup, JoiningMember};
 pub use config::GroupConfig;
 pub use event::{
-    GroupCommand, CommitOffsets, ConsumerDescribe, ConsumerHeartbeat, DeleteGroup, DeleteOffsets, DeletedTopic,
-    DescribeGroup, GroupEvent, FetchOffsets, GroupFilters, ClassicHeartbeat, JoinGroup, LeaveGroup, ListGroups, GroupOutput, GroupResponse, SyncGroup,
+    ClassicHeartbeat, CommitOffsets, ConsumerDescribe, ConsumerHeartbeat, DeleteGroup,
+    DeleteOffsets, DeletedTopic, DescribeGroup, FetchCommittedOffsets, GroupCommand, GroupEvent,
+    GroupFilters, GroupOutput, GroupResponse, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
     TxnCommit,
 };
 use kind::Group;
@@ -77,7 +78,7 @@ pub use rules::GroupError;
 pub use summary::{GroupSummary, TopicOffsets};
 use timers::{GroupTimer, GroupTimers};
 
-use crate::memory::{MemoryClaim, CoordinatorMemory, MemoryMeter};
+use crate::memory::{AllocationPurpose, CoordinatorMemory, MemoryMeter};
 use crate::{RequestTicket, TopicsView};
 
 /// The most timers that one call of [`GroupCoordinator::timer`] handles. The rest stay due for the
@@ -206,9 +207,12 @@ impl GroupCoordinator {
             GroupEvent::TxnCommit(to, TxnCommit { version, request }) => {
                 self.txn_commit(now_ms, to, version, request, topics, &mut out);
             }
-            GroupEvent::FetchOffsets(to, FetchOffsets { version, require_stable, group }) => {
+            GroupEvent::FetchCommittedOffsets(
+                to,
+                FetchCommittedOffsets { version, require_stable, group },
+            ) => {
                 let response = self.fetch(version, require_stable, group, topics);
-                out.respond(to, GroupResponse::FetchOffsets(response));
+                out.respond(to, GroupResponse::FetchCommittedOffsets(response));
             }
             GroupEvent::ListGroups(to, ListGroups { filters }) => {
                 out.respond(to, GroupResponse::ListGroups(self.list(&filters)))
@@ -216,7 +220,9 @@ impl GroupCoordinator {
             GroupEvent::DescribeGroup(to, DescribeGroup { version, group_id }) => {
                 out.respond(to, GroupResponse::DescribeGroup(self.describe(version, group_id)));
             }
-            GroupEvent::DeleteGroup(to, DeleteGroup { group_id }) => self.delete_any(now, to, group_id, &mut out),
+            GroupEvent::DeleteGroup(to, DeleteGroup { group_id }) => {
+                self.delete_any(now, to, group_id, &mut out)
+            }
             GroupEvent::DeleteOffsets(to, DeleteOffsets { request }) => {
                 let response = self.delete_offsets(request, topics, &mut out);
                 out.respond(to, GroupResponse::DeleteOffsets(response));
@@ -251,8 +257,12 @@ impl GroupCoordinator {
                     // A sweep can fill a whole batch.
                     break;
                 }
-                GroupTimer::Join(id) => self.on_classic(now_ms, &id, &mut out, ClassicGroup::join_due),
-                GroupTimer::Sync(id) => self.on_classic(now_ms, &id, &mut out, ClassicGroup::sync_due),
+                GroupTimer::Join(id) => {
+                    self.on_classic(now_ms, &id, &mut out, ClassicGroup::join_due)
+                }
+                GroupTimer::Sync(id) => {
+                    self.on_classic(now_ms, &id, &mut out, ClassicGroup::sync_due)
+                }
                 GroupTimer::Member(id, member) => {
                     let due = |group: &mut ClassicGroup, turn: &mut ClassicContext| {
                         group.member_due(turn, &member);
@@ -320,8 +330,10 @@ impl GroupCoordinator {
     }
 
     /// The claim of a request that adds to the members of group `id`.
-    fn claim(&self, id: &str) -> MemoryClaim {
-        self.groups.get(id).map_or(MemoryClaim::New, |group| MemoryClaim::Existing(group.any().bytes()))
+    fn claim(&self, id: &str) -> AllocationPurpose {
+        self.groups.get(id).map_or(AllocationPurpose::New, |group| {
+            AllocationPurpose::Existing(group.any().bytes())
+        })
     }
 
     /// Whether the members of group `id` may take `bytes` more.

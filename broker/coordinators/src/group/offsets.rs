@@ -19,7 +19,7 @@ use crate::memory::{MemoryMeter, heap_bytes, name_bytes, tree_entry_bytes};
 /// The bytes of a group's entries in a [`ByGroup`] and in the [`OffsetCounts`]. The group counts
 /// its id.
 const GROUP_BYTES: usize = tree_entry_bytes::<(Arc<str>, ByPartition<CommittedOffset>)>()
-    + tree_entry_bytes::<(Arc<str>, GroupTally)>();
+    + tree_entry_bytes::<(Arc<str>, GroupCounts)>();
 /// The bytes of the set of producers that have an open offset for one partition.
 const PRODUCERS_BYTES: usize = 112;
 
@@ -74,10 +74,10 @@ pub(crate) struct OffsetStore {
 
 /// An entry for each group that has offsets.
 #[derive(Debug, Default)]
-struct OffsetCounts(BTreeMap<Arc<str>, GroupTally>);
+struct OffsetCounts(BTreeMap<Arc<str>, GroupCounts>);
 
 #[derive(Debug, Default)]
-struct GroupTally {
+struct GroupCounts {
     /// The bytes of memory of the group's offsets.
     bytes: usize,
     /// Whether a transaction with offsets of the group has ended.

@@ -18,8 +18,8 @@ use std::rc::Rc;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 
 pub use holder::MemoryHolder;
-use holder::{PrefixGranularity, HolderKey};
-pub(crate) use policy::MemoryClaim;
+use holder::{HolderKey, PrefixGranularity};
+pub(crate) use policy::AllocationPurpose;
 use policy::MemoryAdmissionPolicy;
 pub use policy::RefusalReason;
 
@@ -114,7 +114,9 @@ impl CoordinatorMemory {
     pub fn largest(&self) -> Option<(MemoryHolder, HolderUsage)> {
         let ledger = self.0.borrow();
         let (coarse, whole) = ledger.largest(PrefixGranularity::Coarse)?;
-        let fine = ledger.largest(PrefixGranularity::Fine).filter(|(_, part)| part.bytes >= whole.bytes / 10);
+        let fine = ledger
+            .largest(PrefixGranularity::Fine)
+            .filter(|(_, part)| part.bytes >= whole.bytes / 10);
         fine.or(Some((coarse, whole)))
     }
 
@@ -137,7 +139,13 @@ pub(crate) struct MemoryMeter {
 impl MemoryMeter {
     /// The meter of a coordinator that begins to load.
     pub fn new(kind: CoordinatorKind, memory: &CoordinatorMemory) -> MemoryMeter {
-        MemoryMeter { memory: memory.clone(), kind, bytes: 0, held: BTreeMap::new(), is_loading: true }
+        MemoryMeter {
+            memory: memory.clone(),
+            kind,
+            bytes: 0,
+            held: BTreeMap::new(),
+            is_loading: true,
+        }
     }
 
     /// Ends the load. From now on, growth can use up the reserve.
@@ -150,12 +158,13 @@ impl MemoryMeter {
     }
 
     /// Whether the state may grow by `bytes`.
-    pub fn has_capacity(&self, claim: MemoryClaim, bytes: usize) -> bool {
+    pub fn has_capacity(&self, claim: AllocationPurpose, bytes: usize) -> bool {
         self.memory.0.borrow().policy.admit(claim, bytes).is_ok()
     }
 
-    /// Like [`MemoryMeter::has_capacity`], and keeps a refusal for [`CoordinatorMemory::take_refusal`].
-    pub fn admit(&self, name: &str, claim: MemoryClaim, bytes: usize) -> bool {
+    /// Like [`MemoryMeter::has_capacity`], and keeps a refusal for
+    /// [`CoordinatorMemory::take_refusal`].
+    pub fn admit(&self, name: &str, claim: AllocationPurpose, bytes: usize) -> bool {
         let verdict = self.memory.0.borrow().policy.admit(claim, bytes);
         verdict.inspect_err(|reason| self.note_refusal(name, *reason)).is_ok()
     }
@@ -168,7 +177,9 @@ impl MemoryMeter {
 
     /// Counts a new group, transactional id or share partition.
     pub fn insert(&mut self, name: &str, bytes: usize) {
-        let holder = |grain| (HolderKey::of(self.kind, name, grain), MemoryHolder::of(self.kind, name, grain));
+        let holder = |grain| {
+            (HolderKey::of(self.kind, name, grain), MemoryHolder::of(self.kind, name, grain))
+        };
         self.memory.0.borrow_mut().holders.extend(PrefixGranularity::ALL.map(holder));
         self.replace(name, HolderUsage::default(), HolderUsage { bytes, count: 1 });
     }

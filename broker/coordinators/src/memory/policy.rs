@@ -14,7 +14,7 @@ const GROUP_BYTES_MIN: usize = 8 << 20;
 
 /// What more memory is wanted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemoryClaim {
+pub(crate) enum AllocationPurpose {
     /// A group, transactional id or share partition that does not exist yet.
     New,
     /// One that exists. The part of it that grows has this many bytes so far.
@@ -66,10 +66,10 @@ impl MemoryAdmissionPolicy {
     }
 
     /// Decides whether the state may grow by `bytes`.
-    pub fn admit(&self, claim: MemoryClaim, bytes: usize) -> Result<(), RefusalReason> {
+    pub fn admit(&self, claim: AllocationPurpose, bytes: usize) -> Result<(), RefusalReason> {
         let size = match claim {
-            MemoryClaim::New => bytes,
-            MemoryClaim::Existing(size) => size + bytes,
+            AllocationPurpose::New => bytes,
+            AllocationPurpose::Existing(size) => size + bytes,
         };
         if bytes > 0 && size > (self.limit / 4).max(GROUP_BYTES_MIN) {
             return Err(RefusalReason::GroupTooLarge);
@@ -79,9 +79,9 @@ impl MemoryAdmissionPolicy {
             && self.used + bytes <= self.limit.saturating_mul(2);
         match claim {
             _ if beyond_limit == 0 => Ok(()),
-            MemoryClaim::New => Err(RefusalReason::Full),
-            MemoryClaim::Existing(_) if fits_reserve => Ok(()),
-            MemoryClaim::Existing(_) => Err(RefusalReason::ReserveUsedUp),
+            AllocationPurpose::New => Err(RefusalReason::Full),
+            AllocationPurpose::Existing(_) if fits_reserve => Ok(()),
+            AllocationPurpose::Existing(_) => Err(RefusalReason::ReserveUsedUp),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 const LIMIT: usize = 1_000_000;
-const KNOWN: MemoryClaim = MemoryClaim::Existing(0);
+const KNOWN: AllocationPurpose = AllocationPurpose::Existing(0);
 
 /// A coordinator that has loaded `bytes` of the family `flood-*`.
 fn loaded(bytes: usize) -> MemoryMeter {
@@ -15,7 +15,7 @@ fn loaded(bytes: usize) -> MemoryMeter {
 }
 
 /// Adds state until it is refused. Returns the bytes that were added, and the reason.
-fn fill(meter: &mut MemoryMeter, name: &str, claim: MemoryClaim) -> (usize, RefusalReason) {
+fn fill(meter: &mut MemoryMeter, name: &str, claim: AllocationPurpose) -> (usize, RefusalReason) {
     let before = meter.bytes();
     while meter.admit(name, claim, 100) {
         meter.insert(name, 100);
@@ -46,7 +46,7 @@ fn every_name_gets_the_limit_and_existing_state_also_gets_the_reserve() {
         for name in ["flood-1", "flood-eu1-search", "orders"] {
             let mut meter = loaded(bytes);
             let free = LIMIT.saturating_sub(bytes);
-            assert_eq!(fill(&mut meter, name, MemoryClaim::New), (free, RefusalReason::Full));
+            assert_eq!(fill(&mut meter, name, AllocationPurpose::New), (free, RefusalReason::Full));
             assert_eq!(fill(&mut meter, name, KNOWN), (300_000, RefusalReason::ReserveUsedUp));
             meter.resize(name, 30_000, 0);
             assert!(meter.admit(name, KNOWN, 30_000), "what is freed can be drawn again");
@@ -78,9 +78,9 @@ fn restarts_do_not_let_state_grow_for_ever() {
 fn one_group_is_bounded_while_memory_is_free() {
     let meter = loaded(0);
     meter.memory.set_limit(400 << 20);
-    assert!(meter.admit("g", MemoryClaim::Existing(99 << 20), 1 << 20));
-    assert!(meter.admit("g", MemoryClaim::Existing(200 << 20), 0));
-    assert!(!meter.admit("g", MemoryClaim::Existing(100 << 20), 1));
+    assert!(meter.admit("g", AllocationPurpose::Existing(99 << 20), 1 << 20));
+    assert!(meter.admit("g", AllocationPurpose::Existing(200 << 20), 0));
+    assert!(!meter.admit("g", AllocationPurpose::Existing(100 << 20), 1));
     assert_eq!(meter.memory.take_refusal().map(|it| it.reason), Some(RefusalReason::GroupTooLarge));
 }
 
@@ -93,5 +93,5 @@ fn a_dropped_coordinator_gives_its_memory_back() {
     let (holder, held) = other.memory.largest().expect("a holder");
     assert_eq!(holder.to_string(), "transactional ids named flood-*");
     assert_eq!(held, HolderUsage { bytes: 10, count: 1 });
-    assert!(other.admit("flood-2", MemoryClaim::New, LIMIT / 2));
+    assert!(other.admit("flood-2", AllocationPurpose::New, LIMIT / 2));
 }

@@ -81,7 +81,12 @@ impl DeadLetterBatch {
     }
 
     /// Adds a letter, and returns whether it had room. The first letter is always added.
-    fn push(&self, batch: &mut BatchBuilder, letter: &DeadLetter, copied: Option<&Record<'_>>) -> bool {
+    fn push(
+        &self,
+        batch: &mut BatchBuilder,
+        letter: &DeadLetter,
+        copied: Option<&Record<'_>>,
+    ) -> bool {
         let numbers = [self.partition.into(), letter.offset, letter.delivery_count.into()];
         let [partition, offset, delivery_count] = numbers.map(|number| number.to_string());
         let message = match letter.cause {

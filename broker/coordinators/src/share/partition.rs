@@ -36,7 +36,7 @@ use std::sync::Arc;
 use ringlog_metadata::group_config::ShareSettings;
 use ringlog_wire::ErrorCode;
 
-use super::letters::{DeadLetterCause, DeadLetter};
+use super::letters::{DeadLetter, DeadLetterCause};
 use super::state::{ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE, StateBatch, StoredState};
 
 /// By how many offsets the rest of a batch may exceed the limit on records in flight.
@@ -278,9 +278,10 @@ impl SharePartition {
             };
             partition.extend_to(offsets.start);
             let delivery_count = batch.delivery_count.max(0);
-            partition
-                .runs
-                .insert(offsets.start, InFlightRange { delivery_count, ..InFlightRange::fresh(&offsets, status) });
+            partition.runs.insert(
+                offsets.start,
+                InFlightRange { delivery_count, ..InFlightRange::fresh(&offsets, status) },
+            );
             partition.end = offsets.end;
         }
         partition.advance_start();
@@ -422,7 +423,8 @@ impl SharePartition {
         let mut checked_to = i64::MIN;
         for (offsets, verdict) in acknowledgements.iter().filter(|it| it.0.end > self.start) {
             let invalid = |why| Err((ErrorCode::InvalidRecordState, why));
-            let is_held = |run: &InFlightRange| run.holder().is_some_and(|it| *it.member == *member);
+            let is_held =
+                |run: &InFlightRange| run.holder().is_some_and(|it| *it.member == *member);
             if offsets.end > self.end && !self.runs.is_empty() {
                 return Err((ErrorCode::InvalidRequest, "The offsets were never delivered."));
             } else if offsets.end > self.end
@@ -432,7 +434,8 @@ impl SharePartition {
                 return invalid(
                     "The member does not hold these records. Its lock may have run out.",
                 );
-            } else if *verdict == AcknowledgeType::Renew && !turn.settings.renew_acknowledge_enable {
+            } else if *verdict == AcknowledgeType::Renew && !turn.settings.renew_acknowledge_enable
+            {
                 return invalid("The group's setting share.renew.acknowledge.enable is false.");
             }
             checked_to = offsets.end;
@@ -446,7 +449,11 @@ impl SharePartition {
     }
 
     /// Releases the records that a member has acquired in this session or in an earlier one.
-    pub fn release_session(&mut self, turn: &mut SharePartitionContext<'_>, ended: &AcquisitionLockHolder) {
+    pub fn release_session(
+        &mut self,
+        turn: &mut SharePartitionContext<'_>,
+        ended: &AcquisitionLockHolder,
+    ) {
         let released = self.release_where(turn, |holder, _| {
             holder.member == ended.member && holder.session <= ended.session
         });
@@ -472,7 +479,12 @@ impl SharePartition {
 
     /// The first `count` dead letters that can be written now (S7), in ascending order. A stored
     /// state can name any offsets, so those from `log_end` on wait until they have records.
-    pub fn letters(&mut self, settings: &ShareSettings, count: usize, log_end: i64) -> Vec<DeadLetter> {
+    pub fn letters(
+        &mut self,
+        settings: &ShareSettings,
+        count: usize,
+        log_end: i64,
+    ) -> Vec<DeadLetter> {
         let mut letters = Vec::new();
         if !std::mem::take(&mut self.may_have_letters) {
             return letters;
@@ -605,14 +617,20 @@ impl SharePartition {
     /// Adds the offsets up to `end` to those in flight, as available.
     fn extend_to(&mut self, end: i64) {
         if end > self.end {
-            self.runs.insert(self.end, InFlightRange::fresh(&(self.end..end), RecordState::Available));
+            self.runs
+                .insert(self.end, InFlightRange::fresh(&(self.end..end), RecordState::Available));
             self.end = end;
         }
     }
 
     /// Locks offsets that are new, or that lie within one available run. Returns their delivery
     /// count.
-    fn lock(&mut self, turn: &mut SharePartitionContext<'_>, holder: &AcquisitionLockHolder, offsets: Range<i64>) -> i16 {
+    fn lock(
+        &mut self,
+        turn: &mut SharePartitionContext<'_>,
+        holder: &AcquisitionLockHolder,
+        offsets: Range<i64>,
+    ) -> i16 {
         let until_ms = turn.lock_end_ms();
         let count = offsets.end - offsets.start;
         let status = RecordState::Acquired { holder: holder.clone(), until_ms };
@@ -673,7 +691,12 @@ impl SharePartition {
     }
 
     /// Applies a verdict to offsets that are all locked.
-    fn apply(&mut self, turn: &mut SharePartitionContext<'_>, offsets: Range<i64>, verdict: AcknowledgeType) {
+    fn apply(
+        &mut self,
+        turn: &mut SharePartitionContext<'_>,
+        offsets: Range<i64>,
+        verdict: AcknowledgeType,
+    ) {
         if offsets.is_empty() {
             return;
         }

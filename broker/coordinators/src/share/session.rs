@@ -66,7 +66,7 @@ pub struct SessionUpdate<'a> {
     pub partitions_max: usize,
 }
 
-/// The partitions of a session after an [`SessionUpdate`].
+/// The partitions of a session after a [`SessionUpdate`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UpdatedPartitions {
     /// All of them, in ascending order.
@@ -92,10 +92,13 @@ impl ShareSession {
 
     /// Notes a request for records, and returns what is known of the earlier ones.
     pub fn note_fetch(&self, now_ms: i64) -> SessionFetches {
-        lock(&self.state).as_mut().map_or_else(SessionFetches::default, |ShareSessionState { fetches, .. }| {
-            let next = SessionFetches { count: fetches.count + 1, last_ms: Some(now_ms) };
-            std::mem::replace(fetches, next)
-        })
+        lock(&self.state).as_mut().map_or_else(
+            SessionFetches::default,
+            |ShareSessionState { fetches, .. }| {
+                let next = SessionFetches { count: fetches.count + 1, last_ms: Some(now_ms) };
+                std::mem::replace(fetches, next)
+            },
+        )
     }
 
     /// Takes the request with this epoch. Without an `update`, the result lists no partitions.
@@ -103,7 +106,11 @@ impl ShareSession {
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND if the session is closed, INVALID_SHARE_SESSION_EPOCH for another
     /// epoch than the next, and SHARE_SESSION_LIMIT_REACHED for too many partitions or bytes.
-    pub fn advance(&self, epoch: i32, update: Option<SessionUpdate<'_>>) -> Result<UpdatedPartitions, ErrorCode> {
+    pub fn advance(
+        &self,
+        epoch: i32,
+        update: Option<SessionUpdate<'_>>,
+    ) -> Result<UpdatedPartitions, ErrorCode> {
         let mut state = lock(&self.state);
         let state = state.as_mut().ok_or(ErrorCode::ShareSessionNotFound)?;
         if epoch != state.epoch {

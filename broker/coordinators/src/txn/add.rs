@@ -19,7 +19,7 @@ use super::event::{Refused, VerifyPartitions};
 use super::fenced_since;
 use super::machine::{TransactionCoordinator, state_bytes};
 use super::markers::DelayedAddPartitions;
-use super::state::{TxnState, TopicPartitions, Transaction, by_topic};
+use super::state::{TopicPartitions, Transaction, TxnState, by_topic};
 use crate::{RequestTicket, memory};
 
 /// The topic that a group's offsets are in.
@@ -96,9 +96,17 @@ impl TransactionCoordinator {
         out.respond(to, TxnResponse::AddOffsets(response));
     }
 
-    pub(super) fn verify(&mut self, now_ms: i64, to: RequestTicket, request: VerifyPartitions, out: &mut TxnOutput) {
-        let VerifyPartitions { transactional_id, producer_id, producer_epoch, partitions, add } = request;
-        let claim = ClaimedProducer { transactional_id: &transactional_id, producer_id, producer_epoch };
+    pub(super) fn verify(
+        &mut self,
+        now_ms: i64,
+        to: RequestTicket,
+        request: VerifyPartitions,
+        out: &mut TxnOutput,
+    ) {
+        let VerifyPartitions { transactional_id, producer_id, producer_epoch, partitions, add } =
+            request;
+        let claim =
+            ClaimedProducer { transactional_id: &transactional_id, producer_id, producer_epoch };
         if !add {
             let added = self.added(claim);
             let code = |(topic, index): (String, i32)| {
@@ -121,7 +129,13 @@ impl TransactionCoordinator {
     }
 
     /// Adds the partitions that a partition leader requested, and answers the leader.
-    pub(super) fn add_for(&mut self, now_ms: i64, id: &str, parked: DelayedAddPartitions, out: &mut TxnOutput) {
+    pub(super) fn add_for(
+        &mut self,
+        now_ms: i64,
+        id: &str,
+        parked: DelayedAddPartitions,
+        out: &mut TxnOutput,
+    ) {
         let DelayedAddPartitions { to, producer_id, producer_epoch, partitions, .. } = parked;
         let claim = ClaimedProducer { transactional_id: id, producer_id, producer_epoch };
         let wanted = by_topic(partitions.iter().cloned());
@@ -133,7 +147,10 @@ impl TransactionCoordinator {
 
     /// The transactional id's state, if the claimed producer is current and the previous
     /// transaction has completed.
-    fn claimed(&self, claim: ClaimedProducer<'_>) -> Result<(Arc<str>, Cow<'_, Transaction>), ErrorCode> {
+    fn claimed(
+        &self,
+        claim: ClaimedProducer<'_>,
+    ) -> Result<(Arc<str>, Cow<'_, Transaction>), ErrorCode> {
         if claim.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -190,7 +207,11 @@ impl TransactionCoordinator {
             });
         }
         let size = state_bytes(&id, &before);
-        if !self.meter.admit(&id, memory::MemoryClaim::Existing(size), state_bytes(&id, &after) - size) {
+        if !self.meter.admit(
+            &id,
+            memory::AllocationPurpose::Existing(size),
+            state_bytes(&id, &after) - size,
+        ) {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         self.change(now_ms, &id, after, out);

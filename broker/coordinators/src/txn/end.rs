@@ -29,8 +29,8 @@ use ringlog_wire::error::ErrorCode;
 use super::command::{TxnOutput, TxnResponse};
 use super::machine::TransactionCoordinator;
 use super::state::{
-    EPOCH_BUMP_SINCE, EPOCH_EXHAUSTED, TxnEnding, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, TxnState,
-    Transaction,
+    EPOCH_BUMP_SINCE, EPOCH_EXHAUSTED, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Transaction, TxnEnding,
+    TxnState,
 };
 use super::{NO_PRODUCER_ID_AVAILABLE, ProducerIds, fenced_since};
 use crate::RequestTicket;
@@ -132,7 +132,10 @@ impl TransactionCoordinator {
 }
 
 /// Validates an EndTxn of transaction version 1.
-fn decide_v1(transaction: &Transaction, request: &EndTxnRequest) -> Result<EndTxnDecision, ErrorCode> {
+fn decide_v1(
+    transaction: &Transaction,
+    request: &EndTxnRequest,
+) -> Result<EndTxnDecision, ErrorCode> {
     if transaction.producer_id != request.producer_id {
         return Err(ErrorCode::InvalidProducerIdMapping);
     }
@@ -141,14 +144,21 @@ fn decide_v1(transaction: &Transaction, request: &EndTxnRequest) -> Result<EndTx
     }
     match (transaction.state, request.committed) {
         (TxnState::Ongoing, _) => Ok(EndTxnDecision::End),
-        (TxnState::CompleteCommit, true) | (TxnState::CompleteAbort, false) => Ok(EndTxnDecision::Done),
-        (TxnState::PrepareCommit | TxnState::PrepareAbort, _) => Err(ErrorCode::ConcurrentTransactions),
+        (TxnState::CompleteCommit, true) | (TxnState::CompleteAbort, false) => {
+            Ok(EndTxnDecision::Done)
+        }
+        (TxnState::PrepareCommit | TxnState::PrepareAbort, _) => {
+            Err(ErrorCode::ConcurrentTransactions)
+        }
         _ => Err(ErrorCode::InvalidTxnState),
     }
 }
 
 /// Validates an EndTxn of transaction version 2.
-fn decide_v2(transaction: &Transaction, request: &EndTxnRequest) -> Result<EndTxnDecision, ErrorCode> {
+fn decide_v2(
+    transaction: &Transaction,
+    request: &EndTxnRequest,
+) -> Result<EndTxnDecision, ErrorCode> {
     if transaction.state.is_prepared() {
         return Err(ErrorCode::ConcurrentTransactions);
     }

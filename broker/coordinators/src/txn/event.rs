@@ -167,7 +167,7 @@ pub struct TxnFilters {
     /// Only transactions running longer than this many milliseconds; negative for all.
     pub duration_ms: Option<i64>,
     /// Only transactional ids that match this filter.
-    pub id: Option<IdFilter>,
+    pub id: Option<TransactionalIdFilter>,
 }
 
 /// Parses state names for [`TxnFilters::states`]. Also returns the unknown names, without
@@ -189,9 +189,9 @@ pub fn states_named(names: Vec<String>) -> (Option<HashSet<TxnState>>, Vec<Strin
 
 /// A predicate on transactional ids; the caller compiles it from the request's pattern.
 #[derive(Clone)]
-pub struct IdFilter(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
+pub struct TransactionalIdFilter(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
 
-impl std::fmt::Debug for IdFilter {
+impl std::fmt::Debug for TransactionalIdFilter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("IdFilter")
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::config::{TIMER_BYTES_MAX, TIMER_IDS_MAX};
-use super::state::{TxnState, TopicPartitions, Transaction};
+use super::state::{TopicPartitions, Transaction, TxnState};
 use crate::memory::{heap_bytes, tree_entry_bytes};
 
 /// The bytes of a [`PackedTransaction`] before the id.
@@ -94,7 +94,7 @@ impl PartialEq for PackedTransaction {
 
 /// The idle ids of one coordinator.
 #[derive(Debug, Default)]
-pub(super) struct IdleIds {
+pub(super) struct IdleTransactionalIds {
     ids: BTreeSet<PackedTransaction>,
     /// No id was last updated before this time, apart from those that a sweep has yet to visit.
     oldest_ms: Option<i64>,
@@ -111,7 +111,7 @@ fn lower(oldest_ms: &mut Option<i64>, update_ms: i64) {
     *oldest_ms = Some(oldest_ms.map_or(update_ms, |it| it.min(update_ms)));
 }
 
-impl IdleIds {
+impl IdleTransactionalIds {
     pub fn len(&self) -> usize {
         self.ids.len()
     }

@@ -12,11 +12,12 @@ use super::command::{TxnOutput, TxnResponse};
 use super::idle::idle_bytes;
 use super::machine::TransactionCoordinator;
 use super::state::{
-    EPOCH_EXHAUSTED, TxnEnding, AssignedProducerId, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, TxnState, Transaction,
+    AssignedProducerId, EPOCH_EXHAUSTED, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Transaction, TxnEnding,
+    TxnState,
 };
 use super::{NO_PRODUCER_ID_AVAILABLE, ProducerIds, fenced_since};
 use crate::RequestTicket;
-use crate::memory::MemoryClaim;
+use crate::memory::AllocationPurpose;
 
 /// The current producer id and epoch that a producer claims to have, if it sent any.
 type Expected = Option<(i64, i16)>;
@@ -106,7 +107,7 @@ impl TransactionCoordinator {
         timeout_ms: i32,
         ids: ProducerIds<'_>,
     ) -> Result<(Arc<str>, Transaction), ErrorCode> {
-        if !self.meter.admit(id, MemoryClaim::New, idle_bytes(id)) {
+        if !self.meter.admit(id, AllocationPurpose::New, idle_bytes(id)) {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         let producer_id = ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?;

@@ -19,7 +19,7 @@ use super::event::QueryTxnOutcomes;
 use super::machine::{ActiveTransaction, TransactionCoordinator};
 use super::record::tombstone;
 use super::settle::OpenTxnFinding;
-use super::state::{EPOCH_EXHAUSTED, TxnEnding, TxnState, Transaction};
+use super::state::{EPOCH_EXHAUSTED, Transaction, TxnEnding, TxnState};
 use crate::memory::heap_bytes;
 
 #[derive(Debug)]

@@ -19,12 +19,15 @@ use super::config::{
     ENTRY_BYTES, PARTITION_BYTES, PRODUCER_ID_RETRY_MS, TIMER_BYTES_MAX, TIMER_IDS_MAX,
     TOPIC_BYTES, TxnConfig,
 };
-use super::event::{AddOffsets, AddPartitions, DescribeTransaction, EndTxn, TxnEvent, InitProducerId, ListTransactions};
-use super::idle::{IdleIds, idle_bytes};
+use super::event::{
+    AddOffsets, AddPartitions, DescribeTransaction, EndTxn, InitProducerId, ListTransactions,
+    TxnEvent,
+};
+use super::idle::{IdleTransactionalIds, idle_bytes};
 use super::inquiry::RecentTxnDecisions;
 use super::markers::PendingMarkers;
 use super::record::{ReplayError, record_of, tombstone, transaction_of};
-use super::state::{TxnEnding, Transaction};
+use super::state::{Transaction, TxnEnding};
 use crate::RequestTicket;
 use crate::memory::{CoordinatorMemory, MemoryMeter};
 
@@ -36,7 +39,7 @@ pub struct TransactionCoordinator {
     pub(super) coordinator_epoch: i32,
     pub(super) entries: BTreeMap<Arc<str>, ActiveTransaction>,
     deadlines: BTreeSet<(i64, Arc<str>)>,
-    idle: IdleIds,
+    idle: IdleTransactionalIds,
     pub(super) decisions: RecentTxnDecisions,
     /// The sweep of idle ids does not go on before this time.
     sweep_from_ms: i64,
@@ -63,7 +66,7 @@ impl TransactionCoordinator {
             coordinator_epoch: 0,
             entries: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            idle: IdleIds::default(),
+            idle: IdleTransactionalIds::default(),
             decisions: RecentTxnDecisions::default(),
             sweep_from_ms: i64::MIN,
             meter: MemoryMeter::new(CoordinatorKind::Transactions, memory),
@@ -131,7 +134,9 @@ impl TransactionCoordinator {
             TxnEvent::Describe(to, DescribeTransaction { transactional_id }) => {
                 self.describe(to, transactional_id, &mut out);
             }
-            TxnEvent::List(to, ListTransactions { filters }) => self.list(now_ms, to, &filters, &mut out),
+            TxnEvent::List(to, ListTransactions { filters }) => {
+                self.list(now_ms, to, &filters, &mut out)
+            }
             TxnEvent::Inquire(to, request) => {
                 let findings = self.inquire(now_ms, &request, ids, &mut out);
                 out.respond(to, TxnResponse::Findings(findings));
@@ -208,11 +213,12 @@ impl TransactionCoordinator {
     pub fn unload(&mut self) -> Vec<RequestTicket> {
         let entries = std::mem::take(&mut self.entries);
         self.deadlines.clear();
-        self.idle = IdleIds::default();
+        self.idle = IdleTransactionalIds::default();
         self.decisions = RecentTxnDecisions::default();
         self.meter.clear();
-        let waiting =
-            |entry: ActiveTransaction| entry.markers.into_iter().flat_map(PendingMarkers::into_tickets);
+        let waiting = |entry: ActiveTransaction| {
+            entry.markers.into_iter().flat_map(PendingMarkers::into_tickets)
+        };
         entries.into_values().flat_map(waiting).collect()
     }
 
@@ -285,7 +291,10 @@ impl TransactionCoordinator {
             return self.idle.insert(id, &transaction);
         }
         self.decisions.prepared(&transaction);
-        self.entries.insert(id.clone(), ActiveTransaction { transaction, markers, deadline_ms: None, bytes });
+        self.entries.insert(
+            id.clone(),
+            ActiveTransaction { transaction, markers, deadline_ms: None, bytes },
+        );
     }
 
     fn forget(&mut self, id: &str) {
@@ -307,7 +316,9 @@ impl TransactionCoordinator {
 
     /// Sets the next deadline of an id's transaction, if one is in progress.
     pub(super) fn set_deadline(&mut self, id: &Arc<str>, now_ms: i64) {
-        let Some(ActiveTransaction { transaction, markers, .. }) = self.entries.get(id) else { return };
+        let Some(ActiveTransaction { transaction, markers, .. }) = self.entries.get(id) else {
+            return;
+        };
         let due_ms = if transaction.state.is_prepared() {
             markers.as_ref().and_then(|markers| markers.deadline_ms(now_ms))
         } else {

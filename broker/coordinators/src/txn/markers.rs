@@ -13,7 +13,7 @@ use super::config::{MARKER_RETRY_MS, PARKED_PER_TRANSACTION_MAX};
 use super::event::MarkerWritten;
 use super::machine::TransactionCoordinator;
 use super::record::record_with_fingerprints;
-use super::state::{TxnState, TopicPartitions, Transaction, pairs, take};
+use super::state::{TopicPartitions, Transaction, TxnState, pairs, take};
 use crate::RequestTicket;
 
 /// What is left to do for a decided transaction.
@@ -97,7 +97,12 @@ impl TransactionCoordinator {
         }));
     }
 
-    pub(super) fn marker_written(&mut self, now_ms: i64, written: MarkerWritten, out: &mut TxnOutput) {
+    pub(super) fn marker_written(
+        &mut self,
+        now_ms: i64,
+        written: MarkerWritten,
+        out: &mut TxnOutput,
+    ) {
         let MarkerWritten {
             transactional_id,
             producer_id,
@@ -210,7 +215,13 @@ impl TransactionCoordinator {
     }
 
     /// Queues a partition leader's request until the markers are written.
-    pub(super) fn park(&mut self, now_ms: i64, id: &str, parked: DelayedAddPartitions, out: &mut TxnOutput) {
+    pub(super) fn park(
+        &mut self,
+        now_ms: i64,
+        id: &str,
+        parked: DelayedAddPartitions,
+        out: &mut TxnOutput,
+    ) {
         let entry = self.entries.get_key_value(id).map(|(id, _)| id.clone());
         let id = entry.expect("only who waits for a transaction is parked");
         let markers = self.entries.get_mut(&id).and_then(|entry| entry.markers.as_mut());

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! The coordinator is a pure state machine: it takes events and the time, and returns records and
-//! commands. It applies each decision at once. The commands of an [`TxnOutput`] are executed when
+//! commands. It applies each decision at once. The commands of a [`TxnOutput`] are executed when
 //! its records and all earlier records are durable. If the append fails, the machine is dropped and
 //! rebuilt from the log.
 //!
@@ -48,12 +48,13 @@ mod tests;
 pub use command::{TxnCommand, TxnMarkers, TxnOutput, TxnResponse};
 pub use config::TxnConfig;
 pub use event::{
-    AddOffsets, AddPartitions, DescribeTransaction, EndTxn, TxnEvent, TxnFilters, IdFilter, InitProducerId, QueryTxnOutcomes,
-    ListTransactions, MarkerWritten, Refused, VerifyPartitions, states_named,
+    AddOffsets, AddPartitions, DescribeTransaction, EndTxn, InitProducerId, ListTransactions,
+    MarkerWritten, QueryTxnOutcomes, Refused, TransactionalIdFilter, TxnEvent, TxnFilters,
+    VerifyPartitions, states_named,
 };
 pub use machine::TransactionCoordinator;
 pub use record::ReplayError;
-pub use state::{TxnState, Transaction};
+pub use state::{Transaction, TxnState};
 
 use ringlog_wire::error::ErrorCode;
 pub use ringlog_wire::records::TransactionRecord;

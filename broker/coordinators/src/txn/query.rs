@@ -14,7 +14,12 @@ use super::state::Transaction;
 use crate::RequestTicket;
 
 impl TransactionCoordinator {
-    pub(super) fn describe(&self, to: RequestTicket, transactional_id: String, out: &mut TxnOutput) {
+    pub(super) fn describe(
+        &self,
+        to: RequestTicket,
+        transactional_id: String,
+        out: &mut TxnOutput,
+    ) {
         let failed = |error_code, transactional_id| TransactionState {
             error_code,
             transactional_id,
@@ -31,7 +36,13 @@ impl TransactionCoordinator {
         out.respond(to, TxnResponse::Describe(described));
     }
 
-    pub(super) fn list(&self, now_ms: i64, to: RequestTicket, filters: &TxnFilters, out: &mut TxnOutput) {
+    pub(super) fn list(
+        &self,
+        now_ms: i64,
+        to: RequestTicket,
+        filters: &TxnFilters,
+        out: &mut TxnOutput,
+    ) {
         let passes = |id: &str, transaction: &Transaction| {
             let age_ms = now_ms.saturating_sub(transaction.start_ms);
             (filters.producer_ids.is_empty()

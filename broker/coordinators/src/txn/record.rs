@@ -7,7 +7,7 @@
 use ringlog_wire::records::TransactionRecord;
 use ringlog_wire::records::txn::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
 
-use super::state::{NO_PRODUCER_EPOCH, TxnState, TopicPartitions, Transaction};
+use super::state::{NO_PRODUCER_EPOCH, TopicPartitions, Transaction, TxnState};
 
 /// Why a replayed record is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

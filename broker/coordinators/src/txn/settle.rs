@@ -112,10 +112,18 @@ impl OpenTxnFinding {
         all.into_iter().find(|it| *it as i8 == id).unwrap_or(NoResponse)
     }
 
-    /// What the answer to an [`QueryTxnOutcomes`](super::QueryTxnOutcomes) says about the question
+    /// What the answer to a [`QueryTxnOutcomes`](super::QueryTxnOutcomes) says about the question
     /// at this position.
-    pub fn in_response(response: &Result<Vec<OpenTxnFinding>, ErrorCode>, at: usize) -> OpenTxnFinding {
-        response.as_ref().ok().and_then(|all| all.get(at)).copied().unwrap_or(OpenTxnFinding::NoResponse)
+    pub fn in_response(
+        response: &Result<Vec<OpenTxnFinding>, ErrorCode>,
+        at: usize,
+    ) -> OpenTxnFinding {
+        response
+            .as_ref()
+            .ok()
+            .and_then(|all| all.get(at))
+            .copied()
+            .unwrap_or(OpenTxnFinding::NoResponse)
     }
 
     /// What follows from an Apache coordinator's description of the producer's transactional id.
@@ -130,7 +138,9 @@ impl OpenTxnFinding {
             (0, _) if has_partition => OpenTxnFinding::Running,
             (1, TxnState::PrepareCommit | TxnState::PrepareAbort) => OpenTxnFinding::Running,
             // Kafka shows the next epoch already while it tries to fence a producer.
-            (..=0, _) | (1, TxnState::Ongoing | TxnState::PrepareEpochFence) => OpenTxnFinding::Unproven,
+            (..=0, _) | (1, TxnState::Ongoing | TxnState::PrepareEpochFence) => {
+                OpenTxnFinding::Unproven
+            }
             // A commit in the next epoch may be that of a restarted producer of version 1.
             _ => OpenTxnFinding::Forgotten,
         }
@@ -167,7 +177,11 @@ fn lifetime_ms(config: &TxnConfig) -> i64 {
 
 impl HangingTxnCandidate {
     /// The case of the producer's open transaction, if it has one.
-    pub fn open(now_ms: i64, producers: &ProducerTable, producer_id: i64) -> Option<HangingTxnCandidate> {
+    pub fn open(
+        now_ms: i64,
+        producers: &ProducerTable,
+        producer_id: i64,
+    ) -> Option<HangingTxnCandidate> {
         let entry = producers.get(producer_id)?;
         Some(HangingTxnCandidate {
             producer_id,
@@ -234,7 +248,8 @@ impl HangingTxnCandidate {
                 false
             }
             (OpenTxnFinding::NoResponse, _) => false,
-            (OpenTxnFinding::Unknown | OpenTxnFinding::Unproven, None) | (OpenTxnFinding::Unfenced, _) => {
+            (OpenTxnFinding::Unknown | OpenTxnFinding::Unproven, None)
+            | (OpenTxnFinding::Unfenced, _) => {
                 self.abandoned_ms = Some(now_ms);
                 self.due_ms = now_ms;
                 false

@@ -167,7 +167,12 @@ impl Transaction {
     }
 
     /// The state after InitProducerId has assigned a producer id and epoch.
-    pub(super) fn initialized(&self, given: AssignedProducerId, timeout_ms: i32, now_ms: i64) -> Transaction {
+    pub(super) fn initialized(
+        &self,
+        given: AssignedProducerId,
+        timeout_ms: i32,
+        now_ms: i64,
+    ) -> Transaction {
         Transaction {
             producer_id: given.producer_id,
             producer_epoch: given.producer_epoch,
@@ -198,7 +203,12 @@ impl Transaction {
     }
 
     /// The PREPARE_* state for `end`. `next_producer_id` is -1 unless the epochs are used up.
-    pub(super) fn prepared(&self, end: TxnEnding, next_producer_id: i64, now_ms: i64) -> Transaction {
+    pub(super) fn prepared(
+        &self,
+        end: TxnEnding,
+        next_producer_id: i64,
+        now_ms: i64,
+    ) -> Transaction {
         let state = if end.committed { TxnState::PrepareCommit } else { TxnState::PrepareAbort };
         let mut new = self.moved(state, now_ms);
         if end.version >= EPOCH_BUMP_SINCE {

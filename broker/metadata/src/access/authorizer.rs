@@ -9,7 +9,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::acls::{Acls, AclMatches};
+use super::acls::{AclMatches, Acls};
 use super::principal::Principal;
 use super::resource::{AclOperation, Resource, ResourceKind};
 use crate::InvalidSetting;
@@ -120,7 +120,7 @@ impl ClientRights<'_> {
 
 /// A client's [`ClientRights`] at one moment, in a form that can go to another shard.
 #[derive(Clone, Debug, PartialEq)]
-pub struct KeptRights {
+pub struct CachedRights {
     /// The node's settings.
     pub authorizer: Arc<Authorizer>,
     /// The cluster's ACLs at that moment.
@@ -129,10 +129,10 @@ pub struct KeptRights {
     pub subject: AclSubject,
 }
 
-impl KeptRights {
+impl CachedRights {
     /// As [`ClientRights::allows`].
     pub fn allows(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
-        let KeptRights { authorizer, acls, subject: AclSubject { principal, host } } = self;
+        let CachedRights { authorizer, acls, subject: AclSubject { principal, host } } = self;
         ClientRights { authorizer, acls, principal, host: *host }.allows(operation, resource)
     }
 }

@@ -7,7 +7,7 @@ use ringlog_wire::api::delete_acls::DeleteAclsFilter;
 
 use super::acls::{ALLOW, ANY, Acl, Acls, DENY, LITERAL, MATCH, PREFIXED, host_text};
 use super::{
-    Authorizer, AclOperation, Principal, Resource, ResourceKind, ClientRights, filter, super_users,
+    AclOperation, Authorizer, ClientRights, Principal, Resource, ResourceKind, filter, super_users,
 };
 
 const NAMES: [&str; 12] =
@@ -161,7 +161,8 @@ fn a_host_is_a_range_only_from_the_metadata_version_that_has_ranges() {
         acls.add(reader_of("t", LITERAL, range), has_ranges);
         let authorizer = &Authorizer::default();
         let principal = &Principal::ANONYMOUS;
-        let rights = ClientRights { authorizer, acls: &acls, principal, host: host.parse().unwrap() };
+        let rights =
+            ClientRights { authorizer, acls: &acls, principal, host: host.parse().unwrap() };
         assert_eq!(
             rights.allows(AclOperation::Read, Resource::topic("t")),
             expected,
@@ -210,7 +211,8 @@ fn no_user_and_no_token_has_the_rights_of_the_own_node() {
     let token = Principal { is_token: true, ..Principal::OWN_NODE };
     let principals = [Principal::OWN_NODE, Principal::user("node"), token];
     let allowed = principals.each_ref().map(|principal| {
-        ClientRights { authorizer, acls, principal, host }.allows(AclOperation::Read, Resource::topic("a"))
+        ClientRights { authorizer, acls, principal, host }
+            .allows(AclOperation::Read, Resource::topic("a"))
     });
     assert_eq!(allowed, [true, false, false]);
 }

@@ -12,7 +12,7 @@ mod resource;
 pub mod tokens;
 
 pub use self::authorizer::{
-    Authorizer, KeptRights, ClientRights, STANDARD_AUTHORIZER, AclSubject, super_users,
+    AclSubject, Authorizer, CachedRights, ClientRights, STANDARD_AUTHORIZER, super_users,
 };
 pub use self::principal::Principal;
 pub use self::resource::{AclOperation, Resource, ResourceKind};

@@ -165,7 +165,10 @@ fn too_old_for_directories(image: &MetadataImage, applicant: &JoiningBroker) -> 
 
 /// A missing replica is harmless if the controller has recorded it in this directory: its topic was
 /// created while the broker was down. A directory that no broker has used is a new disk.
-fn replicas_in_other_directories(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
+fn replicas_in_other_directories(
+    image: &MetadataImage,
+    applicant: &JoiningBroker,
+) -> Option<String> {
     let JoiningBroker { node_id, ref directories, ref unavailable, .. } = *applicant;
     let registered = image.brokers.get(&node_id).map_or(&[][..], |it| &it.directories);
     let is_one_of_several =
@@ -202,7 +205,10 @@ fn replicas_in_other_directories(image: &MetadataImage, applicant: &JoiningBroke
 
 /// What the cluster has that does not keep broker `node_id` out, but does not work on it either.
 pub fn warnings(image: &Arc<MetadataImage>, node_id: i32, has_bucket: bool) -> Vec<String> {
-    let mut lines = no_effect::warnings(&MetadataDelta::between(Arc::new(MetadataImage::new("")), image.clone()));
+    let mut lines = no_effect::warnings(&MetadataDelta::between(
+        Arc::new(MetadataImage::new("")),
+        image.clone(),
+    ));
     let tiered = image.topics_by_name().filter(|topic| {
         tiering::is_withheld(image, &topic.name, has_bucket)
             && topic.partitions.values().any(|it| it.replicas.contains(&node_id))

@@ -31,7 +31,8 @@ pub const THROTTLE: &str = "ringlog.auto.balance.throttled.rate";
 pub const STATE: [&str; 3] = [PLAN, PENDING, THROTTLE];
 
 /// The internal topics that are created with their own `min.insync.replicas`.
-pub const OWN_MIN_ISR: [&str; 2] = [CoordinatorKind::Transactions.topic(), CoordinatorKind::Shares.topic()];
+pub const OWN_MIN_ISR: [&str; 2] =
+    [CoordinatorKind::Transactions.topic(), CoordinatorKind::Shares.topic()];
 /// A disk is *nearly full* if less than this part of it is free. No plan fills it further.
 pub const FREE_SHARE_MIN: f64 = 0.1;
 /// A disk *lacks room* if less than this part of it is free.
@@ -113,9 +114,10 @@ impl BalancingJob {
         let (task, rate) = trim(text).split_once(" at ")?;
         let task = match Vec::from_iter(task.split(' '))[..] {
             ["balance"] => BalancingTask::Balance { replicas: 0, min_isr: 0 },
-            ["balance", "replicas", replicas, "min-isr", min_isr] => {
-                BalancingTask::Balance { replicas: replicas.parse().ok()?, min_isr: min_isr.parse().ok()? }
-            }
+            ["balance", "replicas", replicas, "min-isr", min_isr] => BalancingTask::Balance {
+                replicas: replicas.parse().ok()?,
+                min_isr: min_isr.parse().ok()?,
+            },
             ["decommission", id] => BalancingTask::Decommission(id.parse().ok()?),
             ["relieve"] => BalancingTask::Relieve,
             _ => return None,

@@ -50,7 +50,10 @@ pub enum PartitionEvent {
 
 /// Groups the partitions that have a replica on this broker by what `delta` does to them. Created
 /// and deleted partitions are left out. `sources` has the delta's new image.
-pub fn summarize(delta: &MetadataDelta, sources: ConfigSources<'_>) -> BTreeMap<PartitionEvent, PartitionList> {
+pub fn summarize(
+    delta: &MetadataDelta,
+    sources: ConfigSources<'_>,
+) -> BTreeMap<PartitionEvent, PartitionList> {
     let mut touched = BTreeMap::<Uuid, BTreeSet<i32>>::new();
     touched.extend(delta.changed_topics().map(|(topic, indexes)| (topic.id, indexes.clone())));
     // A new `min.insync.replicas` can put a partition below its minimum without changing it.

@@ -21,7 +21,9 @@ use super::write_health::WriteHealth;
 use crate::broker_config::MOVE_RATE;
 use crate::image::NO_LEADER;
 use crate::topic_config::ConfigSources;
-use crate::{MetadataImage, InvalidSetting, PartitionImage, TopicPartition, by_topic, names, tiering};
+use crate::{
+    InvalidSetting, MetadataImage, PartitionImage, TopicPartition, by_topic, names, tiering,
+};
 
 /// Kafka's id for the directory of a replica that cannot be used.
 pub const DIRECTORY_LOST: Uuid = Uuid(2u128.to_be_bytes());
@@ -120,14 +122,23 @@ struct LogDirCondition {
 impl LogDirCondition {
     /// Whether a partition becomes more available if its replica in this directory leaves the ISR.
     /// `successors` counts the other in-sync replicas that can write.
-    fn is_worth_leaving(self, now_ms: i64, duty: ReplicaDuty, successors: usize, min_isr: usize) -> bool {
+    fn is_worth_leaving(
+        self,
+        now_ms: i64,
+        duty: ReplicaDuty,
+        successors: usize,
+        min_isr: usize,
+    ) -> bool {
         let needed = match (self.write_health, duty) {
             // The replica is broken, so any other one serves at least the consumers better.
             (WriteHealth::Fit | WriteHealth::Doubtful | WriteHealth::Failed, _)
             | (_, ReplicaDuty::OfflineLeader) => 1,
             (_, ReplicaDuty::Leader) if now_ms - self.since_ms >= LASTING_MS => 1,
             // With too small an ISR, the writes that now wait for the disk would be refused.
-            (WriteHealth::Full | WriteHealth::Stalled, ReplicaDuty::Leader | ReplicaDuty::Follower) => min_isr,
+            (
+                WriteHealth::Full | WriteHealth::Stalled,
+                ReplicaDuty::Leader | ReplicaDuty::Follower,
+            ) => min_isr,
         };
         successors >= needed
     }

@@ -1,9 +1,10 @@
 //! Keeps a broker from deleting by a built-in default when its cluster keeps data for longer.
 //!
 //! Kafka's static settings are not in the metadata log, so a new broker does not know them. If it
-//! deletes by its own default and then leads, the other replicas follow. The [`retention_check`] therefore
-//! asks the other brokers. A *hold* suspends the deletions that one default governs. It applies
-//! while another broker may keep more, and it ends when the operator gives the setting a value.
+//! deletes by its own default and then leads, the other replicas follow. The [`retention_check`]
+//! therefore asks the other brokers. A *hold* suspends the deletions that one default governs. It
+//! applies while another broker may keep more, and it ends when the operator gives the setting a
+//! value.
 //!
 //! `log.retention.bytes` and `log.cleaner.max.compaction.lag.ms` need no hold, because their
 //! defaults already keep the most.
@@ -79,7 +80,9 @@ impl GuardedRetentionSetting {
     /// cannot be read counts as more.
     pub(super) fn keeps_more(self, name: &str, value: &str) -> bool {
         match self {
-            GuardedRetentionSetting::CleanupPolicy => !value.split(',').any(|word| trim(word) == "delete"),
+            GuardedRetentionSetting::CleanupPolicy => {
+                !value.split(',').any(|word| trim(word) == "delete")
+            }
             GuardedRetentionSetting::Cleaner => !is_true(value),
             GuardedRetentionSetting::TimestampType => trim(value) == "LogAppendTime",
             _ => {
@@ -93,11 +96,19 @@ impl GuardedRetentionSetting {
     /// What this broker does while it lacks the setting.
     fn consequence(self) -> &'static str {
         match self {
-            GuardedRetentionSetting::RetentionTime => "it expires records only in topics that set retention.ms",
-            GuardedRetentionSetting::CleanupPolicy => "it expires records only in topics that set cleanup.policy",
+            GuardedRetentionSetting::RetentionTime => {
+                "it expires records only in topics that set retention.ms"
+            }
+            GuardedRetentionSetting::CleanupPolicy => {
+                "it expires records only in topics that set cleanup.policy"
+            }
             GuardedRetentionSetting::Cleaner => "it compacts nothing",
-            GuardedRetentionSetting::Tombstones => "it compacts only topics that set delete.retention.ms",
-            GuardedRetentionSetting::CompactionLag => "it compacts only topics that set min.compaction.lag.ms",
+            GuardedRetentionSetting::Tombstones => {
+                "it compacts only topics that set delete.retention.ms"
+            }
+            GuardedRetentionSetting::CompactionLag => {
+                "it compacts only topics that set min.compaction.lag.ms"
+            }
             GuardedRetentionSetting::Offsets => "it expires no committed offsets",
             GuardedRetentionSetting::TransactionalIds => "it expires no transactional ids",
             GuardedRetentionSetting::ProducerIds => "it expires no producer ids",
@@ -187,7 +198,9 @@ impl RetentionHolds {
     pub fn suspends_expiration(&self, sources: ConfigSources<'_>, kind: CoordinatorKind) -> bool {
         match kind {
             CoordinatorKind::Groups => self.applies(GuardedRetentionSetting::Offsets, sources),
-            CoordinatorKind::Transactions => self.applies(GuardedRetentionSetting::TransactionalIds, sources),
+            CoordinatorKind::Transactions => {
+                self.applies(GuardedRetentionSetting::TransactionalIds, sources)
+            }
             CoordinatorKind::Shares => false,
         }
     }
@@ -203,7 +216,10 @@ impl RetentionHolds {
 
     /// What the operator has to do, for the log and for `/health`.
     pub fn problems(&self, sources: ConfigSources<'_>) -> Vec<String> {
-        let describe = |(guarded, RetentionMismatch { broker, name, value }): (GuardedRetentionSetting, &RetentionMismatch)| {
+        let describe = |(guarded, RetentionMismatch { broker, name, value }): (
+            GuardedRetentionSetting,
+            &RetentionMismatch,
+        )| {
             format!(
                 "Broker {broker} has {name}={value}, which keeps more than this broker's built-in \
                  default. Give this broker a value for {name}; until then, {}.",

@@ -194,7 +194,9 @@ impl BrokerLifecycle {
                     || self.last_heartbeat.should_shut_down
             }
             BrokerPhase::Loading => true,
-            BrokerPhase::Running => self.last_heartbeat.is_fenced == self.wants_fence() && !is_awaited,
+            BrokerPhase::Running => {
+                self.last_heartbeat.is_fenced == self.wants_fence() && !is_awaited
+            }
         };
         let has_caught_up = self.epoch.is_some_and(|it| self.reported_offset < it && it <= applied);
         let has_news = has_caught_up || self.phase > self.reported_phase.max(BrokerPhase::Loading);
@@ -230,7 +232,12 @@ impl BrokerLifecycle {
     }
 
     /// Makes the request that is due. One is in flight at a time.
-    pub fn request(&mut self, now_ms: i64, image: &MetadataImage, applied: i64) -> LifecycleRequest {
+    pub fn request(
+        &mut self,
+        now_ms: i64,
+        image: &MetadataImage,
+        applied: i64,
+    ) -> LifecycleRequest {
         // A request that gets no response is retried after the same pause as a refused request.
         self.sent_ms = now_ms;
         self.was_refused = true;
@@ -348,7 +355,8 @@ impl BrokerLifecycle {
             ErrorCode::None => {
                 self.last_heartbeat = response;
                 self.was_refused = false;
-                self.shutdown_heartbeats += u32::from(self.reported_phase == BrokerPhase::ShuttingDown);
+                self.shutdown_heartbeats +=
+                    u32::from(self.reported_phase == BrokerPhase::ShuttingDown);
             }
             ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered => {
                 self.register_again(self.incarnation(), None);
@@ -384,7 +392,10 @@ impl BrokerLifecycle {
         if own.in_controlled_shutdown && self.phase != BrokerPhase::ShuttingDown {
             // The predecessor's request to shut down has arrived late.
             self.register_again(ids::next_incarnation(self.incarnation()), self.epoch);
-        } else if self.phase == BrokerPhase::Starting && own.fenced && self.last_heartbeat.is_caught_up {
+        } else if self.phase == BrokerPhase::Starting
+            && own.fenced
+            && self.last_heartbeat.is_caught_up
+        {
             self.phase = BrokerPhase::Loading;
         }
         Ok(())

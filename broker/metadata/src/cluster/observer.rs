@@ -19,10 +19,10 @@ use ringlog_wire::batch::{Batch, BatchError};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::batches::BATCH_BYTES_MAX;
-use crate::download::{SnapshotDownload, DownloadProgress, SnapshotTooLarge};
+use crate::download::{DownloadProgress, SnapshotDownload, SnapshotTooLarge};
 use crate::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use crate::snapshot::{SnapshotError, SnapshotId};
-use crate::{MetadataDelta, ImageBuilder, FoldError, MetadataImage, MetadataPosition, snapshot};
+use crate::{FoldError, ImageBuilder, MetadataDelta, MetadataImage, MetadataPosition, snapshot};
 
 /// How many milliseconds the leader may hold a fetch that finds no new records. Kafka's brokers use
 /// the same value.
@@ -300,8 +300,10 @@ impl MetadataObserver {
             if header.base_offset != self.last_fetched().offset + 1 {
                 return None;
             }
-            let last =
-                MetadataPosition { offset: header.last_offset(), epoch: header.partition_leader_epoch };
+            let last = MetadataPosition {
+                offset: header.last_offset(),
+                epoch: header.partition_leader_epoch,
+            };
             self.uncommitted.push_back((last, bytes[..header.size()].to_vec()));
             bytes = rest;
         }

@@ -10,7 +10,7 @@ use ringlog_wire::api::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
 
-use super::holds::{RetentionMismatch, GuardedRetentionSetting, RetentionHolds};
+use super::holds::{GuardedRetentionSetting, RetentionHolds, RetentionMismatch};
 use crate::image::RESOURCE_BROKER;
 use crate::topic_config::ConfigSource;
 use crate::{BrokerImage, MetadataImage};
@@ -89,7 +89,8 @@ pub struct RetentionCheck {
 }
 
 impl RetentionCheck {
-    /// A retention check of broker `node_id` that continues from the `responses` of its earlier runs.
+    /// A retention check of broker `node_id` that continues from the `responses` of its earlier
+    /// runs.
     pub fn new(node_id: i32, responses: RetentionReports) -> RetentionCheck {
         RetentionCheck {
             node_id,
@@ -124,7 +125,10 @@ impl RetentionCheck {
 
     /// The request for `broker`.
     pub fn request(broker: i32) -> DescribeConfigsRequest {
-        let names = GuardedRetentionSetting::ALL.into_iter().flat_map(GuardedRetentionSetting::names).map(String::from);
+        let names = GuardedRetentionSetting::ALL
+            .into_iter()
+            .flat_map(GuardedRetentionSetting::names)
+            .map(String::from);
         let resource = DescribeConfigsResource {
             resource_type: RESOURCE_BROKER,
             resource_name: broker.to_string(),
@@ -153,7 +157,8 @@ impl RetentionCheck {
             }
             // This broker knows a cluster-wide value from the metadata, and also when it is
             // removed. What counts here is the broker's own value behind it.
-            let mut own = config.synonyms.iter().filter(|it| it.source != ConfigSource::Cluster as i8);
+            let mut own =
+                config.synonyms.iter().filter(|it| it.source != ConfigSource::Cluster as i8);
             Some((name, own.find(|it| it.name == name)?.value.as_deref()?))
         };
         for guarded in GuardedRetentionSetting::ALL {

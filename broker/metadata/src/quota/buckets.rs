@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use twox_hash::XxHash3_64;
 
-use super::bucket::{TokenBucket, QuotaWindow};
+use super::bucket::{QuotaWindow, TokenBucket};
 use super::entity::{QuotaEntity, QuotaType};
 
 /// The most client ids or addresses that get their own bucket under one default quota and user.

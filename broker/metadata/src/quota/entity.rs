@@ -28,8 +28,13 @@ pub enum QuotaType {
 
 impl QuotaType {
     /// All kinds, in the order of their declaration.
-    pub const ALL: [QuotaType; 5] =
-        [QuotaType::Produce, QuotaType::Fetch, QuotaType::Request, QuotaType::Mutations, QuotaType::Connections];
+    pub const ALL: [QuotaType; 5] = [
+        QuotaType::Produce,
+        QuotaType::Fetch,
+        QuotaType::Request,
+        QuotaType::Mutations,
+        QuotaType::Connections,
+    ];
 
     /// Kafka's name for the quota.
     pub fn name(self) -> &'static str {

@@ -91,8 +91,10 @@ impl QuotaMeter {
     /// # Errors
     /// The client is over a quota, and the fetch gets an empty response.
     pub fn admit_fetch(&mut self, now_ms: i64) -> Result<usize, ThrottleTime> {
-        let bytes =
-            self.fetch.as_ref().and_then(|it| ThrottleTime::of(QuotaType::Fetch, it.wait_ms(now_ms)));
+        let bytes = self
+            .fetch
+            .as_ref()
+            .and_then(|it| ThrottleTime::of(QuotaType::Fetch, it.wait_ms(now_ms)));
         let time = self.request.as_ref().and_then(|it| for_time(it, it.wait_ms(now_ms)));
         let throttle = bytes.max(time).filter(|_| !self.has_waited);
         self.has_waited = throttle.is_some();

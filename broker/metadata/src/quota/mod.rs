@@ -16,9 +16,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use self::bucket::{TokenBucket, QuotaWindow};
+pub use self::bucket::{QuotaWindow, TokenBucket};
 pub use self::buckets::{QuotaBuckets, QuotaLimit};
-pub use self::entity::{CLIENT_ID, QuotaEntity, IP, QuotaType, USER};
+pub use self::entity::{CLIENT_ID, IP, QuotaEntity, QuotaType, USER};
 pub use self::meter::{QuotaMeter, ThrottleTime};
 pub use self::mutations::MutationQuotas;
 pub use self::table::ClientQuotas;

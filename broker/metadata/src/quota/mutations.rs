@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlog_wire::ErrorCode;
 
-use super::bucket::{TokenBucket, QuotaWindow};
+use super::bucket::{QuotaWindow, TokenBucket};
 use super::buckets::{QuotaBuckets, QuotaLimit};
 use crate::MetadataError;
 
@@ -43,7 +43,8 @@ impl MutationQuotas {
         }
         let bucket = self.buckets.get(limit);
         let has_refused = AtomicBool::new(false);
-        self.current = Some(CurrentMutation { bucket: bucket.clone(), now_ms, may_refuse, has_refused });
+        self.current =
+            Some(CurrentMutation { bucket: bucket.clone(), now_ms, may_refuse, has_refused });
         bucket
     }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ringlog_wire::records::{ClientQuotaRecord, EntityData};
 
 use super::buckets::QuotaLimit;
-use super::entity::{CLIENT_ID, QuotaEntity, IP, QuotaType, USER};
+use super::entity::{CLIENT_ID, IP, QuotaEntity, QuotaType, USER};
 use crate::map::PersistentMap;
 
 /// The quotas that are set. Entities and names that Ringlog does not know are kept too.
@@ -58,7 +58,8 @@ impl ClientQuotas {
     /// Applies a record of the metadata log.
     pub fn apply(&mut self, record: &ClientQuotaRecord) {
         let parts = record.entity.iter();
-        let entity = QuotaEntity::new(parts.map(|it| (&*it.entity_type, it.entity_name.as_deref())));
+        let entity =
+            QuotaEntity::new(parts.map(|it| (&*it.entity_type, it.entity_name.as_deref())));
         let mut values = self.entities.get(&entity).cloned().unwrap_or_default();
         if record.remove {
             values.remove(&record.key);
@@ -97,7 +98,8 @@ impl ClientQuotas {
     pub fn of_address(&self, address: IpAddr) -> Option<QuotaLimit> {
         let quota = QuotaType::Connections;
         let address = address.to_canonical();
-        let from_here = self.addresses.range((address, QuotaEntity::default())..).map(|(key, ())| key);
+        let from_here =
+            self.addresses.range((address, QuotaEntity::default())..).map(|(key, ())| key);
         let mut own = from_here.take_while(|(found, _)| *found == address);
         own.find_map(|(_, entity)| self.limit(quota, entity.clone())).or_else(|| {
             let default = self.limit(quota, QuotaEntity::new([(IP, None)]))?;

@@ -23,7 +23,12 @@ fn quotas(quota: QuotaType, values: &[(&str, f64)]) -> ClientQuotas {
     quotas
 }
 
-fn meter(quotas: &ClientQuotas, buckets: &mut QuotaBuckets, user: &str, client_id: &str) -> QuotaMeter {
+fn meter(
+    quotas: &ClientQuotas,
+    buckets: &mut QuotaBuckets,
+    user: &str,
+    client_id: &str,
+) -> QuotaMeter {
     QuotaMeter::new(quotas, user, client_id, |limit| buckets.get(limit))
 }
 

@@ -8,7 +8,7 @@ use ringlog_wire::records::{
 
 use super::*;
 use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::{MetadataDelta, DeltaQueue, MetadataPosition};
+use crate::{DeltaQueue, MetadataDelta, MetadataPosition};
 
 const A: Uuid = id(1);
 const B: Uuid = id(2);

@@ -126,7 +126,10 @@ fn the_tables_of_broker_settings_are_sound() {
     assert!(unused_config::SETTINGS.is_sorted_by(|left, right| left.name < right.name));
     for setting in broker_config::SETTINGS {
         assert_eq!(broker_config::find(setting.name), Some(setting));
-        assert_eq!(broker_config::is_static(setting.name), setting.mode == ConfigUpdateMode::Static);
+        assert_eq!(
+            broker_config::is_static(setting.name),
+            setting.mode == ConfigUpdateMode::Static
+        );
         assert!(!unused_config::is_static(setting.name), "{}", setting.name);
         assert!(unused_config::dynamic(setting.name).is_none(), "{}", setting.name);
         if let Some(default) = setting.default

@@ -9,7 +9,7 @@ use ringlog_wire::records::{
 
 use super::*;
 use crate::fold::FoldError;
-use crate::image::{PartitionImage, MetadataPosition};
+use crate::image::{MetadataPosition, PartitionImage};
 
 /// Applies `records` at the next offsets of the log.
 fn apply(fold: &mut ImageBuilder, records: Vec<MetadataRecord>) -> Result<(), FoldError> {
@@ -92,7 +92,8 @@ fn what_cannot_be_true_is_an_error() {
     check(AbortTransactionRecord::default().into(), FoldError::Transaction { offset: 2 });
     let ids = ProducerIdsRecord { next_producer_id: -1, ..Default::default() };
     check(ids.into(), FoldError::ProducerIds { offset: 2, next: 0, found: -1 });
-    let again = with_partition().apply(&NoOpRecord {}.into(), MetadataPosition { offset: 1, epoch: 1 });
+    let again =
+        with_partition().apply(&NoOpRecord {}.into(), MetadataPosition { offset: 1, epoch: 1 });
     assert_eq!(again, Err(FoldError::Order { offset: 1, applied: 1 }));
 }
 
@@ -102,7 +103,9 @@ fn a_record_that_nobody_knows_is_told_with_its_place() {
     let mut batch =
         BatchBuilder::new(BatchOptions { partition_leader_epoch: 1, ..Default::default() });
     batch.push(NOW_MS, None, Some(&[1, 99, 3, 0]), &[]);
-    let error = ImageBuilder::new(MetadataImage::new("cluster")).apply_batches(&batch.finish()).unwrap_err();
+    let error = ImageBuilder::new(MetadataImage::new("cluster"))
+        .apply_batches(&batch.finish())
+        .unwrap_err();
     let unknown = DecodeError::Unknown { key: 99, version: 3 };
     assert_eq!(error, FoldError::Record { offset: 0, error: unknown });
 }

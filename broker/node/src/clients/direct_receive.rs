@@ -1,8 +1,9 @@
-//! Zero-copy receive for large produce requests, which go directly into pool memory (a *receive chunk*).
+//! Zero-copy receive for large produce requests, which go directly into pool memory (a *receive
+//! chunk*).
 //!
-//! If the request has one partition, and this shard leads it, the receive chunk gets the records. The log
-//! can then adopt it ([`ringlog_storage::Log::append_in_place`]). Otherwise the receive chunk gets the
-//! whole body, of which other shards can hold slices.
+//! If the request has one partition, and this shard leads it, the receive chunk gets the records.
+//! The log can then adopt it ([`ringlog_storage::Log::append_in_place`]). Otherwise the receive
+//! chunk gets the whole body, of which other shards can hold slices.
 //!
 //! The request's first bytes stay in the session, rewritten as a request without the pooled part.
 //! [`ClientConnections::take_pooled`] supplies that part when the request is handled.
@@ -123,7 +124,11 @@ impl ClientConnections {
 
     /// Allocates memory for the part. Records are aligned as their log will need them, unless
     /// another append comes first.
-    fn receive_chunk_for(&mut self, cx: &mut Context<'_>, plan: &DirectReceivePlan<'_>) -> Option<ReceiveChunk> {
+    fn receive_chunk_for(
+        &mut self,
+        cx: &mut Context<'_>,
+        plan: &DirectReceivePlan<'_>,
+    ) -> Option<ReceiveChunk> {
         let start = match plan.log_key {
             Some(log_key) => cx.logs.get(log_key)?.partition.log.last_block_bytes(),
             None => 0,
@@ -154,7 +159,9 @@ impl ClientConnections {
         mut receive_chunk: ReceiveChunk,
     ) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        let Some(part) = session.pooled.as_mut().filter(|it| it.receive_chunk.is_none()) else { return };
+        let Some(part) = session.pooled.as_mut().filter(|it| it.receive_chunk.is_none()) else {
+            return;
+        };
         if receive_chunk.missing() > 0 {
             session.active_ms = cx.core.steady_ms();
             return cx.core.receive_into(conn, receive_chunk);
@@ -167,13 +174,22 @@ impl ClientConnections {
 
     /// The part of the request that is being handled that was received into pool memory, with its
     /// size.
-    pub fn take_pooled(&mut self, cx: &Context<'_>, conn: ConnId) -> Option<(PooledProduceData, usize)> {
+    pub fn take_pooled(
+        &mut self,
+        cx: &Context<'_>,
+        conn: ConnId,
+    ) -> Option<(PooledProduceData, usize)> {
         if self.input.receive_chunks == 0 {
             return None; // as for most requests: without a look for the session
         }
-        let PooledRequestPart { is_body, bytes, receive_chunk } = self.sessions.get_mut(&conn)?.pooled.take()?;
+        let PooledRequestPart { is_body, bytes, receive_chunk } =
+            self.sessions.get_mut(&conn)?.pooled.take()?;
         self.input.receive_chunks -= 1;
-        let pooled = if is_body { PooledProduceData::body(cx, receive_chunk?) } else { PooledProduceData::Records(receive_chunk?) };
+        let pooled = if is_body {
+            PooledProduceData::body(cx, receive_chunk?)
+        } else {
+            PooledProduceData::Records(receive_chunk?)
+        };
         Some((pooled, bytes))
     }
 }

@@ -6,14 +6,14 @@
 //! Stalled connections resume in order. A connection that has used up its share of a turn
 //! ([`ringlog_net::fair`]) waits until the others have had their shares.
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::fetch::FetchQuotaGrant;
-use ringlog_api::table::{ListenerKind, ApiSpec};
+use ringlog_api::table::{ApiSpec, ListenerKind};
 use ringlog_api::{EncodedResponse, Request, table};
 use ringlog_metrics::DisconnectReason;
 use ringlog_metrics::outcomes::may_be_fixed_limit;
-use ringlog_metrics::refusals::{ResponsibleParty};
-use ringlog_net::session::{INFLIGHT_PER_CONNECTION_MAX, ClientSession, StallReason};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
+use ringlog_net::session::{ClientSession, INFLIGHT_PER_CONNECTION_MAX, StallReason};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
@@ -23,9 +23,9 @@ use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 use crate::clients::output::OUTPUT_SMALL;
 use crate::clients::{ClientConnections, input, output, pacing, waiting};
 use crate::components::Components;
-use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
-use crate::context::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
+use crate::context::outbox::{ConnectionAction, OUTPUT_PER_CONNECTION_MAX};
+use crate::context::turn_budget::TurnTask;
 use crate::replication::links::windows_bytes_max;
 use crate::requests::produce::PooledProduceData;
 
@@ -224,7 +224,11 @@ impl ClientConnections {
         }
         let (pooled, pooled_bytes) = self.take_pooled(cx, conn).unzip();
         // A body in pool memory is not in the frame, so it replaces the frame's body.
-        let body = if let Some(PooledProduceData::Body(body)) = &pooled { Some(body.clone()) } else { None };
+        let body = if let Some(PooledProduceData::Body(body)) = &pooled {
+            Some(body.clone())
+        } else {
+            None
+        };
         let request = &Request { body: body.as_deref().unwrap_or(request.body), ..*request };
         let bytes = SIZE_BYTES + frame_bytes + pooled_bytes.unwrap_or(0);
         let measured = self.throttles.begin(cx, request, bytes);
@@ -334,7 +338,9 @@ impl ClientConnections {
                     line.push(cx.core.now(), session.client(), conn);
                 }
                 StallReason::Turn => self.rotation.push(conn),
-                StallReason::Input => self.input.queue(cx.core.now(), conn, session, input::budget(cx)),
+                StallReason::Input => {
+                    self.input.queue(cx.core.now(), conn, session, input::budget(cx))
+                }
             }
         }
     }
@@ -409,8 +415,10 @@ impl ClientConnections {
     pub fn send_responses(&mut self, cx: &mut Context<'_>) {
         while let Some((conn, what)) = cx.outbox.to_clients.pop_front() {
             match what {
-                ToClient::Respond(sequence, response) => self.respond(cx, conn, sequence, response),
-                ToClient::Close(reason, why) => self.abort_for(cx, conn, reason, &why),
+                ConnectionAction::Respond(sequence, response) => {
+                    self.respond(cx, conn, sequence, response)
+                }
+                ConnectionAction::Close(reason, why) => self.abort_for(cx, conn, reason, &why),
             }
         }
     }
@@ -431,8 +439,9 @@ impl ClientConnections {
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         self.throttles.before_response(cx, conn, sequence, response.as_mut());
-        let errors =
-            response.as_mut().map_or_else(Vec::new, |response| std::mem::take(&mut response.errors));
+        let errors = response
+            .as_mut()
+            .map_or_else(Vec::new, |response| std::mem::take(&mut response.errors));
         let encoded = response.as_ref().map_or(0, |response| response.bytes.len());
         let unsent = output::unsent(cx, conn, session);
         session.encoded.add(encoded, unsent);
@@ -480,7 +489,13 @@ impl ClientConnections {
         self.abort_for(cx, conn, DisconnectReason::Protocol, why);
     }
 
-    fn abort_for(&mut self, cx: &mut Context<'_>, conn: ConnId, reason: DisconnectReason, why: &str) {
+    fn abort_for(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        reason: DisconnectReason,
+        why: &str,
+    ) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if session.closing {
             return;
@@ -504,7 +519,11 @@ impl ClientConnections {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if !session.closing {
             session.closing = true;
-            cx.refused(resource, ResponsibleParty::Client, &format_args!("{}, which {why}", session.client()));
+            cx.refused(
+                resource,
+                ResponsibleParty::Client,
+                &format_args!("{}, which {why}", session.client()),
+            );
             cx.core.abort(conn);
         }
     }
@@ -554,7 +573,12 @@ fn send(cx: &mut Context<'_>, conn: ConnId, response: EncodedResponse<Slice>) {
 
 /// Tells the operator of a response with an error that a fixed limit may have caused.
 #[cold]
-fn report_limit(cx: &mut Context<'_>, session: &ClientSession<Slice>, key: i16, errors: &[ErrorCode]) {
+fn report_limit(
+    cx: &mut Context<'_>,
+    session: &ClientSession<Slice>,
+    key: i16,
+    errors: &[ErrorCode],
+) {
     let Some(ApiSpec { api, .. }) = table::find(ListenerKind::Broker, key) else { return };
     if let Some(code) = errors.iter().find(|code| may_be_fixed_limit(api, **code)) {
         let what = format_args!("{} of {} with {}", api.name, session.client(), code.name());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_config::{ListenerId, random_uuid};
-use ringlog_metadata::access::login::{LoginEvent, ServerLogin, LoginContext, LoginOutcome};
+use ringlog_metadata::access::login::{LoginContext, LoginEvent, LoginOutcome, ServerLogin};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metrics::login_events::record_login;
 use ringlog_shard::ConnId;
@@ -172,7 +172,12 @@ impl ClientConnections {
                 delayed.due = cx.core.now() + delayed.delay;
                 self.logins.delayed.push_back(delayed);
             } else {
-                self.respond(cx, conn, delayed.sequence, (!response.is_empty()).then(|| response.into()));
+                self.respond(
+                    cx,
+                    conn,
+                    delayed.sequence,
+                    (!response.is_empty()).then(|| response.into()),
+                );
             }
         }
     }

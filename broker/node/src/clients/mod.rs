@@ -4,9 +4,9 @@
 //! requests and the memory of unread responses. [`throttles`] enforces quotas.
 
 mod census;
+mod direct_receive;
 mod frames;
 pub mod input;
-mod direct_receive;
 mod logins;
 mod observer;
 mod output;
@@ -17,12 +17,12 @@ mod waiting;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_config::{Config, ListenerId};
 use ringlog_ids::ShardId;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::DisconnectReason;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::snapshot::ConnectionMetrics;
 use ringlog_metrics::waits::WaitingRequests;
 use ringlog_net::fair::RoundRobin;
@@ -168,11 +168,19 @@ impl ClientConnections {
     fn count_rejected(&mut self, cx: &mut Context<'_>, peer: SocketAddr, why: DisconnectReason) {
         cx.counters.refused(why);
         let (resource, fault) = match why {
-            DisconnectReason::Connections => (cx.shared.connections.limit().1, ResponsibleParty::Broker),
-            DisconnectReason::Address => (ExhaustedResource::AddressConnections, ResponsibleParty::Client),
+            DisconnectReason::Connections => {
+                (cx.shared.connections.limit().1, ResponsibleParty::Broker)
+            }
+            DisconnectReason::Address => {
+                (ExhaustedResource::AddressConnections, ResponsibleParty::Client)
+            }
             DisconnectReason::Rate => (ExhaustedResource::ConnectionRate, ResponsibleParty::Broker),
-            DisconnectReason::AddressRate => (ExhaustedResource::ConnectionRate, ResponsibleParty::Client),
-            DisconnectReason::Stopping | DisconnectReason::Protocol | DisconnectReason::UnackedFailed => {
+            DisconnectReason::AddressRate => {
+                (ExhaustedResource::ConnectionRate, ResponsibleParty::Client)
+            }
+            DisconnectReason::Stopping
+            | DisconnectReason::Protocol
+            | DisconnectReason::UnackedFailed => {
                 return tracing::debug!(%peer, why = why.name(), "connection refused");
             }
         };
@@ -273,7 +281,9 @@ impl ClientConnections {
     pub fn stalled_count(&self) -> usize {
         use StallReason::{Admission, HeavyRequest, Throttle, Turn, TurnBudget};
         let stalls = self.sessions.values().filter_map(|session| session.stalled);
-        stalls.filter(|it| !matches!(it, Turn | TurnBudget | HeavyRequest | Throttle | Admission)).count()
+        stalls
+            .filter(|it| !matches!(it, Turn | TurnBudget | HeavyRequest | Throttle | Admission))
+            .count()
     }
 
     /// How many requests wait for their replies.

@@ -4,10 +4,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Instant;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metadata::internal_topics::CoordinatorKind;
-use ringlog_metrics::outcomes::{FailingRequests, LATE, FailureSymptom, WatchedApi};
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::outcomes::{FailingRequests, FailureSymptom, LATE, WatchedApi};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_net::session::InFlightRequest;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{fetch, produce};
@@ -59,13 +59,18 @@ impl RequestObserver {
         if is_saturated || cx.shared.outcomes().are_producers_excused(now) {
             late.remove(produce::API.name);
         }
-        let late = late.into_iter().map(|api| FailingRequests { api, symptom: FailureSymptom::Late });
+        let late =
+            late.into_iter().map(|api| FailingRequests { api, symptom: FailureSymptom::Late });
         for failing in late.chain(self.new_errors(cx)) {
             cx.shared.outcomes().note(now, failing);
         }
         let failed_accepts = cx.core.stats().connections_refused;
         for _ in std::mem::replace(&mut self.failed_accepts, failed_accepts)..failed_accepts {
-            cx.refused(ExhaustedResource::Descriptors, ResponsibleParty::Broker, &"new connections");
+            cx.refused(
+                ExhaustedResource::Descriptors,
+                ResponsibleParty::Broker,
+                &"new connections",
+            );
         }
     }
 
@@ -75,7 +80,8 @@ impl RequestObserver {
         let has_topic = |kind: CoordinatorKind| cx.metadata.topics.named(kind.topic()).is_some();
         let risen = self.errors.iter().filter(|(error, count)| before.get(error) != Some(count));
         let failing = risen.filter_map(|(&(key, code), _)| {
-            let watched = WatchedApi::find(key).filter(|it| it.is_brokers_fault(code, has_topic))?;
+            let watched =
+                WatchedApi::find(key).filter(|it| it.is_brokers_fault(code, has_topic))?;
             Some(FailingRequests { api: watched.api.name, symptom: FailureSymptom::Error(code) })
         });
         failing.collect()

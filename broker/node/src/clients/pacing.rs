@@ -17,7 +17,7 @@ use ringlog_net::session::ClientSession;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 
-use crate::context::turn_budget::{TurnTask, TurnBudget};
+use crate::context::turn_budget::{TurnBudget, TurnTask};
 
 /// The cost of a heavy request. It stands for 16,000 elements.
 const HEAVY_COST: usize = TurnTask::Requests.units_per_turn();
@@ -36,13 +36,18 @@ pub fn applies(row: &ApiSpec, bytes: usize) -> bool {
 ///
 /// # Errors
 /// The request exceeds a limit of its API, so its connection has to be closed.
-pub fn charge(turn: &mut TurnBudget, row: &ApiSpec, request: &Request<'_>) -> Result<bool, BadRequest> {
+pub fn charge(
+    turn: &mut TurnBudget,
+    row: &ApiSpec,
+    request: &Request<'_>,
+) -> Result<bool, BadRequest> {
     if row.long_list(request).is_some() {
         // This turn only copies the request. Its pieces have their own checks and turns.
         turn.spend(TurnTask::Requests, request.body.len());
         return Ok(false);
     }
-    let cost = row.limit.check(request).inspect_err(|_| turn.spend(TurnTask::Requests, HEAVY_COST))?;
+    let cost =
+        row.limit.check(request).inspect_err(|_| turn.spend(TurnTask::Requests, HEAVY_COST))?;
     let least = if row.has_large_response { LARGE_RESPONSE_COST } else { 0 };
     turn.spend(TurnTask::Requests, cost.max(least));
     Ok(cost >= HEAVY_COST && !row.reads_records())
@@ -79,7 +84,12 @@ impl HeavyRequests {
 
     /// Notes the response to any request. Returns the connections that have waited for it.
     #[inline]
-    pub fn end(&mut self, conn: ConnId, session: &ClientSession<Slice>, sequence: u64) -> Vec<ConnId> {
+    pub fn end(
+        &mut self,
+        conn: ConnId,
+        session: &ClientSession<Slice>,
+        sequence: u64,
+    ) -> Vec<ConnId> {
         let is_it = |it: &HeavyRequest| it.conn == conn && it.sequence == sequence;
         if self.0.is_empty() || !self.0.get(&session.client()).is_some_and(is_it) {
             return Vec::new();

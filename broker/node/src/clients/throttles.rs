@@ -16,7 +16,9 @@ use ringlog_api::{EncodedResponse, MetadataCache, Request, table};
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::{AclOperation, Principal, Resource};
 use ringlog_metadata::broker_config::CREATION_RATE;
-use ringlog_metadata::quota::{QuotaEntity, QuotaLimit, QuotaMeter, QuotaType, ClientQuotas, ThrottleTime};
+use ringlog_metadata::quota::{
+    ClientQuotas, QuotaEntity, QuotaLimit, QuotaMeter, QuotaType, ThrottleTime,
+};
 use ringlog_metrics::DisconnectReason;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
@@ -68,7 +70,8 @@ impl MeteredConnection {
         self.quotas = Arc::clone(quotas);
         self.user = user.into();
         self.client_id = client_id.into();
-        let meter = QuotaMeter::new(quotas, user, client_id, |limit| cx.shared.buckets().get(limit));
+        let meter =
+            QuotaMeter::new(quotas, user, client_id, |limit| cx.shared.buckets().get(limit));
         let has_changed = !meter.has_same_quotas(&self.meter);
         if has_changed {
             self.meter = meter;
@@ -144,7 +147,8 @@ impl QuotaThrottles {
         }
         let mut wait_ms = 0;
         for limit in creation_limits(cx.metadata, listener) {
-            wait_ms = record(limit, ADMISSION_WAIT_MS_MAX).ok_or(DisconnectReason::Rate)?.max(wait_ms);
+            wait_ms =
+                record(limit, ADMISSION_WAIT_MS_MAX).ok_or(DisconnectReason::Rate)?.max(wait_ms);
         }
         if let Some(throttle) = ThrottleTime::of(QuotaType::Connections, wait_ms) {
             cx.counters.throttled(throttle);
@@ -183,7 +187,10 @@ impl QuotaThrottles {
             api::produce::API => (meter.produced(now_ms, bytes), FetchQuotaGrant::ALL),
             api::fetch::API | api::share_fetch::API => {
                 let admitted = meter.admit_fetch(now_ms);
-                (admitted.err(), admitted.map_or(FetchQuotaGrant::Throttled, FetchQuotaGrant::Bytes))
+                (
+                    admitted.err(),
+                    admitted.map_or(FetchQuotaGrant::Throttled, FetchQuotaGrant::Bytes),
+                )
             }
             _ => (None, FetchQuotaGrant::ALL),
         };
@@ -193,7 +200,12 @@ impl QuotaThrottles {
     }
 
     /// Counts the time that the request took. Returns whether its connection is throttled now.
-    pub fn end(&mut self, cx: &Context<'_>, request: &Request<'_>, measured: QuotaMeasurement) -> bool {
+    pub fn end(
+        &mut self,
+        cx: &Context<'_>,
+        request: &Request<'_>,
+        measured: QuotaMeasurement,
+    ) -> bool {
         let &Request { conn, sequence, api, version, .. } = request;
         let Some(metered) = self.connections.get_mut(&conn) else { return false };
         let took = measured.begun.map(|begun| cx.core.read_clock().duration_since(begun));
@@ -307,7 +319,10 @@ impl QuotaThrottles {
 
 /// The limits that [`CREATION_RATE`] puts on a listener: its own, and the broker's. As in Kafka,
 /// the broker's limit spares the inter-broker listener, unless that is the only one.
-fn creation_limits(metadata: &MetadataCache, listener: ListenerId) -> impl Iterator<Item = QuotaLimit> {
+fn creation_limits(
+    metadata: &MetadataCache,
+    listener: ListenerId,
+) -> impl Iterator<Item = QuotaLimit> {
     let name = metadata.config.listener(listener).name.to_lowercase();
     let own = format!("listener.name.{name}.{CREATION_RATE}");
     let is_spared = is_inter_broker(metadata, listener) && metadata.config.listeners.len() > 1;
@@ -315,7 +330,8 @@ fn creation_limits(metadata: &MetadataCache, listener: ListenerId) -> impl Itera
         let rate: i32 = metadata.config_sources().broker_value(setting)?.trim().parse().ok()?;
         // With a rate of 0, Kafka still accepts one connection per second.
         let entity = QuotaEntity::new([(setting, None)]);
-        (rate < i32::MAX).then(|| QuotaLimit::new(QuotaType::Connections, entity, rate.max(1).into()))
+        (rate < i32::MAX)
+            .then(|| QuotaLimit::new(QuotaType::Connections, entity, rate.max(1).into()))
     };
     [limit(&own), limit(CREATION_RATE).filter(|_| !is_spared)].into_iter().flatten()
 }
@@ -331,7 +347,8 @@ fn is_fetch(api: &Api) -> bool {
 
 /// Whether the controller may answer the request, and so may throttle it.
 fn is_forwarded(api: &Api) -> bool {
-    table::find(ListenerKind::Broker, api.key).is_some_and(|it| it.forwarding == ForwardingMode::Always)
+    table::find(ListenerKind::Broker, api.key)
+        .is_some_and(|it| it.forwarding == ForwardingMode::Always)
 }
 
 /// Whether a request is a Produce with acks = 0, whose time Kafka does not count.

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::table::ApiSpec;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits::{WaitQueue, WaitingRequests};
 use ringlog_net::session::{ClientSession, StallReason};
 use ringlog_shard::ConnId;
@@ -15,8 +15,8 @@ use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
 use ringlog_wire::api::{add_partitions_to_txn, join_group, metadata, write_txn_markers};
 
 use crate::components::Components;
-use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
+use crate::context::turn_budget::TurnTask;
 use crate::memory::account::MemoryCategory;
 use crate::requests::long_requests;
 use crate::requests::produce::congested_topic;
@@ -46,7 +46,12 @@ fn completes_calls(row: &ApiSpec) -> bool {
 }
 
 /// The memory that the request in `frame` needs, or the congested topic that it has to wait for.
-pub fn need_of(cx: &mut Context<'_>, session: &ClientSession<Slice>, row: &ApiSpec, frame: &[u8]) -> Option<StallReason> {
+pub fn need_of(
+    cx: &mut Context<'_>,
+    session: &ClientSession<Slice>,
+    row: &ApiSpec,
+    frame: &[u8],
+) -> Option<StallReason> {
     let resource = if row.waits_for_memory() {
         if cx.shared.pressure.congestion.exists()
             && let Some(id) = congested_topic(cx, frame, session.pooled_body())
@@ -92,7 +97,9 @@ impl WaitQueues {
     ) -> bool {
         let has_others_ahead = self.by_cause.contains_key(&need) && self.resumed != Some(conn);
         // A request that waits for its topic has not asked for memory yet.
-        has_others_ahead || matches!(need, StallReason::Topic(_)) || !is_available(cx, components, need)
+        has_others_ahead
+            || matches!(need, StallReason::Topic(_))
+            || !is_available(cx, components, need)
     }
 
     /// What the connections wait for.

@@ -8,13 +8,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api as api;
 use ringlog_api::fetch::FetchQuotaGrant;
-use ringlog_api::forward::AutoCreation;
-use ringlog_api::outcome::{AfterForward, ForwardFailure, EnvelopedRequest};
+use ringlog_api::forward::AutoTopicCreation;
+use ringlog_api::outcome::{AfterForward, EnvelopedRequest, ForwardFailure};
 use ringlog_api::right::AuthorizedPart;
-use ringlog_api::table::{ApiHandler, ListenerKind, ApiSpec};
+use ringlog_api::table::{ApiHandler, ApiSpec, ListenerKind};
 use ringlog_api::{HandlerOutcome, Request, ResponseTarget, right, table};
 use ringlog_cluster::membership::handle::{ForwardedRequest, MembershipMessage};
 use ringlog_coordinators::group::streams::TopicCreation;
@@ -23,8 +22,9 @@ use ringlog_dirs::scheduler::IoClass;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::MetadataDelta;
 use ringlog_metrics::offline::OfflineCause;
-use ringlog_metrics::refusals::{ResponsibleParty};
-use ringlog_partition::replica::{PartitionProgress, WaitsFor};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
+use ringlog_partition::replica::{AckCondition, PartitionProgress};
 use ringlog_partition::slab::{DiskWorkKey, ForwardKey, LogKey, Slab};
 use ringlog_shard::JobQueue;
 use ringlog_shard::buf::{ReadBuf, Slice};
@@ -43,26 +43,26 @@ use crate::disk::journal::Journals;
 use crate::disk::reader::DiskReader;
 use crate::disk::space_monitor::SpaceMonitor;
 use crate::disk::writer::{DiskWriter, note_end};
-use crate::files::read::{ColdRead, FetchEntry, ReadFor};
+use crate::files::read::{ColdRead, FetchEntry, ReadPurpose};
 use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::logs::cleaner::LogCleaner;
 use crate::logs::flushes::FlushTimers;
 use crate::logs::gaps;
 use crate::logs::lifecycle::LogManager;
-use crate::logs::producers::ProducerUpkeep;
+use crate::logs::producers::ProducerStateMaintenance;
 use crate::logs::pulse::WriteProgressMonitor;
 use crate::logs::retention::RetentionChecks;
 use crate::logs::usage::UsageMeter;
-use crate::memory::account::{MemoryCharge, MemoryCategory};
-use crate::message::event::{ShardEvent, ShareEvent, StateCaller};
-use crate::message::{JobCompletion, CoordinatorCaller, LinkMessage, BusMessage};
+use crate::memory::account::{MemoryCategory, MemoryCharge};
+use crate::message::event::{ShardEvent, ShareEvent, ShareStateCaller};
+use crate::message::{BusMessage, CoordinatorCaller, JobCompletion, LinkMessage};
 use crate::peers::PeerBrokers;
 use crate::replication::{ReplicationState, upkeep};
 use crate::requests::fetch::PendingFetches;
 use crate::requests::long_requests::LongRequests;
 use crate::requests::offsets::OffsetLookups;
 use crate::requests::partition_calls::PartitionCalls;
-use crate::requests::produce::{PooledProduceData, PendingProduces, fail_unacked};
+use crate::requests::produce::{PendingProduces, PooledProduceData, fail_unacked};
 use crate::shares::SharePartitionManager;
 use crate::tier::{TierComponents, downloads};
 
@@ -127,7 +127,7 @@ pub struct Components {
     pub cleaner: LogCleaner,
     pub flushes: FlushTimers,
     pub checkpoints: OffsetCheckpoints,
-    pub producers: ProducerUpkeep,
+    pub producers: ProducerStateMaintenance,
     pub disk: DiskComponents,
     /// A buffer for one log's commit; only its capacity is kept.
     pub advanced: PartitionProgress,
@@ -196,7 +196,9 @@ impl Components {
             HandlerOutcome::CallPartitions(call) => {
                 self.partition_calls.begin(cx, &mut self.coordinators, to, call)
             }
-            HandlerOutcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
+            HandlerOutcome::FindOffsets(lookups, respond) => {
+                self.offsets.begin(cx, to, lookups, respond)
+            }
             HandlerOutcome::ReadShareOffsets(call) => {
                 self.coordinator_calls.share_offsets.begin(cx, to, call)
             }
@@ -214,7 +216,9 @@ impl Components {
                     None => send_to_controller(cx, key, wrapped),
                 }
             }
-            HandlerOutcome::Diagnose(respond) => cx.outbox.undiagnosed.push(Responder { to, respond }),
+            HandlerOutcome::Diagnose(respond) => {
+                cx.outbox.undiagnosed.push(Responder { to, respond })
+            }
             HandlerOutcome::TakeProducerId(respond) => {
                 self.coordinators.producer_ids.serve(cx, Responder { to, respond })
             }
@@ -222,7 +226,7 @@ impl Components {
     }
 
     /// Asks the controller for the topics that this shard is not asking for already.
-    fn auto_create(&mut self, cx: &mut Context<'_>, mut creation: AutoCreation) {
+    fn auto_create(&mut self, cx: &mut Context<'_>, mut creation: AutoTopicCreation) {
         creation.topics.retain(|topic| !self.auto_creations.contains(&topic.name));
         creation.topics.truncate(AUTO_CREATIONS_MAX - self.auto_creations.len());
         if creation.topics.is_empty() {
@@ -303,7 +307,8 @@ impl Components {
             }
             QueuedIo::Read(_) => {}
             QueuedIo::Background(bytes, job) => {
-                let ticket = cx.disk.dirs[dir].scheduler.begin(cx.core.now(), IoClass::Background, 1);
+                let ticket =
+                    cx.disk.dirs[dir].scheduler.begin(cx.core.now(), IoClass::Background, 1);
                 cx.spawn(dir, JobQueue::Background, move || JobCompletion::Background {
                     ticket,
                     bytes,
@@ -345,10 +350,10 @@ impl Components {
         self.shares.partitions.log_changed(cx, log_key);
         for (waiter, error) in advanced.acknowledged.drain(..) {
             match waiter.what {
-                WaitsFor::Produce(request) => {
+                AckCondition::Produce(request) => {
                     self.produces.acknowledged(cx, log_key, request, waiter, error)
                 }
-                WaitsFor::Marker(call) => {
+                AckCondition::Marker(call) => {
                     let response = self.partition_calls.marker_result(call, waiter.entry, error);
                     self.partition_calls.answered(cx, &mut self.coordinators, call, [response]);
                 }
@@ -383,7 +388,9 @@ impl Components {
                     self.replication.links.push(cx, link, push, records);
                 }
             }
-            BusMessage::Link(link, LinkMessage::Closed) => self.replication.pushing.link_closed(link),
+            BusMessage::Link(link, LinkMessage::Closed) => {
+                self.replication.pushing.link_closed(link)
+            }
             BusMessage::Offsets { request, lookups, wanted } => {
                 offsets.serve_shard(cx, from, request, wanted, lookups);
             }
@@ -468,7 +475,9 @@ impl Components {
                     tracing::warn!(topic, why, "a topic cannot be created automatically");
                 }
             }
-            Some(ForwardOrigin::Group(asked)) => self.coordinators.topics_created(cx, asked, result),
+            Some(ForwardOrigin::Group(asked)) => {
+                self.coordinators.topics_created(cx, asked, result)
+            }
             Some(ForwardOrigin::ShareState) => {
                 self.coordinator_calls.share_state.creation_ended(cx, result)
             }
@@ -544,7 +553,9 @@ impl Components {
             JobCompletion::LogOpened(dir, topic_partition, it) => {
                 self.lifecycle.log_opened(cx, dir, topic_partition, *it)
             }
-            JobCompletion::FilesRemoved(dir, paths, it) => self.retention.removed(cx, dir, paths, it),
+            JobCompletion::FilesRemoved(dir, paths, it) => {
+                self.retention.removed(cx, dir, paths, it)
+            }
             JobCompletion::LogRemoved(dir) => self.lifecycle.log_removed(dir),
             JobCompletion::Move(job) => self.lifecycle.move_job_done(cx, *job),
             JobCompletion::LogClosed(dir, topic_partition, it) => {
@@ -553,7 +564,9 @@ impl Components {
             JobCompletion::JournalFile(dir, kind, job, it) => {
                 self.disk.journals.file_job_done(cx, dir, kind, job, it)
             }
-            JobCompletion::JournalWrittenBack(dir, kind) => self.disk.journals.written_back(dir, kind),
+            JobCompletion::JournalWrittenBack(dir, kind) => {
+                self.disk.journals.written_back(dir, kind)
+            }
             JobCompletion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
             JobCompletion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
         }
@@ -592,7 +605,9 @@ impl Components {
                     self.notify(cx, log_key, &mut advanced);
                     self.offsets.resume_searches(cx, log_key);
                 }
-                ShardEvent::PieceAnswered(conn, response) => self.long_requests.answered(cx, conn, *response),
+                ShardEvent::PieceAnswered(conn, response) => {
+                    self.long_requests.answered(cx, conn, *response)
+                }
                 ShardEvent::Elected(log_key) => {
                     self.fetches.logs_changed(cx);
                     self.coordinators.schedule_load(log_key);
@@ -611,9 +626,16 @@ impl Components {
                 }
                 ShardEvent::NoSpaceToFollow(topic_partition) => {
                     let why = "there is no disk space to replicate the leader's records";
-                    self.lifecycle.outages.went_offline(cx, topic_partition, OfflineCause::DiskFull, &why);
+                    self.lifecycle.outages.went_offline(
+                        cx,
+                        topic_partition,
+                        OfflineCause::DiskFull,
+                        &why,
+                    );
                 }
-                ShardEvent::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
+                ShardEvent::SendMarker(leader, marker) => {
+                    self.peers.write_marker(cx, leader, marker)
+                }
                 ShardEvent::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
                 ShardEvent::SendInquiry(inquiry) => self.peers.inquire(cx, inquiry),
                 ShardEvent::DescribeListed(listed) => self.peers.describe_listed(cx, listed),
@@ -623,11 +645,15 @@ impl Components {
                 ShardEvent::AskShareState(caller, key, request) => {
                     self.coordinator_calls.share_state.ask(cx, caller, key, request)
                 }
-                ShardEvent::ShareStateAnswered(to, result) => self.share_state_answered(cx, to, result),
+                ShardEvent::ShareStateAnswered(to, result) => {
+                    self.share_state_answered(cx, to, result)
+                }
                 ShardEvent::CreateShareStateTopic(request) => {
                     self.forward(cx, ForwardOrigin::ShareState, *request)
                 }
-                ShardEvent::SendShareState(broker, call) => self.peers.ask_share_state(cx, broker, call),
+                ShardEvent::SendShareState(broker, call) => {
+                    self.peers.ask_share_state(cx, broker, call)
+                }
                 ShardEvent::FindEnds(leader, lookup) if leader == cx.metadata.config.node_id => {
                     self.offsets.find_ends(cx, lookup)
                 }
@@ -696,16 +722,21 @@ impl Components {
         }
     }
 
-    fn share_state_answered(&mut self, cx: &mut Context<'_>, to: StateCaller, result: StateResult) {
+    fn share_state_answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: ShareStateCaller,
+        result: StateResult,
+    ) {
         match to {
-            StateCaller::Metrics(call) => self.coordinators.progress_answered(call, result),
-            StateCaller::Partition(key) => {
+            ShareStateCaller::Metrics(call) => self.coordinators.progress_answered(call, result),
+            ShareStateCaller::Partition(key) => {
                 self.shares.partitions.state_answered(cx, &mut self.offsets, key, result)
             }
-            StateCaller::Group(call, topic_partition) => {
+            ShareStateCaller::Group(call, topic_partition) => {
                 self.coordinators.state_answered(cx, call, topic_partition, result)
             }
-            StateCaller::Offsets(call, at, entry) => {
+            ShareStateCaller::Offsets(call, at, entry) => {
                 self.coordinator_calls.share_offsets.state_read(cx, call, at, entry, result)
             }
         }
@@ -714,20 +745,20 @@ impl Components {
     fn read_done(
         &mut self,
         cx: &mut Context<'_>,
-        purpose: ReadFor,
+        purpose: ReadPurpose,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
         match purpose {
-            ReadFor::Fetch { entry_ref, .. } => {
+            ReadPurpose::Fetch { entry_ref, .. } => {
                 self.fetches.fetch_read_done(cx, entry_ref, slices);
             }
-            ReadFor::Push { link, stream, log_key, .. } => {
+            ReadPurpose::Push { link, stream, log_key, .. } => {
                 self.replication.pushing.read_done(cx, link, stream, log_key, slices);
             }
-            ReadFor::Load { incarnation, from, .. } => {
+            ReadPurpose::Load { incarnation, from, .. } => {
                 self.coordinators.load_read_done(cx, incarnation, from, slices);
             }
-            ReadFor::Offsets { request, at, .. } => {
+            ReadPurpose::Offsets { request, at, .. } => {
                 // A timestamp search returns no slices, so success here means that memory ran out.
                 // Clients of every version retry on this error code.
                 let found = slices.and(Err(ErrorCode::LeaderNotAvailable));
@@ -738,21 +769,21 @@ impl Components {
 
     fn search(&mut self, cx: &mut Context<'_>, read: ColdRead) {
         match read.purpose {
-            ReadFor::Offsets { request, .. } if self.offsets.is_wanted(request) => {
+            ReadPurpose::Offsets { request, .. } if self.offsets.is_wanted(request) => {
                 self.offsets.search(cx, &mut self.disk.reader, read);
             }
             purpose => self.read_done(cx, purpose, Err(ErrorCode::NetworkException)),
         }
     }
 
-    fn is_wanted(&self, purpose: &ReadFor) -> bool {
+    fn is_wanted(&self, purpose: &ReadPurpose) -> bool {
         match *purpose {
-            ReadFor::Fetch { entry_ref: FetchEntry { request, .. }, .. } => {
+            ReadPurpose::Fetch { entry_ref: FetchEntry { request, .. }, .. } => {
                 self.fetches.contains(request)
             }
-            ReadFor::Push { .. } => true,
-            ReadFor::Offsets { request, .. } => self.offsets.contains(request),
-            ReadFor::Load { incarnation, .. } => self.coordinators.is_running(incarnation),
+            ReadPurpose::Push { .. } => true,
+            ReadPurpose::Offsets { request, .. } => self.offsets.contains(request),
+            ReadPurpose::Load { incarnation, .. } => self.coordinators.is_running(incarnation),
         }
     }
 }

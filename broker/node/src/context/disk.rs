@@ -7,14 +7,14 @@ use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::scheduler::{IoClass, IoScheduler, IoTicket};
 use ringlog_dirs::space::SpaceAccount;
 use ringlog_ids::DirIndex;
-use ringlog_metrics::DiskBegun;
+use ringlog_metrics::StartedDiskOp;
 use ringlog_partition::slab::{DiskWorkKey, LogKey, Slab};
 use ringlog_storage::FileId;
 use ringlog_storage::journal::{self, DeviceCache, JournalFences};
 
 use crate::files::deleted_files::DeletedFiles;
 use crate::files::handles::FileHandles;
-use crate::files::read::{ColdRead, ReadOwner};
+use crate::files::read::{ColdRead, ReadRecipient};
 use crate::files::read_cache::ReadCache;
 use crate::message::JobCompletion;
 
@@ -25,7 +25,7 @@ pub struct LogOp {
     /// The log's id of the operation.
     pub id: u64,
     pub file: FileId,
-    pub begun: DiskBegun,
+    pub begun: StartedDiskOp,
     /// Present for a write.
     pub ticket: Option<IoTicket>,
 }
@@ -47,9 +47,9 @@ pub enum DiskWork {
     /// An operation of a log.
     Log(LogOp),
     /// A read of records.
-    Read { by: ReadOwner, ticket: IoTicket, begun: DiskBegun },
+    Read { by: ReadRecipient, ticket: IoTicket, begun: StartedDiskOp },
     /// A write or a flush of a journal. The ticket names its directory.
-    Journal(journal::JournalKind, DiskBegun, IoTicket),
+    Journal(journal::JournalKind, StartedDiskOp, IoTicket),
 }
 
 /// One log directory as one shard sees it.

@@ -1,7 +1,7 @@
 //! The open logs of a shard, and the cache of their written chunks.
 //!
-//! Written chunks stay cached in their logs until `Context::reclaim_memory` needs the memory. The oldest
-//! chunk of all logs is evicted first.
+//! Written chunks stay cached in their logs until `Context::reclaim_memory` needs the memory. The
+//! oldest chunk of all logs is evicted first.
 //!
 //! Invariant: after its commit, every log that has a written chunk is in the eviction queue.
 
@@ -16,7 +16,7 @@ use ringlog_partition::replica::Partition;
 use ringlog_partition::slab::{LogKey, Slab};
 use ringlog_shard::buf::prefetch;
 use ringlog_shard::fs::File;
-use ringlog_storage::journal::{JournalKind, LogMut, LogTable, JournalUsage};
+use ringlog_storage::journal::{JournalKind, JournalUsage, LogMut, LogTable};
 use ringlog_storage::{FileId, Log, PrefetchStage};
 
 use crate::context::log_sets::LogSet;
@@ -104,7 +104,7 @@ pub struct LocalReplica {
     pub move_step: Option<MoveStep>,
     /// The log's part of [`OpenLogs::held_bytes`].
     shard_held_bytes: u64,
-    /// The log's part of [`DirSums::held_bytes`], which is 0 if the log has failed.
+    /// The log's part of [`LogDirTotals::held_bytes`], which is 0 if the log has failed.
     dir_held_bytes: u64,
     /// The number of producers in the log's producer state at the last count.
     pub producers_counted: usize,
@@ -199,7 +199,7 @@ impl LocalReplica {
 
 /// Sums over the logs of one directory that have not failed.
 #[derive(Clone, Default)]
-pub struct DirSums {
+pub struct LogDirTotals {
     /// The bytes of chunks that cannot be evicted until they are written.
     pub held_bytes: u64,
     /// For each kind of journal, the bytes that depend on it.
@@ -224,7 +224,7 @@ pub struct OpenLogs {
     /// The bytes of chunks that cannot be evicted until they are written.
     pub held_bytes: u64,
     /// The sums for each log directory.
-    pub by_dir: Vec<DirSums>,
+    pub by_dir: Vec<LogDirTotals>,
     /// The eviction queue: logs by the serial number of their oldest chunk.
     by_age: BTreeMap<u64, LogKey>,
 }
@@ -232,7 +232,7 @@ pub struct OpenLogs {
 impl OpenLogs {
     /// An empty table for this many log directories.
     pub fn new(dirs: usize) -> OpenLogs {
-        OpenLogs { by_dir: vec![DirSums::default(); dirs], ..OpenLogs::default() }
+        OpenLogs { by_dir: vec![LogDirTotals::default(); dirs], ..OpenLogs::default() }
     }
 
     /// The directory of the log `log_key`. For a log that has left, any directory will do.

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::pieces::PIECE;
 use ringlog_api::{EncodedResponse, MetadataCache, ResponseTarget};
 use ringlog_coordinators::{CoordinatorRequest, TypedRequest, txn};
@@ -27,11 +26,12 @@ use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_metrics::bucket::BucketRequestInfo;
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_metrics::refusals::{ResponsibleParty};
-use ringlog_metrics::{ShardCounters, DisconnectReason, TopicCounters};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
+use ringlog_metrics::{DisconnectReason, ShardCounters, TopicCounters};
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::tier::bucket::{BucketResult, BucketRequest};
-use ringlog_partition::tier::read_cache::{RemoteReadCache, CacheLimits};
+use ringlog_partition::tier::bucket::{BucketRequest, BucketResult};
+use ringlog_partition::tier::read_cache::{CacheLimits, RemoteReadCache};
 use ringlog_partition::topics::{PartitionLocation, Topics};
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
 use ringlog_shard::{ConnId, JobQueue};
@@ -39,14 +39,14 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::context::disk::{DiskState, QueuedIo};
 use crate::context::logs::OpenLogs;
-use crate::context::outbox::{Outbox, Responder, ToClient};
+use crate::context::outbox::{ConnectionAction, Outbox, Responder};
 use crate::context::shared::ProcessState;
 use crate::context::turn_budget::TurnBudget;
 use crate::memory::account::MemoryAccount;
 use crate::memory::pool::piece_sizes;
 use crate::memory::readers::{RecordsSize, UnreadRecords};
 use crate::message::event::{ShardEvent, TxnVerification};
-use crate::message::{JobCompletion, CoordinatorCaller, BusMessage, ShardCore, ShardMessage};
+use crate::message::{BusMessage, CoordinatorCaller, JobCompletion, ShardMessage, ShardReactor};
 
 /// Bytes of memory that a request may need beyond its own size: a new chunk of the largest size for
 /// each of a few partitions.
@@ -76,7 +76,12 @@ pub struct ContextState {
 
 impl ContextState {
     /// The state of a shard that knows `image` and has no log yet.
-    pub fn new(shared: Arc<ProcessState>, account: MemoryAccount, shard: ShardId, image: Arc<MetadataImage>) -> ContextState {
+    pub fn new(
+        shared: Arc<ProcessState>,
+        account: MemoryAccount,
+        shard: ShardId,
+        image: Arc<MetadataImage>,
+    ) -> ContextState {
         let config = shared.config.clone();
         let offline = Arc::clone(&shared.offline);
         let limits = CacheLimits {
@@ -111,7 +116,7 @@ impl ContextState {
     }
 
     /// Borrows this state as a context, together with the shard's core.
-    pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
+    pub fn context<'a>(&'a mut self, core: &'a mut ShardReactor) -> Context<'a> {
         Context {
             core,
             shared: &self.shared,
@@ -132,7 +137,7 @@ impl ContextState {
 /// The shared state that a component of a shard may use during one call.
 pub struct Context<'a> {
     /// The ring, the clocks and the memory pool.
-    pub core: &'a mut ShardCore,
+    pub core: &'a mut ShardReactor,
     /// The state of the process.
     pub shared: &'a ProcessState,
     /// The account of this shard's memory.
@@ -183,7 +188,9 @@ impl<'a> Context<'a> {
             let pinnable = self.pinnable_bytes();
             self.readers.add(to.conn, records, pinnable);
         }
-        self.outbox.to_clients.push_back((to.conn, ToClient::Respond(to.sequence, Some(response))));
+        self.outbox
+            .to_clients
+            .push_back((to.conn, ConnectionAction::Respond(to.sequence, Some(response))));
     }
 
     /// Answers a client's request with the response that it builds from `responses`.
@@ -193,7 +200,9 @@ impl<'a> Context<'a> {
 
     /// Closes the connection of a client that broke the protocol or a limit, and logs why.
     pub fn close(&mut self, conn: ConnId, why: String) {
-        self.outbox.to_clients.push_back((conn, ToClient::Close(DisconnectReason::Protocol, why)));
+        self.outbox
+            .to_clients
+            .push_back((conn, ConnectionAction::Close(DisconnectReason::Protocol, why)));
     }
 
     /// Reports that `whom` was refused for lack of a resource.
@@ -275,15 +284,21 @@ impl<'a> Context<'a> {
 
     /// Sends a verification to the transaction's coordinator, on this broker or another.
     pub fn verify_transaction(&mut self, verification: TxnVerification) {
-        let topic_partition =
-            self.metadata.coordinator_of(CoordinatorKind::Transactions, &verification.transactional_id);
+        let topic_partition = self
+            .metadata
+            .coordinator_of(CoordinatorKind::Transactions, &verification.transactional_id);
         if let Some(broker) = topic_partition.ok().and_then(|it| self.metadata.remote_leader(it)) {
             return self.emit(ShardEvent::SendVerification(broker, verification));
         }
         let TxnVerification { caller, transactional_id, producer, partitions, add } = verification;
         let (producer_id, producer_epoch) = producer;
-        let request =
-            txn::VerifyPartitions { transactional_id, producer_id, producer_epoch, partitions, add };
+        let request = txn::VerifyPartitions {
+            transactional_id,
+            producer_id,
+            producer_epoch,
+            partitions,
+            add,
+        };
         self.call_coordinator(caller, topic_partition, request.untyped());
     }
 

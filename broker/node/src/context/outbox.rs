@@ -13,7 +13,7 @@ use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, ShardId};
 
 use crate::message::event::ShardEvent;
-use crate::message::{BusMessage, ProducedPartition, ShardCore, ShardMessage};
+use crate::message::{BusMessage, ProducedPartition, ShardMessage, ShardReactor};
 
 /// A connection's next request is not processed while more than this many bytes of replies are
 /// queued for sending or wait for an earlier reply.
@@ -26,7 +26,7 @@ pub struct Responder<A> {
 }
 
 /// Something for a client's connection.
-pub enum ToClient {
+pub enum ConnectionAction {
     /// The reply to the request of that sequence; `None` for Produce with acks = 0.
     Respond(u64, Option<EncodedResponse<Slice>>),
     /// Close it, count the reason, and log the text.
@@ -36,7 +36,7 @@ pub enum ToClient {
 /// The outgoing queues of one shard.
 pub struct Outbox {
     /// For this shard's connections.
-    pub to_clients: VecDeque<(ConnId, ToClient)>,
+    pub to_clients: VecDeque<(ConnId, ConnectionAction)>,
     /// For other parts of this shard.
     pub events: VecDeque<ShardEvent>,
     /// Messages of this shard to itself, delivered at the end of the turn.
@@ -66,7 +66,7 @@ impl Outbox {
     }
 
     /// Sends `message` to shard `to`, in order: at once, or as soon as its lane has room.
-    pub fn post(&mut self, core: &mut ShardCore, to: ShardId, message: BusMessage) {
+    pub fn post(&mut self, core: &mut ShardReactor, to: ShardId, message: BusMessage) {
         if to == core.shard() {
             self.local.push_back(message);
         } else {
@@ -75,7 +75,7 @@ impl Outbox {
     }
 
     /// Like [`Outbox::post`], for any kind of message. `to` must be another shard.
-    pub fn post_to_other(&mut self, core: &mut ShardCore, to: ShardId, message: ShardMessage) {
+    pub fn post_to_other(&mut self, core: &mut ShardReactor, to: ShardId, message: ShardMessage) {
         if !self.overflow[to].is_empty() {
             self.overflow[to].push_back(message);
         } else if let Err(message) = core.post(to, message) {
@@ -85,7 +85,7 @@ impl Outbox {
 
     /// At the end of a turn: sends what was collected for each shard as one message, and moves
     /// waiting messages into the lanes that have room again.
-    pub fn flush(&mut self, core: &mut ShardCore) {
+    pub fn flush(&mut self, core: &mut ShardReactor) {
         // Consumers are woken first, so that an acknowledged record can be read on any connection.
         for (to, locations) in std::mem::take(&mut self.moved).into_groups() {
             self.post(core, to, BusMessage::Moved(locations));

@@ -12,21 +12,21 @@
 
 use std::collections::VecDeque;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::ResponseTarget;
-use ringlog_api::outcome::{CoordinatorCall, CoordinatorResponses, CallWeight};
-use ringlog_coordinators::{RESPONSE_BYTES_MAX, CoordinatorRequest, CoordinatorResponse};
+use ringlog_api::outcome::{CallWeight, CoordinatorCall, CoordinatorResponses};
+use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse, RESPONSE_BYTES_MAX};
 use ringlog_metadata::TopicPartition;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::slab::{CoordinatorCallKey, Slab};
 use ringlog_wire::error::ErrorCode;
 
 use super::share_calls::ShareStateCalls;
 use super::share_offsets::ShareOffsetCalls;
-use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::outbox::Responder;
-use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::context::turn_budget::TurnTask;
+use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::message::CoordinatorCaller;
 
 /// Bytes of memory that the responses for one request may take. The response that crosses this
@@ -66,7 +66,14 @@ struct ResponseCollector {
 impl ResponseCollector {
     fn new(subrequests: VecDeque<RoutedRequest>, at_once: usize, available: usize) -> Self {
         let responses = vec![Err(ErrorCode::UnknownServerError); subrequests.len()];
-        ResponseCollector { subrequests, responses, outstanding: 0, at_once, available, is_cut: false }
+        ResponseCollector {
+            subrequests,
+            responses,
+            outstanding: 0,
+            at_once,
+            available,
+            is_cut: false,
+        }
     }
 
     /// The next entry to send, with its position. Returns `None` if nothing may be sent now.
@@ -85,7 +92,8 @@ impl ResponseCollector {
         if self.available == 0 {
             return;
         }
-        self.available = self.available.saturating_sub(response.as_ref().map_or(0, CoordinatorResponse::bytes));
+        self.available =
+            self.available.saturating_sub(response.as_ref().map_or(0, CoordinatorResponse::bytes));
         self.responses[entry] = response;
         if self.available == 0 && !self.is_done() {
             self.is_cut = true;
@@ -142,7 +150,9 @@ impl CoordinatorCalls {
             CallWeight::Light => (all, 1, all, 0),
             CallWeight::LargeResponses => (LARGE_AT_ONCE, 1, GATHERED_BYTES_MAX, 0),
             CallWeight::Commit(bytes) => (all, 1, all, bytes),
-            CallWeight::Listing(bytes) | CallWeight::SlowCommit(bytes) => (SLOW_AT_ONCE, SLOW_UNITS, all, bytes),
+            CallWeight::Listing(bytes) | CallWeight::SlowCommit(bytes) => {
+                (SLOW_AT_ONCE, SLOW_UNITS, all, bytes)
+            }
         };
         let is_listing = matches!(call.weight, CallWeight::Listing(_));
         if is_listing && self.listings.len() >= QUEUED_MAX {
@@ -217,7 +227,9 @@ impl CoordinatorCalls {
             call.sent += 1;
             cx.turn.spend(TurnTask::CoordinatorCalls, call.entry_units);
             // Each entry of a listing carries the request's filters, which can be large.
-            if call.is_listing || (call.sent >= STEP_ENTRIES && !cx.turn.has_time(TurnTask::CoordinatorCalls)) {
+            if call.is_listing
+                || (call.sent >= STEP_ENTRIES && !cx.turn.has_time(TurnTask::CoordinatorCalls))
+            {
                 call.is_paused = true;
                 self.paused.push_back(key);
             }
@@ -263,7 +275,7 @@ mod tests {
         let partition = OffsetFetchResponsePartitions { metadata, ..Default::default() };
         let topic = OffsetFetchResponseTopics { partitions: vec![partition], ..Default::default() };
         let group = OffsetFetchResponseGroup { topics: vec![topic], ..Default::default() };
-        Ok(CoordinatorResponse::Group(GroupResponse::FetchOffsets(group)))
+        Ok(CoordinatorResponse::Group(GroupResponse::FetchCommittedOffsets(group)))
     }
 
     #[test]

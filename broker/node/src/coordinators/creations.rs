@@ -45,7 +45,12 @@ impl Coordinators {
                 "internal topics of a streams group cannot be created, so it gets no tasks"
             );
         }
-        let event = group::GroupEvent::Streams(streams::StreamsGroupEvent::TopicsCreated { group_id, failures });
-        self.decide(cx, log_key, |machine, context| machine.step(CoordinatorEvent::Group(event), context));
+        let event = group::GroupEvent::Streams(streams::StreamsGroupEvent::TopicsCreated {
+            group_id,
+            failures,
+        });
+        self.decide(cx, log_key, |machine, context| {
+            machine.step(CoordinatorEvent::Group(event), context)
+        });
     }
 }

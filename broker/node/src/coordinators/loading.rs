@@ -17,9 +17,9 @@ use ringlog_shard::panics::contain;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Coordinator, Coordinators, CoordinatorLoader};
+use super::{Coordinator, CoordinatorLoader, Coordinators};
 use crate::context::Context;
-use crate::files::read::{ColdRead, CoordinatorIncarnation, ReadFor, within_a_read};
+use crate::files::read::{ColdRead, CoordinatorIncarnation, ReadPurpose, within_a_read};
 use crate::memory::account::MemoryCategory;
 use crate::message::event::ShardEvent;
 
@@ -80,10 +80,11 @@ impl Coordinators {
         let next = replica.partition.log.log_start_offset();
         let defaults = &cx.shared.config.defaults;
         let loaded_at = super::clock(cx);
-        let machine = match contain(|| CoordinatorMachine::new(kind, defaults, loaded_at, &self.memory)) {
-            Ok(machine) => machine,
-            Err(why) => return self.panicked(cx, log_key, None, &why),
-        };
+        let machine =
+            match contain(|| CoordinatorMachine::new(kind, defaults, loaded_at, &self.memory)) {
+                Ok(machine) => machine,
+                Err(why) => return self.panicked(cx, log_key, None, &why),
+            };
         self.incarnations += 1;
         let coordinator = Coordinator {
             topic_partition,
@@ -142,7 +143,7 @@ impl Coordinators {
                     reader.reading = true;
                     let incarnation = coordinator.incarnation;
                     self.reads.insert(incarnation, cx.core.steady_ms());
-                    let purpose = ReadFor::Load { incarnation, from, upto, bytes_max };
+                    let purpose = ReadPurpose::Load { incarnation, from, upto, bytes_max };
                     let plan = within_a_read(plan);
                     return cx.emit(ShardEvent::Read(ColdRead { log_key, purpose, plan }));
                 }

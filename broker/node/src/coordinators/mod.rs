@@ -30,8 +30,9 @@ use ringlog_api::partitions::{PartitionOperation, PartitionResponses, WriteMarke
 use ringlog_config::random_uuid;
 use ringlog_coordinators::memory::CoordinatorMemory;
 use ringlog_coordinators::{
-    ClockReadings, CoordinatorCommand, CoordinatorRequest, CoordinatorResponse, CoordinatorResult, CoordinatorEvent, ImageView, CoordinatorMachine,
-    TxnMarkers, StepContext, RequestTicket, group, txn,
+    ClockReadings, CoordinatorCommand, CoordinatorEvent, CoordinatorMachine, CoordinatorRequest,
+    CoordinatorResponse, CoordinatorResult, ImageView, RequestTicket, StepContext, TxnMarkers,
+    group, txn,
 };
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::CoordinatorKind;
@@ -48,12 +49,12 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 use ringlog_wire::error::ErrorCode;
 
 use self::producer_ids::ProducerIdPool;
-use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
+use crate::context::turn_budget::TurnTask;
 use crate::files::read::CoordinatorIncarnation;
-use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::memory::pool::PoolMemory;
-use crate::message::{CoordinatorCaller, BusMessage, event};
+use crate::message::{BusMessage, CoordinatorCaller, event};
 
 /// Bytes of the pool that are freed before a coordinator handles a request: enough for a full
 /// batch (`max.message.bytes`) plus a margin.
@@ -265,7 +266,9 @@ impl Coordinators {
     ) {
         let log_key = match self.find(cx, topic_partition) {
             Ok(log_key) => log_key,
-            Err(code) => return cx.post(from, BusMessage::Coordinated { caller, response: Err(code) }),
+            Err(code) => {
+                return cx.post(from, BusMessage::Coordinated { caller, response: Err(code) });
+            }
         };
         self.reload_if_stalled(cx, log_key);
         let pending = PendingCaller { shard: from, caller, log_key, query: None };
@@ -306,7 +309,13 @@ impl Coordinators {
         }
     }
 
-    fn dispatch(&mut self, cx: &mut Context<'_>, log_key: LogKey, ticket: RequestTicket, event: CoordinatorEvent) {
+    fn dispatch(
+        &mut self,
+        cx: &mut Context<'_>,
+        log_key: LogKey,
+        ticket: RequestTicket,
+        event: CoordinatorEvent,
+    ) {
         let Some(coordinator) = self.by_log.get(&log_key).filter(|it| it.is_serving()) else {
             return self.respond_while_loading(cx, log_key, ticket, event);
         };
@@ -320,9 +329,9 @@ impl Coordinators {
         let is_replicated = partition.is_some_and(|it| !it.followers().is_empty());
         match event {
             // The records of these would stall the log, and so the heartbeats of all its groups.
-            CoordinatorEvent::Group(group::GroupEvent::CommitOffsets(..) | group::GroupEvent::TxnCommit(..))
-                if is_under_min_isr =>
-            {
+            CoordinatorEvent::Group(
+                group::GroupEvent::CommitOffsets(..) | group::GroupEvent::TxnCommit(..),
+            ) if is_under_min_isr => {
                 self.respond_to_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
             _ if needs_confirmation && is_under_min_isr => {
@@ -521,8 +530,12 @@ impl Coordinators {
 
     fn run_command(&mut self, cx: &mut Context<'_>, log_key: LogKey, command: CoordinatorCommand) {
         match command {
-            CoordinatorCommand::CreateTopics(it) => cx.emit(event::ShardEvent::CreateTopics(log_key, Box::new(it))),
-            CoordinatorCommand::Respond { to, response } => self.respond_to_caller(cx, to, Ok(response)),
+            CoordinatorCommand::CreateTopics(it) => {
+                cx.emit(event::ShardEvent::CreateTopics(log_key, Box::new(it)))
+            }
+            CoordinatorCommand::Respond { to, response } => {
+                self.respond_to_caller(cx, to, Ok(response))
+            }
             CoordinatorCommand::WriteMarkers(markers) => {
                 let Some(incarnation) = self.incarnation_of(log_key) else { return };
                 cx.emit(event::ShardEvent::WriteMarkers(incarnation, markers));
@@ -551,7 +564,8 @@ impl Coordinators {
         let Some(kind) = self.kind_of(log_key) else { return };
         if kind == CoordinatorKind::Groups {
             let TxnMarker { producer_id, producer_epoch, committed, .. } = *marker;
-            let event = group::GroupEvent::EndTransaction { producer_id, producer_epoch, committed };
+            let event =
+                group::GroupEvent::EndTransaction { producer_id, producer_epoch, committed };
             let event = CoordinatorEvent::Group(event);
             self.decide(cx, log_key, |machine, context| machine.step(event, context));
         }
@@ -617,13 +631,19 @@ impl Coordinators {
         for (log_key, kind) in log_keys {
             let names = topics.iter().map(|topic| (topic.name.to_string(), topic.id));
             let event = match kind {
-                CoordinatorKind::Groups => CoordinatorEvent::Group(group::GroupEvent::TopicsDeleted(
-                    names.map(|(name, id)| group::DeletedTopic { name, id }).collect(),
-                )),
-                CoordinatorKind::Transactions => CoordinatorEvent::Transaction(txn::TxnEvent::TopicsDeleted {
-                    topics: names.map(|(name, _)| name).collect(),
-                }),
-                CoordinatorKind::Shares => CoordinatorEvent::SharedTopicsDeleted(topics.iter().map(|it| it.id).collect()),
+                CoordinatorKind::Groups => {
+                    CoordinatorEvent::Group(group::GroupEvent::TopicsDeleted(
+                        names.map(|(name, id)| group::DeletedTopic { name, id }).collect(),
+                    ))
+                }
+                CoordinatorKind::Transactions => {
+                    CoordinatorEvent::Transaction(txn::TxnEvent::TopicsDeleted {
+                        topics: names.map(|(name, _)| name).collect(),
+                    })
+                }
+                CoordinatorKind::Shares => {
+                    CoordinatorEvent::SharedTopicsDeleted(topics.iter().map(|it| it.id).collect())
+                }
             };
             self.decide(cx, log_key, |machine, context| machine.step(event, context));
         }

@@ -4,10 +4,12 @@
 //!
 //! Invariant: the offsets are appended in the same turn in which the confirmation is rechecked.
 
-use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_coordinators::{CoordinatorResponse, CoordinatorEvent, RequestTicket, TypedRequest, group, txn};
+use ringlog_coordinators::{
+    CoordinatorEvent, CoordinatorResponse, RequestTicket, TypedRequest, group, txn,
+};
 use ringlog_metadata::internal_topics::CoordinatorKind;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::replica::VerificationGuard;
 use ringlog_partition::slab::{CallerKey, LogKey, OffsetCommitKey};
 use ringlog_wire::error::ErrorCode;
@@ -127,7 +129,10 @@ impl Coordinators {
 }
 
 /// Translates the transaction coordinator's response into error codes that group clients know.
-fn verified(response: Result<CoordinatorResponse, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
+fn verified(
+    response: Result<CoordinatorResponse, ErrorCode>,
+    version: i16,
+) -> Result<(), ErrorCode> {
     let code = match response.map(txn::VerifyPartitions::response) {
         Ok(partitions) => partitions.first().map_or(ErrorCode::None, |(_, _, code)| *code),
         Err(code) => code,

@@ -1,9 +1,9 @@
 //! Tells the operator that the coordinators' memory is filling up, and who has been refused.
 
-use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_coordinators::memory::{RefusalReason, MemoryRefusal};
+use ringlog_coordinators::memory::{MemoryRefusal, RefusalReason};
 use ringlog_metadata::internal_topics::CoordinatorKind;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 
 use super::Coordinators;
 use crate::context::Context;
@@ -15,7 +15,8 @@ const WARNING_PERCENT: usize = 80;
 const RELIEVED_PERCENT: usize = 75;
 
 fn used_percent(cx: &Context<'_>) -> usize {
-    (100 * cx.account.used(MemoryCategory::Coordinators)).div_ceil(cx.account.limit(MemoryCategory::Coordinators))
+    (100 * cx.account.used(MemoryCategory::Coordinators))
+        .div_ceil(cx.account.limit(MemoryCategory::Coordinators))
 }
 
 impl Coordinators {
@@ -56,8 +57,12 @@ impl Coordinators {
     pub(super) fn report_refusal(&self, cx: &mut Context<'_>) {
         let Some(MemoryRefusal { kind, name, reason }) = self.memory.take_refusal() else { return };
         let (resource, fault) = match reason {
-            RefusalReason::GroupTooLarge => (ExhaustedResource::CoordinatorMemory, ResponsibleParty::Client),
-            RefusalReason::TooManyPartitions => (ExhaustedResource::FixedLimit, ResponsibleParty::Client),
+            RefusalReason::GroupTooLarge => {
+                (ExhaustedResource::CoordinatorMemory, ResponsibleParty::Client)
+            }
+            RefusalReason::TooManyPartitions => {
+                (ExhaustedResource::FixedLimit, ResponsibleParty::Client)
+            }
             RefusalReason::Full | RefusalReason::ReserveUsedUp => {
                 (ExhaustedResource::CoordinatorMemory, ResponsibleParty::Broker)
             }

@@ -29,7 +29,9 @@ impl Coordinators {
             let log = &mut replica.partition.log;
             log.flush();
             // An earlier pruning keeps its place, or slow flushes would put both off for ever.
-            coordinator.pruning.get_or_insert(PendingLogStart { before, flush_end: log.end_offset() });
+            coordinator
+                .pruning
+                .get_or_insert(PendingLogStart { before, flush_end: log.end_offset() });
             cx.logs.touch(log_key);
         }
     }

@@ -23,7 +23,7 @@ use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
 use crate::message::CoordinatorCaller;
-use crate::message::event::{ShardEvent, RemoteStateCall, StateCaller};
+use crate::message::event::{RemoteStateCall, ShardEvent, ShareStateCaller};
 
 /// For how long a call is retried. It covers the failover of a broker and the load of its logs.
 const RETRY_SPAN: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ const ORDERED_WAIT: Duration = Duration::from_millis(250);
 const CREATION_PAUSE: Duration = Duration::from_secs(1);
 
 struct PendingStateCall {
-    caller: StateCaller,
+    caller: ShareStateCaller,
     key: ShareKey,
     request: StateRequest,
     expires_at: Instant,
@@ -83,13 +83,14 @@ impl ShareStateCalls {
     pub fn ask(
         &mut self,
         cx: &mut Context<'_>,
-        caller: StateCaller,
+        caller: ShareStateCaller,
         key: ShareKey,
         request: StateRequest,
     ) {
         let ordered = is_ordered(&request).then(|| key.clone());
         let expires_at = cx.core.now() + RETRY_SPAN;
-        let call = self.calls.insert(PendingStateCall { caller, key, request, expires_at, failures: 0 });
+        let call =
+            self.calls.insert(PendingStateCall { caller, key, request, expires_at, failures: 0 });
         match ordered.map(|key| self.ordered.entry(key)) {
             Some(Entry::Occupied(waiting)) => return waiting.into_mut().push_back(call),
             Some(Entry::Vacant(free)) => drop(free.insert_entry(VecDeque::new())),
@@ -99,7 +100,9 @@ impl ShareStateCalls {
     }
 
     fn send(&mut self, cx: &mut Context<'_>, call: StateCallKey) {
-        let Some(PendingStateCall { key, request, expires_at, .. }) = self.calls.get(call) else { return };
+        let Some(PendingStateCall { key, request, expires_at, .. }) = self.calls.get(call) else {
+            return;
+        };
         let key = key.clone();
         let request = request.clone();
         let expires_at = *expires_at;
@@ -153,7 +156,9 @@ impl ShareStateCalls {
     }
 
     fn finish(&mut self, cx: &mut Context<'_>, call: StateCallKey, result: StateResult) {
-        let Some(PendingStateCall { caller, key, request, .. }) = self.calls.remove(call) else { return };
+        let Some(PendingStateCall { caller, key, request, .. }) = self.calls.remove(call) else {
+            return;
+        };
         cx.counters.share_state.calls += 1;
         cx.emit(ShardEvent::ShareStateAnswered(caller, result));
         if is_ordered(&request) {
@@ -170,7 +175,11 @@ impl ShareStateCalls {
     }
 
     /// Sends the calls again whose back-off is over, unless their callers have abandoned them.
-    pub fn timer(&mut self, cx: &mut Context<'_>, has_abandoned: impl Fn(StateCaller) -> bool) {
+    pub fn timer(
+        &mut self,
+        cx: &mut Context<'_>,
+        has_abandoned: impl Fn(ShareStateCaller) -> bool,
+    ) {
         while self.deadline().is_some_and(|at| at <= cx.core.now())
             && let Some((_, call)) = self.retries.pop_first()
         {
@@ -195,9 +204,14 @@ impl ShareStateCalls {
     }
 
     /// The attempt to create the topic has ended. The calls find the topic by their retries.
-    pub fn creation_ended(&mut self, cx: &mut Context<'_>, result: Result<Vec<u8>, ForwardFailure>) {
+    pub fn creation_ended(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: Result<Vec<u8>, ForwardFailure>,
+    ) {
         self.creation = StateTopicCreation::PausedUntil(cx.core.now() + CREATION_PAUSE);
-        let failure = forward::not_created(vec![CoordinatorKind::Shares.topic().into()], result).pop();
+        let failure =
+            forward::not_created(vec![CoordinatorKind::Shares.topic().into()], result).pop();
         if let Some((_, why)) = failure
             && cx.log_limiter.allow()
         {

@@ -2,7 +2,7 @@
 //! of its call at once.
 
 use ringlog_coordinators::group::share;
-use ringlog_coordinators::group::share::{StateCall, StateResults};
+use ringlog_coordinators::group::share::{ShareStateCall, StateResults};
 use ringlog_coordinators::share::state::{ShareKey, StateResult};
 use ringlog_coordinators::{CoordinatorEvent, group};
 use ringlog_metadata::TopicPartition;
@@ -11,12 +11,17 @@ use ringlog_partition::slab::{GroupCallKey, LogKey};
 use super::{Coordinators, GroupCall};
 use crate::context::Context;
 use crate::message::event;
-use crate::message::event::StateCaller;
+use crate::message::event::ShareStateCaller;
 
 impl Coordinators {
-    pub(super) fn call_state(&mut self, cx: &mut Context<'_>, log_key: LogKey, call: StateCall) {
+    pub(super) fn call_state(
+        &mut self,
+        cx: &mut Context<'_>,
+        log_key: LogKey,
+        call: ShareStateCall,
+    ) {
         let Some(incarnation) = self.incarnation_of(log_key) else { return };
-        let StateCall { group, requests } = call;
+        let ShareStateCall { group, requests } = call;
         let call = self.group_calls.insert(GroupCall {
             log_key,
             incarnation,
@@ -26,13 +31,17 @@ impl Coordinators {
         });
         for (id, request) in requests {
             let key = ShareKey { group: group.clone(), topic: id.topic, partition: id.index };
-            cx.emit(event::ShardEvent::AskShareState(StateCaller::Group(call, id), key, request));
+            cx.emit(event::ShardEvent::AskShareState(
+                ShareStateCaller::Group(call, id),
+                key,
+                request,
+            ));
         }
     }
 
     /// Whether `caller` is a share group whose coordinator has been unloaded since its call.
-    pub fn has_abandoned(&self, caller: StateCaller) -> bool {
-        let StateCaller::Group(key, _) = caller else { return false };
+    pub fn has_abandoned(&self, caller: ShareStateCaller) -> bool {
+        let ShareStateCaller::Group(key, _) = caller else { return false };
         let coordinator = self.group_calls.get(key).map(|call| call.incarnation);
         coordinator.is_none_or(|incarnation| !self.is_running(incarnation))
     }
@@ -67,7 +76,10 @@ impl Coordinators {
                 "the state of a share group's partitions cannot be initialized or deleted"
             );
         }
-        let event = group::GroupEvent::Share(share::ShareGroupEvent::StateAnswered { group_id, results });
-        self.decide(cx, log_key, |machine, context| machine.step(CoordinatorEvent::Group(event), context));
+        let event =
+            group::GroupEvent::Share(share::ShareGroupEvent::StateAnswered { group_id, results });
+        self.decide(cx, log_key, |machine, context| {
+            machine.step(CoordinatorEvent::Group(event), context)
+        });
     }
 }

@@ -10,24 +10,24 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::describe_share_group_offsets::{
-    ShareOffset, ShareOffsets, ShareOffsetsCall, RequestedShareOffsets,
+    RequestedShareOffsets, ShareOffset, ShareOffsets, ShareOffsetsCall,
 };
 use ringlog_api::{PARTITIONS_MAX, ResponseTarget};
 use ringlog_coordinators::group::share;
 use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest};
 use ringlog_metadata::TopicPartition;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::slab::{ShareOffsetsKey, Slab};
 use ringlog_wire::ErrorCode;
 
 use super::calls::QUEUED_MAX;
 use crate::context::Context;
 use crate::context::outbox::Responder;
-use crate::memory::account::{MemoryCharge, MemoryCategory};
-use crate::message::event::{EndLookup, ShardEvent, StateCaller};
+use crate::memory::account::{MemoryCategory, MemoryCharge};
+use crate::message::event::{EndOffsetLookup, ShardEvent, ShareStateCaller};
 use crate::message::{CoordinatorCaller, Ends};
 
 /// The most requests of a shard that run at a time. The others wait in order.
@@ -94,8 +94,9 @@ impl ShareOffsetCalls {
             Ok(RequestedShareOffsets::These(partitions)) => id.len() + size_of_val(&**partitions),
             Ok(RequestedShareOffsets::All(_)) | Err(_) => id.len(),
         });
-        let charge =
-            cx.account.charge(MemoryCategory::Calls, size_of_val(&*call.groups) + named.sum::<usize>());
+        let charge = cx
+            .account
+            .charge(MemoryCategory::Calls, size_of_val(&*call.groups) + named.sum::<usize>());
         self.queued.push_back(QueuedRequest { to, call, charge });
         self.start_next(cx);
     }
@@ -129,7 +130,9 @@ impl ShareOffsetCalls {
                     let caller = CoordinatorCaller::ShareOffsets(key, at);
                     cx.call_coordinator(caller, Ok(topic_partition), request.untyped());
                 }
-                Ok(RequestedShareOffsets::These(partitions)) => self.read_states(cx, key, at, Ok(partitions)),
+                Ok(RequestedShareOffsets::These(partitions)) => {
+                    self.read_states(cx, key, at, Ok(partitions))
+                }
                 Err(code) => self.read_states(cx, key, at, Err(code)),
             }
         }
@@ -177,7 +180,7 @@ impl ShareOffsetCalls {
                     }
                     call.outstanding += 1;
                     let share = ShareKey { group: call.ids[at].clone(), topic, partition };
-                    let caller = StateCaller::Offsets(key, at, entry);
+                    let caller = ShareStateCaller::Offsets(key, at, entry);
                     cx.emit(ShardEvent::AskShareState(caller, share, StateRequest::Summary));
                 }
                 let start_offset = NO_START_OFFSET;
@@ -229,7 +232,8 @@ impl ShareOffsetCalls {
             call.ask_leaders(cx, key);
         }
         if call.outstanding == 0
-            && let Some(PendingOffsetsCall { client, mut offsets, done, ends, .. }) = self.calls.remove(key)
+            && let Some(PendingOffsetsCall { client, mut offsets, done, ends, .. }) =
+                self.calls.remove(key)
         {
             let ends = ends.unwrap_or_default();
             for GroupProgress { at, entry, done } in done {
@@ -262,7 +266,7 @@ impl PendingOffsetsCall {
         self.ends = Some(BTreeMap::new());
         self.outstanding = by_leader.len();
         for (leader, partitions) in by_leader {
-            cx.emit(ShardEvent::FindEnds(leader, EndLookup { call, partitions }));
+            cx.emit(ShardEvent::FindEnds(leader, EndOffsetLookup { call, partitions }));
         }
     }
 }

@@ -14,7 +14,9 @@
 //! with transactions are the exception: they need a
 //! [replicated write](group::GroupEvent::ConfirmLeadership), so a stalled log has none.
 
-use ringlog_coordinators::{CoordinatorResponse, CoordinatorEvent, QueryKind, RequestTicket, group};
+use ringlog_coordinators::{
+    CoordinatorEvent, CoordinatorResponse, QueryKind, RequestTicket, group,
+};
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_partition::slab::{CallerKey, LogKey};
 use ringlog_shard::panics::contain;
@@ -103,7 +105,12 @@ impl Coordinators {
 
     /// Keeps a copy of a query whose answer has to wait for replicas, so that the committed state
     /// can answer it if the log stalls.
-    pub(super) fn keep_query(&mut self, cx: &Context<'_>, ticket: RequestTicket, event: &CoordinatorEvent) {
+    pub(super) fn keep_query(
+        &mut self,
+        cx: &Context<'_>,
+        ticket: RequestTicket,
+        event: &CoordinatorEvent,
+    ) {
         if event.query().is_some()
             && let Some(pending) = self.callers.get_mut(CallerKey::from_u64(ticket.0))
             && let Some(replica) = cx.logs.get(pending.log_key)
@@ -157,7 +164,9 @@ impl Coordinators {
             }
             (Some(_), _) => Ok(coordinator.machine.query(event, clock(cx), topics)),
             // The Heartbeat handler turns this code into success, so members keep consuming.
-            (None, CoordinatorEvent::Group(group::GroupEvent::ClassicHeartbeat(..))) if !may_be_replaced => {
+            (None, CoordinatorEvent::Group(group::GroupEvent::ClassicHeartbeat(..)))
+                if !may_be_replaced =>
+            {
                 Err(ErrorCode::CoordinatorLoadInProgress)
             }
             (None, _) => Err(ErrorCode::CoordinatorNotAvailable),

@@ -10,7 +10,7 @@ use ringlog_shard::panics::contain;
 
 use super::{Coordinators, panics};
 use crate::context::Context;
-use crate::message::event::{ShardEvent, StateCaller};
+use crate::message::event::{ShardEvent, ShareStateCaller};
 
 /// A page ends with the group that brings it to this many groups, members and offsets. That bounds
 /// how long one page keeps the shard from its clients.
@@ -26,7 +26,7 @@ impl Coordinators {
     ) {
         for key in keys {
             let caller =
-                StateCaller::Metrics(self.progress_calls.insert((key.clone(), to.clone())));
+                ShareStateCaller::Metrics(self.progress_calls.insert((key.clone(), to.clone())));
             cx.emit(ShardEvent::AskShareState(caller, key, StateRequest::Summary));
         }
     }

@@ -9,7 +9,7 @@ use ringlog_shard::buf::trim_heap;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
 use crate::context::Context;
-use crate::memory::account::{MemoryAccount, MemoryCharge, MemoryCategory};
+use crate::memory::account::{MemoryAccount, MemoryCategory, MemoryCharge};
 use crate::message::JobCompletion;
 
 /// How long memory must have been unused before the pool takes it back.

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 use ringlog_dirs::scheduler::IoClass;
-use ringlog_metrics::DiskKindOf;
+use ringlog_metrics::DiskOpCategory;
 use ringlog_partition::replica::read_error;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_shard::fs::{self, File, OpenMode};
-use ringlog_storage::{DiskPlan, FileId, IndexPlan, ReadError, ReadPlan};
+use ringlog_storage::{DiskReadPlan, FileId, IndexLoadPlan, ReadError, ReadPlan};
 use ringlog_wire::error::ErrorCode;
 
 use self::cached::{SharedRead, sequential_plan};
@@ -24,7 +24,7 @@ use crate::context::disk::{DiskWork, QueuedIo};
 use crate::context::{Context, caches};
 use crate::disk::corruption::LoggedCorruptions;
 use crate::files::read::{
-    BlockingRead, ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read,
+    BlockingRead, ColdRead, READ_BYTES_MAX, ReadPurpose, ReadRecipient, within_a_read,
 };
 use crate::files::read_cache::{SegmentKey, SegmentOffset};
 use crate::files::segment_file::open_segment;
@@ -114,20 +114,21 @@ impl DiskReader {
             // retriable error.
             return end_read(cx, read.purpose, Ok(Vec::new()));
         };
-        self.read_file(cx, ReadOwner::Request(read), &file, &plan, buffer);
+        self.read_file(cx, ReadRecipient::Request(read), &file, &plan, buffer);
     }
 
     /// Hands a read to the ring.
     fn read_file(
         &mut self,
         cx: &mut Context<'_>,
-        by: ReadOwner,
+        by: ReadRecipient,
         file: &File,
-        plan: &DiskPlan,
+        plan: &DiskReadPlan,
         buffer: ReadBuf,
     ) {
-        let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.read_clock());
-        let class = if let ReadOwner::Request(read) = &by { class_of(read) } else { IoClass::Read };
+        let begun = cx.counters.disk_begun(DiskOpCategory::Read, cx.core.read_clock());
+        let class =
+            if let ReadRecipient::Request(read) = &by { class_of(read) } else { IoClass::Read };
         let ticket = cx.disk.dirs[cx.logs.dir_of(by.log_key())].scheduler.begin(
             cx.core.now(),
             class,
@@ -141,7 +142,7 @@ impl DiskReader {
         cx.core.read(file, plan.at, buffer, plan.bytes, token);
     }
 
-    fn read_index(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: IndexPlan) {
+    fn read_index(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: IndexLoadPlan) {
         let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
@@ -161,8 +162,10 @@ impl DiskReader {
     }
 
     /// A batch larger than a read buffer: rare enough for the helper thread.
-    fn read_large(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskPlan) {
-        if !cx.account.has_capacity(MemoryCategory::LargeReads, plan.bytes) || !caches::may_read(cx, plan.bytes) {
+    fn read_large(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskReadPlan) {
+        if !cx.account.has_capacity(MemoryCategory::LargeReads, plan.bytes)
+            || !caches::may_read(cx, plan.bytes)
+        {
             return end_read(cx, read.purpose, Ok(Vec::new()));
         }
         let Some(replica) = cx.logs.get(read.log_key) else {
@@ -246,7 +249,13 @@ impl DiskReader {
 
     /// Handles the bytes of [`DiskReader::read_large`]. They are not cached, because the kernel has
     /// read them through its page cache.
-    fn on_large_read(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: &DiskPlan, raw: &[u8]) {
+    fn on_large_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        read: ColdRead,
+        plan: &DiskReadPlan,
+        raw: &[u8],
+    ) {
         let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
@@ -285,9 +294,9 @@ impl DiskReader {
 
     /// Continues a read behind a gap, at offset `next`.
     pub fn skip_to(&mut self, cx: &mut Context<'_>, mut read: ColdRead, next: i64) {
-        if let ReadFor::Fetch { from, .. }
-        | ReadFor::Push { from, .. }
-        | ReadFor::Load { from, .. } = &mut read.purpose
+        if let ReadPurpose::Fetch { from, .. }
+        | ReadPurpose::Push { from, .. }
+        | ReadPurpose::Load { from, .. } = &mut read.purpose
         {
             *from = next;
         }
@@ -338,7 +347,7 @@ impl DiskReader {
 }
 
 fn class_of(read: &ColdRead) -> IoClass {
-    if matches!(read.purpose, ReadFor::Load { .. }) { IoClass::Load } else { IoClass::Read }
+    if matches!(read.purpose, ReadPurpose::Load { .. }) { IoClass::Load } else { IoClass::Read }
 }
 
 /// A handle to read that segment with, if one is open.
@@ -352,9 +361,11 @@ fn read_blocking(
     read: ColdRead,
     job: impl FnOnce() -> BlockingRead + Send + 'static,
 ) {
-    cx.spawn(cx.logs.dir_of(read.log_key), JobQueue::Ordered, move || JobCompletion::Read(read, job()));
+    cx.spawn(cx.logs.dir_of(read.log_key), JobQueue::Ordered, move || {
+        JobCompletion::Read(read, job())
+    });
 }
 
-fn end_read(cx: &mut Context<'_>, purpose: ReadFor, slices: Result<Vec<Slice>, ErrorCode>) {
+fn end_read(cx: &mut Context<'_>, purpose: ReadPurpose, slices: Result<Vec<Slice>, ErrorCode>) {
     cx.emit(ShardEvent::ReadDone(purpose, slices));
 }

@@ -9,7 +9,7 @@ use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
-use ringlog_storage::{DiskKind, DiskOp};
+use ringlog_storage::{DiskOp, DiskOpKind};
 
 use crate::context::Context;
 use crate::memory::pool::LogWrite;
@@ -116,8 +116,8 @@ fn settle(cx: &mut Context<'_>, dir: DirIndex) {
 /// Charges the space that `op` preallocates, if any. Returns false if there is not enough space.
 pub fn may_preallocate(cx: &mut Context<'_>, log_key: LogKey, op: &DiskOp<LogWrite>) -> bool {
     let bytes = match op.kind {
-        DiskKind::Create { size, .. } => size,
-        DiskKind::Allocate { from, to } => to - from,
+        DiskOpKind::Create { size, .. } => size,
+        DiskOpKind::Allocate { from, to } => to - from,
         _ => return true,
     };
     let wanted = Preallocation { log_key, id: op.id, bytes };

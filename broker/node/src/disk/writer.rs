@@ -9,25 +9,25 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_config::IoMode;
 use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
 use ringlog_dirs::log_dirs::FileGrowth;
 use ringlog_dirs::scheduler::{IoClass, IoTicket};
 use ringlog_ids::DirIndex;
 use ringlog_metrics::log_dirs::saturation_warning;
-use ringlog_metrics::refusals::{ResponsibleParty};
-use ringlog_metrics::{DiskBegun, DiskKindOf};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
+use ringlog_metrics::{DiskOpCategory, StartedDiskOp};
 use ringlog_partition::slab::{DiskWorkKey, LogKey};
 use ringlog_shard::JobQueue;
 use ringlog_shard::fs::{DataDir, OpenMode};
 use ringlog_storage::journal::JournalKind;
-use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
+use ringlog_storage::{DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOpKind};
 
-use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::disk::{DiskWork, LogOp, QueuedIo};
 use crate::context::logs::LocalReplica;
+use crate::context::turn_budget::TurnTask;
 use crate::disk::space_monitor::may_preallocate;
 use crate::files::handles::FileJob;
 use crate::files::segment_file::{Lease, SegmentFile, open_segment};
@@ -69,7 +69,8 @@ impl DiskWriter {
             return;
         }
         // A log that has become urgent is queued once more. Its earlier turn does no harm.
-        let moves_ahead = class == IoClass::Behind && !replica.is_queued_ahead && is_urgent(replica);
+        let moves_ahead =
+            class == IoClass::Behind && !replica.is_queued_ahead && is_urgent(replica);
         replica.is_queued_ahead |= moves_ahead;
         if !std::mem::replace(&mut replica.waits_to_write[class as usize], true) || moves_ahead {
             let age = if class == IoClass::Behind {
@@ -78,7 +79,11 @@ impl DiskWriter {
                 Duration::ZERO
             };
             let since = cx.core.now().checked_sub(age).unwrap_or(cx.core.now());
-            cx.disk.dirs[replica.dir].scheduler.push(since, class, QueuedIo::Commit(log_key, class));
+            cx.disk.dirs[replica.dir].scheduler.push(
+                since,
+                class,
+                QueuedIo::Commit(log_key, class),
+            );
         }
         if class != IoClass::Commit {
             // The wait can take seconds, so only the writes wait.
@@ -126,7 +131,7 @@ impl DiskWriter {
         for op in ops.drain(..) {
             let may_open = || self.opens.is_empty() && cx.disk.handles.has_capacity();
             match op.kind {
-                DiskKind::Create { .. } if !may_open() => self.opens.push_back((log_key, op)),
+                DiskOpKind::Create { .. } if !may_open() => self.opens.push_back((log_key, op)),
                 _ => self.submit_op(cx, log_key, op, queue),
             }
         }
@@ -147,8 +152,8 @@ impl DiskWriter {
         let preallocates = growth != FileGrowth::ByWrites && may_preallocate(cx, log_key, &op);
         if !preallocates {
             match &mut op.kind {
-                DiskKind::Create { size, .. } => *size = 0,
-                DiskKind::Allocate { .. } => return self.log_done(cx, log_key, op.id, Ok(0)),
+                DiskOpKind::Create { size, .. } => *size = 0,
+                DiskOpKind::Allocate { .. } => return self.log_done(cx, log_key, op.id, Ok(0)),
                 _ => {}
             }
         }
@@ -156,15 +161,18 @@ impl DiskWriter {
         let begun = cx.counters.disk_begun(kind_of(&op.kind), now);
         // Only writes count in the scheduler. Its `begin` explains the units.
         let charge = match (&op.kind, queue) {
-            (DiskKind::Write { data, .. }, Some(class @ (IoClass::Behind | IoClass::CatchUp))) => {
+            (
+                DiskOpKind::Write { data, .. },
+                Some(class @ (IoClass::Behind | IoClass::CatchUp)),
+            ) => {
                 drain_device(cx, log_key, data.0.len());
                 Some((class, data.0.len()))
             }
-            (DiskKind::Write { .. }, _) => Some((IoClass::Commit, usize::from(queue.is_some()))),
+            (DiskOpKind::Write { .. }, _) => Some((IoClass::Commit, usize::from(queue.is_some()))),
             _ => None,
         };
         let state = &mut cx.disk.dirs[dir];
-        if begun.kind == DiskKindOf::Flush {
+        if begun.kind == DiskOpCategory::Flush {
             state.device_cache.note_flush();
         }
         let ticket = charge.map(|(class, units)| state.scheduler.begin(now, class, units));
@@ -185,52 +193,52 @@ impl DiskWriter {
         let dir_index = replica.dir;
         let log_dir = &cx.shared.dirs.open[replica.dir];
         match (op.kind, replica.file(op.file)) {
-            (DiskKind::Write { at, data }, Some(file)) => {
+            (DiskOpKind::Write { at, data }, Some(file)) => {
                 cx.core.write(file, at, data.0, token);
                 cx.disk.dirs[dir_index].scheduler.note_write(cx.core.now());
             }
-            (DiskKind::Sync { entry: false }, Some(file)) => cx.core.sync(file, token),
-            (DiskKind::Sync { entry: true }, Some(file)) => {
+            (DiskOpKind::Sync { entry: false }, Some(file)) => cx.core.sync(file, token),
+            (DiskOpKind::Sync { entry: true }, Some(file)) => {
                 let file = file.clone();
                 let data = log_dir.data.clone();
                 let dir = replica.partition.log.dir().to_path_buf();
                 let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
                 spawn_job(cx, dir_index, token, Box::new(move || flush().map(|()| None)));
             }
-            (DiskKind::Allocate { from, to }, Some(file))
+            (DiskOpKind::Allocate { from, to }, Some(file))
                 if log_dir.growth == FileGrowth::Allocated =>
             {
                 cx.core.allocate(file, from, to, token);
             }
-            (DiskKind::Allocate { from, to }, Some(file)) => {
+            (DiskOpKind::Allocate { from, to }, Some(file)) => {
                 // A file system without fallocate gets its sizes set instead.
                 let file = file.clone();
                 let job = move || file.allocate(from, to).map(|()| None);
                 spawn_job(cx, dir_index, token, Box::new(job));
             }
             (
-                DiskKind::Write { .. }
-                | DiskKind::Sync { .. }
-                | DiskKind::Allocate { .. }
-                | DiskKind::Truncate { .. },
+                DiskOpKind::Write { .. }
+                | DiskOpKind::Sync { .. }
+                | DiskOpKind::Allocate { .. }
+                | DiskOpKind::Truncate { .. },
                 None,
             ) => {
                 panic!("the log asks for work on a segment that is not open");
             }
-            (DiskKind::Truncate { size }, Some(file)) => {
+            (DiskOpKind::Truncate { size }, Some(file)) => {
                 let file = file.clone();
                 let job = move || file.set_size(size).map(|()| None);
                 spawn_job(cx, dir_index, token, Box::new(job));
             }
             (kind, _) => {
                 match kind {
-                    DiskKind::Close => replica.files.retain(|(other, _)| *other != op.file),
-                    DiskKind::Retire { .. } => cx.disk.handles.close_readers(log_key),
+                    DiskOpKind::Close => replica.files.retain(|(other, _)| *other != op.file),
+                    DiskOpKind::Retire { .. } => cx.disk.handles.close_readers(log_key),
                     _ => {}
                 }
                 let dir = replica.partition.log.dir().to_path_buf();
                 let data = log_dir.data.clone();
-                let opens = matches!(kind, DiskKind::Create { .. });
+                let opens = matches!(kind, DiskOpKind::Create { .. });
                 let lease = opens.then(|| (cx.shared.config.io, cx.disk.handles.writing.clone()));
                 let job = move || run_blocking(&data, &dir, lease.clone(), &kind);
                 // Acknowledgements wait for a new segment. When many logs roll at once, the other
@@ -249,11 +257,11 @@ impl DiskWriter {
             && let Some(replica) = cx.logs.get(log_key)
         {
             let is_direct = replica.file(op.file).is_some_and(|file| file.is_direct());
-            cx.disk.dirs[replica.dir].has_written |=
-                begun.kind == DiskKindOf::Flush || (begun.kind == DiskKindOf::Write && is_direct);
+            cx.disk.dirs[replica.dir].has_written |= begun.kind == DiskOpCategory::Flush
+                || (begun.kind == DiskOpCategory::Write && is_direct);
         }
         // Only a write can find the disk full; preallocation is best effort.
-        let is_preallocation = begun.kind == DiskKindOf::Other;
+        let is_preallocation = begun.kind == DiskOpCategory::Other;
         self.log_done(
             cx,
             log_key,
@@ -270,7 +278,7 @@ impl DiskWriter {
         result: io::Result<u32>,
     ) {
         let result = result.map(|_| ()).map_err(|error| disk_error(&error));
-        self.log_settled(cx, log_key, DiskDone { id, result });
+        self.log_settled(cx, log_key, DiskOpCompletion { id, result });
     }
 
     /// An operation on a helper thread has ended.
@@ -300,16 +308,16 @@ impl DiskWriter {
             );
         };
         cx.counters.disk_ended(begun, cx.core.now(), result.as_ref().ok().map(|_| 0));
-        cx.disk.dirs[dir].has_written |= result.is_ok() && begun.kind == DiskKindOf::Flush;
+        cx.disk.dirs[dir].has_written |= result.is_ok() && begun.kind == DiskOpCategory::Flush;
         let result = result.map(|file| {
             if let (Some(file), Some(replica)) = (file, cx.logs.get_mut(log_key)) {
                 replica.files.push((segment, file));
             }
         });
-        self.log_settled(cx, log_key, DiskDone { id, result });
+        self.log_settled(cx, log_key, DiskOpCompletion { id, result });
     }
 
-    fn log_settled(&mut self, cx: &mut Context<'_>, log_key: LogKey, done: DiskDone) {
+    fn log_settled(&mut self, cx: &mut Context<'_>, log_key: LogKey, done: DiskOpCompletion) {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
         let log = &mut replica.partition.log;
         let error = done.result.err();
@@ -440,7 +448,7 @@ fn drain_device(cx: &mut Context<'_>, log_key: LogKey, written: usize) {
 /// Tells the metrics and the scheduler that an operation on the ring has ended.
 pub fn note_end(
     cx: &mut Context<'_>,
-    begun: DiskBegun,
+    begun: StartedDiskOp,
     ticket: Option<IoTicket>,
     result: &io::Result<u32>,
 ) {
@@ -452,11 +460,11 @@ pub fn note_end(
     }
 }
 
-fn kind_of(kind: &DiskKind<LogWrite>) -> DiskKindOf {
+fn kind_of(kind: &DiskOpKind<LogWrite>) -> DiskOpCategory {
     match kind {
-        DiskKind::Write { .. } => DiskKindOf::Write,
-        DiskKind::Sync { .. } => DiskKindOf::Flush,
-        _ => DiskKindOf::Other,
+        DiskOpKind::Write { .. } => DiskOpCategory::Write,
+        DiskOpKind::Sync { .. } => DiskOpCategory::Flush,
+        _ => DiskOpCategory::Other,
     }
 }
 
@@ -478,11 +486,11 @@ fn run_blocking(
     data: &DataDir,
     dir: &Path,
     lease: Option<(IoMode, Lease)>,
-    kind: &DiskKind<LogWrite>,
+    kind: &DiskOpKind<LogWrite>,
 ) -> io::Result<Option<SegmentFile>> {
     let path = |name: &PathBuf| dir.join(name);
     match kind {
-        DiskKind::Create { path: name, size, durable, ordered } => {
+        DiskOpKind::Create { path: name, size, durable, ordered } => {
             if *ordered {
                 data.sync_dir(dir)?;
             }
@@ -497,14 +505,14 @@ fn run_blocking(
             }
             Ok(Some(SegmentFile { handle: file, _lease: lease }))
         }
-        DiskKind::Replace { path: name, bytes } => data.replace(path(name), bytes).map(|()| None),
-        DiskKind::Remove { path: name } => remove_if_there(data, &path(name)).map(|()| None),
-        DiskKind::Retire { paths } => mark_deleted(data, dir, paths).map(|()| None),
-        DiskKind::Close => Ok(None),
-        DiskKind::Write { .. }
-        | DiskKind::Sync { .. }
-        | DiskKind::Allocate { .. }
-        | DiskKind::Truncate { .. } => unreachable!("these have the segment's own handle"),
+        DiskOpKind::Replace { path: name, bytes } => data.replace(path(name), bytes).map(|()| None),
+        DiskOpKind::Remove { path: name } => remove_if_there(data, &path(name)).map(|()| None),
+        DiskOpKind::Retire { paths } => mark_deleted(data, dir, paths).map(|()| None),
+        DiskOpKind::Close => Ok(None),
+        DiskOpKind::Write { .. }
+        | DiskOpKind::Sync { .. }
+        | DiskOpKind::Allocate { .. }
+        | DiskOpKind::Truncate { .. } => unreachable!("these have the segment's own handle"),
     }
 }
 

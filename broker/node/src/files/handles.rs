@@ -63,8 +63,10 @@ impl FileHandles {
 
     /// Closes the read handles of a log: deleted files take space until then.
     pub fn close_readers(&mut self, log_key: LogKey) {
-        let of_log =
-            SegmentKey { log_key, file: FileId(0) }..=SegmentKey { log_key, file: FileId(u32::MAX) };
+        let of_log = SegmentKey { log_key, file: FileId(0) }..=SegmentKey {
+            log_key,
+            file: FileId(u32::MAX),
+        };
         self.reading.extract_if(of_log, |_, _| true).for_each(drop);
     }
 

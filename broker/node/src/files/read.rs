@@ -6,7 +6,7 @@ use ringlog_partition::replica::pusher::LinkId;
 use ringlog_partition::slab::{FetchKey, LogKey, OffsetLookupKey};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::fs::File;
-use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimestampAndOffset};
+use ringlog_storage::{DiskReadPlan, FileId, ReadPlan, TimestampAndOffset};
 use ringlog_wire::batch::BatchError;
 use ringlog_wire::link::StreamId;
 
@@ -43,7 +43,7 @@ pub struct CoordinatorIncarnation {
 
 /// The request that a read serves.
 #[derive(Clone, Copy, Debug)]
-pub enum ReadFor {
+pub enum ReadPurpose {
     /// One partition of a fetch.
     Fetch { entry_ref: FetchEntry, from: i64, upto: i64, bytes_max: usize },
     /// The load of a coordinator.
@@ -62,15 +62,15 @@ pub enum ReadFor {
     Offsets { request: OffsetLookupKey, at: usize, target: i64, from: i64, upto: i64 },
 }
 
-impl ReadFor {
+impl ReadPurpose {
     /// The start offset, end offset and byte limit of the read. Returns `None` for a timestamp
     /// search.
     pub fn range(&self) -> Option<(i64, i64, usize)> {
         match *self {
-            ReadFor::Fetch { from, upto, bytes_max, .. }
-            | ReadFor::Push { from, upto, bytes_max, .. }
-            | ReadFor::Load { from, upto, bytes_max, .. } => Some((from, upto, bytes_max)),
-            ReadFor::Offsets { .. } => None,
+            ReadPurpose::Fetch { from, upto, bytes_max, .. }
+            | ReadPurpose::Push { from, upto, bytes_max, .. }
+            | ReadPurpose::Load { from, upto, bytes_max, .. } => Some((from, upto, bytes_max)),
+            ReadPurpose::Offsets { .. } => None,
         }
     }
 }
@@ -81,7 +81,7 @@ pub struct ColdRead {
     /// The log.
     pub log_key: LogKey,
     /// The request that the read serves.
-    pub purpose: ReadFor,
+    pub purpose: ReadPurpose,
     /// The next step of the read.
     pub plan: ReadPlan<Slice>,
 }
@@ -106,27 +106,27 @@ impl ColdRead {
 
 /// The recipient of a disk read.
 #[derive(Debug)]
-pub enum ReadOwner {
+pub enum ReadRecipient {
     /// A request is waiting for the read.
     Request(ColdRead),
     /// A read-ahead that no request has asked for yet.
-    Ahead(SegmentOffset, DiskPlan),
+    Ahead(SegmentOffset, DiskReadPlan),
 }
 
-impl ReadOwner {
+impl ReadRecipient {
     /// The key of the log that is read.
     pub fn log_key(&self) -> LogKey {
         match self {
-            ReadOwner::Request(read) => read.log_key,
-            ReadOwner::Ahead(start, _) => start.segment.log_key,
+            ReadRecipient::Request(read) => read.log_key,
+            ReadRecipient::Ahead(start, _) => start.segment.log_key,
         }
     }
 
     /// See [`ColdRead::start`].
     pub fn start(&self) -> Option<SegmentOffset> {
         match self {
-            ReadOwner::Request(read) => read.start(),
-            ReadOwner::Ahead(start, _) => Some(*start),
+            ReadRecipient::Request(read) => read.start(),
+            ReadRecipient::Ahead(start, _) => Some(*start),
         }
     }
 }
@@ -139,7 +139,7 @@ pub enum BlockingRead {
     /// The two index files of a segment.
     Index(FileId, io::Result<(Vec<u8>, Vec<u8>)>),
     /// More bytes than a read buffer holds, with the charge for them.
-    Large(DiskPlan, io::Result<Vec<u8>>, MemoryCharge),
+    Large(DiskReadPlan, io::Result<Vec<u8>>, MemoryCharge),
     /// The result of a timestamp search in a compressed batch: a match, or the offset at which to
     /// continue.
     Searched(Result<Result<TimestampAndOffset, i64>, BatchError>),

@@ -52,7 +52,7 @@ pub struct SegmentOffset {
 
 /// The place in a segment's file where a run ends and the next batch begins.
 #[derive(Clone, Copy, Debug)]
-pub struct RunEnd {
+pub struct CachedBatchesEnd {
     /// The offset after the run's last batch.
     pub offset: i64,
     /// The position after that batch.
@@ -73,7 +73,7 @@ pub struct CacheHit {
 #[derive(Debug)]
 struct CachedBatches {
     batches: Slice,
-    end: RunEnd,
+    end: CachedBatchesEnd,
     /// The capacity of the read buffer.
     memory_bytes: usize,
     /// The offset after the last batch that was served.
@@ -147,7 +147,7 @@ impl ReadCache {
     }
 
     /// The end of the run that a read from this offset would continue.
-    pub fn continued(&self, at: SegmentOffset) -> Option<RunEnd> {
+    pub fn continued(&self, at: SegmentOffset) -> Option<CachedBatchesEnd> {
         self.last_run(at).map(|(_, run)| run.end).filter(|end| end.offset == at.offset)
     }
 
@@ -161,7 +161,7 @@ impl ReadCache {
         &mut self,
         start: SegmentOffset,
         batches: Slice,
-        end: RunEnd,
+        end: CachedBatchesEnd,
         memory_bytes: usize,
         now: u64,
     ) {

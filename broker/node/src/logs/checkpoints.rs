@@ -28,7 +28,7 @@ use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
-use crate::message::{AfterCheckpoint, JobCompletion, BusMessage, RoutedPartitionResponse};
+use crate::message::{AfterCheckpoint, BusMessage, JobCompletion, RoutedPartitionResponse};
 
 /// A broker in a cluster stops if failing checkpoint writes keep it from applying metadata for this
 /// many milliseconds. The value is Kafka's `log.dir.failure.timeout.ms`.
@@ -72,7 +72,11 @@ impl OffsetCheckpoints {
     pub fn begin(&mut self, cx: &Context<'_>, ends: Vec<(TopicPartition, PartitionEnd)>) {
         let assignments = cx.shared.dirs.assignments();
         // A new directory has no files yet. It gets them while there are inodes for them.
-        let files = |dir| CheckpointFiles { dir, dirty: assignments.count(dir) == 0, ..CheckpointFiles::default() };
+        let files = |dir| CheckpointFiles {
+            dir,
+            dirty: assignments.count(dir) == 0,
+            ..CheckpointFiles::default()
+        };
         self.dirs = DirIndex::all(cx.disk.dirs.len()).map(files).collect();
         self.store(ends);
     }
@@ -211,7 +215,9 @@ impl CheckpointFiles {
         self.writing = true;
         self.in_write = std::mem::take(&mut self.waiting);
         // A shard may have reported a topic before it learned of its deletion.
-        ends.retain(|topic_partition, _| cx.metadata.role(*topic_partition) != ReplicaRole::NoReplica);
+        ends.retain(|topic_partition, _| {
+            cx.metadata.role(*topic_partition) != ReplicaRole::NoReplica
+        });
         let dirs = Arc::clone(&cx.shared.dirs);
         let dir = self.dir;
         let ends: Vec<_> = {
@@ -262,7 +268,10 @@ impl CheckpointFiles {
                         cx.post(shard, BusMessage::LogStartsSaved(starts));
                     }
                     let refused = entries.into_iter().filter(|_| !is_saved);
-                    BusMessage::PartitionResponses { request, responses: refused.map(refusal).collect() }
+                    BusMessage::PartitionResponses {
+                        request,
+                        responses: refused.map(refusal).collect(),
+                    }
                 }
                 AfterCheckpoint::Truncation(dir, topic_partition) => {
                     BusMessage::CheckpointsSaved(dir, topic_partition, is_saved)

@@ -25,16 +25,16 @@ use ringlog_metadata::TopicPartition;
 use ringlog_metadata::rules::CleanerSettings;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
-use ringlog_storage::cleaner::{CleanerBacklog, CleanError, Cleaner, CleanerPace, CleanerProgress};
-use ringlog_storage::cleaner::{STEP_READ_BYTES_MAX, SegmentSwap, CleanerTraffic};
+use ringlog_storage::cleaner::{CleanError, Cleaner, CleanerBacklog, CleanerPace, CleanerProgress};
+use ringlog_storage::cleaner::{CleanerTraffic, STEP_READ_BYTES_MAX, SegmentSwap};
 use ringlog_storage::{DiskError, DiskErrorKind};
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
 use crate::context::logs::LocalReplica;
-use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::message::event::ShardEvent;
-use crate::message::{CleanerJob, JobCompletion, BusMessage};
+use crate::message::{BusMessage, CleanerJob, JobCompletion};
 
 /// How often a pending swap checks whether its log has been flushed. This is about the duration of
 /// one flush.
@@ -203,8 +203,15 @@ impl LogCleaner {
         let backlog = self.backlog(cx);
         let mut pace = pace.unwrap_or_else(|| CleanerPace::new(backlog));
         pace.begin_round(backlog);
-        self.round =
-            Some(CleaningRound { log_key, began: now, traffic, paused, resumes_at: now, memory, pace });
+        self.round = Some(CleaningRound {
+            log_key,
+            began: now,
+            traffic,
+            paused,
+            resumes_at: now,
+            memory,
+            pace,
+        });
         self.resume(cx);
     }
 
@@ -236,7 +243,8 @@ impl LogCleaner {
         let mut disk = log_dir.blocking();
         let space = Arc::clone(&log_dir.space);
         let may_wait = cx.disk.dirs[dir].deleted_files.hold_space();
-        let step = move |cleaner, disk| JobCompletion::Cleaner(step(cleaner, disk, &space, may_wait));
+        let step =
+            move |cleaner, disk| JobCompletion::Cleaner(step(cleaner, disk, &space, may_wait));
         let log =
             &mut cx.logs.get_mut(round.log_key).expect("it stays for its round").partition.log;
         match swap {

@@ -20,8 +20,10 @@ use ringlog_metadata::image::NO_LEADER;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::PartitionEnd;
-use ringlog_partition::replica::lifecycle::{LogOpenAttempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
-use ringlog_partition::replica::{PartitionProgress, Partition, ReplicaRole, TopicName};
+use ringlog_partition::replica::lifecycle::{
+    ClosedLogs, LogOpenAttempt, REOPEN_AFTER_MS, retry_time,
+};
+use ringlog_partition::replica::{Partition, PartitionProgress, ReplicaRole, TopicName};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::JobQueue;
@@ -40,7 +42,7 @@ use crate::context::shared::ClosedLog;
 use crate::logs::outages::DiskOutages;
 use crate::memory::pool::{LogMemory, PoolMemory};
 use crate::message::event::ShardEvent;
-use crate::message::{AfterCheckpoint, JobCompletion, BusMessage, Opened};
+use crate::message::{AfterCheckpoint, BusMessage, JobCompletion, Opened};
 
 /// A log that was opened before its shard started.
 pub struct OpenedLog {
@@ -326,7 +328,12 @@ impl LogManager {
         if let (Some(&failure), None) = (replica.partition.log.failure(), replica.failed_ms) {
             replica.failed_ms = Some(now_ms);
             let topic_partition = replica.topic_partition;
-            self.outages.went_offline(cx, topic_partition, OfflineCause::of_failure(&failure), &failure);
+            self.outages.went_offline(
+                cx,
+                topic_partition,
+                OfflineCause::of_failure(&failure),
+                &failure,
+            );
             cx.emit(ShardEvent::LogFailed(log_key));
             cx.emit(ShardEvent::Resigned(log_key));
         }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_metrics::refusals::{ResponsibleParty};
 use ringlog_partition::slab::LogKey;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
@@ -27,7 +27,7 @@ const REPORTS_PER_TICK: usize = 2048;
 
 /// The state of eviction, expiry and snapshots.
 #[derive(Debug, Default)]
-pub struct ProducerUpkeep {
+pub struct ProducerStateMaintenance {
     /// When the last round of checkpoints began, on the steady clock, milliseconds.
     pub round_ms: i64,
     /// The logs that evict producers next, in rotation.
@@ -47,8 +47,8 @@ pub struct ProducerUpkeep {
     encoding: Vec<LogKey>,
 }
 
-impl ProducerUpkeep {
-    /// When [`ProducerUpkeep::step`] has something to do.
+impl ProducerStateMaintenance {
+    /// When [`ProducerStateMaintenance::step`] has something to do.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         if self.encoding.is_empty() {
             self.next_at.filter(|_| !self.due.is_empty())
@@ -163,7 +163,8 @@ impl ProducerUpkeep {
         {
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
             let log = &mut replica.partition.log;
-            let is_through = log.expire_producers(now_ms, cx.turn.units_left(TurnTask::ProducerExpiry));
+            let is_through =
+                log.expire_producers(now_ms, cx.turn.units_left(TurnTask::ProducerExpiry));
             cx.turn.spend(TurnTask::ProducerExpiry, 1 + log.producers().count());
             if !is_through {
                 self.due.push_front(log_key);

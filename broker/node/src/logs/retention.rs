@@ -13,8 +13,8 @@ use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
 use ringlog_storage::ExpiredSegments;
 
-use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
+use crate::context::turn_budget::TurnTask;
 use crate::message::JobCompletion;
 use crate::message::event::ShardEvent;
 

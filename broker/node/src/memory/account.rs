@@ -8,7 +8,8 @@
 //!   half of what the state leaves, and no kind can starve another.
 //!
 //! A charge never fails, because some memory is needed without asking, as when a coordinator loads.
-//! Whoever can wait or refuse asks [`MemoryAccount::limit`] or [`MemoryAccount::has_capacity`] first.
+//! Whoever can wait or refuse asks [`MemoryAccount::limit`] or [`MemoryAccount::has_capacity`]
+//! first.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -124,7 +125,9 @@ impl MemoryAccount {
             MemoryCategory::Coordinators => state_beside(self.used(MemoryCategory::Sessions)),
             MemoryCategory::Sessions => state_beside(self.used(MemoryCategory::Coordinators)) / 2,
             MemoryCategory::Producers => {
-                state_beside(self.used(MemoryCategory::Coordinators) + self.used(MemoryCategory::Sessions)) / 2
+                state_beside(
+                    self.used(MemoryCategory::Coordinators) + self.used(MemoryCategory::Sessions),
+                ) / 2
             }
             MemoryCategory::Partitions => state,
             // More would make nothing faster, and would only displace cached records.
@@ -172,7 +175,7 @@ impl MemoryAccount {
     }
 }
 
-/// Memory that an [`MemoryAccount`] counts for as long as this value lives, on any thread.
+/// Memory that a [`MemoryAccount`] counts for as long as this value lives, on any thread.
 #[derive(Debug)]
 #[must_use]
 pub struct MemoryCharge {
@@ -225,7 +228,10 @@ mod tests {
         let _responses = account.charge(MemoryCategory::Responses, 400);
         assert!(!account.has_capacity(MemoryCategory::Responses, 1));
         assert_eq!(account.limit(MemoryCategory::Requests), 200);
-        assert!(account.has_capacity(MemoryCategory::Requests, 5000), "the largest request gets through alone");
+        assert!(
+            account.has_capacity(MemoryCategory::Requests, 5000),
+            "the largest request gets through alone"
+        );
         assert_eq!(account.limit(MemoryCategory::Coordinators), 500, "work never displaces state");
     }
 

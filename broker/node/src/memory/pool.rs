@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use ringlog_shard::buf::{
-    AppendChunk, CHUNK_BYTES_MAX, CHUNK_SIZES, ReceiveChunk, BufferPool, Slice, WriteRange,
+    AppendChunk, BufferPool, CHUNK_BYTES_MAX, CHUNK_SIZES, ReceiveChunk, Slice, WriteRange,
 };
 use ringlog_storage::{Chunk, ChunkAllocator};
 

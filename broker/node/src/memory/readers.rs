@@ -15,7 +15,7 @@ use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use rustc_hash::FxHashMap;
 
-use crate::memory::account::{MemoryAccount, MemoryCharge, MemoryCategory};
+use crate::memory::account::{MemoryAccount, MemoryCategory, MemoryCharge};
 
 /// A connection may always get this many bytes of records.
 const RESPONSE_BYTES_MIN: usize = 64 << 10;
@@ -106,7 +106,13 @@ impl UnreadRecords {
 
     /// Whether `conn` may get these records now. A large batch needs no more room than a small
     /// one, so that it cannot be starved. It overdraws the account with the rest.
-    pub fn admit(&mut self, now: Instant, conn: ConnId, records: RecordsSize, pinnable: usize) -> bool {
+    pub fn admit(
+        &mut self,
+        now: Instant,
+        conn: ConnId,
+        records: RecordsSize,
+        pinnable: usize,
+    ) -> bool {
         let has_capacity = records.bytes <= RESPONSE_BYTES_MIN
             || self.pinned + records.pinned <= pinnable
             || self.available_for_copies(conn) > 0;
@@ -170,7 +176,9 @@ impl UnreadRecords {
         let mut list = Vec::new();
         for FetchingConnection { client, withheld, .. } in self.by_connection.values() {
             if let Some(time) = withheld.as_ref().filter(|it| now < it.end + WAIT_FORGOTTEN) {
-                waits::tally(&mut list, ExhaustedResource::FetchMemory, now - time.start, || client.to_string());
+                waits::tally(&mut list, ExhaustedResource::FetchMemory, now - time.start, || {
+                    client.to_string()
+                });
             }
         }
         list

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringlog_api::EncodedResponse;
 use ringlog_api::fetch::FetchedPartition;
 use ringlog_api::outcome::EnvelopedRequest;
-use ringlog_api::partitions::{Found, OffsetFound};
+use ringlog_api::partitions::{Found, OffsetLookupResult};
 use ringlog_coordinators::TxnMarkers;
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::{ShareKey, StateRequest, StateResult};
@@ -23,7 +23,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::api::list_transactions::{Question, TransactionState};
 
-use crate::files::read::{ColdRead, CoordinatorIncarnation, ReadFor};
+use crate::files::read::{ColdRead, CoordinatorIncarnation, ReadPurpose};
 use crate::message::CoordinatorCaller;
 
 /// A leader's request to a transaction coordinator to confirm that these partitions belong to the
@@ -63,7 +63,7 @@ pub struct ListedInquiry {
 
 /// The part of this shard that gets the answer of a share coordinator.
 #[derive(Clone, Copy, Debug)]
-pub enum StateCaller {
+pub enum ShareStateCaller {
     /// The share partition with this key.
     Partition(SharePartitionKey),
     /// The question of the metrics that has this key.
@@ -75,7 +75,7 @@ pub enum StateCaller {
 }
 
 /// Asks the leader of some partitions for their high watermarks.
-pub struct EndLookup {
+pub struct EndOffsetLookup {
     /// The key of the DescribeShareGroupOffsets request that gets the answer.
     pub call: ShareOffsetsKey,
     /// The partitions with the names of their topics, sorted by topic.
@@ -136,26 +136,26 @@ pub enum ShardEvent {
     Superseded { log_key: LogKey, producer_id: i64, epoch: i16 },
     /// Asks the share coordinator of a share partition, wherever it runs. Retriable errors are
     /// retried for about 10 seconds.
-    AskShareState(StateCaller, ShareKey, StateRequest),
+    AskShareState(ShareStateCaller, ShareKey, StateRequest),
     /// The one answer to [`ShardEvent::AskShareState`].
-    ShareStateAnswered(StateCaller, StateResult),
+    ShareStateAnswered(ShareStateCaller, StateResult),
     /// The controller must get this request, which creates `__share_group_state`.
     CreateShareStateTopic(Box<EnvelopedRequest>),
     /// A request to a share coordinator must be sent to the broker with this id.
     SendShareState(i32, RemoteStateCall),
     /// The broker with this id, which may be this one, must be asked for the ends of its logs.
-    FindEnds(i32, EndLookup),
+    FindEnds(i32, EndOffsetLookup),
     /// An operation of the log with this key has failed.
     LogFailed(LogKey),
     /// Asks the disk reader to read batches.
     Read(ColdRead),
     /// A read from the disk has ended. No slices mean that there was no memory for them.
-    ReadDone(ReadFor, Result<Vec<Slice>, ErrorCode>),
+    ReadDone(ReadPurpose, Result<Vec<Slice>, ErrorCode>),
     /// Something concerns the share partitions.
     Share(ShareEvent),
     /// A read of the log with this key has found a damaged batch at this offset. The read has
     /// ended.
-    Damaged(LogKey, i64, ReadFor),
+    Damaged(LogKey, i64, ReadPurpose),
     /// A read has found no records before the next segment, which begins at this offset.
     Gap(ColdRead, i64),
     /// The log with this key may be damaged, and should be checked.
@@ -177,7 +177,7 @@ pub enum ShareEvent {
     /// The share partition with this key gets what its read from this offset has found on the disk.
     Read(SharePartitionKey, i64, Box<FetchedPartition>),
     /// The share partition with this key gets the result of its search for a start offset.
-    StartFound(SharePartitionKey, OffsetFound),
+    StartFound(SharePartitionKey, OffsetLookupResult),
     /// Some share partition may be able to write dead letters now.
     DeadLettersDue,
     /// Dead letters must be written, on this broker or on another one.

@@ -13,9 +13,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use ringlog_api::fetch::{FetchedPartition, PartitionFetch, FetchRequester};
+use ringlog_api::fetch::{FetchRequester, FetchedPartition, PartitionFetch};
 use ringlog_api::outcome::EnvelopedRequest;
-use ringlog_api::partitions::{OffsetFound, OffsetLookup, PartitionRequest, PartitionResponse};
+use ringlog_api::partitions::{
+    OffsetLookup, OffsetLookupResult, PartitionRequest, PartitionResponse,
+};
 use ringlog_cluster::membership::handle::ClusterNotice;
 use ringlog_config::InvalidValue;
 use ringlog_coordinators::group::OffsetsCursor;
@@ -36,20 +38,21 @@ use ringlog_partition::slab::{
     StateCallKey, VerificationKey,
 };
 use ringlog_partition::tier::backup::{BackupDraft, SealedBackup};
-use ringlog_partition::tier::read_cache::{DownloadedContent, RemoteDownload, DownloadFault};
+use ringlog_partition::tier::read_cache::{DownloadFault, DownloadedContent, RemoteDownload};
 use ringlog_partition::tier::{bucket, replica};
 use ringlog_partition::validate::ProduceError;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::fs::File;
-use ringlog_storage::cleaner::{CleanError, Cleaner, SegmentSwap, CleanerTraffic};
+use ringlog_storage::cleaner::{CleanError, Cleaner, CleanerTraffic, SegmentSwap};
 use ringlog_storage::journal;
 use ringlog_storage::{
-    AbortedPlan, AbortedSearch, SegmentCheckResult, CopyError, DiskError, Log, LogCopy, OpenError, UploadPiece,
-    RecoveryReport, GapRefill, SegmentCheck, StoredBatches, SegmentUpload, UploadError,
+    AbortedTxnSearch, CopyError, DiskError, GapRefill, Log, LogCopy, OpenError, RecoveryReport,
+    SegmentCheck, SegmentCheckResult, SegmentUpload, StoredBatches, TxnIndexReadPlan, UploadError,
+    UploadPiece,
 };
 use ringlog_wire::error::ErrorCode;
-use ringlog_wire::link::{LeaderPush, FollowerReport};
+use ringlog_wire::link::{FollowerReport, LeaderPush};
 
 use crate::files::handles::FileJob;
 use crate::files::read::{BlockingRead, ColdRead, FetchEntry};
@@ -58,7 +61,7 @@ use crate::memory::pool::LogMemory;
 use crate::message::share::ShareMessage;
 
 /// A shard's core with our messages.
-pub type ShardCore = ringlog_shard::Reactor<ShardMessage>;
+pub type ShardReactor = ringlog_shard::Reactor<ShardMessage>;
 
 /// Anything that reaches a shard from another thread.
 pub enum ShardMessage {
@@ -74,7 +77,7 @@ pub enum ShardMessage {
 
 /// The recipient of a produce request's results.
 #[derive(Clone, Copy, Debug)]
-pub enum ProduceFor {
+pub enum ProduceOrigin {
     /// The request under this key, with acks = 1 or all.
     Request(ProduceKey, Acks),
     /// The request has acks = 0, so no response is sent. This connection is closed if any part is
@@ -84,7 +87,7 @@ pub enum ProduceFor {
 
 /// The parts of a produce request whose partitions another shard owns.
 pub struct ForwardedProduce {
-    pub on_behalf: ProduceFor,
+    pub on_behalf: ProduceOrigin,
     /// The request's version.
     pub version: i16,
     pub transactional_id: Option<Arc<str>>,
@@ -123,7 +126,11 @@ pub struct ProducedPartition {
 
 impl ProducedPartition {
     /// The result for records that were not appended, or whose fate is unknown.
-    pub fn failed(entry: u32, error: ErrorCode, refusal: Option<Box<ProduceError>>) -> ProducedPartition {
+    pub fn failed(
+        entry: u32,
+        error: ErrorCode,
+        refusal: Option<Box<ProduceError>>,
+    ) -> ProducedPartition {
         let none = -1;
         ProducedPartition {
             entry,
@@ -221,7 +228,10 @@ pub enum CoordinatorCaller {
 
 impl BusMessage {
     /// The answer to questions about open transactions. A missing finding counts as no answer.
-    pub fn findings(caller: CoordinatorCaller, findings: Vec<txn::settle::OpenTxnFinding>) -> BusMessage {
+    pub fn findings(
+        caller: CoordinatorCaller,
+        findings: Vec<txn::settle::OpenTxnFinding>,
+    ) -> BusMessage {
         let response = ringlog_coordinators::CoordinatorResponse::Transaction(
             txn::TxnResponse::Findings(findings),
         );
@@ -275,7 +285,7 @@ pub enum BusMessage {
     /// Asks the owner to look up offsets. The lookup is abandoned once `wanted` has no holder.
     Offsets { request: OffsetLookupKey, lookups: Vec<OffsetLookup>, wanted: Weak<()> },
     /// The answer to [`BusMessage::Offsets`].
-    OffsetsFound { request: OffsetLookupKey, results: Vec<OffsetFound> },
+    OffsetsFound { request: OffsetLookupKey, results: Vec<OffsetLookupResult> },
     /// The one answer to `Event::FindEnds`. A shard sends it only to itself.
     EndsFound { request: ShareOffsetsKey, ends: Ends },
     /// Requests to partitions that the receiving shard owns.
@@ -347,8 +357,8 @@ pub enum JobCompletion {
     AbortedIndex {
         entry_ref: FetchEntry,
         log_key: LogKey,
-        search: AbortedSearch,
-        plan: AbortedPlan,
+        search: AbortedTxnSearch,
+        plan: TxnIndexReadPlan,
         bytes: io::Result<Vec<u8>>,
     },
     /// A job of a backup of the metadata or of committed offsets.
@@ -452,7 +462,15 @@ pub type Downloaded = Result<DownloadedContent<Slice>, DownloadFault>;
 /// The result of a job of a tiered replica.
 pub enum TierJob {
     /// The bucket has answered a request, which has carried `part_bytes` of records.
-    Answered { ticket: replica::TierRequestTicket, part_bytes: usize, response: bucket::BucketResult },
+    Answered {
+        ticket: replica::TierRequestTicket,
+        part_bytes: usize,
+        response: bucket::BucketResult,
+    },
     /// A step of an upload has read from the disk.
-    Read { ticket: replica::TierRequestTicket, upload: Box<SegmentUpload>, piece: Result<UploadPiece, UploadError> },
+    Read {
+        ticket: replica::TierRequestTicket,
+        upload: Box<SegmentUpload>,
+        piece: Result<UploadPiece, UploadError>,
+    },
 }

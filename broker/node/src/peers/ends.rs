@@ -11,12 +11,12 @@ use ringlog_wire::api::list_offsets::{
 use super::transactions::PeerCall;
 use crate::context::Context;
 use crate::message::BusMessage;
-use crate::message::event::EndLookup;
+use crate::message::event::EndOffsetLookup;
 
 /// The replica id of a consumer, which sees the log up to its high watermark.
 const CONSUMER: i32 = -1;
 
-impl PeerCall for EndLookup {
+impl PeerCall for EndOffsetLookup {
     const API: &'static Api = &list_offsets::API;
     type Request = ListOffsetsRequest;
     type Response = ListOffsetsResponse;
@@ -25,7 +25,7 @@ impl PeerCall for EndLookup {
 
     fn key(&self) {}
 
-    fn request(calls: &[&EndLookup]) -> ListOffsetsRequest {
+    fn request(calls: &[&EndOffsetLookup]) -> ListOffsetsRequest {
         let topics = calls.iter().flat_map(|call| call.partitions.chunk_by(|a, b| a.0 == b.0));
         let topics = topics.map(|all| {
             let partitions = all.iter().map(|(_, topic_partition)| ListOffsetsPartition {
@@ -50,6 +50,9 @@ impl PeerCall for EndLookup {
             let end = found.get(&(&**name, topic_partition.index)).copied();
             (*topic_partition, end.unwrap_or(Err(ErrorCode::NetworkException)))
         });
-        cx.post(cx.metadata.shard, BusMessage::EndsFound { request: self.call, ends: ends.collect() });
+        cx.post(
+            cx.metadata.shard,
+            BusMessage::EndsFound { request: self.call, ends: ends.collect() },
+        );
     }
 }

@@ -15,7 +15,7 @@ use ringlog_wire::api::list_transactions::{
 use super::transactions::PeerCall;
 use crate::context::Context;
 use crate::message::BusMessage;
-use crate::message::event::{ShardEvent, TxnInquiry, ListedInquiry};
+use crate::message::event::{ListedInquiry, ShardEvent, TxnInquiry};
 
 impl PeerCall for TxnInquiry {
     const API: &'static Api = &list_transactions::API;
@@ -74,7 +74,9 @@ impl PeerCall for ListedInquiry {
                 None => OpenTxnFinding::Unproven,
                 Some(listed) => states
                     .find(|it| it.transactional_id == listed.transactional_id)
-                    .map_or(OpenTxnFinding::NoResponse, |it| OpenTxnFinding::of_description(question, it)),
+                    .map_or(OpenTxnFinding::NoResponse, |it| {
+                        OpenTxnFinding::of_description(question, it)
+                    }),
             }
         });
         cx.post(cx.metadata.shard, BusMessage::findings(self.inquiry.caller, findings.collect()));

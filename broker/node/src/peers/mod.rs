@@ -21,11 +21,12 @@ use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::ReceiveChunk;
 use ringlog_shard::{CloseReason, ConnId};
 
-use self::share_state::StateSender;
+use self::share_state::ShareStateSender;
 use self::transactions::CallSender;
 use crate::context::Context;
 use crate::message::event::{
-    DeadLetters, EndLookup, TxnInquiry, ListedInquiry, RemoteMarker, RemoteStateCall, TxnVerification,
+    DeadLetters, EndOffsetLookup, ListedInquiry, RemoteMarker, RemoteStateCall, TxnInquiry,
+    TxnVerification,
 };
 use crate::replication::follower::FollowerSession;
 
@@ -36,9 +37,9 @@ struct PeerBroker {
     verifications: CallSender<TxnVerification>,
     inquiries: CallSender<TxnInquiry>,
     descriptions: CallSender<ListedInquiry>,
-    ends: CallSender<EndLookup>,
+    ends: CallSender<EndOffsetLookup>,
     letters: CallSender<DeadLetters>,
-    share_state: StateSender,
+    share_state: ShareStateSender,
 }
 
 impl PeerBroker {
@@ -94,7 +95,7 @@ impl PeerBrokers {
                 descriptions: CallSender::new(link("descriptions")),
                 ends: CallSender::new(link("share-lag")),
                 letters: CallSender::new(link("dead-letters")),
-                share_state: StateSender::default(),
+                share_state: ShareStateSender::default(),
             };
             peer.locate(cx, id);
             peer
@@ -169,7 +170,7 @@ impl PeerBrokers {
     }
 
     /// Asks broker `id` for the high watermarks of partitions that it leads.
-    pub fn find_ends(&mut self, cx: &mut Context<'_>, id: i32, lookup: EndLookup) {
+    pub fn find_ends(&mut self, cx: &mut Context<'_>, id: i32, lookup: EndOffsetLookup) {
         self.peer(cx, id).ends.push(cx.core.now(), lookup);
     }
 
@@ -234,7 +235,12 @@ impl PeerBrokers {
     }
 
     /// Handles records that a connection to another broker has received directly into a chunk.
-    pub fn chunk_received(&mut self, cx: &mut Context<'_>, conn: ConnId, receive_chunk: ReceiveChunk) {
+    pub fn chunk_received(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        receive_chunk: ReceiveChunk,
+    ) {
         if let Some(follower) = self.follower_on(conn) {
             follower.chunk_received(cx, conn, receive_chunk);
         }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::discriminant;
 use std::time::Duration;
 
-use ringlog_api::share_state::{Delete, Entry, Initialize, Read, StateApi, Summary, Write};
+use ringlog_api::share_state::{Delete, Entry, Initialize, Read, ShareStateApi, Summary, Write};
 use ringlog_coordinators::CoordinatorResponse;
 use ringlog_coordinators::share::state::{StateRequest, StateResult};
 use ringlog_net::link::{LinkDestination, OutgoingLink, ResponseFrame};
@@ -19,7 +19,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::context::Context;
 use crate::message::event::RemoteStateCall;
-use crate::message::{CoordinatorCaller, BusMessage};
+use crate::message::{BusMessage, CoordinatorCaller};
 
 /// The most connections for reads and writes, for initializations and deletions, and for summaries.
 /// Each kind has its own queue, so that administrators and metrics cannot delay acknowledgements.
@@ -47,7 +47,7 @@ struct ShareStatePool {
 
 /// The connections to one broker's share coordinators, and the calls that wait for one.
 #[derive(Default)]
-pub struct StateSender {
+pub struct ShareStateSender {
     pools: [ShareStatePool; LINKS_MAX.len()],
 }
 
@@ -61,7 +61,7 @@ fn fail(cx: &mut Context<'_>, call: StateCallKey) {
     respond(cx, call, Err(ErrorCode::CoordinatorNotAvailable));
 }
 
-impl StateSender {
+impl ShareStateSender {
     pub fn links(&self) -> impl Iterator<Item = &OutgoingLink> {
         self.pools.iter().flat_map(|it| &it.channels).map(|it| &it.link)
     }
@@ -187,7 +187,7 @@ impl ShareStateChannel {
         }
     }
 
-    fn send<A: StateApi>(
+    fn send<A: ShareStateApi>(
         &mut self,
         cx: &mut Context<'_>,
         group: &str,
@@ -197,7 +197,7 @@ impl ShareStateChannel {
     }
 
     /// Answers the calls in flight. A partition that the response omits gets a retriable error.
-    fn take<A: StateApi>(&mut self, cx: &mut Context<'_>, response: &ResponseFrame) {
+    fn take<A: ShareStateApi>(&mut self, cx: &mut Context<'_>, response: &ResponseFrame) {
         let decoded = self.link.decode::<_, A::Response>(cx.core, response);
         for (topic, index, result) in decoded.map(A::results).unwrap_or_default() {
             if let Some(call) = self.sent.remove(&(topic, index)) {

@@ -122,7 +122,8 @@ impl<C: PeerCall> CallSender<C> {
             let early = self
                 .sent
                 .extract_if(.., |it| now < it.retries_until && it.call.is_early(&response));
-            self.queued.splice(..0, early.map(|it| QueuedCall { due_at: now + RETRY_BACKOFF, ..it }));
+            self.queued
+                .splice(..0, early.map(|it| QueuedCall { due_at: now + RETRY_BACKOFF, ..it }));
             for it in self.sent.drain(..) {
                 it.call.on_response(cx, &response);
             }
@@ -195,7 +196,10 @@ impl PeerCall for RemoteMarker {
         });
         cx.post(
             cx.metadata.shard,
-            BusMessage::PartitionResponses { request: self.call_key, responses: responses.collect() },
+            BusMessage::PartitionResponses {
+                request: self.call_key,
+                responses: responses.collect(),
+            },
         );
     }
 }
@@ -253,6 +257,9 @@ impl PeerCall for TxnVerification {
         let outcome = Ok(ringlog_coordinators::CoordinatorResponse::Transaction(
             txn::TxnResponse::Verify(codes.collect()),
         ));
-        cx.post(cx.metadata.shard, BusMessage::Coordinated { caller: self.caller, response: outcome });
+        cx.post(
+            cx.metadata.shard,
+            BusMessage::Coordinated { caller: self.caller, response: outcome },
+        );
     }
 }

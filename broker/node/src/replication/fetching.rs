@@ -24,7 +24,9 @@ use ringlog_wire::api::list_offsets::{
     ListOffsetsTopic,
 };
 
-use super::followed::{FollowedPartitions, FollowerRequest, ReplicatedRecords, partition_bytes_max, window_bytes};
+use super::followed::{
+    FollowedPartitions, FollowerRequest, ReplicatedRecords, partition_bytes_max, window_bytes,
+};
 use crate::context::Context;
 
 /// The state of fetching from one leader.
@@ -186,13 +188,23 @@ impl ReplicaFetcher {
 
     /// Handles records that were received directly into a chunk. They are written while the rest of
     /// the response arrives. The leader's offsets are applied when the response is complete.
-    pub fn chunk_received(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, receive_chunk: ReceiveChunk) {
+    pub fn chunk_received(
+        &mut self,
+        cx: &mut Context<'_>,
+        followed: &mut FollowedPartitions,
+        receive_chunk: ReceiveChunk,
+    ) {
         if let Some(topic_partition) = self.receive_chunk_for.take()
             && let Some(position) = self.session.position(topic_partition)
             && followed.is_at(cx, topic_partition, position)
         {
             self.writing.push(topic_partition);
-            followed.append(cx, topic_partition, position, ReplicatedRecords::Pooled(receive_chunk));
+            followed.append(
+                cx,
+                topic_partition,
+                position,
+                ReplicatedRecords::Pooled(receive_chunk),
+            );
         }
     }
 
@@ -226,7 +238,12 @@ impl ReplicaFetcher {
             }
             (ErrorCode::None, _) => {
                 self.writing.push(topic_partition);
-                followed.append(cx, topic_partition, position, ReplicatedRecords::Received(data.records));
+                followed.append(
+                    cx,
+                    topic_partition,
+                    position,
+                    ReplicatedRecords::Received(data.records),
+                );
             }
             (ErrorCode::OffsetOutOfRange, _) => {
                 self.lookups.insert(topic_partition, (position, EARLIEST));

@@ -96,12 +96,23 @@ pub fn throttled_rate(cx: &Context<'_>, topic_partition: TopicPartition) -> Opti
     let replica = &cx.logs.get(log_key).filter(|it| it.partition.is_catching_up())?.partition;
     let node_id = cx.shared.config.node_id;
     let topic = &replica.topic.name;
-    throttle::rate(&cx.metadata.image, ThrottleSide::Follower, node_id, topic, replica.index, node_id)
+    throttle::rate(
+        &cx.metadata.image,
+        ThrottleSide::Follower,
+        node_id,
+        topic,
+        replica.index,
+        node_id,
+    )
 }
 
 impl FollowedPartitions {
     pub fn new(leader: i32) -> FollowedPartitions {
-        FollowedPartitions { leader, schedule: FollowerFetchSchedule::default(), refusals: BTreeMap::new() }
+        FollowedPartitions {
+            leader,
+            schedule: FollowerFetchSchedule::default(),
+            refusals: BTreeMap::new(),
+        }
     }
 
     /// The open replica of a partition with the key of its log, if it follows this leader.
@@ -197,7 +208,12 @@ impl FollowedPartitions {
         self.fail(cx, topic_partition, &why);
     }
 
-    fn refuse(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, refusal: RefusedAppend) {
+    fn refuse(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        refusal: RefusedAppend,
+    ) {
         self.fail(cx, topic_partition, &refusal.why);
         self.refusals.insert(topic_partition, refusal);
     }
@@ -295,7 +311,11 @@ impl FollowedPartitions {
     ) -> Option<FetchPosition> {
         let (log_key, _) = self.replica(cx, topic_partition)?;
         if let Err(why) = charge_disk(cx, log_key, records.bytes().len() as u64) {
-            self.refuse(cx, topic_partition, RefusedAppend { position, why, retry_at: cx.core.now() });
+            self.refuse(
+                cx,
+                topic_partition,
+                RefusedAppend { position, why, retry_at: cx.core.now() },
+            );
             return None;
         }
         let exceeds_memory = records.bytes().len() > cx.shared.config.pool_capacity() / 2;
@@ -360,7 +380,9 @@ fn append(
     let topic_partition = replica.topic_partition;
     let partition = &mut replica.partition;
     let adoptable = match &records {
-        ReplicatedRecords::Pooled(receive_chunk) => partition.adoptable(now_ms, position, receive_chunk, receive_chunk.start()),
+        ReplicatedRecords::Pooled(receive_chunk) => {
+            partition.adoptable(now_ms, position, receive_chunk, receive_chunk.start())
+        }
         ReplicatedRecords::Received(_) => None,
     };
     match (records, adoptable) {

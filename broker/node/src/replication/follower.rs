@@ -106,7 +106,12 @@ impl FollowerSession {
     }
 
     /// Handles records that were received directly into a chunk.
-    pub fn chunk_received(&mut self, cx: &mut Context<'_>, conn: ConnId, receive_chunk: ReceiveChunk) {
+    pub fn chunk_received(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        receive_chunk: ReceiveChunk,
+    ) {
         self.link.heard(cx.core.now(), false);
         match &mut self.receiving {
             _ if receive_chunk.missing() > 0 => cx.core.receive_into(conn, receive_chunk),

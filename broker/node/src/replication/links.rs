@@ -8,16 +8,16 @@ use std::sync::Arc;
 use ringlog_api::Request;
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::access::{AclOperation, Resource, AclSubject};
+use ringlog_metadata::access::{AclOperation, AclSubject, Resource};
 use ringlog_partition::replica::pusher::LinkId;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
-use ringlog_wire::link::{API, StreamAction, ReportEntry, LeaderPush, FollowerReport, LinkTerms};
+use ringlog_wire::link::{API, FollowerReport, LeaderPush, LinkTerms, ReportEntry, StreamAction};
 
 use crate::context::Context;
-use crate::context::outbox::ToClient;
-use crate::message::{LinkMessage, BusMessage};
+use crate::context::outbox::ConnectionAction;
+use crate::message::{BusMessage, LinkMessage};
 
 /// The most reports of one link that may wait for other shards. A follower that keeps to the
 /// protocol reports only what it was sent, so it stays far below this.
@@ -74,10 +74,11 @@ impl ReplicationLinks {
     /// Handles a follower's report, which gets no response.
     pub fn report(&mut self, cx: &mut Context<'_>, request: &Request<'_>) {
         let conn = request.conn;
-        let FollowerReport { terms, is_keepalive, entries } = match FollowerReport::decode(request.body) {
-            Ok(report) => report,
-            Err(error) => return cx.close(conn, error.to_string()),
-        };
+        let FollowerReport { terms, is_keepalive, entries } =
+            match FollowerReport::decode(request.body) {
+                Ok(report) => report,
+                Err(error) => return cx.close(conn, error.to_string()),
+            };
         let link = self.0.entry(conn.as_u64()).or_insert_with(|| OpenLink {
             conn,
             subject: cx.metadata.policy().guard(request).subject(),
@@ -90,7 +91,7 @@ impl ReplicationLinks {
             return cx.close(conn, "the peer link sends reports too fast".into());
         }
         link.heard_ms = cx.core.steady_ms();
-        cx.outbox.to_clients.push_back((conn, ToClient::Respond(request.sequence, None)));
+        cx.outbox.to_clients.push_back((conn, ConnectionAction::Respond(request.sequence, None)));
         let mut by_owner = BTreeMap::<ShardId, Vec<ReportEntry>>::new();
         for entry in entries {
             let topic_partition: TopicPartition = entry.stream.into();
@@ -104,7 +105,9 @@ impl ReplicationLinks {
                     .placement
                     .shard_of(topic_partition.topic, topic_partition.index),
             };
-            if owner.is_none() && matches!(entry.action, StreamAction::Confirm { .. } | StreamAction::Stop) {
+            if owner.is_none()
+                && matches!(entry.action, StreamAction::Confirm { .. } | StreamAction::Stop)
+            {
                 // The topic was deleted. Its stream may still fill the window on any of the shards.
                 for it in &link.owners {
                     by_owner.entry(*it).or_default().push(entry);
@@ -135,7 +138,13 @@ impl ReplicationLinks {
     }
 
     /// Sends an owner's push to the follower, if the link is still open.
-    pub fn push(&mut self, cx: &mut Context<'_>, id: LinkId, push: LeaderPush, records: Vec<Slice>) {
+    pub fn push(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: LinkId,
+        push: LeaderPush,
+        records: Vec<Slice>,
+    ) {
         if let Some(link) = self.0.get_mut(&id.conn) {
             link.send(cx, push, records);
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::throttle;
-use ringlog_metadata::cluster::throttle::{ThrottleSide, ReplicationThrottle};
+use ringlog_metadata::cluster::throttle::{ReplicationThrottle, ThrottleSide};
 use ringlog_partition::replica::pusher::{LinkId, PushAction, ReplicaPusher};
 use ringlog_partition::replica::{Partition, read_error};
 use ringlog_partition::slab::LogKey;
@@ -16,15 +16,15 @@ use ringlog_shard::buf::Slice;
 use ringlog_storage::{LogCursor, ReadPlan};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchRun;
-use ringlog_wire::link::{StreamAction, ReportEntry, LeaderPush, FollowerReport, StreamId};
+use ringlog_wire::link::{FollowerReport, LeaderPush, ReportEntry, StreamAction, StreamId};
 
 use super::links::ReplicationLinks;
 use super::upkeep;
 use crate::context::Context;
-use crate::files::read::{ColdRead, ReadFor, within_a_read};
+use crate::files::read::{ColdRead, ReadPurpose, within_a_read};
 use crate::memory::pool::LogMemory;
 use crate::message::event::ShardEvent;
-use crate::message::{LinkMessage, BusMessage};
+use crate::message::{BusMessage, LinkMessage};
 use crate::tier::reads;
 use crate::tier::reads::{RemoteReadObstacle, RemoteReadResult};
 
@@ -139,8 +139,11 @@ impl PushSender {
             let entry = ReportEntry { stream, action };
             if let Some(push) = self.pusher.apply(cx.core.steady_ms(), link, entry, replica, broker)
             {
-                if let (LeaderPush::Diverged { .. }, StreamAction::Start { last_epoch, .. }, Ok(log_key)) =
-                    (push, action, log_key)
+                if let (
+                    LeaderPush::Diverged { .. },
+                    StreamAction::Start { last_epoch, .. },
+                    Ok(log_key),
+                ) = (push, action, log_key)
                 {
                     upkeep::check_divergence(cx, log_key, report.terms.node_id, last_epoch);
                 }
@@ -235,7 +238,8 @@ impl PushSender {
                 Ok(_) if self.disk_reads >= DISK_READS_MAX => Ok(Vec::new()),
                 Ok(plan) => {
                     self.disk_reads += 1;
-                    let purpose = ReadFor::Push { link, stream, log_key, from, upto, bytes_max };
+                    let purpose =
+                        ReadPurpose::Push { link, stream, log_key, from, upto, bytes_max };
                     cx.emit(ShardEvent::Read(ColdRead { log_key, purpose, plan }));
                     continue;
                 }

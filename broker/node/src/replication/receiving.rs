@@ -13,11 +13,12 @@ use ringlog_shard::buf::ReceiveChunk;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchRun;
 use ringlog_wire::link::{
-    self, ENTRIES_MAX, LinkError, LeaderPush, PushDecoder, FollowerReport, StreamId, LinkTerms,
+    self, ENTRIES_MAX, FollowerReport, LeaderPush, LinkError, LinkTerms, PushDecoder, StreamId,
 };
 
 use super::followed::{
-    FollowedPartitions, FollowerRequest, ReplicatedRecords, partition_bytes_max, throttled_rate, window_bytes,
+    FollowedPartitions, FollowerRequest, ReplicatedRecords, partition_bytes_max, throttled_rate,
+    window_bytes,
 };
 use crate::context::Context;
 use crate::context::prefetch::{self, Appends};
@@ -210,11 +211,18 @@ impl PushConnection {
     }
 
     /// Appends the records of the last header, unless their stream has ended.
-    pub fn append(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, records: ReplicatedRecords<'_>) {
+    pub fn append(
+        &mut self,
+        cx: &mut Context<'_>,
+        followed: &mut FollowedPartitions,
+        records: ReplicatedRecords<'_>,
+    ) {
         let Some(ArrivingPush { stream, headers_crc, .. }) = self.arriving.take() else { return };
         let Some(position) = self.position(cx, followed, stream) else { return };
         let topic_partition = stream.into();
-        if BatchRun::of([records.bytes()].into_iter()).is_none_or(|it| it.headers_crc != headers_crc) {
+        if BatchRun::of([records.bytes()].into_iter())
+            .is_none_or(|it| it.headers_crc != headers_crc)
+        {
             followed.refuse_damaged(
                 cx,
                 topic_partition,
@@ -234,7 +242,12 @@ impl PushConnection {
     }
 
     /// Handles records that were received directly into a chunk.
-    pub fn chunk_received(&mut self, cx: &mut Context<'_>, followed: &mut FollowedPartitions, receive_chunk: ReceiveChunk) {
+    pub fn chunk_received(
+        &mut self,
+        cx: &mut Context<'_>,
+        followed: &mut FollowedPartitions,
+        receive_chunk: ReceiveChunk,
+    ) {
         self.append(cx, followed, ReplicatedRecords::Pooled(receive_chunk));
     }
 
@@ -286,7 +299,9 @@ impl PushConnection {
             LeaderPush::Records { from, .. } if from != position.offset => {
                 return Err(BadPush::Offset { found: from, expected: position.offset });
             }
-            LeaderPush::Records { bytes, high_watermark, log_start, wants_confirmation, .. } => {
+            LeaderPush::Records {
+                bytes, high_watermark, log_start, wants_confirmation, ..
+            } => {
                 followed.update(cx, topic_partition, |it| {
                     it.leader_answered(position, high_watermark, log_start)
                 });

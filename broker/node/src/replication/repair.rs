@@ -18,9 +18,11 @@ use ringlog_metadata::TopicPartition;
 use ringlog_net::link::{LinkDestination, OutgoingLink};
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::{CloseReason, ConnId, JobQueue};
-use ringlog_storage::{CHECK_STEP_BYTES, SegmentCheckResult, DiskError, Log, GapRefill, SegmentCheck};
+use ringlog_storage::{
+    CHECK_STEP_BYTES, DiskError, GapRefill, Log, SegmentCheck, SegmentCheckResult,
+};
 use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
-use ringlog_wire::link::{self, StreamAction, ReportEntry, FollowerReport};
+use ringlog_wire::link::{self, FollowerReport, ReportEntry, StreamAction};
 
 use crate::context::Context;
 use crate::logs::gaps::{give_up, other_replicas};
@@ -158,7 +160,9 @@ impl LogRepairs {
         warns_others: bool,
     ) {
         match repairable(cx, log_key).and_then(|log| log.check_from(wanted.unwrap_or(0))) {
-            Some(check) => self.queue(RepairTask { log_key, wanted, warns_others, check, patched: None }),
+            Some(check) => {
+                self.queue(RepairTask { log_key, wanted, warns_others, check, patched: None })
+            }
             None if wanted.is_some() => drop(self.damaged.remove(&log_key)),
             None => {}
         }
@@ -263,8 +267,9 @@ impl LogRepairs {
         mut brokers: Vec<i32>,
         copies: Vec<FetchedBatches>,
     ) -> RepairStage {
-        let link =
-            self.link.get_or_insert_with(|| OutgoingLink::to_broker("repair", cx.shared.config.node_id));
+        let link = self
+            .link
+            .get_or_insert_with(|| OutgoingLink::to_broker("repair", cx.shared.config.node_id));
         while brokers.pop_if(|id| cx.metadata.address_of(*id).is_none()).is_some() {}
         link.set_destination(
             cx.core,
@@ -332,7 +337,9 @@ impl LogRepairs {
         let Some(response) = self.link.as_mut().and_then(|it| it.received(cx.core, bytes)) else {
             return;
         };
-        let Some((task, RepairStage::Fetching { brokers, copies })) = &mut self.running else { return };
+        let Some((task, RepairStage::Fetching { brokers, copies })) = &mut self.running else {
+            return;
+        };
         let (Some(broker), Some(log)) = (brokers.pop(), repairable(cx, task.log_key)) else {
             return;
         };
@@ -362,7 +369,8 @@ impl LogRepairs {
             cx.logs.touch(task.log_key);
             return self.continue_in_gap(cx, task, kept_from);
         }
-        let plan = |it: &FetchedBatches| partition.log.plan_refill(gap.clone(), &it.batches, &it.aborted);
+        let plan =
+            |it: &FetchedBatches| partition.log.plan_refill(gap.clone(), &it.batches, &it.aborted);
         let best = copies.iter().filter_map(plan).min_by_key(|it| it.first_offset());
         let absent = start..best.as_ref().map_or(gap.end, |it| it.first_offset());
         let lacks_them = |id: &i32| {
@@ -459,7 +467,9 @@ impl LogRepairs {
                 let brokers = other_replicas(cx, task.log_key);
                 self.running = Some((task, RepairStage::Fetching { brokers, copies: Vec::new() }));
             }
-            RepairJob::Checked(Ok(SegmentCheckResult::More)) if task.wanted.is_some_and(|it| it < offset) => {
+            RepairJob::Checked(Ok(SegmentCheckResult::More))
+                if task.wanted.is_some_and(|it| it < offset) =>
+            {
                 self.end(cx, &task)
             }
             RepairJob::Checked(Ok(SegmentCheckResult::More)) => self.queue(task),

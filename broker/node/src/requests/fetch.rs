@@ -25,7 +25,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_api::fetch::{
-    FetchPrincipal, FetchedPartition, FetchQuotaGrant, Groups, PartitionFetch, FetchRequester, RecordTier,
+    FetchPrincipal, FetchQuotaGrant, FetchRequester, FetchedPartition, Groups, PartitionFetch,
+    RecordTier,
 };
 use ringlog_api::{Request, ResponseTarget, fetch};
 use ringlog_ids::ShardId;
@@ -33,7 +34,7 @@ use ringlog_metadata::IsolationLevel;
 use ringlog_metrics::snapshot::FetchMetrics;
 use ringlog_partition::fetch_session::FetchSessionCache;
 use ringlog_partition::gather::{ByShard, FanOutRequests};
-use ringlog_partition::replica::{PartitionProgress, SessionWatcher, TopicName, FetchWatcher};
+use ringlog_partition::replica::{FetchWatcher, PartitionProgress, SessionWatcher, TopicName};
 use ringlog_partition::slab::{FetchKey, HandoverKey, LogKey, SessionKey, SharePartitionKey, Slab};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
@@ -47,12 +48,12 @@ use self::handover::{FetchClient, ParkedFetch};
 use self::long_reads::{LongRead, LongReadProgress};
 use self::response::{bytes_per_shard, count_fetched};
 pub use self::state::PASS_WAIT_MIN;
-use self::state::{AfterPass, BACKOFF, FetchMachine, FetchQueues};
+use self::state::{BACKOFF, FetchDecision, FetchMachine, FetchQueues};
 use crate::context::Context;
-use crate::files::read::{ColdRead, FetchEntry, ReadFor, within_a_read};
+use crate::files::read::{ColdRead, FetchEntry, ReadPurpose, within_a_read};
 use crate::memory::account::MemoryCharge;
 use crate::message::event::ShardEvent;
-use crate::message::{FetchPart, BusMessage};
+use crate::message::{BusMessage, FetchPart};
 use crate::replication::pushing::leader_throttle;
 use crate::requests::PARTS_WAIT_MAX;
 use crate::tier::reads;
@@ -213,7 +214,8 @@ fn plan(
 /// Answers a fetch without any topics.
 fn respond_empty(cx: &mut Context<'_>, to: ResponseTarget, error: ErrorCode, session: i32) {
     let isolation = IsolationLevel::Uncommitted;
-    let response = fetch::build_response(to, error, session, isolation, &[], Vec::new(), cx.metadata);
+    let response =
+        fetch::build_response(to, error, session, isolation, &[], Vec::new(), cx.metadata);
     cx.respond(to, response);
 }
 
@@ -569,7 +571,9 @@ impl PendingFetches {
         };
         let (_, location) = pending.fetches[at];
         let result = &pending.results[at];
-        let RecordTier::Local(from) = result.tiered else { unreachable!("it is read from the disk") };
+        let RecordTier::Local(from) = result.tiered else {
+            unreachable!("it is read from the disk")
+        };
         let upto = result.readable(pending.isolation);
         let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
             location
@@ -578,7 +582,7 @@ impl PendingFetches {
         };
         match cold {
             PendingDiskRead::Records(plan) => {
-                let purpose = ReadFor::Fetch { entry_ref, from, upto, bytes_max };
+                let purpose = ReadPurpose::Fetch { entry_ref, from, upto, bytes_max };
                 let read = ColdRead { log_key, purpose, plan: within_a_read(plan) };
                 pending.reading.insert(at, LongRead::of(&read));
                 cx.emit(ShardEvent::Read(read));
@@ -663,8 +667,8 @@ impl PendingFetches {
     }
 
     /// Whether a read is for another broker's repair.
-    pub fn is_for_repair(&self, purpose: ReadFor) -> bool {
-        let ReadFor::Fetch { entry_ref: FetchEntry { request, .. }, .. } = purpose else {
+    pub fn is_for_repair(&self, purpose: ReadPurpose) -> bool {
+        let ReadPurpose::Fetch { entry_ref: FetchEntry { request, .. }, .. } = purpose else {
             return false;
         };
         self.pending.get(request).is_some_and(|it| it.requester == FetchRequester::Repairer)
@@ -726,8 +730,8 @@ impl PendingFetches {
         let summary = self.summarize(cx, key);
         let pending = &mut self.pending[key];
         match self.queues.apply(key, &mut pending.machine, |it| it.after_pass(now, summary)) {
-            AfterPass::Respond => return self.respond(cx, key),
-            AfterPass::Watch => match pending.session_mode {
+            FetchDecision::Respond => return self.respond(cx, key),
+            FetchDecision::Watch => match pending.session_mode {
                 FetchSessionMode::Session(session) => self.watch_session(cx, key, session),
                 FetchSessionMode::Sessionless | FetchSessionMode::New { .. } => self.watch_all(
                     cx,
@@ -736,7 +740,7 @@ impl PendingFetches {
                     true,
                 ),
             },
-            AfterPass::Retry => {}
+            FetchDecision::Retry => {}
         }
         // The next pass reads the records again, so that a waiting fetch holds no memory.
         self.pending[key].results.iter_mut().for_each(FetchedPartition::clear);
@@ -751,7 +755,13 @@ impl PendingFetches {
     }
 
     /// Begins or ends watching the partitions of fetch `key` that are here.
-    fn watch_all(&mut self, cx: &mut Context<'_>, key: FetchKey, watcher: FetchWatcher, begin: bool) {
+    fn watch_all(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: FetchKey,
+        watcher: FetchWatcher,
+        begin: bool,
+    ) {
         let Some(pending) = self.pending.get(key) else { return };
         for (_, location) in &pending.fetches {
             let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
@@ -820,7 +830,7 @@ impl PendingFetches {
             && !cx.metadata.stopping
         {
             let event = |machine: &mut FetchMachine| machine.response_lacked_memory(now, bytes);
-            if self.queues.apply(key, &mut pending.machine, event) == AfterPass::Retry {
+            if self.queues.apply(key, &mut pending.machine, event) == FetchDecision::Retry {
                 return;
             }
         }
@@ -849,8 +859,15 @@ impl PendingFetches {
         };
         let gone = session == 0 && matches!(pending.session_mode, FetchSessionMode::Session(_));
         let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
-        let response =
-            fetch::build_response(to, error, session, pending.isolation, &topics, results, cx.metadata);
+        let response = fetch::build_response(
+            to,
+            error,
+            session,
+            pending.isolation,
+            &topics,
+            results,
+            cx.metadata,
+        );
         cx.respond(to, response);
     }
 

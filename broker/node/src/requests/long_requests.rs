@@ -9,17 +9,17 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_api::pieces::{RequestSplitter, ResponseJoiner, ListLayout, PIECE};
+use ringlog_api::pieces::{ListLayout, PIECE, RequestSplitter, ResponseJoiner};
 use ringlog_api::{EncodedResponse, Request, ResponseTarget};
 use ringlog_metadata::access::Principal;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::DecodeError;
 
 use crate::context::Context;
-use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::memory::account::{MemoryCategory, MemoryCharge};
 
 /// A response of up to this many bytes need not wait for those of other requests.
 const SMALL_BYTES_MAX: usize = 1 << 20;
@@ -169,7 +169,12 @@ impl LongRequests {
     }
 
     /// Takes the reply to the running piece of `conn`.
-    pub fn answered(&mut self, cx: &mut Context<'_>, conn: ConnId, response: EncodedResponse<Slice>) {
+    pub fn answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        response: EncodedResponse<Slice>,
+    ) {
         let Some(long) = self.all.iter_mut().find(|it| it.sender.to.conn == conn) else { return };
         let RequestSender { to, principal, peer, .. } = &*long.sender;
         if long.response.bytes() + response.bytes.len() > response_bytes_max(cx) {

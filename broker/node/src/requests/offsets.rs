@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::Respond;
-use ringlog_api::partitions::{Found, OffsetFound, OffsetLookup};
+use ringlog_api::partitions::{Found, OffsetLookup, OffsetLookupResult};
 use ringlog_ids::ShardId;
 use ringlog_metadata::IsolationLevel;
 use ringlog_partition::gather::{ByShard, FanOutRequests};
@@ -21,16 +21,16 @@ use ringlog_wire::error::ErrorCode;
 use crate::context::Context;
 use crate::context::outbox::Responder;
 use crate::disk::reader::DiskReader;
-use crate::files::read::{ColdRead, ReadFor};
+use crate::files::read::{ColdRead, ReadPurpose};
 use crate::message::BusMessage;
-use crate::message::event::{EndLookup, ShardEvent, ShareEvent};
+use crate::message::event::{EndOffsetLookup, ShardEvent, ShareEvent};
 use crate::requests::{PARTS_WAIT_MAX, opening};
 use crate::tier::reads;
 use crate::tier::reads::{RemoteReadObstacle, TimestampSearchStep};
 
 /// The requester of a lookup. The reference is alive for as long as the client is connected.
 enum LookupOrigin {
-    Client(ResponseTarget, Respond<Vec<OffsetFound>>, Arc<()>),
+    Client(ResponseTarget, Respond<Vec<OffsetLookupResult>>, Arc<()>),
     Shard(ShardId, OffsetLookupKey, Weak<()>),
     /// The share partition with this key, on this shard.
     Share(SharePartitionKey),
@@ -43,7 +43,7 @@ struct PendingOffsets {
     origin: LookupOrigin,
     lookups: Vec<OffsetLookup>,
     /// Each lookup's result. It is REQUEST_TIMED_OUT until the real one arrives.
-    results: Vec<OffsetFound>,
+    results: Vec<OffsetLookupResult>,
     /// For each lookup, the error that a search reports if it finds no record.
     if_not_found: Vec<ErrorCode>,
 }
@@ -77,10 +77,15 @@ impl OffsetLookups {
         cx: &mut Context<'_>,
         to: ResponseTarget,
         lookups: Vec<(OffsetLookup, Result<PartitionLocation, ErrorCode>)>,
-        respond: Respond<Vec<OffsetFound>>,
+        respond: Respond<Vec<OffsetLookupResult>>,
     ) {
         let (lookups, locations) = lookups.into_iter().unzip();
-        self.look_up_offsets(cx, LookupOrigin::Client(to, respond, Arc::new(())), lookups, locations);
+        self.look_up_offsets(
+            cx,
+            LookupOrigin::Client(to, respond, Arc::new(())),
+            lookups,
+            locations,
+        );
     }
 
     /// Begins a lookup in the log `log_key` for a share partition, which gets the result by an
@@ -101,7 +106,11 @@ impl OffsetLookups {
     }
 
     /// Looks up the high watermarks of partitions that this broker leads.
-    pub fn find_ends(&mut self, cx: &mut Context<'_>, EndLookup { call, partitions }: EndLookup) {
+    pub fn find_ends(
+        &mut self,
+        cx: &mut Context<'_>,
+        EndOffsetLookup { call, partitions }: EndOffsetLookup,
+    ) {
         let lookups = (0..).zip(partitions).map(|(entry, (_, topic_partition))| OffsetLookup {
             entry,
             topic_partition,
@@ -121,8 +130,7 @@ impl OffsetLookups {
 
     /// A connection has ended: its lookups are dropped.
     pub fn disconnected(&mut self, conn: ConnId) {
-        let is_of_conn =
-            |it: &PendingOffsets| matches!(it.origin, LookupOrigin::Client(to, ..) if to.conn == conn);
+        let is_of_conn = |it: &PendingOffsets| matches!(it.origin, LookupOrigin::Client(to, ..) if to.conn == conn);
         for key in self.pending.keys_where(is_of_conn) {
             self.pending.remove(key);
         }
@@ -170,32 +178,32 @@ impl OffsetLookups {
             return;
         }
         let PostponedLookup { origin, lookups, locations, .. } = request;
-        let timed_out = |lookup| OffsetFound::error(lookup, ErrorCode::RequestTimedOut);
+        let timed_out = |lookup| OffsetLookupResult::error(lookup, ErrorCode::RequestTimedOut);
         let mut results: Vec<_> = lookups.iter().map(timed_out).collect();
         let mut if_not_found = vec![ErrorCode::None; lookups.len()];
         let mut remote = ByShard::default();
         let mut searches = Vec::new();
         for (at, (lookup, location)) in lookups.iter().zip(&locations).enumerate() {
             match *location {
-                Err(code) => results[at] = OffsetFound::error(lookup, code),
+                Err(code) => results[at] = OffsetLookupResult::error(lookup, code),
                 Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
                     match self.offset_here(cx, lookup, log_key) {
-                        Ok(Ok(found)) => results[at] = OffsetFound::of(lookup, found),
+                        Ok(Ok(found)) => results[at] = OffsetLookupResult::of(lookup, found),
                         Ok(Err(search)) => {
                             if lookup.timestamp >= 0 && hides_committed(cx, lookup, log_key) {
                                 if_not_found[at] = ErrorCode::OffsetNotAvailable;
                             }
                             searches.push((at, log_key, search));
                         }
-                        Err(code) => results[at] = OffsetFound::error(lookup, code),
+                        Err(code) => results[at] = OffsetLookupResult::error(lookup, code),
                     }
                 }
                 Ok(PartitionLocation::OtherShard(shard)) => remote.push(shard, *lookup),
                 Ok(PartitionLocation::Opening | PartitionLocation::NoReplica) => {
-                    results[at] = OffsetFound::error(lookup, ErrorCode::NotLeaderOrFollower);
+                    results[at] = OffsetLookupResult::error(lookup, ErrorCode::NotLeaderOrFollower);
                 }
                 Ok(PartitionLocation::Failed) => {
-                    results[at] = OffsetFound::error(lookup, ErrorCode::KafkaStorageError);
+                    results[at] = OffsetLookupResult::error(lookup, ErrorCode::KafkaStorageError);
                 }
             }
         }
@@ -217,7 +225,7 @@ impl OffsetLookups {
             cx.post(shard, BusMessage::Offsets { request: key, lookups, wanted });
         }
         for (at, log_key, (target, from, upto)) in searches {
-            let purpose = ReadFor::Offsets { request: key, at, target, from, upto };
+            let purpose = ReadPurpose::Offsets { request: key, at, target, from, upto };
             cx.emit(ShardEvent::Search(ColdRead { log_key, purpose, plan: ReadPlan::Empty }));
         }
     }
@@ -265,7 +273,9 @@ impl OffsetLookups {
     /// Takes the next step of a search: in the bucket's part of the log, or else on the disk. Each
     /// step decides that anew, because local segments may be deleted at any time.
     pub fn search(&mut self, cx: &mut Context<'_>, disk: &mut DiskReader, mut read: ColdRead) {
-        let ReadFor::Offsets { request, at, target, from, .. } = &mut read.purpose else { return };
+        let ReadPurpose::Offsets { request, at, target, from, .. } = &mut read.purpose else {
+            return;
+        };
         let request = *request;
         let at = *at;
         let found = match reads::search(cx, read.log_key, *target, *from) {
@@ -317,9 +327,9 @@ impl OffsetLookups {
         let Some(pending) = self.pending.get_mut(request) else { return };
         let lookup = &pending.lookups[at];
         pending.results[at] = match found {
-            Ok(None) => OffsetFound::error(lookup, pending.if_not_found[at]),
-            Ok(found) => OffsetFound::of(lookup, found),
-            Err(code) => OffsetFound::error(lookup, code),
+            Ok(None) => OffsetLookupResult::error(lookup, pending.if_not_found[at]),
+            Ok(found) => OffsetLookupResult::of(lookup, found),
+            Err(code) => OffsetLookupResult::error(lookup, code),
         };
         self.offset_part_done(cx, request);
     }
@@ -344,7 +354,7 @@ impl OffsetLookups {
                 cx.build_and_respond(Responder { to, respond }, results)
             }
             LookupOrigin::Lag(request) => {
-                let end = |it: OffsetFound| {
+                let end = |it: OffsetLookupResult| {
                     if it.error.is_none() { Ok(it.offset) } else { Err(it.error) }
                 };
                 let ends =
@@ -377,7 +387,11 @@ impl OffsetLookups {
                 .metadata
                 .location(lookup.topic_partition)
                 .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            if matches!(origin, LookupOrigin::Shard(..)) { location.if_owned() } else { Ok(location) }
+            if matches!(origin, LookupOrigin::Shard(..)) {
+                location.if_owned()
+            } else {
+                Ok(location)
+            }
         };
         let locations = lookups.iter().map(location).collect();
         self.look_up_offsets(cx, origin, lookups, locations);
@@ -388,7 +402,7 @@ impl OffsetLookups {
         &mut self,
         cx: &mut Context<'_>,
         request: OffsetLookupKey,
-        results: Vec<OffsetFound>,
+        results: Vec<OffsetLookupResult>,
     ) {
         let Some(pending) = self.pending.get_mut(request) else { return };
         for result in results {

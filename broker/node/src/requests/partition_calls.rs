@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::PartitionCall;
 use ringlog_api::partitions::{
@@ -19,9 +18,10 @@ use ringlog_coordinators::TxnMarkers;
 use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::gather::{ByShard, FanOutRequests};
-use ringlog_partition::replica::{PartitionProgress, Partition, ReplicaRole};
+use ringlog_partition::replica::{Partition, PartitionProgress, ReplicaRole};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::epochs::EpochEnd;
@@ -30,20 +30,19 @@ use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 
-use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::outbox::Responder;
+use crate::context::turn_budget::TurnTask;
 use crate::coordinators::Coordinators;
 use crate::files::read::CoordinatorIncarnation;
 use crate::memory::pool::LogMemory;
-use crate::message::event::{ShardEvent, RemoteMarker};
+use crate::message::event::{RemoteMarker, ShardEvent};
 use crate::message::{AfterCheckpoint, BusMessage, RequestEntry, RoutedPartitionResponse};
 use crate::requests::PARTS_WAIT_MAX;
-use crate::requests::settlements::{MarkerCaller, HangingTxnResolver, append_marker, leader_log};
+use crate::requests::settlements::{HangingTxnResolver, MarkerCaller, append_marker, leader_log};
 
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
-
 
 /// The recipient of the answers.
 enum CallOrigin {
@@ -211,7 +210,8 @@ impl PartitionCalls {
             Some(location) => Ok((item.topic_partition, location.if_owned()?, item.subrequest)),
         };
         let subrequests = entries.iter().map(subrequest).collect();
-        let origin = CallOrigin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
+        let origin =
+            CallOrigin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
         let key = self.begin_call(cx, coordinators, origin, subrequests);
         self.answered(cx, coordinators, key, []);
     }

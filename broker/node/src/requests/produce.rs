@@ -25,8 +25,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_api::produce::{ProduceResponseEntry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction};
+use ringlog_api::produce::{
+    ProduceResponseEntry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction,
+};
 use ringlog_api::{PARTITIONS_MAX, Request, ResponseTarget, produce};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::space::SpaceAccount;
@@ -35,12 +36,15 @@ use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{TopicPartition, names};
 use ringlog_metrics::DisconnectReason;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::condition::AppendCondition;
 use ringlog_partition::gather::{ByShard, FanOutRequests};
-use ringlog_partition::refused::early::{EarlyProducers, RequestedTopic, UnknownPartitions};
+use ringlog_partition::refused::early::{FirstRefusedBatches, RequestedTopic, UnknownPartitions};
 use ringlog_partition::refused::gaps::SequenceGaps;
-use ringlog_partition::replica::{Acks, VerificationGuard, Partition, ReplicaRole, TopicName, AckWaiter, WaitsFor};
+use ringlog_partition::replica::{
+    AckCondition, AckWaiter, Acks, Partition, ReplicaRole, TopicName, VerificationGuard,
+};
 use ringlog_partition::slab::{LogKey, ProduceKey, SharePartitionKey, Slab, VerificationKey};
 use ringlog_partition::topics::{PartitionLocation, Topic};
 use ringlog_partition::validate;
@@ -59,15 +63,15 @@ pub use self::crossing::PooledProduceData;
 use self::slow::{CodecAllowance, REQUEST_WORK};
 use self::verify::{PendingVerification, UnverifiedBatch, origin_of};
 use self::waiting::AppendQueues;
-use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::logs::LocalReplica;
-use crate::context::outbox::ToClient;
-use crate::memory::congestion;
+use crate::context::outbox::ConnectionAction;
+use crate::context::turn_budget::TurnTask;
 use crate::memory::account::MemoryCategory;
+use crate::memory::congestion;
 use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
 use crate::message::event::{DEAD_LETTERS_TIMEOUT, DeadLetters, ShareEvent};
-use crate::message::{ForwardedProduce, BusMessage, ProduceFor, ProducePart, ProducedPartition};
+use crate::message::{BusMessage, ForwardedProduce, ProduceOrigin, ProducePart, ProducedPartition};
 use crate::requests::opening::will_lead;
 use crate::requests::saturation::ShardSaturation;
 
@@ -118,7 +122,7 @@ impl IncomingBatch {
         request: ProduceKey,
         entry: u32,
     ) -> IncomingBatch {
-        let what = WaitsFor::Produce(request);
+        let what = AckCondition::Produce(request);
         let waiter = AckWaiter { what, shard, entry, base_offset: -1, log_append_time: -1 };
         IncomingBatch { to, waiter, stage: BatchStage::Received }
     }
@@ -139,7 +143,7 @@ impl From<ProduceError> for NotAppended {
 
 /// The parameters and state shared by all appends of one request.
 struct AppendParams {
-    on_behalf: ProduceFor,
+    on_behalf: ProduceOrigin,
     allowance: CodecAllowance,
     acks: Acks,
     version: i16,
@@ -156,7 +160,7 @@ struct AppendParams {
 
 impl AppendParams {
     fn new(
-        on_behalf: ProduceFor,
+        on_behalf: ProduceOrigin,
         version: i16,
         transactional_id: Option<Arc<str>>,
     ) -> AppendParams {
@@ -164,8 +168,8 @@ impl AppendParams {
             on_behalf,
             allowance: CodecAllowance::WHOLE,
             acks: match on_behalf {
-                ProduceFor::Request(_, acks) => acks,
-                ProduceFor::AcksZero(_) => Acks::None,
+                ProduceOrigin::Request(_, acks) => acks,
+                ProduceOrigin::AcksZero(_) => Acks::None,
             },
             version,
             problems_left: RECORD_ERRORS_MAX,
@@ -232,7 +236,9 @@ struct RequestState<'a> {
 pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
     cx.counters.error(ringlog_wire::api::produce::API.key, error);
     let why = format!("a produce with acks = 0 failed: {}", error.name());
-    cx.outbox.to_clients.push_back((conn, ToClient::Close(DisconnectReason::UnackedFailed, why)));
+    cx.outbox
+        .to_clients
+        .push_back((conn, ConnectionAction::Close(DisconnectReason::UnackedFailed, why)));
 }
 
 /// The first version of Produce that names topics by their ids (KIP-516).
@@ -398,7 +404,7 @@ const BEHIND_REFUSED_BATCH: &str =
 
 /// Refuses a batch for which no disk space was reserved, or that would overtake a refused one.
 fn admit_in_order(
-    sequences: &mut EarlyProducers,
+    sequences: &mut FirstRefusedBatches,
     replica: &LocalReplica,
     header: &BatchHeader,
     is_overtaking: bool,
@@ -433,7 +439,7 @@ pub struct PendingProduces {
     /// accounts, which bounds this queue and holds their producers back.
     forwarded: VecDeque<(ShardId, ForwardedProduce)>,
     /// Producers whose batches were refused while their log was not open or the disk was full.
-    refused_sequences: EarlyProducers,
+    refused_sequences: FirstRefusedBatches,
     /// The same for partitions that were not in this broker's metadata yet.
     unknown: UnknownPartitions,
     gaps: SequenceGaps,
@@ -470,8 +476,8 @@ impl PendingProduces {
         };
         let transactional_id = view.transactional_id().map(Arc::from);
         let on_behalf = match pending.acks {
-            Acks::None => ProduceFor::AcksZero(request.conn),
-            acks => ProduceFor::Request(self.pending.next_key(), acks),
+            Acks::None => ProduceOrigin::AcksZero(request.conn),
+            acks => ProduceOrigin::Request(self.pending.next_key(), acks),
         };
         let mut state = RequestState {
             body: request.body,
@@ -521,7 +527,7 @@ impl PendingProduces {
             _ => cx.metadata.shard,
         };
         let forwarded = ForwardedProduce {
-            on_behalf: ProduceFor::Request(key, acks),
+            on_behalf: ProduceOrigin::Request(key, acks),
             version: TOPIC_ID_VERSION,
             transactional_id: None,
             parts: vec![ProducePart { entry: 0, to, records: batch.into(), is_overtaking: false }],
@@ -542,7 +548,6 @@ impl PendingProduces {
         !is_full && cx.reclaim_for_records(bytes)
     }
 
-
     /// Lets the request wait, or answers it when nothing is left to wait for.
     fn park(
         &mut self,
@@ -557,7 +562,10 @@ impl PendingProduces {
         {
             match pending.entries.iter().find(|entry| !entry.error.is_none()) {
                 Some(entry) => fail_unacked(cx, conn, entry.error),
-                None => cx.outbox.to_clients.push_back((conn, ToClient::Respond(sequence, None))),
+                None => cx
+                    .outbox
+                    .to_clients
+                    .push_back((conn, ConnectionAction::Respond(sequence, None))),
             }
         } else if waiting == 0 {
             send_response(cx, &pending);
@@ -621,8 +629,12 @@ impl PendingProduces {
                 (_, Some(RequestError::Transaction(refusal))) => {
                     ProduceResponseEntry::refused_for(index, refusal.clone())
                 }
-                (None, _) if is_unknown_id => ProduceResponseEntry::refused(index, ErrorCode::UnknownTopicId),
-                (None, _) => ProduceResponseEntry::refused(index, ErrorCode::UnknownTopicOrPartition),
+                (None, _) if is_unknown_id => {
+                    ProduceResponseEntry::refused(index, ErrorCode::UnknownTopicId)
+                }
+                (None, _) => {
+                    ProduceResponseEntry::refused(index, ErrorCode::UnknownTopicOrPartition)
+                }
                 (Some(_), Some(RequestError::Invalid(refusal))) => {
                     ProduceResponseEntry::refused_for(index, refusal.clone())
                 }
@@ -821,7 +833,9 @@ impl PendingProduces {
                 let checked = params.allowance.check(records, context, &mut self.codecs)?;
                 checked.ok_or(NotAppended::Wait(ExhaustedResource::CodecThread))?
             }
-            BatchStage::Checked | BatchStage::Verified(..) => validate::checked_earlier(records, context),
+            BatchStage::Checked | BatchStage::Verified(..) => {
+                validate::checked_earlier(records, context)
+            }
         };
         let header = *batch.header();
         // A batch that has to wait passes here again, so the log cannot change before the append.
@@ -865,7 +879,11 @@ impl PendingProduces {
         } else if was_received_in_place(partition, now_ms, &batch, params.pooled.as_ref()) {
             partition.append_in_place(now_ms, &header, |before, head| {
                 copied = before.len() + head.len();
-                LogChunk::adopt(params.pooled.take().expect("the batch is in pool memory"), before, head)
+                LogChunk::adopt(
+                    params.pooled.take().expect("the batch is in pool memory"),
+                    before,
+                    head,
+                )
             })
         } else {
             partition.append(now_ms, memory, &batch)
@@ -895,7 +913,12 @@ impl PendingProduces {
     }
 
     /// Handles records that another shard has forwarded for partitions of this shard.
-    pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: ForwardedProduce) {
+    pub fn serve_shard(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: ShardId,
+        forwarded: ForwardedProduce,
+    ) {
         self.forwarded.push_back((from, forwarded));
         self.resume_backlog(cx);
     }
@@ -905,7 +928,8 @@ impl PendingProduces {
     pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
         while let Some((from, forwarded)) = self.forwarded.pop_front() {
             let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
-            let must_wait = !cx.turn.has_time(TurnTask::ForwardedBatches) || !self.try_free_memory(cx, bytes);
+            let must_wait =
+                !cx.turn.has_time(TurnTask::ForwardedBatches) || !self.try_free_memory(cx, bytes);
             if must_wait && !cx.metadata.stopping {
                 self.forwarded.push_front((from, forwarded));
                 return;
@@ -920,11 +944,16 @@ impl PendingProduces {
         !self.forwarded.is_empty() || self.queues.needs_polling()
     }
 
-    fn append_forwarded(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: ForwardedProduce) {
+    fn append_forwarded(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: ShardId,
+        forwarded: ForwardedProduce,
+    ) {
         let ForwardedProduce { on_behalf, version, transactional_id, parts } = forwarded;
         let request = match on_behalf {
-            ProduceFor::Request(request, _) => request,
-            ProduceFor::AcksZero(_) => ProduceKey::default(),
+            ProduceOrigin::Request(request, _) => request,
+            ProduceOrigin::AcksZero(_) => ProduceKey::default(),
         };
         let mut params = AppendParams::new(on_behalf, version, transactional_id);
         let mut has_refused = false;
@@ -938,7 +967,7 @@ impl PendingProduces {
             {
                 // With acks=0, the first refusal closes the connection.
                 match on_behalf {
-                    ProduceFor::AcksZero(_) if has_refused => count_refusal(cx, to),
+                    ProduceOrigin::AcksZero(_) if has_refused => count_refusal(cx, to),
                     _ => self.refuse_later(cx, on_behalf, incoming, refusal),
                 }
                 has_refused = true;
@@ -960,7 +989,14 @@ impl PendingProduces {
         let AckWaiter { shard, entry, base_offset, log_append_time, .. } = waiter;
         let log_start = cx.logs.get(log_key).map_or(-1, |it| it.partition.log.log_start_offset());
         let result = if error.is_none() {
-            ProducedPartition { entry, error, refusal: None, base_offset, log_append_time, log_start }
+            ProducedPartition {
+                entry,
+                error,
+                refusal: None,
+                base_offset,
+                log_append_time,
+                log_start,
+            }
         } else {
             ProducedPartition::failed(entry, error, None)
         };
@@ -984,7 +1020,12 @@ impl PendingProduces {
 
     /// Records the result for a partition of a waiting request, and sends the response once all
     /// partitions have one.
-    pub fn produced(&mut self, cx: &mut Context<'_>, request: ProduceKey, result: ProducedPartition) {
+    pub fn produced(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: ProduceKey,
+        result: ProducedPartition,
+    ) {
         let Some(pending) = self.pending.get_mut(request) else { return };
         let entry = &mut pending.entries[result.entry as usize];
         assert!(!entry.done, "a partition is acknowledged once");

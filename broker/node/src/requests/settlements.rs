@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ringlog_coordinators::txn::settle::{HangingTxnCandidate, OpenTxnFinding, LeaderLog};
+use ringlog_coordinators::txn::settle::{HangingTxnCandidate, LeaderLog, OpenTxnFinding};
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest, transaction_config, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
-use ringlog_partition::replica::{Acks, PartitionProgress, Partition, AckWaiter, WaitsFor};
+use ringlog_partition::replica::{AckCondition, AckWaiter, Acks, Partition, PartitionProgress};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
 use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::ErrorCode;
@@ -25,7 +25,7 @@ use crate::context::log_sets::LogSet;
 use crate::coordinators::Coordinators;
 use crate::memory::pool::{LogMemory, PoolMemory};
 use crate::message::event::{ShardEvent, TxnInquiry};
-use crate::message::{CoordinatorCaller, BusMessage, RoutedPartitionResponse};
+use crate::message::{BusMessage, CoordinatorCaller, RoutedPartitionResponse};
 
 /// The milliseconds between two looks at all logs.
 const LOOK_INTERVAL_MS: i64 = 5000;
@@ -44,7 +44,10 @@ pub struct MarkerCaller {
 impl MarkerCaller {
     fn refuse(self, cx: &mut Context<'_>, code: ErrorCode) {
         let responses = vec![RoutedPartitionResponse { entry: self.entry, result: Err(code) }];
-        cx.post(cx.metadata.shard, BusMessage::PartitionResponses { request: self.call_key, responses });
+        cx.post(
+            cx.metadata.shard,
+            BusMessage::PartitionResponses { request: self.call_key, responses },
+        );
     }
 }
 
@@ -65,7 +68,7 @@ pub fn append_marker(
     let appended = partition.append_marker(now_ms, memory, marker, version, &mut advanced)?;
     for caller in callers {
         let waiter = AckWaiter {
-            what: WaitsFor::Marker(caller.call_key),
+            what: AckCondition::Marker(caller.call_key),
             shard: cx.metadata.shard,
             entry: caller.entry,
             base_offset: appended.base_offset,
@@ -174,7 +177,11 @@ impl HangingTxnResolver {
     }
 
     /// Brings the knowledge of a subject up to date. Returns its open transaction, if it has one.
-    fn watch(&mut self, cx: &mut Context<'_>, subject: ProducerInLog) -> Option<&mut WatchedTransaction> {
+    fn watch(
+        &mut self,
+        cx: &mut Context<'_>,
+        subject: ProducerInLog,
+    ) -> Option<&mut WatchedTransaction> {
         if self.watched.get(&subject).is_none_or(|it| it.partition(cx, subject.log_key).is_none()) {
             if let Some(mut ended) = self.watched.remove(&subject) {
                 let leads = led(cx, subject.log_key).map(|it| it.leader_epoch);
@@ -185,14 +192,22 @@ impl HangingTxnResolver {
                 }
             }
             let Partition { log, leader_epoch, .. } = led(cx, subject.log_key)?;
-            let case = HangingTxnCandidate::open(cx.core.steady_ms(), log.producers(), subject.producer_id)?;
+            let case = HangingTxnCandidate::open(
+                cx.core.steady_ms(),
+                log.producers(),
+                subject.producer_id,
+            )?;
             let new = WatchedTransaction { case, leader_epoch: *leader_epoch, callers: Vec::new() };
             self.watched.insert(subject, new);
         }
         self.watched.get_mut(&subject)
     }
 
-    fn hasten(&mut self, cx: &mut Context<'_>, subject: ProducerInLog) -> Option<&mut WatchedTransaction> {
+    fn hasten(
+        &mut self,
+        cx: &mut Context<'_>,
+        subject: ProducerInLog,
+    ) -> Option<&mut WatchedTransaction> {
         self.has_work = true;
         let watched = self.watch(cx, subject)?;
         watched.case.due_ms = watched.case.due_ms.min(cx.core.steady_ms());
@@ -305,7 +320,9 @@ impl HangingTxnResolver {
         let Some(marker) = marker else {
             return match finding {
                 _ if watched.case.due_ms <= now_ms => {}
-                OpenTxnFinding::NoResponse => watched.refuse(cx, ErrorCode::CoordinatorNotAvailable),
+                OpenTxnFinding::NoResponse => {
+                    watched.refuse(cx, ErrorCode::CoordinatorNotAvailable)
+                }
                 _ => watched.refuse(cx, ErrorCode::ConcurrentTransactions),
             };
         };
@@ -374,7 +391,10 @@ fn if_recent(cx: &Context<'_>, (at_ms, partition): &(i64, String)) -> Option<Str
     (cx.core.steady_ms() - at_ms < MENTION_MS).then(|| partition.clone())
 }
 
-fn open_in<'a>(cx: &'a Context<'_>, log_key: LogKey) -> impl Iterator<Item = ProducerInLog> + use<'a> {
+fn open_in<'a>(
+    cx: &'a Context<'_>,
+    log_key: LogKey,
+) -> impl Iterator<Item = ProducerInLog> + use<'a> {
     let open = led(cx, log_key).into_iter().flat_map(|it| it.log.producers().open_transactions());
     open.map(move |(_, producer_id)| ProducerInLog { log_key, producer_id })
 }

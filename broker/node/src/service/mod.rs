@@ -16,9 +16,9 @@ use ringlog_ids::DirIndex;
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_metrics::ShardQuery;
 use ringlog_partition::datadir::PartitionEnd;
-use ringlog_shard::buf::{ReceiveChunk, ReadBuf};
+use ringlog_shard::buf::{ReadBuf, ReceiveChunk};
 use ringlog_shard::fs::File;
-use ringlog_shard::{CloseReason, ConnId, ShardsHandle, Service, ShardConfig, ShardId, StartError};
+use ringlog_shard::{CloseReason, ConnId, Service, ShardConfig, ShardId, ShardsHandle, StartError};
 use ringlog_storage::journal;
 
 use self::periodic::{POLL_INTERVAL, ShardState, WorkTrigger};
@@ -27,12 +27,12 @@ use crate::clients::ClientConnections;
 use crate::components::publish::MetadataPublisher;
 use crate::components::{Components, DiskComponents};
 use crate::context::shared::ProcessState;
-use crate::context::{ContextState, Context, TICK, caches};
+use crate::context::{Context, ContextState, TICK, caches};
 use crate::coordinators::Coordinators;
 use crate::disk::pool_size::PoolSize;
 use crate::logs::lifecycle::{LogManager, OpenedLog};
 use crate::memory::account::MemoryAccount;
-use crate::message::{ShardCore, ShardMessage};
+use crate::message::{ShardMessage, ShardReactor};
 use crate::replication::upkeep;
 use crate::service::diagnosis::HealthDiagnosis;
 
@@ -77,7 +77,12 @@ struct NodeShard {
 
 impl NodeShard {
     /// Builds the shard with the number `shard`.
-    fn new(shared: Arc<ProcessState>, shard: ShardId, image: Arc<MetadataImage>, startup: ShardStartup) -> NodeShard {
+    fn new(
+        shared: Arc<ProcessState>,
+        shard: ShardId,
+        image: Arc<MetadataImage>,
+        startup: ShardStartup,
+    ) -> NodeShard {
         let coordinators = Coordinators::new(image.applied.offset);
         let dirs = shared.dirs.open.len();
         let disk = DiskComponents::new(dirs);
@@ -97,7 +102,7 @@ impl NodeShard {
     /// Runs `step`, then delivers the events and replies that it has caused.
     fn run(
         &mut self,
-        core: &mut ShardCore,
+        core: &mut ShardReactor,
         step: impl FnOnce(&mut Context<'_>, &mut ClientConnections, &mut Components),
     ) {
         self.is_at_rest = false;
@@ -110,7 +115,7 @@ impl NodeShard {
 impl Service for NodeShard {
     type Message = ShardMessage;
 
-    fn start(&mut self, core: &mut ShardCore) {
+    fn start(&mut self, core: &mut ShardReactor) {
         let ShardStartup { logs, journals, ends } = std::mem::take(&mut self.startup);
         self.run(core, |cx, clients, components| {
             clients.throttles.follow_metadata(cx);
@@ -136,7 +141,7 @@ impl Service for NodeShard {
 
     fn accepted(
         &mut self,
-        core: &mut ShardCore,
+        core: &mut ShardReactor,
         conn: ConnId,
         listener: usize,
         peer: SocketAddr,
@@ -146,11 +151,11 @@ impl Service for NodeShard {
         self.state.clients.accepted(&mut self.common.context(core), conn, listener, peer)
     }
 
-    fn secured(&mut self, core: &mut ShardCore, conn: ConnId, subject: Option<&str>) {
+    fn secured(&mut self, core: &mut ShardReactor, conn: ConnId, subject: Option<&str>) {
         self.run(core, |cx, clients, _| clients.secured(cx, conn, subject));
     }
 
-    fn received(&mut self, core: &mut ShardCore, conn: ConnId, bytes: &[u8]) {
+    fn received(&mut self, core: &mut ShardReactor, conn: ConnId, bytes: &[u8]) {
         self.run(core, |cx, clients, components| {
             if components.peers.owns(conn) {
                 components.peers.received(cx, conn, bytes);
@@ -162,7 +167,12 @@ impl Service for NodeShard {
         });
     }
 
-    fn chunk_received(&mut self, core: &mut ShardCore, conn: ConnId, receive_chunk: ReceiveChunk) {
+    fn chunk_received(
+        &mut self,
+        core: &mut ShardReactor,
+        conn: ConnId,
+        receive_chunk: ReceiveChunk,
+    ) {
         self.run(core, |cx, clients, components| {
             if components.peers.owns(conn) {
                 components.peers.chunk_received(cx, conn, receive_chunk)
@@ -172,13 +182,13 @@ impl Service for NodeShard {
         });
     }
 
-    fn drained(&mut self, core: &mut ShardCore, conn: ConnId) {
+    fn drained(&mut self, core: &mut ShardReactor, conn: ConnId) {
         if self.state.clients.drained(&mut self.common.context(core), conn) {
             self.run(core, |cx, clients, components| clients.unstall(cx, components, conn));
         }
     }
 
-    fn closed(&mut self, core: &mut ShardCore, conn: ConnId, why: CloseReason) {
+    fn closed(&mut self, core: &mut ShardReactor, conn: ConnId, why: CloseReason) {
         self.run(core, |cx, clients, components| {
             if components.peers.owns(conn) {
                 return components.peers.closed(cx, conn, why);
@@ -197,7 +207,7 @@ impl Service for NodeShard {
 
     fn disk_done(
         &mut self,
-        core: &mut ShardCore,
+        core: &mut ShardReactor,
         token: u64,
         result: io::Result<u32>,
         buffer: Option<ReadBuf>,
@@ -205,7 +215,7 @@ impl Service for NodeShard {
         self.run(core, |cx, _, components| components.disk_done(cx, token, result, buffer));
     }
 
-    fn message(&mut self, core: &mut ShardCore, from: ShardId, message: ShardMessage) {
+    fn message(&mut self, core: &mut ShardReactor, from: ShardId, message: ShardMessage) {
         self.run(core, |cx, clients, components| match message {
             ShardMessage::Part(message) => components.message(cx, from, message),
             ShardMessage::Completed(completion) => components.completed(cx, *completion),
@@ -214,7 +224,7 @@ impl Service for NodeShard {
         });
     }
 
-    fn timer(&mut self, core: &mut ShardCore) {
+    fn timer(&mut self, core: &mut ShardReactor) {
         self.is_at_rest = false;
         let cx = &mut self.common.context(core);
         self.state.run(cx, WorkTrigger::Timer);
@@ -225,7 +235,7 @@ impl Service for NodeShard {
         }
     }
 
-    fn turn_end(&mut self, core: &mut ShardCore) {
+    fn turn_end(&mut self, core: &mut ShardReactor) {
         // The budget for input counts stashed bytes, which come and go without a callback.
         let has_stash = core.stashed_bytes() > 0;
         if self.is_at_rest && !has_stash {

@@ -66,7 +66,9 @@ const WORK: &[PeriodicWork] = &[
     each_tick(|cx, shard| shard.components.disk.writer.tick(cx)),
     each_tick(|cx, shard| shard.components.disk.journals.tick(cx)),
     each_tick(|cx, shard| shard.components.producers.tick(cx)),
-    each_tick(|cx, shard| OffsetCheckpoints::report(cx, shard.components.lifecycle.take_unreported(cx))),
+    each_tick(|cx, shard| {
+        OffsetCheckpoints::report(cx, shard.components.lifecycle.take_unreported(cx))
+    }),
     each_tick(|cx, shard| shard.components.checkpoints.tick(cx)),
     each_tick(|cx, shard| shard.components.coordinators.tick(cx)),
     each_tick(|cx, shard| shard.components.coordinators.producer_ids.tick(cx)),

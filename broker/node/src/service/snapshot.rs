@@ -11,7 +11,8 @@ use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_metrics::groups::GroupQuery;
 use ringlog_metrics::snapshot::{HeldBack, MemoryUse, ReplicaCounts, ReplicaSize, ShardMetrics};
 use ringlog_metrics::{
-    MetricsDetail, DiskKindOf, PartitionMetrics, ShardSnapshot, TopicCounters, TopicMetrics, ShardTotals,
+    DiskOpCategory, MetricsDetail, PartitionMetrics, ShardSnapshot, ShardTotals, TopicCounters,
+    TopicMetrics,
 };
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::Uuid;
@@ -120,8 +121,8 @@ pub fn totals(cx: &mut Context<'_>) -> ShardTotals {
     let counters = &cx.counters;
     let core = cx.core.stats();
     let of_api = |key: i16| counters.apis[key as usize].latency.clone();
-    let mut writes = counters.disk[DiskKindOf::Write as usize].latency.clone();
-    writes.add(&counters.disk[DiskKindOf::Journal as usize].latency);
+    let mut writes = counters.disk[DiskOpCategory::Write as usize].latency.clone();
+    writes.add(&counters.disk[DiskOpCategory::Journal as usize].latency);
     ShardTotals {
         shard: cx.metadata.shard.index(),
         traffic: counters.traffic,
@@ -294,8 +295,8 @@ fn memory(cx: &mut Context<'_>, components: &Components, cached: u64) -> Vec<Mem
     let (downloads, downloads_budget) = cx.downloads.memory();
     let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_sizes.burst).max();
     let account = cx.account;
-    let charged =
-        MemoryCategory::ALL.map(|it| share(it.name(), account.used(it) as u64, account.limit(it) as u64));
+    let charged = MemoryCategory::ALL
+        .map(|it| share(it.name(), account.used(it) as u64, account.limit(it) as u64));
     let records = [
         share("chunks", used, budget),
         share("tail_cache", cached, budget),

@@ -21,7 +21,7 @@ use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::batch::end_offset;
 
 use super::partitions::SharePartitions;
-use super::share_partition::{LocalSharePartition, DeadLetterState, MailError};
+use super::share_partition::{DeadLetterState, LocalSharePartition, MailError};
 use crate::context::Context;
 use crate::files::read::READ_BYTES_MAX;
 use crate::message::JobCompletion;
@@ -70,8 +70,9 @@ impl DeadLetterWriter {
             && let Some(share_partition) = partitions.next_with_letters()
         {
             let key = share_partition.key;
-            share_partition.mail =
-                self.begin_batch(cx, share_partition, fetches).unwrap_or_else(DeadLetterState::Paused);
+            share_partition.mail = self
+                .begin_batch(cx, share_partition, fetches)
+                .unwrap_or_else(DeadLetterState::Paused);
             if matches!(share_partition.mail, DeadLetterState::Idle) {
                 share_partition.mail_trouble = None;
                 partitions.settle(cx, key);
@@ -91,7 +92,9 @@ impl DeadLetterWriter {
             count => count.div_ceil(2),
         };
         let due = share_partition.letters(cx, letters_max);
-        let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(DeadLetterState::Idle) };
+        let Some(mut all) = due.filter(|all| !all.is_empty()) else {
+            return Ok(DeadLetterState::Idle);
+        };
         let group = share_partition.name.group.to_string();
         let partition = share_partition.name.partition;
         let mut mailbox = match dead_letters::route(cx.metadata.config_sources(), &group, partition)

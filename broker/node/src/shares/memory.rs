@@ -9,7 +9,7 @@ use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 
 use crate::context::Context;
-use crate::memory::account::{MemoryAccount, MemoryCharge, MemoryCategory};
+use crate::memory::account::{MemoryAccount, MemoryCategory, MemoryCharge};
 
 /// The bytes that each client holds on one shard. A clone refers to the same amounts.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +28,8 @@ impl ShareMemoryByClient {
 
     /// Reports that a holding of `client` could not grow.
     pub fn refused(&self, cx: &mut Context<'_>, client: &Arc<str>) {
-        let holds_most = 2 * self.lock().held_by(client) >= cx.account.used(MemoryCategory::Sessions);
+        let holds_most =
+            2 * self.lock().held_by(client) >= cx.account.used(MemoryCategory::Sessions);
         let fault = if holds_most { ResponsibleParty::Client } else { ResponsibleParty::Broker };
         cx.refused(ExhaustedResource::SessionMemory, fault, &client);
     }
@@ -59,7 +60,10 @@ impl ShareMemoryCharge {
     fn available_bytes(&self) -> usize {
         let share = self.holders.lock();
         // Fetch sessions have the rest of the account's limit.
-        share.available_to(&self.client, share.total() + self.account.available(MemoryCategory::Sessions))
+        share.available_to(
+            &self.client,
+            share.total() + self.account.available(MemoryCategory::Sessions),
+        )
     }
 }
 

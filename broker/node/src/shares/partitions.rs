@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_api::fetch::FetchedPartition;
-use ringlog_api::partitions::{OffsetFound, OffsetLookup};
-use ringlog_coordinators::share::partition::{Refusal, SharePartition, DeliveryCounts};
+use ringlog_api::partitions::{OffsetLookup, OffsetLookupResult};
+use ringlog_coordinators::share::partition::{DeliveryCounts, Refusal, SharePartition};
 use ringlog_coordinators::share::session::{SessionMemory, ShareSession};
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateResult};
 use ringlog_ids::ShardId;
@@ -26,11 +26,11 @@ use rustc_hash::FxHashMap;
 
 use super::memory::ShareMemoryByClient;
 use super::share_partition::{
-    BROKEN, DiskRead, EntryId, LocalSharePartition, DeadLetterState, MailError, InitializationStage,
+    BROKEN, DeadLetterState, DiskRead, EntryId, InitializationStage, LocalSharePartition, MailError,
 };
 use crate::context::Context;
 use crate::message::event::ShareEvent;
-use crate::message::share::{SharePartitionChange, ShareMessage, AcquireAttempt};
+use crate::message::share::{AcquireAttempt, ShareMessage, SharePartitionChange};
 use crate::requests::fetch::PendingFetches;
 use crate::requests::offsets::OffsetLookups;
 
@@ -430,7 +430,8 @@ impl SharePartitions {
             }
             // Java's consumer would throw COORDINATOR_NOT_AVAILABLE from `poll`.
             (_, Err(_)) => {
-                share_partition.stage = InitializationStage::Failed(error.filter(|_| !share_partition.is_stalled))
+                share_partition.stage =
+                    InitializationStage::Failed(error.filter(|_| !share_partition.is_stalled))
             }
             (_, Ok(state)) if state.start_offset >= 0 => {
                 share_partition.start(cx, || SharePartition::load(&state));
@@ -445,10 +446,12 @@ impl SharePartitions {
         &mut self,
         cx: &mut Context<'_>,
         key: SharePartitionKey,
-        found: OffsetFound,
+        found: OffsetLookupResult,
     ) {
         let Some(share_partition) = self.all.get_mut(key) else { return };
-        let InitializationStage::Seeking { state_epoch, end } = share_partition.stage else { return };
+        let InitializationStage::Seeking { state_epoch, end } = share_partition.stage else {
+            return;
+        };
         let start = if found.offset >= 0 { found.offset } else { end };
         let wants_old_records = share_partition.settings.auto_offset_reset != OffsetReset::Latest;
         share_partition.stage = match found.error {
@@ -457,9 +460,10 @@ impl SharePartitions {
             {
                 InitializationStage::Failed(None)
             }
-            ErrorCode::None => {
-                InitializationStage::Ready(Box::new(SharePartition::starting_at(state_epoch, start)))
-            }
+            ErrorCode::None => InitializationStage::Ready(Box::new(SharePartition::starting_at(
+                state_epoch,
+                start,
+            ))),
             code @ ErrorCode::CorruptMessage => InitializationStage::Failed(Some(code)),
             _ => InitializationStage::Failed(None),
         };
@@ -538,8 +542,7 @@ impl SharePartitions {
             let is_idle = share_partition.visited_ms < now_ms - IDLE_MS
                 && share_partition.is_at_rest()
                 && matches!(share_partition.mail, DeadLetterState::Idle);
-            let may_retry =
-                matches!(share_partition.stage, InitializationStage::Broken { until_ms } if until_ms <= now_ms);
+            let may_retry = matches!(share_partition.stage, InitializationStage::Broken { until_ms } if until_ms <= now_ms);
             if may_retry || (share_partition.queue.is_empty() && (has_failed || is_idle)) {
                 self.remove(cx, key, NOT_LEADER);
             } else if has_failed {
@@ -566,7 +569,9 @@ impl SharePartitions {
     /// The metrics.
     pub fn metrics(&self, cx: &Context<'_>) -> ShareMetrics {
         let in_flight = self.all.keys().filter_map(|key| match &self.all.get(key)?.stage {
-            InitializationStage::Ready(machine) => Some(machine.in_flight().end - machine.in_flight().start),
+            InitializationStage::Ready(machine) => {
+                Some(machine.in_flight().end - machine.in_flight().start)
+            }
             _ => None,
         });
         ShareMetrics {
@@ -617,7 +622,11 @@ fn log_failure(
         let topic =
             cx.metadata.topics.with_id(share_partition.name.topic).map_or("", |it| &it.name.name);
         let group: String = share_partition.name.group.chars().take(200).collect();
-        let action = if let InitializationStage::Ready(_) = share_partition.stage { "write" } else { "read" };
+        let action = if let InitializationStage::Ready(_) = share_partition.stage {
+            "write"
+        } else {
+            "read"
+        };
         let partition = share_partition.name.partition;
         let why = message.as_deref().unwrap_or_default();
         let line = format!("cannot {action} a share partition's state");

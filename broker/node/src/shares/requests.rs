@@ -8,16 +8,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::fetch::FetchQuotaGrant;
 use ringlog_api::share_fetch::{FetchBudget, ShareRequest, ShareResult};
 use ringlog_api::{Request, ResponseTarget, share_fetch};
 use ringlog_coordinators::share::partition::{Acknowledgement, Refusal};
-use ringlog_coordinators::share::session::{SessionMemory, ShareSession, SessionUpdate, UpdatedPartitions};
+use ringlog_coordinators::share::session::{
+    SessionMemory, SessionUpdate, ShareSession, UpdatedPartitions,
+};
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::group_config::ShareSettings;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::gather::ByShard;
 use ringlog_partition::slab::{SharePartitionKey, ShareRequestKey, Slab, next_key};
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
@@ -29,7 +31,9 @@ use rustc_hash::FxHashMap;
 
 use super::memory::{ShareMemoryByClient, ShareMemoryCharge};
 use crate::context::Context;
-use crate::message::share::{SharePartitionChange, PartitionAcquisition, ShareMessage, AcquireAttempt};
+use crate::message::share::{
+    AcquireAttempt, PartitionAcquisition, ShareMessage, SharePartitionChange,
+};
 use crate::requests::fetch::{FETCH_WAIT_MAX, PASS_WAIT_MIN};
 
 /// How many more partitions a session may have than the cluster has. A client may know of new
@@ -121,8 +125,12 @@ impl ShareRequests {
         match self.advance_session(cx, holders, request, &parsed, settings) {
             Ok((session, updated)) => {
                 let is_last = parsed.epoch == SESSION_CLOSE;
-                let plan =
-                    ShareRequestPlan { key: next_key(&mut self.pending), session: &session, updated, grant };
+                let plan = ShareRequestPlan {
+                    key: next_key(&mut self.pending),
+                    session: &session,
+                    updated,
+                    grant,
+                };
                 plan.carry_out(cx, request, parsed, &mut pending);
                 if pending.entries.len() > FEW_ENTRIES {
                     let memory = pending.memory.insert(holders.holding(cx, &session.client));
@@ -243,7 +251,10 @@ impl ShareRequests {
         if pending.open_acknowledgements > 0 || (pending.refusal.is_some() && !is_late) {
             return;
         }
-        let Some(PendingShareRequest { to, lock_ms, entries, refusal, .. }) = self.remove(key) else { return };
+        let Some(PendingShareRequest { to, lock_ms, entries, refusal, .. }) = self.remove(key)
+        else {
+            return;
+        };
         let has_news = |it: &PartitionEntry| {
             !it.result.error.is_none()
                 || it.result.refusal.is_some()
@@ -282,7 +293,9 @@ impl ShareRequests {
     /// Takes the results of a visit to shard `from`.
     pub fn visited(&mut self, cx: &mut Context<'_>, from: ShardId, visit: AcquireAttempt) {
         let AcquireAttempt { request: key, budget, portions, .. } = visit;
-        let Some(PendingShareRequest { entries, fetch: Some(fetch), .. }) = self.pending.get_mut(key) else {
+        let Some(PendingShareRequest { entries, fetch: Some(fetch), .. }) =
+            self.pending.get_mut(key)
+        else {
             return leave_queues(cx, key, portions.iter().map(|it| (from, it.queue)));
         };
         fetch.budget = budget;
@@ -405,7 +418,11 @@ impl ShareRequestPlan<'_> {
                 (Ok(none), _) if none.is_empty() => {}
                 (Ok(acknowledgements), Ok(shard)) => {
                     pending.open_acknowledgements += 1;
-                    let change = SharePartitionChange::Acknowledge { request: self.key, entry, acknowledgements };
+                    let change = SharePartitionChange::Acknowledge {
+                        request: self.key,
+                        entry,
+                        acknowledgements,
+                    };
                     changes.push(shard, (topic_partition, change));
                 }
             }
@@ -470,7 +487,8 @@ impl FetchProgress {
         // An entry may have been woken twice.
         let mut seen = BTreeSet::new();
         self.to_visit.retain(|&entry| {
-            let PartitionEntry { result, shard: owner, sent_to, queue, .. } = &entries[entry as usize];
+            let PartitionEntry { result, shard: owner, sent_to, queue, .. } =
+                &entries[entry as usize];
             if *owner == shard && (queue.is_none() || seen.insert(entry)) {
                 let topic_partition = result.topic_partition;
                 let sent_to = *sent_to;
@@ -495,7 +513,10 @@ impl FetchProgress {
         self.is_visiting = true;
         let session = Arc::clone(&self.session);
         let budget = self.budget;
-        cx.post(shard, ShareMessage::Visit(AcquireAttempt { request, session, budget, portions }).into());
+        cx.post(
+            shard,
+            ShareMessage::Visit(AcquireAttempt { request, session, budget, portions }).into(),
+        );
     }
 }
 
@@ -524,7 +545,9 @@ fn close(cx: &mut Context<'_>, session: &Arc<ShareSession>) {
             Some(PartitionLocation::OtherShard(shard)) => {
                 changes.push(shard, (topic_partition, SharePartitionChange::Release))
             }
-            Some(_) => changes.push(cx.metadata.shard, (topic_partition, SharePartitionChange::Release)),
+            Some(_) => {
+                changes.push(cx.metadata.shard, (topic_partition, SharePartitionChange::Release))
+            }
             None => {}
         }
     }

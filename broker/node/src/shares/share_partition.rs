@@ -8,7 +8,8 @@ use ringlog_api::fetch::{FetchedPartition, RecordTier};
 use ringlog_api::share_fetch::FetchBudget;
 use ringlog_coordinators::share::letters::DeadLetter;
 use ringlog_coordinators::share::partition::{
-    AcquiredOffsets, AcquisitionLockHolder, LogBatch, Refusal, SharePartition, DeliveryCounts, SharePartitionContext,
+    AcquiredOffsets, AcquisitionLockHolder, DeliveryCounts, LogBatch, Refusal, SharePartition,
+    SharePartitionContext,
 };
 use ringlog_coordinators::share::state::{ShareKey, StateRequest};
 use ringlog_ids::ShardId;
@@ -24,7 +25,7 @@ use ringlog_wire::batch::{BatchOutline, end_offset, outlines};
 use super::memory::ShareMemoryCharge;
 use crate::context::Context;
 use crate::files::read::READ_BYTES_MAX;
-use crate::message::event::{ShardEvent, StateCaller};
+use crate::message::event::{ShardEvent, ShareStateCaller};
 use crate::message::share::{PartitionAcquisition, ShareMessage};
 use crate::requests::fetch::PendingFetches;
 
@@ -189,7 +190,11 @@ impl LocalSharePartition {
     }
 
     fn ask(&self, cx: &mut Context<'_>, request: StateRequest) {
-        cx.emit(ShardEvent::AskShareState(StateCaller::Partition(self.key), self.name.clone(), request));
+        cx.emit(ShardEvent::AskShareState(
+            ShareStateCaller::Partition(self.key),
+            self.name.clone(),
+            request,
+        ));
     }
 
     /// Runs `change` on the state machine, if that is ready.
@@ -200,7 +205,9 @@ impl LocalSharePartition {
         change: impl FnOnce(&mut SharePartition, &mut SharePartitionContext<'_>) -> T,
     ) -> Option<T> {
         let now_ms = cx.core.steady_ms();
-        self.call(cx, |machine, settings| change(machine, &mut SharePartitionContext { now_ms, settings, tally }))
+        self.call(cx, |machine, settings| {
+            change(machine, &mut SharePartitionContext { now_ms, settings, tally })
+        })
     }
 
     /// Calls the state machine. Returns `None` if that is not ready, or panics.

@@ -14,7 +14,9 @@ use ringlog_metadata::internal_topics::CommittedOffsets;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metrics::status::BackupStatus;
 use ringlog_partition::tier::backup;
-use ringlog_partition::tier::backup::{Backup, BackupDraft, BackupHeader, BackupAction, BackupVersion, BackupWriter};
+use ringlog_partition::tier::backup::{
+    Backup, BackupAction, BackupDraft, BackupHeader, BackupVersion, BackupWriter,
+};
 use ringlog_partition::tier::settings::TierSettings;
 
 use crate::context::Context;
@@ -128,9 +130,9 @@ impl StateBackups {
 
     fn carry_out(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators, next: BackupAction) {
         match next {
-            BackupAction::Ask(request) => {
-                cx.ask_bucket(request, |response| JobCompletion::Backup(BackupJob::Answered(response)))
-            }
+            BackupAction::Ask(request) => cx.ask_bucket(request, |response| {
+                JobCompletion::Backup(BackupJob::Answered(response))
+            }),
             BackupAction::Encode(draft) => self.encode(cx, coordinators, draft, Vec::new(), None),
             BackupAction::Done => {
                 self.round = None;
@@ -192,7 +194,10 @@ fn head_of(
         return None;
     }
     let partition = &cx.logs.get(incarnation.log_key)?.partition;
-    let stamp =
-        BackupVersion { generation, epoch: partition.leader_epoch, offset: partition.log.end_offset() };
+    let stamp = BackupVersion {
+        generation,
+        epoch: partition.leader_epoch,
+        offset: partition.log.end_offset(),
+    };
     Some(BackupHeader::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_ms))
 }

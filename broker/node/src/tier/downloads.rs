@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::tier::bucket::BucketError;
-use ringlog_partition::tier::read_cache::{RemoteDownload, DownloadFault};
+use ringlog_partition::tier::read_cache::{DownloadFault, RemoteDownload};
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::{AppendChunk, Slice};
@@ -15,7 +15,7 @@ use ringlog_shard::buf::{AppendChunk, Slice};
 use crate::context::{Context, caches};
 use crate::memory::pool::piece_sizes;
 use crate::message::event::ShardEvent;
-use crate::message::{JobCompletion, Downloaded};
+use crate::message::{Downloaded, JobCompletion};
 
 /// How often queued downloads look for memory, or at the throttle.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

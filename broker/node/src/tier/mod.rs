@@ -10,7 +10,7 @@ pub mod upkeep;
 /// fetches, lookups and pushes all need them.
 #[derive(Default)]
 pub struct TierComponents {
-    pub upkeep: upkeep::BucketUpkeep,
+    pub upkeep: upkeep::BucketMaintenance,
     pub replicas: replicas::TieredReplicas,
     pub backups: backups::StateBackups,
 }

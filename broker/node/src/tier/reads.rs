@@ -5,7 +5,9 @@
 use std::ops::Range;
 
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::tier::read_cache::{RemoteReadCache, DownloadFault, CacheMiss, ReadingReplica};
+use ringlog_partition::tier::read_cache::{
+    CacheMiss, DownloadFault, ReadingReplica, RemoteReadCache,
+};
 use ringlog_shard::buf::Slice;
 use ringlog_storage::OpenBatch;
 use ringlog_storage::transaction::AbortedTxn;
@@ -49,8 +51,10 @@ fn with_source<T>(
     log_key: LogKey,
     read: impl FnOnce(&mut RemoteReadCache<Slice>, &ReadingReplica<'_>) -> Result<T, CacheMiss>,
 ) -> Result<T, RemoteReadObstacle> {
-    let replica =
-        cx.logs.get_mut(log_key).ok_or(RemoteReadObstacle::Refused(ErrorCode::NotLeaderOrFollower))?;
+    let replica = cx
+        .logs
+        .get_mut(log_key)
+        .ok_or(RemoteReadObstacle::Refused(ErrorCode::NotLeaderOrFollower))?;
     let topic_partition = replica.topic_partition;
     let local_start = replica.partition.log.local_start_offset();
     let tier = replica.partition.tier.as_deref_mut().ok_or(RemoteReadObstacle::Unavailable)?;
@@ -67,10 +71,16 @@ fn with_source<T>(
     result.map_err(|miss| match miss {
         CacheMiss::Loading => RemoteReadObstacle::Loading,
         CacheMiss::Failed(DownloadFault::Unavailable(_)) => RemoteReadObstacle::Unavailable,
-        CacheMiss::Failed(DownloadFault::Damaged) => RemoteReadObstacle::Refused(ErrorCode::CorruptMessage),
+        CacheMiss::Failed(DownloadFault::Damaged) => {
+            RemoteReadObstacle::Refused(ErrorCode::CorruptMessage)
+        }
         CacheMiss::Outdated | CacheMiss::Failed(DownloadFault::Expired) => {
             tier.refresh_manifest();
-            if tier.problem().is_some() { RemoteReadObstacle::Unavailable } else { RemoteReadObstacle::Loading }
+            if tier.problem().is_some() {
+                RemoteReadObstacle::Unavailable
+            } else {
+                RemoteReadObstacle::Loading
+            }
         }
     })
 }
@@ -119,7 +129,8 @@ pub fn search(
     target: i64,
     from: i64,
 ) -> Result<TimestampSearchStep, RemoteReadObstacle> {
-    let replica = cx.logs.get(log_key).ok_or(RemoteReadObstacle::Refused(ErrorCode::NotLeaderOrFollower))?;
+    let replica =
+        cx.logs.get(log_key).ok_or(RemoteReadObstacle::Refused(ErrorCode::NotLeaderOrFollower))?;
     let partition = &replica.partition;
     let log = &replica.partition.log;
     let from = from.max(partition.earliest_offset());

@@ -10,16 +10,17 @@ use std::path::Path;
 use ringlog_config::random_uuid;
 use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::tier::bucket::{BucketError, BucketResult, BucketRequest};
+use ringlog_partition::tier::bucket::{BucketError, BucketRequest, BucketResult};
 use ringlog_partition::tier::replica::{
-    TierProblem, TierRequestPurpose, ManifestReconciliation, TierRequestTicket, TieringState, TierContext,
+    ManifestReconciliation, TierContext, TierProblem, TierRequestPurpose, TierRequestTicket,
+    TieringState,
 };
 use ringlog_partition::tier::settings::TierSettings;
-use ringlog_storage::{UploadPiece, UploadError};
+use ringlog_storage::{UploadError, UploadPiece};
 
-use crate::context::turn_budget::TurnTask;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
+use crate::context::turn_budget::TurnTask;
 use crate::logs::gaps::must_fill;
 use crate::memory::pool::PoolMemory;
 use crate::message::event::ShardEvent;
@@ -164,7 +165,9 @@ impl TieredReplicas {
         let Some(tier) = tier_in(cx, log_key).filter(|tier| tier.is_new()) else { return };
         match tier.reconciliation() {
             ManifestReconciliation::Done => return self.due.push_back(log_key),
-            ManifestReconciliation::BestEffort => _ = self.best_effort.entry(log_key).or_insert(now_ms),
+            ManifestReconciliation::BestEffort => {
+                _ = self.best_effort.entry(log_key).or_insert(now_ms)
+            }
             ManifestReconciliation::Required | ManifestReconciliation::Finishing(_) => {}
         }
         self.due.push_front(log_key);
@@ -301,7 +304,8 @@ impl TieredReplicas {
             if rate.is_some_and(|rate| throttle.is_exceeded(now_ms, rate)) {
                 return;
             }
-            let Some((ticket, mut upload)) = tier_in(cx, log_key).and_then(TieringState::take_upload)
+            let Some((ticket, mut upload)) =
+                tier_in(cx, log_key).and_then(TieringState::take_upload)
             else {
                 continue;
             };

@@ -17,7 +17,7 @@ use crate::message::{BucketJob, JobCompletion};
 /// The work on the bucket that belongs to no partition. Only shard 0 of a broker with a bucket has
 /// any.
 #[derive(Default)]
-pub struct BucketUpkeep(Option<Box<(BucketOwnership, BucketJanitor)>>);
+pub struct BucketMaintenance(Option<Box<(BucketOwnership, BucketJanitor)>>);
 
 fn view<'a>(cx: &'a Context<'_>) -> BrokerView<'a> {
     BrokerView {
@@ -28,7 +28,7 @@ fn view<'a>(cx: &'a Context<'_>) -> BrokerView<'a> {
     }
 }
 
-impl BucketUpkeep {
+impl BucketMaintenance {
     /// Sends the requests that are due: at the start, once a second, and after each answer.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         if cx.metadata.shard != ShardId::FIRST

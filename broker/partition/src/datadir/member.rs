@@ -9,7 +9,7 @@ use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetada
 use ringlog_wire::Uuid;
 
 use super::{
-    CONTROLLER_FORMAT_VERSION, FileOperation, DataDirIdentity, MEMBER_FORMAT_VERSION, METADATA_DIR,
+    CONTROLLER_FORMAT_VERSION, DataDirIdentity, FileOperation, MEMBER_FORMAT_VERSION, METADATA_DIR,
     QUORUM_CHECKPOINT, RINGLOG_PROPERTIES, ringlog_properties,
 };
 

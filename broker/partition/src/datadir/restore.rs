@@ -8,8 +8,8 @@ use ringlog_metadata::{MetadataImage, snapshot};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 
 use super::{
-    BOOTSTRAP_CHECKPOINT, DataDirEntry, FORMAT_VERSION, FileOperation, DataDirIdentity, METADATA_DIR,
-    RINGLOG_PROPERTIES, member_format_steps, ringlog_properties,
+    BOOTSTRAP_CHECKPOINT, DataDirEntry, DataDirIdentity, FORMAT_VERSION, FileOperation,
+    METADATA_DIR, RINGLOG_PROPERTIES, member_format_steps, ringlog_properties,
 };
 
 /// The state in [`RINGLOG_PROPERTIES`] until a restore is complete.

@@ -13,7 +13,7 @@ use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::Uuid;
 
 use super::stop::{DELETE_SUFFIX, FUTURE_SUFFIX, NAME_BYTES_MAX, delete_dir};
-use super::{FileOperation, DataDirIdentity};
+use super::{DataDirIdentity, FileOperation};
 
 /// The private file that lists the directories of a broker that has several.
 pub const DIRECTORIES: &str = "ringlog.directories";
@@ -48,8 +48,9 @@ impl ListedDirectory {
 
     /// The step that stores the list. A broker with one directory needs none.
     pub fn step(list: &[ListedDirectory]) -> FileOperation {
-        let lines =
-            list.iter().map(|ListedDirectory { id, path }| format!("{id} {}\n", path.replace('\n', " ")));
+        let lines = list
+            .iter()
+            .map(|ListedDirectory { id, path }| format!("{id} {}\n", path.replace('\n', " ")));
         match list {
             [] | [_] => FileOperation::Remove(DIRECTORIES.into()),
             _ => FileOperation::Replace(DIRECTORIES.into(), lines.collect::<String>().into_bytes()),

@@ -27,7 +27,7 @@ use ringlog_wire::records::MetadataRecord;
 
 use super::stop::{DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX, stray_dir};
 use super::{
-    DataDirError, DataDirEntry, FileOperation, LOST_AND_FOUND, METADATA_DIR, damaged, properties,
+    DataDirEntry, DataDirError, FileOperation, LOST_AND_FOUND, METADATA_DIR, damaged, properties,
 };
 
 /// Kafka's tiered storage keeps indexes here, beside the partitions.

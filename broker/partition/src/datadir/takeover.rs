@@ -7,7 +7,7 @@ use ringlog_metadata::image::Voter;
 use ringlog_metadata::{MetadataImage, broker_config};
 use ringlog_storage::checkpoint::offsets::RECOVERY_POINT;
 
-use super::{DataDirError, DataDirEntry, METADATA_DIR, RINGLOG_PROPERTIES, RootFiles, has};
+use super::{DataDirEntry, DataDirError, METADATA_DIR, RINGLOG_PROPERTIES, RootFiles, has};
 
 /// How the names of Ringlog's own files begin.
 const OWN_FILE_PREFIX: &str = "ringlog.";

@@ -76,7 +76,8 @@ impl Dir {
 
     fn entries(&self) -> Vec<DataDirEntry> {
         let root = self.0.iter().filter(|(path, _)| !path.contains('/'));
-        root.map(|(path, bytes)| DataDirEntry { name: path.clone(), is_dir: bytes.is_none() }).collect()
+        root.map(|(path, bytes)| DataDirEntry { name: path.clone(), is_dir: bytes.is_none() })
+            .collect()
     }
 
     fn file(&self, path: &str) -> Option<Vec<u8>> {

@@ -59,13 +59,18 @@ impl<O: Ord + Clone> RefusalTable<O, RefusedSequence> {
 
 /// The first refused batch of each producer in each partition. Its owner is the topic.
 #[derive(Debug, Default)]
-pub struct EarlyProducers(RefusalTable<Uuid, RefusedSequence>);
+pub struct FirstRefusedBatches(RefusalTable<Uuid, RefusedSequence>);
 
-impl EarlyProducers {
+impl FirstRefusedBatches {
     /// Notes that the log of `to` refused the batch with this header.
     pub fn refused(&mut self, to: TopicPartition, header: &BatchHeader, now_ms: i64) {
         if header.has_producer_id() {
-            self.0.keep_first(&to.topic, (to, header.producer_id), RefusedSequence::of(header), now_ms);
+            self.0.keep_first(
+                &to.topic,
+                (to, header.producer_id),
+                RefusedSequence::of(header),
+                now_ms,
+            );
         }
     }
 
@@ -81,7 +86,8 @@ impl EarlyProducers {
         for (id, producer) in producers.iter() {
             let mut batches = producer.batches().iter();
             if let Some(batch) = batches.find(|batch| batch.last_offset >= high_watermark) {
-                let refused = RefusedSequence { epoch: producer.epoch, sequence: batch.first_sequence() };
+                let refused =
+                    RefusedSequence { epoch: producer.epoch, sequence: batch.first_sequence() };
                 self.0.keep_first(&topic_partition.topic, (topic_partition, id), refused, now_ms);
             }
         }
@@ -219,7 +225,7 @@ mod tests {
 
     #[test]
     fn what_follows_a_refused_batch_waits_until_that_came_again() {
-        let mut early = EarlyProducers::default();
+        let mut early = FirstRefusedBatches::default();
         early.refused(OF, &header(7, 0, 0), 0);
         early.refused(OF, &header(7, 0, 1), 0);
         assert!(early.must_wait(OF, &header(7, 0, 2)));
@@ -232,7 +238,7 @@ mod tests {
 
     #[test]
     fn a_refusal_is_remembered_from_the_latest_retry_on() {
-        let mut early = EarlyProducers::default();
+        let mut early = FirstRefusedBatches::default();
         early.refused(OF, &header(7, 0, 0), 0);
         early.refused(OF, &header(7, 0, 0), 1);
         early.expire(REMEMBERED_MS);
@@ -241,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_new_epoch_and_time_end_the_wait() {
-        let mut early = EarlyProducers::default();
+        let mut early = FirstRefusedBatches::default();
         early.refused(OF, &header(7, 0, 5), 0);
         assert!(!early.must_wait(OF, &header(7, 1, 9)));
         early.refused(OF, &header(7, 0, 5), 0);

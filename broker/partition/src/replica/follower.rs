@@ -106,7 +106,8 @@ impl<M: ChunkAllocator> Partition<M> {
     /// The node to fetch from. `None` if this node leads, nobody does, or the log has to be
     /// truncated or reopened first.
     pub fn followed(&self) -> Option<i32> {
-        let RoleState::Follower(FollowerState { leader_id, truncation: None, .. }) = self.state else {
+        let RoleState::Follower(FollowerState { leader_id, truncation: None, .. }) = self.state
+        else {
             return None;
         };
         (leader_id != NO_LEADER && !self.log.is_failed()).then_some(leader_id)

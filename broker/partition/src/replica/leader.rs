@@ -16,7 +16,7 @@
 use ringlog_metadata::cluster::directories::DIRECTORY_LOST;
 use ringlog_metadata::{BrokerImage, PartitionImage};
 use ringlog_storage::epochs::EpochEnd;
-use ringlog_storage::{AppendError, Log, ChunkAllocator, ReadPlan};
+use ringlog_storage::{AppendError, ChunkAllocator, Log, ReadPlan};
 use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
@@ -208,7 +208,11 @@ impl LeaderState {
             let known = known.filter(|known| is_in_sync || !known.is_in_sync);
             let mut directories = metadata.replicas.iter().zip(&metadata.directories);
             let is_lost = directories.any(|it| it == (&id, &DIRECTORY_LOST));
-            RemoteReplica { is_in_sync, is_lost, ..known.copied().unwrap_or(RemoteReplica::new(id)) }
+            RemoteReplica {
+                is_in_sync,
+                is_lost,
+                ..known.copied().unwrap_or(RemoteReplica::new(id))
+            }
         };
         let followers = metadata.replicas.iter().filter(|id| **id != metadata.leader);
         self.followers = followers.map(replica).collect();
@@ -236,7 +240,8 @@ impl LeaderState {
         if self.is_below(min_isr) {
             return UNKNOWN;
         }
-        let counts = |it: &&RemoteReplica| it.is_in_sync || it.is_joining || self.is_proposed(it.id);
+        let counts =
+            |it: &&RemoteReplica| it.is_in_sync || it.is_joining || self.is_proposed(it.id);
         self.followers.iter().filter(counts).map(|it| it.durable_offset).fold(own_durable, i64::min)
     }
 
@@ -413,13 +418,15 @@ impl<M: ChunkAllocator> Partition<M> {
     /// Whether an in-sync follower lacks records, a follower is joining, or a proposal is open.
     fn awaits_followers(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
-        let lags = |it: &RemoteReplica| it.is_in_sync && it.durable_offset < self.log.durable_offset();
+        let lags =
+            |it: &RemoteReplica| it.is_in_sync && it.durable_offset < self.log.durable_offset();
         leader.proposed.is_some() || leader.followers.iter().any(|it| it.is_joining || lags(it))
     }
 
     /// Makes up for the check at `at_ms`, if that was left out because it had nothing to do.
     pub fn note_skipped_check(&mut self, at_ms: i64) {
-        let RoleState::Leader(leader @ LeaderState { was_awaiting: false, .. }) = &mut self.state else {
+        let RoleState::Leader(leader @ LeaderState { was_awaiting: false, .. }) = &mut self.state
+        else {
             return;
         };
         for follower in leader.followers.iter_mut().filter(|it| it.is_in_sync) {
@@ -478,7 +485,8 @@ impl<M: ChunkAllocator> Partition<M> {
     /// The offset below which this log must have all records after it is reopened, because other
     /// replicas rely on them or may have been pushed them.
     pub fn promised_offset(&self) -> i64 {
-        let pushed = if let RoleState::Leader(leader) = &self.state { leader.pushed_offset } else { 0 };
+        let pushed =
+            if let RoleState::Leader(leader) = &self.state { leader.pushed_offset } else { 0 };
         self.log.durable_offset().max(pushed.min(self.log.written_offset()))
     }
 
@@ -542,8 +550,12 @@ impl<M: ChunkAllocator> Partition<M> {
         }
         let start_offset = before.start_offset.min(self.log.end_offset());
         // A refusal may have been missed meanwhile, so the proposal is sent again.
-        self.state =
-            RoleState::Leader(LeaderState { is_sent: false, start_offset, unwritten: Vec::new(), ..before });
+        self.state = RoleState::Leader(LeaderState {
+            is_sent: false,
+            start_offset,
+            unwritten: Vec::new(),
+            ..before
+        });
     }
 
     /// Checks a fetch at `offset` from a follower whose last record has leader epoch `epoch`

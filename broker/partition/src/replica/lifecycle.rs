@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_storage::{Log, ChunkAllocator, OpenError, RecoveryHint, Truncation};
+use ringlog_storage::{ChunkAllocator, Log, OpenError, RecoveryHint, Truncation};
 use rustc_hash::FxHashMap;
 
 use super::{LeaderState, Partition, TopicName};
@@ -48,7 +48,7 @@ struct ClosedLog<M: ChunkAllocator> {
     is_new: bool,
     /// Whether [`ClosedLogs::take_unreported`] has returned the hint since the last attempt.
     is_reported: bool,
-    /// Whether an [`LogOpenAttempt::Switch`] has closed the log since the last attempt to open it.
+    /// Whether a [`LogOpenAttempt::Switch`] has closed the log since the last attempt to open it.
     was_switched: bool,
     /// The state of a leader whose log has failed.
     leader: Option<LeaderState>,
@@ -199,7 +199,7 @@ impl<M: ChunkAllocator> ClosedLogs<M> {
         );
     }
 
-    /// Queues a log that an [`LogOpenAttempt::Switch`] has closed. If it has moved, `target` has
+    /// Queues a log that a [`LogOpenAttempt::Switch`] has closed. If it has moved, `target` has
     /// the logs of its new directory.
     pub fn switched(
         &mut self,
@@ -283,7 +283,8 @@ impl<M: ChunkAllocator> ClosedLogs<M> {
         hint: RecoveryHint,
         retry_ms: Option<i64>,
     ) {
-        let log = self.logs.entry(topic_partition).or_insert(ClosedLog::new(LogOpenState::Opening, hint));
+        let log =
+            self.logs.entry(topic_partition).or_insert(ClosedLog::new(LogOpenState::Opening, hint));
         log.state = LogOpenState::Failed { retry_ms };
         // The attempt may have changed the files.
         log.hint.clean &= !std::mem::take(&mut log.was_switched);
@@ -306,10 +307,12 @@ impl<M: ChunkAllocator> ClosedLogs<M> {
 
     /// Queues the failed logs whose time has come, and forgets those whose partition is gone.
     pub fn retry(&mut self, now_ms: i64, exists: impl Fn(TopicPartition) -> bool) {
-        self.logs
-            .retain(|topic_partition, log| log.state == LogOpenState::Opening || exists(*topic_partition));
+        self.logs.retain(|topic_partition, log| {
+            log.state == LogOpenState::Opening || exists(*topic_partition)
+        });
         for (topic_partition, log) in &mut self.logs {
-            if matches!(log.state, LogOpenState::Failed { retry_ms: Some(at_ms) } if at_ms <= now_ms) {
+            if matches!(log.state, LogOpenState::Failed { retry_ms: Some(at_ms) } if at_ms <= now_ms)
+            {
                 log.state = LogOpenState::Opening;
                 log.is_reported = false;
                 self.queue.push_back(*topic_partition);

@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringlog_ids::ShardId;
 use ringlog_metadata::{BrokerImage, TopicPartition};
-use ringlog_storage::{LogCursor, ChunkAllocator};
+use ringlog_storage::{ChunkAllocator, LogCursor};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchRun;
-use ringlog_wire::link::{StreamAction, ReportEntry, LeaderPush, StreamId, LinkTerms};
+use ringlog_wire::link::{LeaderPush, LinkTerms, ReportEntry, StreamAction, StreamId};
 use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 
@@ -87,7 +87,11 @@ enum StreamState {
 struct PushStreams(FxHashMap<TopicPartition, SmallVec<[PushStream; 2]>>);
 
 impl PushStreams {
-    fn get_mut(&mut self, topic_partition: TopicPartition, link: LinkId) -> Option<&mut PushStream> {
+    fn get_mut(
+        &mut self,
+        topic_partition: TopicPartition,
+        link: LinkId,
+    ) -> Option<&mut PushStream> {
         self.0.get_mut(&topic_partition)?.iter_mut().find(|stream| stream.link == link)
     }
 
@@ -175,7 +179,11 @@ pub struct ReplicaPusher {
 }
 
 /// The push that ends a stream with `code`. `partition` is the replica, if its log is open.
-fn refusal<M: ChunkAllocator>(stream: StreamId, code: ErrorCode, partition: Option<&Partition<M>>) -> LeaderPush {
+fn refusal<M: ChunkAllocator>(
+    stream: StreamId,
+    code: ErrorCode,
+    partition: Option<&Partition<M>>,
+) -> LeaderPush {
     let (log_start, log_end) =
         partition.map_or((-1, -1), |it| (it.log.log_start_offset(), it.log.end_offset()));
     LeaderPush::Refused { stream, error_code: code.code(), log_start, log_end }
@@ -183,7 +191,11 @@ fn refusal<M: ChunkAllocator>(stream: StreamId, code: ErrorCode, partition: Opti
 
 impl PushStream {
     /// The header for the `records` from the stream's next offset, if there are any.
-    fn header<M: ChunkAllocator>(&mut self, partition: &Partition<M>, records: Option<BatchRun>) -> LeaderPush {
+    fn header<M: ChunkAllocator>(
+        &mut self,
+        partition: &Partition<M>,
+        records: Option<BatchRun>,
+    ) -> LeaderPush {
         self.sent_high_watermark = partition.high_watermark();
         self.sent_log_start = partition.log.log_start_offset();
         LeaderPush::Records {
@@ -223,7 +235,11 @@ impl FollowerLink {
         self.windows[window].unconfirmed_pushes += 1;
     }
 
-    fn release(&mut self, stream: &mut PushStream, UnconfirmedPush { bytes, window, .. }: UnconfirmedPush) {
+    fn release(
+        &mut self,
+        stream: &mut PushStream,
+        UnconfirmedPush { bytes, window, .. }: UnconfirmedPush,
+    ) {
         stream.unconfirmed_bytes -= bytes;
         self.windows[window].unconfirmed_bytes -= bytes;
         self.windows[window].unconfirmed_pushes -= 1;
@@ -267,9 +283,10 @@ impl ReplicaPusher {
                 FetchPosition { leader_epoch, offset, last_epoch, log_start }
             }
             // The logs agreed at the start, and the follower has only got this log's batches since.
-            (StreamAction::Confirm { offset, log_start }, Some(&mut PushStream { leader_epoch, .. })) => {
-                FetchPosition { leader_epoch, offset, last_epoch: -1, log_start }
-            }
+            (
+                StreamAction::Confirm { offset, log_start },
+                Some(&mut PushStream { leader_epoch, .. }),
+            ) => FetchPosition { leader_epoch, offset, last_epoch: -1, log_start },
             (StreamAction::Stop, Some(_)) => {
                 self.end(topic_partition, link);
                 return None;

@@ -9,7 +9,7 @@
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_wire::link::{StreamAction, ReportEntry, StreamId};
+use ringlog_wire::link::{ReportEntry, StreamAction, StreamId};
 use rustc_hash::FxHashMap;
 
 use super::schedule::FollowerFetchSchedule;
@@ -155,7 +155,8 @@ impl PushReceiver {
         let found = offsets(stream.position);
         // The durable offset goes back when a topic gets a stronger durability.
         if let Some((offset, log_start)) = found.filter(|it| it.0 >= stream.confirmed.offset)
-            && (stream.wants_confirmation || stream.confirmed != ConfirmedOffsets { offset, log_start })
+            && (stream.wants_confirmation
+                || stream.confirmed != ConfirmedOffsets { offset, log_start })
         {
             if offset >= stream.position.offset {
                 self.writing.remove(&topic_partition);

@@ -25,7 +25,11 @@ struct Bench {
 impl Bench {
     fn new(durability: Durability) -> Bench {
         let mut bench = Bench::open(SimDisk::new(1), durability, 0);
-        bench.partition.apply_metadata(1, &PartitionImage::single(1, 3), &mut PartitionProgress::default());
+        bench.partition.apply_metadata(
+            1,
+            &PartitionImage::single(1, 3),
+            &mut PartitionProgress::default(),
+        );
         bench
     }
 
@@ -86,7 +90,7 @@ impl Bench {
 
 fn waiter(entry: u32) -> AckWaiter {
     AckWaiter {
-        what: WaitsFor::Produce(ProduceKey::default()),
+        what: AckCondition::Produce(ProduceKey::default()),
         shard: ShardId(0),
         entry,
         base_offset: 0,
@@ -356,7 +360,10 @@ fn a_failed_write_is_told_to_all_and_latches() {
     assert_eq!(bench.advance(), (vec![(0, failed), (1, failed)], 1));
     assert_eq!(bench.partition.high_watermark(), 1, "what was acknowledged stays");
     assert_eq!(bench.append(2, 1).err(), Some(failed));
-    assert_eq!(bench.partition.read(0, IsolationLevel::Uncommitted, 1000, true).err(), Some(failed));
+    assert_eq!(
+        bench.partition.read(0, IsolationLevel::Uncommitted, 1000, true).err(),
+        Some(failed)
+    );
 }
 
 #[test]

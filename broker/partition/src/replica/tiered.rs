@@ -4,10 +4,12 @@ use ringlog_metadata::PartitionImage;
 use ringlog_metadata::image::RECOVERING;
 use ringlog_storage::{AppendError, ChunkAllocator, Truncation};
 
-use super::{PartitionProgress, Partition};
-use crate::tier::bucket::{BucketResult, BucketRequest};
+use super::{Partition, PartitionProgress};
+use crate::tier::bucket::{BucketRequest, BucketResult};
 use crate::tier::layout::ObjectKeys;
-use crate::tier::replica::{TierCommand, ManifestReconciliation, ReplicaRole, TierRequestTicket, TieringState, TierContext};
+use crate::tier::replica::{
+    ManifestReconciliation, ReplicaRole, TierCommand, TierContext, TierRequestTicket, TieringState,
+};
 
 /// The transaction version under which a marker may have the epoch of its transaction's records.
 const MARKER_VERSION: i8 = 1;

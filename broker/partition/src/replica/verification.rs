@@ -70,7 +70,11 @@ fn of_producer(producer_id: i64) -> RangeInclusive<(i64, ClaimHash)> {
 
 impl TxnVerifications {
     /// Starts or joins the verification of a batch's transaction. `None` if the table is full.
-    pub fn begin(&mut self, header: &BatchHeader, claim: ClaimedTransactionalId<'_>) -> Option<VerificationGuard> {
+    pub fn begin(
+        &mut self,
+        header: &BatchHeader,
+        claim: ClaimedTransactionalId<'_>,
+    ) -> Option<VerificationGuard> {
         self.begin_at(header.producer_id, header.producer_epoch, header.base_sequence, claim)
     }
 
@@ -84,7 +88,13 @@ impl TxnVerifications {
         self.begin_at(id, epoch, NO_SEQUENCE, claim)
     }
 
-    fn begin_at(&mut self, id: i64, epoch: i16, sequence: i32, claim: ClaimedTransactionalId<'_>) -> Option<VerificationGuard> {
+    fn begin_at(
+        &mut self,
+        id: i64,
+        epoch: i16,
+        sequence: i32,
+        claim: ClaimedTransactionalId<'_>,
+    ) -> Option<VerificationGuard> {
         let claim = self.hash_key.hash_one(claim);
         if let Some(known) = self.by_producer.get_mut(&(id, claim)) {
             if epoch > known.epoch {
@@ -122,7 +132,12 @@ impl TxnVerifications {
     }
 
     /// The request in flight for this producer and epoch, under the claim of `guard`.
-    pub fn in_flight(&self, id: i64, epoch: i16, guard: VerificationGuard) -> Option<VerificationKey> {
+    pub fn in_flight(
+        &self,
+        id: i64,
+        epoch: i16,
+        guard: VerificationGuard,
+    ) -> Option<VerificationKey> {
         self.by_producer.get(&(id, guard.claim)).filter(|known| known.epoch == epoch)?.in_flight
     }
 
@@ -168,7 +183,12 @@ impl TxnVerifications {
         self.check_at(producer_id, NO_SEQUENCE, guard)
     }
 
-    fn check_at(&self, producer_id: i64, sequence: i32, guard: VerificationGuard) -> Result<(), ErrorCode> {
+    fn check_at(
+        &self,
+        producer_id: i64,
+        sequence: i32,
+        guard: VerificationGuard,
+    ) -> Result<(), ErrorCode> {
         match self.by_producer.get(&(producer_id, guard.claim)) {
             Some(known) if known.guard != guard => Err(ErrorCode::InvalidTxnState),
             None => Err(ErrorCode::InvalidTxnState),
@@ -183,7 +203,8 @@ impl TxnVerifications {
     /// next transaction's epoch, whose verification may have begun and is kept.
     pub fn end_by_marker(&mut self, marker: &TxnMarker, version: i8) {
         self.confirmed.remove(&marker.producer_id);
-        let is_next = |known: &VerificationState| version >= 2 && known.epoch == marker.producer_epoch;
+        let is_next =
+            |known: &VerificationState| version >= 2 && known.epoch == marker.producer_epoch;
         let ended =
             self.by_producer.extract_if(of_producer(marker.producer_id), |_, it| !is_next(it));
         ended.for_each(drop);
@@ -267,7 +288,9 @@ mod tests {
         let guard = table.begin(&header(1, 0, 7), OWN).expect("room");
         table.set_in_flight(1, 0, guard, key);
         for epoch in [0, 9] {
-            let other = table.begin(&header(1, epoch, 0), ClaimedTransactionalId(Some("other"))).expect("room");
+            let other = table
+                .begin(&header(1, epoch, 0), ClaimedTransactionalId(Some("other")))
+                .expect("room");
             table.set_in_flight(1, epoch, other, None);
             assert_eq!(table.in_flight(1, 0, guard), key);
             assert_eq!(table.check(&header(1, 0, 7), guard), Ok(()));

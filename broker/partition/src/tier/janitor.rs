@@ -21,7 +21,10 @@ use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::{MetadataDelta, MetadataImage, TopicPartition, tiering};
 use ringlog_wire::Uuid;
 
-use super::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion, object_in};
+use super::bucket::{
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
+    object_in,
+};
 use super::layout::{self, ObjectKeys};
 use super::manifest::{self, Manifest};
 use super::owner::BrokerView;
@@ -214,8 +217,9 @@ impl CleanupRound {
         }
         if !self.entries.is_empty() {
             let topic_partition = self.partitions.pop()?;
-            let request =
-                BucketRequest::get(ObjectKeys::new(topic_partition.topic, topic_partition.index).manifest());
+            let request = BucketRequest::get(
+                ObjectKeys::new(topic_partition.topic, topic_partition.index).manifest(),
+            );
             return Some((JanitorRequest::ReadManifest(topic_partition), request));
         }
         if let Some(&TopicPartition { topic, index }) = self.partitions.last() {

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
+use super::bucket::{
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryBucket {
@@ -45,7 +47,9 @@ impl MemoryBucket {
                 self.objects.insert(key, bytes);
                 Ok(BucketResponse::Stored(version))
             }
-            BucketRequest::List { prefix } => Ok(BucketResponse::Names(Vec::from_iter(self.list(&prefix)))),
+            BucketRequest::List { prefix } => {
+                Ok(BucketResponse::Names(Vec::from_iter(self.list(&prefix))))
+            }
             BucketRequest::Delete { key } => {
                 self.objects.remove(&key);
                 Ok(BucketResponse::Deleted)

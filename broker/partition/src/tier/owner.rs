@@ -20,7 +20,10 @@ use ringlog_wire::Uuid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion, object_in};
+use super::bucket::{
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
+    object_in,
+};
 use super::{layout, manifest};
 
 /// The key of the [`BucketOwner`].
@@ -165,7 +168,7 @@ impl fmt::Display for OwnerProblem {
 }
 
 #[derive(Clone, Debug)]
-enum ProofStep {
+enum ConditionalPutStep {
     Write,
     /// The object exists and has this version, so If-None-Match must fail.
     CreateAgain(ObjectVersion),
@@ -183,7 +186,7 @@ enum ProofStep {
 #[derive(Debug)]
 pub struct ConditionalPutCheck {
     key: String,
-    step: ProofStep,
+    step: ConditionalPutStep,
     /// It differs for each put, because an ETag is a hash of the content.
     content: u64,
 }
@@ -191,19 +194,23 @@ pub struct ConditionalPutCheck {
 impl ConditionalPutCheck {
     /// A proof on the key `probe/NAME`, which no other proof may use at the same time.
     pub fn new(name: impl fmt::Display, random: u64) -> ConditionalPutCheck {
-        ConditionalPutCheck { key: format!("probe/{name}"), step: ProofStep::Write, content: random }
+        ConditionalPutCheck {
+            key: format!("probe/{name}"),
+            step: ConditionalPutStep::Write,
+            content: random,
+        }
     }
 
     /// The next request.
     pub fn request(&self) -> BucketRequest {
         let key = self.key.clone();
         let condition = match &self.step {
-            ProofStep::Write => PutCondition::Always,
-            ProofStep::CreateAgain(_) => PutCondition::Absent,
-            ProofStep::Replace(version) | ProofStep::ReplaceAgain(version) => {
+            ConditionalPutStep::Write => PutCondition::Always,
+            ConditionalPutStep::CreateAgain(_) => PutCondition::Absent,
+            ConditionalPutStep::Replace(version) | ConditionalPutStep::ReplaceAgain(version) => {
                 PutCondition::Unchanged(version.clone())
             }
-            ProofStep::Delete => return BucketRequest::Delete { key },
+            ConditionalPutStep::Delete => return BucketRequest::Delete { key },
         };
         BucketRequest::Put { key, bytes: self.content.to_string().into_bytes(), condition }
     }
@@ -220,19 +227,23 @@ impl ConditionalPutCheck {
             Ok(_) | Err(BucketError::ConditionFailed) => None,
             Err(error) => return Err(OwnerProblem::Bucket(error)),
         };
-        self.step = match (std::mem::replace(&mut self.step, ProofStep::Write), stored) {
-            (ProofStep::Write, Some(version)) => ProofStep::CreateAgain(version),
-            (ProofStep::CreateAgain(version), None) => ProofStep::Replace(version),
-            (ProofStep::Replace(version), Some(_)) => ProofStep::ReplaceAgain(version),
-            (ProofStep::ReplaceAgain(_), None) => ProofStep::Delete,
-            (ProofStep::Delete, _) => return Ok(true),
-            (ProofStep::Write | ProofStep::Replace(_), None) => {
+        self.step = match (std::mem::replace(&mut self.step, ConditionalPutStep::Write), stored) {
+            (ConditionalPutStep::Write, Some(version)) => ConditionalPutStep::CreateAgain(version),
+            (ConditionalPutStep::CreateAgain(version), None) => {
+                ConditionalPutStep::Replace(version)
+            }
+            (ConditionalPutStep::Replace(version), Some(_)) => {
+                ConditionalPutStep::ReplaceAgain(version)
+            }
+            (ConditionalPutStep::ReplaceAgain(_), None) => ConditionalPutStep::Delete,
+            (ConditionalPutStep::Delete, _) => return Ok(true),
+            (ConditionalPutStep::Write | ConditionalPutStep::Replace(_), None) => {
                 return Err(OwnerProblem::RefusesCondition);
             }
-            (ProofStep::CreateAgain(_), Some(_)) => {
+            (ConditionalPutStep::CreateAgain(_), Some(_)) => {
                 return Err(OwnerProblem::IgnoresCondition("If-None-Match"));
             }
-            (ProofStep::ReplaceAgain(_), Some(_)) => {
+            (ConditionalPutStep::ReplaceAgain(_), Some(_)) => {
                 return Err(OwnerProblem::IgnoresCondition("If-Match"));
             }
         };
@@ -316,15 +327,19 @@ impl BucketOwnership {
                 self.proof.as_ref().expect("the proof is not complete").request()
             }
             BucketOwnershipStep::CreateOwner => {
-                let owner = BucketOwner { cluster_id: view.image.cluster_id.to_string(), generation: 1 };
+                let owner =
+                    BucketOwner { cluster_id: view.image.cluster_id.to_string(), generation: 1 };
                 let bytes = manifest::encode(&owner);
                 BucketRequest::Put { key: OWNER_KEY.into(), bytes, condition: PutCondition::Absent }
             }
             BucketOwnershipStep::ReadMembers { .. } => BucketRequest::get(MEMBERS_KEY.into()),
             BucketOwnershipStep::WriteMembers { generation } => {
                 let ids = member_ids(view.image, MEMBERS_OF_A_KIND);
-                let members =
-                    ClusterFingerprint { generation, metadata_offset: view.image.applied.offset, ids };
+                let members = ClusterFingerprint {
+                    generation,
+                    metadata_offset: view.image.applied.offset,
+                    ids,
+                };
                 BucketRequest::put(MEMBERS_KEY.into(), manifest::encode(&members))
             }
         })

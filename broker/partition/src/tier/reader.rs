@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::bucket::{BucketError, BucketResult, BucketRequest, ObjectVersion, object_in};
+use super::bucket::{BucketError, BucketRequest, BucketResult, ObjectVersion, object_in};
 use super::layout::ObjectKeys;
 use super::manifest::{self, Manifest, ManifestPage, RemoteSegment};
 
@@ -75,7 +75,11 @@ impl ManifestReader {
     pub fn answered(&mut self, response: BucketResult) -> Result<ManifestRead, ManifestError> {
         let unreadable = ManifestError::Unreadable(self.key());
         let Some((bytes, version)) = object_in(response).map_err(ManifestError::Bucket)? else {
-            return if self.partial.is_none() { Ok(ManifestRead::Missing) } else { Err(unreadable) };
+            return if self.partial.is_none() {
+                Ok(ManifestRead::Missing)
+            } else {
+                Err(unreadable)
+            };
         };
         let (mut manifest, version) = match self.partial.take() {
             None => (manifest::decode::<Manifest>(&bytes).ok_or(unreadable)?, version),

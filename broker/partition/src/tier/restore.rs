@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use ringlog_metadata::image::{QuorumImage, Voter};
 use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
 use ringlog_metadata::{
-    BrokerImage, ImageBuilder, MetadataImage, MetadataPosition, TopicImage, TopicPartition, bootstrap, tiering,
+    BrokerImage, ImageBuilder, MetadataImage, MetadataPosition, TopicImage, TopicPartition,
+    bootstrap, tiering,
 };
 use ringlog_metadata::{FoldError, features};
 use ringlog_wire::Uuid;
@@ -100,7 +101,11 @@ pub enum SeedError {
 ///
 /// # Errors
 /// Ringlog's controller cannot take over the `old` metadata.
-pub fn seed(old: &MetadataImage, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<MetadataImage, SeedError> {
+pub fn seed(
+    old: &MetadataImage,
+    remote_logs: &RemoteLogs,
+    new: &NewCluster,
+) -> Result<MetadataImage, SeedError> {
     old.metadata_version().ok_or(SeedError::NoVersion)?;
     if let Some(why) = features::unsupported(old) {
         return Err(SeedError::Features(why));

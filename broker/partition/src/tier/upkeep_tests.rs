@@ -6,12 +6,12 @@ use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::{BrokerImage, MetadataDelta, MetadataImage, PartitionImage, TopicImage};
 use ringlog_wire::Uuid;
 
-use super::bucket::{PutCondition, BucketRequest};
+use super::bucket::{BucketRequest, PutCondition};
 use super::janitor::{BucketJanitor, JanitorProblem};
 use super::layout::{ObjectKeys, new_name};
 use super::manifest::{self, Manifest};
 use super::memory::MemoryBucket;
-use super::owner::{BrokerView, OWNER_KEY, BucketOwner, OwnerProblem, BucketOwnership};
+use super::owner::{BrokerView, BucketOwner, BucketOwnership, OWNER_KEY, OwnerProblem};
 
 const INTERVAL_MS: i64 = 1000;
 const TOPIC: Uuid = Uuid([7; 16]);
@@ -73,7 +73,10 @@ fn start(image: &MetadataImage, bucket: &mut MemoryBucket) -> BucketOwnership {
 fn refusal(image: &MetadataImage, bucket: &mut MemoryBucket) -> OwnerProblem {
     let mut ownership = BucketOwnership::new(1, 0);
     while let Some(request) = ownership.poll(&view(image, 0)) {
-        assert!(matches!(request, BucketRequest::Get { .. } | BucketRequest::List { .. }), "{request:?}");
+        assert!(
+            matches!(request, BucketRequest::Get { .. } | BucketRequest::List { .. }),
+            "{request:?}"
+        );
         ownership.answered(&view(image, 0), bucket.respond(request));
     }
     assert_eq!(ownership.generation(), None);
@@ -212,7 +215,8 @@ fn sweep(janitor: &mut BucketJanitor, view: &BrokerView<'_>, bucket: &mut Memory
     let mut in_flight = Vec::new();
     loop {
         in_flight.extend(std::iter::from_fn(|| janitor.poll(view)));
-        let are_deletions = in_flight.iter().all(|it| matches!(it, BucketRequest::DeleteAll { .. }));
+        let are_deletions =
+            in_flight.iter().all(|it| matches!(it, BucketRequest::DeleteAll { .. }));
         assert!(in_flight.len() == 1 || are_deletions, "{in_flight:?} may overtake each other");
         let Some(request) = in_flight.pop() else { return bucket.requests - before };
         janitor.answered(view.image, 1, bucket.respond(request));
@@ -327,13 +331,14 @@ fn rounds_follow_the_start_and_each_deletion_and_are_staggered() {
     let mut after = cluster("a", 10);
     let mut janitor = BucketJanitor::new(0);
     let mut bucket = MemoryBucket::default();
-    let mut rounds =
-        |janitor: &mut BucketJanitor, image: &MetadataImage, node_id, seconds: std::ops::Range<i64>| {
-            let runs = |at: &i64| {
-                sweep(janitor, &BrokerView { node_id, ..view(image, *at) }, &mut bucket) > 0
-            };
-            Vec::from_iter(seconds.filter(runs))
-        };
+    let mut rounds = |janitor: &mut BucketJanitor,
+                      image: &MetadataImage,
+                      node_id,
+                      seconds: std::ops::Range<i64>| {
+        let runs =
+            |at: &i64| sweep(janitor, &BrokerView { node_id, ..view(image, *at) }, &mut bucket) > 0;
+        Vec::from_iter(seconds.filter(runs))
+    };
     assert_eq!(rounds(&mut janitor, &before, 1, 0..3000), [0, 20, 2900]);
     janitor.follow(3_000_000, &MetadataDelta::between(before.into(), after.clone().into()));
     assert_eq!(rounds(&mut janitor, &after, 2, 3000..4000), [3001, 3022]);

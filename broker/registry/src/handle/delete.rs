@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{RequestHandler, RegistryAction, EarlyReturn};
+use super::{EarlyReturn, RegistryAction, RequestHandler};
 use crate::error::{Error, refuse};
 use crate::record::{RecordKey, RegistryRecord, StoredVersion};
 use crate::request::VersionSelector;
-use crate::versions::{VersionFilter, SchemaVersion};
+use crate::versions::{SchemaVersion, VersionFilter};
 
 impl RequestHandler<'_> {
     pub(super) fn delete_subject(&self, subject: &str) -> Result<RegistryAction, EarlyReturn> {
@@ -40,7 +40,11 @@ impl RequestHandler<'_> {
         subject: &str,
         which: VersionSelector,
     ) -> Result<RegistryAction, EarlyReturn> {
-        let show = if matches!(which, VersionSelector::Latest) { self.affected() } else { VersionFilter::All };
+        let show = if matches!(which, VersionSelector::Latest) {
+            self.affected()
+        } else {
+            VersionFilter::All
+        };
         let version = self.version(subject, which, show)?;
         let name = version.name;
         let records = match (self.options.permanent, version.deleted) {
@@ -58,7 +62,11 @@ impl RequestHandler<'_> {
         if self.options.permanent { VersionFilter::All } else { VersionFilter::Live }
     }
 
-    fn require_deletable(&self, subject: &str, versions: &[SchemaVersion<'_>]) -> Result<(), Error> {
+    fn require_deletable(
+        &self,
+        subject: &str,
+        versions: &[SchemaVersion<'_>],
+    ) -> Result<(), Error> {
         self.require_writable(Some(subject))?;
         // A skipped record with the same id would take the id over once ours is no longer first.
         let ids = BTreeSet::from_iter(versions.iter().map(|it| it.entry.id));

@@ -9,14 +9,16 @@ mod settings;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, refuse};
-use crate::findings::{ParserResults, ParserRequest, ParserTask};
+use crate::findings::{ParserRequest, ParserResults, ParserTask};
 use crate::record::RegistryRecord;
-use crate::request::{RegistryCall, QueryOptions, RegistryRequest, SettingsCall, SubjectCall, VersionSelector};
+use crate::request::{
+    QueryOptions, RegistryCall, RegistryRequest, SettingsCall, SubjectCall, VersionSelector,
+};
 use crate::rights::{RegistryRight, topic_of};
-use crate::schema::{SchemaFormat, ResolvedSchema, SubjectVersion, to_json};
+use crate::schema::{ResolvedSchema, SchemaFormat, SubjectVersion, to_json};
 use crate::settings::RegistryMode;
 use crate::state::{Registry, UnreadableRecord};
-use crate::versions::{VersionFilter, SchemaVersion, SchemaVersions};
+use crate::versions::{SchemaVersion, SchemaVersions, VersionFilter};
 
 /// The most bytes of records in a change. They must fit a batch of Kafka's default size, 1 MiB.
 const WRITE_BYTES_MAX: usize = 1_000_000;
@@ -110,18 +112,26 @@ impl Registry {
 impl<'a> RequestHandler<'a> {
     fn dispatch(&self, call: &RegistryCall) -> Result<RegistryAction, EarlyReturn> {
         match call {
-            RegistryCall::Formats => respond(&[SchemaFormat::Json, SchemaFormat::Protobuf, SchemaFormat::Avro]),
+            RegistryCall::Formats => {
+                respond(&[SchemaFormat::Json, SchemaFormat::Protobuf, SchemaFormat::Avro])
+            }
             RegistryCall::Contexts => respond(&["."]),
             RegistryCall::Subjects => self.list_subjects(),
             RegistryCall::Schemas => self.list_schemas(),
             RegistryCall::Id(id, call) => self.get_by_id(*id, *call),
             RegistryCall::Guid(guid) => self.get_by_guid(*guid),
             RegistryCall::Subject(subject, call) => self.dispatch_subject(subject, call),
-            RegistryCall::Settings(subject, call) => self.dispatch_settings(subject.as_deref(), call),
+            RegistryCall::Settings(subject, call) => {
+                self.dispatch_settings(subject.as_deref(), call)
+            }
         }
     }
 
-    fn dispatch_subject(&self, subject: &str, call: &SubjectCall) -> Result<RegistryAction, EarlyReturn> {
+    fn dispatch_subject(
+        &self,
+        subject: &str,
+        call: &SubjectCall,
+    ) -> Result<RegistryAction, EarlyReturn> {
         let version = |which: &VersionSelector| self.version(subject, *which, self.options.show());
         match call {
             SubjectCall::Versions => self.list_versions(subject),
@@ -181,7 +191,10 @@ impl<'a> RequestHandler<'a> {
         Ok(())
     }
 
-    fn require_understood(&self, is_affected: impl Fn(&UnreadableRecord) -> bool) -> Result<(), Error> {
+    fn require_understood(
+        &self,
+        is_affected: impl Fn(&UnreadableRecord) -> bool,
+    ) -> Result<(), Error> {
         if let Some(record) = self.registry.unreadable.values().find(|it| is_affected(it)) {
             refuse!(
                 NotPermitted,
@@ -193,7 +206,12 @@ impl<'a> RequestHandler<'a> {
         Ok(())
     }
 
-    fn version(&self, subject: &str, which: VersionSelector, show: VersionFilter) -> Result<SchemaVersion<'a>, Error> {
+    fn version(
+        &self,
+        subject: &str,
+        which: VersionSelector,
+        show: VersionFilter,
+    ) -> Result<SchemaVersion<'a>, Error> {
         let Some(latest) = self.versions.latest(subject, show) else {
             refuse!(SubjectNotFound, "Subject '{subject}' not found.");
         };

@@ -4,18 +4,22 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::{RequestHandler, RegistryAction, EarlyReturn, respond, ask};
+use super::{EarlyReturn, RegistryAction, RequestHandler, ask, respond};
 use crate::error::refuse;
 use crate::findings::ParserTask;
 use crate::request::{IdCall, VersionSelector};
-use crate::schema::{SchemaFormat, Guid, Schema, SchemaId, to_json};
-use crate::versions::{SchemaEntry, VersionFilter, SchemaVersion};
+use crate::schema::{Guid, Schema, SchemaFormat, SchemaId, to_json};
+use crate::versions::{SchemaEntry, SchemaVersion, VersionFilter};
 
 /// The longest list in bytes: enough for the names of all subjects, or 25,000 schemas of 1 KB.
 const LIST_BYTES_MAX: usize = 32 << 20;
 
 impl RequestHandler<'_> {
-    pub(super) fn get_by_id(&self, id: SchemaId, call: IdCall) -> Result<RegistryAction, EarlyReturn> {
+    pub(super) fn get_by_id(
+        &self,
+        id: SchemaId,
+        call: IdCall,
+    ) -> Result<RegistryAction, EarlyReturn> {
         let Some(entry) = self.versions.schema(id) else {
             refuse!(SchemaNotFound, "Schema {id} not found.");
         };
@@ -55,7 +59,10 @@ impl RequestHandler<'_> {
         respond(&Body { id: entry.id, guid: entry.guid, schema })
     }
 
-    pub(super) fn get_version(&self, version: SchemaVersion<'_>) -> Result<RegistryAction, EarlyReturn> {
+    pub(super) fn get_version(
+        &self,
+        version: SchemaVersion<'_>,
+    ) -> Result<RegistryAction, EarlyReturn> {
         let mut registered = version.registered();
         registered.schema.text = self.text(version.entry)?;
         respond(&registered)
@@ -109,11 +116,18 @@ impl RequestHandler<'_> {
 
     pub(super) fn list_versions(&self, subject: &str) -> Result<RegistryAction, EarlyReturn> {
         let show = self.options.show();
-        self.version(subject, VersionSelector::Latest, if show == VersionFilter::Live { show } else { VersionFilter::All })?;
+        self.version(
+            subject,
+            VersionSelector::Latest,
+            if show == VersionFilter::Live { show } else { VersionFilter::All },
+        )?;
         self.list(self.versions.of(Some(subject), show).map(|it| it.name.version))
     }
 
-    pub(super) fn list_referrers(&self, version: SchemaVersion<'_>) -> Result<RegistryAction, EarlyReturn> {
+    pub(super) fn list_referrers(
+        &self,
+        version: SchemaVersion<'_>,
+    ) -> Result<RegistryAction, EarlyReturn> {
         let referrers = self.versions.referrers(version.name);
         let shown = referrers.filter(|it| self.options.show().includes(it));
         let readable = shown.filter(|it| self.may_read(&it.name.subject));

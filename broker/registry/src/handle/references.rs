@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::RequestHandler;
 use crate::error::{Error, refuse};
 use crate::rights::{RegistryRight, topic_of};
-use crate::schema::{SchemaImport, ResolvedSchema, Schema};
-use crate::versions::{SchemaEntry, VersionFilter, SchemaVersions};
+use crate::schema::{ResolvedSchema, Schema, SchemaImport};
+use crate::versions::{SchemaEntry, SchemaVersions, VersionFilter};
 
 /// The most direct and indirect references of a schema.
 const IMPORTS_MAX: usize = 1000;
@@ -17,7 +17,11 @@ const DEPTH_MAX: usize = 100;
 
 impl RequestHandler<'_> {
     /// Checks the direct references of a request's schema, and replaces -1 by the latest version.
-    pub(super) fn pin_references(&self, schema: &mut Schema, show: VersionFilter) -> Result<(), Error> {
+    pub(super) fn pin_references(
+        &self,
+        schema: &mut Schema,
+        show: VersionFilter,
+    ) -> Result<(), Error> {
         if schema.references.len() > IMPORTS_MAX {
             refuse!(TooLarge, "A schema can have at most {IMPORTS_MAX} references.");
         }
@@ -43,14 +47,22 @@ impl RequestHandler<'_> {
         for subject in walk.subjects {
             self.require(RegistryRight::Read(topic_of(subject)))?;
         }
-        Ok(ResolvedSchema { format: schema.format, text: schema.text.clone(), imports: walk.imports })
+        Ok(ResolvedSchema {
+            format: schema.format,
+            text: schema.text.clone(),
+            imports: walk.imports,
+        })
     }
 
     pub(super) fn resolve_old(&self, entry: &SchemaEntry) -> Result<ResolvedSchema, Error> {
         let schema = &entry.schema;
         let mut walk = ReferenceWalk::default();
         walk.visit(self.versions, schema, 0)?;
-        Ok(ResolvedSchema { format: schema.format, text: schema.text.clone(), imports: walk.imports })
+        Ok(ResolvedSchema {
+            format: schema.format,
+            text: schema.text.clone(),
+            imports: walk.imports,
+        })
     }
 }
 
@@ -93,7 +105,8 @@ impl<'a> ReferenceWalk<'a> {
             }
             self.visit(versions, schema, depth + 1)?;
             self.subjects.insert(&reference.subject);
-            self.imports.push(SchemaImport { name: reference.name.clone(), text: schema.text.clone() });
+            self.imports
+                .push(SchemaImport { name: reference.name.clone(), text: schema.text.clone() });
         }
         Ok(())
     }

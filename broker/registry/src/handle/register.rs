@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{RequestHandler, RegistryAction, EarlyReturn, CompatibilityVerdict, respond, ask};
+use super::{CompatibilityVerdict, EarlyReturn, RegistryAction, RequestHandler, ask, respond};
 use crate::error::{Error, refuse};
 use crate::findings::{ParseResult, ParserTask};
 use crate::record::{RecordKey, RegistryRecord};
 use crate::request::{ProposedSchema, VersionSelector};
 use crate::rights::RegistryRight;
 use crate::schema::{RegisteredSchema, Schema, SchemaId, SubjectVersion};
-use crate::settings::{RegistryMode, CompatibilityDirection};
-use crate::versions::{SchemaDigests, SchemaEntry, VersionFilter, SchemaVersion};
+use crate::settings::{CompatibilityDirection, RegistryMode};
+use crate::versions::{SchemaDigests, SchemaEntry, SchemaVersion, VersionFilter};
 
 /// The most reasons that an answer gives for each direction of an incompatibility.
 const PROBLEMS_MAX: usize = 100;
@@ -24,7 +24,11 @@ enum SchemaLookup<'a> {
 }
 
 impl<'a> RequestHandler<'a> {
-    pub(super) fn look_up(&self, subject: &str, schema: &Schema) -> Result<RegistryAction, EarlyReturn> {
+    pub(super) fn look_up(
+        &self,
+        subject: &str,
+        schema: &Schema,
+    ) -> Result<RegistryAction, EarlyReturn> {
         let show = self.options.show();
         self.version(subject, VersionSelector::Latest, show)?;
         match self.search(subject, schema, show)? {
@@ -102,7 +106,9 @@ impl<'a> RequestHandler<'a> {
         }
         let known = match proposal.version {
             Some(version) => self.versions.get(&SubjectVersion::new(subject, version)),
-            None => self.versions.of(Some(subject), VersionFilter::Live).rfind(|it| it.entry.id == id),
+            None => {
+                self.versions.of(Some(subject), VersionFilter::Live).rfind(|it| it.entry.id == id)
+            }
         };
         match (known, proposal.version) {
             (Some(known), _) if known.entry.id == id => self.get_version(known),
@@ -135,9 +141,16 @@ impl<'a> RequestHandler<'a> {
             return Err(Error::unsupported("sensitive metadata").into());
         }
         let guid = Some(schema.guid());
-        let value =
-            RegisteredSchema { subject: subject.into(), version, id, guid: None, schema, deleted: false };
-        let record = RegistryRecord::new(&RecordKey::Schema(SubjectVersion::new(subject, version)), &value);
+        let value = RegisteredSchema {
+            subject: subject.into(),
+            version,
+            id,
+            guid: None,
+            schema,
+            deleted: false,
+        };
+        let record =
+            RegistryRecord::new(&RecordKey::Schema(SubjectVersion::new(subject, version)), &value);
         self.write(Some(subject), vec![record], &RegisteredSchema { guid, ..value })
     }
 
@@ -149,7 +162,12 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    fn search(&self, subject: &str, proposed: &Schema, show: VersionFilter) -> Result<SchemaLookup<'a>, EarlyReturn> {
+    fn search(
+        &self,
+        subject: &str,
+        proposed: &Schema,
+        show: VersionFilter,
+    ) -> Result<SchemaLookup<'a>, EarlyReturn> {
         let normalize =
             self.options.normalize || self.registry.config(Some(subject)).normalize == Some(true);
         let mut schema = proposed.clone();
@@ -216,7 +234,9 @@ impl<'a> RequestHandler<'a> {
         let new = self.parsed(&schema)?;
         let newest_first = self.versions.of(Some(subject), VersionFilter::Live).rev();
         let versions = match which {
-            Some(which @ VersionSelector::Number(_)) => vec![self.version(subject, which, VersionFilter::Live)?],
+            Some(which @ VersionSelector::Number(_)) => {
+                vec![self.version(subject, which, VersionFilter::Live)?]
+            }
             None if level.is_transitive() => newest_first.collect(),
             None | Some(VersionSelector::Latest) => newest_first.take(1).collect(),
         };
@@ -232,11 +252,20 @@ impl<'a> RequestHandler<'a> {
         Ok(problems)
     }
 
-    fn compare(&self, new: &ParseResult, old: SchemaVersion<'_>, reader: CompatibilityDirection) -> Result<Vec<String>, EarlyReturn> {
+    fn compare(
+        &self,
+        new: &ParseResult,
+        old: SchemaVersion<'_>,
+        reader: CompatibilityDirection,
+    ) -> Result<Vec<String>, EarlyReturn> {
         let version = old.name.version;
         let describe = |problem: &String| match reader {
-            CompatibilityDirection::New => format!("The new schema cannot read version {version}: {problem}"),
-            CompatibilityDirection::Old => format!("Version {version} cannot read the new schema: {problem}"),
+            CompatibilityDirection::New => {
+                format!("The new schema cannot read version {version}: {problem}")
+            }
+            CompatibilityDirection::Old => {
+                format!("Version {version} cannot read the new schema: {problem}")
+            }
         };
         let format = old.entry.schema.format;
         if format != new.schema.format {
@@ -245,9 +274,10 @@ impl<'a> RequestHandler<'a> {
         }
         match new.problems.get(&(old.entry.guid, reader)) {
             Some(problems) => Ok(problems.iter().take(PROBLEMS_MAX).map(describe).collect()),
-            None => {
-                ask(ParserTask::Check(old.entry.guid, reader), self.resolve_readable(&old.entry.schema)?)
-            }
+            None => ask(
+                ParserTask::Check(old.entry.guid, reader),
+                self.resolve_readable(&old.entry.schema)?,
+            ),
         }
     }
 }

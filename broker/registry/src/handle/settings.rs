@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{RequestHandler, RegistryAction, EarlyReturn};
+use super::{EarlyReturn, RegistryAction, RequestHandler};
 use crate::error::{Error, refuse};
 use crate::record::{RecordKey, RegistryRecord};
 use crate::settings::{CompatibilityConfig, RegistryMode, StoredMode};
@@ -37,10 +37,17 @@ impl RequestHandler<'_> {
             config.normalize = Some(normalize);
             changed.insert("normalize".to_owned(), json!(normalize));
         }
-        self.write(subject, vec![RegistryRecord::new(&RecordKey::config(subject), &config)], &changed)
+        self.write(
+            subject,
+            vec![RegistryRecord::new(&RecordKey::config(subject), &config)],
+            &changed,
+        )
     }
 
-    pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<RegistryAction, EarlyReturn> {
+    pub(super) fn delete_config(
+        &self,
+        subject: Option<&str>,
+    ) -> Result<RegistryAction, EarlyReturn> {
         self.require_writable(subject)?;
         let previous = self.get_config(subject)?;
         self.write(subject, self.registry.tombstones(&RecordKey::config(subject)), &previous)
@@ -59,7 +66,8 @@ impl RequestHandler<'_> {
         subject: Option<&str>,
         mode: RegistryMode,
     ) -> Result<RegistryAction, EarlyReturn> {
-        let starts_import = mode == RegistryMode::Import && self.registry.mode(subject) != RegistryMode::Import;
+        let starts_import =
+            mode == RegistryMode::Import && self.registry.mode(subject) != RegistryMode::Import;
         let has_versions = self.versions.of(subject, VersionFilter::Live).next().is_some();
         if starts_import && has_versions && !self.options.force {
             refuse!(NotPermitted, "Schemas already exist, so the mode IMPORT needs force=true.");

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{Log, Node};
-use crate::{RegistryErrorCode, Registry};
+use crate::{Registry, RegistryErrorCode};
 
 fn register(subject: usize, bytes: usize) -> String {
     format!(r#"POST /subjects/{subject}/versions {{"schema":"{subject}{}"}}"#, "x".repeat(bytes))
@@ -26,7 +26,10 @@ fn a_chain_of_references_has_at_most_100_steps() {
         let reference = json!({ "name": previous, "subject": previous, "version": 1 });
         let body = json!({ "schema": "x", "references": [reference] });
         let response = node.call(log, &format!("POST /subjects/{step}/versions {body}"));
-        assert_eq!(response.err().map(|it| it.code), (step == 101).then_some(RegistryErrorCode::TooLarge));
+        assert_eq!(
+            response.err().map(|it| it.code),
+            (step == 101).then_some(RegistryErrorCode::TooLarge)
+        );
     }
 }
 

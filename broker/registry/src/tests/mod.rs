@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::{
-    RegistryErrorCode, Error, ParserResults, SchemaParser, RegistryRecord, Registry, RegistryAction, RegistryRequest, ResolvedSchema, RegistryRight,
-    SchemaTexts,
+    Error, ParserResults, Registry, RegistryAction, RegistryErrorCode, RegistryRecord,
+    RegistryRequest, RegistryRight, ResolvedSchema, SchemaParser, SchemaTexts,
 };
 
 /// A format whose schemas are lists of words. A reader needs all its words from the writer, and
@@ -29,7 +29,11 @@ impl SchemaParser for Words {
         Ok(SchemaTexts { stored, normalized: words.join(" ") })
     }
 
-    fn check(&mut self, reader: &ResolvedSchema, writer: &ResolvedSchema) -> Result<Vec<String>, Error> {
+    fn check(
+        &mut self,
+        reader: &ResolvedSchema,
+        writer: &ResolvedSchema,
+    ) -> Result<Vec<String>, Error> {
         let written: Vec<&str> = writer.text.split_whitespace().collect();
         let missing = reader.text.split_whitespace().filter(|word| !written.contains(word));
         Ok(missing.map(|word| format!("no {word}")).collect())

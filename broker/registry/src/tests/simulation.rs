@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 
 use super::{Log, Node, Words, request};
-use crate::{ParserResults, RegisteredSchema, RegistryAction, RegistryRequest, SchemaId, RegistryWrite};
+use crate::{
+    ParserResults, RegisteredSchema, RegistryAction, RegistryRequest, RegistryWrite, SchemaId,
+};
 
 const SEEDS: u64 = 20;
 const STEPS: usize = 3000;

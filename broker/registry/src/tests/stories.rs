@@ -52,8 +52,9 @@ fn failures(story: &str) -> Vec<String> {
             }
             _ => {
                 let (call, expected) = line.split_once(" -> ").expect(line);
-                let allows =
-                    |it: RegistryRight<'_>| rights.is_none_or(|all| all.contains(&format!("{it:?}")));
+                let allows = |it: RegistryRight<'_>| {
+                    rights.is_none_or(|all| all.contains(&format!("{it:?}")))
+                };
                 let actual = node.call_as(&mut log, call, &allows);
                 let (code, words) = expected.split_once(' ').unwrap_or((expected, ""));
                 let holds = match &actual {

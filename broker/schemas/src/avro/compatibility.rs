@@ -13,8 +13,11 @@ use crate::format::Incompatibility;
 type Found = Vec<Incompatibility>;
 
 pub(super) fn check(reader: &Schema, writer: &Schema) -> Found {
-    let mut check =
-        CompatibilityCheck { readers: NamedTypes::of(reader), writers: NamedTypes::of(writer), verdicts: HashMap::new() };
+    let mut check = CompatibilityCheck {
+        readers: NamedTypes::of(reader),
+        writers: NamedTypes::of(writer),
+        verdicts: HashMap::new(),
+    };
     check.types(reader, writer, short_name(reader))
 }
 

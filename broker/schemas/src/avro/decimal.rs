@@ -27,7 +27,9 @@ impl DecimalDigits {
     /// Returns `None` unless the type is a decimal.
     pub fn of(schema: &Schema) -> Option<DecimalDigits> {
         match schema {
-            Schema::Decimal(it) => Some(DecimalDigits { precision: it.precision.get(), scale: it.scale }),
+            Schema::Decimal(it) => {
+                Some(DecimalDigits { precision: it.precision.get(), scale: it.scale })
+            }
             Schema::Fixed(it) => {
                 DecimalDigits::from_json(it.attributes.get("precision"), it.attributes.get("scale"))
             }

@@ -5,7 +5,7 @@
 use ringlog_registry::SchemaFormat;
 
 use super::AvroSchema;
-use crate::format::{SchemaCodec, InvalidInput, ParsedSchema};
+use crate::format::{InvalidInput, ParsedSchema, SchemaCodec};
 use crate::resolved;
 
 /// Every schema here imports this one.

@@ -11,7 +11,7 @@ use std::{mem, ptr};
 use regex::Regex;
 use serde_json::Value;
 
-use super::graph::{SchemaGraph, ValidationKeywords, SchemaNode, NodeId, JsonType};
+use super::graph::{JsonType, NodeId, SchemaGraph, SchemaNode, ValidationKeywords};
 use crate::format::Incompatibility;
 
 /// The most problems for one pair. Shared definitions could double their number at each level.
@@ -47,7 +47,10 @@ fn problem(reason: IncompatibilityReason) -> Vec<CompatibilityProblem> {
 }
 
 fn within(step: &str, problems: Vec<CompatibilityProblem>) -> Vec<CompatibilityProblem> {
-    problems.into_iter().map(|it| CompatibilityProblem { path: format!("{step}{}", it.path), ..it }).collect()
+    problems
+        .into_iter()
+        .map(|it| CompatibilityProblem { path: format!("{step}{}", it.path), ..it })
+        .collect()
 }
 
 fn stricter_if(is_stricter: bool, keyword: &'static str) -> Vec<CompatibilityProblem> {
@@ -55,7 +58,8 @@ fn stricter_if(is_stricter: bool, keyword: &'static str) -> Vec<CompatibilityPro
 }
 
 pub(super) fn check(reader: &SchemaGraph, writer: &SchemaGraph) -> Vec<Incompatibility> {
-    let mut check = CompatibilityCheck { reader, writer, verdicts: HashMap::new(), trusted: Vec::new() };
+    let mut check =
+        CompatibilityCheck { reader, writer, verdicts: HashMap::new(), trusted: Vec::new() };
     let problems = within("$", check.compare(reader.main, writer.main)).into_iter();
     let mut found: Vec<_> = problems
         .map(|it| Incompatibility { path: it.path, reason: it.reason.to_string() })
@@ -97,8 +101,12 @@ impl CompatibilityCheck<'_> {
     fn nodes(&mut self, reader: NodeId, writer: NodeId) -> Vec<CompatibilityProblem> {
         let read = self.reader.node(reader);
         let written = self.writer.node(writer);
-        let other_kind =
-            || problem(IncompatibilityReason::Kind { read: described(read), written: described(written) });
+        let other_kind = || {
+            problem(IncompatibilityReason::Kind {
+                read: described(read),
+                written: described(written),
+            })
+        };
         match (read, written) {
             (SchemaNode::Anything, _) | (_, SchemaNode::Nothing) => Vec::new(),
             (SchemaNode::Nothing, _) => problem(IncompatibilityReason::Forbidden),
@@ -116,8 +124,9 @@ impl CompatibilityCheck<'_> {
                 if let SchemaNode::AllOf(parts) = written {
                     pairs.extend(parts.iter().map(|&it| [reader, it]));
                 }
-                self.best(pairs)
-                    .unwrap_or_else(|| problem(IncompatibilityReason::NoAlternative(described(written))))
+                self.best(pairs).unwrap_or_else(|| {
+                    problem(IncompatibilityReason::NoAlternative(described(written)))
+                })
             }
             (_, SchemaNode::AllOf(parts)) => {
                 self.best(parts.iter().map(|&it| [reader, it]).collect()).unwrap_or_else(other_kind)
@@ -151,14 +160,20 @@ impl CompatibilityCheck<'_> {
             let problems = self.compare(reader, writer);
             match &problems[..] {
                 [] => return Some(problems),
-                [CompatibilityProblem { path, reason: IncompatibilityReason::Kind { .. } }] if path.is_empty() => {}
+                [CompatibilityProblem { path, reason: IncompatibilityReason::Kind { .. } }]
+                    if path.is_empty() => {}
                 _ => failures.push(problems),
             }
         }
         failures.into_iter().min_by_key(Vec::len)
     }
 
-    fn typed(&mut self, kind: JsonType, reader: &ValidationKeywords, writer: &ValidationKeywords) -> Vec<CompatibilityProblem> {
+    fn typed(
+        &mut self,
+        kind: JsonType,
+        reader: &ValidationKeywords,
+        writer: &ValidationKeywords,
+    ) -> Vec<CompatibilityProblem> {
         let mut problems = match kind {
             JsonType::Null | JsonType::Boolean => Vec::new(),
             JsonType::Integer | JsonType::Number => {
@@ -172,19 +187,27 @@ impl CompatibilityCheck<'_> {
             JsonType::Object => self.object(reader, writer),
         };
         for &[min, max] in kind.limits() {
-            let lowest = |it: &ValidationKeywords| it.limits.get(min).copied().unwrap_or(f64::NEG_INFINITY);
-            let highest = |it: &ValidationKeywords| it.limits.get(max).copied().unwrap_or(f64::INFINITY);
+            let lowest =
+                |it: &ValidationKeywords| it.limits.get(min).copied().unwrap_or(f64::NEG_INFINITY);
+            let highest =
+                |it: &ValidationKeywords| it.limits.get(max).copied().unwrap_or(f64::INFINITY);
             problems.extend(stricter_if(lowest(reader) > lowest(writer), min));
             problems.extend(stricter_if(highest(reader) < highest(writer), max));
         }
         problems
     }
 
-    fn array(&mut self, reader: &ValidationKeywords, writer: &ValidationKeywords) -> Vec<CompatibilityProblem> {
+    fn array(
+        &mut self,
+        reader: &ValidationKeywords,
+        writer: &ValidationKeywords,
+    ) -> Vec<CompatibilityProblem> {
         let becomes_unique = reader.has_unique_items && !writer.has_unique_items;
         let mut problems = stricter_if(becomes_unique, "uniqueItems");
         for index in 0..reader.first_items.len().max(writer.first_items.len()) {
-            let item = |it: &ValidationKeywords| it.first_items.get(index).copied().unwrap_or(it.other_items);
+            let item = |it: &ValidationKeywords| {
+                it.first_items.get(index).copied().unwrap_or(it.other_items)
+            };
             let found = self.compare(item(reader), item(writer));
             problems.extend(within(&format!("[{index}]"), found));
         }
@@ -192,7 +215,11 @@ impl CompatibilityCheck<'_> {
         problems
     }
 
-    fn object(&mut self, reader: &ValidationKeywords, writer: &ValidationKeywords) -> Vec<CompatibilityProblem> {
+    fn object(
+        &mut self,
+        reader: &ValidationKeywords,
+        writer: &ValidationKeywords,
+    ) -> Vec<CompatibilityProblem> {
         let mut problems = Vec::new();
         for name in BTreeSet::from_iter(reader.properties.keys().chain(writer.properties.keys())) {
             let found = self.compare(property(reader, name), property(writer, name));
@@ -200,7 +227,8 @@ impl CompatibilityCheck<'_> {
         }
         for name in reader.required.difference(&writer.required) {
             if !reader.defaulted.contains(name) {
-                problems.extend(within(&format!(".{name}"), problem(IncompatibilityReason::Required)));
+                problems
+                    .extend(within(&format!(".{name}"), problem(IncompatibilityReason::Required)));
             }
         }
         for (name, read) in &reader.dependent_names {
@@ -210,7 +238,10 @@ impl CompatibilityCheck<'_> {
         for (name, &read) in &reader.dependent_schemas {
             problems.extend(match writer.dependent_schemas.get(name) {
                 Some(&written) => self.compare(read, written),
-                None => within(&format!(".{name}"), problem(IncompatibilityReason::Stricter("dependencies"))),
+                None => within(
+                    &format!(".{name}"),
+                    problem(IncompatibilityReason::Stricter("dependencies")),
+                ),
             });
         }
         let found = self.compare(reader.other_properties, writer.other_properties);
@@ -242,6 +273,8 @@ fn described(node: &SchemaNode) -> String {
         SchemaNode::Values(_) => "the values of an `enum` or `const`".into(),
         SchemaNode::Not(_) => "values that pass a `not`".into(),
         SchemaNode::Condition => "values that pass an `if`".into(),
-        SchemaNode::Ref(_) | SchemaNode::AllOf(_) | SchemaNode::AnyOf(_) | SchemaNode::OneOf(_) => "other values".into(),
+        SchemaNode::Ref(_) | SchemaNode::AllOf(_) | SchemaNode::AnyOf(_) | SchemaNode::OneOf(_) => {
+            "other values".into()
+        }
     }
 }

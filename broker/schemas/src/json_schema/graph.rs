@@ -142,9 +142,16 @@ impl SchemaGraph {
         }
         let for_same_value = match &self.nodes[id.0] {
             SchemaNode::Ref(next) | SchemaNode::Not(next) => vec![*next],
-            SchemaNode::AllOf(next) | SchemaNode::AnyOf(next) | SchemaNode::OneOf(next) => next.clone(),
-            SchemaNode::Typed(_, keywords) => keywords.dependent_schemas.values().copied().collect(),
-            SchemaNode::Anything | SchemaNode::Nothing | SchemaNode::Values(_) | SchemaNode::Condition => Vec::new(),
+            SchemaNode::AllOf(next) | SchemaNode::AnyOf(next) | SchemaNode::OneOf(next) => {
+                next.clone()
+            }
+            SchemaNode::Typed(_, keywords) => {
+                keywords.dependent_schemas.values().copied().collect()
+            }
+            SchemaNode::Anything
+            | SchemaNode::Nothing
+            | SchemaNode::Values(_)
+            | SchemaNode::Condition => Vec::new(),
         };
         visits[id.0] = VisitState::Begun;
         let has_circle = for_same_value.into_iter().any(|it| self.leads_to_circle(it, visits));
@@ -401,7 +408,11 @@ impl<'a> GraphLoader<'a> {
         Ok(self.one(place, keyword)?.or(self.one(place, fallback)?).unwrap_or(ANYTHING))
     }
 
-    fn one(&mut self, place: &JsonLocation<'a>, keyword: &str) -> Result<Option<NodeId>, InvalidInput> {
+    fn one(
+        &mut self,
+        place: &JsonLocation<'a>,
+        keyword: &str,
+    ) -> Result<Option<NodeId>, InvalidInput> {
         place.get(keyword).map(|it| self.schema(it)).transpose()
     }
 

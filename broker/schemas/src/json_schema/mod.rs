@@ -16,8 +16,8 @@ use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader};
 use ringlog_registry::{ResolvedSchema, SchemaTexts};
 use serde_json::Value;
 
-use self::graph::{SchemaGraph, MAIN_URL};
-use crate::format::{SchemaCodec, Incompatibility, InvalidInput, ParsedSchema, invalid};
+use self::graph::{MAIN_URL, SchemaGraph};
+use crate::format::{Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid};
 use crate::json;
 use crate::tree::Json;
 

@@ -12,7 +12,7 @@ use serde::{Serialize, Serializer};
 
 use super::compatibility::local_name;
 use super::{ProtobufSchema, decimals};
-use crate::format::{SchemaCodec, InvalidInput, invalid};
+use crate::format::{InvalidInput, SchemaCodec, invalid};
 use crate::json;
 use crate::tree::Json;
 

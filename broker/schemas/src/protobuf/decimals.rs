@@ -63,7 +63,8 @@ fn visit(json: &mut Json, kind: &MessageDescriptor, change: Change) -> Result<()
 
 pub(super) fn to_digits(json: &str) -> Result<String, InvalidInput> {
     let DecimalFields { value, scale, .. } = serde_json::from_str(json)?;
-    let unscaled = BigInt::from_signed_bytes_be(&STANDARD.decode(value).map_err(InvalidInput::new)?);
+    let unscaled =
+        BigInt::from_signed_bytes_be(&STANDARD.decode(value).map_err(InvalidInput::new)?);
     Ok(if PLAIN_SCALES.contains(&scale) {
         format!("\"{}\"", BigDecimal::new(unscaled, scale).to_plain_string())
     } else {

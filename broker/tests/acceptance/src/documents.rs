@@ -229,8 +229,12 @@ mod tests {
         let run = |command: &str, lines: &[&str]| {
             DocumentStep::Run(command.into(), lines.iter().map(|it| it.to_string()).collect())
         };
-        let steps =
-            [run("a", &["up … port 1"]), DocumentStep::Interrupt, run("b", &[]), run("c", &["hello"])];
+        let steps = [
+            run("a", &["up … port 1"]),
+            DocumentStep::Interrupt,
+            run("b", &[]),
+            run("c", &["hello"]),
+        ];
         assert_eq!(steps_of(page), steps);
         let expected = ["up … port 1".to_string()];
         assert_eq!(first_missing("12:00  up on port  1", &expected), None);

@@ -13,7 +13,7 @@ mod view;
 use std::collections::BTreeMap;
 use std::fs;
 
-use history::{Contents, History, JUMP_MS, ROLLS, SEGMENT_MS, HistoryStep};
+use history::{Contents, History, HistoryStep, JUMP_MS, ROLLS, SEGMENT_MS};
 use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::process::Server;

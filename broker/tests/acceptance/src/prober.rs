@@ -99,7 +99,10 @@ impl Prober {
 }
 
 /// How a client with this file of `properties` reaches a broker.
-pub fn bootstrap(broker: SocketAddr, properties: Option<&str>) -> Result<BootstrapServers, Failure> {
+pub fn bootstrap(
+    broker: SocketAddr,
+    properties: Option<&str>,
+) -> Result<BootstrapServers, Failure> {
     let security = properties.map(|file| SecurityConfig::read(file, drop)).transpose()?;
     let SecurityConfig { tls, credentials } = security.unwrap_or_default();
     Ok(BootstrapServers::new(&broker.to_string()).with_tls(tls).with_credentials(credentials))
@@ -216,7 +219,9 @@ impl ProbingClient {
     ) -> Result<R, Failure> {
         let client = match self.connections.entry(broker.into()) {
             Entry::Occupied(open) => open.into_mut(),
-            Entry::Vacant(new) => new.insert(BrokerClient::connect(&self.settings.at(broker.into()))?),
+            Entry::Vacant(new) => {
+                new.insert(BrokerClient::connect(&self.settings.at(broker.into()))?)
+            }
         };
         let response: R = client.call(api, request)?;
         match response.errors().into_iter().find(|code| !code.is_none()) {

@@ -139,7 +139,9 @@ impl Transactional {
         let (producer_id, producer_epoch) = self.producer.identity.unwrap_or((-1, -1));
         match step {
             TransactionStep::Init => self.init(client, port).await,
-            TransactionStep::AddPartition(_) | TransactionStep::AddOffsets if self.is_version_2 => Ok(()),
+            TransactionStep::AddPartition(_) | TransactionStep::AddOffsets if self.is_version_2 => {
+                Ok(())
+            }
             TransactionStep::AddPartition(partition) => {
                 let name = partition.topic.into();
                 let partitions = vec![partition.index];

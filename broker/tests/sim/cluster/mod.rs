@@ -196,7 +196,8 @@ impl Cluster {
         let finish = broker.with_server(|server| server.request_snapshots());
         sim::sleep(POLL).await;
         let mut offline = finish().snapshots.into_iter().flat_map(|shard| shard.offline);
-        let asks = offline.any(|(cause, _)| cause == ringlog_metrics::offline::OfflineCause::RecordsLost);
+        let asks =
+            offline.any(|(cause, _)| cause == ringlog_metrics::offline::OfflineCause::RecordsLost);
         if asks {
             broker.stop().await;
         }

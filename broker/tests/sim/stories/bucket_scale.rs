@@ -21,7 +21,8 @@ async fn create_wide(story: &Story, partitions: i32) -> Vec<ObjectKeys> {
     let settings = [("remote.storage.enable", "true"), ("min.insync.replicas", "1")];
     story.create_topic(WIDE, partitions, &[1], &settings).await;
     story.produce(WIDE, "a").await;
-    let all = Vec::from_iter((0..partitions).map(|index| ObjectKeys::new(story.topic_id(WIDE), index)));
+    let all =
+        Vec::from_iter((0..partitions).map(|index| ObjectKeys::new(story.topic_id(WIDE), index)));
     let exists = |keys: &ObjectKeys| story.bucket().objects.borrow().contains_key(&keys.manifest());
     story.wait_until("all manifests exist", || all.iter().all(exists)).await;
     all

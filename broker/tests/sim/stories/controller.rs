@@ -53,7 +53,8 @@ impl OwnController {
         flags.set.push(format!("min.insync.replicas={MIN_ISR}"));
         flags.set.extend(setup.controller_settings.iter().map(|it| it.to_string()));
         // With an empty directory, the start would block the simulation's only thread.
-        let identity = DataDirIdentity { cluster_id: CLUSTER_ID.into(), directory: Uuid([0xc0; 16]) };
+        let identity =
+            DataDirIdentity { cluster_id: CLUSTER_ID.into(), directory: Uuid([0xc0; 16]) };
         let host = node.address.ip().to_string();
         let voters =
             [bootstrap::voter(node.id, identity.directory, "CONTROLLER", &host, CONTROLLER_PORT)];

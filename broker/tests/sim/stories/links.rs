@@ -11,7 +11,9 @@ use ringlog_wire::api::{Api, fetch};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions, BatchRun};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::header::{self, RequestHeader};
-use ringlog_wire::link::{self, StreamAction, ReportEntry, LeaderPush, PushDecoder, FollowerReport, StreamId, LinkTerms};
+use ringlog_wire::link::{
+    self, FollowerReport, LeaderPush, LinkTerms, PushDecoder, ReportEntry, StreamAction, StreamId,
+};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
 
@@ -266,7 +268,8 @@ fn a_follower_refuses_a_push_with_a_flipped_bit_and_says_so() {
             orders(&story, &[1, 2]).await;
             let (stream, _, request) = pose_as_leader(&story, link::API.max).await;
             let (_, body) = RequestHeader::parse(&link::API, &request).expect("a report");
-            let mut bytes = push(FollowerReport::decode(body).expect("a report").entries[0].stream, 1, 0);
+            let mut bytes =
+                push(FollowerReport::decode(body).expect("a report").entries[0].stream, 1, 0);
             bytes[link::PUSH_BYTES + at] ^= 2;
             log.take();
             stream.send(bytes);
@@ -319,7 +322,8 @@ fn a_stream_with_a_stale_epoch_is_refused() {
             let last_epoch = -1;
             let log_start = 0;
             let is_single = false;
-            let action = StreamAction::Start { leader_epoch, offset, last_epoch, log_start, is_single };
+            let action =
+                StreamAction::Start { leader_epoch, offset, last_epoch, log_start, is_single };
             let terms = LinkTerms { node_id: 1, broker_epoch, ..LinkTerms::default() };
             let entries = vec![ReportEntry { stream: id, action }];
             let mut body = Vec::new();
@@ -330,8 +334,12 @@ fn a_stream_with_a_stale_epoch_is_refused() {
             while response.len() < link::PUSH_BYTES {
                 response.extend(stream.receive(seconds(5)).await.expect("an answer"));
             }
-            let refusal =
-                LeaderPush::Refused { stream: id, error_code: code.code(), log_start: 0, log_end: 2 };
+            let refusal = LeaderPush::Refused {
+                stream: id,
+                error_code: code.code(),
+                log_start: 0,
+                log_end: 2,
+            };
             assert_eq!(PushDecoder::default().next(&mut &response[..]), Ok(Some(refusal)));
         }
     });

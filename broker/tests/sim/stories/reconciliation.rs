@@ -118,7 +118,8 @@ fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_pro
             let process = machine.crashes();
             let how = [Crash::Kill, Crash::PowerLoss][operations % 2];
             story.bucket().disturb(seconds(600), move |_, request| {
-                if matches!(request, BucketRequest::Get { key, .. } if key.ends_with("/producers")) {
+                if matches!(request, BucketRequest::Get { key, .. } if key.ends_with("/producers"))
+                {
                     machine.crash_after(operations as u64, how);
                 }
                 None

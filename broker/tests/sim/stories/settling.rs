@@ -177,7 +177,8 @@ fn a_lost_marker_is_written_again_with_the_decision_of_its_coordinator() {
             assert_eq!(story.metric(LEADER, "ringlog_transactions_forgotten_total").await, 0);
             producer.assert_committed(if committed { &["1"] } else { &[] }).await;
             assert_logged(&log.take(), &["settled a hanging transaction", "orders-0"]);
-            let warnings = health(&broker_snapshot(&story, LEADER).await).body["warnings"].to_string();
+            let warnings =
+                health(&broker_snapshot(&story, LEADER).await).body["warnings"].to_string();
             assert!(warnings.contains("transactions were settled"), "{warnings}");
         });
     }
@@ -229,7 +230,8 @@ fn a_transaction_that_its_coordinator_has_lost_is_aborted_and_cannot_commit() {
             }
             sim::sleep(seconds(15)).await;
             assert_eq!(story.metric(LEADER, "ringlog_transactions_forgotten_total").await, 2);
-            let warnings = health(&broker_snapshot(&story, LEADER).await).body["warnings"].to_string();
+            let warnings =
+                health(&broker_snapshot(&story, LEADER).await).body["warnings"].to_string();
             assert!(warnings.contains("outcome is unknown"), "{warnings}");
             producer.assert_committed(&["1"]).await;
             assert_eq!(producer.end(END_1, true).await, ErrorCode::ProducerFenced);

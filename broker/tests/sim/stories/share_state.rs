@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use ringlog_api::share_state::{Initialize, StateApi, Summary, Write};
+use ringlog_api::share_state::{Initialize, ShareStateApi, Summary, Write};
 use ringlog_client::requests;
 use ringlog_coordinators::share::state::{StateRequest, StoredState};
 use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
@@ -274,7 +274,7 @@ fn acknowledgements_outlive_the_leader_and_the_share_coordinator() {
     });
 }
 
-async fn ask_directly<A: StateApi>(story: &Story, request: StateRequest) -> StoredState {
+async fn ask_directly<A: ShareStateApi>(story: &Story, request: StateRequest) -> StoredState {
     let request = A::of("g", vec![(story.topic_id(JOBS), 0, request)]);
     let response = story.call(3, A::API, 0, &request).await;
     A::results(response.expect("a response")).remove(0).2.expect("a result")

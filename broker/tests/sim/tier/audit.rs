@@ -13,7 +13,7 @@ use ringlog_partition::tier::bucket::{BucketError, BucketRequest, BucketResponse
 use ringlog_partition::tier::layout;
 use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_partition::tier::manifest::{Manifest, RemoteSegment};
-use ringlog_partition::tier::reader::{ManifestReader, ManifestRead};
+use ringlog_partition::tier::reader::{ManifestRead, ManifestReader};
 use ringlog_shard::sim::{self, Machine};
 use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::transaction::TxnMarker;
@@ -81,7 +81,9 @@ fn read_manifest(objects: &Objects, keys: &ObjectKeys) -> Manifest {
         let BucketRequest::Get { key, .. } = reader.request() else {
             unreachable!("a reader only reads")
         };
-        let object = objects.get(&key).map(|it| BucketResponse::Object(it.clone(), ObjectVersion::default()));
+        let object = objects
+            .get(&key)
+            .map(|it| BucketResponse::Object(it.clone(), ObjectVersion::default()));
         match reader.answered(object.ok_or(BucketError::NotFound)) {
             Ok(ManifestRead::More) => {}
             Ok(ManifestRead::Found(manifest, _)) => return manifest,
@@ -244,7 +246,8 @@ impl Uploaded {
                     offset < manifest.log_start || epoch == Some(header.partition_leader_epoch),
                     "audit: the manifest has the epoch {epoch:?} for offset {offset} in {at}"
                 );
-                if let Some(marker) = header.is_control().then(|| TxnMarker::decode(&batch)).flatten()
+                if let Some(marker) =
+                    header.is_control().then(|| TxnMarker::decode(&batch)).flatten()
                 {
                     self.end_transaction(&header, marker, &at);
                 } else if header.is_transactional() && header.base_offset >= manifest.log_start {

@@ -10,10 +10,10 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlog_bucket::{Done, BucketStore};
+use ringlog_bucket::{BucketStore, Done};
 use ringlog_config::TierConfig;
 use ringlog_partition::tier::bucket::{
-    BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion,
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
 };
 use ringlog_shard::sim::{self, Machine, Random};
 
@@ -200,7 +200,9 @@ impl Bucket {
                 let holds = match condition {
                     PutCondition::Always => true,
                     PutCondition::Absent => !objects.contains_key(key),
-                    PutCondition::Unchanged(it) => objects.get(key).is_some_and(|b| version(b) == *it),
+                    PutCondition::Unchanged(it) => {
+                        objects.get(key).is_some_and(|b| version(b) == *it)
+                    }
                 };
                 if !holds {
                     return Err(BucketError::ConditionFailed);

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use ringlog_client::view::{ClusterView, address_of};
 use ringlog_client::{
-    Admin, BootstrapServers, BrokerClient, ClusterStatus, Error, Result, ConfigScope, SettingSource, check, counted,
+    Admin, BootstrapServers, BrokerClient, ClusterStatus, ConfigScope, Error, Result,
+    SettingSource, check, counted,
 };
 use ringlog_controller::plan::{PartitionMove, ReassignmentRound};
 use ringlog_metadata::cluster::balance::{self, BalancingJob, BalancingTask};
@@ -52,7 +53,12 @@ const SETTINGS_TIMEOUT: Duration = Duration::from_secs(3);
 type Targets = BTreeMap<(String, i32), Option<Vec<i32>>>;
 
 /// Carries out a job, beginning with a `round` that was planned for `view`.
-pub fn carry_out(bootstrap: &BootstrapServers, view: &ClusterView, job: BalancingJob, mut round: ReassignmentRound) -> Result<()> {
+pub fn carry_out(
+    bootstrap: &BootstrapServers,
+    view: &ClusterView,
+    job: BalancingJob,
+    mut round: ReassignmentRound,
+) -> Result<()> {
     // A Ringlog controller would otherwise take its own plan up again later.
     remove_defaults(bootstrap, &balance::STATE)?;
     // The first signal cancels the moves. Afterwards, a signal ends the command as usual, except
@@ -114,7 +120,9 @@ fn run_moves(
 fn watch(bootstrap: &BootstrapServers, interrupted: &AtomicBool) -> Result<()> {
     let mut shown = None;
     while !interrupted.load(Ordering::Relaxed) {
-        match BrokerClient::connect(bootstrap).and_then(|mut it| in_progress(&mut it)).map(|it| it.len())
+        match BrokerClient::connect(bootstrap)
+            .and_then(|mut it| in_progress(&mut it))
+            .map(|it| it.len())
         {
             Ok(0) => return Ok(()),
             Ok(count) if shown.replace(count) != Some(count) => {
@@ -148,7 +156,10 @@ pub fn check_at_rest(client: &mut BrokerClient) -> Result<()> {
 }
 
 /// Waits until a broker shows the result of the moves that have just ended.
-pub fn await_view(bootstrap: &BootstrapServers, is_done: impl Fn(&ClusterView) -> bool) -> Result<ClusterView> {
+pub fn await_view(
+    bootstrap: &BootstrapServers,
+    is_done: impl Fn(&ClusterView) -> bool,
+) -> Result<ClusterView> {
     for _ in 0..CATCH_UP_POLLS {
         match ClusterView::read(&mut BrokerClient::connect(bootstrap)?)? {
             view if is_done(&view) => return Ok(view),
@@ -256,7 +267,12 @@ fn throttles_of_topics(moves: &[PartitionMove]) -> Vec<AlterConfigsResource> {
     moves.chunk_by(|one, other| one.topic == other.topic).map(of_topic).collect()
 }
 
-fn set_throttle(bootstrap: &BootstrapServers, view: &ClusterView, moves: &[PartitionMove], rate: i64) -> Result<()> {
+fn set_throttle(
+    bootstrap: &BootstrapServers,
+    view: &ClusterView,
+    moves: &[PartitionMove],
+    rate: i64,
+) -> Result<()> {
     configure(bootstrap, throttles_of_topics(moves))?;
     // Only a broker itself accepts a new value for its own settings.
     view.running().try_for_each(|it| {

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ringlog_client::view::{PartitionInfo, ClusterView, address_of};
+use ringlog_client::view::{ClusterView, PartitionInfo, address_of};
 use ringlog_client::{BootstrapServers, BrokerClient, Error, Result, check, counted};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::elect_leaders::{
@@ -90,8 +90,9 @@ fn log_ends(
         let replica_id = DEBUGGING_REPLICA;
         let topics = topics.collect();
         let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
-        let response: ListOffsetsResponse = BrokerClient::connect(&bootstrap.at(address_of(broker)))?
-            .call(&list_offsets::API, &request)?;
+        let response: ListOffsetsResponse =
+            BrokerClient::connect(&bootstrap.at(address_of(broker)))?
+                .call(&list_offsets::API, &request)?;
         for (name, it) in response
             .topics
             .iter()

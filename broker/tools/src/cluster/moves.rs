@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ringlog_client::view::{QuorumInfo, ClusterView, address_of, read_plan};
+use ringlog_client::view::{ClusterView, QuorumInfo, address_of, read_plan};
 use ringlog_client::{
-    Admin, BootstrapServers, BrokerClient, Error, ErrorKind, PlanProgress, Result, ConfigScope, check, counted,
+    Admin, BootstrapServers, BrokerClient, ConfigScope, Error, ErrorKind, PlanProgress, Result,
+    check, counted,
 };
 use ringlog_config::parse_bytes;
 use ringlog_controller::plan::{PartitionMove, ReassignmentRound};
@@ -48,7 +49,12 @@ enum PlanOutcome {
     CarriedOut,
 }
 
-pub fn balance(bootstrap: &BootstrapServers, replicas: u16, min_isr: u16, args: &MoveArgs) -> Result<()> {
+pub fn balance(
+    bootstrap: &BootstrapServers,
+    replicas: u16,
+    min_isr: u16,
+    args: &MoveArgs,
+) -> Result<()> {
     let view = ClusterView::read(&mut BrokerClient::connect(bootstrap)?)?;
     let bootstrap = &bootstrap.or_at(view.running().map(address_of));
     if let Some(id) = view.brokers.iter().find(|it| it.is_fenced).map(|it| it.broker_id) {
@@ -84,7 +90,8 @@ pub fn decommission(bootstrap: &BootstrapServers, id: i32, args: &MoveArgs) -> R
             // The controller may be about to fill a broker that has just joined.
             direct::remove_defaults(bootstrap, &[balance::PENDING])?;
         }
-    } else if run(bootstrap, &view, BalancingTask::Decommission(id), args)? == PlanOutcome::Declined {
+    } else if run(bootstrap, &view, BalancingTask::Decommission(id), args)? == PlanOutcome::Declined
+    {
         return Ok(());
     }
     if await_view(bootstrap, is_gone)?.running().any(|it| it.broker_id == id) {
@@ -141,7 +148,12 @@ pub fn cancel(bootstrap: &BootstrapServers) -> Result<()> {
 
 /// Shows the plan for `task`, and has it carried out if the user agrees. If the controller is
 /// already at that task, only the throttle changes.
-fn run(bootstrap: &BootstrapServers, view: &ClusterView, task: BalancingTask, args: &MoveArgs) -> Result<PlanOutcome> {
+fn run(
+    bootstrap: &BootstrapServers,
+    view: &ClusterView,
+    task: BalancingTask,
+    args: &MoveArgs,
+) -> Result<PlanOutcome> {
     let rate =
         parse_bytes(&args.throttle).map_err(|why| Error::invalid(format!("--throttle: {why}")))?;
     let job = BalancingJob { task, rate: i64::try_from(rate).unwrap_or(i64::MAX).max(1) };
@@ -174,8 +186,9 @@ fn run(bootstrap: &BootstrapServers, view: &ClusterView, task: BalancingTask, ar
 
 fn show(round: &ReassignmentRound, task: BalancingTask, args: &MoveArgs) {
     let ReassignmentRound { moves, is_last, uneven_partitions, crowded_brokers } = round;
-    let row =
-        |it: &PartitionMove| vec![format!("{}-{}", it.topic, it.index), numbers(&it.from), numbers(&it.to)];
+    let row = |it: &PartitionMove| {
+        vec![format!("{}-{}", it.topic, it.index), numbers(&it.from), numbers(&it.to)]
+    };
     let rows = Vec::from_iter(moves.iter().take(SHOWN_MAX).map(row));
     if moves.is_empty() {
         say("No replica has to move.");

@@ -4,7 +4,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use ringlog_client::{Admin, BootstrapServers, ClusterStatus, PartitionHealth, Result, VoterStatus, counted, now};
+use ringlog_client::{
+    Admin, BootstrapServers, ClusterStatus, PartitionHealth, Result, VoterStatus, counted, now,
+};
 use serde_json::json;
 
 use super::{direct, moves};

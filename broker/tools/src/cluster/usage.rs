@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use ringlog_client::view::{ClusterView, address_of};
 use ringlog_client::{BootstrapServers, BrokerClient, Error, Result, check, now};
-use ringlog_controller::plan::{BYTES_MIN, BrokerModel, PartitionModel, ReassignmentPlanner, ReassignmentRound, TopicModel};
-use ringlog_metadata::cluster::balance::{DiskCapacity, BalancingTask};
+use ringlog_controller::plan::{
+    BYTES_MIN, BrokerModel, PartitionModel, ReassignmentPlanner, ReassignmentRound, TopicModel,
+};
+use ringlog_metadata::cluster::balance::{BalancingTask, DiskCapacity};
 use ringlog_shard::threads;
 use ringlog_wire::api::describe_log_dirs::{
     self, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
@@ -31,7 +33,11 @@ struct ClusterUsage {
 }
 
 /// Measures the cluster, and plans the next round of `task`.
-pub fn plan(bootstrap: &BootstrapServers, view: &ClusterView, task: BalancingTask) -> Result<ReassignmentRound> {
+pub fn plan(
+    bootstrap: &BootstrapServers,
+    view: &ClusterView,
+    task: BalancingTask,
+) -> Result<ReassignmentRound> {
     let mut leaderless = view.partitions.iter().filter(|it| it.leader < 0);
     if let Some(lost) = leaderless.find(|it| task.demands_copy(&it.topic, &it.replicas)) {
         return Err(Error::refused(format!(
@@ -91,8 +97,8 @@ fn measure(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<ClusterUs
 fn ask_all(bootstrap: &BootstrapServers, view: &ClusterView) -> Result<LogDirsByBroker> {
     let ask = |(id, address)| {
         let everything = DescribeLogDirsRequest { topics: None };
-        let response: DescribeLogDirsResponse =
-            BrokerClient::connect(&bootstrap.at(address))?.call(&describe_log_dirs::API, &everything)?;
+        let response: DescribeLogDirsResponse = BrokerClient::connect(&bootstrap.at(address))?
+            .call(&describe_log_dirs::API, &everything)?;
         check(response.error_code, &None).map(|()| (id, response.results))
     };
     let brokers: Vec<_> = view.running().map(|it| (it.broker_id, address_of(it))).collect();

@@ -1,7 +1,7 @@
 //! `kafka-configs --alter` for a topic.
 
 use clap::{ArgGroup, Args};
-use ringlog_client::{Error, Result, ConfigScope};
+use ringlog_client::{ConfigScope, Error, Result};
 
 use super::connect::ServerArgs;
 use crate::settings::pairs;
@@ -37,7 +37,11 @@ pub struct ConfigsArgs {
 pub fn run(args: &ConfigsArgs, out: &mut String) -> Result<()> {
     let name = args.entity_name.as_ref().or(args.topic.as_ref()).expect("clap demands a name");
     let set = pairs(&split(args.add_config.as_deref().unwrap_or_default())?)?;
-    args.server.admin()?.change_settings(&ConfigScope::Topic(name.clone()), &set, &args.delete_config)?;
+    args.server.admin()?.change_settings(
+        &ConfigScope::Topic(name.clone()),
+        &set,
+        &args.delete_config,
+    )?;
     *out += &format!("Completed updating config for topic {name}.\n");
     Ok(())
 }

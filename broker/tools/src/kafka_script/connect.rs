@@ -37,7 +37,11 @@ impl ServerArgs {
 }
 
 /// Connects as soon as `count` brokers run. A refused login ends the wait.
-pub fn wait_for_brokers(bootstrap: &BootstrapServers, count: usize, timeout: Duration) -> Result<Admin> {
+pub fn wait_for_brokers(
+    bootstrap: &BootstrapServers,
+    count: usize,
+    timeout: Duration,
+) -> Result<Admin> {
     let deadline = now() + timeout;
     let bootstrap = bootstrap.clone().with_timeout(timeout);
     let attempt = || {

@@ -2,7 +2,10 @@
 
 use clap::{ArgGroup, Args};
 use regex::Regex;
-use ringlog_client::{Admin, Error, NewTopic, PartitionDescription, Result, ConfigScope, SettingSource, TopicDescription};
+use ringlog_client::{
+    Admin, ConfigScope, Error, NewTopic, PartitionDescription, Result, SettingSource,
+    TopicDescription,
+};
 use ringlog_wire::ErrorCode;
 
 use super::connect::ServerArgs;

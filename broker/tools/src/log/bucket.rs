@@ -15,7 +15,7 @@ use ringlog_partition::tier::backup::{Backup, METADATA_KEY};
 use ringlog_partition::tier::bucket::{BucketError, BucketRequest, object_in};
 use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_partition::tier::manifest::{Manifest, RemoteSegment};
-use ringlog_partition::tier::owner::{OWNER_KEY, BucketOwner};
+use ringlog_partition::tier::owner::{BucketOwner, OWNER_KEY};
 use ringlog_partition::tier::reader::ManifestError;
 use ringlog_partition::tier::restore::{is_restored, restored_partitions};
 use ringlog_partition::tier::{backup, layout, manifest};
@@ -39,7 +39,9 @@ pub fn run(out: &mut ReportWriter, store: &dyn BucketStore) -> io::Result<()> {
     let topics = contents::topics(store).map_err(failed)?;
     let mut check = BucketCheck { out, store };
     let owner = check.decoded(OWNER_KEY, manifest::decode::<BucketOwner>);
-    if let Some(BucketOwner { cluster_id, generation }) = check.out.check(Path::new(OWNER_KEY), owner) {
+    if let Some(BucketOwner { cluster_id, generation }) =
+        check.out.check(Path::new(OWNER_KEY), owner)
+    {
         check
             .out
             .line("owner", &fields![cluster_id: cluster_id, generation: u64::from(generation)]);
@@ -55,7 +57,8 @@ pub fn run(out: &mut ReportWriter, store: &dyn BucketStore) -> io::Result<()> {
     let mut absent = Vec::new();
     for of in partitions {
         let done = check.partition(of, image.as_ref());
-        let exists = check.out.check(Path::new(&ObjectKeys::new(of.topic, of.index).prefix()), done);
+        let exists =
+            check.out.check(Path::new(&ObjectKeys::new(of.topic, of.index).prefix()), done);
         absent.extend((exists == Some(false)).then_some(of));
     }
     if let Some(image) = image.filter(|_| !absent.is_empty()) {

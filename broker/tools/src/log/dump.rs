@@ -6,7 +6,7 @@ use std::path::Path;
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Record, TimestampType};
 use ringlog_wire::value::{Fields, Value};
 
-use super::files::{self, LogFileKind, LogFile, TargetPath};
+use super::files::{self, LogFile, LogFileKind, TargetPath};
 use super::indexes::IndexEntries;
 use super::output::{ReportWriter, fields};
 use super::records::{RecordContent, RecordDecoder, decompress};
@@ -27,7 +27,9 @@ pub fn run(
     let files = match TargetPath::of(path)? {
         TargetPath::File(file) => vec![file],
         TargetPath::Partition(dir) => list(&dir),
-        TargetPath::Data(root, dirs) => [root].iter().chain(&dirs).flat_map(|dir| list(dir)).collect(),
+        TargetPath::Data(root, dirs) => {
+            [root].iter().chain(&dirs).flat_map(|dir| list(dir)).collect()
+        }
     };
     for file in files {
         out.line("file", &fields![path: file.path.display().to_string()]);
@@ -36,7 +38,9 @@ pub fn run(
         }
         let decoder = decode.or(records.then(|| RecordDecoder::of(&file)));
         let done = match file.kind {
-            LogFileKind::Segment | LogFileKind::MetadataSnapshot => batches(out, &file.path, decoder),
+            LogFileKind::Segment | LogFileKind::MetadataSnapshot => {
+                batches(out, &file.path, decoder)
+            }
             LogFileKind::OffsetIndex => index(out, &file, "index", "position"),
             LogFileKind::TimeIndex => index(out, &file, "timeindex", "timestamp"),
             LogFileKind::TransactionIndex => aborted(out, &file),
@@ -54,7 +58,9 @@ fn batches(out: &mut ReportWriter, path: &Path, decoder: Option<RecordDecoder>) 
         let (position, next) = batches.read()?;
         let SegmentItem::Batch(batch) = next else {
             match next {
-                SegmentItem::Zeros(bytes) => out.line("zeros", &fields![position: position, size: bytes]),
+                SegmentItem::Zeros(bytes) => {
+                    out.line("zeros", &fields![position: position, size: bytes])
+                }
                 SegmentItem::Broken { error, .. } => out.damage(path, Some(position), error),
                 SegmentItem::Batch(_) | SegmentItem::End => {}
             }
@@ -109,7 +115,11 @@ fn records(
     result
 }
 
-fn record_fields<'a>(of: &BatchHeader, record: &Record<'a>, content: &'a RecordContent) -> Fields<'a> {
+fn record_fields<'a>(
+    of: &BatchHeader,
+    record: &Record<'a>,
+    content: &'a RecordContent,
+) -> Fields<'a> {
     let timestamp = match of.timestamp_type() {
         TimestampType::CreateTime => of.base_timestamp.wrapping_add(record.timestamp_delta),
         TimestampType::LogAppendTime => of.max_timestamp,

@@ -82,7 +82,9 @@ impl TargetPath {
         if !path.is_dir() {
             let expected =
                 "expected a .log, .index, .timeindex, .txnindex, .snapshot or .checkpoint";
-            return LogFile::of(path).map(TargetPath::File).ok_or_else(|| io::Error::other(expected));
+            return LogFile::of(path)
+                .map(TargetPath::File)
+                .ok_or_else(|| io::Error::other(expected));
         }
         let mut partitions = list(&path)?;
         partitions.retain(|dir| dir.is_dir() && partition_of(dir).is_some());

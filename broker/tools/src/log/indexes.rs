@@ -10,7 +10,7 @@ use ringlog_storage::index::{NO_TIMESTAMP, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES}
 use ringlog_storage::transaction::{AbortedTxn, TxnMarker};
 use ringlog_wire::batch::{Batch, BatchHeader};
 
-use super::files::{self, LogFileKind, LogFile, invalid};
+use super::files::{self, LogFile, LogFileKind, invalid};
 use super::output::ReportWriter;
 
 /// An entry of an offset index or a time index.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ringlog_storage::checkpoint::partition::PARTITION_METADATA;
 use ringlog_storage::checkpoint::{OffsetCheckpoint, PartitionMetadata};
-use ringlog_storage::journal::{self, JournalContents, DIR, JournalEntry, JournalFiles, LIST};
+use ringlog_storage::journal::{self, DIR, JournalContents, JournalEntry, JournalFiles, LIST};
 use ringlog_wire::Uuid;
 
 use super::files::{files_in, name_of, parse, partition_of};
@@ -50,7 +50,8 @@ pub fn verify(
         let path = data.join(name.path("*"));
         let paths = paths.iter().map(|it| data.join(it));
         let bytes: Vec<_> = paths.filter_map(|it| out.check(&it, read(&it))).collect();
-        let JournalContents { logs, lost_bytes, is_torn } = JournalContents::parse(name, &bytes, &files.fences);
+        let JournalContents { logs, lost_bytes, is_torn } =
+            JournalContents::parse(name, &bytes, &files.fences);
         if lost_bytes > 0 && files.is_listed {
             out.damage(&path, None, format!("{lost_bytes} bytes of the journal are unreadable"));
         } else if is_torn {

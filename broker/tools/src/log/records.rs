@@ -8,7 +8,7 @@ use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::records::{ControlRecord, GroupRecord, MetadataRecord, TransactionRecord};
 use ringlog_wire::value::Fields;
 
-use super::files::{LogFileKind, LogFile, partition_of};
+use super::files::{LogFile, LogFileKind, partition_of};
 use super::output::fields;
 
 /// How keys and values are read.
@@ -42,20 +42,27 @@ impl RecordDecoder {
     }
 
     /// Decodes a record. A type or version that is newer than this build stays raw.
-    pub fn decode(self, of: &BatchHeader, record: &Record<'_>) -> Result<RecordContent, DecodeError> {
+    pub fn decode(
+        self,
+        of: &BatchHeader,
+        record: &Record<'_>,
+    ) -> Result<RecordContent, DecodeError> {
         let key = record.key.unwrap_or_default();
         let value = record.value.unwrap_or_default();
         let decoded = match self {
             _ if of.is_control() => ControlRecord::decode(key, value).map(RecordContent::Control),
             RecordDecoder::Raw => Ok(RecordContent::Raw),
-            RecordDecoder::Metadata => {
-                MetadataRecord::decode_value(value).map(|(record, _)| RecordContent::Metadata(record))
+            RecordDecoder::Metadata => MetadataRecord::decode_value(value)
+                .map(|(record, _)| RecordContent::Metadata(record)),
+            RecordDecoder::Groups => {
+                GroupRecord::decode(key, record.value).map(RecordContent::Group)
             }
-            RecordDecoder::Groups => GroupRecord::decode(key, record.value).map(RecordContent::Group),
             RecordDecoder::Transactions => {
                 TransactionRecord::decode(key, record.value).map(RecordContent::Transaction)
             }
-            RecordDecoder::Shares => ShareRecord::decode(key, record.value).map(RecordContent::Share),
+            RecordDecoder::Shares => {
+                ShareRecord::decode(key, record.value).map(RecordContent::Share)
+            }
         };
         match decoded {
             Err(DecodeError::Unknown { .. }) => Ok(RecordContent::Raw),

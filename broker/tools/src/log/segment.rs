@@ -62,9 +62,10 @@ impl BatchReader {
                     || is_zero(&head[FROM_MAGIC]);
                 SegmentItem::Broken { error, is_torn }
             }
-            Ok(header) if header.size() > BATCH_BYTES_MAX => {
-                SegmentItem::Broken { error: BatchError::Length(header.batch_length), is_torn: false }
-            }
+            Ok(header) if header.size() > BATCH_BYTES_MAX => SegmentItem::Broken {
+                error: BatchError::Length(header.batch_length),
+                is_torn: false,
+            },
             Ok(header) if header.size() > have => {
                 let error = BatchError::Truncated { need: header.size(), have };
                 SegmentItem::Broken { error, is_torn: true }

@@ -23,7 +23,7 @@ use ringlog_storage::epochs::EpochCache;
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs};
 use ringlog_wire::records::ControlKey;
 
-use super::files::{self, LogFileKind, LogFile, TargetPath, invalid};
+use super::files::{self, LogFile, LogFileKind, TargetPath, invalid};
 use super::indexes::CheckedIndexes;
 use super::output::{ReportWriter, fields};
 use super::records::{RecordDecoder, decompress};
@@ -45,7 +45,9 @@ pub fn run(out: &mut ReportWriter, path: &Path) -> io::Result<()> {
             let mut log = DataDirCheckpoints::read(&parent(&dir)).log(&dir);
             log.file(out, &if is_index(&file) { file.segment() } else { file });
         }
-        TargetPath::Partition(dir) => partition(out, &DataDirCheckpoints::read(&parent(&dir)), &dir),
+        TargetPath::Partition(dir) => {
+            partition(out, &DataDirCheckpoints::read(&parent(&dir)), &dir)
+        }
         TargetPath::Data(data, dirs) => {
             text_file(out, &data.join(META_PROPERTIES), MetaProperties::parse);
             for name in [RECOVERY_POINT, LOG_START, HIGH_WATERMARK, "cleaner-offset-checkpoint"] {
@@ -78,7 +80,10 @@ pub fn run(out: &mut ReportWriter, path: &Path) -> io::Result<()> {
 }
 
 fn is_index(file: &LogFile) -> bool {
-    matches!(file.kind, LogFileKind::OffsetIndex | LogFileKind::TimeIndex | LogFileKind::TransactionIndex)
+    matches!(
+        file.kind,
+        LogFileKind::OffsetIndex | LogFileKind::TimeIndex | LogFileKind::TransactionIndex
+    )
 }
 
 fn text_file<T, E: Display>(out: &mut ReportWriter, path: &Path, parse: fn(&[u8]) -> Result<T, E>) {
@@ -159,7 +164,8 @@ fn partition(out: &mut ReportWriter, root: &DataDirCheckpoints, dir: &Path) {
         let what = format!("the log ends at offset {end}, but was flushed up to {recovery_point}");
         out.damage(dir, None, what);
     }
-    let start = files.iter().find(|file| file.kind == LogFileKind::Segment).map_or(0, |file| file.offset);
+    let start =
+        files.iter().find(|file| file.kind == LogFileKind::Segment).map_or(0, |file| file.offset);
     let fields = fields![
         path: dir.display().to_string(),
         start_offset: start,
@@ -225,7 +231,9 @@ impl LogCheck {
             let may_be_torn = self.stop == ShutdownKind::Crash && !is_flushed;
             let torn = "a partly written batch: a start completes it from the journal, or cuts it";
             match next {
-                SegmentItem::Batch(batch) if may_be_torn && is_torn(&batch) => out.note(path, at, torn),
+                SegmentItem::Batch(batch) if may_be_torn && is_torn(&batch) => {
+                    out.note(path, at, torn)
+                }
                 SegmentItem::Batch(batch) => {
                     if let Err(error) = self.batch(&batch, decoder) {
                         out.damage(path, at, error);
@@ -241,7 +249,9 @@ impl LogCheck {
                     }
                     continue;
                 }
-                SegmentItem::Broken { is_torn: true, .. } if may_be_torn => out.note(path, at, torn),
+                SegmentItem::Broken { is_torn: true, .. } if may_be_torn => {
+                    out.note(path, at, torn)
+                }
                 SegmentItem::Broken { error, .. } => out.damage(path, at, error),
                 SegmentItem::Zeros(bytes) if is_flushed => {
                     out.damage(path, at, format!("{bytes} zero bytes in place of batches"));
@@ -323,7 +333,9 @@ impl LogCheck {
             let batch = match next {
                 SegmentItem::Batch(batch) => batch,
                 SegmentItem::End if last == Some(ControlKey::SnapshotFooter) => return Ok(()),
-                SegmentItem::End | SegmentItem::Zeros(_) => return Err(fault(&"it does not end with a footer")),
+                SegmentItem::End | SegmentItem::Zeros(_) => {
+                    return Err(fault(&"it does not end with a footer"));
+                }
                 SegmentItem::Broken { error, .. } => return Err(fault(&error)),
             };
             self.batch(&batch, RecordDecoder::Metadata).map_err(|error| fault(&error))?;

@@ -10,7 +10,9 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
-use ringlog_client::{BootstrapServers, BrokerClient, Error, ErrorKind, Result, SecurityConfig, check};
+use ringlog_client::{
+    BootstrapServers, BrokerClient, Error, ErrorKind, Result, SecurityConfig, check,
+};
 use ringlog_config::web;
 use ringlog_registry::MEDIA_TYPE;
 use ringlog_shard::tls::ClientTls;
@@ -113,7 +115,8 @@ impl RegistryEndpoint {
         let broken = |why| Error::new(ErrorKind::CannotConnect, web::explain(why)).about(&self.url);
         let response = sent.map_err(|why| Error::invalid(why.to_string()))?.map_err(broken)?;
         let status = response.status();
-        let body_text = response.into_body().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
+        let body_text =
+            response.into_body().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
         let body_text = body_text.map_err(broken)?;
         if status.is_success() {
             return Ok(body_text);

@@ -13,7 +13,9 @@ use std::time::Duration;
 use clap::Args;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ringlog_client::{BootstrapServers, Error, ErrorKind, Result};
-use ringlog_registry::{RegistryErrorCode, CompatibilityLevel, SchemaReference, RegisteredSchema, Schema, SchemaId};
+use ringlog_registry::{
+    CompatibilityLevel, RegisteredSchema, RegistryErrorCode, Schema, SchemaId, SchemaReference,
+};
 use ringlog_schemas::{SchemaName, SchemaSource, SourceError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -159,7 +161,9 @@ pub fn refusal(status: u16, code: u32, message: String) -> Error {
         403 => ErrorKind::NotAuthorized,
         404 => ErrorKind::NotFound,
         409 => ErrorKind::Refused,
-        422 if is(RegistryErrorCode::NotPermitted) || is(RegistryErrorCode::Referenced) => ErrorKind::Refused,
+        422 if is(RegistryErrorCode::NotPermitted) || is(RegistryErrorCode::Referenced) => {
+            ErrorKind::Refused
+        }
         400 | 422 => ErrorKind::InvalidInput,
         500 if is(RegistryErrorCode::Timeout) => ErrorKind::Unavailable,
         429 | 502..=504 => ErrorKind::Unavailable,

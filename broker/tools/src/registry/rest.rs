@@ -37,7 +37,10 @@ impl RestClient {
     /// # Errors
     /// The address is malformed.
     pub fn at(url: &str, tls: Option<ClientTls>, timeout: Duration) -> Result<RestClient> {
-        Ok(RestClient { place: RegistryAddress::Given(RegistryEndpoint::at(url, tls, timeout)?), timeout })
+        Ok(RestClient {
+            place: RegistryAddress::Given(RegistryEndpoint::at(url, tls, timeout)?),
+            timeout,
+        })
     }
 
     /// A client of the brokers' own registry, with their TLS and login.

@@ -10,7 +10,9 @@ use ringlog_bucket::{BucketStore, ask, contents};
 use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_partition::tier::backup::{Backup, BackupHeader, METADATA_KEY};
-use ringlog_partition::tier::bucket::{BucketError, PutCondition, BucketRequest, ObjectVersion, object_in};
+use ringlog_partition::tier::bucket::{
+    BucketError, BucketRequest, ObjectVersion, PutCondition, object_in,
+};
 use ringlog_partition::tier::layout::ObjectKeys;
 use ringlog_partition::tier::manifest::Manifest;
 use ringlog_partition::tier::restore::{NewCluster, RemoteLog, RemoteLogs};
@@ -109,7 +111,17 @@ impl BucketScan<'_> {
             let key = backup::offsets_key(*index);
             self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, &seed, &remote_logs))
         })?;
-        Ok(BucketContents { metadata, old, seed, defaults, remote_logs, offsets, absent, beyond, vanished })
+        Ok(BucketContents {
+            metadata,
+            old,
+            seed,
+            defaults,
+            remote_logs,
+            offsets,
+            absent,
+            beyond,
+            vanished,
+        })
     }
 
     /// Reads an object, and replaces it as `change` says unless it has changed in between.
@@ -175,7 +187,11 @@ impl BucketScan<'_> {
         Ok(FoundPartition { topic_partition, remote_log, is_absent, beyond, vanished })
     }
 
-    fn remote_log(&self, keys: &ObjectKeys, is_restored: bool) -> anyhow::Result<Option<RemoteLog>> {
+    fn remote_log(
+        &self,
+        keys: &ObjectKeys,
+        is_restored: bool,
+    ) -> anyhow::Result<Option<RemoteLog>> {
         let attempt = || self.update(&keys.manifest(), |it| self.manifest(keys, it, is_restored));
         match attempt()? {
             // The old cluster may have written its first objects between the read and the listing.
@@ -239,7 +255,10 @@ impl BucketScan<'_> {
 }
 
 /// An object with its version, or `None` if there is none.
-pub(super) fn get(store: &dyn BucketStore, key: &str) -> anyhow::Result<Option<(Vec<u8>, ObjectVersion)>> {
+pub(super) fn get(
+    store: &dyn BucketStore,
+    key: &str,
+) -> anyhow::Result<Option<(Vec<u8>, ObjectVersion)>> {
     object_in(ask(store, BucketRequest::get(key.into())))
         .map_err(|error| anyhow!("`{key}` cannot be read: {error}"))
 }

@@ -10,8 +10,8 @@
 //! Invariant: a restore deletes nothing in the bucket, and each attempt takes a new generation. So
 //! it may be interrupted at any point and repeated.
 
-mod report;
 mod inventory;
+mod report;
 
 use std::fmt::Display;
 
@@ -23,15 +23,17 @@ use ringlog_metadata::bootstrap;
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{DataDirError, DataDirEntry, FileOperation, DataDirIdentity, DataDirKind, DataDirUser};
-use ringlog_partition::tier::bucket::{BucketError, PutCondition, BucketRequest, ObjectVersion};
+use ringlog_partition::datadir::{
+    DataDirEntry, DataDirError, DataDirIdentity, DataDirKind, DataDirUser, FileOperation,
+};
+use ringlog_partition::tier::bucket::{BucketError, BucketRequest, ObjectVersion, PutCondition};
 use ringlog_partition::tier::manifest;
-use ringlog_partition::tier::owner::{OWNER_KEY, BucketOwner};
+use ringlog_partition::tier::owner::{BucketOwner, OWNER_KEY};
 use ringlog_partition::tier::restore::{NewCluster, offsets_segment};
 use ringlog_shard::fs::DataDir;
 use ringlog_wire::Uuid;
 
-use self::inventory::{BucketScan, BucketContents, RestoreMode};
+use self::inventory::{BucketContents, BucketScan, RestoreMode};
 
 /// Performs one step in the data directory, in the same way as a node does.
 pub type CarryOut = fn(&DataDir, &FileOperation) -> std::io::Result<()>;
@@ -211,7 +213,11 @@ fn read_owner(store: &dyn BucketStore) -> anyhow::Result<(BucketOwner, ObjectVer
 }
 
 /// Makes the new cluster the owner of the bucket, in place of the owner with this `version`.
-fn take_over(store: &dyn BucketStore, new: &NewCluster, version: ObjectVersion) -> anyhow::Result<()> {
+fn take_over(
+    store: &dyn BucketStore,
+    new: &NewCluster,
+    version: ObjectVersion,
+) -> anyhow::Result<()> {
     let owner = BucketOwner { cluster_id: new.cluster_id.clone(), generation: new.generation };
     let key = OWNER_KEY.to_string();
     let bytes = manifest::encode(&owner);

@@ -66,7 +66,11 @@ fn has_place(found: &BucketContents, offsets: &FoundOffsets) -> bool {
 
 /// The topics of the new cluster, without those of the coordinators.
 fn topics(found: &BucketContents) -> impl Iterator<Item = &TopicImage> {
-    found.seed.topics_by_name().map(|it| &**it).filter(|it| CoordinatorKind::of_topic(&it.name).is_none())
+    found
+        .seed
+        .topics_by_name()
+        .map(|it| &**it)
+        .filter(|it| CoordinatorKind::of_topic(&it.name).is_none())
 }
 
 /// One row for each tiered partition.

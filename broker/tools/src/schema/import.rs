@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_client::{Error, Result, counted};
-use ringlog_registry::{CompatibilityLevel, RegistryMode, RegisteredSchema, RegistryRequest, SubjectVersion};
+use ringlog_registry::{
+    CompatibilityLevel, RegisteredSchema, RegistryMode, RegistryRequest, SubjectVersion,
+};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
@@ -89,7 +91,9 @@ fn conflicts(source: &RegistryContents, target: &RegistryContents) -> Vec<String
     for (name, version) in &source.versions {
         let id = version.id;
         let here = target.versions.get(name);
-        let why = if let Err(why) = RegistryRequest::parse("GET", &versions_path(&name.subject), "", &[]) {
+        let why = if let Err(why) =
+            RegistryRequest::parse("GET", &versions_path(&name.subject), "", &[])
+        {
             why.message
         } else if id.0 <= 0 {
             format!("its id {id} is not positive")
@@ -124,7 +128,8 @@ fn in_order(source: &RegistryContents) -> Result<Vec<&RegisteredSchema>> {
     let mut placed = BTreeSet::new();
     let mut ordered = Vec::new();
     while !waiting.is_empty() {
-        let is_ready = |it: &mut &RegisteredSchema| references_of(it).all(|name| placed.contains(&name));
+        let is_ready =
+            |it: &mut &RegisteredSchema| references_of(it).all(|name| placed.contains(&name));
         let ready = Vec::from_iter(waiting.extract_if(.., is_ready));
         if ready.is_empty() {
             let describe = |it| format!("{}: a reference is missing or circular", name_of(it));
@@ -174,7 +179,11 @@ impl<'a> ImportPlan<'a> {
     }
 
     /// `own_modes` are the modes of the target's subjects, which override the global one.
-    fn carry_out(&self, target: &RestClient, own_modes: &BTreeMap<String, RegistryMode>) -> Result<()> {
+    fn carry_out(
+        &self,
+        target: &RestClient,
+        own_modes: &BTreeMap<String, RegistryMode>,
+    ) -> Result<()> {
         let write = |subject: Option<&str>, change: &dyn Fn() -> Result<()>| {
             let Some(own) = subject.and_then(|it| own_modes.get(it)) else { return change() };
             set_mode(target, subject, RegistryMode::Import)?;

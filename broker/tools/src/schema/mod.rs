@@ -15,7 +15,7 @@ use self::propose::SchemaProposal;
 use self::show::{ListArgs, ShowArgs};
 use crate::connect::ConnectArgs;
 use crate::output::{is_confirmed, printable, say};
-use crate::registry::{RegistryReader, RegistryArgs, RestClient, path, versions_path};
+use crate::registry::{RegistryArgs, RegistryReader, RestClient, path, versions_path};
 
 /// The arguments of `ringlog schema`.
 #[derive(Args, Clone, Debug)]
@@ -140,7 +140,11 @@ fn delete(registry: &RestClient, args: &DeleteArgs) -> Result<()> {
     Ok(())
 }
 
-fn compatibility(registry: &RestClient, scope: &ConfigScope, set: Option<CompatibilityLevel>) -> Result<()> {
+fn compatibility(
+    registry: &RestClient,
+    scope: &ConfigScope,
+    set: Option<CompatibilityLevel>,
+) -> Result<()> {
     let target = path("config", scope.subject.as_deref());
     if let Some(level) = set {
         registry.put(&target, &json!({ "compatibility": level }))?;

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 use ringlog_client::{Error, Result};
-use ringlog_registry::{BODY_BYTES_MAX, SchemaFormat, SchemaReference, RegisteredSchema, Schema, CompatibilityVerdict};
+use ringlog_registry::{
+    BODY_BYTES_MAX, CompatibilityVerdict, RegisteredSchema, Schema, SchemaFormat, SchemaReference,
+};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use ringlog_client::{Error, Result};
-use ringlog_registry::{SchemaReference, RegisteredSchema, SubjectVersion};
+use ringlog_registry::{RegisteredSchema, SchemaReference, SubjectVersion};
 
 use crate::output::{json_line, numbers, printable, say};
 use crate::registry::{RegistryReader, RestClient, if_found};

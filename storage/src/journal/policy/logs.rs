@@ -3,7 +3,7 @@
 use ringlog_wire::TopicPartition;
 
 use crate::journal::JournalKind;
-use crate::{Log, ChunkAllocator};
+use crate::{ChunkAllocator, Log};
 
 /// The open logs of a shard.
 pub trait LogTable {
@@ -15,7 +15,8 @@ pub trait LogTable {
     type Memory: ChunkAllocator;
 
     /// A log and its use of the journal of this kind, unless the log has left.
-    fn log(&self, key: Self::Key, kind: JournalKind) -> Option<(&Log<Self::Memory>, &JournalUsage)>;
+    fn log(&self, key: Self::Key, kind: JournalKind)
+    -> Option<(&Log<Self::Memory>, &JournalUsage)>;
 
     /// Like [`LogTable::log`], for changes.
     fn log_mut(&mut self, key: Self::Key, kind: JournalKind) -> Option<LogMut<'_, Self::Memory>>;

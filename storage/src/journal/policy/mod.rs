@@ -26,22 +26,22 @@
 //! - No frame overwrites an entry that a log still needs (see [`space`]).
 
 mod logs;
-mod space;
 mod rotation;
 mod route;
+mod space;
 #[cfg(test)]
 mod tests;
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-pub use self::logs::{LogMut, LogTable, JournalUsage};
-use self::space::JournalSpace;
+pub use self::logs::{JournalUsage, LogMut, LogTable};
 use self::rotation::FileRotation;
 pub use self::rotation::{FileAction, FileJob};
-pub use self::route::{BypassReason, JournalConditions, HeldMemory, WriteRoute};
-use super::{ENTRY_HEADER_BYTES, JournalFences, FrameHeader, JournalKind, JournalSizes};
-use crate::{BLOCK_BYTES, CHUNK_SIZES, SegmentExtent, Log};
+pub use self::route::{BypassReason, JournalConditions, UnwrittenMemoryUsage, WriteRoute};
+use self::space::JournalSpace;
+use super::{ENTRY_HEADER_BYTES, FrameHeader, JournalFences, JournalKind, JournalSizes};
+use crate::{BLOCK_BYTES, CHUNK_SIZES, Log, SegmentExtent};
 
 /// The size of the largest frame. It stays in the CPU's cache between its copy, its checksum and
 /// its write.
@@ -186,7 +186,12 @@ pub struct JournalPolicy<T: LogTable> {
 
 impl<T: LogTable> JournalPolicy<T> {
     /// The policy for an empty journal, whose first file is open.
-    pub fn new(dir: T::Dir, kind: JournalKind, mode: WriteMode, mut sizes: JournalSizes) -> JournalPolicy<T> {
+    pub fn new(
+        dir: T::Dir,
+        kind: JournalKind,
+        mode: WriteMode,
+        mut sizes: JournalSizes,
+    ) -> JournalPolicy<T> {
         assert!(0 < sizes.usual && sizes.usual <= sizes.burst, "a journal has room");
         sizes.usual = sizes.usual.next_multiple_of(BLOCK_BYTES);
         sizes.burst = sizes.burst.next_multiple_of(BLOCK_BYTES);
@@ -194,7 +199,10 @@ impl<T: LogTable> JournalPolicy<T> {
             // It is no faster than the disk, so it cannot absorb a burst.
             sizes.burst = sizes.usual;
         }
-        assert!(kind == JournalKind::Cached || mode == WriteMode::Submitted, "a flush must not block");
+        assert!(
+            kind == JournalKind::Cached || mode == WriteMode::Submitted,
+            "a flush must not block"
+        );
         JournalPolicy {
             dir,
             kind,
@@ -337,7 +345,9 @@ impl<T: LogTable> JournalPolicy<T> {
             self.space.demand(logs, u64::MAX, LOGS_PER_TICK);
         }
         let (age, count) = match self.kind {
-            JournalKind::Cached if self.space.used() >= pins * WORTHWHILE_BYTES => (WRITE_BACK_AGE, pins),
+            JournalKind::Cached if self.space.used() >= pins * WORTHWHILE_BYTES => {
+                (WRITE_BACK_AGE, pins)
+            }
             _ => (ERASURE_AGE, pins.div_ceil(ERASURE_SHARE)),
         };
         self.space.demand(logs, self.rotation.end_of_files_older_than(now, age), count as usize);
@@ -348,7 +358,8 @@ impl<T: LogTable> JournalPolicy<T> {
     /// Returns whether the owner has to write the next frames to the file that it has opened last.
     #[inline]
     pub fn rotate(&mut self, now: Instant) -> bool {
-        self.phase == GroupCommitPhase::Idle && self.rotation.rotate(now, self.space.head(), self.space.used())
+        self.phase == GroupCommitPhase::Idle
+            && self.rotation.rotate(now, self.space.head(), self.space.used())
     }
 
     /// The next job on the journal's files. The owner reports it to
@@ -412,11 +423,18 @@ impl<T: LogTable> JournalPolicy<T> {
 
     /// Checks that the journal can take this many new bytes of one log.
     #[inline]
-    fn admit(&self, bytes: u64, log: &Log<T::Memory>, usage: &JournalUsage) -> Result<(), BypassReason> {
+    fn admit(
+        &self,
+        bytes: u64,
+        log: &Log<T::Memory>,
+        usage: &JournalUsage,
+    ) -> Result<(), BypassReason> {
         let usual = self.space.sizes.usual;
         let bytes_max = match self.kind {
             // A write of its own would first have to wait for the log's backlog.
-            JournalKind::Cached => usage.dependent_bytes.clamp(usual / LARGE_WRITE_SHARE, usual / 2),
+            JournalKind::Cached => {
+                usage.dependent_bytes.clamp(usual / LARGE_WRITE_SHARE, usual / 2)
+            }
             // The disk sees each byte of this journal twice, which a large write is not worth.
             JournalKind::Flushed => log.config().gather_bytes,
         };
@@ -535,7 +553,8 @@ impl<T: LogTable> JournalPolicy<T> {
         let mut end = at + size as u64;
         // Only the last frame of a group is not full. Zeros behind it overlap no write in flight.
         let is_last = size + ENTRY_HEADER_BYTES < FRAME_BYTES_MAX;
-        let may_pad = is_last || self.kind == JournalKind::Flushed || self.mode == WriteMode::Blocking;
+        let may_pad =
+            is_last || self.kind == JournalKind::Flushed || self.mode == WriteMode::Blocking;
         if may_pad && end > at.next_multiple_of(BLOCK_BYTES) {
             // The kernel would have to read a page that is not cached and is only partly written.
             end = end.next_multiple_of(BLOCK_BYTES);
@@ -604,7 +623,9 @@ impl<T: LogTable> JournalPolicy<T> {
     /// A submitted write or the flush has ended.
     pub fn operation_done(&mut self, now: Instant, logs: &mut T) -> JournalGroupProgress {
         match self.phase {
-            GroupCommitPhase::Idle | GroupCommitPhase::Building => panic!("only a sealed group has completions"),
+            GroupCommitPhase::Idle | GroupCommitPhase::Building => {
+                panic!("only a sealed group has completions")
+            }
             GroupCommitPhase::Writing => {
                 self.group.writes_in_flight -= 1;
                 if self.group.writes_in_flight > 0 {

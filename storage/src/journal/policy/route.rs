@@ -79,21 +79,21 @@ pub struct JournalConditions {
     /// Whether memory was needed since the last turn, and no cache had any to give.
     pub is_short_of_memory: bool,
     /// The shard's buffer pool.
-    pub shard_memory: HeldMemory,
+    pub shard_memory: UnwrittenMemoryUsage,
     /// The directory's part of that pool.
-    pub dir_memory: HeldMemory,
+    pub dir_memory: UnwrittenMemoryUsage,
 }
 
 /// How much of a budget of memory is held by unwritten records.
 #[derive(Clone, Copy, Debug)]
-pub struct HeldMemory {
+pub struct UnwrittenMemoryUsage {
     /// The bytes that cannot be evicted until they are written.
     pub held_bytes: u64,
     /// The budget.
     pub budget_bytes: u64,
 }
 
-impl HeldMemory {
+impl UnwrittenMemoryUsage {
     #[inline]
     fn is_excessive(self) -> bool {
         self.held_bytes > self.budget_bytes / HELD_MEMORY_SHARE

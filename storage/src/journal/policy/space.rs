@@ -9,9 +9,9 @@
 
 use std::collections::VecDeque;
 
-use super::logs::{LogMut, LogTable, JournalUsage};
+use super::logs::{JournalUsage, LogMut, LogTable};
 use crate::journal::{JournalKind, JournalSizes};
-use crate::{SegmentExtent, FileId};
+use crate::{FileId, SegmentExtent};
 
 /// New records leave 1/16 of the journal free. A failed log cannot store its records, so its pin
 /// moves only if there is room for a new copy of them.

@@ -5,12 +5,12 @@ use ringlog_wire::{TopicPartition, Uuid};
 
 use super::*;
 use crate::sim::{SimDisk, SimMemory};
-use crate::{DiskDone, DiskError, DiskErrorKind, Durability, LogConfig, RecoveryHint};
+use crate::{DiskError, DiskErrorKind, DiskOpCompletion, Durability, LogConfig, RecoveryHint};
 
 const SIZE: u64 = 1 << 20;
 const SIZES: JournalSizes = JournalSizes { usual: SIZE, burst: SIZE };
 const SECOND: Duration = Duration::from_secs(1);
-const HALF_HELD: HeldMemory = HeldMemory { held_bytes: 50, budget_bytes: 100 };
+const HALF_HELD: UnwrittenMemoryUsage = UnwrittenMemoryUsage { held_bytes: 50, budget_bytes: 100 };
 /// The worst conditions in which a journal still takes records.
 const TOLERABLE: JournalConditions = JournalConditions {
     is_stopping: false,
@@ -160,7 +160,10 @@ impl Bench {
         log.write_all();
         log.take_ops(&mut ops);
         for op in ops {
-            log.done(DiskDone { id: op.id, result: Err(DiskError::new(DiskErrorKind::Io)) });
+            log.done(DiskOpCompletion {
+                id: op.id,
+                result: Err(DiskError::new(DiskErrorKind::Io)),
+            });
         }
     }
 
@@ -273,7 +276,12 @@ fn a_flush_follows_the_last_write_and_the_next_group_waits_for_it() {
 #[test]
 fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flush() {
     let mut bench = Bench::new(JournalKind::Cached, 1);
-    bench.policy = JournalPolicy::new((), JournalKind::Cached, WriteMode::of(JournalKind::Cached, true), SIZES);
+    bench.policy = JournalPolicy::new(
+        (),
+        JournalKind::Cached,
+        WriteMode::of(JournalKind::Cached, true),
+        SIZES,
+    );
     assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::NoJournal));
     bench.turn(Duration::ZERO);
     bench.journal(0, 200);
@@ -284,10 +292,13 @@ fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flu
 
 #[test]
 fn bad_conditions_close_and_empty_the_journal() {
-    let excess = HeldMemory { held_bytes: 51, ..HALF_HELD };
+    let excess = UnwrittenMemoryUsage { held_bytes: 51, ..HALF_HELD };
     for (conditions, reason) in [
         (JournalConditions { has_stranded_logs: true, ..TOLERABLE }, BypassReason::StrandedLog),
-        (JournalConditions { spare_disk_bytes: 6 * SIZE, ..TOLERABLE }, BypassReason::DiskNearlyFull),
+        (
+            JournalConditions { spare_disk_bytes: 6 * SIZE, ..TOLERABLE },
+            BypassReason::DiskNearlyFull,
+        ),
         (JournalConditions { is_short_of_memory: true, ..TOLERABLE }, BypassReason::NoMemory),
         (JournalConditions { shard_memory: excess, ..TOLERABLE }, BypassReason::TooMuchUnwritten),
         (JournalConditions { dir_memory: excess, ..TOLERABLE }, BypassReason::TooMuchUnwritten),
@@ -319,7 +330,10 @@ fn leaving_and_failed_logs_bypass_the_journal() {
     let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.journal(0, 200);
     let LocalReplica { log, usage, .. } = &mut bench.logs[0];
-    assert_eq!(bench.policy.route(0, log, usage, false), WriteRoute::Segment(BypassReason::NotAwaited));
+    assert_eq!(
+        bench.policy.route(0, log, usage, false),
+        WriteRoute::Segment(BypassReason::NotAwaited)
+    );
     bench.fail_log(0);
     assert_eq!(bench.route(0), WriteRoute::Segment(BypassReason::LogFailed));
 }

@@ -112,7 +112,7 @@ fn a_log_opens_its_file_without_a_flush_of_its_directory() {
         bench.append(1, 10);
         let kind = &bench.take()[0].kind;
         assert!(
-            matches!(kind, DiskKind::Create { durable: false, ordered: false, .. }),
+            matches!(kind, DiskOpKind::Create { durable: false, ordered: false, .. }),
             "{hint:?}"
         );
     }

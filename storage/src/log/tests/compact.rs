@@ -6,9 +6,12 @@ use super::*;
 use crate::cleaner::{CleanError, Cleaner, CleanerLimits, CleanerProgress, SegmentSwap};
 use crate::sim::compaction::consumer::{Consumed, consume};
 use crate::transaction::TxnMarker;
-use crate::{AbortedSearch, CleanupPolicy, CompactionConfig, TimePlan, TimestampLookupStep};
+use crate::{
+    AbortedTxnSearch, CleanupPolicy, CompactionConfig, TimestampLookupStep, TimestampReadPlan,
+};
 
-const ROOMY: CleanerLimits = CleanerLimits { map_bytes: 1 << 20, load_factor: 0.9, step_bytes: 1 << 20 };
+const ROOMY: CleanerLimits =
+    CleanerLimits { map_bytes: 1 << 20, load_factor: 0.9, step_bytes: 1 << 20 };
 const EAGER: CompactionConfig = CompactionConfig {
     dirty_ratio_min: 0.0,
     lag_ms_min: 0,
@@ -191,7 +194,8 @@ fn batches_of_which_nothing_stays_are_read_only_once() {
 
 #[test]
 fn the_lags_and_the_ratio_decide_when_a_round_is_due() {
-    let compaction = CompactionConfig { dirty_ratio_min: 0.5, lag_ms_min: 10, lag_ms_max: 500, ..EAGER };
+    let compaction =
+        CompactionConfig { dirty_ratio_min: 0.5, lag_ms_min: 10, lag_ms_max: 500, ..EAGER };
     let mut bench = Bench::new(compacted(compaction));
     bench.put_segment("a=1 b=1");
     assert_eq!(bench.clean(ROOMY), Ok(None), "younger than the minimum lag");
@@ -249,7 +253,7 @@ fn reads_that_were_planned_before_a_swap_are_stale() {
     bench.put_segment("a=1 a=2");
     bench.log().evict(u64::MAX);
     let Ok(ReadPlan::Disk(plan)) = bench.log().read(0, 2, 1000, true) else { panic!("on disk") };
-    let mut search = AbortedSearch::new(0, 2);
+    let mut search = AbortedTxnSearch::new(0, 2);
     bench.log().find_aborted(&mut search).unwrap();
     bench.clean(ROOMY).unwrap();
     let raw = bench.file(&plan.path);
@@ -266,10 +270,15 @@ fn a_search_by_append_time_finds_a_record_that_is_left() {
     bench.put_segment("z=1");
     bench.clean(ROOMY).unwrap();
     assert_eq!(bench.offsets_left(), [2, 3]);
-    let TimePlan::Disk(plan) = bench.log().offset_for_timestamp(5, 0, 4) else { panic!("on disk") };
+    let TimestampReadPlan::Disk(plan) = bench.log().offset_for_timestamp(5, 0, 4) else {
+        panic!("on disk")
+    };
     let raw = bench.file(&plan.path);
     let step = bench.log().finish_offset_for_timestamp(&plan, 5, 0, 4, &raw);
-    assert!(matches!(step, Ok(TimestampLookupStep::Found(response)) if response.offset == 2), "{step:?}");
+    assert!(
+        matches!(step, Ok(TimestampLookupStep::Found(response)) if response.offset == 2),
+        "{step:?}"
+    );
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Tests of reads from memory, from disk, across the boundary between them, and by timestamp.
 
 use super::*;
-use crate::log::DiskPlan;
-use crate::{TimePlan, TimestampLookupStep, TimestampAndOffset};
+use crate::log::DiskReadPlan;
+use crate::{TimestampAndOffset, TimestampLookupStep, TimestampReadPlan};
 
 #[test]
 fn memory_and_disk_give_the_same_bytes() {
@@ -52,7 +52,7 @@ fn the_first_batch_may_begin_before_the_offset() {
 }
 
 /// The plan for a cold read of the batch at `from`.
-fn disk_plan(bench: &mut Bench, from: i64) -> DiskPlan {
+fn disk_plan(bench: &mut Bench, from: i64) -> DiskReadPlan {
     let upto = bench.log().end_offset();
     match bench.log().read(from, upto, 1 << 20, true).expect("in range") {
         ReadPlan::Disk(plan) => plan,
@@ -132,17 +132,17 @@ fn find(bench: &mut Bench, target: i64) -> Option<TimestampAndOffset> {
     let mut plan = bench.log().offset_for_timestamp(target, from, upto);
     loop {
         match plan {
-            TimePlan::Found(response) => return Some(response),
-            TimePlan::NotFound => return None,
-            TimePlan::Open(_) => panic!("nothing here is compressed"),
-            TimePlan::Index(files, next) => {
+            TimestampReadPlan::Found(response) => return Some(response),
+            TimestampReadPlan::NotFound => return None,
+            TimestampReadPlan::Open(_) => panic!("nothing here is compressed"),
+            TimestampReadPlan::Index(files, next) => {
                 from = next;
                 let index = bench.file(&files.index);
                 let time = bench.file(&files.timeindex);
                 bench.log().load_index(files.file, &index, &time);
                 plan = bench.log().offset_for_timestamp(target, from, upto);
             }
-            TimePlan::Disk(disk) => {
+            TimestampReadPlan::Disk(disk) => {
                 let mut raw = vec![0; disk.bytes];
                 let path = Path::new(DIR).join(&disk.path);
                 let read = bench.disk.read_at(&path, disk.at, &mut raw).expect("read");
@@ -157,7 +157,7 @@ fn find(bench: &mut Bench, target: i64) -> Option<TimestampAndOffset> {
                         from = next;
                         plan = log.offset_for_timestamp(target, from, upto);
                     }
-                    Err(ReadError::NeedMore(more)) => plan = TimePlan::Disk(more),
+                    Err(ReadError::NeedMore(more)) => plan = TimestampReadPlan::Disk(more),
                     Err(other) => panic!("{other:?}"),
                 }
             }

@@ -1,7 +1,7 @@
 //! Checking segments, and patching them with another replica's batches.
 
 use super::*;
-use crate::{CHECK_STEP_BYTES, SegmentCheckResult, SegmentCheck};
+use crate::{CHECK_STEP_BYTES, SegmentCheck, SegmentCheckResult};
 
 const SEGMENT: &str = "00000000000000000000.log";
 
@@ -47,7 +47,11 @@ fn every_flipped_bit_outside_the_leader_epoch_is_found_and_repaired() {
         overwrite(&mut bench, bit / 8, &[good[bit / 8] ^ (1 << (bit % 8))]);
         let (mut check, found) = check_from(&mut bench, 0);
         let batch = bit / 8 / size;
-        assert_eq!((found, check.offset()), (SegmentCheckResult::Damaged, batch as i64), "bit {bit}");
+        assert_eq!(
+            (found, check.offset()),
+            (SegmentCheckResult::Damaged, batch as i64),
+            "bit {bit}"
+        );
         assert!(patch(&mut bench, &mut check, &good[batch * size..]), "bit {bit}");
         assert!(bench.file(SEGMENT.as_ref()) == good, "bit {bit}");
     }
@@ -60,7 +64,10 @@ fn a_zeroed_block_across_many_batches_is_repaired() {
     overwrite(&mut bench, 16384, &[0; 4096]);
     // The check begins at an index entry inside the damage, where it can trust no offset.
     let (mut check, found) = check_from(&mut bench, 130);
-    assert_eq!((found, check.offset()), (SegmentCheckResult::Damaged, 16384 / (good.len() as i64 / 300)));
+    assert_eq!(
+        (found, check.offset()),
+        (SegmentCheckResult::Damaged, 16384 / (good.len() as i64 / 300))
+    );
     let copy = &good[check.position() as usize..];
     assert!(!patch(&mut bench, &mut check, &copy[..2000]), "the copy ends inside the damage");
     assert!(patch(&mut bench, &mut check, copy));

@@ -4,7 +4,10 @@ use super::*;
 use crate::{CleanupPolicy, FlushPolicy, RetentionConfig};
 
 fn one_second() -> LogConfig {
-    LogConfig { retention: RetentionConfig { ms: Some(1000), ..RetentionConfig::default() }, ..config() }
+    LogConfig {
+        retention: RetentionConfig { ms: Some(1000), ..RetentionConfig::default() },
+        ..config()
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use super::*;
 use crate::producer::ProducerError;
 use crate::transaction::{ABORTED_PER_SEGMENT_MAX, AbortedTxn, TxnMarker};
-use crate::{AbortedPlan, AbortedSearch};
+use crate::{AbortedTxnSearch, TxnIndexReadPlan};
 
 impl Bench {
     /// Appends a transactional batch of one record and returns its offset.
@@ -30,7 +30,7 @@ impl Bench {
     /// Returns the aborted transactions that overlap a range, and the number of index files read.
     /// Each is `[producer id, first offset, marker offset, last stable offset]`.
     fn aborted(&mut self, from: i64, upto: i64) -> (Vec<[i64; 4]>, usize) {
-        let mut search = AbortedSearch::new(from, upto);
+        let mut search = AbortedTxnSearch::new(from, upto);
         let mut files = 0;
         while let Some(plan) = self.log().find_aborted(&mut search).expect("it is there") {
             files += 1;
@@ -75,7 +75,7 @@ fn deleted_records_are_decided() {
     bench.settle();
     bench.log().advance_log_start(2);
     assert_eq!((bench.stable(4), bench.stable(1)), (2, 1));
-    let mut search = AbortedSearch::new(1, 4);
+    let mut search = AbortedTxnSearch::new(1, 4);
     let gone = ReadError::OutOfRange { log_start: 2, end: 4 };
     assert_eq!(bench.log().find_aborted(&mut search), Err(gone));
 }
@@ -118,7 +118,7 @@ fn a_search_ends_where_everything_was_decided() {
     };
     let all = [txn(1, 5, 3), txn(3, 7, 8), txn(9, 12, 13)];
     let search = |from, upto| {
-        let mut search = AbortedSearch::new(from, upto);
+        let mut search = AbortedTxnSearch::new(from, upto);
         let has_ended = search.take(0, &all);
         (search.found().len(), has_ended)
     };
@@ -135,7 +135,8 @@ fn a_markers_errors_are_told_and_change_nothing() {
     let mut bench = Bench::new(config());
     bench.write(7, 0, 10);
     let mut write = |producer_id, producer_epoch, version| {
-        let marker = TxnMarker { producer_id, producer_epoch, committed: true, coordinator_epoch: 0 };
+        let marker =
+            TxnMarker { producer_id, producer_epoch, committed: true, coordinator_epoch: 0 };
         let log = bench.log.as_mut().expect("the log is open");
         log.append_marker(1000, &mut bench.memory, &marker, version, 0)
     };
@@ -243,11 +244,11 @@ fn an_index_that_is_none_is_made_anew_from_the_log() {
     bad[17] = 0xff;
     bench.disk.replace(&first, &bad).expect("replaced");
     bench.open(config(), CLEAN).expect("it opens");
-    let mut search = AbortedSearch::new(0, 2);
+    let mut search = AbortedTxnSearch::new(0, 2);
     let plan = bench.log().find_aborted(&mut search).expect("it is there").expect("a file");
     let corrupt = ReadError::Corrupt { base_offset: 0, position: 0 };
     assert_eq!(bench.log().load_aborted(&mut search, &plan, &bad), Err(corrupt));
-    let gone = AbortedPlan { file: crate::FileId(999), ..plan };
+    let gone = TxnIndexReadPlan { file: crate::FileId(999), ..plan };
     assert_eq!(bench.log().load_aborted(&mut search, &gone, &good), Err(ReadError::Stale));
 }
 

@@ -7,7 +7,7 @@ use ringlog_wire::batch::{Batch, BatchHeader, Codecs};
 
 use crate::sim::{SimDisk, SimMemory};
 use crate::transaction::{AbortedTxn, TxnMarker};
-use crate::{AbortedSearch, Log, ReadError, ReadPlan};
+use crate::{AbortedTxnSearch, Log, ReadError, ReadPlan};
 
 /// The size of a fetch in bytes. It is small, so that most fetches begin inside a segment and use
 /// its indexes.
@@ -114,7 +114,7 @@ fn fetch(log: &mut Log<SimMemory>, disk: &SimDisk, from: i64) -> Vec<u8> {
 }
 
 fn aborted(log: &mut Log<SimMemory>, disk: &SimDisk, from: i64, upto: i64) -> Vec<AbortedTxn> {
-    let mut search = AbortedSearch::new(from, upto);
+    let mut search = AbortedTxnSearch::new(from, upto);
     while let Some(plan) = log.find_aborted(&mut search).expect("it is in range") {
         let bytes = file(log, disk, &plan.path);
         if log.load_aborted(&mut search, &plan, bytes).expect("the index is well formed") {

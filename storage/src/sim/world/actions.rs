@@ -11,7 +11,7 @@ use crate::ops::CHUNK_SIZES;
 use crate::producer::{AppendOrigin, ProducerError, sequence_after};
 use crate::sim::{Crash, Fault, FaultPoint, Random, SimChunk, SimMemory};
 use crate::transaction::TxnMarker;
-use crate::{AppendError, AppendInfo, Chunk, Disk, LogConfig, ChunkAllocator};
+use crate::{AppendError, AppendInfo, Chunk, ChunkAllocator, Disk, LogConfig};
 
 /// The kind of batches that a sender sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

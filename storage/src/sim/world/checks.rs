@@ -12,7 +12,10 @@ use crate::index::{OffsetIndex, TimeIndex};
 use crate::producer::{ProducerEntry, ProducerTable};
 use crate::sim::{SimDisk, SimMemory};
 use crate::transaction::{AbortedTxn, decode_index, encode_index};
-use crate::{AbortedSearch, DiskPlan, IndexPlan, Log, ReadError, ReadPlan, TimePlan, TimestampLookupStep};
+use crate::{
+    AbortedTxnSearch, DiskReadPlan, IndexLoadPlan, Log, ReadError, ReadPlan, TimestampLookupStep,
+    TimestampReadPlan,
+};
 
 /// A read that needs more steps than this counts as stuck.
 const READ_STEPS_MAX: usize = 100;
@@ -154,7 +157,7 @@ impl World {
     fn check_aborted(&mut self, from: i64, upto: i64) -> Result<()> {
         let what = format!("aborted in {from}..{upto}");
         let log = self.log.as_mut().expect("the log is open");
-        let mut search = AbortedSearch::new(from, upto);
+        let mut search = AbortedTxnSearch::new(from, upto);
         loop {
             let plan =
                 log.find_aborted(&mut search).map_err(|error| anyhow!("{what}: {error:?}"))?;
@@ -250,7 +253,7 @@ impl World {
         let what = format!("read {from}..{upto}");
         let bytes_max = bytes_max.min(1 << 20);
         let log = self.log.as_mut().expect("the log is open");
-        let mut again: Option<DiskPlan> = None;
+        let mut again: Option<DiskReadPlan> = None;
         for _ in 0..READ_STEPS_MAX {
             let plan = match again.take() {
                 Some(plan) => ReadPlan::Disk(plan),
@@ -302,21 +305,23 @@ impl World {
         let what = format!("time {target} from {start}");
         let log = self.log.as_mut().expect("the log is open");
         let mut from = start;
-        let mut again: Option<DiskPlan> = None;
+        let mut again: Option<DiskReadPlan> = None;
         for _ in 0..READ_STEPS_MAX {
             let plan = match again.take() {
-                Some(plan) => TimePlan::Disk(plan),
+                Some(plan) => TimestampReadPlan::Disk(plan),
                 None => log.offset_for_timestamp(target, from, upto),
             };
             match plan {
-                TimePlan::Found(found) => return Ok(Some((found.offset, found.timestamp))),
-                TimePlan::NotFound => return Ok(None),
-                TimePlan::Open(_) => bail!("{what}: nothing is compressed"),
-                TimePlan::Index(plan, next) => {
+                TimestampReadPlan::Found(found) => {
+                    return Ok(Some((found.offset, found.timestamp)));
+                }
+                TimestampReadPlan::NotFound => return Ok(None),
+                TimestampReadPlan::Open(_) => bail!("{what}: nothing is compressed"),
+                TimestampReadPlan::Index(plan, next) => {
                     from = next;
                     load_index(&self.disk, log, &plan);
                 }
-                TimePlan::Disk(plan) => {
+                TimestampReadPlan::Disk(plan) => {
                     let raw = raw(&self.disk, &plan);
                     match log.finish_offset_for_timestamp(&plan, target, from, upto, raw) {
                         Ok(TimestampLookupStep::Found(found)) => {
@@ -477,13 +482,13 @@ fn state_of(entry: &ProducerEntry) -> (i16, i32, Option<i64>) {
 }
 
 /// Returns the file bytes that a read plan refers to.
-fn raw<'a>(disk: &'a SimDisk, plan: &DiskPlan) -> &'a [u8] {
+fn raw<'a>(disk: &'a SimDisk, plan: &DiskReadPlan) -> &'a [u8] {
     let file = disk.content(&Path::new(DIR).join(&plan.path)).unwrap_or_default();
     let from = (plan.at as usize).min(file.len());
     &file[from..file.len().min(from + plan.bytes)]
 }
 
-fn load_index(disk: &SimDisk, log: &mut Log<SimMemory>, plan: &IndexPlan) {
+fn load_index(disk: &SimDisk, log: &mut Log<SimMemory>, plan: &IndexLoadPlan) {
     let content = |name: &Path| disk.content(&Path::new(DIR).join(name)).unwrap_or_default();
     log.load_index(plan.file, content(&plan.index), content(&plan.timeindex));
 }

@@ -47,7 +47,8 @@ struct Lz4Block<'a> {
 }
 
 impl Lz4Block<'_> {
-    /// Decompresses the block into `available`, which has the frame's block size. Returns its length.
+    /// Decompresses the block into `available`, which has the frame's block size. Returns its
+    /// length.
     fn open_into(&self, available: &mut [u8]) -> Result<usize, BatchError> {
         if self.is_stored {
             available[..self.bytes.len()].copy_from_slice(self.bytes);
@@ -79,7 +80,13 @@ impl<'a> Lz4Reader<'a> {
         if !is_ours {
             return Err(CORRUPT);
         }
-        Ok(Lz4Reader { rest, flags, block_bytes_max, ended: false, opened: DecompressedBlock::nothing(block) })
+        Ok(Lz4Reader {
+            rest,
+            flags,
+            block_bytes_max,
+            ended: false,
+            opened: DecompressedBlock::nothing(block),
+        })
     }
 
     /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end.

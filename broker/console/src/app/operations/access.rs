@@ -77,7 +77,8 @@ pub(super) fn change_quota(admin: &mut Admin, call: &ConsoleCall<'_>) -> Operati
         value: Option<f64>,
     }
     let Change { entity, name, value } = parse(call.body)?;
-    let entity = QuotaEntity::new(entity.iter().map(|(kind, name)| (kind.as_str(), name.as_deref())));
+    let entity =
+        QuotaEntity::new(entity.iter().map(|(kind, name)| (kind.as_str(), name.as_deref())));
     let change = OpData { key: name, value: value.unwrap_or_default(), remove: value.is_none() };
     let mut words = String::new();
     admin.with_any(|client| quota::alter(client, &entity, vec![change.clone()], &mut words))?;

@@ -6,7 +6,7 @@ use ringlog_metadata::image::RESOURCE_BROKER;
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 
 use super::*;
-use crate::decisions::{OperatorNotice, BalancingObstacle};
+use crate::decisions::{BalancingObstacle, OperatorNotice};
 
 const ALL: &[i32] = &[1, 2, 3, 4];
 const RATE: i64 = 1_000_000;
@@ -149,7 +149,8 @@ fn a_new_broker_gets_its_share_whenever_the_controller_changes() {
 fn the_operators_rate_applies_in_place_of_the_controllers() {
     let mut cluster = joined(3, RATE);
     cluster.report(20, ALL);
-    let changes = vec![("leader.replication.throttled.rate".into(), AlterConfigOp::Set, Some("7".into()))];
+    let changes =
+        vec![("leader.replication.throttled.rate".into(), AlterConfigOp::Set, Some("7".into()))];
     let resources = vec![ResourceChange { kind: RESOURCE_BROKER, name: Ok("1".into()), changes }];
     let changes = ConfigChanges { resources, ..ConfigChanges::default() };
     cluster.controller.alter_configs(0, &changes, &mut cluster.out);

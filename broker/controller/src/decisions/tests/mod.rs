@@ -25,7 +25,7 @@ use ringlog_wire::api::create_topics::{
 use ringlog_wire::api::elect_leaders::{ELECTION_UNCLEAN, ElectLeadersRequest};
 use ringlog_wire::records::FeatureLevelRecord;
 
-use super::alter::{ConfigChanges, AlterConfigOp, ResourceChange};
+use super::alter::{AlterConfigOp, ConfigChanges, ResourceChange};
 use super::{Batches, Controller, ControllerSettings};
 use crate::tests::{id, ids, node, settings};
 
@@ -41,8 +41,10 @@ impl Cluster {
     /// A cluster at this metadata version, with an unfenced broker in each of these racks.
     fn with(level: i16, racks: &[&str]) -> Cluster {
         let statics = BTreeMap::from([("min.insync.replicas".into(), "2".into())]);
-        let settings = ControllerSettings { num_partitions: 1, replication_factor: 3, statics, ..settings() };
-        let controller = Controller::new(node(), settings, ImageBuilder::new(MetadataImage::new("cluster")), 1);
+        let settings =
+            ControllerSettings { num_partitions: 1, replication_factor: 3, statics, ..settings() };
+        let controller =
+            Controller::new(node(), settings, ImageBuilder::new(MetadataImage::new("cluster")), 1);
         let mut cluster = Cluster { controller, out: Vec::new(), now_ms: 0, starts: 0 };
         let old =
             FeatureLevelRecord { name: features::METADATA_VERSION.into(), feature_level: level };

@@ -8,7 +8,7 @@ use ringlog_wire::api::found_quorum::FoundQuorumResponse;
 use ringlog_wire::records::{MetadataRecord, NoOpRecord};
 
 use super::node::address;
-use crate::quorum::founding::{PeerStatus, FoundingVerdict, decide};
+use crate::quorum::founding::{FoundingVerdict, PeerStatus, decide};
 use crate::quorum::recovery::{RecoveryScan, may_be_torn, parse_flushed, render_flushed};
 use crate::tests::id;
 
@@ -48,7 +48,8 @@ fn only_the_lowest_of_all_voters_founds_a_cluster() {
 
 #[test]
 fn voters_that_disagree_found_nothing() {
-    let with_third = |third| verdict(1, vec![(2, PeerStatus::Empty(empty(2))), (3, PeerStatus::Empty(third))]);
+    let with_third =
+        |third| verdict(1, vec![(2, PeerStatus::Empty(empty(2))), (3, PeerStatus::Empty(third))]);
     assert_waits(with_third(empty(2)), "has node id 2");
     assert_waits(
         with_third(FoundQuorumResponse { voters: "other".into(), ..empty(3) }),
@@ -81,7 +82,11 @@ fn every_flipped_bit_and_every_cut_ends_the_log_before_the_damage() {
 #[test]
 fn an_epoch_that_is_too_high_for_the_mark_ends_the_log() {
     for (flipped, intact) in [([4, 4, 5], 2), ([4, 5, 4], 1)] {
-        let mut scan = RecoveryScan::new(MetadataPosition::START, Some(5), Some(MetadataPosition { offset: 2, epoch: 4 }));
+        let mut scan = RecoveryScan::new(
+            MetadataPosition::START,
+            Some(5),
+            Some(MetadataPosition { offset: 2, epoch: 4 }),
+        );
         scan.segment(0, &segment(&flipped));
         assert_eq!(scan.log.end_offset(), intact);
     }

@@ -118,7 +118,9 @@ impl Node {
         };
         self.process = Some(Process {
             quorum: Quorum::new(now_ms, config, self.disk.stored.clone(), seed),
-            fold: ImageBuilder::new(self.disk.image.clone().unwrap_or_else(|| MetadataImage::new(CLUSTER_ID))),
+            fold: ImageBuilder::new(
+                self.disk.image.clone().unwrap_or_else(|| MetadataImage::new(CLUSTER_ID)),
+            ),
             work: None,
             calls: BTreeMap::new(),
             responses: Vec::new(),

@@ -9,7 +9,7 @@ use ringlog_wire::api::join_group::{
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::member::protocols_bytes;
-use super::{ClassicGroup, ClassicGroupMember, ClassicGroupState, ClassicContext, subscription};
+use super::{ClassicContext, ClassicGroup, ClassicGroupMember, ClassicGroupState, subscription};
 use crate::RequestTicket;
 use crate::group::any::ClientInfo;
 use crate::group::config::{GroupConfig, MEMBER_ID_BYTES_MAX};
@@ -30,7 +30,12 @@ pub(crate) struct JoiningMember {
 impl JoiningMember {
     /// Normalizes the request as Kafka does. Version 0 uses the session timeout as the rebalance
     /// timeout, and duplicate protocols are dropped.
-    pub fn new(to: RequestTicket, client: ClientInfo, version: i16, mut request: JoinGroupRequest) -> JoiningMember {
+    pub fn new(
+        to: RequestTicket,
+        client: ClientInfo,
+        version: i16,
+        mut request: JoinGroupRequest,
+    ) -> JoiningMember {
         if version == 0 {
             request.rebalance_timeout_ms = request.session_timeout_ms;
         }
@@ -93,7 +98,12 @@ fn remove_support(supported: &mut BTreeMap<String, usize>, protocols: &[JoinGrou
 
 impl ClassicGroup {
     /// Handles a JoinGroup from a new or returning member.
-    pub fn join(&mut self, turn: &mut ClassicContext, join: JoiningMember, ids: &mut dyn FnMut() -> Uuid) {
+    pub fn join(
+        &mut self,
+        turn: &mut ClassicContext,
+        join: JoiningMember,
+        ids: &mut dyn FnMut() -> Uuid,
+    ) {
         let id = join.request.member_id.clone();
         if !self.has_capacity_for(&id, turn.config) {
             self.remove(turn, &id, ErrorCode::GroupMaxSizeReached);
@@ -188,7 +198,9 @@ impl ClassicGroup {
                 turn.join_response(join.to, response);
             }
             // A leader rejoins to request a rebalance, because the input of its assignment changed.
-            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => self.update_and_rebalance(turn, join),
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                self.update_and_rebalance(turn, join)
+            }
             ClassicGroupState::Empty => {
                 turn.join_error(join.to, &request.member_id, ErrorCode::UnknownMemberId);
             }

@@ -6,7 +6,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::JoinGroupRequestProtocol;
 use ringlog_wire::records::group::ClassicProtocol;
 
-use super::{ClassicGroup, ClassicGroupMember, ClassicGroupState, ClassicContext};
+use super::{ClassicContext, ClassicGroup, ClassicGroupMember, ClassicGroupState};
 use crate::group::consumer::{ClassicMember, ClassicSnapshot};
 
 impl ClassicGroup {

@@ -4,11 +4,15 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::leave_group::{LeaveGroupResponse, MemberIdentity, MemberResponse};
 
-use super::{ClassicGroup, ClassicGroupState, ClassicContext};
+use super::{ClassicContext, ClassicGroup, ClassicGroupState};
 
 impl ClassicGroup {
     /// Handles a Heartbeat.
-    pub fn heartbeat(&mut self, turn: &mut ClassicContext, request: &HeartbeatRequest) -> ErrorCode {
+    pub fn heartbeat(
+        &mut self,
+        turn: &mut ClassicContext,
+        request: &HeartbeatRequest,
+    ) -> ErrorCode {
         let instance_id = request.group_instance_id.as_deref();
         if let Err(error) = self.check_member(&request.member_id, instance_id) {
             return error;
@@ -25,7 +29,11 @@ impl ClassicGroup {
     }
 
     /// Handles a LeaveGroup, which names members by member id or instance id.
-    pub fn leave(&mut self, turn: &mut ClassicContext, who: Vec<MemberIdentity>) -> LeaveGroupResponse {
+    pub fn leave(
+        &mut self,
+        turn: &mut ClassicContext,
+        who: Vec<MemberIdentity>,
+    ) -> LeaveGroupResponse {
         let mut members = Vec::with_capacity(who.len());
         for MemberIdentity { member_id, group_instance_id, .. } in who {
             let instance_id = group_instance_id.as_deref();
@@ -41,7 +49,9 @@ impl ClassicGroup {
         }
         if members.iter().any(|member| member.error_code.is_none()) {
             match self.state {
-                ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => self.prepare_rebalance(turn),
+                ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
+                    self.prepare_rebalance(turn)
+                }
                 ClassicGroupState::PreparingRebalance => self.complete_if_all_joined(turn),
                 ClassicGroupState::Empty => {}
             }

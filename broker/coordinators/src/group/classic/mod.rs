@@ -112,7 +112,7 @@ impl ClassicContext<'_> {
 
 /// The initial rebalance delay of an empty group, extended while new members arrive.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct InitialWait {
+struct InitialRebalanceDelay {
     delay_ms: i64,
     remaining_ms: i64,
 }
@@ -141,7 +141,7 @@ pub(crate) struct ClassicGroup {
     /// Whether the group was empty when the current rebalance began.
     from_empty: bool,
     newcomers: bool,
-    initial_wait: Option<InitialWait>,
+    initial_wait: Option<InitialRebalanceDelay>,
 }
 
 impl ClassicGroup {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_wire::ErrorCode;
 
 use super::subscription::{self, CONSUMER};
-use super::{ClassicGroup, InitialWait, ClassicGroupState, ClassicContext};
+use super::{ClassicContext, ClassicGroup, ClassicGroupState, InitialRebalanceDelay};
 use crate::group::records;
 use crate::group::timers::GroupTimer;
 
@@ -34,7 +34,10 @@ impl ClassicGroup {
 
     /// Starts a rebalance, in which all members must rejoin.
     pub(super) fn prepare_rebalance(&mut self, turn: &mut ClassicContext) {
-        assert!(self.state != ClassicGroupState::PreparingRebalance, "a rebalance is prepared once");
+        assert!(
+            self.state != ClassicGroupState::PreparingRebalance,
+            "a rebalance is prepared once"
+        );
         if self.state == ClassicGroupState::CompletingRebalance {
             for member in self.members.values_mut() {
                 member.assignment = Vec::new();
@@ -48,7 +51,7 @@ impl ClassicGroup {
         if self.from_empty {
             let delay_ms = i64::from(turn.config.initial_rebalance_delay_ms.max(0));
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
-            self.initial_wait = Some(InitialWait { delay_ms, remaining_ms });
+            self.initial_wait = Some(InitialRebalanceDelay { delay_ms, remaining_ms });
             turn.timers.set(GroupTimer::Join(self.id.clone()), turn.now_ms + delay_ms);
         } else if self.all_joined() {
             self.complete_join(turn);
@@ -75,7 +78,7 @@ impl ClassicGroup {
                 let initial_ms = i64::from(turn.config.initial_rebalance_delay_ms.max(0));
                 let delay_ms = initial_ms.min(wait.remaining_ms);
                 let remaining_ms = (wait.remaining_ms - wait.delay_ms).max(0);
-                self.initial_wait = Some(InitialWait { delay_ms, remaining_ms });
+                self.initial_wait = Some(InitialRebalanceDelay { delay_ms, remaining_ms });
                 turn.timers.set(GroupTimer::Join(self.id.clone()), turn.now_ms + delay_ms);
             }
             _ => self.complete_join(turn),
@@ -84,7 +87,10 @@ impl ClassicGroup {
 
     /// Starts the next generation, removing dynamic members that did not rejoin.
     pub(super) fn complete_join(&mut self, turn: &mut ClassicContext) {
-        assert!(self.state == ClassicGroupState::PreparingRebalance, "members join while a rebalance prepares");
+        assert!(
+            self.state == ClassicGroupState::PreparingRebalance,
+            "members join while a rebalance prepares"
+        );
         turn.timers.cancel(GroupTimer::Join(self.id.clone()));
         self.initial_wait = None;
         let late = self.members().filter(|m| m.join.is_none() && m.instance_id.is_none());
@@ -187,7 +193,10 @@ impl ClassicGroup {
 
     /// Handles [`GroupTimer::Sync`]: removes members that did not send SyncGroup.
     pub fn sync_due(&mut self, turn: &mut ClassicContext) {
-        let waits = matches!(self.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);
+        let waits = matches!(
+            self.state,
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable
+        );
         if !waits || self.pending_syncs.is_empty() {
             return;
         }
@@ -213,7 +222,9 @@ impl ClassicGroup {
         }
         self.remove(turn, id, ErrorCode::UnknownMemberId);
         match self.state {
-            ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => self.prepare_rebalance(turn),
+            ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
+                self.prepare_rebalance(turn)
+            }
             ClassicGroupState::PreparingRebalance if self.all_joined() => self.complete_join(turn),
             ClassicGroupState::PreparingRebalance | ClassicGroupState::Empty => {}
         }

@@ -48,7 +48,11 @@ impl ClassicGroup {
         for member in value.members {
             group.read_member(member, &value.protocol_type, &protocol);
         }
-        group.state = if group.members.is_empty() { ClassicGroupState::Empty } else { ClassicGroupState::Stable };
+        group.state = if group.members.is_empty() {
+            ClassicGroupState::Empty
+        } else {
+            ClassicGroupState::Stable
+        };
         group.protocol_type = Some(value.protocol_type).filter(|kind| !kind.is_empty());
         group.protocol_name = value.protocol;
         group.generation = value.generation;

@@ -6,7 +6,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::JoinGroupResponse;
 
 use super::join::JoiningMember;
-use super::{ClassicGroup, ClassicGroupState, ClassicContext};
+use super::{ClassicContext, ClassicGroup, ClassicGroupState};
 use crate::group::records;
 use crate::group::timers::GroupTimer;
 
@@ -24,7 +24,9 @@ impl ClassicGroup {
         new_id: Arc<str>,
     ) {
         let leader_before = self.leader.clone();
-        if self.state == ClassicGroupState::Stable && !self.replacement_fits(turn, &join, &old_id, &new_id) {
+        if self.state == ClassicGroupState::Stable
+            && !self.replacement_fits(turn, &join, &old_id, &new_id)
+        {
             return turn.join_error(join.to, "", ErrorCode::UnknownServerError);
         }
         self.rename(turn, &old_id, &new_id);
@@ -43,14 +45,22 @@ impl ClassicGroup {
             }
             // A leader that is still assigning knows only the old id, so the new id would get no
             // assignment.
-            ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => self.prepare_rebalance(turn),
+            ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
+                self.prepare_rebalance(turn)
+            }
             ClassicGroupState::PreparingRebalance => self.complete_if_all_joined(turn),
             ClassicGroupState::Empty => unreachable!("an empty group has no static members"),
         }
     }
 
     /// Whether the group's record still fits into a batch with the member's new id and metadata.
-    fn replacement_fits(&self, turn: &ClassicContext, join: &JoiningMember, old: &str, new: &str) -> bool {
+    fn replacement_fits(
+        &self,
+        turn: &ClassicContext,
+        join: &JoiningMember,
+        old: &str,
+        new: &str,
+    ) -> bool {
         let record = records::group(&self.id, Some(self.written()));
         let chosen = self.protocol_name.as_deref().unwrap_or_default();
         let protocols = &join.request.protocols;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-use super::{ClassicGroup, ClassicGroupState, ClassicContext};
+use super::{ClassicContext, ClassicGroup, ClassicGroupState};
 use crate::RequestTicket;
 use crate::group::records;
 use crate::group::timers::GroupTimer;
@@ -13,7 +13,9 @@ use crate::group::timers::GroupTimer;
 impl ClassicGroup {
     /// The most bytes that a SyncGroup adds to the group.
     pub fn growth_by(&self, request: &SyncGroupRequest) -> usize {
-        if self.state != ClassicGroupState::CompletingRebalance || !self.is_leader(&request.member_id) {
+        if self.state != ClassicGroupState::CompletingRebalance
+            || !self.is_leader(&request.member_id)
+        {
             return 0;
         }
         let after: usize = request.assignments.iter().map(|part| part.assignment.len()).sum();
@@ -22,14 +24,22 @@ impl ClassicGroup {
 
     /// Handles a SyncGroup. The leader's request carries all assignments, which are refused unless
     /// the memory `has_capacity` for them.
-    pub fn sync(&mut self, turn: &mut ClassicContext, to: RequestTicket, request: SyncGroupRequest, has_capacity: bool) {
+    pub fn sync(
+        &mut self,
+        turn: &mut ClassicContext,
+        to: RequestTicket,
+        request: SyncGroupRequest,
+        has_capacity: bool,
+    ) {
         if let Err(error) = self.check_sync(&request) {
             return turn.sync_error(to, error);
         }
         let id = request.member_id.as_str();
         match self.state {
             ClassicGroupState::Empty => turn.sync_error(to, ErrorCode::UnknownMemberId),
-            ClassicGroupState::PreparingRebalance => turn.sync_error(to, ErrorCode::RebalanceInProgress),
+            ClassicGroupState::PreparingRebalance => {
+                turn.sync_error(to, ErrorCode::RebalanceInProgress)
+            }
             ClassicGroupState::CompletingRebalance => {
                 let Some(member) = self.members.get_mut(id) else { unreachable!("checked") };
                 if let Some(ticket) = member.sync.replace(to) {

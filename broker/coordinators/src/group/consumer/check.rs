@@ -5,7 +5,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, EPOCH_JOIN, EPOCH_LEAVE, EPOCH_LEAVE_STATIC, TopicPartitions,
 };
 
-use super::member::{Epochs, ConsumerGroupMember};
+use super::member::{ConsumerGroupMember, Epochs};
 use super::{ConsumerGroup, ConsumerGroupConfig, GroupError};
 use crate::group::rules::{invalid, not_blank, not_long};
 
@@ -64,7 +64,11 @@ impl ConsumerGroup {
 
     /// The member that a request names. Fails with UNKNOWN_MEMBER_ID, or with FENCED_INSTANCE_ID if
     /// another member has taken over the instance id.
-    pub(super) fn identify(&self, id: &str, instance: Option<&str>) -> Result<&ConsumerGroupMember, GroupError> {
+    pub(super) fn identify(
+        &self,
+        id: &str,
+        instance: Option<&str>,
+    ) -> Result<&ConsumerGroupMember, GroupError> {
         let Some(instance) = instance else { return self.member(id) };
         match self.static_member(instance) {
             Some(member) if member.id == id => Ok(member),

@@ -82,7 +82,11 @@ impl ConsumerGroup {
         Ok(GroupOutcome { records, response: join_response(&member), downgrade: None })
     }
 
-    fn check_join(&self, at: &ConsumerGroupContext<'_>, request: &JoinGroupRequest) -> Result<(), GroupError> {
+    fn check_join(
+        &self,
+        at: &ConsumerGroupContext<'_>,
+        request: &JoinGroupRequest,
+    ) -> Result<(), GroupError> {
         if at.config.migration_policy != MigrationPolicy::Disabled {
             return Ok(());
         }
@@ -105,7 +109,12 @@ impl ConsumerGroup {
         Err(GroupError::new(ErrorCode::InconsistentGroupProtocol, message))
     }
 
-    fn expect_classic(&mut self, now_ms: i64, member: &ConsumerGroupMember, join: &ClassicJoin<'_>) {
+    fn expect_classic(
+        &mut self,
+        now_ms: i64,
+        member: &ConsumerGroupMember,
+        join: &ClassicJoin<'_>,
+    ) {
         let sync_ms = i64::from(join.rebalance_timeout_ms);
         self.deadlines.cancel(&member.id, TimerKind::Join);
         self.deadlines.cancel(&member.id, TimerKind::Rebalance { epoch: 0 });
@@ -229,14 +238,13 @@ impl ConsumerGroup {
             leaving.extend(found);
         }
         let fenced = self.fence(at, &leaving)?;
-        Ok(GroupOutcome {
-            records: fenced.records,
-            response: members,
-            downgrade: fenced.downgrade,
-        })
+        Ok(GroupOutcome { records: fenced.records, response: members, downgrade: fenced.downgrade })
     }
 
-    fn leaving_member(&self, identity: &MemberIdentity) -> Result<&ConsumerGroupMember, GroupError> {
+    fn leaving_member(
+        &self,
+        identity: &MemberIdentity,
+    ) -> Result<&ConsumerGroupMember, GroupError> {
         let instance = identity.group_instance_id.as_deref();
         match instance.and_then(|instance| self.static_member(instance)) {
             // An operator removes a static member by its instance id alone.
@@ -245,7 +253,11 @@ impl ConsumerGroup {
         }
     }
 
-    fn classic_member(&self, id: &str, instance: Option<&str>) -> Result<&ConsumerGroupMember, GroupError> {
+    fn classic_member(
+        &self,
+        id: &str,
+        instance: Option<&str>,
+    ) -> Result<&ConsumerGroupMember, GroupError> {
         let member = self.identify(id, instance)?;
         if member.is_classic() {
             return Ok(member);
@@ -349,7 +361,10 @@ fn check_generation(member: &ConsumerGroupMember, generation: i32) -> Result<(),
     Err(GroupError::new(ErrorCode::IllegalGeneration, message))
 }
 
-fn check_same_protocol(member: &ConsumerGroupMember, request: &SyncGroupRequest) -> Result<(), GroupError> {
+fn check_same_protocol(
+    member: &ConsumerGroupMember,
+    request: &SyncGroupRequest,
+) -> Result<(), GroupError> {
     let id = &member.id;
     let name = first_protocol(member).map_or("", |protocol| &protocol.name);
     let message = match (&request.protocol_type, &request.protocol_name) {

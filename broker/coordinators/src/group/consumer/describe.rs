@@ -29,7 +29,11 @@ impl ConsumerGroup {
         }
     }
 
-    fn described(&self, member: &ConsumerGroupMember, at: &ConsumerGroupContext<'_>) -> DescribedMember {
+    fn described(
+        &self,
+        member: &ConsumerGroupMember,
+        at: &ConsumerGroupContext<'_>,
+    ) -> DescribedMember {
         // Partitions pending revocation still belong to the member.
         let mut held: Partitions = BTreeMap::new();
         for (topic, of_topic) in member.assigned.iter().chain(&member.revoking) {

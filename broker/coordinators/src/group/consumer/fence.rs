@@ -63,11 +63,7 @@ impl ConsumerGroup {
     pub fn timer(&mut self, at: &ConsumerGroupContext<'_>) -> GroupOutcome<()> {
         let due = self.expired(at.now_ms, at.config.batch_bytes_max);
         if due.is_empty() {
-            return GroupOutcome {
-                records: self.resolve_turn(at),
-                response: (),
-                downgrade: None,
-            };
+            return GroupOutcome { records: self.resolve_turn(at), response: (), downgrade: None };
         }
         self.fence(at, &due.keys().cloned().collect()).unwrap_or_else(|_| {
             self.deadlines.retry(at.now_ms, &due);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::access::KeptRights;
+use ringlog_metadata::access::CachedRights;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, EPOCH_JOIN,
@@ -85,7 +85,8 @@ impl ConsumerGroup {
                 if instance.is_some() {
                     self.identify(&id, instance)?;
                 }
-                let lists_only_own = |it: &ConsumerGroupMember| check::lists_only(owned, &it.assigned);
+                let lists_only_own =
+                    |it: &ConsumerGroupMember| check::lists_only(owned, &it.assigned);
                 let known = self.sender(&id, request.member_epoch, lists_only_own)?;
                 known.cloned().unwrap_or_else(|| ConsumerGroupMember::new(&id))
             }
@@ -130,7 +131,8 @@ impl ConsumerGroup {
     ) -> Result<HeartbeatDecision, GroupError> {
         let MemberUpdate { before, after, owned, .. } = &update;
         let change = MemberChange { before, after };
-        let SubscriptionUpdate { mut records, epoch, changed, resolve } = self.subscribe(at, &update)?;
+        let SubscriptionUpdate { mut records, epoch, changed, resolve } =
+            self.subscribe(at, &update)?;
         let (target_epoch, target) = self.update_target(at, epoch, change, &mut records);
         let member = self.reconcile(at, after, target_epoch, &target, changed, *owned)?;
         let reconciled = member != *after;
@@ -216,7 +218,11 @@ impl ConsumerGroup {
         records: &mut Vec<GroupRecord>,
     ) -> Result<ConsumerGroupMember, GroupError> {
         let Some(existing) = self.static_member(instance_id) else {
-            return Ok(self.members.get(id).cloned().unwrap_or_else(|| ConsumerGroupMember::new(id)));
+            return Ok(self
+                .members
+                .get(id)
+                .cloned()
+                .unwrap_or_else(|| ConsumerGroupMember::new(id)));
         };
         if !classic && !existing.is_classic() {
             check::instance_released(existing, id, instance_id)?;
@@ -268,7 +274,11 @@ fn after_static_leave(member: &ConsumerGroupMember) -> ConsumerGroupMember {
     gone
 }
 
-fn updated(before: &ConsumerGroupMember, client: &ClientInfo, request: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupMember {
+fn updated(
+    before: &ConsumerGroupMember,
+    client: &ClientInfo,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupMember {
     let mut member = before.clone();
     let or_before = |sent: &Option<String>, before: Option<String>| sent.clone().or(before);
     member.instance_id = or_before(&request.instance_id, member.instance_id);
@@ -289,7 +299,11 @@ fn updated(before: &ConsumerGroupMember, client: &ClientInfo, request: &Consumer
 
 /// The member's assignment, without the topics that `rights` hide. Its regular expression may have
 /// been resolved, or its group upgraded, with the rights of another member.
-fn assignment(at: &ConsumerGroupContext<'_>, member: &ConsumerGroupMember, rights: Option<&KeptRights>) -> Assignment {
+fn assignment(
+    at: &ConsumerGroupContext<'_>,
+    member: &ConsumerGroupMember,
+    rights: Option<&CachedRights>,
+) -> Assignment {
     let is_visible =
         |id| at.topics.with_id(id).is_some_and(|(name, _)| rules::may_see(rights, name));
     let shown = member.assigned.iter().filter(|(id, _)| rights.is_none() || is_visible(**id));

@@ -4,14 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::access::KeptRights;
+use ringlog_metadata::access::CachedRights;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::consumer_protocol::{
     self, ConsumerProtocolAssignment, ConsumerProtocolSubscription, PROTOCOL_TYPE, TopicPartition,
 };
 use ringlog_wire::records::group::{ClassicMemberMetadata, ClassicProtocol, GroupRecord};
 
-use super::member::{Epochs, ConsumerGroupMember, pairs};
+use super::member::{ConsumerGroupMember, Epochs, pairs};
 use super::snapshot::{ClassicMember, ClassicSnapshot, DowngradedGroup};
 use super::step::ConsumerGroupContext;
 use super::{ConsumerGroup, GroupError, records};
@@ -31,7 +31,7 @@ impl ConsumerGroup {
     /// topics that the members name, because the new assignments show which of them exist.
     pub fn from_classic(
         at: &ConsumerGroupContext<'_>,
-        rights: Option<&KeptRights>,
+        rights: Option<&CachedRights>,
         classic: &ClassicSnapshot,
     ) -> Result<(ConsumerGroup, Vec<GroupRecord>), GroupError> {
         check_upgrade(at, classic)?;
@@ -64,7 +64,11 @@ impl ConsumerGroup {
 
     /// Whether the group must be downgraded when the members `ids` leave: only classic members
     /// remain, and the settings allow the downgrade.
-    pub(super) fn becomes_classic_without(&self, at: &ConsumerGroupContext<'_>, ids: &BTreeSet<String>) -> bool {
+    pub(super) fn becomes_classic_without(
+        &self,
+        at: &ConsumerGroupContext<'_>,
+        ids: &BTreeSet<String>,
+    ) -> bool {
         let classic = ids.iter().filter(|id| self.members[*id].is_classic()).count();
         let left = self.members.len() - ids.len();
         left > 0
@@ -75,7 +79,11 @@ impl ConsumerGroup {
 
     /// Whether the group must be downgraded when a classic member replaces `replaced`: only classic
     /// members remain, and the settings allow the downgrade.
-    pub(super) fn becomes_classic_with(&self, at: &ConsumerGroupContext<'_>, replaced: &ConsumerGroupMember) -> bool {
+    pub(super) fn becomes_classic_with(
+        &self,
+        at: &ConsumerGroupContext<'_>,
+        replaced: &ConsumerGroupMember,
+    ) -> bool {
         !replaced.is_classic()
             && self.own.classic_members == self.members.len() - 1
             && at.config.migration_policy.allows_downgrade()
@@ -93,8 +101,9 @@ impl ConsumerGroup {
         joining: Option<&ConsumerGroupMember>,
         tombstones: &[GroupRecord],
     ) -> Option<DowngradedGroup> {
-        let is_replaced =
-            |member: &ConsumerGroupMember| joining.is_some_and(|new| new.instance_id == member.instance_id);
+        let is_replaced = |member: &ConsumerGroupMember| {
+            joining.is_some_and(|new| new.instance_id == member.instance_id)
+        };
         let staying = self.members.values().filter(|m| !leaving.contains(&m.id) && !is_replaced(m));
         let mut members = Vec::new();
         for member in staying.chain(joining) {
@@ -139,7 +148,10 @@ fn about_bytes(member: &ClassicMember) -> usize {
     names + protocols + member.assignment.len() + 64
 }
 
-fn check_upgrade(at: &ConsumerGroupContext<'_>, classic: &ClassicSnapshot) -> Result<(), GroupError> {
+fn check_upgrade(
+    at: &ConsumerGroupContext<'_>,
+    classic: &ClassicSnapshot,
+) -> Result<(), GroupError> {
     let why = if !at.config.migration_policy.allows_upgrade() {
         "online upgrade is disabled."
     } else if classic.protocol_type.as_deref() != Some(PROTOCOL_TYPE) {
@@ -158,7 +170,7 @@ fn cannot_upgrade(classic: &ClassicSnapshot, why: &str) -> GroupError {
     GroupError::new(ErrorCode::GroupIdNotFound, message)
 }
 
-fn check_describe(rights: Option<&KeptRights>, topic: &str) -> Result<(), GroupError> {
+fn check_describe(rights: Option<&CachedRights>, topic: &str) -> Result<(), GroupError> {
     if rules::may_see(rights, topic) {
         return Ok(());
     }
@@ -169,7 +181,7 @@ fn check_describe(rights: Option<&KeptRights>, topic: &str) -> Result<(), GroupE
 /// Converts a classic member into a stable member with its assignment of the last generation.
 fn upgraded(
     at: &ConsumerGroupContext<'_>,
-    rights: Option<&KeptRights>,
+    rights: Option<&CachedRights>,
     classic: &ClassicSnapshot,
     old: &ClassicMember,
 ) -> Result<ConsumerGroupMember, GroupError> {

@@ -15,7 +15,7 @@ use ringlog_wire::api::consumer_group_heartbeat::TopicPartitions;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::GroupError;
-use super::member::{Epochs, ConsumerGroupMember, MemberState};
+use super::member::{ConsumerGroupMember, Epochs, MemberState};
 use crate::group::assignor::Partitions;
 
 /// The inputs for reconciling one member.
@@ -37,7 +37,10 @@ pub(super) struct ReconciliationInput<'a> {
 impl ReconciliationInput<'_> {
     /// Reconciles a member that is behind its target or has changed its subscription. Fails with
     /// FENCED_MEMBER_EPOCH if its state is unknown and it still owns partitions.
-    pub fn reconcile(&self, member: &ConsumerGroupMember) -> Result<ConsumerGroupMember, GroupError> {
+    pub fn reconcile(
+        &self,
+        member: &ConsumerGroupMember,
+    ) -> Result<ConsumerGroupMember, GroupError> {
         Ok(match member.state {
             MemberState::Stable if member.epoch != self.epoch => self.next(member),
             MemberState::Stable => self.drop_unsubscribed(member),

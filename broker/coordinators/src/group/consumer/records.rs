@@ -27,7 +27,11 @@ pub(super) fn partition_metadata_tombstone(group: &str) -> GroupRecord {
     GroupRecord::ConsumerGroupPartitionMetadata { key, value: None }
 }
 
-pub(super) fn member_metadata(group: &str, member: &str, value: Option<&ConsumerGroupMember>) -> GroupRecord {
+pub(super) fn member_metadata(
+    group: &str,
+    member: &str,
+    value: Option<&ConsumerGroupMember>,
+) -> GroupRecord {
     let group_id = group.to_string();
     let member_id = member.to_string();
     let key = ConsumerGroupMemberMetadataKey { group_id, member_id };
@@ -53,7 +57,11 @@ pub(super) fn target(group: &str, member: &str, value: Option<&Partitions>) -> G
     GroupRecord::ConsumerGroupTargetAssignmentMember { key, value }
 }
 
-pub(super) fn assignment(group: &str, member: &str, value: Option<&ConsumerGroupMember>) -> GroupRecord {
+pub(super) fn assignment(
+    group: &str,
+    member: &str,
+    value: Option<&ConsumerGroupMember>,
+) -> GroupRecord {
     let group_id = group.to_string();
     let member_id = member.to_string();
     let key = ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id };

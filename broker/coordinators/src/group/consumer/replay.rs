@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use ringlog_wire::records::group::GroupRecord;
 
-use super::member::{ENTRY_BYTES, ConsumerGroupMember, pairs, texts};
-use super::{ConsumerGroupData, ConsumerGroup, ResolvedRegex};
+use super::member::{ConsumerGroupMember, ENTRY_BYTES, pairs, texts};
+use super::{ConsumerGroup, ConsumerGroupData, ResolvedRegex};
 use crate::group::assignor::Partitions;
 use crate::group::membership::{GroupMember, GroupProtocol};
 use crate::group::records::{ModernGroupKind, read_partitions};

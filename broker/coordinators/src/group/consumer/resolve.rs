@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::group::GroupRecord;
 
-use super::resolving::{ResolutionStart, CurrentRegex, RegexResolution};
+use super::resolving::{CurrentRegex, RegexResolution, ResolutionStart};
 use super::step::ConsumerGroupContext;
 use super::target::MemberChange;
 use super::{ConsumerGroup, GroupError, ResolvedRegex, records, regex};
@@ -102,8 +102,14 @@ impl ConsumerGroup {
             || !(last_ms..=due).contains(&at.now_ms);
         let since_ms = at.now_ms;
         let rights = client.rights.clone();
-        let resolving =
-            RegexResolution { since_ms, rights, todo, current: None, done: BTreeMap::new(), begun: None };
+        let resolving = RegexResolution {
+            since_ms,
+            rights,
+            todo,
+            current: None,
+            done: BTreeMap::new(),
+            begun: None,
+        };
         (refresh && !resolving.todo.is_empty()).then_some(resolving)
     }
 
@@ -112,7 +118,8 @@ impl ConsumerGroup {
     pub(super) fn resolve_turn(&mut self, at: &ConsumerGroupContext<'_>) -> Vec<GroupRecord> {
         let Some(mut resolving) = self.own.resolving.take() else { return Vec::new() };
         let now = at.topics.version();
-        let begun = resolving.begun.get_or_insert(ResolutionStart { version: now, at_ms: at.now_ms });
+        let begun =
+            resolving.begun.get_or_insert(ResolutionStart { version: now, at_ms: at.now_ms });
         if begun.version != now {
             // Topics that changed meanwhile may be missed. Version 0 forces a new resolution.
             begun.version = 0;

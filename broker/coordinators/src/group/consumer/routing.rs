@@ -17,7 +17,10 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 
 use super::kind::NODES_BYTES;
 use super::member::texts;
-use super::{ConsumerGroup, ConsumerGroupContext, DowngradedGroup, GroupError, GroupOutcome, ConsumerGroupMember};
+use super::{
+    ConsumerGroup, ConsumerGroupContext, ConsumerGroupMember, DowngradedGroup, GroupError,
+    GroupOutcome,
+};
 use crate::group::any::AnyGroup;
 use crate::group::any::ClientInfo;
 use crate::group::classic::ClassicGroup;
@@ -25,7 +28,7 @@ use crate::group::event::GroupOutput;
 use crate::group::kind::Group;
 use crate::group::records::{self, ModernGroupKind};
 use crate::group::rules;
-use crate::group::{ConsumerHeartbeat, GroupCoordinator, EventContext};
+use crate::group::{ConsumerHeartbeat, EventContext, GroupCoordinator};
 
 /// The memory use of a new group with one member in bytes, excluding its subscription.
 const NEW_MEMBER_BYTES: usize = NODES_BYTES + 2_048;
@@ -74,7 +77,11 @@ impl GroupCoordinator {
             Some(Group::Consumer(_)) => self
                 .on_consumer(now, id, out, |group, at| group.heartbeat(at, client, request, ids)),
             Some(Group::Classic(_)) | None if joins => self.begin_consumers(now, call, ids, out),
-            _ => Err(self.no_group_for_heartbeat(ModernGroupKind::Consumer, id, request.member_epoch)),
+            _ => Err(self.no_group_for_heartbeat(
+                ModernGroupKind::Consumer,
+                id,
+                request.member_epoch,
+            )),
         }
     }
 
@@ -149,7 +156,10 @@ impl GroupCoordinator {
         now: EventContext<'_>,
         id: &str,
         out: &mut GroupOutput,
-        what: impl FnOnce(&mut ConsumerGroup, &ConsumerGroupContext<'_>) -> Result<GroupOutcome<R>, GroupError>,
+        what: impl FnOnce(
+            &mut ConsumerGroup,
+            &ConsumerGroupContext<'_>,
+        ) -> Result<GroupOutcome<R>, GroupError>,
     ) -> Result<R, GroupError> {
         let GroupCoordinator { config, groups, timers, .. } = self;
         let Some(Group::Consumer(group)) = groups.get_mut(id) else {
@@ -172,7 +182,13 @@ impl GroupCoordinator {
 
     /// Replaces a consumer group with a classic group. `out` already has the old group's
     /// tombstones.
-    fn downgrade(&mut self, now_ms: i64, id: Arc<str>, downgrade: DowngradedGroup, out: &mut GroupOutput) {
+    fn downgrade(
+        &mut self,
+        now_ms: i64,
+        id: Arc<str>,
+        downgrade: DowngradedGroup,
+        out: &mut GroupOutput,
+    ) {
         self.remove_group(&id);
         let DowngradedGroup { group, rebalance } = downgrade;
         let group = ClassicGroup::downgraded(id.clone(), group, now_ms);
@@ -194,7 +210,11 @@ impl GroupCoordinator {
             && !group_id.is_empty()
         {
             let EventContext { now_ms, topics } = now;
-            return group.describe(&ConsumerGroupContext { now_ms, topics, config: &self.config.consumer });
+            return group.describe(&ConsumerGroupContext {
+                now_ms,
+                topics,
+                config: &self.config.consumer,
+            });
         }
         let (error_code, error_message) = self.no_description(ModernGroupKind::Consumer, &group_id);
         DescribedGroup { group_id, error_code, error_message, ..Default::default() }

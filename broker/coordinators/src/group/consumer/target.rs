@@ -129,7 +129,11 @@ impl ConsumerGroup {
         self.own.resolved.get(regex).into_iter().flat_map(|resolved| &resolved.topics)
     }
 
-    fn group_spec(&self, at: &ConsumerGroupContext<'_>, changed: &ConsumerGroupMember) -> GroupSpec {
+    fn group_spec(
+        &self,
+        at: &ConsumerGroupContext<'_>,
+        changed: &ConsumerGroupMember,
+    ) -> GroupSpec {
         let replaced =
             changed.instance_id.as_ref().and_then(|instance| self.own.static_members.get(instance));
         let others = self
@@ -152,7 +156,11 @@ impl ConsumerGroup {
 
     /// The assignor that most members prefer. Falls back to the default if no member has a
     /// preference or the preferred assignor is not configured.
-    fn preferred_assignor(&self, at: &ConsumerGroupContext<'_>, change: MemberChange<'_>) -> Assignor {
+    fn preferred_assignor(
+        &self,
+        at: &ConsumerGroupContext<'_>,
+        change: MemberChange<'_>,
+    ) -> Assignor {
         let mut wanted = self.own.assignors.clone();
         wanted.remove(&change.before.assignor);
         wanted.add(&change.after.assignor);

@@ -15,13 +15,13 @@ use crate::group::rules::assignment_bytes;
 use crate::group::{ClientInfo, GroupError};
 use crate::share::state::{StateError, StateRequest};
 
-/// The result of each request of a [`StateCall`].
+/// The result of each request of a [`ShareStateCall`].
 pub type StateResults = BTreeMap<TopicPartition, Result<(), StateError>>;
 
 /// Requests to the share coordinator. The runtime answers all of them with one
 /// [`ShareGroupEvent::StateAnswered`], unless it unloads the group coordinator first.
 #[derive(Clone, Debug, PartialEq)]
-pub struct StateCall {
+pub struct ShareStateCall {
     /// The group id.
     pub group: Arc<str>,
     /// One request for each partition. There is at least one.
@@ -37,7 +37,7 @@ pub enum ShareGroupEvent {
     Initialized(RequestTicket, ListInitializedPartitions),
     AlterOffsets(RequestTicket, AlterOffsets),
     DeleteOffsets(RequestTicket, DeleteOffsets),
-    /// The share coordinator has answered a [`StateCall`]. This event gets no reply.
+    /// The share coordinator has answered a [`ShareStateCall`]. This event gets no reply.
     StateAnswered {
         /// The group id.
         group_id: Arc<str>,
@@ -94,7 +94,7 @@ impl ShareGroupEvent {
     }
 }
 
-/// The response to an [`ShareGroupEvent`].
+/// The response to a [`ShareGroupEvent`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum ShareGroupResponse {
     /// The response to ShareGroupHeartbeat.

@@ -12,11 +12,11 @@ use ringlog_wire::api::share_group_heartbeat::{
 use super::assignor::{self, Assignable, Subscriber};
 use super::replay::partitions_bytes;
 use super::states::StatePartitionMetadata;
-use super::{CurrentAssignment, ShareGroupMember, MemberMetadata, ShareGroup, records};
+use super::{CurrentAssignment, MemberMetadata, ShareGroup, ShareGroupMember, records};
 use crate::TopicsView;
 use crate::group::assignor::Partitions;
 use crate::group::membership::GroupMember;
-use crate::group::{ClientInfo, GroupError, GroupRecord, EventContext, hash, rules};
+use crate::group::{ClientInfo, EventContext, GroupError, GroupRecord, hash, rules};
 use crate::share::state::{NO_START_OFFSET, StateRequest};
 
 /// A change to a group that is decided, but not yet applied.
@@ -125,7 +125,10 @@ impl ShareGroup {
             assignment: sends_assignment.then(|| assignment(&current.assigned)),
             ..Default::default()
         };
-        change.resize(known.map_or(0, |it| it.bytes(id)), ShareGroupMember { metadata, current }.bytes(id));
+        change.resize(
+            known.map_or(0, |it| it.bytes(id)),
+            ShareGroupMember { metadata, current }.bytes(id),
+        );
         Ok((change, response))
     }
 

@@ -11,9 +11,10 @@
 //!
 //! Invariants:
 //! * The records define the state. A decision changes nothing until its records are applied with
-//!   `ShareGroup::replay`. Only deadlines and the [`StateCall`] in flight are not stored.
+//!   `ShareGroup::replay`. Only deadlines and the [`ShareStateCall`] in flight are not stored.
 //! * A partition is assigned only after its state was initialized.
-//! * A group has at most one [`StateCall`] in flight. If an operator has caused it, the group has
+//! * A group has at most one [`ShareStateCall`] in flight. If an operator has caused it, the group
+//! has
 //!   no members until it ends.
 //! * An initialization that follows an unfinished one has a higher state epoch. So the share
 //!   coordinator refuses the earlier one if it arrives late, and keeps the members' progress.
@@ -32,8 +33,8 @@ mod tests;
 use std::collections::BTreeSet;
 
 pub use event::{
-    AlterOffsets, DeleteOffsets, DescribeShareGroup, ShareGroupEvent, ShareHeartbeat, ListInitializedPartitions, ShareGroupResponse, StateCall,
-    StateResults,
+    AlterOffsets, DeleteOffsets, DescribeShareGroup, ListInitializedPartitions, ShareGroupEvent,
+    ShareGroupResponse, ShareHeartbeat, ShareStateCall, StateResults,
 };
 use ringlog_metadata::TopicPartition;
 use ringlog_wire::ErrorCode;
@@ -79,7 +80,7 @@ pub(super) struct ShareGroupMember {
     current: CurrentAssignment,
 }
 
-/// The reason for a [`StateCall`], with the request that waits for it.
+/// The reason for a [`ShareStateCall`], with the request that waits for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StateCallPurpose {
     /// Members have subscribed to partitions that have no state.
@@ -117,22 +118,25 @@ impl ShareGroup {
     pub fn waiting(&self) -> Option<RequestTicket> {
         match self.own.in_flight? {
             StateCallPurpose::Subscription => None,
-            StateCallPurpose::AlterOffsets(to) | StateCallPurpose::DeleteOffsets(to) | StateCallPurpose::DeleteGroup(to) => {
-                Some(to)
-            }
+            StateCallPurpose::AlterOffsets(to)
+            | StateCallPurpose::DeleteOffsets(to)
+            | StateCallPurpose::DeleteGroup(to) => Some(to),
         }
     }
 
     fn describe(&self, topics: &dyn TopicsView) -> DescribedGroup {
-        let described = |(id, ShareGroupMember { metadata, current }): (&String, &ShareGroupMember)| DescribedMember {
-            member_id: id.clone(),
-            rack_id: metadata.rack_id.clone(),
-            member_epoch: current.epoch,
-            client_id: metadata.client_id.clone(),
-            client_host: metadata.client_host.clone(),
-            subscribed_topic_names: metadata.topics.iter().cloned().collect(),
-            assignment: rules::described_assignment(&current.assigned, topics),
-        };
+        let described =
+            |(id, ShareGroupMember { metadata, current }): (&String, &ShareGroupMember)| {
+                DescribedMember {
+                    member_id: id.clone(),
+                    rack_id: metadata.rack_id.clone(),
+                    member_epoch: current.epoch,
+                    client_id: metadata.client_id.clone(),
+                    client_host: metadata.client_host.clone(),
+                    subscribed_topic_names: metadata.topics.iter().cloned().collect(),
+                    assignment: rules::described_assignment(&current.assigned, topics),
+                }
+            };
         DescribedGroup {
             group_id: self.id.to_string(),
             group_state: self.state_name().to_owned(),

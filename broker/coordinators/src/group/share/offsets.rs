@@ -7,9 +7,9 @@ use ringlog_metadata::TopicPartition;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::heartbeat::ShareGroupChange;
-use super::{StateCallPurpose, ShareGroup, StateResults, records};
+use super::{ShareGroup, StateCallPurpose, StateResults, records};
 use crate::TopicsView;
-use crate::group::{GroupError, GroupRecord, EventContext, rules};
+use crate::group::{EventContext, GroupError, GroupRecord, rules};
 use crate::share::state::StateRequest;
 
 /// Milliseconds before a failed initialization is repeated. Each attempt writes records, so the

@@ -69,7 +69,10 @@ pub(super) fn current(group: &str, member: &str, value: Option<&CurrentAssignmen
 
 pub(super) fn states(group: &str, value: Option<&StatePartitionMetadata>) -> GroupRecord {
     let key = ShareGroupStatePartitionMetadataKey { group_id: group.to_owned() };
-    GroupRecord::ShareGroupStatePartitionMetadata { key, value: value.map(StatePartitionMetadata::stored) }
+    GroupRecord::ShareGroupStatePartitionMetadata {
+        key,
+        value: value.map(StatePartitionMetadata::stored),
+    }
 }
 
 /// The tombstones that remove a member. Apache Kafka cannot load them in another order.

@@ -5,9 +5,9 @@
 //! a member's records in any order.
 
 use super::states::StatePartitionMetadata;
-use super::{CurrentAssignment, ShareGroupMember, MemberMetadata, ShareGroupData, ShareGroup};
+use super::{CurrentAssignment, MemberMetadata, ShareGroup, ShareGroupData, ShareGroupMember};
 use crate::group::assignor::Partitions;
-use crate::group::membership::{GroupMember, ReconciliationProgress, GroupProtocol};
+use crate::group::membership::{GroupMember, GroupProtocol, ReconciliationProgress};
 use crate::group::records::{GroupRecord, ModernGroupKind, read_partitions};
 
 /// The memory in bytes of the first nodes of a group's or a member's maps.

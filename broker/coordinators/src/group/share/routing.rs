@@ -10,19 +10,28 @@ use ringlog_wire::api::share_group_heartbeat::{
 
 use super::heartbeat::{self, ShareGroupChange};
 use super::{
-    AlterOffsets, DeleteOffsets, DescribeShareGroup, ShareGroupEvent, ShareHeartbeat, ListInitializedPartitions, StateCallPurpose, ShareGroupResponse,
-    ShareGroup, StateCall, StateResults,
+    AlterOffsets, DeleteOffsets, DescribeShareGroup, ListInitializedPartitions, ShareGroup,
+    ShareGroupEvent, ShareGroupResponse, ShareHeartbeat, ShareStateCall, StateCallPurpose,
+    StateResults,
 };
 use crate::RequestTicket;
 use crate::group::any::AnyGroup;
 use crate::group::kind::Group;
 use crate::group::records::ModernGroupKind;
 use crate::group::rules;
-use crate::group::{self, ClientInfo, GroupCommand, GroupError, GroupRecord, GroupCoordinator, EventContext, GroupOutput};
+use crate::group::{
+    self, ClientInfo, EventContext, GroupCommand, GroupCoordinator, GroupError, GroupOutput,
+    GroupRecord,
+};
 
 impl GroupCoordinator {
     /// Handles an event for a share group.
-    pub(in crate::group) fn share_step(&mut self, now: EventContext<'_>, event: ShareGroupEvent, out: &mut GroupOutput) {
+    pub(in crate::group) fn share_step(
+        &mut self,
+        now: EventContext<'_>,
+        event: ShareGroupEvent,
+        out: &mut GroupOutput,
+    ) {
         let (to, response) = match event {
             ShareGroupEvent::Heartbeat(to, ShareHeartbeat { client, request }) => {
                 let refused = |error: GroupError| ShareGroupHeartbeatResponse {
@@ -95,7 +104,11 @@ impl GroupCoordinator {
             });
         }
         if request.member_epoch != EPOCH_JOIN && !self.groups.contains_key(id) {
-            return Err(self.no_group_for_heartbeat(ModernGroupKind::Share, id, request.member_epoch));
+            return Err(self.no_group_for_heartbeat(
+                ModernGroupKind::Share,
+                id,
+                request.member_epoch,
+            ));
         }
         let new = ShareGroup::new(id);
         let settings = now.topics.share_settings(id);
@@ -139,12 +152,21 @@ impl GroupCoordinator {
                 group.own.in_flight.replace(purpose).is_none(),
                 "a group has one call in flight"
             );
-            out.commands.push(GroupCommand::CallState(StateCall { group: group.id.clone(), requests }));
+            out.commands.push(GroupCommand::CallState(ShareStateCall {
+                group: group.id.clone(),
+                requests,
+            }));
         }
         Ok(())
     }
 
-    fn remove_share_members(&mut self, now: EventContext<'_>, id: &str, ids: &[&str], out: &mut GroupOutput) {
+    fn remove_share_members(
+        &mut self,
+        now: EventContext<'_>,
+        id: &str,
+        ids: &[&str],
+        out: &mut GroupOutput,
+    ) {
         if let Some(group) = self.share_group(id).ok().filter(|_| !ids.is_empty()) {
             self.decide(group.remove(ids, now.topics), out);
         }
@@ -154,7 +176,12 @@ impl GroupCoordinator {
     }
 
     /// Removes the members of a share group whose sessions have expired.
-    pub(in crate::group) fn share_due(&mut self, now: EventContext<'_>, id: &str, out: &mut GroupOutput) {
+    pub(in crate::group) fn share_due(
+        &mut self,
+        now: EventContext<'_>,
+        id: &str,
+        out: &mut GroupOutput,
+    ) {
         let Some(Group::Share(group)) = self.groups.get_mut(id) else { return };
         let due = group.expired(now.now_ms, self.config.batch_bytes_max);
         let ids: Vec<&str> = due.keys().map(String::as_str).collect();

@@ -58,10 +58,12 @@ impl StatePartitionMetadata {
     }
 
     pub fn stored(&self) -> ShareGroupStatePartitionMetadataValue {
-        let topic = |(id, TopicPartitions { name, indexes }): (&Uuid, &TopicPartitions)| TopicPartitionsInfo {
-            topic_id: *id,
-            topic_name: name.clone(),
-            partitions: indexes.iter().copied().collect(),
+        let topic = |(id, TopicPartitions { name, indexes }): (&Uuid, &TopicPartitions)| {
+            TopicPartitionsInfo {
+                topic_id: *id,
+                topic_name: name.clone(),
+                partitions: indexes.iter().copied().collect(),
+            }
         };
         let deleting =
             |(id, name): (&Uuid, &String)| TopicInfo { topic_id: *id, topic_name: name.clone() };
@@ -75,7 +77,8 @@ impl StatePartitionMetadata {
     /// The approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         let topics = self.initializing.values().chain(self.initialized.values());
-        let topics = topics.map(|TopicPartitions { name, indexes }| topic_bytes(name, indexes.len()));
+        let topics =
+            topics.map(|TopicPartitions { name, indexes }| topic_bytes(name, indexes.len()));
         topics.chain(self.deleting.values().map(|name| topic_bytes(name, 0))).sum()
     }
 
@@ -125,7 +128,9 @@ impl StatePartitionMetadata {
     /// Notes a successful initialization, unless the topic was forgotten meanwhile.
     pub fn end_initializing(&mut self, partition: TopicPartition) {
         let TopicPartition { topic, index } = partition;
-        let Some(TopicPartitions { name, indexes }) = self.initializing.get_mut(&topic) else { return };
+        let Some(TopicPartitions { name, indexes }) = self.initializing.get_mut(&topic) else {
+            return;
+        };
         add(&mut self.initialized, name, partition);
         indexes.remove(&index);
         if indexes.is_empty() {

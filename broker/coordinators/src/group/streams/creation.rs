@@ -3,7 +3,7 @@
 //! The members' heartbeats drive the creation, but do not wait for it. However many members a group
 //! has, it has one request in flight, and pauses between two requests.
 
-use ringlog_metadata::access::{AclOperation, Resource, AclSubject};
+use ringlog_metadata::access::{AclOperation, AclSubject, Resource};
 use ringlog_wire::api::create_topics::CreatableTopic;
 
 use super::{StreamsGroupEffects, StreamsHeartbeat};

@@ -2,7 +2,7 @@
 
 use ringlog_wire::records::group::{GroupRecord, StreamsGroupMetadataValue};
 
-use super::{StreamsGroupContext, StreamsGroup, records};
+use super::{StreamsGroup, StreamsGroupContext, records};
 use crate::group::{GroupError, rules};
 
 impl StreamsGroup {

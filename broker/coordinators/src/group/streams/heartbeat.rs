@@ -14,11 +14,14 @@ use super::reconcile::ReconciliationInput;
 use super::target::UpdatedTopology;
 use super::tasks::OwnedTasks;
 use super::topology::ConfiguredTopology;
-use super::{AssignmentBackoff, StreamsGroupContext, StreamsGroupEffects, StreamsHeartbeat, StreamsGroupData, StreamsGroup, check, records};
+use super::{
+    AssignmentBackoff, StreamsGroup, StreamsGroupContext, StreamsGroupData, StreamsGroupEffects,
+    StreamsHeartbeat, check, records,
+};
 use crate::group::any::AnyGroup;
 use crate::group::membership::GroupProtocol;
 use crate::group::{GroupError, rules};
-use crate::memory::MemoryClaim;
+use crate::memory::AllocationPurpose;
 
 /// Milliseconds until an assignment that has exceeded a limit is computed again.
 const RETRY_MS: i64 = 1_000;
@@ -90,8 +93,10 @@ impl StreamsGroup {
         };
         match attempt(self)? {
             (Err(limit), _) if self.own.backoff.is_none() => {
-                self.own.backoff =
-                    Some(AssignmentBackoff { until_ms: at.now_ms + RETRY_MS, reason: limit.message });
+                self.own.backoff = Some(AssignmentBackoff {
+                    until_ms: at.now_ms + RETRY_MS,
+                    reason: limit.message,
+                });
                 let step = attempt(self).and_then(|(fits, step)| fits.map(|()| step));
                 // A refused member must not keep tasks from the others.
                 step.inspect_err(|_| self.own.backoff = None)
@@ -102,8 +107,12 @@ impl StreamsGroup {
 
     /// Fails with COORDINATOR_NOT_AVAILABLE if the step does not fit into the memory, and as
     /// [`rules::check_batch`] does.
-    fn check_limits(&self, at: &StreamsGroupContext<'_>, step: &HeartbeatDecision) -> Result<(), GroupError> {
-        let base = if at.claim == MemoryClaim::New { self.bytes() } else { 0 };
+    fn check_limits(
+        &self,
+        at: &StreamsGroupContext<'_>,
+        step: &HeartbeatDecision,
+    ) -> Result<(), GroupError> {
+        let base = if at.claim == AllocationPurpose::New { self.bytes() } else { 0 };
         if at.meter.admit(&self.id, at.claim, (base + step.added).saturating_sub(step.freed)) {
             rules::check_batch(&step.records, at.batch_bytes_max)
         } else {
@@ -121,7 +130,8 @@ impl StreamsGroup {
             self.check_capacity(&request.member_id, at.settings.max_size)?;
         }
         self.sender(&request.member_id, request.member_epoch, |Member { current, .. }| {
-            OwnedTasks::of(request).is_some_and(|it| it.iter().all(|it| current.assigned.contains(it)))
+            OwnedTasks::of(request)
+                .is_some_and(|it| it.iter().all(|it| current.assigned.contains(it)))
         })
     }
 
@@ -163,7 +173,8 @@ impl StreamsGroup {
             let mut targets = self.changed_targets(at, &layout.configured, member_id, process_id);
             for (id, target) in &targets {
                 step.added += StreamsGroupData::target_bytes(id, target);
-                step.freed += self.target.get(id).map_or(0, |old| StreamsGroupData::target_bytes(id, old));
+                step.freed +=
+                    self.target.get(id).map_or(0, |old| StreamsGroupData::target_bytes(id, old));
                 step.records.push(records::target(&self.id, id, Some(target)));
             }
             step.records.push(records::target_epoch(&self.id, Some((group_epoch, at.now_ms))));
@@ -173,8 +184,16 @@ impl StreamsGroup {
         let target = own.as_ref().unwrap_or_else(|| self.target_of(member_id));
         let has_moved = process_id != before.metadata.process_id;
         let may_grow = self.own.backoff.is_none();
-        let goal =
-            ReconciliationInput { group: self, member_id, process_id, has_moved, may_grow, epoch, target, owned };
+        let goal = ReconciliationInput {
+            group: self,
+            member_id,
+            process_id,
+            has_moved,
+            may_grow,
+            epoch,
+            target,
+            owned,
+        };
         if let Some(next) = goal.reconcile(&before.current)? {
             step.added += next.bytes();
             step.freed += before.current.bytes();

@@ -35,7 +35,12 @@ impl GroupMember for Member {
         let CurrentAssignment { epoch, previous_epoch, state, .. } = self.current;
         let revoke_within_ms =
             (state == MEMBER_UNREVOKED_TASKS).then_some(self.metadata.rebalance_timeout_ms);
-        ReconciliationProgress { epoch, previous_epoch, is_stable: state == MEMBER_STABLE, revoke_within_ms }
+        ReconciliationProgress {
+            epoch,
+            previous_epoch,
+            is_stable: state == MEMBER_STABLE,
+            revoke_within_ms,
+        }
     }
 
     fn bytes(&self, id: &str) -> usize {

@@ -49,7 +49,7 @@ use topology::{ConfiguredTopology, Topology};
 
 use super::ClientInfo;
 use super::membership::ModernGroup;
-use crate::memory::{MemoryClaim, MemoryMeter};
+use crate::memory::{AllocationPurpose, MemoryMeter};
 use crate::{RequestTicket, TopicsView};
 
 /// An input to the streams groups of one partition.
@@ -98,7 +98,7 @@ struct StreamsGroupContext<'a> {
     batch_bytes_max: usize,
     meter: &'a MemoryMeter,
     /// Whether the coordinator has a group with this id already.
-    claim: MemoryClaim,
+    claim: AllocationPurpose,
 }
 
 /// What a step wants done. The group has already applied the records.

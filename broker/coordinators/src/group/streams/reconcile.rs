@@ -39,7 +39,10 @@ pub(super) struct ReconciliationInput<'a> {
 impl ReconciliationInput<'_> {
     /// The member's next state, or `None` if it stays as it is. Fails with FENCED_MEMBER_EPOCH if
     /// its state is unknown and it may still own tasks.
-    pub fn reconcile(&self, member: &CurrentAssignment) -> Result<Option<CurrentAssignment>, GroupError> {
+    pub fn reconcile(
+        &self,
+        member: &CurrentAssignment,
+    ) -> Result<Option<CurrentAssignment>, GroupError> {
         let epoch_while_revoking = match member.state {
             MEMBER_STABLE if member.epoch == self.epoch && !self.has_moved => return Ok(None),
             MEMBER_STABLE | MEMBER_UNRELEASED_TASKS => member.epoch,
@@ -65,13 +68,18 @@ impl ReconciliationInput<'_> {
     }
 
     fn next(&self, member: &CurrentAssignment, epoch_while_revoking: i32) -> CurrentAssignment {
-        let mut next = CurrentAssignment { previous_epoch: member.epoch, ..CurrentAssignment::default() };
+        let mut next =
+            CurrentAssignment { previous_epoch: member.epoch, ..CurrentAssignment::default() };
         for (task, since) in member.assigned.iter() {
             let stays = self.target.contains(task) && (!self.has_moved || self.is_free(task));
             (if stays { &mut next.assigned } else { &mut next.revoking }).insert(task, since);
         }
         if !next.revoking.is_empty() && self.owns_any(&next.revoking) {
-            return CurrentAssignment { epoch: epoch_while_revoking, state: MEMBER_UNREVOKED_TASKS, ..next };
+            return CurrentAssignment {
+                epoch: epoch_while_revoking,
+                state: MEMBER_UNREVOKED_TASKS,
+                ..next
+            };
         }
         for task in self.target.iter() {
             if next.assigned.contains(task) {

@@ -52,11 +52,18 @@ pub(super) fn target(group: &str, member: &str, target: Option<&Target>) -> Grou
     GroupRecord::StreamsGroupTargetAssignmentMember { key, value }
 }
 
-pub(super) fn current(group: &str, member: &str, current: Option<&CurrentAssignment>) -> GroupRecord {
+pub(super) fn current(
+    group: &str,
+    member: &str,
+    current: Option<&CurrentAssignment>,
+) -> GroupRecord {
     let group_id = group.into();
     let member_id = member.into();
     let key = StreamsGroupCurrentMemberAssignmentKey { group_id, member_id };
-    GroupRecord::StreamsGroupCurrentMemberAssignment { key, value: current.map(CurrentAssignment::record) }
+    GroupRecord::StreamsGroupCurrentMemberAssignment {
+        key,
+        value: current.map(CurrentAssignment::record),
+    }
 }
 
 /// The tombstones that remove a member. An Apache coordinator loads them only in this order.

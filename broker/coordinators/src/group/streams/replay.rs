@@ -10,7 +10,7 @@ use ringlog_wire::records::group::GroupRecord;
 use super::member::{CurrentAssignment, Member};
 use super::tasks::Target;
 use super::topology::Topology;
-use super::{StreamsGroupData, StreamsGroup, endpoints};
+use super::{StreamsGroup, StreamsGroupData, endpoints};
 use crate::group::membership::GroupProtocol;
 use crate::group::records::ModernGroupKind;
 
@@ -43,7 +43,8 @@ impl StreamsGroup {
             GroupRecord::StreamsGroupCurrentMemberAssignment { key, value }
                 if value.is_some() || self.members.contains_key(&key.member_id) =>
             {
-                let current = value.as_ref().map(CurrentAssignment::from_record).unwrap_or_default();
+                let current =
+                    value.as_ref().map(CurrentAssignment::from_record).unwrap_or_default();
                 self.change_member(&key.member_id, |member| member.current = current);
             }
             GroupRecord::StreamsGroupTargetAssignmentMetadata { value, .. } => {

@@ -6,27 +6,45 @@
 use ringlog_wire::api::streams_group_describe::DescribedGroup;
 use ringlog_wire::api::streams_group_heartbeat::{EPOCH_JOIN, StreamsGroupHeartbeatResponse};
 
-use super::{StreamsGroupContext, DescribeStreamsGroup, StreamsGroupEffects, StreamsGroupEvent, StreamsHeartbeat, StreamsGroup, check};
+use super::{
+    DescribeStreamsGroup, StreamsGroup, StreamsGroupContext, StreamsGroupEffects,
+    StreamsGroupEvent, StreamsHeartbeat, check,
+};
 use crate::group::any::AnyGroup;
 use crate::group::kind::Group;
 use crate::group::records::ModernGroupKind;
-use crate::group::{GroupCommand, GroupConfig, GroupError, GroupCoordinator, EventContext, GroupOutput, GroupResponse};
-use crate::memory::{MemoryClaim, MemoryMeter};
+use crate::group::{
+    EventContext, GroupCommand, GroupConfig, GroupCoordinator, GroupError, GroupOutput,
+    GroupResponse,
+};
+use crate::memory::{AllocationPurpose, MemoryMeter};
 
 fn context<'a>(
     now: EventContext<'a>,
     id: &str,
     config: &GroupConfig,
     meter: &'a MemoryMeter,
-    claim: MemoryClaim,
+    claim: AllocationPurpose,
 ) -> StreamsGroupContext<'a> {
     let EventContext { now_ms, topics } = now;
     let settings = topics.streams_settings(id);
-    StreamsGroupContext { now_ms, topics, settings, batch_bytes_max: config.batch_bytes_max, meter, claim }
+    StreamsGroupContext {
+        now_ms,
+        topics,
+        settings,
+        batch_bytes_max: config.batch_bytes_max,
+        meter,
+        claim,
+    }
 }
 
 impl GroupCoordinator {
-    pub(in crate::group) fn streams_step(&mut self, now: EventContext<'_>, event: StreamsGroupEvent, out: &mut GroupOutput) {
+    pub(in crate::group) fn streams_step(
+        &mut self,
+        now: EventContext<'_>,
+        event: StreamsGroupEvent,
+        out: &mut GroupOutput,
+    ) {
         match event {
             StreamsGroupEvent::Heartbeat(to, call) => {
                 let response = self.streams_heartbeat(now, &call, out);
@@ -59,7 +77,9 @@ impl GroupCoordinator {
                 let records = old.any().tombstones();
                 self.begin_streams(now, call, StreamsGroupEffects { records, creation: None }, out)
             }
-            None if epoch == EPOCH_JOIN => self.begin_streams(now, call, StreamsGroupEffects::default(), out),
+            None if epoch == EPOCH_JOIN => {
+                self.begin_streams(now, call, StreamsGroupEffects::default(), out)
+            }
             _ => Err(self.no_group_for_heartbeat(ModernGroupKind::Streams, id, epoch)),
         });
         response.unwrap_or_else(|GroupError { code, message }| StreamsGroupHeartbeatResponse {
@@ -109,13 +129,22 @@ impl GroupCoordinator {
         result
     }
 
-    fn emit(&mut self, StreamsGroupEffects { records, creation }: StreamsGroupEffects, out: &mut GroupOutput) {
+    fn emit(
+        &mut self,
+        StreamsGroupEffects { records, creation }: StreamsGroupEffects,
+        out: &mut GroupOutput,
+    ) {
         self.append(records, out);
         out.commands.extend(creation.map(GroupCommand::CreateTopics));
     }
 
     /// Handles the timer of an existing streams group.
-    pub(in crate::group) fn streams_due(&mut self, now: EventContext<'_>, id: &str, out: &mut GroupOutput) {
+    pub(in crate::group) fn streams_due(
+        &mut self,
+        now: EventContext<'_>,
+        id: &str,
+        out: &mut GroupOutput,
+    ) {
         self.on_streams(now, id, out, |group, at, effects| effects.records = group.timer(at));
     }
 

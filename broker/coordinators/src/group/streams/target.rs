@@ -7,10 +7,10 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::{KeyValue, StreamsGroupHeartbeatRequest};
 use ringlog_wire::records::group::StreamsGroupMetadataValue;
 
-use super::assignor::{self, TaskAssignment, MemberSpec, Tasks};
+use super::assignor::{self, MemberSpec, TaskAssignment, Tasks};
 use super::tasks::{NO_TARGET, Target};
 use super::topology::{ConfiguredTopology, Topology};
-use super::{AssignmentBackoff, StreamsGroupContext, StreamsGroup};
+use super::{AssignmentBackoff, StreamsGroup, StreamsGroupContext};
 use crate::group::GroupError;
 use crate::group::rules::invalid;
 

@@ -207,7 +207,11 @@ pub(super) struct TaskHolders(BTreeMap<String, BTreeSet<TaskHolder>>);
 
 impl TaskHolders {
     pub fn insert(&mut self, Task { role, subtopology, partition }: Task<'_>, member: &Arc<str>) {
-        entry(&mut self.0, subtopology).insert(TaskHolder { partition, role, member: member.clone() });
+        entry(&mut self.0, subtopology).insert(TaskHolder {
+            partition,
+            role,
+            member: member.clone(),
+        });
     }
 
     pub fn remove(&mut self, Task { role, subtopology, partition }: Task<'_>, member: &Arc<str>) {

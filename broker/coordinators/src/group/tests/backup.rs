@@ -35,7 +35,8 @@ fn the_pages_of_a_backup_have_each_restored_offset_once() {
         let mut found = Vec::new();
         let mut after = None;
         loop {
-            let (page, next) = groups.page_of_offsets(after.as_ref(), offsets_max, &TestTopics::new());
+            let (page, next) =
+                groups.page_of_offsets(after.as_ref(), offsets_max, &TestTopics::new());
             assert!(page.len() <= offsets_max);
             found.extend(page);
             after = next;

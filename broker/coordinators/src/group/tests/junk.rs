@@ -201,7 +201,10 @@ fn whatever_a_log_says_nothing_breaks() {
         let to = bench.ticket();
         bench.step(GroupEvent::ConsumerDescribe(to, ConsumerDescribe { group_id: "g".to_owned() }));
         let to = bench.ticket();
-        bench.step(GroupEvent::DescribeGroup(to, DescribeGroup { version: 6, group_id: "g".to_owned() }));
+        bench.step(GroupEvent::DescribeGroup(
+            to,
+            DescribeGroup { version: 6, group_id: "g".to_owned() },
+        ));
         bench.pass(700_000);
         for group in ["g", "h", ""] {
             let to = bench.ticket();

@@ -1,7 +1,7 @@
 //! Bad input: a million group ids, members that never come back, endless metadata.
 
 use super::*;
-use crate::group::{FetchOffsets, JoinGroup, TxnCommit};
+use crate::group::{FetchCommittedOffsets, JoinGroup, TxnCommit};
 use crate::memory::with_reserve;
 
 const LIMIT: usize = 1 << 20;
@@ -164,10 +164,13 @@ fn a_partition_named_endlessly_is_not_told_endlessly() {
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    bench.step(GroupEvent::FetchOffsets(to, FetchOffsets { version: 8, require_stable: false, group }));
+    bench.step(GroupEvent::FetchCommittedOffsets(
+        to,
+        FetchCommittedOffsets { version: 8, require_stable: false, group },
+    ));
     let told = bench.responses.remove(&to).expect("it is answered");
     assert!(told.bytes() < 1_000);
-    let GroupResponse::FetchOffsets(told) = told else { panic!("{told:?}") };
+    let GroupResponse::FetchCommittedOffsets(told) = told else { panic!("{told:?}") };
     assert_eq!((told.error_code, told.topics.len()), (ErrorCode::UnknownServerError, 0));
 }
 
@@ -180,7 +183,10 @@ fn long_ids_are_refused_and_none_is_given_out() {
     // A client with a very long client id still gets a usable member id.
     let to = bench.ticket();
     let client = ClientInfo { id: "\u{e9}".repeat(16_000), host: String::new(), rights: None };
-    bench.step(GroupEvent::JoinGroup(to, JoinGroup { client, version: 9, request: asks("").request }));
+    bench.step(GroupEvent::JoinGroup(
+        to,
+        JoinGroup { client, version: 9, request: asks("").request },
+    ));
     let told = bench.joined(to);
     assert_eq!(told.error_code, ErrorCode::MemberIdRequired);
     let waits = bench.join(asks(&told.member_id));

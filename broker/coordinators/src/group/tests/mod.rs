@@ -21,7 +21,7 @@ mod txn;
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::access::{Principal, AclSubject};
+use ringlog_metadata::access::{AclSubject, Principal};
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::join_group::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
@@ -148,7 +148,7 @@ pub(super) struct Bench {
     pub log: Vec<Entry>,
     pub responses: BTreeMap<RequestTicket, GroupResponse>,
     /// A share group's call to the share coordinator that is in flight.
-    pub call: Option<share::StateCall>,
+    pub call: Option<share::ShareStateCall>,
     /// The requests of streams groups for their internal topics.
     pub creations: Vec<streams::TopicCreation>,
     pub tickets: u64,
@@ -196,7 +196,11 @@ impl Bench {
                 GroupCommand::CreateTopics(creation) => self.creations.push(creation),
                 GroupCommand::Respond { to, response } => {
                     assert!(to.0 <= self.tickets, "{to:?} was never given out");
-                    assert_eq!(self.responses.insert(to, response), None, "{to:?} is answered twice");
+                    assert_eq!(
+                        self.responses.insert(to, response),
+                        None,
+                        "{to:?} is answered twice"
+                    );
                 }
             }
         }
@@ -336,7 +340,8 @@ impl Bench {
         told.sort_by_key(|member| member.leader != member.member_id);
         let ids: Vec<String> = told.iter().map(|member| member.member_id.clone()).collect();
         let parts: Vec<_> = ids.iter().map(|id| (id.as_str(), id.as_str())).collect();
-        let syncs: Vec<RequestTicket> = told.iter().map(|member| self.sync(member, &parts)).collect();
+        let syncs: Vec<RequestTicket> =
+            told.iter().map(|member| self.sync(member, &parts)).collect();
         for (ticket, id) in syncs.into_iter().zip(&ids) {
             assert_eq!(self.synced(ticket).assignment, id.as_bytes());
         }
@@ -387,7 +392,7 @@ impl Bench {
         let group_id = "g".into();
         let member_id = member_id.map(String::from);
         let group = OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics: None };
-        ask!(self, FetchOffsets { version: 9, require_stable, group })
+        ask!(self, FetchCommittedOffsets { version: 9, require_stable, group })
     }
 
     /// Fetches the committed offset and the error code of each of `partitions`.
@@ -407,7 +412,8 @@ impl Bench {
             topics: Some(vec![topic]),
             ..Default::default()
         };
-        let response = ask!(self, FetchOffsets { version: 8, require_stable: stable, group });
+        let response =
+            ask!(self, FetchCommittedOffsets { version: 8, require_stable: stable, group });
         let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
         partitions.map(|told| (told.committed_offset, told.error_code)).collect()
     }
@@ -483,7 +489,10 @@ pub(super) fn client() -> ClientInfo {
     ClientInfo { id: "client".to_owned(), host: "/127.0.0.1".to_owned(), rights: None }
 }
 
-pub(super) fn streams_heartbeat(to: RequestTicket, request: StreamsGroupHeartbeatRequest) -> GroupEvent {
+pub(super) fn streams_heartbeat(
+    to: RequestTicket,
+    request: StreamsGroupHeartbeatRequest,
+) -> GroupEvent {
     let subject = AclSubject { principal: Principal::ANONYMOUS, host: [127, 0, 0, 1].into() };
     let heartbeat = streams::StreamsHeartbeat { client: client(), subject, request };
     GroupEvent::Streams(streams::StreamsGroupEvent::Heartbeat(to, Box::new(heartbeat)))

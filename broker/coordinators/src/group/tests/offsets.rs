@@ -13,7 +13,7 @@ use super::*;
 fn fetch_all(bench: &mut Bench, version: i16) -> OffsetFetchResponseGroup {
     let group =
         OffsetFetchRequestGroup { group_id: "g".to_owned(), topics: None, ..Default::default() };
-    ask!(bench, FetchOffsets { version, require_stable: false, group })
+    ask!(bench, FetchCommittedOffsets { version, require_stable: false, group })
 }
 
 pub fn delete_offset(bench: &mut Bench, topic: &str, at: i32) -> OffsetDeleteResponse {
@@ -127,7 +127,8 @@ fn rule_73_version_10_names_topics_by_their_ids() {
             topics: Some(vec![topic]),
             ..Default::default()
         };
-        let mut told = ask!(bench, FetchOffsets { version: 10, require_stable: true, group });
+        let mut told =
+            ask!(bench, FetchCommittedOffsets { version: 10, require_stable: true, group });
         let told = told.topics.remove(0).partitions.remove(0);
         (told.committed_offset, told.error_code)
     };

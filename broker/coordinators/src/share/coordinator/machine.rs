@@ -8,8 +8,8 @@ use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::batches::StateBatches;
-use super::stored::{StoredShareState, ShareStateUpdate, key_of, tombstone};
-use crate::memory::{MemoryClaim, CoordinatorMemory, MemoryMeter};
+use super::stored::{ShareStateUpdate, StoredShareState, key_of, tombstone};
+use crate::memory::{AllocationPurpose, CoordinatorMemory, MemoryMeter};
 use crate::share::state::{
     NO_START_OFFSET, ShareKey, StateBatch, StateError, StateRequest, StateResult, StoredState,
 };
@@ -64,7 +64,7 @@ type Served = Result<(Option<ShareRecord>, StoredState), StateError>;
 
 /// The coordinator of one partition of `__share_group_state`.
 #[derive(Debug)]
-pub struct ShareStates {
+pub struct ShareCoordinator {
     config: ShareCoordinatorConfig,
     pub(super) states: BTreeMap<ShareKey, StoredShareState>,
     pub(super) meter: MemoryMeter,
@@ -119,10 +119,10 @@ pub(super) fn weight(key: &ShareKey, batches: usize) -> usize {
     ENTRY_BYTES + key.group.len() + batches.max(BATCHES_RESERVED) * size_of::<StateBatch>()
 }
 
-impl ShareStates {
+impl ShareCoordinator {
     /// An empty coordinator, ready to replay its log.
-    pub fn new(config: ShareCoordinatorConfig, memory: &CoordinatorMemory) -> ShareStates {
-        ShareStates {
+    pub fn new(config: ShareCoordinatorConfig, memory: &CoordinatorMemory) -> ShareCoordinator {
+        ShareCoordinator {
             config,
             states: BTreeMap::new(),
             meter: MemoryMeter::new(CoordinatorKind::Shares, memory),
@@ -161,7 +161,12 @@ impl ShareStates {
     }
 
     /// Changes a share partition's state, which the record at `offset` creates if there is none.
-    fn change<T>(&mut self, key: &ShareKey, offset: i64, how: impl FnOnce(&mut StoredShareState) -> T) -> T {
+    fn change<T>(
+        &mut self,
+        key: &ShareKey,
+        offset: i64,
+        how: impl FnOnce(&mut StoredShareState) -> T,
+    ) -> T {
         let stored = self.states.entry(key.clone()).or_insert_with(|| {
             self.meter.insert(&key.group, weight(key, 0));
             StoredShareState::empty(offset)
@@ -196,8 +201,9 @@ impl ShareStates {
             }
             StateRequest::Read { leader_epoch } => self.read(env, key, leader_epoch),
             StateRequest::Write(change) => self.write(env, key, change),
-            StateRequest::Summary => check_exists(env, key)
-                .map(|()| (None, self.states.get(key).unwrap_or(&StoredShareState::empty(0)).summary())),
+            StateRequest::Summary => check_exists(env, key).map(|()| {
+                (None, self.states.get(key).unwrap_or(&StoredShareState::empty(0)).summary())
+            }),
             StateRequest::Delete => {
                 check_exists(env, key).map(|()| (self.remove(key), StoredState::default()))
             }
@@ -216,7 +222,8 @@ impl ShareStates {
         let known = self.states.get(key);
         known.map_or(Ok(()), |it| check_state_epoch(state_epoch, it.state_epoch..=i32::MAX))?;
         check_exists(env, key)?;
-        if known.is_none() && !self.meter.admit(&key.group, MemoryClaim::New, weight(key, 0)) {
+        if known.is_none() && !self.meter.admit(&key.group, AllocationPurpose::New, weight(key, 0))
+        {
             return Err(out_of_memory());
         }
         let state_epoch = known.map_or(state_epoch, |it| it.state_epoch.max(state_epoch));
@@ -231,7 +238,12 @@ impl ShareStates {
         Ok((Some(record), StoredState::default()))
     }
 
-    fn read(&mut self, env: ShareCoordinatorContext<'_>, key: &ShareKey, leader_epoch: i32) -> Served {
+    fn read(
+        &mut self,
+        env: ShareCoordinatorContext<'_>,
+        key: &ShareKey,
+        leader_epoch: i32,
+    ) -> Served {
         let stored = self.states.get(key).ok_or_else(|| uninitialized("Read"))?;
         check_leader_epoch(stored, leader_epoch)?;
         check_exists(env, key)?;
@@ -256,7 +268,12 @@ impl ShareStates {
 
     /// As in Kafka, a write raises neither epoch. Unlike in Kafka, a write that arrives late cannot
     /// move the start offset back, which would deliver finished records again.
-    fn write(&mut self, env: ShareCoordinatorContext<'_>, key: &ShareKey, change: StoredState) -> Served {
+    fn write(
+        &mut self,
+        env: ShareCoordinatorContext<'_>,
+        key: &ShareKey,
+        change: StoredState,
+    ) -> Served {
         let stored = self.states.get(key).ok_or_else(|| uninitialized("Write"))?;
         check_leader_epoch(stored, change.leader_epoch)?;
         // Kafka accepts a higher epoch. But a leader has only the epoch that it has read, so a
@@ -288,7 +305,7 @@ impl ShareStates {
         let new = update.batches.len();
         let size = weight(key, held);
         let growth = |count| weight(key, count).saturating_sub(size);
-        let claim = MemoryClaim::Existing(size);
+        let claim = AllocationPurpose::Existing(size);
         // Each batch has two ends, and a merged batch begins at one of those.
         let most = 2 * (held + new);
         if most <= BATCHES_MAX && self.meter.has_capacity(claim, growth(most)) {
@@ -307,7 +324,12 @@ impl ShareStates {
     }
 
     /// Applies an update. Returns its record, or a snapshot if enough updates have been written.
-    fn update(&mut self, env: ShareCoordinatorContext<'_>, key: &ShareKey, mut update: ShareStateUpdate) -> ShareRecord {
+    fn update(
+        &mut self,
+        env: ShareCoordinatorContext<'_>,
+        key: &ShareKey,
+        mut update: ShareStateUpdate,
+    ) -> ShareRecord {
         let updates_max = self.config.updates_per_snapshot;
         self.change(key, env.end_offset, |stored| {
             stored.apply(&mut update);
@@ -328,7 +350,10 @@ impl ShareStates {
 
     /// The first keys that `is_wanted` accepts and whose records fit into one batch. Also says
     /// whether these are all.
-    fn page(&self, is_wanted: impl Fn(&ShareKey, &StoredShareState) -> bool) -> (Vec<ShareKey>, bool) {
+    fn page(
+        &self,
+        is_wanted: impl Fn(&ShareKey, &StoredShareState) -> bool,
+    ) -> (Vec<ShareKey>, bool) {
         let mut keys = Vec::new();
         let mut bytes = 0;
         for (key, stored) in self.states.iter().filter(|(key, it)| is_wanted(key, it)) {
@@ -341,7 +366,7 @@ impl ShareStates {
         (keys, true)
     }
 
-    /// When [`ShareStates::timer`] has something to do, on the steady clock, in milliseconds.
+    /// When [`ShareCoordinator::timer`] has something to do, on the steady clock, in milliseconds.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         Some(self.cold_at_ms.min(self.prune_at_ms)).filter(|at| *at < i64::MAX)
     }

@@ -21,4 +21,6 @@ mod stored;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub use machine::{ShareCoordinatorContext, ShareCoordinatorConfig, ShareStates, MaintenanceActions};
+pub use machine::{
+    MaintenanceActions, ShareCoordinator, ShareCoordinatorConfig, ShareCoordinatorContext,
+};

@@ -9,7 +9,7 @@ use ringlog_wire::records::share::ShareRecord;
 
 use super::batches::StateBatches;
 use super::machine::{BATCHES_MAX, BATCHES_RESERVED, weight};
-use super::{ShareCoordinatorContext, ShareCoordinatorConfig, ShareStates};
+use super::{ShareCoordinator, ShareCoordinatorConfig, ShareCoordinatorContext};
 use crate::share::state::StateRequest::{self, Delete, Initialize, Read, Summary, Write};
 use crate::share::state::{
     ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, StateBatch, StateResult, StoredState,
@@ -25,7 +25,7 @@ const OK: ErrorCode = ErrorCode::None;
 /// A coordinator with its log.
 pub struct Bench {
     config: ShareCoordinatorConfig,
-    pub machine: ShareStates,
+    pub machine: ShareCoordinator,
     pub log: Vec<ShareRecord>,
     pub topics: TestTopics,
     now_ms: i64,
@@ -38,7 +38,7 @@ impl Bench {
             prune_interval_ms: INTERVAL_MS,
             cold_snapshot_interval_ms: INTERVAL_MS,
         };
-        let machine = ShareStates::new(config, &Default::default());
+        let machine = ShareCoordinator::new(config, &Default::default());
         let mut topics = TestTopics::default();
         for id in &TOPICS {
             topics.put(&id.to_string(), *id, 100);
@@ -52,7 +52,10 @@ impl Bench {
         self.log.len() as i64
     }
 
-    fn step<T>(&mut self, step: impl FnOnce(&mut ShareStates, ShareCoordinatorContext<'_>) -> T) -> T {
+    fn step<T>(
+        &mut self,
+        step: impl FnOnce(&mut ShareCoordinator, ShareCoordinatorContext<'_>) -> T,
+    ) -> T {
         let clock = ClockReadings { now_ms: self.now_ms, wall_ms: self.now_ms + 7 };
         let env = ShareCoordinatorContext { clock, end_offset: self.end(), topics: &self.topics };
         step(&mut self.machine, env)
@@ -60,7 +63,7 @@ impl Bench {
 
     /// Replaces the coordinator with one that has read the log's bytes from offset `from` on.
     pub fn load(&mut self, from: i64) {
-        self.machine = ShareStates::new(self.config, &Default::default());
+        self.machine = ShareCoordinator::new(self.config, &Default::default());
         for (offset, record) in (from..).zip(&self.log[from as usize..]) {
             let mut key = Vec::new();
             let mut value = Vec::new();

@@ -6,7 +6,8 @@ use ringlog_metadata::group_config::ShareSettings;
 use ringlog_wire::ErrorCode;
 
 use crate::share::partition::{
-    Acknowledgement, FetchDemand, AcquisitionLockHolder, LogBatch, OVERSHOOT_MAX, SharePartition, DeliveryCounts, SharePartitionContext, AcknowledgeType,
+    AcknowledgeType, Acknowledgement, AcquisitionLockHolder, DeliveryCounts, FetchDemand, LogBatch,
+    OVERSHOOT_MAX, SharePartition, SharePartitionContext,
 };
 use crate::share::state::{ARCHIVED, AVAILABLE, StateBatch, StoredState};
 
@@ -33,7 +34,8 @@ impl Queue {
         let size = self.batch_offsets;
         let batch = |at| LogBatch { offsets: at * size..(at + 1) * size, is_deliverable: true };
         let batches = (from / size..self.log_end / size).map(batch);
-        let mut turn = SharePartitionContext { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
+        let mut turn =
+            SharePartitionContext { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
         let holder = AcquisitionLockHolder { member: "m".into(), session: 1 };
         let mut acquired = Vec::new();
         let demand = &mut FetchDemand { records, is_exact, range_records: i64::MAX };
@@ -44,7 +46,8 @@ impl Queue {
 
     /// Returns the write that follows, if there is one.
     fn acknowledge(&mut self, all: &[Acknowledgement]) -> Result<Option<StoredState>, ErrorCode> {
-        let mut turn = SharePartitionContext { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
+        let mut turn =
+            SharePartitionContext { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
         self.machine.acknowledge(&mut turn, "m", all).map_err(|(code, _)| code)?;
         let write = self.machine.begin_write(0);
         if write.is_some() {
@@ -112,7 +115,11 @@ fn a_batch_of_a_million_records_is_delivered_in_parts() {
 fn a_write_counts_the_finished_records_behind_the_start_offset() {
     let mut queue = Queue::new(10, 10);
     queue.fetch(10, false);
-    let all = [(0..2, AcknowledgeType::Accept), (3..5, AcknowledgeType::Reject), (5..6, AcknowledgeType::Release)];
+    let all = [
+        (0..2, AcknowledgeType::Accept),
+        (3..5, AcknowledgeType::Reject),
+        (5..6, AcknowledgeType::Release),
+    ];
     let write = queue.acknowledge(&all).unwrap().unwrap();
     assert_eq!((write.start_offset, write.delivery_complete_count), (2, 2));
     assert_eq!(queue.acknowledge(&[(2..3, AcknowledgeType::Renew)]), Ok(None));
@@ -122,7 +129,10 @@ fn a_write_counts_the_finished_records_behind_the_start_offset() {
 fn extreme_offsets_cause_no_panic() {
     let mut queue = Queue::new(10, 10);
     queue.fetch(10, false);
-    assert_eq!(queue.acknowledge(&[(-1..i64::MAX, AcknowledgeType::Gap)]), Err(ErrorCode::InvalidRequest));
+    assert_eq!(
+        queue.acknowledge(&[(-1..i64::MAX, AcknowledgeType::Gap)]),
+        Err(ErrorCode::InvalidRequest)
+    );
     let batch = |first_offset, last_offset, delivery_state, delivery_count| StateBatch {
         first_offset,
         last_offset,

@@ -8,7 +8,10 @@ use std::ops::Range;
 
 use ringlog_metadata::group_config::ShareSettings;
 
-use crate::share::partition::{Acknowledgement, AcquiredOffsets, AcquisitionLockHolder, LogBatch, DeliveryCounts, AcknowledgeType};
+use crate::share::partition::{
+    AcknowledgeType, Acknowledgement, AcquiredOffsets, AcquisitionLockHolder, DeliveryCounts,
+    LogBatch,
+};
 use crate::share::state::NO_START_OFFSET;
 
 /// The part of a record's state that outlives a crash. Of two values, the greater one is kept.
@@ -118,7 +121,12 @@ impl Model {
     }
 
     /// Checks a delivery, and locks its records.
-    pub fn deliver(&mut self, acquired: &AcquiredOffsets, holder: &AcquisitionLockHolder, until_ms: i64) {
+    pub fn deliver(
+        &mut self,
+        acquired: &AcquiredOffsets,
+        holder: &AcquisitionLockHolder,
+        until_ms: i64,
+    ) {
         assert_ne!(self.stored_start, NO_START_OFFSET, "S5: {acquired:?}");
         for offset in acquired.offsets.clone() {
             let record = self.at(offset);

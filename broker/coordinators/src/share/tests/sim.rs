@@ -15,7 +15,8 @@ use super::log::{BATCH_OFFSETS_MAX, Log};
 use super::model::Model;
 use super::store::{Store, Write};
 use crate::share::partition::{
-    Acknowledgement, AcquiredOffsets, FetchDemand, AcquisitionLockHolder, LogBatch, SharePartition, DeliveryCounts, SharePartitionContext, AcknowledgeType,
+    AcknowledgeType, Acknowledgement, AcquiredOffsets, AcquisitionLockHolder, DeliveryCounts,
+    FetchDemand, LogBatch, SharePartition, SharePartitionContext,
 };
 use crate::share::state::NO_START_OFFSET;
 
@@ -96,9 +97,15 @@ impl World {
     }
 
     /// Runs `change` on the share partition, if there is a leader.
-    fn run<T>(&mut self, change: impl FnOnce(&mut SharePartition, &mut SharePartitionContext) -> T) -> Option<T> {
-        let mut turn =
-            SharePartitionContext { now_ms: self.now_ms, settings: &self.settings, tally: &mut self.tally };
+    fn run<T>(
+        &mut self,
+        change: impl FnOnce(&mut SharePartition, &mut SharePartitionContext) -> T,
+    ) -> Option<T> {
+        let mut turn = SharePartitionContext {
+            now_ms: self.now_ms,
+            settings: &self.settings,
+            tally: &mut self.tally,
+        };
         Some(change(&mut self.leader.as_mut()?.machine, &mut turn))
     }
 
@@ -269,7 +276,11 @@ impl World {
         let count = self.random.u8(1..3);
         let any = |_| {
             let first = self.random.i64((near.start - 3).max(0)..near.end + 3);
-            let verdict = self.pick(&[AcknowledgeType::Accept, AcknowledgeType::Release, AcknowledgeType::Renew]);
+            let verdict = self.pick(&[
+                AcknowledgeType::Accept,
+                AcknowledgeType::Release,
+                AcknowledgeType::Renew,
+            ]);
             (first..first + self.pick(&[1, 1, 2, 10]), verdict)
         };
         (0..count).map(any).collect()
@@ -379,7 +390,10 @@ impl World {
             self.fetch(0);
             self.settle();
             let records = std::mem::take(&mut self.members[0].records);
-            self.acknowledge(0, records.into_iter().map(|it| (it, AcknowledgeType::Accept)).collect());
+            self.acknowledge(
+                0,
+                records.into_iter().map(|it| (it, AcknowledgeType::Accept)).collect(),
+            );
         }
         self.crash(true);
         self.store.crash();

@@ -9,7 +9,7 @@ use ringlog_wire::records::txn::TransactionLogKey;
 use super::world::World;
 use crate::RequestTicket;
 use crate::txn::state::{NO_PRODUCER_EPOCH, Transaction};
-use crate::txn::{TxnCommand, TransactionCoordinator};
+use crate::txn::{TransactionCoordinator, TxnCommand};
 
 impl World {
     pub(super) fn crash(&mut self) {
@@ -41,7 +41,10 @@ impl World {
         self.put(output);
     }
 
-    fn replayed<'a>(&self, log: impl Iterator<Item = &'a TransactionRecord>) -> TransactionCoordinator {
+    fn replayed<'a>(
+        &self,
+        log: impl Iterator<Item = &'a TransactionRecord>,
+    ) -> TransactionCoordinator {
         let mut machine = TransactionCoordinator::new(self.config.clone(), &Default::default());
         for record in log {
             let mut key = Vec::new();

@@ -11,7 +11,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::partitions::{OFFSETS, PARTITIONS, Write};
 use crate::RequestTicket;
-use crate::txn::{AddOffsets, AddPartitions, EndTxn, TxnEvent, InitProducerId, VerifyPartitions};
+use crate::txn::{AddOffsets, AddPartitions, EndTxn, InitProducerId, TxnEvent, VerifyPartitions};
 
 /// The transaction timeout, in milliseconds.
 pub(super) const TIMEOUT_MS: i32 = 400;

@@ -26,10 +26,10 @@ use super::partitions::{PARTITIONS, Write};
 use super::producers::{Producer, What};
 use super::world::read;
 use crate::RequestTicket;
-use crate::txn::settle::{HangingTxnCandidate, OpenTxnFinding, LeaderLog};
+use crate::txn::settle::{HangingTxnCandidate, LeaderLog, OpenTxnFinding};
 use crate::txn::{
-    TxnCommand, DescribeTransaction, TxnEvent, QueryTxnOutcomes, MarkerWritten, TxnMarkers, TxnOutput, TxnResponse, TransactionRecord,
-    TransactionCoordinator, TxnConfig,
+    DescribeTransaction, MarkerWritten, QueryTxnOutcomes, TransactionCoordinator,
+    TransactionRecord, TxnCommand, TxnConfig, TxnEvent, TxnMarkers, TxnOutput, TxnResponse,
 };
 
 const PRODUCERS: usize = 2;
@@ -409,7 +409,12 @@ impl World {
     fn leader_acts(&mut self, at: usize) {
         let Leader { table, cases, .. } = &mut self.leaders[at];
         for (_, id) in table.open_transactions() {
-            let new = || (HangingTxnCandidate::open(self.now_ms, table, id).expect("it is open"), Asking::Idle);
+            let new = || {
+                (
+                    HangingTxnCandidate::open(self.now_ms, table, id).expect("it is open"),
+                    Asking::Idle,
+                )
+            };
             cases.entry(id).or_insert_with(new);
         }
         for (id, (mut case, asking)) in std::mem::take(cases) {
@@ -445,7 +450,10 @@ impl World {
                 // An ACL hides one of the ids.
                 None | Some(("t0", _)) => return OpenTxnFinding::Unproven,
                 Some((id, _)) => {
-                    event = TxnEvent::Describe(LEADER, DescribeTransaction { transactional_id: id.into() })
+                    event = TxnEvent::Describe(
+                        LEADER,
+                        DescribeTransaction { transactional_id: id.into() },
+                    )
                 }
             }
         }
@@ -467,7 +475,14 @@ impl World {
         }
     }
 
-    fn settle(&mut self, at: usize, case: &HangingTxnCandidate, marker: TxnMarker, finding: OpenTxnFinding, losses: usize) {
+    fn settle(
+        &mut self,
+        at: usize,
+        case: &HangingTxnCandidate,
+        marker: TxnMarker,
+        finding: OpenTxnFinding,
+        losses: usize,
+    ) {
         let leader = &mut self.leaders[at];
         // After the loss of a marker, a fenced producer can add a transaction that gets no marker.
         let has_lost_marker = matches!(&leader.log[case.first_offset as usize],

@@ -12,7 +12,8 @@ use crate::RequestTicket;
 use crate::txn::record::record_of;
 use crate::txn::state::Transaction;
 use crate::txn::{
-    TxnCommand, TxnEvent, MarkerWritten, TxnMarkers, TxnOutput, TxnResponse, TransactionCoordinator, TxnConfig,
+    MarkerWritten, TransactionCoordinator, TxnCommand, TxnConfig, TxnEvent, TxnMarkers, TxnOutput,
+    TxnResponse,
 };
 
 const IDS: usize = 3;
@@ -289,7 +290,12 @@ impl World {
         }
     }
 
-    pub(super) fn respond(&mut self, to: RequestTicket, code: ErrorCode, identity: Option<(i64, i16)>) {
+    pub(super) fn respond(
+        &mut self,
+        to: RequestTicket,
+        code: ErrorCode,
+        identity: Option<(i64, i16)>,
+    ) {
         let asked = &mut self.asked[to.0 as usize];
         assert!(!asked.answered, "a ticket is answered twice: {:?}", asked.what);
         asked.answered = true;
@@ -409,7 +415,9 @@ pub(super) fn read(response: TxnResponse) -> (ErrorCode, Option<(i64, i16)>) {
             (first.expect("the partition").partition_error_code, None)
         }
         TxnResponse::AddOffsets(told) => (told.error_code, None),
-        TxnResponse::EndTxn(told) => (told.error_code, Some((told.producer_id, told.producer_epoch))),
+        TxnResponse::EndTxn(told) => {
+            (told.error_code, Some((told.producer_id, told.producer_epoch)))
+        }
         TxnResponse::Verify(told) => (told.first().expect("the partition").2, None),
         TxnResponse::Describe(_) | TxnResponse::List(_) | TxnResponse::Findings(_) => {
             unreachable!("nobody asks")

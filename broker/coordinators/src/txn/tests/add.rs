@@ -155,9 +155,12 @@ fn rule_37_many_bad_partitions_take_no_time() {
     refused.insert(name, indexes.clone().map(|index| (index, code)).collect());
     let began = Instant::now();
     let output =
-        fixture.machine.step(fixture.now_ms, TxnEvent::AddPartitions(TICKET, request), &mut || None);
+        fixture
+            .machine
+            .step(fixture.now_ms, TxnEvent::AddPartitions(TICKET, request), &mut || None);
     assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
-    let [TxnCommand::Respond { response: TxnResponse::AddPartitions(told), .. }] = &output.commands[..]
+    let [TxnCommand::Respond { response: TxnResponse::AddPartitions(told), .. }] =
+        &output.commands[..]
     else {
         panic!("{output:?}")
     };

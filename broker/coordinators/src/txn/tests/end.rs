@@ -65,7 +65,8 @@ fn rule_34_a_retry_is_known_by_its_epoch() {
 #[test]
 fn rule_34_used_up_epochs_give_a_new_id() {
     let last = i16::MAX - 1;
-    let mut fixture = Fixture::of(Transaction { producer_epoch: last, ..second(TxnState::Ongoing) });
+    let mut fixture =
+        Fixture::of(Transaction { producer_epoch: last, ..second(TxnState::Ongoing) });
     fixture.ids = vec![];
     let none = "EndTxn COORDINATOR_LOAD_IN_PROGRESS -1/-1";
     assert_eq!(fixture.end(5, producer(PID, last), true), none);
@@ -94,7 +95,8 @@ fn rule_34_used_up_epochs_give_a_new_id() {
 
 #[test]
 fn rule_34_a_restart_keeps_the_id_that_comes_next() {
-    let mut fixture = Fixture::of(Transaction { producer_epoch: 32766, ..second(TxnState::Ongoing) });
+    let mut fixture =
+        Fixture::of(Transaction { producer_epoch: 32766, ..second(TxnState::Ongoing) });
     fixture.end(5, producer(PID, 32766), false);
     let mut after = Fixture::new();
     for record in &fixture.log {

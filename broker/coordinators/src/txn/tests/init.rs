@@ -166,7 +166,8 @@ fn rule_30_used_up_epochs_give_a_new_id() {
     fixture.ids.clear();
     assert_eq!(fixture.init(5, None), "InitProducerId COORDINATOR_LOAD_IN_PROGRESS -1/-1");
     // 32766 is the last epoch that a producer gets. 32767 is reserved for fencing that producer.
-    let mut fixture = Fixture::of(Transaction { producer_epoch: i16::MAX - 2, ..at(TxnState::Empty) });
+    let mut fixture =
+        Fixture::of(Transaction { producer_epoch: i16::MAX - 2, ..at(TxnState::Empty) });
     let max = "t: Empty 100/32766 [] v0; InitProducerId NONE 100/32766";
     assert_eq!(fixture.init(5, None), max);
 }

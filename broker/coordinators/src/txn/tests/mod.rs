@@ -24,10 +24,11 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::TransactionRecord;
 
 use super::record::{record_of, transaction_of};
-use super::state::{NO_PRODUCER_ID, TxnState, Transaction, by_topic, pairs};
+use super::state::{NO_PRODUCER_ID, Transaction, TxnState, by_topic, pairs};
 use super::{
-    AddOffsets, AddPartitions, TxnCommand, DescribeTransaction, EndTxn, TxnEvent, InitProducerId, ListTransactions,
-    MarkerWritten, TxnMarkers, TxnOutput, TxnResponse, TransactionCoordinator, TxnConfig, VerifyPartitions,
+    AddOffsets, AddPartitions, DescribeTransaction, EndTxn, InitProducerId, ListTransactions,
+    MarkerWritten, TransactionCoordinator, TxnCommand, TxnConfig, TxnEvent, TxnMarkers, TxnOutput,
+    TxnResponse, VerifyPartitions,
 };
 use crate::RequestTicket;
 
@@ -162,7 +163,10 @@ impl Fixture {
             producer_epoch: producer.epoch,
             group_id: "g".to_owned(),
         };
-        self.step(TxnEvent::AddOffsets(TICKET, AddOffsets { version, request, offsets_partition: 12 }))
+        self.step(TxnEvent::AddOffsets(
+            TICKET,
+            AddOffsets { version, request, offsets_partition: 12 },
+        ))
     }
 
     fn end(&mut self, version: i16, producer: Producer, committed: bool) -> String {

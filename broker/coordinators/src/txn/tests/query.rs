@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringlog_wire::api::describe_transactions::{TopicData, TransactionState};
 
-use super::super::{TxnFilters, IdFilter, states_named};
+use super::super::{TransactionalIdFilter, TxnFilters, states_named};
 use super::*;
 
 fn describe(fixture: &mut Fixture, id: &str) -> TransactionState {
@@ -14,7 +14,9 @@ fn describe(fixture: &mut Fixture, id: &str) -> TransactionState {
     let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
     assert!(output.records.is_empty());
     match &output.commands[..] {
-        [TxnCommand::Respond { to: TICKET, response: TxnResponse::Describe(state) }] => state.clone(),
+        [TxnCommand::Respond { to: TICKET, response: TxnResponse::Describe(state) }] => {
+            state.clone()
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -95,7 +97,7 @@ fn rule_43_transactions_are_listed_by_what_is_asked_for() {
     check(TxnFilters { duration_ms: Some(499), ..none.clone() }, all);
     // As in Kafka, a transaction that has never begun matches every duration filter.
     check(TxnFilters { duration_ms: Some(500), ..none.clone() }, "t0");
-    let even = IdFilter(Arc::new(|id| id.ends_with(['0', '2', '4'])));
+    let even = TransactionalIdFilter(Arc::new(|id| id.ends_with(['0', '2', '4'])));
     let even = TxnFilters { id: Some(even), producer_ids: [2, 3].into(), ..none };
     check(even, "t2");
 }

@@ -55,7 +55,8 @@ fn rule_42_the_timeout_counts_from_the_first_partition() {
 #[test]
 fn rule_42_an_abort_without_a_producer_id_at_hand_is_tried_again() {
     let last = i16::MAX - 1;
-    let mut fixture = Fixture::of(Transaction { producer_epoch: last, ..second(TxnState::Ongoing) });
+    let mut fixture =
+        Fixture::of(Transaction { producer_epoch: last, ..second(TxnState::Ongoing) });
     fixture.ids.clear();
     assert_eq!(fixture.ring(), "");
     let before_ms = fixture.now_ms;

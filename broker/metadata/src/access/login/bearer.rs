@@ -2,7 +2,8 @@
 //! [`REFUSAL`] as a challenge, confirms it, and then gets the error.
 
 use super::exchange::{
-    ListenerCredentials, AuthenticatedIdentity, SaslProgress, LoginRefusal, check_authorization_id, split_header,
+    AuthenticatedIdentity, ListenerCredentials, LoginRefusal, SaslProgress, check_authorization_id,
+    split_header,
 };
 use crate::access::Principal;
 
@@ -15,8 +16,8 @@ pub(super) fn check(
     wall_ms: i64,
     message: &[u8],
 ) -> Result<SaslProgress, LoginRefusal> {
-    let (requested, token) =
-        parse(message).ok_or_else(|| LoginRefusal::public("The OAUTHBEARER message is malformed"))?;
+    let (requested, token) = parse(message)
+        .ok_or_else(|| LoginRefusal::public("The OAUTHBEARER message is malformed"))?;
     let rules = credentials.jwt.as_ref().ok_or("the listener has no keys");
     match rules.and_then(|rules| rules.validate(wall_ms, token)) {
         Err(why) => Ok(SaslProgress::TokenRefused(why.into())),

@@ -13,7 +13,7 @@
 //! Invariants:
 //! - Before the login and during a re-authentication, no request but ApiVersions is admitted.
 //! - A connection never changes its principal or its mechanism, and gets one attempt to log in.
-//! - An [`LoginEvent`] names users, but never contains a password or a token.
+//! - A [`LoginEvent`] names users, but never contains a password or a token.
 
 mod bearer;
 mod exchange;
@@ -34,8 +34,8 @@ use ringlog_wire::message::Message;
 use ringlog_wire::sasl::SaslMechanism;
 use ringlog_wire::{ErrorCode, frame};
 
+use self::exchange::{AuthenticatedIdentity, LoginRefusal, SaslProgress};
 pub use self::exchange::{ListenerCredentials, LoginContext};
-use self::exchange::{AuthenticatedIdentity, SaslProgress, LoginRefusal};
 use super::Principal;
 
 /// The shortest time between two re-authentications of a connection, in milliseconds, as in Kafka.
@@ -136,7 +136,12 @@ pub struct ServerLogin {
 impl ServerLogin {
     /// The login of a connection that has just been accepted.
     pub fn new(settings: Arc<LoginSettings>) -> ServerLogin {
-        ServerLogin { settings, state: LoginState::Connected(0), session: None, waiting_since_ms: None }
+        ServerLogin {
+            settings,
+            state: LoginState::Connected(0),
+            session: None,
+            waiting_since_ms: None,
+        }
     }
 
     /// The settings of the connection's listener.
@@ -168,7 +173,10 @@ impl ServerLogin {
         match (&self.state, &self.session) {
             (LoginState::Connected(_), _) => key == Some(api_versions::API.key),
             (LoginState::LoggedIn, Some(SaslSession { ends_ms: None, .. })) => true,
-            (LoginState::LoggedIn, Some(SaslSession { ends_ms: Some(ends_ms), renewable_from_ms, .. })) => {
+            (
+                LoginState::LoggedIn,
+                Some(SaslSession { ends_ms: Some(ends_ms), renewable_from_ms, .. }),
+            ) => {
                 let renews = key == Some(sasl_handshake::API.key) && now_ms >= *renewable_from_ms;
                 now_ms < *ends_ms && !renews
             }
@@ -292,7 +300,9 @@ impl ServerLogin {
                 };
             }
             (_, ExpectedSaslMessage::ScramProof(challenge)) => challenge.check(context, message),
-            (SaslMechanism::Plain, ExpectedSaslMessage::First) => plain::check(credentials, message),
+            (SaslMechanism::Plain, ExpectedSaslMessage::First) => {
+                plain::check(credentials, message)
+            }
             (SaslMechanism::Scram(hash), ExpectedSaslMessage::First) => {
                 scram::begin(credentials, context, hash, message).map(|(challenge, bytes)| {
                     let are_bare = request.is_none();
@@ -320,13 +330,15 @@ impl ServerLogin {
                     event,
                 };
             }
-            Ok(SaslProgress::Done(identity, bytes)) => match self.begin(context, mechanism, identity) {
-                Ok((event, lifetime_ms)) => {
-                    let response = encode(bytes, lifetime_ms);
-                    return LoginOutcome { response, closes: false, event: Some(event) };
+            Ok(SaslProgress::Done(identity, bytes)) => {
+                match self.begin(context, mechanism, identity) {
+                    Ok((event, lifetime_ms)) => {
+                        let response = encode(bytes, lifetime_ms);
+                        return LoginOutcome { response, closes: false, event: Some(event) };
+                    }
+                    Err(refusal) => refusal,
                 }
-                Err(refusal) => refusal,
-            },
+            }
             Err(refusal) => refusal,
         };
         self.fail(refuse(refusal.for_client), format!("{mechanism}: {}", refusal.for_log))
@@ -345,7 +357,9 @@ impl ServerLogin {
                 (LoginEvent::Renewed, context.now_ms + REAUTHENTICATION_INTERVAL_MS_MIN)
             }
             Some(_) => {
-                return Err(LoginRefusal::public("A re-authentication cannot change the principal"));
+                return Err(LoginRefusal::public(
+                    "A re-authentication cannot change the principal",
+                ));
             }
         };
         let of_token = expires_ms.map(|at_ms| at_ms.saturating_sub(context.wall_ms).max(1));
@@ -362,7 +376,11 @@ impl ServerLogin {
     }
 
     fn failure(&self, why: String) -> LoginEvent {
-        if self.session.is_some() { LoginEvent::RenewalFailed(why) } else { LoginEvent::Failed(why) }
+        if self.session.is_some() {
+            LoginEvent::RenewalFailed(why)
+        } else {
+            LoginEvent::Failed(why)
+        }
     }
 
     fn fail(&self, response: Vec<u8>, why: String) -> LoginOutcome {

@@ -2,11 +2,17 @@
 
 use ringlog_wire::sasl::Secret;
 
-use super::exchange::{ListenerCredentials, AuthenticatedIdentity, SaslProgress, LoginRefusal, check_authorization_id, quoted};
+use super::exchange::{
+    AuthenticatedIdentity, ListenerCredentials, LoginRefusal, SaslProgress, check_authorization_id,
+    quoted,
+};
 use crate::access::Principal;
 
 /// Checks the client's only message.
-pub(super) fn check(credentials: &ListenerCredentials, message: &[u8]) -> Result<SaslProgress, LoginRefusal> {
+pub(super) fn check(
+    credentials: &ListenerCredentials,
+    message: &[u8],
+) -> Result<SaslProgress, LoginRefusal> {
     let parts: Vec<&str> = str::from_utf8(message).unwrap_or_default().splitn(4, '\0').collect();
     let [requested, name, password] = parts[..] else {
         return Err(LoginRefusal::public("The PLAIN message is malformed"));
@@ -22,7 +28,8 @@ pub(super) fn check(credentials: &ListenerCredentials, message: &[u8]) -> Result
         }
         Some(_) => {
             check_authorization_id(requested, name)?;
-            let identity = AuthenticatedIdentity { principal: Principal::user(name), expires_ms: None };
+            let identity =
+                AuthenticatedIdentity { principal: Principal::user(name), expires_ms: None };
             return Ok(SaslProgress::Done(identity, Vec::new()));
         }
     };

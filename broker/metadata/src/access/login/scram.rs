@@ -9,11 +9,11 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringlog_wire::sasl::SaslMechanism;
-use ringlog_wire::sasl::scram::{ScramHash, ITERATIONS, ScramKeys};
+use ringlog_wire::sasl::scram::{ITERATIONS, ScramHash, ScramKeys};
 
 use super::exchange::{
-    ListenerCredentials, AuthenticatedIdentity, LoginContext, SaslProgress, LoginRefusal, check_authorization_id, quoted,
-    split_header, unescape,
+    AuthenticatedIdentity, ListenerCredentials, LoginContext, LoginRefusal, SaslProgress,
+    check_authorization_id, quoted, split_header, unescape,
 };
 use crate::access::{Principal, tokens};
 
@@ -96,13 +96,15 @@ pub(super) fn begin(
             refusal(hash, "the delegation token is unknown or has expired, or tokens are off")
         })?;
         let principal = Principal { is_token: true, ..tokens::principal(&token.owner) };
-        let identity = AuthenticatedIdentity { principal, expires_ms: Some(token.expiration_timestamp) };
+        let identity =
+            AuthenticatedIdentity { principal, expires_ms: Some(token.expiration_timestamp) };
         let keys = context.token_keys.get(key, &token.token_id, hash);
         (Some((identity, keys)), token.token_id.as_bytes(), tokens::ITERATIONS as i32)
     } else if let Some(user) = context.security.scram_credential(&first.name, hash.id()) {
         let keys =
             ScramKeys { stored_key: user.stored_key.clone(), server_key: user.server_key.clone() };
-        let identity = AuthenticatedIdentity { principal: Principal::user(&user.name), expires_ms: None };
+        let identity =
+            AuthenticatedIdentity { principal: Principal::user(&user.name), expires_ms: None };
         (Some((identity, keys)), &user.salt[..], user.iterations)
     } else {
         (None, &made_up.0[..], made_up.1)

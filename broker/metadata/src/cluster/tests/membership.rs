@@ -7,7 +7,9 @@ use ringlog_wire::api::broker_registration::{
 use ringlog_wire::records::{BrokerEndpoint, RegisterBrokerRecord};
 
 use super::*;
-use crate::cluster::membership::{BrokerLifecycle, BrokerPhase, RegistrationError, LifecycleRequest};
+use crate::cluster::membership::{
+    BrokerLifecycle, BrokerPhase, LifecycleRequest, RegistrationError,
+};
 use crate::ids::next_incarnation;
 
 const OWN: Uuid = Uuid([1; 16]);
@@ -79,7 +81,8 @@ impl Broker {
 
     /// Answers the pending registration. Returns the request's incarnation id and previous epoch.
     fn register(&mut self, error_code: ErrorCode) -> Result<(Uuid, i64), RegistrationError> {
-        let LifecycleRequest::Register(sent) = self.membership.request(self.now_ms, &self.image, APPLIED)
+        let LifecycleRequest::Register(sent) =
+            self.membership.request(self.now_ms, &self.image, APPLIED)
         else {
             panic!("a registration is due")
         };
@@ -90,7 +93,8 @@ impl Broker {
     }
 
     fn heartbeat(&mut self, response: BrokerHeartbeatResponse) -> BrokerHeartbeatRequest {
-        let LifecycleRequest::Heartbeat(sent) = self.membership.request(self.now_ms, &self.image, APPLIED)
+        let LifecycleRequest::Heartbeat(sent) =
+            self.membership.request(self.now_ms, &self.image, APPLIED)
         else {
             panic!("a heartbeat is due")
         };
@@ -98,7 +102,10 @@ impl Broker {
         sent
     }
 
-    fn see(&mut self, registration: RegisterBrokerRecord) -> Result<BrokerPhase, RegistrationError> {
+    fn see(
+        &mut self,
+        registration: RegisterBrokerRecord,
+    ) -> Result<BrokerPhase, RegistrationError> {
         self.image = image_of(&[registration.into()]);
         self.membership.observe(&self.image).map(|()| self.membership.phase())
     }

@@ -8,7 +8,7 @@ use ringlog_wire::api::fetch::{
 use ringlog_wire::api::fetch_snapshot::{FetchSnapshotResponse, PartitionResponse, TopicResponse};
 
 use super::*;
-use crate::cluster::observer::{ObserverOutcome, MetadataObserver, ObserverError};
+use crate::cluster::observer::{MetadataObserver, ObserverError, ObserverOutcome};
 
 const EPOCH: i32 = 3;
 const LEADER: i32 = 100;
@@ -132,7 +132,10 @@ fn a_bad_part_ends_the_download_of_a_snapshot() {
         observed
     };
     let of_size = |size| PartitionResponse { size, ..Default::default() };
-    assert_eq!(download(PartitionResponse { position: 5, ..of_size(200) }), Ok(ObserverOutcome::Again));
+    assert_eq!(
+        download(PartitionResponse { position: 5, ..of_size(200) }),
+        Ok(ObserverOutcome::Again)
+    );
     assert_eq!(
         download(PartitionResponse { error_code: ErrorCode::SnapshotNotFound, ..of_size(200) }),
         Ok(ObserverOutcome::Again)
@@ -143,7 +146,8 @@ fn a_bad_part_ends_the_download_of_a_snapshot() {
 
 #[test]
 fn a_broker_fetches_without_its_id_until_it_knows_that_no_voter_has_it() {
-    let replica_id = |observer: &MetadataObserver| observer.fetch_request(18).replica_state.replica_id;
+    let replica_id =
+        |observer: &MetadataObserver| observer.fetch_request(18).replica_state.replica_id;
     let mut unchecked = MetadataObserver::new(CLUSTER, NODE, DIRECTORY);
     unchecked.fetched(&response(EPOCH, committed(0, 27))).unwrap();
     unchecked.voters_request().unwrap();

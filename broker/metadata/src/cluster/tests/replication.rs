@@ -8,7 +8,7 @@ use ringlog_wire::records::{ConfigRecord, PartitionRecord, TopicRecord};
 use super::*;
 use crate::TopicPartition;
 use crate::cluster::directories::{DIRECTORY_LOST, DirAssignmentTracker};
-use crate::cluster::throttle::{self, ThrottleSide, ReplicationThrottle};
+use crate::cluster::throttle::{self, ReplicationThrottle, ThrottleSide};
 use crate::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::topic_config::ConfigSources;
 

@@ -1,5 +1,5 @@
-//! Admission to a cluster, the retention check of the other brokers' settings, and the deletions that are
-//! suspended because of that retention check.
+//! Admission to a cluster, the retention check of the other brokers' settings, and the deletions
+//! that are suspended because of that retention check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::cluster::retention_check::{RetentionCheck, RetentionReports};
 use crate::defaults::BrokerDefaults;
 use crate::image::{DIRECTORY_MIGRATING, RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::internal_topics::CoordinatorKind;
-use crate::quota::{QuotaEntity, IP, ClientQuotas};
+use crate::quota::{ClientQuotas, IP, QuotaEntity};
 use crate::rules;
 use crate::topic_config::ConfigSources;
 
@@ -55,7 +55,12 @@ fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> Metadat
 
 fn applicant() -> JoiningBroker {
     let listener = "PLAINTEXT".into();
-    JoiningBroker { node_id: NODE, directories: vec![DIRECTORY], listener, ..JoiningBroker::default() }
+    JoiningBroker {
+        node_id: NODE,
+        directories: vec![DIRECTORY],
+        listener,
+        ..JoiningBroker::default()
+    }
 }
 
 #[test]
@@ -104,8 +109,12 @@ fn what_does_not_work_is_warned_about() {
     let others = [
         config(RESOURCE_TOPIC, "t", "remote.storage.enable", " True"),
         config(RESOURCE_BROKER, "", "num.io.threads", "5"),
-        ClientQuotas::record(&QuotaEntity::new([(IP, Some("db"))]), "connection_creation_rate", Some(1.0))
-            .into(),
+        ClientQuotas::record(
+            &QuotaEntity::new([(IP, Some("db"))]),
+            "connection_creation_rate",
+            Some(1.0),
+        )
+        .into(),
     ];
     let image = Arc::new(image_of(&[&replica(NODE, DIRECTORY)[..], &others].concat()));
     let lines = admission::warnings(&image, NODE, false).join("\n");
@@ -170,7 +179,11 @@ fn each_default_that_keeps_less_is_held_until_it_is_set() {
         ("log.message.timestamp.type", "LogAppendTime", "CreateTime", None),
         ("min.insync.replicas", "2", "1", None),
     ] {
-        assert_eq!(surveyed(&[(name, not_more)]).holds(0, &image), RetentionHolds::default(), "{name}");
+        assert_eq!(
+            surveyed(&[(name, not_more)]).holds(0, &image),
+            RetentionHolds::default(),
+            "{name}"
+        );
         let mut retention_check = surveyed(&[(name, more)]);
         let saved = RetentionReports::parse(retention_check.responses().render().as_bytes());
         assert_eq!(saved.as_ref(), Ok(retention_check.responses()), "{name}");
@@ -188,7 +201,8 @@ fn each_default_that_keeps_less_is_held_until_it_is_set() {
 
 #[test]
 fn the_first_synonym_with_a_value_counts() {
-    let mut retention_check = surveyed(&[("log.retention.hours", "336"), ("log.retention.ms", "1000")]);
+    let mut retention_check =
+        surveyed(&[("log.retention.hours", "336"), ("log.retention.ms", "1000")]);
     assert_eq!(retention_check.holds(0, &image_of(&[])), RetentionHolds::default());
 }
 

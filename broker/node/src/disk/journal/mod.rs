@@ -13,7 +13,10 @@ use std::time::Instant;
 use ringlog_ids::DirIndex;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
-use ringlog_storage::journal::{BypassReason, JournalConditions, FileJob, HeldMemory, JournalKind, JournalName, WriteRoute};
+use ringlog_storage::journal::{
+    BypassReason, FileJob, JournalConditions, JournalKind, JournalName, UnwrittenMemoryUsage,
+    WriteRoute,
+};
 
 use self::writing::Journal;
 use crate::context::Context;
@@ -46,7 +49,7 @@ impl Journals {
     /// can acknowledge them.
     pub fn begin_commit(&mut self, cx: &mut Context<'_>) {
         let is_short_of_memory = std::mem::take(&mut cx.disk.is_short_of_memory);
-        let shard_memory = HeldMemory {
+        let shard_memory = UnwrittenMemoryUsage {
             held_bytes: cx.logs.held_bytes,
             budget_bytes: cx.core.pool().budget_bytes() as u64,
         };
@@ -60,7 +63,7 @@ impl Journals {
                 shards: cx.shared.config.shards as u64,
                 is_short_of_memory,
                 shard_memory,
-                dir_memory: HeldMemory {
+                dir_memory: UnwrittenMemoryUsage {
                     held_bytes: cx.logs.by_dir[dir].held_bytes,
                     budget_bytes: cx.memory_per_dir(),
                 },

@@ -6,14 +6,14 @@ use ringlog_dirs::journal_files;
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_dirs::scheduler::IoClass;
 use ringlog_ids::DirIndex;
-use ringlog_metrics::DiskKindOf;
+use ringlog_metrics::DiskOpCategory;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
 use ringlog_shard::fs::File;
 use ringlog_storage::SegmentExtent;
 use ringlog_storage::journal::{
-    ENTRY_HEADER_BYTES, JournalEntry, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FileAction, FileJob,
-    FrameBuilder, JournalGroupProgress, JournalName, FramePlacement, JournalPolicy, WriteMode,
+    ENTRY_HEADER_BYTES, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FileAction, FileJob, FrameBuilder,
+    FramePlacement, JournalEntry, JournalGroupProgress, JournalName, JournalPolicy, WriteMode,
 };
 
 use crate::context::Context;
@@ -93,7 +93,14 @@ impl Journal {
             let topic = replica.topic_partition.topic;
             let partition = replica.topic_partition.index;
             let position = left.start as u32;
-            self.frame.push(&JournalEntry { topic, partition, base_offset, end_offset, position, bytes });
+            self.frame.push(&JournalEntry {
+                topic,
+                partition,
+                base_offset,
+                end_offset,
+                position,
+                bytes,
+            });
             left.start += bytes.len() as u64;
         }
     }
@@ -113,7 +120,7 @@ impl Journal {
         let bytes = self.frame.finish(self.name.salt, header, padding);
         match self.policy.mode() {
             WriteMode::Blocking => {
-                let begun = cx.counters.disk_begun(DiskKindOf::Journal, cx.core.read_clock());
+                let begun = cx.counters.disk_begun(DiskOpCategory::Journal, cx.core.read_clock());
                 let result = self.file.write_at(at, bytes);
                 let written = result.is_ok().then_some(size as u64);
                 cx.counters.disk_ended(begun, cx.core.read_clock(), written);
@@ -126,14 +133,14 @@ impl Journal {
                 let chunk = piece_sizes(bytes.len()).next().and_then(|it| cx.core.pool().take(it));
                 let Some(mut chunk) = chunk else { return self.policy.frame_lacks_memory() };
                 chunk.append(bytes);
-                let token = self.begin_operation(cx, DiskKindOf::Journal);
+                let token = self.begin_operation(cx, DiskOpCategory::Journal);
                 cx.core.write(&self.file, at, chunk.into(), token);
             }
         }
         self.policy.frame_issued(size);
     }
 
-    fn begin_operation(&self, cx: &mut Context<'_>, kind: DiskKindOf) -> u64 {
+    fn begin_operation(&self, cx: &mut Context<'_>, kind: DiskOpCategory) -> u64 {
         let begun = cx.counters.disk_begun(kind, cx.core.read_clock());
         let ticket = cx.disk.dirs[self.dir].scheduler.begin(cx.core.now(), IoClass::Commit, 0);
         cx.disk.in_flight.insert(DiskWork::Journal(self.name.kind, begun, ticket)).to_u64()
@@ -146,7 +153,7 @@ impl Journal {
         }
         match self.policy.operation_done(cx.core.now(), cx.logs) {
             JournalGroupProgress::Flush => {
-                let token = self.begin_operation(cx, DiskKindOf::Flush);
+                let token = self.begin_operation(cx, DiskOpCategory::Flush);
                 cx.core.sync(&self.file, token);
             }
             JournalGroupProgress::Wait | JournalGroupProgress::Ended => {}

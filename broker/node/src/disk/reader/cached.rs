@@ -9,12 +9,12 @@ use std::io;
 
 use ringlog_dirs::scheduler::IoClass;
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
-use ringlog_storage::{DiskPlan, ReadError, ReadPlan};
+use ringlog_storage::{DiskReadPlan, ReadError, ReadPlan};
 
 use super::{DiskReader, end_read, read_handle};
 use crate::context::Context;
-use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read};
-use crate::files::read_cache::{RunEnd, SegmentKey, SegmentOffset};
+use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadPurpose, ReadRecipient, within_a_read};
+use crate::files::read_cache::{CachedBatchesEnd, SegmentKey, SegmentOffset};
 
 /// The most reads that wait for one disk read. Further fetches try again later. Without a limit,
 /// the reads of abandoned fetches would pile up behind a disk that hangs.
@@ -31,7 +31,7 @@ pub struct SharedRead {
 
 impl SharedRead {
     /// A read of `plan` that no other read waits for yet.
-    pub fn of(plan: &DiskPlan) -> SharedRead {
+    pub fn of(plan: &DiskReadPlan) -> SharedRead {
         SharedRead { end_position: plan.at + plan.bytes as u64, waiting: Vec::new() }
     }
 }
@@ -56,7 +56,11 @@ impl DiskReader {
     }
 
     /// The disk read in flight that is likely to find the records at `start`.
-    fn in_flight_for(&mut self, start: SegmentOffset, plan: &DiskPlan) -> Option<&mut SharedRead> {
+    fn in_flight_for(
+        &mut self,
+        start: SegmentOffset,
+        plan: &DiskReadPlan,
+    ) -> Option<&mut SharedRead> {
         let (key, shared) =
             self.in_flight.range_mut(start.segment.at(i64::MIN)..=start).next_back()?;
         (*key == start || plan.position() < shared.end_position).then_some(shared)
@@ -64,8 +68,8 @@ impl DiskReader {
 
     /// Reads the run at offset `next` into the cache, unless that would delay other disk work.
     fn read_ahead(&mut self, cx: &mut Context<'_>, read: &ColdRead, next: i64) {
-        let (ReadFor::Fetch { upto, bytes_max, .. } | ReadFor::Push { upto, bytes_max, .. }) =
-            read.purpose
+        let (ReadPurpose::Fetch { upto, bytes_max, .. }
+        | ReadPurpose::Push { upto, bytes_max, .. }) = read.purpose
         else {
             return;
         };
@@ -86,19 +90,24 @@ impl DiskReader {
             && self.in_flight_for(start, &plan).is_none()
             && let Some(buffer) = self.read_buffer(cx, plan.bytes)
         {
-            self.read_file(cx, ReadOwner::Ahead(start, plan.clone()), &file, &plan, buffer);
+            self.read_file(cx, ReadRecipient::Ahead(start, plan.clone()), &file, &plan, buffer);
         }
     }
 
     /// A read on the ring has ended.
-    pub fn read_done(&mut self, cx: &mut Context<'_>, by: ReadOwner, result: io::Result<ReadBuf>) {
+    pub fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        by: ReadRecipient,
+        result: io::Result<ReadBuf>,
+    ) {
         let shared = by.start().and_then(|start| self.in_flight.remove(&start));
         match (by, result) {
-            (ReadOwner::Request(read), Ok(buffer)) => self.request_read(cx, read, buffer),
-            (ReadOwner::Request(read), Err(error)) => self.read_failed(cx, &read, &error),
+            (ReadRecipient::Request(read), Ok(buffer)) => self.request_read(cx, read, buffer),
+            (ReadRecipient::Request(read), Err(error)) => self.read_failed(cx, &read, &error),
             // Errors are not reported here. The fetch that repeats this read will get them.
-            (ReadOwner::Ahead(start, plan), Ok(buffer)) => drop(keep(cx, start, &plan, buffer)),
-            (ReadOwner::Ahead(..), Err(_)) => {}
+            (ReadRecipient::Ahead(start, plan), Ok(buffer)) => drop(keep(cx, start, &plan, buffer)),
+            (ReadRecipient::Ahead(..), Err(_)) => {}
         }
         for read in shared.into_iter().flat_map(|shared| shared.waiting) {
             self.read_again(cx, read);
@@ -126,7 +135,11 @@ impl DiskReader {
 /// Improves the `plan` of a read that continues a cached run. The read can begin exactly at its
 /// first batch, while the index points to an earlier one. And it may fill its buffer, because the
 /// consumer is likely to come back for the rest.
-pub fn sequential_plan(cx: &mut Context<'_>, start: SegmentOffset, plan: DiskPlan) -> DiskPlan {
+pub fn sequential_plan(
+    cx: &mut Context<'_>,
+    start: SegmentOffset,
+    plan: DiskReadPlan,
+) -> DiskReadPlan {
     let Some(end) = cx.disk.read_cache.continued(start) else { return plan };
     let buffer_bytes = CHUNK_SIZES.into_iter().find(|size| *size >= plan.bytes);
     let bytes = buffer_bytes.filter(|_| may_read_ahead(cx)).unwrap_or(plan.bytes);
@@ -165,14 +178,15 @@ fn serve_from_cache(cx: &mut Context<'_>, read: &ColdRead) -> Option<i64> {
 fn keep(
     cx: &mut Context<'_>,
     start: SegmentOffset,
-    plan: &DiskPlan,
+    plan: &DiskReadPlan,
     buffer: ReadBuf,
 ) -> Result<(), ReadError> {
     let log_key = start.segment.log_key;
     let from = start.offset;
     let log = &cx.logs.get(log_key).ok_or(ReadError::Stale)?.partition.log;
     let found = log.finish_read(plan, from, i64::MAX, usize::MAX, true, &buffer)?;
-    let end = RunEnd { offset: found.next_offset, position: plan.at + found.range.end as u64 };
+    let end =
+        CachedBatchesEnd { offset: found.next_offset, position: plan.at + found.range.end as u64 };
     let memory_bytes = buffer.capacity();
     let batches = buffer.freeze().slice(found.range);
     cx.disk.read_cache.insert(start, batches, end, memory_bytes, cx.core.pool().clock());

@@ -2,14 +2,15 @@
 
 use ringlog_partition::replica::read_error;
 use ringlog_storage::{
-    DiskPlan, OpenBatch, ReadError, ReadPlan, TimePlan, TimestampLookupStep, TimestampAndOffset,
+    DiskReadPlan, OpenBatch, ReadError, ReadPlan, TimestampAndOffset, TimestampLookupStep,
+    TimestampReadPlan,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{BatchError, Codecs};
 
 use super::{DiskReader, end_read};
 use crate::context::Context;
-use crate::files::read::{BlockingRead, ColdRead, ReadFor};
+use crate::files::read::{BlockingRead, ColdRead, ReadPurpose};
 use crate::message::JobCompletion;
 use crate::message::event::ShardEvent;
 
@@ -19,21 +20,23 @@ const SEARCHES_MAX: usize = 2;
 impl DiskReader {
     /// Asks the log where to look next for a time.
     pub fn search(&mut self, cx: &mut Context<'_>, mut read: ColdRead) {
-        let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
+        let ReadPurpose::Offsets { request, at, target, from, upto } = read.purpose else { return };
 
         let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let found = match replica.partition.log.offset_for_timestamp(target, from, upto) {
-            TimePlan::Found(response) => Some((response.offset, response.timestamp, response.leader_epoch)),
-            TimePlan::NotFound => None,
-            TimePlan::Open(batch) => return self.search_batch(cx, read, batch),
-            TimePlan::Disk(plan) => {
+            TimestampReadPlan::Found(response) => {
+                Some((response.offset, response.timestamp, response.leader_epoch))
+            }
+            TimestampReadPlan::NotFound => None,
+            TimestampReadPlan::Open(batch) => return self.search_batch(cx, read, batch),
+            TimestampReadPlan::Disk(plan) => {
                 read.plan = ReadPlan::Disk(plan);
                 return self.start_read(cx, read);
             }
-            TimePlan::Index(plan, from) => {
-                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+            TimestampReadPlan::Index(plan, from) => {
+                read.purpose = ReadPurpose::Offsets { request, at, target, from, upto };
                 read.plan = ReadPlan::Index(plan);
                 return self.start_read(cx, read);
             }
@@ -46,10 +49,10 @@ impl DiskReader {
         &mut self,
         cx: &mut Context<'_>,
         mut read: ColdRead,
-        plan: &DiskPlan,
+        plan: &DiskReadPlan,
         raw: &[u8],
     ) {
-        let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
+        let ReadPurpose::Offsets { request, at, target, from, upto } = read.purpose else { return };
         let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
@@ -60,9 +63,11 @@ impl DiskReader {
                 cx.emit(ShardEvent::SearchDone { request, at, found });
             }
             Ok(TimestampLookupStep::Open(batch)) => self.search_batch(cx, read, batch),
-            Ok(TimestampLookupStep::NotFound) => cx.emit(ShardEvent::SearchDone { request, at, found: None }),
+            Ok(TimestampLookupStep::NotFound) => {
+                cx.emit(ShardEvent::SearchDone { request, at, found: None })
+            }
             Ok(TimestampLookupStep::Continue { from }) => {
-                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                read.purpose = ReadPurpose::Offsets { request, at, target, from, upto };
                 cx.emit(ShardEvent::Search(read));
             }
             Err(ReadError::NeedMore(plan)) => {
@@ -70,7 +75,7 @@ impl DiskReader {
                 self.start_read(cx, read);
             }
             Err(ReadError::Continue { from }) => {
-                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                read.purpose = ReadPurpose::Offsets { request, at, target, from, upto };
                 cx.emit(ShardEvent::Search(read));
             }
             Err(ReadError::Stale) => cx.emit(ShardEvent::Search(read)),
@@ -102,7 +107,7 @@ impl DiskReader {
         found: Result<Result<TimestampAndOffset, i64>, BatchError>,
     ) {
         self.searches_running -= 1;
-        let ReadFor::Offsets { request, at, target, upto, .. } = read.purpose else { return };
+        let ReadPurpose::Offsets { request, at, target, upto, .. } = read.purpose else { return };
         match found {
             Ok(Ok(response)) => {
                 let found = (response.offset, response.timestamp, response.leader_epoch);
@@ -110,7 +115,7 @@ impl DiskReader {
                 cx.emit(ShardEvent::SearchDone { request, at, found });
             }
             Ok(Err(from)) => {
-                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                read.purpose = ReadPurpose::Offsets { request, at, target, from, upto };
                 cx.emit(ShardEvent::Search(read));
             }
             // The batch is corrupt: its topic validates only headers, so it was stored unchecked.

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_config::random_uuid;
 use ringlog_dirs::blocking::disk_error;
-use ringlog_dirs::log_dirs::{LogDirs, CrossDiskPermit};
+use ringlog_dirs::log_dirs::{CrossDiskPermit, LogDirs};
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::move_rate;
@@ -39,7 +39,7 @@ use crate::context::Context;
 use crate::context::logs::MoveStep;
 use crate::memory::pool::LogMemory;
 use crate::message::event::ShardEvent;
-use crate::message::{AfterCheckpoint, JobCompletion, BusMessage, MoveJob, LogMovePaths};
+use crate::message::{AfterCheckpoint, BusMessage, JobCompletion, LogMovePaths, MoveJob};
 
 /// The most bytes that one step copies. The log is closed when its copy lacks less than a step.
 const STEP_BYTES_MAX: u64 = 4 << 20;
@@ -123,7 +123,8 @@ impl LogDirMoves {
         let wanted: Vec<_> = self.wanted.iter().copied().collect();
         // A job on a disk that is down may never end, and must not hold up the other moves.
         let is_working = |it: &&LogDirMove| {
-            !matches!(it.stage, MoveStage::Idle | MoveStage::Stuck) && it.route.is_up(&cx.shared.dirs)
+            !matches!(it.stage, MoveStage::Idle | MoveStage::Stuck)
+                && it.route.is_up(&cx.shared.dirs)
         };
         let mut free_steps =
             STEPS_MAX.saturating_sub(self.running.values().filter(is_working).count());
@@ -200,17 +201,21 @@ impl LogDirMoves {
         let topic = &cx.logs.get(log_key).expect("it is in service").partition.topic;
         let names = MoveNames::new(&topic.name, topic_partition.index, random_uuid());
         let names = names.expect("a request for a topic with so long a name is refused");
-        let route =
-            LogMovePaths { topic_partition, source: assignment.dir, target: assignment.wanted, names };
+        let route = LogMovePaths {
+            topic_partition,
+            source: assignment.dir,
+            target: assignment.wanted,
+            names,
+        };
         if !route.is_up(&cx.shared.dirs) {
             return false;
         }
         let MoveNames { live, discarded, .. } = &route.names;
         let copy = LogCopy::new(live.into(), discarded.into());
-        cx.shared
-            .dirs
-            .assignments()
-            .set_future(topic_partition, Some(FutureReplica { dir: route.target, ..FutureReplica::default() }));
+        cx.shared.dirs.assignments().set_future(
+            topic_partition,
+            Some(FutureReplica { dir: route.target, ..FutureReplica::default() }),
+        );
         start_step(cx, &route, copy.clone(), None, 0);
         self.running.insert(
             topic_partition,
@@ -311,7 +316,8 @@ impl LogDirMoves {
     /// Ends a move, and has what it leaves removed. A decided move may only end once its log is
     /// open or deleted.
     pub(super) fn abandon(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
-        let Some(LogDirMove { route, log_key, stage, .. }) = self.running.remove(&topic_partition) else {
+        let Some(LogDirMove { route, log_key, stage, .. }) = self.running.remove(&topic_partition)
+        else {
             return;
         };
         cx.shared.dirs.assignments().set_future(topic_partition, None);
@@ -378,7 +384,9 @@ impl LogDirMoves {
 
     /// A log has been opened. That completes its move, if one was decided.
     pub(super) fn opened(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
-        let Some(LogMovePaths { target, names, .. }) = self.decided(topic_partition) else { return };
+        let Some(LogMovePaths { target, names, .. }) = self.decided(topic_partition) else {
+            return;
+        };
         tracing::info!(
             partition = names.live,
             to = cx.shared.dirs.open[target].path,
@@ -428,7 +436,8 @@ impl LogManager {
     /// Takes the result of the checkpoint write for which the log that had `log_key` has waited. If
     /// that has failed, the log is closed and opened again where it is.
     pub fn move_prepared(&mut self, cx: &mut Context<'_>, log_key: LogKey, is_saved: bool) {
-        let waits = |it: &&mut LogDirMove| it.log_key == log_key && it.stage == MoveStage::Saving(None);
+        let waits =
+            |it: &&mut LogDirMove| it.log_key == log_key && it.stage == MoveStage::Saving(None);
         let Some(it) = self.moves.running.values_mut().find(waits) else { return };
         it.stage = MoveStage::Saving(Some(is_saved));
         let LogMovePaths { topic_partition, source, .. } = it.route;
@@ -443,7 +452,9 @@ impl LogManager {
             affected.map(|it| (it.route.topic_partition, it.log_key, it.stage)).collect();
         for (topic_partition, log_key, stage) in affected {
             match stage {
-                MoveStage::Settling(_) | MoveStage::Draining => self.moves.abandon(cx, topic_partition),
+                MoveStage::Settling(_) | MoveStage::Draining => {
+                    self.moves.abandon(cx, topic_partition)
+                }
                 MoveStage::Saving(None) => self.move_prepared(cx, log_key, false),
                 // The job cannot be taken back, so another broker has to lead.
                 MoveStage::Switching if !cx.metadata.stopping => {
@@ -512,7 +523,12 @@ impl LogManager {
             }
             Err((error, true)) => {
                 self.moves.cancel(cx, &route, &error);
-                self.outages.went_offline(cx, topic_partition, OfflineCause::of_error(error), &error);
+                self.outages.went_offline(
+                    cx,
+                    topic_partition,
+                    OfflineCause::of_error(error),
+                    &error,
+                );
                 let retry_ms = cx.core.steady_ms() + REOPEN_AFTER_MS;
                 self.closed[source].fail(topic_partition, Default::default(), Some(retry_ms));
                 cx.metadata.set_location(topic_partition, PartitionLocation::Failed);

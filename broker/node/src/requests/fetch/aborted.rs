@@ -12,7 +12,7 @@ use ringlog_partition::replica::read_error;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::JobQueue;
-use ringlog_storage::{AbortedPlan, AbortedSearch};
+use ringlog_storage::{AbortedTxnSearch, TxnIndexReadPlan};
 use ringlog_wire::error::ErrorCode;
 
 use super::PendingFetches;
@@ -22,7 +22,7 @@ use crate::files::read::FetchEntry;
 use crate::message::JobCompletion;
 
 /// The next step of a search.
-pub type Next = (AbortedSearch, AbortedPlan);
+pub type Next = (AbortedTxnSearch, TxnIndexReadPlan);
 
 impl PendingFetches {
     /// Adds the aborted transactions that overlap the records just read. Returns the next step of
@@ -40,7 +40,7 @@ impl PendingFetches {
             return None;
         }
         let upto = end_of(fetched).expect("records have an end");
-        let mut search = AbortedSearch::new(from, upto);
+        let mut search = AbortedTxnSearch::new(from, upto);
         let found = match location {
             Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
                 if cx.logs.get(log_key).is_some_and(|it| it.partition.log.is_outdated(&search)) {
@@ -65,8 +65,8 @@ impl PendingFetches {
         &self,
         cx: &Context<'_>,
         log_key: LogKey,
-        search: &mut AbortedSearch,
-    ) -> Result<Option<AbortedPlan>, ErrorCode> {
+        search: &mut AbortedTxnSearch,
+    ) -> Result<Option<TxnIndexReadPlan>, ErrorCode> {
         let replica = cx.logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
         replica.partition.log.find_aborted(search).map_err(read_error)
     }
@@ -101,8 +101,8 @@ impl PendingFetches {
         cx: &mut Context<'_>,
         entry_ref: FetchEntry,
         log_key: LogKey,
-        mut search: AbortedSearch,
-        plan: AbortedPlan,
+        mut search: AbortedTxnSearch,
+        plan: TxnIndexReadPlan,
         bytes: io::Result<Vec<u8>>,
     ) {
         let FetchEntry { request, pass, at } = entry_ref;
@@ -151,7 +151,9 @@ impl PendingFetches {
         };
         match found {
             Ok(aborted) => pending.results[at].aborted = aborted,
-            Err(code) => pending.results[at] = FetchedPartition::error(&pending.fetches[at].0, code),
+            Err(code) => {
+                pending.results[at] = FetchedPartition::error(&pending.fetches[at].0, code)
+            }
         }
         self.entry_read(cx, request, at);
     }

@@ -12,7 +12,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::end_offset;
 
 use super::state::{MissedLogs, PassSummary};
-use super::{FetchSessionMode, PendingFetches, FetchOrigin, PendingFetch};
+use super::{FetchOrigin, FetchSessionMode, PendingFetch, PendingFetches};
 use crate::context::Context;
 use crate::requests::opening;
 
@@ -39,8 +39,9 @@ impl PendingFetches {
     /// waits, because the cache may evict the download before that consumer's next fetch.
     fn awaits_bucket(&self, pending: &PendingFetch) -> bool {
         let FetchOrigin::Client(to) = pending.origin else { return false };
-        let is_due =
-            |it: &FetchedPartition| it.is_urgent() || (it.tiered == RecordTier::Bucket && it.bytes() > 0);
+        let is_due = |it: &FetchedPartition| {
+            it.is_urgent() || (it.tiered == RecordTier::Bucket && it.bytes() > 0)
+        };
         let began_at = pending.machine.began_at();
         let is_recent = |at: &Instant| began_at < *at + Duration::from_millis(EXPECTED_MS as u64);
         pending.results.iter().any(|it| it.tiered == RecordTier::Awaited)
@@ -64,8 +65,8 @@ impl PendingFetch {
             }
         }
         // Producers of other partitions wait for a follower's fetch.
-        let is_of_consumer =
-            self.isolation != IsolationLevel::Replica && !matches!(self.origin, FetchOrigin::Share(_));
+        let is_of_consumer = self.isolation != IsolationLevel::Replica
+            && !matches!(self.origin, FetchOrigin::Share(_));
         if is_of_consumer { missed } else { MissedLogs::None }
     }
 
@@ -89,7 +90,11 @@ impl PendingFetch {
 /// The bytes of a partition that count towards `min_bytes`: those available, up to its limit. This
 /// can exceed `fetched`, which holds only whole batches, so a consumer never waits for bytes that
 /// would not fit.
-fn bytes_available(fetch: &PartitionFetch, fetched: &FetchedPartition, isolation: IsolationLevel) -> usize {
+fn bytes_available(
+    fetch: &PartitionFetch,
+    fetched: &FetchedPartition,
+    isolation: IsolationLevel,
+) -> usize {
     let bytes = fetched.bytes();
     let upto = end_of(fetched).unwrap_or(fetch.offset);
     let is_readable = fetched.error.is_none() && fetched.tiered != RecordTier::Awaited;

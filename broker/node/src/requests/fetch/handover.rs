@@ -12,9 +12,9 @@ use ringlog_shard::ConnId;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::RequestView;
 
-use super::{PendingFetches, FetchOrigin, PASS_WAIT_MIN, respond_empty};
+use super::{FetchOrigin, PASS_WAIT_MIN, PendingFetches, respond_empty};
 use crate::context::Context;
-use crate::message::{FetchSessionHandover, BusMessage};
+use crate::message::{BusMessage, FetchSessionHandover};
 
 /// The largest request that is copied to wait for its session, in bytes. It has room for about
 /// 2,000 changed partitions. A larger request ends its session.
@@ -51,7 +51,10 @@ impl PendingFetches {
         let id = view.session_id();
         for shard in ShardId::all(shards).filter(|shard| *shard != here) {
             let subject = client.principal.as_ref().map(|it| it.subject.clone());
-            cx.post(shard, BusMessage::Handover(Box::new(FetchSessionHandover::Ask { request, id, subject })));
+            cx.post(
+                shard,
+                BusMessage::Handover(Box::new(FetchSessionHandover::Ask { request, id, subject })),
+            );
         }
         if !waits {
             return self.begin_here(cx, client, view);
@@ -62,7 +65,12 @@ impl PendingFetches {
     }
 
     /// Handles a message from shard `from` about a session that moves.
-    pub fn hand_over(&mut self, cx: &mut Context<'_>, from: ShardId, message: FetchSessionHandover) {
+    pub fn hand_over(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: ShardId,
+        message: FetchSessionHandover,
+    ) {
         match message {
             FetchSessionHandover::Ask { request, id, subject } => {
                 let is_allowed = self.sessions.is_of(id, subject.as_ref());

@@ -13,7 +13,7 @@ use ringlog_wire::batch::{BatchOutline, outlines};
 use ringlog_wire::error::ErrorCode;
 
 use crate::context::Context;
-use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadFor, within_a_read};
+use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadPurpose, within_a_read};
 use crate::files::read_cache::SegmentKey;
 
 /// A read that may need several buffers.
@@ -22,7 +22,7 @@ pub(super) struct LongRead {
     log_key: LogKey,
     file: FileId,
     /// The request for the latest buffer. Its limit is the number of bytes that are still wanted.
-    purpose: ReadFor,
+    purpose: ReadPurpose,
     slices: Vec<Slice>,
 }
 
@@ -42,7 +42,9 @@ impl LongRead {
 
     /// Plans the read behind the batch `last`, unless another such batch would not fit.
     fn next(&mut self, cx: &Context<'_>, last: &BatchOutline) -> Option<ColdRead> {
-        let ReadFor::Fetch { from, upto, bytes_max, .. } = &mut self.purpose else { return None };
+        let ReadPurpose::Fetch { from, upto, bytes_max, .. } = &mut self.purpose else {
+            return None;
+        };
         *from = last.offsets.end;
         *bytes_max = bytes_max.checked_sub(last.bytes.end).filter(|it| *it >= last.bytes.len())?;
         let plan = cx.logs.get(self.log_key)?.partition.log.read(*from, *upto, *bytes_max, true);

@@ -1,7 +1,7 @@
 //! The replication side of Fetch. A follower's fetch acknowledges records. A
 //! consumer's fetch may be redirected to a nearer replica.
 
-use ringlog_api::fetch::{FetchedPartition, PartitionFetch, FetchRequester};
+use ringlog_api::fetch::{FetchRequester, FetchedPartition, PartitionFetch};
 use ringlog_metadata::MetadataImage;
 use ringlog_partition::replica::{FetchPosition, FollowerFetch, RemoteReplica};
 use ringlog_partition::slab::LogKey;
@@ -44,8 +44,10 @@ pub(super) fn admit(
             }
             cx.logs.touch(log_key);
         }
-        (FetchRequester::Consumer(_) | FetchRequester::Repairer, Err(ErrorCode::NotLeaderOrFollower))
-            if is_readable(cx.metadata, ask) => {}
+        (
+            FetchRequester::Consumer(_) | FetchRequester::Repairer,
+            Err(ErrorCode::NotLeaderOrFollower),
+        ) if is_readable(cx.metadata, ask) => {}
         (_, checked) => {
             checked?;
             result.diverging = partition.diverging(last_epoch, offset);

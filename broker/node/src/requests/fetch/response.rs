@@ -1,6 +1,6 @@
 //! The limit on the bytes of a fetch's response, and its metrics.
 
-use ringlog_api::fetch::{FetchedPartition, PartitionFetch, FetchRequester, RecordTier};
+use ringlog_api::fetch::{FetchRequester, FetchedPartition, PartitionFetch, RecordTier};
 use ringlog_ids::ShardId;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
@@ -88,7 +88,8 @@ pub(super) fn count_fetched(
     results: &[FetchedPartition],
 ) {
     let from_bucket = results.iter().filter(|result| result.tiered == RecordTier::Bucket);
-    cx.counters.tier_reads.served_bytes += from_bucket.map(FetchedPartition::bytes).sum::<usize>() as u64;
+    cx.counters.tier_reads.served_bytes +=
+        from_bucket.map(FetchedPartition::bytes).sum::<usize>() as u64;
     if let FetchRequester::Follower(..) = requester {
         cx.counters.replication.bytes_out +=
             results.iter().map(FetchedPartition::bytes).sum::<usize>() as u64;

@@ -10,7 +10,8 @@ use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::names::TOPIC_NAME_BYTES_MAX;
 use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_partition::fetch_session::{
-    EPOCH_FIRST, EPOCH_LAST, TopicNameOrId, SessionOwner, RequestedPartition, PartitionReadState, PartitionFetchParams,
+    EPOCH_FIRST, EPOCH_LAST, PartitionFetchParams, PartitionReadState, RequestedPartition,
+    SessionOwner, TopicNameOrId,
 };
 use ringlog_partition::replica::SessionWatcher;
 use ringlog_partition::slab::{FetchKey, SessionKey};
@@ -18,7 +19,7 @@ use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 
-use super::{FetchSessionMode, PendingFetches, PendingFetch, group};
+use super::{FetchSessionMode, PendingFetch, PendingFetches, group};
 use crate::context::Context;
 use crate::memory::account::MemoryCategory;
 
@@ -41,11 +42,13 @@ impl PendingFetches {
     /// Charges the sessions to the account, and sets their limit. Consumers can do without a
     /// session, so these take only half of what share groups leave.
     pub fn count_sessions(&mut self, cx: &Context<'_>) {
-        let charge =
-            self.sessions_charge.get_or_insert_with(|| cx.account.charge(MemoryCategory::Sessions, 0));
+        let charge = self
+            .sessions_charge
+            .get_or_insert_with(|| cx.account.charge(MemoryCategory::Sessions, 0));
         charge.set(self.sessions.bytes());
         let others = cx.account.used(MemoryCategory::Sessions) - charge.bytes();
-        self.sessions.bytes_max = cx.account.limit(MemoryCategory::Sessions).saturating_sub(others) / 2;
+        self.sessions.bytes_max =
+            cx.account.limit(MemoryCategory::Sessions).saturating_sub(others) / 2;
     }
 
     /// Closes or continues the session that a request names.

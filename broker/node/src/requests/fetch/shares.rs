@@ -1,12 +1,12 @@
 //! Reads for share partitions. They take the same path as a fetch, from memory, the disk or the
 //! bucket.
 
-use ringlog_api::fetch::{FetchedPartition, PartitionFetch, FetchRequester};
+use ringlog_api::fetch::{FetchRequester, FetchedPartition, PartitionFetch};
 use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_partition::slab::{FetchKey, LogKey, SharePartitionKey};
 use ringlog_partition::topics::PartitionLocation;
 
-use super::{PendingFetches, FetchOrigin, PendingFetch};
+use super::{FetchOrigin, PendingFetch, PendingFetches};
 use crate::context::Context;
 use crate::message::event::ShareEvent;
 

@@ -114,7 +114,7 @@ pub(super) struct PassSummary {
 /// What the owner of a fetch has to do after a pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
-pub(super) enum AfterPass {
+pub(super) enum FetchDecision {
     Respond,
     /// Drop the records, and watch the partitions.
     Watch,
@@ -202,7 +202,7 @@ impl FetchMachine {
     }
 
     /// The pass is complete. If the fetch is to respond, the pass stays [readable](Self::pass).
-    pub fn after_pass(&mut self, now: Instant, found: PassSummary) -> AfterPass {
+    pub fn after_pass(&mut self, now: Instant, found: PassSummary) -> FetchDecision {
         let pass = self.pass().expect("a pass has begun");
         if found.missed_logs != MissedLogs::None {
             let give_up_at = *self.log_deadline.get_or_insert(now + READ_WAIT_MAX);
@@ -213,7 +213,7 @@ impl FetchMachine {
                 } else {
                     self.next_pass_at = self.next_pass_at.max(now + BACKOFF);
                 }
-                return AfterPass::Retry;
+                return FetchDecision::Retry;
             }
         }
         if pass.lacks_memory && !found.has_content && now < self.memory_deadline {
@@ -223,32 +223,32 @@ impl FetchMachine {
         let until = if found.awaits_bucket && now < bucket_deadline {
             bucket_deadline
         } else if found.is_enough || self.deadline <= now {
-            return AfterPass::Respond;
+            return FetchDecision::Respond;
         } else {
             self.deadline
         };
         self.state = FetchState::AwaitingRecords { until };
         if pass.is_stale || found.is_stale {
             self.wake(now);
-            return AfterPass::Retry;
+            return FetchDecision::Retry;
         }
-        AfterPass::Watch
+        FetchDecision::Watch
     }
 
     /// The response has found no memory for its `bytes` of records.
-    pub fn response_lacked_memory(&mut self, now: Instant, bytes: usize) -> AfterPass {
+    pub fn response_lacked_memory(&mut self, now: Instant, bytes: usize) -> FetchDecision {
         if self.memory_deadline <= now {
-            return AfterPass::Respond;
+            return FetchDecision::Respond;
         }
         let rereading = Duration::from_millis((bytes / REREAD_BYTES_PER_MS) as u64);
         self.next_pass_at = now + BACKOFF + rereading;
         self.await_memory(now)
     }
 
-    fn await_memory(&mut self, now: Instant) -> AfterPass {
+    fn await_memory(&mut self, now: Instant) -> FetchDecision {
         let retry_at = self.next_pass_at.max(now + BACKOFF).min(self.memory_deadline);
         self.state = FetchState::AwaitingMemory { retry_at };
-        AfterPass::Retry
+        FetchDecision::Retry
     }
 
     /// Something has happened that another pass would see.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ringlog_shard::buf::ReceiveChunk;
 
 use crate::context::Context;
-use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::memory::account::{MemoryCategory, MemoryCharge};
 
 /// About what a copy and its entry in a message take, apart from the records.
 const COPY_OVERHEAD_BYTES: usize = 160;
@@ -56,5 +56,8 @@ pub fn copy(cx: &mut Context<'_>, bytes: &[u8]) -> Bytes {
 }
 
 fn count(cx: &Context<'_>, memory: impl AsRef<[u8]> + Send + 'static, bytes: usize) -> Bytes {
-    Bytes::from_owner(ChargedBuffer { memory, _charge: cx.account.charge(MemoryCategory::Bus, bytes) })
+    Bytes::from_owner(ChargedBuffer {
+        memory,
+        _charge: cx.account.charge(MemoryCategory::Bus, bytes),
+    })
 }

@@ -28,7 +28,8 @@ struct GrantedWork {
 }
 
 impl CodecAllowance {
-    pub const WHOLE: CodecAllowance = CodecAllowance { work: REQUEST_WORK, granted: None, inflated: 0 };
+    pub const WHOLE: CodecAllowance =
+        CodecAllowance { work: REQUEST_WORK, granted: None, inflated: 0 };
 
     /// Checks a batch on the shard. Returns `None` if that takes too long.
     /// [`CodecAllowance::settle`] must follow.

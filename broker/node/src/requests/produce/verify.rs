@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest, txn};
 use ringlog_metadata::TopicPartition;
-use ringlog_partition::replica::{VerificationGuard, AckWaiter};
+use ringlog_partition::replica::{AckWaiter, VerificationGuard};
 use ringlog_partition::slab::{LogKey, VerificationKey, next_key};
 use ringlog_partition::validate::ProduceError;
 use ringlog_storage::producer::AppendOrigin;
@@ -18,13 +18,13 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
 use super::{
-    AppendParams, IncomingBatch, PendingProduces, BatchStage, count_refusal, fail_unacked,
+    AppendParams, BatchStage, IncomingBatch, PendingProduces, count_refusal, fail_unacked,
     is_retried_by_producer, slow,
 };
 use crate::context::Context;
-use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::message::event::TxnVerification;
-use crate::message::{CoordinatorCaller, BusMessage, ProduceFor, ProducedPartition};
+use crate::message::{BusMessage, CoordinatorCaller, ProduceOrigin, ProducedPartition};
 
 /// The first Produce version whose transactions are of version 2 (KIP-890).
 const VERSION_2_FROM: i16 = 12;
@@ -55,7 +55,9 @@ impl UnverifiedBatch {
     ) -> UnverifiedBatch {
         let header = batch.header();
         let records = slow::copy(batch);
-        let memory = cx.account.charge(MemoryCategory::Batches, records.len() + size_of::<UnverifiedBatch>());
+        let memory = cx
+            .account
+            .charge(MemoryCategory::Batches, records.len() + size_of::<UnverifiedBatch>());
         UnverifiedBatch {
             log_key,
             topic_partition: incoming.to,
@@ -80,7 +82,7 @@ pub struct PendingVerification {
 /// The request that a waiting batch belongs to.
 #[derive(Clone, Copy, Debug)]
 struct BatchOwner {
-    on_behalf: ProduceFor,
+    on_behalf: ProduceOrigin,
     version: i16,
 }
 
@@ -224,7 +226,7 @@ impl PendingProduces {
     pub(super) fn refuse_later(
         &mut self,
         cx: &mut Context<'_>,
-        on_behalf: ProduceFor,
+        on_behalf: ProduceOrigin,
         incoming: IncomingBatch,
         refusal: ProduceError,
     ) {
@@ -233,12 +235,14 @@ impl PendingProduces {
         let error = refusal.code;
         let is_here = shard == cx.metadata.shard;
         match on_behalf {
-            ProduceFor::Request(request, _) => {
+            ProduceOrigin::Request(request, _) => {
                 let result = ProducedPartition::failed(entry, error, Some(Box::new(refusal)));
                 self.respond(cx, shard, request, result);
             }
-            ProduceFor::AcksZero(conn) if is_here => fail_unacked(cx, conn, error),
-            ProduceFor::AcksZero(conn) => cx.post(shard, BusMessage::UnackedFailed { conn, error }),
+            ProduceOrigin::AcksZero(conn) if is_here => fail_unacked(cx, conn, error),
+            ProduceOrigin::AcksZero(conn) => {
+                cx.post(shard, BusMessage::UnackedFailed { conn, error })
+            }
         }
     }
 }

@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::outcomes::LATE;
-use ringlog_metrics::refusals::{ResponsibleParty};
+use ringlog_metrics::refusals::ResponsibleParty;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits;
 use ringlog_metrics::waits::WaitingRequests;
 use ringlog_partition::topics::PartitionLocation;
@@ -23,10 +23,12 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Codecs, INFLATED_BYTES_MAX};
 use ringlog_wire::error::ErrorCode;
 
-use super::{slow, AppendParams, IncomingBatch, NotAppended, PendingProduces, BatchStage, transient_wait};
-use crate::context::turn_budget::TurnTask;
+use super::{
+    AppendParams, BatchStage, IncomingBatch, NotAppended, PendingProduces, slow, transient_wait,
+};
 use crate::context::Context;
-use crate::memory::account::{MemoryCharge, MemoryCategory};
+use crate::context::turn_budget::TurnTask;
+use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::memory::congestion;
 use crate::message::{CheckedBatch, JobCompletion};
 
@@ -107,7 +109,9 @@ impl AppendQueues {
     /// Whether some batches wait only because their producers ask for so much work.
     pub fn has_client_caused_wait(&self, now: Instant) -> bool {
         let mut queues = self.by_partition.values();
-        self.is_checking || queues.any(|it| it.reason == ExhaustedResource::SegmentRoll && now < it.moved_at + LATE)
+        self.is_checking
+            || queues
+                .any(|it| it.reason == ExhaustedResource::SegmentRoll && now < it.moved_at + LATE)
     }
 
     /// Whether the queues have to wait until transactions are verified. Their batches may grow a
@@ -121,8 +125,11 @@ impl AppendQueues {
     }
 
     fn insert(&mut self, topic_partition: TopicPartition, queue: AppendQueue) {
-        let turns =
-            if queue.reason == ExhaustedResource::CodecThread { &mut self.unchecked } else { &mut self.blocked };
+        let turns = if queue.reason == ExhaustedResource::CodecThread {
+            &mut self.unchecked
+        } else {
+            &mut self.blocked
+        };
         turns.push_back(topic_partition);
         self.by_partition.insert(topic_partition, queue);
     }
@@ -215,7 +222,8 @@ impl PendingProduces {
         }
         let since = cx.core.now();
         if self.queues.reason(topic_partition).is_none() {
-            let queue = AppendQueue { reason, moved_at: since, verified: [].into(), others: [].into() };
+            let queue =
+                AppendQueue { reason, moved_at: since, verified: [].into(), others: [].into() };
             self.queues.insert(topic_partition, queue);
         }
         let memory = cx.account.charge(MemoryCategory::Batches, bytes);
@@ -234,7 +242,9 @@ impl PendingProduces {
     /// Once a turn: appends the batches that can go on, and gives a slow one to a helper.
     pub fn resume_queues(&mut self, cx: &mut Context<'_>) {
         for _ in 0..self.queues.blocked.len() {
-            if !cx.turn.has_time(TurnTask::QueuedBatches) || !cx.turn.try_spend(TurnTask::AppendRetries) {
+            if !cx.turn.has_time(TurnTask::QueuedBatches)
+                || !cx.turn.try_spend(TurnTask::AppendRetries)
+            {
                 break;
             }
             let Some(topic_partition) = self.queues.blocked.pop_front() else { break };
@@ -258,11 +268,7 @@ impl PendingProduces {
     }
 
     /// Appends a partition's batches until one has to wait, or the turn's budget is spent.
-    fn resume_queue(
-        &mut self,
-        cx: &mut Context<'_>,
-        topic_partition: TopicPartition,
-    ) {
+    fn resume_queue(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
         let mut queue =
             self.queues.by_partition.remove(&topic_partition).expect("a listed partition waits");
         let location = cx.metadata.location(topic_partition);
@@ -303,20 +309,30 @@ impl PendingProduces {
     }
 
     /// Refuses all batches of a queue together, so that none of them overtakes another.
-    fn give_up(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, mut queue: AppendQueue) {
-        cx.refused(ExhaustedResource::DiskTime, ResponsibleParty::Broker, &name_of(cx, topic_partition));
+    fn give_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        mut queue: AppendQueue,
+    ) {
+        cx.refused(
+            ExhaustedResource::DiskTime,
+            ResponsibleParty::Broker,
+            &name_of(cx, topic_partition),
+        );
         let why = queue.reason.description().remedy;
         while let Some(held) = queue.pop() {
             self.remember_refusal(cx, topic_partition, &held.records, ErrorCode::RequestTimedOut);
-            self.finish(
-                cx,
-                held,
-                Err(ProduceError::new(ErrorCode::RequestTimedOut, why)),
-            );
+            self.finish(cx, held, Err(ProduceError::new(ErrorCode::RequestTimedOut, why)));
         }
     }
 
-    fn finish(&mut self, cx: &mut Context<'_>, mut held: HeldBatch, result: Result<(), ProduceError>) {
+    fn finish(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut held: HeldBatch,
+        result: Result<(), ProduceError>,
+    ) {
         self.queues.backlog.remove(&held.incoming.to.topic, held.memory.bytes());
         self.verify(cx, &mut held.params);
         if let Err(refusal) = result {

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
 use ringlog_wire::batch::BatchRun;
-use ringlog_wire::link::{StreamAction, ReportEntry, LeaderPush, LinkTerms};
+use ringlog_wire::link::{LeaderPush, LinkTerms, ReportEntry, StreamAction};
 
 use super::*;
 use crate::replica::pusher::{BUSY_PUSHES, LinkId, PushAction, ReplicaPusher};
@@ -29,7 +29,8 @@ struct Leading {
 impl Leading {
     /// Starts a stream for each entry of `is_in_sync`.
     fn new(is_in_sync: &[bool]) -> Leading {
-        let mut leading = Leading { benches: Vec::new(), pusher: ReplicaPusher::default(), now_ms: 0 };
+        let mut leading =
+            Leading { benches: Vec::new(), pusher: ReplicaPusher::default(), now_ms: 0 };
         let window_bytes = WINDOW_BYTES;
         let push_bytes_max = PUSH_BYTES as u32;
         let terms = LinkTerms { node_id: 2, broker_epoch: -1, window_bytes, push_bytes_max };
@@ -47,7 +48,8 @@ impl Leading {
             let last_epoch = -1;
             let log_start = 0;
             let is_single = false;
-            let start = StreamAction::Start { leader_epoch, offset, last_epoch, log_start, is_single };
+            let start =
+                StreamAction::Start { leader_epoch, offset, last_epoch, log_start, is_single };
             assert_eq!(leading.report(index, start), None);
         }
         leading
@@ -115,7 +117,8 @@ fn replicas_that_catch_up_have_a_window_of_their_own() {
 #[test]
 fn streams_gather_their_batches_only_while_the_follower_is_busy() {
     let mut leading = Leading::new(&[true, true]);
-    let terms = LinkTerms { node_id: 2, broker_epoch: -1, window_bytes: 1 << 20, push_bytes_max: 100 };
+    let terms =
+        LinkTerms { node_id: 2, broker_epoch: -1, window_bytes: 1 << 20, push_bytes_max: 100 };
     leading.pusher.open(LINK, terms);
     assert_eq!(leading.push(), [100, 100]);
     let append_and_push = |leading: &mut Leading, sequence| {

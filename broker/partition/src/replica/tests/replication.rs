@@ -21,7 +21,8 @@ impl Cluster {
     fn new() -> Cluster {
         let nodes = ALL.map(|_| Bench::open(SimDisk::new(1), Durability::Written, 0));
         let metadata = PartitionImage { replicas: vec![0, 1, 2], ..PartitionImage::default() };
-        let mut cluster = Cluster { nodes, metadata, out: PartitionProgress::default(), produced: 0 };
+        let mut cluster =
+            Cluster { nodes, metadata, out: PartitionProgress::default(), produced: 0 };
         cluster.elect(0, &[0, 1, 2]);
         cluster
     }
@@ -338,7 +339,7 @@ fn a_shrunken_isr_releases_markers_and_the_consumers_of_a_follower() {
     cluster.nodes[0].partition.wait(
         Acks::All,
         1,
-        AckWaiter { what: WaitsFor::Marker(PartitionCallKey::default()), ..waiter(1) },
+        AckWaiter { what: AckCondition::Marker(PartitionCallKey::default()), ..waiter(1) },
     );
     let consumer =
         SessionWatcher { shard: ShardId(0), session: SessionKey::default(), session_index: 0 };

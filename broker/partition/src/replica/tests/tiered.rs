@@ -11,8 +11,8 @@ use crate::tier::bucket::BucketRequest;
 use crate::tier::layout::ObjectKeys;
 use crate::tier::manifest::{self, Manifest};
 use crate::tier::memory::MemoryBucket as Bucket;
-use crate::tier::reader::{ManifestReader, ManifestRead};
-use crate::tier::replica::{TierProblem, ManifestReconciliation, TierContext};
+use crate::tier::reader::{ManifestRead, ManifestReader};
+use crate::tier::replica::{ManifestReconciliation, TierContext, TierProblem};
 use crate::tier::restore;
 
 fn keys() -> ObjectKeys {
@@ -121,7 +121,9 @@ impl Tiered {
     fn end_transaction(&mut self, producer_id: i64, committed: bool) {
         let marker = TxnMarker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
         let Bench { partition, memory, .. } = &mut self.bench;
-        partition.append_marker(1000, memory, &marker, 1, &mut PartitionProgress::default()).unwrap();
+        partition
+            .append_marker(1000, memory, &marker, 1, &mut PartitionProgress::default())
+            .unwrap();
         self.append(1);
     }
 
@@ -141,7 +143,8 @@ impl Tiered {
                     random: bucket.requests,
                 };
                 let Bench { partition, disk, .. } = &mut self.bench;
-                let mut requests = partition.run_tier(&context, response, &mut PartitionProgress::default());
+                let mut requests =
+                    partition.run_tier(&context, response, &mut PartitionProgress::default());
                 let tier = partition.tier.as_mut().unwrap();
                 while let Some((ticket, mut upload)) = tier.take_upload() {
                     let piece = upload.step(disk, 2500);
@@ -158,8 +161,10 @@ impl Tiered {
     /// Ends a reconciliation, runs the disk operations, and replaces the log if the tier says so.
     fn settle(&mut self) {
         let Bench { partition, memory, .. } = &mut self.bench;
-        if matches!(partition.tier.as_ref().unwrap().reconciliation(), ManifestReconciliation::Finishing(_))
-        {
+        if matches!(
+            partition.tier.as_ref().unwrap().reconciliation(),
+            ManifestReconciliation::Finishing(_)
+        ) {
             partition.finish_reconciliation(1000, memory).unwrap();
         }
         self.bench.settle();
@@ -218,7 +223,10 @@ fn nothing_leaves_the_disk_while_the_bucket_is_away() {
     leader.bench.partition.reconfigure(TopicRules::default(), config(4, Some(1)));
     leader.append(10);
     leader.run(&mut bucket);
-    assert_eq!(leader.bench.partition.apply_retention(1000, &mut PartitionProgress::default()), None);
+    assert_eq!(
+        leader.bench.partition.apply_retention(1000, &mut PartitionProgress::default()),
+        None
+    );
     assert_eq!(leader.offsets(), [0, 0, 10]);
     assert!(matches!(leader.problem(), Some(TierProblem::Bucket(_))));
 }
@@ -288,7 +296,7 @@ fn an_unclean_leader_continues_after_the_bucket_and_ends_its_open_transactions()
     new.run(&mut bucket);
     assert!(new.bench.partition.is_leader());
     assert_eq!((new.offsets(), new.bench.partition.last_stable_offset()), ([0, 4, 6], 6));
-    let mut search = ringlog_storage::AbortedSearch::new(4, 6);
+    let mut search = ringlog_storage::AbortedTxnSearch::new(4, 6);
     assert_eq!(new.bench.partition.log.find_aborted(&mut search), Ok(None));
     assert_eq!(Vec::from_iter(search.found().iter().map(|it| it.producer_id)), [6]);
 }

@@ -22,7 +22,7 @@ use ringlog_metadata::{MetadataImage, snapshot};
 use ringlog_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
-pub use self::writer::{BackupDraft, BackupAction, BackupProblem, SealedBackup, BackupWriter};
+pub use self::writer::{BackupAction, BackupDraft, BackupProblem, BackupWriter, SealedBackup};
 use super::manifest;
 
 /// The key of the backup of the metadata.
@@ -89,7 +89,12 @@ impl BackupHeader {
 
     /// The head of a backup of committed offsets, without a checksum yet. `topic` is the id of
     /// `__consumer_offsets`.
-    pub fn of_offsets(cluster_id: &str, topic: Uuid, stamp: BackupVersion, wall_ms: i64) -> BackupHeader {
+    pub fn of_offsets(
+        cluster_id: &str,
+        topic: Uuid,
+        stamp: BackupVersion,
+        wall_ms: i64,
+    ) -> BackupHeader {
         let cluster_id = cluster_id.to_string();
         let origin = vec![topic.to_string()];
         BackupHeader { stamp, cluster_id, origin, taken_ms: wall_ms, checksum: 0 }
@@ -115,7 +120,10 @@ pub struct Backup {
 impl Backup {
     /// Puts the checksum of `body` into `head`.
     pub fn new(head: BackupHeader, body: Vec<u8>) -> Backup {
-        Backup { head: BackupHeader { checksum: twox_hash::XxHash3_64::oneshot(&body), ..head }, body }
+        Backup {
+            head: BackupHeader { checksum: twox_hash::XxHash3_64::oneshot(&body), ..head },
+            body,
+        }
     }
 
     /// The bytes of the object.

@@ -133,7 +133,10 @@ pub enum SettingNeeded {
 ///
 /// # Errors
 /// The operator has to give a setting, because the backup lacks it or it cannot be dynamic.
-pub fn defaults_to_restore(old: &MetadataImage, statics: &Settings) -> Result<Settings, SettingNeeded> {
+pub fn defaults_to_restore(
+    old: &MetadataImage,
+    statics: &Settings,
+) -> Result<Settings, SettingNeeded> {
     let mut image = old.clone();
     let none = Settings::new();
     let notes = old.configs_of(RESOURCE_BROKER, NOTES).map_or(&none, |it| &**it);
@@ -179,7 +182,7 @@ pub fn restore(image: &mut MetadataImage, defaults: &Settings) {
 
 #[cfg(test)]
 mod tests {
-    use ringlog_metadata::cluster::holds::{RetentionMismatch, GuardedRetentionSetting};
+    use ringlog_metadata::cluster::holds::{GuardedRetentionSetting, RetentionMismatch};
     use ringlog_metadata::image::RESOURCE_TOPIC;
     use ringlog_metadata::{ImageBuilder, MetadataPosition};
     use ringlog_wire::Uuid;
@@ -232,7 +235,8 @@ mod tests {
             let old = backup(dynamic, lost, &RetentionHolds::default());
             assert_eq!(defaults_to_restore(&old, &parse(given)), Ok(parse(expected)), "{lost}");
         }
-        let finding = RetentionMismatch { broker: 1, name: "log.retention.hours", value: "-1".into() };
+        let finding =
+            RetentionMismatch { broker: 1, name: "log.retention.hours", value: "-1".into() };
         let findings = [(GuardedRetentionSetting::RetentionTime, finding)].into();
         let old = backup("", "", &RetentionHolds { findings, ..RetentionHolds::default() });
         assert_eq!(defaults_to_restore(&old, &parse("")), Ok(parse("log.retention.ms=-1")));

@@ -1,5 +1,7 @@
 use super::*;
-use crate::tier::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
+use crate::tier::bucket::{
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
+};
 
 const INTERVAL_MS: i64 = 30_000;
 
@@ -14,9 +16,10 @@ impl Bucket {
     fn respond(&mut self, request: BucketRequest) -> BucketResult {
         let version = ObjectVersion(self.puts.to_string());
         match request {
-            BucketRequest::Get { .. } => {
-                Ok(BucketResponse::Object(self.object.clone().ok_or(BucketError::NotFound)?, version))
-            }
+            BucketRequest::Get { .. } => Ok(BucketResponse::Object(
+                self.object.clone().ok_or(BucketError::NotFound)?,
+                version,
+            )),
             BucketRequest::Put { bytes, condition, .. } => {
                 let holds = self.object.as_ref().map(|_| PutCondition::Unchanged(version));
                 if condition != holds.unwrap_or(PutCondition::Absent) {
@@ -31,9 +34,18 @@ impl Bucket {
     }
 
     /// Runs a round up to its put, if it has one.
-    fn prepare(&mut self, writer: &mut BackupWriter, own: BackupHeader, body: &str) -> Option<BucketRequest> {
-        let BackupAction::Ask(get) = writer.begin(0, INTERVAL_MS, own) else { panic!("it reads first") };
-        let BackupAction::Encode(draft) = writer.answered(0, self.respond(get)) else { return None };
+    fn prepare(
+        &mut self,
+        writer: &mut BackupWriter,
+        own: BackupHeader,
+        body: &str,
+    ) -> Option<BucketRequest> {
+        let BackupAction::Ask(get) = writer.begin(0, INTERVAL_MS, own) else {
+            panic!("it reads first")
+        };
+        let BackupAction::Encode(draft) = writer.answered(0, self.respond(get)) else {
+            return None;
+        };
         let BackupAction::Ask(put) = writer.sealed(draft.seal(body.into())) else { return None };
         Some(put)
     }
@@ -48,7 +60,12 @@ impl Bucket {
 }
 
 fn head(generation: u32, epoch: i32, offset: i64) -> BackupHeader {
-    BackupHeader::of_offsets("cluster", Uuid([7; 16]), BackupVersion { generation, epoch, offset }, 0)
+    BackupHeader::of_offsets(
+        "cluster",
+        Uuid([7; 16]),
+        BackupVersion { generation, epoch, offset },
+        0,
+    )
 }
 
 fn writer() -> BackupWriter {
@@ -124,7 +141,9 @@ fn failed_requests_are_repeated_soon_and_reported_when_they_last() {
 fn a_backup_that_is_too_large_is_reported_until_one_fits() {
     let mut bucket = Bucket::default();
     let mut writer = writer();
-    let BackupAction::Ask(get) = writer.begin(0, INTERVAL_MS, head(1, 0, 1)) else { panic!("it reads") };
+    let BackupAction::Ask(get) = writer.begin(0, INTERVAL_MS, head(1, 0, 1)) else {
+        panic!("it reads")
+    };
     assert!(matches!(writer.answered(0, bucket.respond(get)), BackupAction::Encode(_)));
     assert!(matches!(writer.too_large(0), BackupAction::Done));
     assert!(writer.report(0).is_some_and(|it| it.contains("more than 64 MiB")));

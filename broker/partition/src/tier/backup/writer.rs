@@ -6,7 +6,9 @@
 //! another takes over within two rounds when it dies or loses its access to the bucket.
 
 use super::{Backup, BackupHeader, OFFSETS_BYTES_MAX};
-use crate::tier::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
+use crate::tier::bucket::{
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
+};
 
 /// How many task intervals lie between two rounds. That is a minute by default.
 const ROUND_INTERVALS: i64 = 2;
@@ -133,7 +135,8 @@ impl BackupWriter {
 
     /// Whether the last round has failed. Losing a race against another writer does not count.
     pub fn has_failed(&self) -> bool {
-        let is_race = |it: &BackupProblem| *it == BackupProblem::Bucket(BucketError::ConditionFailed);
+        let is_race =
+            |it: &BackupProblem| *it == BackupProblem::Bucket(BucketError::ConditionFailed);
         self.problem.as_ref().is_some_and(|problem| !is_race(problem))
     }
 
@@ -148,12 +151,16 @@ impl BackupWriter {
                 "A request to the bucket has failed ({error}). Check the bucket and the \
                  credentials; the backups resume by themselves"
             ),
-            BackupProblem::Unreadable => "It is damaged, or from a later version of Ringlog. Delete the \
+            BackupProblem::Unreadable => {
+                "It is damaged, or from a later version of Ringlog. Delete the \
                  object, and a new one is written"
-                .into(),
-            BackupProblem::Restored => "Another cluster was restored from the bucket and owns it now. \
+                    .into()
+            }
+            BackupProblem::Restored => {
+                "Another cluster was restored from the bucket and owns it now. \
                  Move the clients to that cluster, and stop this one"
-                .into(),
+                    .into()
+            }
             BackupProblem::OtherOrigin => {
                 "It comes from an earlier cluster with the same id, or from an \
                  earlier __consumer_offsets. If that cluster was lost, stop this one and run \
@@ -174,7 +181,10 @@ impl BackupWriter {
         self.begun_ms = now_ms;
         self.pause_ms = ROUND_INTERVALS * interval_ms;
         self.phase = BackupPhase::Reading(own);
-        BackupAction::Ask(BucketRequest::Get { key: self.key.clone(), range: Some(0..HEAD_BYTES_MAX) })
+        BackupAction::Ask(BucketRequest::Get {
+            key: self.key.clone(),
+            range: Some(0..HEAD_BYTES_MAX),
+        })
     }
 
     /// Takes the answer to a [`BackupAction::Ask`].
@@ -210,7 +220,13 @@ impl BackupWriter {
         self.fail(now_ms, BackupProblem::TooLarge)
     }
 
-    fn compare(&mut self, now_ms: i64, own: BackupHeader, found: BackupHeader, version: ObjectVersion) -> BackupAction {
+    fn compare(
+        &mut self,
+        now_ms: i64,
+        own: BackupHeader,
+        found: BackupHeader,
+        version: ObjectVersion,
+    ) -> BackupAction {
         let is_related = own.origin.is_empty()
             || found.origin.is_empty()
             || own.origin.iter().any(|id| found.origin.contains(id));
@@ -226,7 +242,11 @@ impl BackupWriter {
         }
     }
 
-    fn encode(&mut self, head: BackupHeader, replaces: Option<(BackupHeader, ObjectVersion)>) -> BackupAction {
+    fn encode(
+        &mut self,
+        head: BackupHeader,
+        replaces: Option<(BackupHeader, ObjectVersion)>,
+    ) -> BackupAction {
         self.phase = BackupPhase::Encoding;
         BackupAction::Encode(Box::new(BackupDraft { key: self.key.clone(), head, replaces }))
     }

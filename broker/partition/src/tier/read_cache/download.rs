@@ -8,13 +8,13 @@ use ringlog_storage::remote_index::{RemoteChunk, RemoteIndex};
 use ringlog_storage::transaction::AbortedTxn;
 
 use super::batches::VerifiedBatches;
-use crate::tier::bucket::{BucketError, BucketResult, BucketRequest, BucketResponse, object_in};
+use crate::tier::bucket::{BucketError, BucketRequest, BucketResponse, BucketResult, object_in};
 use crate::tier::layout::ObjectKeys;
 use crate::tier::manifest::{self, Manifest, RemoteSegment};
 
 /// Identifies an index or a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ItemId {
+pub struct RemoteCacheKey {
     /// Its partition.
     pub topic_partition: TopicPartition,
     /// A hash of its segment's name.
@@ -23,15 +23,18 @@ pub struct ItemId {
     pub(super) chunk: Option<i64>,
 }
 
-impl ItemId {
-    pub(super) fn index(topic_partition: TopicPartition, segment: &RemoteSegment) -> ItemId {
+impl RemoteCacheKey {
+    pub(super) fn index(
+        topic_partition: TopicPartition,
+        segment: &RemoteSegment,
+    ) -> RemoteCacheKey {
         let segment = twox_hash::XxHash3_64::oneshot(segment.name.as_bytes());
-        ItemId { topic_partition, segment, chunk: None }
+        RemoteCacheKey { topic_partition, segment, chunk: None }
     }
 
     /// The id of the chunk that begins at `offset` in the same segment.
-    pub(super) fn chunk_at(self, offset: i64) -> ItemId {
-        ItemId { chunk: Some(offset), ..self }
+    pub(super) fn chunk_at(self, offset: i64) -> RemoteCacheKey {
+        RemoteCacheKey { chunk: Some(offset), ..self }
     }
 }
 
@@ -59,7 +62,7 @@ pub enum DownloadedContent<S> {
 #[derive(Debug)]
 pub struct RemoteDownload {
     /// What is downloaded.
-    pub id: ItemId,
+    pub id: RemoteCacheKey,
     /// The key of the object.
     pub key: String,
     /// The offsets that are looked up in the index or the chunk.
@@ -69,7 +72,11 @@ pub struct RemoteDownload {
 }
 
 impl RemoteDownload {
-    pub(super) fn of_index(id: ItemId, keys: &ObjectKeys, segment: &RemoteSegment) -> RemoteDownload {
+    pub(super) fn of_index(
+        id: RemoteCacheKey,
+        keys: &ObjectKeys,
+        segment: &RemoteSegment,
+    ) -> RemoteDownload {
         let key = keys.index(&segment.name);
         let offsets = segment.base_offset..segment.end_offset;
         RemoteDownload { id, key, offsets, keys: keys.clone(), chunk: None }
@@ -77,7 +84,7 @@ impl RemoteDownload {
 
     /// The download of chunk `number` in the `index` of the segment with this name.
     pub(super) fn of_chunk(
-        id: ItemId,
+        id: RemoteCacheKey,
         keys: &ObjectKeys,
         name: &str,
         index: &RemoteIndex,
@@ -136,7 +143,11 @@ impl RemoteDownload {
             let last = header.base_offset.checked_add(header.last_offset_delta.into())?;
             self.offsets.contains(&last).then_some(bytes.end)
         });
-        if end == Some(bytes.len()) { Ok(DownloadedContent::Chunk(batches)) } else { Err(DownloadFault::Damaged) }
+        if end == Some(bytes.len()) {
+            Ok(DownloadedContent::Chunk(batches))
+        } else {
+            Err(DownloadFault::Damaged)
+        }
     }
 
     /// The request that shows why the object is missing. The replica's own manifest cannot show

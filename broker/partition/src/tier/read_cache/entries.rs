@@ -7,7 +7,7 @@ use ringlog_metadata::TopicPartition;
 use ringlog_storage::remote_index::RemoteIndex;
 
 use super::batches::VerifiedBatches;
-use super::download::{DownloadedContent, RemoteDownload, DownloadFault, ItemId};
+use super::download::{DownloadFault, DownloadedContent, RemoteCacheKey, RemoteDownload};
 
 /// How long an entry stays that nobody uses, in milliseconds.
 const UNUSED_MS_MAX: i64 = 30_000;
@@ -77,23 +77,23 @@ pub(super) struct CacheEntry<S> {
 #[derive(Debug, Default)]
 struct EvictionList {
     /// Those that have arrived, by the time until which they are kept.
-    order: BTreeSet<(i64, ItemId)>,
+    order: BTreeSet<(i64, RemoteCacheKey)>,
     bytes: usize,
 }
 
 #[derive(Debug)]
 pub(super) struct CacheEntries<S> {
     pub limits: CacheLimits,
-    all: BTreeMap<ItemId, CacheEntry<S>>,
+    all: BTreeMap<RemoteCacheKey, CacheEntry<S>>,
     indexes: EvictionList,
     chunks: EvictionList,
     /// The downloads that readers wait for. Both queues may hold ids that are no longer queued.
-    demanded: VecDeque<ItemId>,
+    demanded: VecDeque<RemoteCacheKey>,
     /// All queued downloads, including those for read-ahead. They run when `demanded` is empty.
-    expected: VecDeque<ItemId>,
+    expected: VecDeque<RemoteCacheKey>,
     /// The one download that each partition may have in `demanded`. So the partitions take
     /// turns, and a client that asks for many offsets and goes away delays no other partition.
-    urgent: BTreeMap<TopicPartition, ItemId>,
+    urgent: BTreeMap<TopicPartition, RemoteCacheKey>,
     requests: usize,
     in_flight_bytes: usize,
 }
@@ -113,16 +113,16 @@ impl<S> CacheEntries<S> {
         }
     }
 
-    fn list(&mut self, id: ItemId) -> &mut EvictionList {
+    fn list(&mut self, id: RemoteCacheKey) -> &mut EvictionList {
         if id.chunk.is_some() { &mut self.chunks } else { &mut self.indexes }
     }
 
-    pub fn get(&self, id: ItemId) -> Option<&CacheEntry<S>> {
+    pub fn get(&self, id: RemoteCacheKey) -> Option<&CacheEntry<S>> {
         self.all.get(&id)
     }
 
     /// The chunk in which `offset` is looked up, if it has an entry. `index` names the segment.
-    pub fn chunk_for(&self, index: ItemId, offset: i64) -> Option<ItemId> {
+    pub fn chunk_for(&self, index: RemoteCacheKey, offset: i64) -> Option<RemoteCacheKey> {
         let (id, entry) = self.all.range(index..=index.chunk_at(offset)).next_back()?;
         (id.chunk.is_some() && offset < entry.end_offset).then_some(*id)
     }
@@ -141,7 +141,12 @@ impl<S> CacheEntries<S> {
 
     /// Notes that a reader will probably come for `id`. If there is no such entry, queues the
     /// download that `plan` returns.
-    pub fn expect(&mut self, now_ms: i64, id: ItemId, plan: impl FnOnce() -> RemoteDownload) {
+    pub fn expect(
+        &mut self,
+        now_ms: i64,
+        id: RemoteCacheKey,
+        plan: impl FnOnce() -> RemoteDownload,
+    ) {
         if let Some(entry) = self.all.get(&id) {
             return self.keep(now_ms, id, entry.kept_until_ms.max(now_ms + EXPECTED_MS));
         }
@@ -161,10 +166,11 @@ impl<S> CacheEntries<S> {
     }
 
     /// Returns an entry that has arrived. Otherwise notes that a reader waits for it.
-    pub fn demand(&mut self, now_ms: i64, id: ItemId) -> Result<&CacheEntry<S>, CacheMiss> {
+    pub fn demand(&mut self, now_ms: i64, id: RemoteCacheKey) -> Result<&CacheEntry<S>, CacheMiss> {
         let entry = self.all.get_mut(&id).ok_or(CacheMiss::Loading)?;
         entry.used_ms = now_ms;
-        entry.is_awaited = !matches!(entry.state, CacheEntryState::Index(_) | CacheEntryState::Chunk(_));
+        entry.is_awaited =
+            !matches!(entry.state, CacheEntryState::Index(_) | CacheEntryState::Chunk(_));
         match &entry.state {
             CacheEntryState::Index(_) | CacheEntryState::Chunk(_) => Ok(entry),
             CacheEntryState::Failed(fault) => Err(CacheMiss::Failed(fault.clone())),
@@ -178,8 +184,9 @@ impl<S> CacheEntries<S> {
     }
 
     /// Notes a use of an entry, and sets the time until which it is kept.
-    pub fn keep(&mut self, now_ms: i64, id: ItemId, until_ms: i64) {
-        let Some(entry) = self.all.get_mut(&id).filter(|it| !matches!(it.state, CacheEntryState::Failed(_)))
+    pub fn keep(&mut self, now_ms: i64, id: RemoteCacheKey, until_ms: i64) {
+        let Some(entry) =
+            self.all.get_mut(&id).filter(|it| !matches!(it.state, CacheEntryState::Failed(_)))
         else {
             return;
         };
@@ -191,17 +198,17 @@ impl<S> CacheEntries<S> {
         }
     }
 
-    fn is_urgent(&self, id: ItemId) -> bool {
+    fn is_urgent(&self, id: RemoteCacheKey) -> bool {
         self.urgent.get(&id.topic_partition) == Some(&id)
     }
 
-    fn end_urgency(&mut self, id: ItemId) {
+    fn end_urgency(&mut self, id: RemoteCacheKey) {
         if self.is_urgent(id) {
             self.urgent.remove(&id.topic_partition);
         }
     }
 
-    fn remove(&mut self, id: ItemId) {
+    fn remove(&mut self, id: RemoteCacheKey) {
         let Some(entry) = self.all.remove(&id) else { return };
         self.end_urgency(id);
         let list = self.list(id);
@@ -216,11 +223,13 @@ impl<S> CacheEntries<S> {
     }
 
     /// The first download in the queues, with its size in bytes.
-    fn first_queued(&mut self) -> Option<(ItemId, usize)> {
+    fn first_queued(&mut self) -> Option<(RemoteCacheKey, usize)> {
         for queue in [&mut self.demanded, &mut self.expected] {
             while let Some(id) = queue.front() {
                 match self.all.get(id).map(|entry| &entry.state) {
-                    Some(CacheEntryState::Queued(download)) => return Some((*id, download.bytes())),
+                    Some(CacheEntryState::Queued(download)) => {
+                        return Some((*id, download.bytes()));
+                    }
                     _ => queue.pop_front(),
                 };
             }
@@ -246,7 +255,9 @@ impl<S> CacheEntries<S> {
         let (id, bytes) = self.first_queued().expect("room was made for a download");
         self.end_urgency(id);
         let entry = self.all.get_mut(&id).expect("it is queued");
-        let CacheEntryState::Queued(download) = std::mem::replace(&mut entry.state, CacheEntryState::Loading) else {
+        let CacheEntryState::Queued(download) =
+            std::mem::replace(&mut entry.state, CacheEntryState::Loading)
+        else {
             unreachable!("it is queued")
         };
         entry.weight = (self.limits.weight)(bytes);
@@ -275,7 +286,9 @@ impl<S> CacheEntries<S> {
         entry.used_ms = now_ms;
         entry.kept_until_ms = now_ms + kept_ms;
         (entry.weight, entry.state) = match result {
-            Ok(DownloadedContent::Chunk(batches)) => (entry.weight, CacheEntryState::Chunk(batches)),
+            Ok(DownloadedContent::Chunk(batches)) => {
+                (entry.weight, CacheEntryState::Chunk(batches))
+            }
             Ok(DownloadedContent::Index(index)) => {
                 let weight = size_of_val(&index.chunks[..]) + size_of_val(&index.aborted[..]);
                 while self.indexes.bytes + weight > self.limits.index_bytes
@@ -298,11 +311,13 @@ impl<S> CacheEntries<S> {
 
     pub fn expire(&mut self, now_ms: i64) -> Vec<TopicPartition> {
         let has_capacity = self.all.len() < ENTRIES_MAX / 2;
-        let is_over = |(id, entry): &(&ItemId, &CacheEntry<S>)| match entry.state {
+        let is_over = |(id, entry): &(&RemoteCacheKey, &CacheEntry<S>)| match entry.state {
             CacheEntryState::Loading => false,
             CacheEntryState::Failed(_) => entry.kept_until_ms <= now_ms,
             CacheEntryState::Queued(_) if !self.is_urgent(**id) => entry.kept_until_ms <= now_ms,
-            CacheEntryState::Index(_) | CacheEntryState::Chunk(_) if entry.is_awaited && has_capacity => {
+            CacheEntryState::Index(_) | CacheEntryState::Chunk(_)
+                if entry.is_awaited && has_capacity =>
+            {
                 entry.used_ms + AWAITED_MS_MAX <= now_ms
             }
             _ => entry.used_ms + UNUSED_MS_MAX <= now_ms,
@@ -311,13 +326,16 @@ impl<S> CacheEntries<S> {
         let mut retries = Vec::new();
         for id in over {
             let entry = &self.all[&id];
-            if entry.is_awaited && matches!(entry.state, CacheEntryState::Failed(_) | CacheEntryState::Queued(_)) {
+            if entry.is_awaited
+                && matches!(entry.state, CacheEntryState::Failed(_) | CacheEntryState::Queued(_))
+            {
                 retries.push(id.topic_partition);
             }
             self.remove(id);
         }
-        let is_queued =
-            |id: &ItemId| self.all.get(id).is_some_and(|it| matches!(it.state, CacheEntryState::Queued(_)));
+        let is_queued = |id: &RemoteCacheKey| {
+            self.all.get(id).is_some_and(|it| matches!(it.state, CacheEntryState::Queued(_)))
+        };
         self.demanded.retain(is_queued);
         self.expected.retain(is_queued);
         retries.dedup();

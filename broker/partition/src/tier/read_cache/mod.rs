@@ -18,6 +18,6 @@ mod reading;
 #[cfg(test)]
 mod tests;
 
-pub use self::download::{DownloadedContent, RemoteDownload, DownloadFault, ItemId};
-pub use self::entries::{EXPECTED_MS, CacheLimits, CacheMiss};
-pub use self::reading::{RemoteReadCache, RemoteRecords, ReadingReplica};
+pub use self::download::{DownloadFault, DownloadedContent, RemoteCacheKey, RemoteDownload};
+pub use self::entries::{CacheLimits, CacheMiss, EXPECTED_MS};
+pub use self::reading::{ReadingReplica, RemoteReadCache, RemoteRecords};

@@ -57,8 +57,12 @@ impl SequentialReaders {
             None => 0,
         };
         self.remove(topic_partition, offsets.end);
-        let reader =
-            SequentialReader { from: offsets.start, earlier_bytes, last_bytes: bytes, used_ms: now_ms };
+        let reader = SequentialReader {
+            from: offsets.start,
+            earlier_bytes,
+            last_bytes: bytes,
+            used_ms: now_ms,
+        };
         self.all.insert((topic_partition, offsets.end), reader);
         self.sequential += usize::from(earlier_bytes > 0);
         let share = shared_bytes / self.sequential.max(1);

@@ -10,8 +10,8 @@ use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::transaction::AbortedTxn;
 
 use super::batches::VerifiedBatches;
-use super::download::{DownloadedContent, RemoteDownload, DownloadFault, ItemId};
-use super::entries::{EXPECTED_MS, CacheEntries, CacheLimits, CacheMiss, CacheEntryState};
+use super::download::{DownloadFault, DownloadedContent, RemoteCacheKey, RemoteDownload};
+use super::entries::{CacheEntries, CacheEntryState, CacheLimits, CacheMiss, EXPECTED_MS};
 use super::readers::SequentialReaders;
 use crate::tier::layout::ObjectKeys;
 use crate::tier::manifest::{Manifest, RemoteSegment};
@@ -76,7 +76,7 @@ struct DamagedObject {
 pub struct RemoteReadCache<S> {
     entries: CacheEntries<S>,
     readers: SequentialReaders,
-    damaged: BTreeMap<ItemId, DamagedObject>,
+    damaged: BTreeMap<RemoteCacheKey, DamagedObject>,
     next_report_ms: i64,
 }
 
@@ -114,8 +114,8 @@ impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
         self.entries.reclaim_memory(now_ms)
     }
 
-    /// Begins the download for which [`RemoteReadCache::reclaim_memory`] has just made room. The caller
-    /// must pass its result to [`RemoteReadCache::ended`].
+    /// Begins the download for which [`RemoteReadCache::reclaim_memory`] has just made room. The
+    /// caller must pass its result to [`RemoteReadCache::ended`].
     pub fn begin_download(&mut self) -> Box<RemoteDownload> {
         self.entries.begin_download()
     }
@@ -176,7 +176,7 @@ impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
         source: &ReadingReplica<'_>,
         segment: &RemoteSegment,
     ) -> Result<Arc<RemoteIndex>, CacheMiss> {
-        let id = ItemId::index(source.topic_partition, segment);
+        let id = RemoteCacheKey::index(source.topic_partition, segment);
         let now_ms = source.now_ms;
         self.entries.expect(now_ms, id, || RemoteDownload::of_index(id, source.keys, segment));
         let CacheEntryState::Index(index) = &self.entries.demand(now_ms, id)?.state else {
@@ -193,8 +193,8 @@ impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
         segment: &RemoteSegment,
         index: &RemoteIndex,
         number: usize,
-    ) -> ItemId {
-        let id = ItemId::index(source.topic_partition, segment)
+    ) -> RemoteCacheKey {
+        let id = RemoteCacheKey::index(source.topic_partition, segment)
             .chunk_at(index.chunks[number].base_offset);
         let plan = || RemoteDownload::of_chunk(id, source.keys, &segment.name, index, number);
         self.entries.expect(source.now_ms, id, plan);
@@ -202,9 +202,15 @@ impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
     }
 
     /// The batches of a chunk that a reader needs, and the offset after the chunk.
-    fn chunk(&mut self, source: &ReadingReplica<'_>, id: ItemId) -> Result<(&VerifiedBatches<S>, i64), CacheMiss> {
+    fn chunk(
+        &mut self,
+        source: &ReadingReplica<'_>,
+        id: RemoteCacheKey,
+    ) -> Result<(&VerifiedBatches<S>, i64), CacheMiss> {
         let entry = self.entries.demand(source.now_ms, id)?;
-        let CacheEntryState::Chunk(batches) = &entry.state else { unreachable!("the id is that of a chunk") };
+        let CacheEntryState::Chunk(batches) = &entry.state else {
+            unreachable!("the id is that of a chunk")
+        };
         Ok((batches, entry.end_offset))
     }
 
@@ -256,10 +262,12 @@ impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
             let from = records.next_offset;
             let segment = source.segments(records.next_offset).next();
             let known = segment.and_then(|it| {
-                self.entries.chunk_for(ItemId::index(source.topic_partition, it), from)
+                self.entries.chunk_for(RemoteCacheKey::index(source.topic_partition, it), from)
             });
             let entry = known.and_then(|id| self.entries.get(id));
-            if records.bytes > 0 && !entry.is_some_and(|it| matches!(it.state, CacheEntryState::Chunk(_))) {
+            if records.bytes > 0
+                && !entry.is_some_and(|it| matches!(it.state, CacheEntryState::Chunk(_)))
+            {
                 break;
             }
             let segment = segment.ok_or(CacheMiss::Outdated)?;
@@ -295,9 +303,12 @@ impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
             if bytes == 0 {
                 return;
             }
-            let id = ItemId::index(source.topic_partition, segment);
-            self.entries.expect(source.now_ms, id, || RemoteDownload::of_index(id, source.keys, segment));
-            let Some(CacheEntryState::Index(index)) = self.entries.get(id).map(|entry| &entry.state) else {
+            let id = RemoteCacheKey::index(source.topic_partition, segment);
+            self.entries
+                .expect(source.now_ms, id, || RemoteDownload::of_index(id, source.keys, segment));
+            let Some(CacheEntryState::Index(index)) =
+                self.entries.get(id).map(|entry| &entry.state)
+            else {
                 bytes = bytes.saturating_sub(segment.bytes as usize);
                 continue;
             };
@@ -379,7 +390,13 @@ impl<S: AsRef<[u8]> + Clone> RemoteReadCache<S> {
 impl<S: AsRef<[u8]> + Clone> RemoteRecords<S> {
     /// Adds the next batches of a chunk within the limits of [`RemoteReadCache::read`]. Returns
     /// whether the chunk has no more.
-    fn take(&mut self, batches: &VerifiedBatches<S>, upto: i64, bytes_max: usize, min_one: bool) -> bool {
+    fn take(
+        &mut self,
+        batches: &VerifiedBatches<S>,
+        upto: i64,
+        bytes_max: usize,
+        min_one: bool,
+    ) -> bool {
         let from = self.next_offset;
         let mut rest = batches.headers().skip_while(|(_, it)| it.last_offset() < from).peekable();
         let start = rest.peek().map_or(0, |(bytes, _)| bytes.start);

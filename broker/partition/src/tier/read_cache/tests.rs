@@ -8,7 +8,9 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 
 use super::*;
-use crate::tier::bucket::{BucketError, BucketResult, BucketRequest, BucketResponse, ObjectVersion};
+use crate::tier::bucket::{
+    BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion,
+};
 use crate::tier::layout::ObjectKeys;
 use crate::tier::manifest::{self, Manifest, RemoteSegment};
 
@@ -41,7 +43,8 @@ impl World {
     fn new(chunks: usize) -> World {
         let weight = |bytes| if bytes == 0 { 0 } else { WEIGHT };
         let chunk_bytes = chunks * WEIGHT;
-        let limits = CacheLimits { chunk_bytes, index_bytes: 1 << 20, in_flight_bytes: 1 << 20, weight };
+        let limits =
+            CacheLimits { chunk_bytes, index_bytes: 1 << 20, in_flight_bytes: 1 << 20, weight };
         World {
             cache: RemoteReadCache::new(limits),
             keys: ObjectKeys::new(Uuid::ZERO, 0),
@@ -132,11 +135,18 @@ impl World {
         count
     }
 
-    fn ask<T>(&mut self, index: i32, ask: impl Fn(&mut RemoteReadCache<Vec<u8>>, &ReadingReplica<'_>) -> T) -> T {
+    fn ask<T>(
+        &mut self,
+        index: i32,
+        ask: impl Fn(&mut RemoteReadCache<Vec<u8>>, &ReadingReplica<'_>) -> T,
+    ) -> T {
         let World { keys, manifest, local_start, now_ms, cache, .. } = self;
         let topic_partition = TopicPartition { topic: Uuid::ZERO, index };
         let local_start = *local_start;
-        ask(cache, &ReadingReplica { topic_partition, keys, manifest, local_start, now_ms: *now_ms })
+        ask(
+            cache,
+            &ReadingReplica { topic_partition, keys, manifest, local_start, now_ms: *now_ms },
+        )
     }
 
     /// Repeats a question about partition 0 until no download is missing.
@@ -146,7 +156,9 @@ impl World {
     ) -> Result<T, CacheMiss> {
         loop {
             match self.ask(0, &ask) {
-                Err(CacheMiss::Loading) => assert!(self.round_trip() > 0, "the reader waits in vain"),
+                Err(CacheMiss::Loading) => {
+                    assert!(self.round_trip() > 0, "the reader waits in vain")
+                }
                 result => return result,
             }
         }
@@ -199,7 +211,10 @@ fn a_read_returns_whole_batches_within_its_limits() {
 fn readers_share_a_download_and_a_sample_reads_nothing_ahead() {
     let mut world = World::dense(8, 1);
     for _ in 0..2 {
-        assert_eq!([4, 7].map(|from| world.try_read(0, from)), [const { Err(CacheMiss::Loading) }; 2]);
+        assert_eq!(
+            [4, 7].map(|from| world.try_read(0, from)),
+            [const { Err(CacheMiss::Loading) }; 2]
+        );
         assert_eq!(world.round_trip(), 1);
     }
     assert_eq!(world.try_read(0, 4), Ok(vec![4, 5, 6, 7]));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringlog_storage::ChunkAllocator;
 
 use super::problem::TierProblem;
-use super::state::{ManifestRelation, TieringReplica, TierTask, producers_in};
+use super::state::{ManifestRelation, TierTask, TieringReplica, producers_in};
 use crate::tier::bucket::BucketResult;
 use crate::tier::manifest::Manifest;
 use crate::tier::reader::ManifestRead;
@@ -37,7 +37,9 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         match task {
             TierTask::ReadManifest(reader) => match self.read_on(reader, response)? {
                 ManifestRead::More => return Ok(()),
-                ManifestRead::Missing if self.log.starts_remotely() => return Err(TierProblem::NoManifest),
+                ManifestRead::Missing if self.log.starts_remotely() => {
+                    return Err(TierProblem::NoManifest);
+                }
                 ManifestRead::Missing => self.tier.problem = None,
                 ManifestRead::Found(manifest, _) => self.follow(&Arc::new(manifest)),
             },

@@ -10,8 +10,11 @@ use std::collections::BTreeSet;
 use ringlog_storage::ChunkAllocator;
 
 use super::problem::TierProblem;
-use super::state::{RemoteSegmentCheck, TierCommand, TierFailure, PAUSE_MS_MIN, TierRequestPurpose, TieringReplica, TierRequestTicket};
-use crate::tier::bucket::{BucketResult, BucketRequest, BucketResponse};
+use super::state::{
+    PAUSE_MS_MIN, RemoteSegmentCheck, TierCommand, TierFailure, TierRequestPurpose,
+    TierRequestTicket, TieringReplica,
+};
+use crate::tier::bucket::{BucketRequest, BucketResponse, BucketResult};
 use crate::tier::manifest::Manifest;
 
 impl<M: ChunkAllocator> TieringReplica<'_, M> {
@@ -32,9 +35,13 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
             && checks.in_flight.is_none()
             && checks.resumes_ms <= context.now_ms
         {
-            let ticket = TierRequestTicket { purpose: TierRequestPurpose::Check, ..self.tier.ticket() };
+            let ticket =
+                TierRequestTicket { purpose: TierRequestPurpose::Check, ..self.tier.ticket() };
             let request = BucketRequest::get(self.tier.keys.index(&segment.name));
-            self.ask_for_check(RemoteSegmentCheck { ticket, segment: segment.clone(), parts: None }, request);
+            self.ask_for_check(
+                RemoteSegmentCheck { ticket, segment: segment.clone(), parts: None },
+                request,
+            );
         }
         let checked = unchecked.map_or(excess, |it| it.base_offset);
         let has_freed = self.log.free_local(context.wall_ms, checked);
@@ -63,17 +70,26 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         }
     }
 
-    fn continue_check(&mut self, check: RemoteSegmentCheck, response: BucketResult) -> Result<(), TierProblem> {
+    fn continue_check(
+        &mut self,
+        check: RemoteSegmentCheck,
+        response: BucketResult,
+    ) -> Result<(), TierProblem> {
         let keys = &self.tier.keys;
         let name = &check.segment.name;
         let prefix = keys.folder(name);
         let Some(parts) = check.parts else {
             let index = self.index_in(&check.segment, response)?;
             let parts = Some(index.chunks.last().map_or(0, |last| last.part.saturating_add(1)));
-            self.ask_for_check(RemoteSegmentCheck { parts, ..check }, BucketRequest::List { prefix });
+            self.ask_for_check(
+                RemoteSegmentCheck { parts, ..check },
+                BucketRequest::List { prefix },
+            );
             return Ok(());
         };
-        let BucketResponse::Names(entries) = response? else { unreachable!("a listing gives names") };
+        let BucketResponse::Names(entries) = response? else {
+            unreachable!("a listing gives names")
+        };
         let listed = BTreeSet::from_iter(entries.iter().map(|entry| format!("{prefix}{entry}")));
         let mut needed = (0..parts).map(|number| keys.part(name, number));
         if let Some(key) = needed.find(|key| !listed.contains(key)) {

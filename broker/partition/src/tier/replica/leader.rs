@@ -8,9 +8,12 @@ use ringlog_storage::transaction::{AbortedTxn, TxnMarker};
 
 use super::problem::TierProblem;
 use super::state::{
-    TierCommand, TierRequestPurpose, ManifestReconciliation, ManifestRelation, TieringReplica, TierTask, TierRequestTicket, UploadProgress, producers_in,
+    ManifestReconciliation, ManifestRelation, TierCommand, TierRequestPurpose, TierRequestTicket,
+    TierTask, TieringReplica, UploadProgress, producers_in,
 };
-use crate::tier::bucket::{BucketResult, PutCondition, BucketRequest, BucketResponse, ObjectVersion};
+use crate::tier::bucket::{
+    BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
+};
 use crate::tier::layout;
 use crate::tier::manifest::{self, Manifest, ManifestPage};
 use crate::tier::reader::ManifestRead;
@@ -32,7 +35,8 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
             && let Some(name) = self.tier.deletions.names.pop_front()
         {
             self.tier.deletions.is_in_flight = true;
-            let ticket = TierRequestTicket { purpose: TierRequestPurpose::Deletion, ..self.tier.ticket() };
+            let ticket =
+                TierRequestTicket { purpose: TierRequestPurpose::Deletion, ..self.tier.ticket() };
             let prefix = self.tier.keys.folder(&name);
             self.out.push(TierCommand::Ask(ticket, BucketRequest::DeleteAll { prefix }));
         }
@@ -59,7 +63,8 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         } else if manifest.recent.len() > context.page_segments {
             let segments = &manifest.recent[..context.page_segments];
             let name = layout::new_name(segments[0].base_offset, epoch, context.random);
-            let request = BucketRequest::put(self.tier.keys.page(&name), manifest::encode(segments));
+            let request =
+                BucketRequest::put(self.tier.keys.page(&name), manifest::encode(segments));
             self.ask(TierTask::WritePage(ManifestPage::new(name, segments.into())), request);
         } else if !is_paused && let Some(upload) = self.log.plan_upload(manifest.end_offset, stable)
         {
@@ -110,10 +115,13 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         match (task, response) {
             (TierTask::ReadManifest(reader), response) => match self.read_on(reader, response)? {
                 ManifestRead::More => {}
-                ManifestRead::Missing if self.log.starts_remotely() => return Err(TierProblem::NoManifest),
-                ManifestRead::Missing => {
-                    self.ask(TierTask::ProveEmpty, BucketRequest::List { prefix: self.tier.keys.prefix() })
+                ManifestRead::Missing if self.log.starts_remotely() => {
+                    return Err(TierProblem::NoManifest);
                 }
+                ManifestRead::Missing => self.ask(
+                    TierTask::ProveEmpty,
+                    BucketRequest::List { prefix: self.tier.keys.prefix() },
+                ),
                 ManifestRead::Found(manifest, version) => self.claim(manifest, version)?,
             },
             (TierTask::ProveEmpty, Ok(BucketResponse::Names(names))) => {
@@ -142,7 +150,9 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
                 }
                 self.sweep(&names, asked_ms)
             }
-            (TierTask::ListOrphans(_), Err(error)) => self.tier.postpone_deletions(self.context, error),
+            (TierTask::ListOrphans(_), Err(error)) => {
+                self.tier.postpone_deletions(self.context, error)
+            }
             (TierTask::Upload(mut uploading), Ok(_)) => {
                 uploading.puts_in_flight -= 1;
                 if uploading.puts_in_flight == 0 && uploading.segment.is_some() {
@@ -171,7 +181,10 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
     }
 
     fn is_reconciling(&self) -> bool {
-        matches!(self.tier.reconciliation, ManifestReconciliation::Required | ManifestReconciliation::BestEffort)
+        matches!(
+            self.tier.reconciliation,
+            ManifestReconciliation::Required | ManifestReconciliation::BestEffort
+        )
     }
 
     /// Rule T1: writes this leader's epoch into the manifest that it has just read.

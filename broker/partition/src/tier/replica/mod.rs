@@ -14,11 +14,14 @@ mod problem;
 mod state;
 
 pub use self::problem::TierProblem;
-pub use self::state::{TierCommand, TierRequestPurpose, ManifestReconciliation, ReplicaRole, TierRequestTicket, TieringState, TierContext};
+pub use self::state::{
+    ManifestReconciliation, ReplicaRole, TierCommand, TierContext, TierRequestPurpose,
+    TierRequestTicket, TieringState,
+};
 
-use ringlog_storage::{Log, ChunkAllocator};
+use ringlog_storage::{ChunkAllocator, Log};
 
-use self::state::{TieringReplica, TierTask};
+use self::state::{TierTask, TieringReplica};
 use super::bucket::BucketResult;
 
 impl TieringState {

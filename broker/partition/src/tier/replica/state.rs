@@ -6,13 +6,17 @@ use std::sync::Arc;
 use ringlog_storage::producer::ProducerTable;
 use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::transaction::TxnMarker;
-use ringlog_storage::{Log, ChunkAllocator, UploadPiece, RemoteLogState, SegmentUpload, UploadError};
+use ringlog_storage::{
+    ChunkAllocator, Log, RemoteLogState, SegmentUpload, UploadError, UploadPiece,
+};
 
 use super::problem::TierProblem;
-use crate::tier::bucket::{BucketError, BucketResult, PutCondition, BucketRequest, ObjectVersion, object_in};
+use crate::tier::bucket::{
+    BucketError, BucketRequest, BucketResult, ObjectVersion, PutCondition, object_in,
+};
 use crate::tier::layout::ObjectKeys;
 use crate::tier::manifest::{self, Manifest, ManifestPage, RemoteSegment};
-use crate::tier::reader::{ManifestReader, ManifestRead};
+use crate::tier::reader::{ManifestRead, ManifestReader};
 
 /// The pause after the first failure, in milliseconds. It doubles up to the task interval.
 pub(super) const PAUSE_MS_MIN: i64 = 250;
@@ -272,7 +276,10 @@ impl TieringState {
     /// Lets the leader serve. The caller has appended the markers, or has given up waiting for a
     /// [best-effort](ManifestReconciliation::BestEffort) reconciliation.
     pub fn finish_reconciliation(&mut self) {
-        assert!(self.reconciliation != ManifestReconciliation::Required, "the manifest must be read");
+        assert!(
+            self.reconciliation != ManifestReconciliation::Required,
+            "the manifest must be read"
+        );
         self.reconciliation = ManifestReconciliation::Done;
     }
 
@@ -507,7 +514,8 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         response: BucketResult,
     ) -> Result<RemoteIndex, TierProblem> {
         let offsets = segment.base_offset..segment.end_offset;
-        let index = object_in(response)?.and_then(|(bytes, _)| RemoteIndex::decode(offsets, &bytes));
+        let index =
+            object_in(response)?.and_then(|(bytes, _)| RemoteIndex::decode(offsets, &bytes));
         index.ok_or_else(|| TierProblem::Unreadable(self.tier.keys.index(&segment.name)))
     }
 

@@ -83,7 +83,8 @@ pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure
 
 /// The size of all replicas of a broker.
 fn stored_bytes(cluster: &Cluster<'_>, id: u8) -> Result<f64, Failure> {
-    let mut client = BrokerClient::connect(&BootstrapServers::new(&cluster.address(id).to_string()))?;
+    let mut client =
+        BrokerClient::connect(&BootstrapServers::new(&cluster.address(id).to_string()))?;
     let response: DescribeLogDirsResponse =
         client.call(&describe_log_dirs::API, &DescribeLogDirsRequest { topics: None })?;
     let topics = response.results.iter().flat_map(|dir| &dir.topics);

@@ -136,11 +136,7 @@ fn producer_p99(large: &Large<'_>, id: u8, plan: Plan) -> Result<f64, Failure> {
 
 /// Returns the consumer's rate, and the p99 of a producer on broker `id` meanwhile. The consumer
 /// has a Kafka client's default sizes. It begins at the start of the log, and again at its end.
-fn read_beside_producer(
-    large: &Large<'_>,
-    id: u8,
-    plan: Plan,
-) -> Result<(f64, f64), Failure> {
+fn read_beside_producer(large: &Large<'_>, id: u8, plan: Plan) -> Result<(f64, f64), Failure> {
     let arguments = format!("--topic {TOPIC} --repeat --duration 600");
     let Large { cluster, .. } = large;
     let mut command = cluster.loadgen.command("consume", cluster.address(1), &words(&arguments));

@@ -134,7 +134,11 @@ impl Stream {
 
     /// Reads the log from its start. Returns the number of batches, or fails at the first one that
     /// differs from what a consumer with this isolation must get.
-    pub fn check(&self, connection: &mut Connection, isolation: IsolationLevel) -> Result<u64, Failure> {
+    pub fn check(
+        &self,
+        connection: &mut Connection,
+        isolation: IsolationLevel,
+    ) -> Result<u64, Failure> {
         let start = connection.start_offset(self.topic)?;
         let is_committed = isolation == IsolationLevel::ReadCommitted;
         let visible = |it: &&Written| it.offsets.end > start && !(is_committed && it.is_aborted);

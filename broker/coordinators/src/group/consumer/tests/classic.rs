@@ -82,7 +82,8 @@ impl Fixture {
             protocol_name: Some("range".to_string()),
             ..Default::default()
         };
-        let at = ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
+        let at =
+            ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
         let response = self.group.classic_sync(&at, &request).map_err(|refusal| refusal.code)?;
         let assignment = ConsumerProtocolAssignment::from_bytes(&response.assignment);
         Ok(assignment.expect("an assignment").assigned_partitions)
@@ -95,7 +96,8 @@ impl Fixture {
             member_id: member.to_string(),
             ..Default::default()
         };
-        let at = ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
+        let at =
+            ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
         match self.group.classic_heartbeat(&at, &request) {
             Ok(response) => response.error_code,
             Err(refusal) => refusal.code,
@@ -163,7 +165,8 @@ fn rule_75_classic_joins_that_do_not_fit_are_refused() {
     let refused = fixture.classic(&request).expect_err("another protocol");
     assert_eq!(refused.message, "Member d's protocols are not supported.");
     let unknown = [MemberIdentity { member_id: "x".to_string(), ..Default::default() }];
-    let response = fixture.step(|group, at, _| group.classic_leave(at, &unknown).expect("an answer"));
+    let response =
+        fixture.step(|group, at, _| group.classic_leave(at, &unknown).expect("an answer"));
     assert_eq!(response.response[0].error_code, ErrorCode::UnknownMemberId);
     // A member of the consumer protocol is unknown to the classic Heartbeat API.
     assert_eq!(fixture.classic_beat("m", 2), ErrorCode::UnknownMemberId);

@@ -159,7 +159,11 @@ fn describe_shows_what_members_have_and_are_to_have() {
     let mut fixture = Fixture::new();
     fixture.good(&join("m", &["a"]));
     fixture.good(&join("n", &["a"]));
-    let at = ConsumerGroupContext { now_ms: fixture.now_ms, topics: &fixture.world, config: &fixture.config };
+    let at = ConsumerGroupContext {
+        now_ms: fixture.now_ms,
+        topics: &fixture.world,
+        config: &fixture.config,
+    };
     let described = fixture.group.describe(&at);
     assert_eq!(described.group_state, "Reconciling");
     assert_eq!((described.group_epoch, described.assignment_epoch), (3, 3));

@@ -42,7 +42,8 @@ type Edit = (&'static str, fn(&mut Fixture, &mut ClassicSnapshot));
 
 impl Fixture {
     fn upgrade(&mut self, classic: &ClassicSnapshot) -> Result<(), GroupError> {
-        let at = ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
+        let at =
+            ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
         let (group, records) = ConsumerGroup::from_classic(&at, None, classic)?;
         self.group = group;
         self.log.extend(records);

@@ -67,7 +67,8 @@ impl Fixture {
             &mut dyn FnMut() -> Uuid,
         ) -> GroupOutcome<R>,
     ) -> GroupOutcome<R> {
-        let at = ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
+        let at =
+            ConsumerGroupContext { now_ms: self.now_ms, topics: &self.world, config: &self.config };
         let mut ids = || {
             self.ids += 1;
             Uuid([self.ids; 16])

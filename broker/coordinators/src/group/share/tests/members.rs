@@ -5,7 +5,9 @@ use ringlog_wire::api::offset_delete::OffsetDeleteRequest;
 
 use super::*;
 use crate::group::tests::{commits, consumers};
-use crate::group::{CommitOffsets, ConsumerDescribe, ConsumerHeartbeat, DeleteOffsets, DescribeGroup, JoinGroup};
+use crate::group::{
+    CommitOffsets, ConsumerDescribe, ConsumerHeartbeat, DeleteOffsets, DescribeGroup, JoinGroup,
+};
 
 #[test]
 fn partitions_are_assigned_once_their_states_exist() {
@@ -158,7 +160,8 @@ fn an_id_belongs_to_one_kind_of_group() {
 
     let request =
         JoinGroupRequest { group_id: group_id(), session_timeout_ms: 9_000, ..Default::default() };
-    let join = it.ask(|to| GroupEvent::JoinGroup(to, JoinGroup { client: client(), version: 5, request }));
+    let join =
+        it.ask(|to| GroupEvent::JoinGroup(to, JoinGroup { client: client(), version: 5, request }));
     assert!(
         matches!(join, GroupResponse::JoinGroup(it) if it.error_code == ErrorCode::InconsistentGroupProtocol)
     );
@@ -172,8 +175,15 @@ fn an_id_belongs_to_one_kind_of_group() {
             )
         }),
         it.ask(|to| GroupEvent::ConsumerDescribe(to, ConsumerDescribe { group_id: group_id() })),
-        it.ask(|to| GroupEvent::DescribeGroup(to, DescribeGroup { version: 6, group_id: group_id() })),
-        it.ask(|to| GroupEvent::CommitOffsets(to, CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) })),
+        it.ask(|to| {
+            GroupEvent::DescribeGroup(to, DescribeGroup { version: 6, group_id: group_id() })
+        }),
+        it.ask(|to| {
+            GroupEvent::CommitOffsets(
+                to,
+                CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) },
+            )
+        }),
         it.ask(|to| GroupEvent::DeleteOffsets(to, DeleteOffsets { request: delete })),
     ] {
         assert!(format!("{response:?}").contains("GroupIdNotFound"), "{response:?}");
@@ -182,7 +192,12 @@ fn an_id_belongs_to_one_kind_of_group() {
 
     let deleted = it.delete_group();
     assert_eq!(it.outcome(deleted), Some(NONE));
-    it.ask(|to| GroupEvent::CommitOffsets(to, CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) }));
+    it.ask(|to| {
+        GroupEvent::CommitOffsets(
+            to,
+            CommitOffsets { version: 8, request: commits("a", &[(0, 7)]) },
+        )
+    });
     let refused = it.beat("m", 0, &["a"]);
     assert_eq!(refused.error_message.as_deref(), Some("Group g is not a share group."));
     for ticket in [it.alter(&[(a(0), 1)]), it.delete_offsets(&[a(0).topic])] {

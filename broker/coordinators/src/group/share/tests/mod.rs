@@ -15,7 +15,10 @@ use ringlog_wire::api::share_group_heartbeat::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{AlterOffsets, DeleteOffsets, ShareGroupEvent, ShareHeartbeat, ShareGroupResponse, ShareGroup, StateResults};
+use super::{
+    AlterOffsets, DeleteOffsets, ShareGroup, ShareGroupEvent, ShareGroupResponse, ShareHeartbeat,
+    StateResults,
+};
 use crate::group::kind::Group;
 use crate::group::tests::{Bench, client, uuid};
 use crate::group::{self, GroupRecord};
@@ -104,9 +107,12 @@ impl Fixture {
     fn beat_with(&mut self, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
         let client = client();
         let written = self.log.len();
-        match self
-            .ask(|to| group::GroupEvent::Share(ShareGroupEvent::Heartbeat(to, ShareHeartbeat { client, request })))
-        {
+        match self.ask(|to| {
+            group::GroupEvent::Share(ShareGroupEvent::Heartbeat(
+                to,
+                ShareHeartbeat { client, request },
+            ))
+        }) {
             group::GroupResponse::Share(ShareGroupResponse::Heartbeat(response)) => {
                 let is_refused = !response.error_code.is_none();
                 assert!(!is_refused || self.log.len() == written, "a refusal changes nothing");
@@ -120,7 +126,10 @@ impl Fixture {
         let group_id = "g".into();
         let offsets = offsets.iter().copied().collect();
         self.send(|to| {
-            group::GroupEvent::Share(ShareGroupEvent::AlterOffsets(to, AlterOffsets { group_id, offsets }))
+            group::GroupEvent::Share(ShareGroupEvent::AlterOffsets(
+                to,
+                AlterOffsets { group_id, offsets },
+            ))
         })
     }
 
@@ -128,12 +137,17 @@ impl Fixture {
         let group_id = "g".into();
         let topics = topics.to_vec();
         self.send(|to| {
-            group::GroupEvent::Share(ShareGroupEvent::DeleteOffsets(to, DeleteOffsets { group_id, topics }))
+            group::GroupEvent::Share(ShareGroupEvent::DeleteOffsets(
+                to,
+                DeleteOffsets { group_id, topics },
+            ))
         })
     }
 
     fn delete_group(&mut self) -> RequestTicket {
-        self.send(|to| group::GroupEvent::DeleteGroup(to, group::DeleteGroup { group_id: "g".into() }))
+        self.send(|to| {
+            group::GroupEvent::DeleteGroup(to, group::DeleteGroup { group_id: "g".into() })
+        })
     }
 
     /// The first error in the response to an operator, or `None` while the request waits.
@@ -172,7 +186,10 @@ impl Fixture {
         let error = |code| StateError { code, message: None };
         let results: StateResults =
             results.into_iter().map(|(partition, it)| (partition, it.map_err(error))).collect();
-        self.step(group::GroupEvent::Share(ShareGroupEvent::StateAnswered { group_id: "g".into(), results }));
+        self.step(group::GroupEvent::Share(ShareGroupEvent::StateAnswered {
+            group_id: "g".into(),
+            results,
+        }));
     }
 
     /// Serves the call in flight, except that the requests for the partitions `failing` fail.

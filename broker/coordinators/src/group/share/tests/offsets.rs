@@ -15,9 +15,12 @@ fn used() -> Fixture {
 }
 
 fn initialized(it: &mut Fixture) -> Vec<TopicPartition> {
-    match it
-        .ask(|to| group::GroupEvent::Share(ShareGroupEvent::Initialized(to, ListInitializedPartitions { group_id: "g".into() })))
-    {
+    match it.ask(|to| {
+        group::GroupEvent::Share(ShareGroupEvent::Initialized(
+            to,
+            ListInitializedPartitions { group_id: "g".into() },
+        ))
+    }) {
         group::GroupResponse::Share(ShareGroupResponse::Initialized(partitions)) => partitions,
         other => panic!("{other:?}"),
     }

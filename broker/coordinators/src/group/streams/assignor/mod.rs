@@ -63,7 +63,8 @@ pub fn assign(
     if members.is_empty() {
         return Vec::new();
     }
-    let mut plan = AssignmentPlan { tasks: list_tasks(subtopologies, members), load: TaskLoad::new(members) };
+    let mut plan =
+        AssignmentPlan { tasks: list_tasks(subtopologies, members), load: TaskLoad::new(members) };
     plan.place_actives(members.len());
     let replicas = standby_replicas.min(plan.load.processes() - 1);
     let mut standbys = plan.place_standbys(members.len(), replicas);
@@ -200,7 +201,11 @@ impl AssignmentPlan<'_> {
     }
 
     /// Gives each task that has no member yet to the member that `choose` names, within the quota.
-    fn place_near(&mut self, quota: &mut TaskQuota, choose: fn(&AssignableTask<'_>, &TaskLoad) -> Option<usize>) {
+    fn place_near(
+        &mut self,
+        quota: &mut TaskQuota,
+        choose: fn(&AssignableTask<'_>, &TaskLoad) -> Option<usize>,
+    ) {
         for task in 0..self.tasks.len() {
             if self.tasks[task].holders.is_empty()
                 && let Some(member) = choose(&self.tasks[task], &self.load)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{TaskAssignment, MemberSpec, TaskCount, Tasks, assign};
+use super::{MemberSpec, TaskAssignment, TaskCount, Tasks, assign};
 
 /// A group whose members remember their targets.
 #[derive(Clone, Debug, Default)]
@@ -156,7 +156,10 @@ fn a_standby_takes_over_from_a_member_that_has_left() {
     group.members[0].1.standby = of_zero(&[1]);
     group.members[1].1.standby = of_zero(&[0]);
     group.rebalance();
-    assert_eq!(group.members[0].1, TaskAssignment { active: of_zero(&[1]), standby: of_zero(&[0]) });
+    assert_eq!(
+        group.members[0].1,
+        TaskAssignment { active: of_zero(&[1]), standby: of_zero(&[0]) }
+    );
 }
 
 #[test]
@@ -173,7 +176,10 @@ fn the_previous_member_becomes_the_standby() {
     group.members[2].1.active = of_zero(&[0, 2]);
     group.members[1].1.active = of_zero(&[1]);
     group.rebalance();
-    assert_eq!(group.members[2].1, TaskAssignment { active: of_zero(&[0]), standby: of_zero(&[2]) });
+    assert_eq!(
+        group.members[2].1,
+        TaskAssignment { active: of_zero(&[0]), standby: of_zero(&[2]) }
+    );
 }
 
 #[test]

@@ -10,7 +10,7 @@ use ringlog_wire::api::streams_group_heartbeat::{
 };
 
 use super::check::validate;
-use super::counts::{PartitionCounts, CopartitionError};
+use super::counts::{CopartitionError, PartitionCounts};
 use super::{TopicInfo, Topology, in_kafka_order, internal_topics, invalid, listed};
 use crate::TopicsView;
 use crate::group::GroupError;
@@ -116,7 +116,10 @@ impl Topology {
                         "Existing topic {name} has different number of partitions: expected \
                          {expected}, found {found}"
                     );
-                    return ConfiguredTopology::waiting(STATUS_INCORRECTLY_PARTITIONED_TOPICS, detail);
+                    return ConfiguredTopology::waiting(
+                        STATUS_INCORRECTLY_PARTITIONED_TOPICS,
+                        detail,
+                    );
                 }
                 Some(_) => _ = partitions.insert(name.to_owned(), expected),
             }
@@ -126,7 +129,11 @@ impl Topology {
         }
         let names = listed(create.iter().map(|topic| shown(&topic.name)), ", ", MISSING_SHOWN_MAX);
         let detail = format!("Internal topics are missing: {names}");
-        ConfiguredTopology::Waiting(NotReadyReason { status_code: STATUS_MISSING_INTERNAL_TOPICS, detail, create })
+        ConfiguredTopology::Waiting(NotReadyReason {
+            status_code: STATUS_MISSING_INTERNAL_TOPICS,
+            detail,
+            create,
+        })
     }
 }
 

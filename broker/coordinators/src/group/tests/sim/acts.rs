@@ -17,8 +17,8 @@ use super::member::{PARTITIONS, Phase};
 use super::world::{Open, Wait, World};
 use crate::group::tests::commits;
 use crate::group::{
-    ClientInfo, CommitOffsets, DeleteGroup, DeleteOffsets, GroupEvent, FetchOffsets, ClassicHeartbeat, JoinGroup, LeaveGroup, SyncGroup,
-    TxnCommit,
+    ClassicHeartbeat, ClientInfo, CommitOffsets, DeleteGroup, DeleteOffsets, FetchCommittedOffsets,
+    GroupEvent, JoinGroup, LeaveGroup, SyncGroup, TxnCommit,
 };
 
 impl World {
@@ -124,7 +124,10 @@ impl World {
         let topics = self.random.chance(1, 2).then(|| vec![topic]);
         let group = OffsetFetchRequestGroup { group_id, topics, ..Default::default() };
         let require_stable = self.random.chance(1, 2);
-        self.step(GroupEvent::FetchOffsets(to, FetchOffsets { version: 8, require_stable, group }));
+        self.step(GroupEvent::FetchCommittedOffsets(
+            to,
+            FetchCommittedOffsets { version: 8, require_stable, group },
+        ));
     }
 
     pub(super) fn commit_of_nobody(&mut self) {

@@ -10,7 +10,9 @@ use super::member::{Member, PARTITIONS, Phase};
 use super::model::Model;
 use crate::RequestTicket;
 use crate::group::tests::{Entry, TestTopics, compacted, read, response_of, uuid, written};
-use crate::group::{GroupCommand, GroupEvent, GroupConfig, GroupCoordinator, GroupOutput, GroupResponse};
+use crate::group::{
+    GroupCommand, GroupConfig, GroupCoordinator, GroupEvent, GroupOutput, GroupResponse,
+};
 
 /// Counts the events of a simulation.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -237,7 +239,7 @@ impl World {
                     self.open.retain(|open| open.place != place || open.offset != offset);
                 }
             }
-            (Wait::Fetch(group), GroupResponse::FetchOffsets(told)) => {
+            (Wait::Fetch(group), GroupResponse::FetchCommittedOffsets(told)) => {
                 self.figures.fetches += 1;
                 for told in told.topics.into_iter().flat_map(|topic| topic.partitions) {
                     if told.error_code.is_none() {

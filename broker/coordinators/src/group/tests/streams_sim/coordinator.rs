@@ -7,7 +7,9 @@ use super::thread::{Stored, Thread};
 use super::{GROUP, REBALANCE_MS, SESSION_MS, Sim};
 use crate::RequestTicket;
 use crate::group::tests::{Entry, compacted, durable_states, read_at};
-use crate::group::{GroupCommand, GroupEvent, GroupRecord, GroupCoordinator, GroupOutput, GroupResponse, streams};
+use crate::group::{
+    GroupCommand, GroupCoordinator, GroupEvent, GroupOutput, GroupRecord, GroupResponse, streams,
+};
 
 impl Sim {
     /// Handles an event, makes its records durable, and returns the response.
@@ -111,7 +113,10 @@ impl Sim {
 
     pub(super) fn describe(&mut self) -> DescribedGroup {
         let request = streams::DescribeStreamsGroup { group_id: GROUP.to_owned() };
-        match self.send(GroupEvent::Streams(streams::StreamsGroupEvent::Describe(RequestTicket(0), request))) {
+        match self.send(GroupEvent::Streams(streams::StreamsGroupEvent::Describe(
+            RequestTicket(0),
+            request,
+        ))) {
             Some(GroupResponse::StreamsDescribe(group)) => group,
             other => panic!("a description is answered at once, not {other:?}"),
         }

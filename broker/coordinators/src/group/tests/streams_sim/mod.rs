@@ -29,7 +29,9 @@ use world::App;
 use super::{Entry, TestTopics};
 use crate::RequestTicket;
 use crate::group::streams::{self, TopicCreation};
-use crate::group::{DeleteGroup, DeletedTopic, GroupEvent, GroupConfig, GroupCoordinator, GroupResponse};
+use crate::group::{
+    DeleteGroup, DeletedTopic, GroupConfig, GroupCoordinator, GroupEvent, GroupResponse,
+};
 
 const GROUP: &str = "g";
 const STEPS: usize = 250;
@@ -192,7 +194,10 @@ impl Sim {
                 self.world.create(&topic.name, topic.num_partitions);
             }
         }
-        self.send(GroupEvent::Streams(streams::StreamsGroupEvent::TopicsCreated { group_id, failures }));
+        self.send(GroupEvent::Streams(streams::StreamsGroupEvent::TopicsCreated {
+            group_id,
+            failures,
+        }));
     }
 
     /// All threads leave, and an operator deletes the group once the vanished ones have expired.
@@ -201,9 +206,10 @@ impl Sim {
             self.leave(0);
         }
         self.pass(SESSION_MS);
-        let Some(GroupResponse::DeleteGroup(result)) =
-            self.send(GroupEvent::DeleteGroup(RequestTicket(0), DeleteGroup { group_id: GROUP.to_owned() }))
-        else {
+        let Some(GroupResponse::DeleteGroup(result)) = self.send(GroupEvent::DeleteGroup(
+            RequestTicket(0),
+            DeleteGroup { group_id: GROUP.to_owned() },
+        )) else {
             panic!("a deletion is answered at once")
         };
         assert!(matches!(result.error_code, ErrorCode::None | ErrorCode::GroupIdNotFound));

@@ -9,7 +9,7 @@ use super::thread::{Role, Task, Thread};
 use super::{GROUP, Sim};
 use crate::RequestTicket;
 use crate::group::tests::{commit_of, streams_heartbeat};
-use crate::group::{GroupCommand, CommitOffsets, GroupEvent, GroupOutput, GroupResponse};
+use crate::group::{CommitOffsets, GroupCommand, GroupEvent, GroupOutput, GroupResponse};
 
 impl Sim {
     /// Lets the coordinator decide a heartbeat. Returns `None` if it crashes before the records are
@@ -75,7 +75,10 @@ impl Sim {
         let app = self.app.unwrap_or(thread.app);
         let mut is_accepted = false;
         for command in &out.commands {
-            if let GroupCommand::Respond { response: GroupResponse::StreamsHeartbeat(response), .. } = command
+            if let GroupCommand::Respond {
+                response: GroupResponse::StreamsHeartbeat(response),
+                ..
+            } = command
             {
                 let code = response.error_code;
                 let message = &response.error_message;
@@ -131,8 +134,13 @@ impl Sim {
         let epoch = (self.threads[index].epoch - self.random.pick(&[0, 0, 1, 3])).max(0);
         let mut request = commit_of(&self.threads[index].id, epoch, topic, partition);
         request.topics[0].partitions[0].committed_offset = self.now_ms;
-        let code = match self.send(GroupEvent::CommitOffsets(RequestTicket(0), CommitOffsets { version: 9, request })) {
-            Some(GroupResponse::CommitOffsets(response)) => response.topics[0].partitions[0].error_code,
+        let code = match self.send(GroupEvent::CommitOffsets(
+            RequestTicket(0),
+            CommitOffsets { version: 9, request },
+        )) {
+            Some(GroupResponse::CommitOffsets(response)) => {
+                response.topics[0].partitions[0].error_code
+            }
             other => panic!("a commit is answered at once, not {other:?}"),
         };
         let thread = &self.threads[index];

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use super::AfterPass::{Respond, Retry, Watch};
+use super::FetchDecision::{Respond, Retry, Watch};
 use super::FetchState::{AwaitingLog, AwaitingMemory, AwaitingRecords, Paused, Ready};
 use super::*;
 

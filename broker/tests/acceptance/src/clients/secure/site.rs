@@ -156,7 +156,8 @@ impl Site {
     /// Creates the SCRAM user and the ACLs. A broker has them once it serves a later topic.
     pub fn admit_user(&self) -> Result<(), Failure> {
         let address = self.address(0).to_string();
-        let mut admin = eventually(|| Ok(BrokerClient::connect(&BootstrapServers::new(&address))?))?;
+        let mut admin =
+            eventually(|| Ok(BrokerClient::connect(&BootstrapServers::new(&address))?))?;
         let mut errors = Vec::new();
         for hash in [ScramHash::Sha256, ScramHash::Sha512] {
             let user = users::ScramCredentialUpsertion::new(USER, hash, &PASSWORD.into(), b"salt");

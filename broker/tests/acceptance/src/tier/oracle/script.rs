@@ -161,7 +161,8 @@ impl Script {
     }
 
     fn note_fetch(&mut self, question: &str, topic: &str, offset: i64) -> Result<(), Failure> {
-        let data = self.connection.fetch(topic, offset, IsolationLevel::ReadUncommitted, 1, 3000)?;
+        let data =
+            self.connection.fetch(topic, offset, IsolationLevel::ReadUncommitted, 1, 3000)?;
         let answer = match (data.error_code, data.records.unwrap_or_default().is_empty()) {
             (code, false) if code.is_none() => "records".into(),
             (code, _) if code.is_none() || is_retriable(code) => TRY_AGAIN.into(),
