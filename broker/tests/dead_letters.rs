@@ -3,6 +3,7 @@
 
 use ringlog_coordinators::share::letters::{DeadLetter, DeadLetterBatch, DeadLetterCause};
 use ringlog_coordinators::share::state::{ARCHIVING, StateRequest, StoredState};
+use ringlog_ids::WallTime;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{self, CreateTopicsRequest, CreateTopicsResponse};
 use ringlog_wire::api::share_fetch::{ACK_ACCEPT, ACK_REJECT, ACK_RELEASE};
@@ -77,7 +78,7 @@ fn letters_get_smaller_until_their_topic_takes_them() {
         topic: "jobs".into(),
         partition: 0,
         all,
-        now_ms: 0,
+        wall_time: WallTime::default(),
         batch_bytes_max: 9000,
     };
     let bytes = alone.batch(&batch(&[b"", b"", &noise])).0.len();
@@ -113,8 +114,14 @@ fn compressed_records_are_copied_as_far_as_the_batch_has_room() {
         let group = "g".into();
         let topic = "t".into();
         let all = [1, 2, 7].map(letter).into();
-        let letters =
-            DeadLetterBatch { group, topic, partition: 0, all, now_ms: 0, batch_bytes_max };
+        let letters = DeadLetterBatch {
+            group,
+            topic,
+            partition: 0,
+            all,
+            wall_time: WallTime::default(),
+            batch_bytes_max,
+        };
         let (batch, offsets) = letters.batch(&originals);
         (values(&batch).concat(), offsets)
     };

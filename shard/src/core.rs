@@ -11,6 +11,8 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_ids::WallTime;
+
 use crate::buf::{BufferPool, ReadBuf, ReceiveChunk, Slice, WriteRange};
 use crate::bus::Bus;
 use crate::clock::Clock;
@@ -189,9 +191,9 @@ impl<M: Send + 'static> Reactor<M> {
         crate::seam::now()
     }
 
-    /// When this turn began, in milliseconds since 1970.
-    pub fn wall_ms(&self) -> i64 {
-        self.clock.wall_ms
+    /// When this turn began, on the clock for timestamps.
+    pub fn wall_time(&self) -> WallTime {
+        WallTime::from_millis(self.clock.wall_ms)
     }
 
     /// When this turn began, on the clock for timeouts. It matched the wall clock when the shard

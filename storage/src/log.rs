@@ -74,6 +74,7 @@ use crate::epochs::{EpochCache, EpochEnd};
 use crate::ops::{ChunkAllocator, FileId};
 use crate::producer::{ProducerHistory, ProducerTable};
 use crate::segment::{Segment, SegmentWriter};
+use ringlog_ids::WallTime;
 use ringlog_wire::Uuid;
 use transactions::UnreplicatedTxn;
 
@@ -338,8 +339,8 @@ impl<M: ChunkAllocator> Log<M> {
     /// Checks the next `count` producers, and removes those that have been idle for
     /// `producer.id.expiration.ms`. Returns whether the pass over all producers is complete. The
     /// owner should make one pass per minute.
-    pub fn expire_producers(&mut self, now_ms: i64, count: usize) -> bool {
-        self.producers.expire(now_ms, self.config.producer_expiration_ms, count)
+    pub fn expire_producers(&mut self, wall_time: WallTime, count: usize) -> bool {
+        self.producers.expire(wall_time, self.config.producer_expiration_ms, count)
     }
 
     /// Evicts the `count` least recently active producers to free memory.

@@ -21,6 +21,8 @@ pub use history::ProducerHistory;
 pub use snapshot::SnapshotError;
 pub(crate) use snapshot::SnapshotTicket;
 
+use ringlog_ids::WallTime;
+
 use crate::transaction::{AbortedTxn, CompletedTxn, TxnMarker};
 use snapshot::SnapshotEncoder;
 
@@ -418,12 +420,12 @@ impl ProducerTable {
     /// been idle for `expiration_ms` (`producer.id.expiration.ms`). Returns whether the pass over
     /// all producers is complete. The caller should make one pass per minute. An active producer
     /// may write old timestamps, so every producer is kept for at least [`LOOKS_MIN`] passes.
-    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, count: usize) -> bool {
+    pub fn expire(&mut self, wall_time: WallTime, expiration_ms: i64, count: usize) -> bool {
         let mut expired = Vec::new();
         let mut next = self.producers.range_mut(self.expiring..);
         for (&id, entry) in next.by_ref().take(count) {
             entry.looks = entry.looks.saturating_add(1);
-            let is_silent = now_ms.saturating_sub(entry.timestamp) >= expiration_ms;
+            let is_silent = wall_time.millis().saturating_sub(entry.timestamp) >= expiration_ms;
             if entry.looks >= LOOKS_MIN && is_silent && entry.transaction_first_offset.is_none() {
                 expired.push(id);
             }

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::BatchHeader;
 
 use crate::index::{IndexError, OffsetIndex, SegmentIndexes, TimeEntry, TimeIndex};
@@ -102,8 +103,8 @@ impl<C: Chunk> Segment<C> {
     }
 
     /// The age by which retention judges the segment.
-    pub fn age_ms(&self, now_ms: i64) -> i64 {
-        now_ms.saturating_sub(self.largest_timestamp())
+    pub fn age_ms(&self, wall_time: WallTime) -> i64 {
+        wall_time.millis().saturating_sub(self.largest_timestamp())
     }
 
     pub fn log_name(&self) -> PathBuf {

@@ -18,6 +18,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use ringlog_ids::WallTime;
+
 use crate::ops::{BLOCK_BYTES, CHUNK_SIZES, Chunk, ChunkAllocator};
 
 /// For each size of chunk, the times in milliseconds in which it should fill. After a shorter time
@@ -168,7 +170,12 @@ impl<C: Chunk> TailCache<C> {
 
     /// Reserves chunks for `bytes` more bytes. Returns `None` and keeps no chunk if memory runs
     /// out.
-    pub fn reserve<M>(&self, memory: &mut M, bytes: usize, now_ms: i64) -> Option<ReservedChunks<C>>
+    pub fn reserve<M>(
+        &self,
+        memory: &mut M,
+        bytes: usize,
+        wall_time: WallTime,
+    ) -> Option<ReservedChunks<C>>
     where
         M: ChunkAllocator<Chunk = C>,
     {
@@ -176,9 +183,10 @@ impl<C: Chunk> TailCache<C> {
             return Some(ReservedChunks(Vec::new()));
         }
         let (available, mut class) = match self.chunks.back() {
-            Some(last) => {
-                (self.available(), class_after(last.chunk.capacity(), now_ms - last.taken_ms))
-            }
+            Some(last) => (
+                self.available(),
+                class_after(last.chunk.capacity(), wall_time.millis() - last.taken_ms),
+            ),
             None => (0, 0),
         };
         let mut missing = bytes - available;
@@ -210,9 +218,9 @@ impl<C: Chunk> TailCache<C> {
         reserved: ReservedChunks<C>,
         offset: i64,
         parts: [&[u8]; 2],
-        now_ms: i64,
+        wall_time: WallTime,
     ) {
-        self.place(reserved, now_ms);
+        self.place(reserved, wall_time);
         let first = self.begin_batch(offset);
         let placed = self.placed_mut(self.end);
         placed.first_batch.get_or_insert(first);
@@ -237,7 +245,7 @@ impl<C: Chunk> TailCache<C> {
         at
     }
 
-    fn place(&mut self, reserved: ReservedChunks<C>, now_ms: i64) {
+    fn place(&mut self, reserved: ReservedChunks<C>, wall_time: WallTime) {
         for mut chunk in reserved.0 {
             let at = match self.chunks.back() {
                 Some(last) => last.full_at,
@@ -248,14 +256,20 @@ impl<C: Chunk> TailCache<C> {
             };
             self.partial_block.clear();
             self.capacity += chunk.capacity() as u64;
-            self.chunks.push_back(PlacedChunk::new(at, chunk, now_ms));
+            self.chunks.push_back(PlacedChunk::new(at, chunk, wall_time.millis()));
         }
     }
 
     /// Adds a batch of `bytes` bytes that is already in a chunk of its own, without copying it.
     /// `make` receives the content of the partial last block, and returns a chunk that begins with
     /// that content and continues with the batch.
-    pub fn adopt(&mut self, offset: i64, bytes: usize, now_ms: i64, make: impl FnOnce(&[u8]) -> C) {
+    pub fn adopt(
+        &mut self,
+        offset: i64,
+        bytes: usize,
+        wall_time: WallTime,
+        make: impl FnOnce(&[u8]) -> C,
+    ) {
         self.begin_batch(offset);
         let at = block_floor(self.end);
         let mut before = std::mem::take(&mut self.partial_block);
@@ -277,7 +291,7 @@ impl<C: Chunk> TailCache<C> {
         self.capacity += chunk.capacity() as u64;
         self.chunks.push_back(PlacedChunk {
             first_batch: self.block_first,
-            ..PlacedChunk::new(at, chunk, now_ms)
+            ..PlacedChunk::new(at, chunk, wall_time.millis())
         });
         self.end += bytes as u64;
     }

@@ -14,6 +14,7 @@
 //! later. So a search for aborted transactions below an offset can stop at the first entry whose
 //! last stable offset reaches that offset.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::{Batch, TransactionEnd};
 
 /// The log rolls when a segment has this many aborted transactions. The open segment keeps them in
@@ -46,9 +47,9 @@ pub struct TxnMarker {
 
 impl TxnMarker {
     /// Encodes the marker as a control batch.
-    pub fn encode(&self, now_ms: i64) -> Vec<u8> {
+    pub fn encode(&self, wall_time: WallTime) -> Vec<u8> {
         let TxnMarker { producer_id, producer_epoch, committed, coordinator_epoch } = *self;
-        let timestamp = now_ms;
+        let timestamp = wall_time.millis();
         TransactionEnd { producer_id, producer_epoch, committed, coordinator_epoch, timestamp }
             .to_batch()
     }

@@ -8,6 +8,7 @@ use ringlog_controller::decisions::alter::{AlterConfigOp, ConfigChanges, Resourc
 use ringlog_controller::decisions::users::NodeUsers;
 use ringlog_controller::decisions::{Batches, Controller, ControllerNode};
 use ringlog_controller::quorum::{ReplicaKey, VoterChange};
+use ringlog_ids::WallTime;
 use ringlog_metadata::image::Voter;
 use ringlog_metadata::{MetadataError, bootstrap};
 use ringlog_wire::api::add_raft_voter::AddRaftVoterRequest;
@@ -51,8 +52,8 @@ pub struct ControllerCall<'a> {
     /// Collects the SCRAM users that nodes need.
     pub(crate) node_users: &'a dyn Fn() -> NodeUsers,
     now_ms: i64,
-    /// The wall clock, in milliseconds since 1970.
-    pub(crate) wall_ms: i64,
+    /// The wall clock.
+    pub(crate) wall_time: WallTime,
     pub(crate) new_uuid: fn() -> Uuid,
     /// A broker that has sent a valid heartbeat.
     pub alive: Option<i32>,
@@ -78,13 +79,13 @@ pub enum ControllerOutcome {
 pub type Handled = Result<ControllerOutcome, DecodeError>;
 
 impl<'a> ControllerCall<'a> {
-    /// A call at `now_ms` on the steady clock, which is `wall_ms` on the wall clock.
+    /// A call at `now_ms` on the steady clock, which is `wall_time` on the wall clock.
     pub fn new(
         node: &'a mut ControllerNode,
         policy: AccessPolicy<'a>,
         node_users: &'a dyn Fn() -> NodeUsers,
         now_ms: i64,
-        wall_ms: i64,
+        wall_time: WallTime,
         new_uuid: fn() -> Uuid,
     ) -> ControllerCall<'a> {
         ControllerCall {
@@ -92,7 +93,7 @@ impl<'a> ControllerCall<'a> {
             policy,
             node_users,
             now_ms,
-            wall_ms,
+            wall_time,
             new_uuid,
             alive: None,
             suspect: None,

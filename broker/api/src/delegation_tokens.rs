@@ -139,10 +139,10 @@ pub(crate) fn create_on_controller(
     request: &Request<'_>,
 ) -> Handled {
     let guard = call.policy.guard(request);
-    let wall_ms = call.wall_ms;
+    let wall_time = call.wall_time;
     let id = (call.new_uuid)();
     call.administer(request, |controller, now_ms, body, out| {
-        let caller = TokenCaller { principal: request.principal, now_ms, wall_ms };
+        let caller = TokenCaller { principal: request.principal, now_ms, wall_time };
         let checked = check_creation(&guard, request, body);
         creation(
             request,
@@ -153,9 +153,9 @@ pub(crate) fn create_on_controller(
 }
 
 pub(crate) fn renew_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>) -> Handled {
-    let wall_ms = call.wall_ms;
+    let wall_time = call.wall_time;
     call.administer(request, |controller, now_ms, body: &RenewDelegationTokenRequest, out| {
-        let caller = TokenCaller { principal: request.principal, now_ms, wall_ms };
+        let caller = TokenCaller { principal: request.principal, now_ms, wall_time };
         renewal(
             check_login(request).and_then(|()| {
                 controller.renew_token(caller, &body.hmac, body.renew_period_ms, out)
@@ -168,9 +168,9 @@ pub(crate) fn expire_on_controller(
     call: &mut ControllerCall<'_>,
     request: &Request<'_>,
 ) -> Handled {
-    let wall_ms = call.wall_ms;
+    let wall_time = call.wall_time;
     call.administer(request, |controller, now_ms, body: &ExpireDelegationTokenRequest, out| {
-        let caller = TokenCaller { principal: request.principal, now_ms, wall_ms };
+        let caller = TokenCaller { principal: request.principal, now_ms, wall_time };
         expiry(check_login(request).and_then(|()| {
             controller.expire_token(caller, &body.hmac, body.expiry_time_period_ms, out)
         }))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringlog_metadata::access::acls::{Acls, host_text};
 use ringlog_metadata::access::{
-    AclOperation, AclSubject, Authorizer, CachedRights, ClientRights, Principal, Resource,
+    AclOperation, AclSubject, Authorizer, ClientRights, Principal, Resource, RightsSnapshot,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
@@ -202,10 +202,10 @@ impl<'a> AccessGuard<'a> {
     }
 
     /// The client's present rights, for another shard. `None` if nothing can be refused.
-    pub fn kept(&self) -> Option<Arc<CachedRights>> {
+    pub fn kept(&self) -> Option<Arc<RightsSnapshot>> {
         let authorizer = self.policy.authorizer?.clone();
         let acls = self.policy.acls.clone();
-        Some(Arc::new(CachedRights { authorizer, acls, subject: self.subject()? }))
+        Some(Arc::new(RightsSnapshot { authorizer, acls, subject: self.subject()? }))
     }
 }
 

@@ -10,7 +10,7 @@ use ringlog_coordinators::group::consumer::regex;
 use ringlog_coordinators::txn::settle::OpenTxnFinding;
 use ringlog_coordinators::txn::{self, TransactionalIdFilter, TxnFilters};
 use ringlog_metadata::access::AclOperation::{ClusterAction, Describe};
-use ringlog_metadata::access::{CachedRights, Resource};
+use ringlog_metadata::access::{Resource, RightsSnapshot};
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::api::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, QUESTIONS_MAX,
@@ -113,7 +113,7 @@ fn inquire(
 /// Parses the request's filters. Also returns the state names that are unknown.
 fn filters(
     request: ListTransactionsRequest,
-    rights: Option<Arc<CachedRights>>,
+    rights: Option<Arc<RightsSnapshot>>,
     budget: Arc<RegexBudget>,
 ) -> Result<(TxnFilters, Vec<String>), ErrorCode> {
     let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());

@@ -176,7 +176,11 @@ pub fn of_settings(resource_type: i8, name: &str) -> Resource<'_> {
 macro_rules! settings_screen {
     ($(#[$doc:meta])* $name:ident, $request:ty, $response:ty, $module:ident) => {
         $(#[$doc])*
-        pub fn $name(guard: &AccessGuard<'_>, _: &MetadataImage, request: &Request<'_>) -> Screening {
+        pub fn $name(
+            guard: &AccessGuard<'_>,
+            _: &MetadataImage,
+            request: &Request<'_>,
+        ) -> Screening {
             let mut body = <$request>::read(request.version, request.body)?;
             let mut refused = Vec::new();
             body.resources.retain(|it| {

@@ -325,7 +325,8 @@ pub static TABLE: &[ApiSpec] = &[
     row(&wire::sasl_handshake::API, Nothing, Stateless(sasl::handshake))
         .and_controllers(sasl::handshake_on_controller),
     row(&wire::api_versions::API, Nothing, Plain(respond_to_api_versions))
-        .and_controllers(respond_with_controller_versions).any_version(api_versions::unsupported_version),
+        .and_controllers(respond_with_controller_versions)
+        .any_version(api_versions::unsupported_version),
     ApiSpec { handler: Some(ApiHandler::Function(Plain(decoded!(crate::create_topics::handle)))),
         ..forwarded(&wire::create_topics::API, Screened("Create on the topic or on the cluster",
         screens::create_topics), controller::create_topics) }.large_response(),

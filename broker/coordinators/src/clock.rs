@@ -2,6 +2,7 @@
 //! set. Their logs and their clients get wall-clock time, which another process or Apache Kafka
 //! compares with its own. Timestamps are converted on their way into the log and out of it.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::records::txn::TransactionRecord;
 
@@ -13,8 +14,8 @@ use crate::txn;
 pub struct ClockReadings {
     /// The steady clock, milliseconds.
     pub now_ms: i64,
-    /// The wall clock at the same moment, milliseconds since 1970.
-    pub wall_ms: i64,
+    /// The wall clock at the same moment.
+    pub wall_time: WallTime,
 }
 
 /// A coordinator is reloaded if the wall clock is set back by at least this many milliseconds. So a
@@ -25,13 +26,14 @@ impl ClockReadings {
     /// Whether the wall clock was set back since `earlier`. Timestamps that were read then seem
     /// older than they are, and would expire early.
     pub fn was_set_back_since(self, earlier: ClockReadings) -> bool {
-        (self.now_ms - earlier.now_ms) - (self.wall_ms - earlier.wall_ms) >= STEP_MS_MIN
+        (self.now_ms - earlier.now_ms) - (self.wall_time.millis() - earlier.wall_time.millis())
+            >= STEP_MS_MIN
     }
 
     /// Converts a steady-clock time to wall-clock time. Values of 0 and below mean "not set".
     fn to_wall(self, time_ms: &mut i64) {
         if *time_ms > 0 {
-            *time_ms = time_ms.saturating_add(self.wall_ms - self.now_ms);
+            *time_ms = time_ms.saturating_add(self.wall_time.millis() - self.now_ms);
         }
     }
 
@@ -45,7 +47,7 @@ impl ClockReadings {
     fn of_wall(self, time_ms: &mut i64) {
         if *time_ms > 0 {
             // A time before the steady clock's origin must not turn into "not set".
-            *time_ms = time_ms.saturating_sub(self.wall_ms - self.now_ms).max(1);
+            *time_ms = time_ms.saturating_sub(self.wall_time.millis() - self.now_ms).max(1);
         }
     }
 
@@ -143,7 +145,10 @@ mod tests {
     fn the_log_has_the_wall_clocks_time_however_wrong_it_was_at_the_start() {
         for ahead_ms in [-10 * DAY_MS, 0, DAY_MS] {
             // The process started with a clock that was wrong by so much, and was set right.
-            let clock = ClockReadings { now_ms: NOW_MS + ahead_ms, wall_ms: NOW_MS };
+            let clock = ClockReadings {
+                now_ms: NOW_MS + ahead_ms,
+                wall_time: WallTime::from_millis(NOW_MS),
+            };
             let mut none = -1;
             let mut now = clock.now_ms;
             let mut later = clock.now_ms + 5;
@@ -162,7 +167,7 @@ mod tests {
 
     #[test]
     fn nothing_has_happened_in_the_future() {
-        let clock = ClockReadings { now_ms: NOW_MS, wall_ms: NOW_MS };
+        let clock = ClockReadings { now_ms: NOW_MS, wall_time: WallTime::from_millis(NOW_MS) };
         let mut begun_ms = NOW_MS + DAY_MS;
         clock.of_past(&mut begun_ms);
         assert_eq!(begun_ms, NOW_MS);

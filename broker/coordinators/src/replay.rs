@@ -183,7 +183,7 @@ mod tests {
             producer: Option<(i64, i16)>,
             offset: i64,
         ) -> Result<ReplayOutcome, UnreadableRecord> {
-            let clock = ClockReadings { now_ms: 0, wall_ms: 0 };
+            let clock = ClockReadings::default();
             let mut machine = CoordinatorMachine::new(
                 self.kind,
                 &BrokerDefaults::default(),

@@ -101,15 +101,20 @@ pairs! {
         streams::StreamsGroupEvent::Describe, group::GroupResponse::StreamsDescribe;
 
     share::ShareHeartbeat => share_group_heartbeat::ShareGroupHeartbeatResponse:
-        share::ShareGroupEvent::Heartbeat, group::GroupResponse::Share, share::ShareGroupResponse::Heartbeat;
+        share::ShareGroupEvent::Heartbeat,
+        group::GroupResponse::Share, share::ShareGroupResponse::Heartbeat;
     share::DescribeShareGroup => share_group_describe::DescribedGroup:
-        share::ShareGroupEvent::Describe, group::GroupResponse::Share, share::ShareGroupResponse::Describe;
+        share::ShareGroupEvent::Describe,
+        group::GroupResponse::Share, share::ShareGroupResponse::Describe;
     share::ListInitializedPartitions => Vec<TopicPartition>:
-        share::ShareGroupEvent::Initialized, group::GroupResponse::Share, share::ShareGroupResponse::Initialized;
+        share::ShareGroupEvent::Initialized,
+        group::GroupResponse::Share, share::ShareGroupResponse::Initialized;
     share::AlterOffsets => Result<share::StateResults, GroupError>:
-        share::ShareGroupEvent::AlterOffsets, group::GroupResponse::Share, share::ShareGroupResponse::Offsets;
+        share::ShareGroupEvent::AlterOffsets,
+        group::GroupResponse::Share, share::ShareGroupResponse::Offsets;
     share::DeleteOffsets => Result<share::StateResults, GroupError>:
-        share::ShareGroupEvent::DeleteOffsets, group::GroupResponse::Share, share::ShareGroupResponse::Offsets;
+        share::ShareGroupEvent::DeleteOffsets,
+        group::GroupResponse::Share, share::ShareGroupResponse::Offsets;
 }
 
 pairs! {

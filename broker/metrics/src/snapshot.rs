@@ -117,7 +117,7 @@ pub struct FetchMetrics {
 
 /// The connections that a shard does not read.
 #[derive(Clone, Debug)]
-pub struct HeldBack {
+pub struct StalledConnections {
     /// Connections that are held back by backpressure.
     pub stalled: usize,
     /// Connections that are held back by a quota.
@@ -148,7 +148,7 @@ pub struct ShardMetrics {
     /// Refused connections, by [`crate::DisconnectReason`].
     pub connections_refused: Vec<u64>,
     /// Connections whose next request waits.
-    pub held_back: HeldBack,
+    pub held_back: StalledConnections,
     /// Requests that wait for their answer.
     pub requests_waiting: usize,
     /// Messages for other shards that found their lane full.

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use follower::FollowerState;
 pub use follower::{FetchPosition, FollowerError, WRITE_WAIT_MAX};
 pub use leader::{FollowerFetch, IsrChange, LeaderState, RemoteReplica};
-use ringlog_ids::ShardId;
+use ringlog_ids::{ShardId, WallTime};
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{IsolationLevel, PartitionImage};
@@ -106,7 +106,7 @@ pub enum Acks {
 
 /// The request that waits for an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AckCondition {
+pub enum AckRecipient {
     /// A part of a Produce request.
     Produce(ProduceKey),
     /// A transaction marker, requested by this shard.
@@ -117,7 +117,7 @@ pub enum AckCondition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckWaiter {
     /// The request.
-    pub what: AckCondition,
+    pub what: AckRecipient,
     /// The shard on which the request waits.
     pub shard: ShardId,
     /// The partition's index among the entries of that request.
@@ -399,14 +399,14 @@ impl<M: ChunkAllocator> Partition<M> {
     /// transaction without verification gets INVALID_TXN_STATE.
     pub fn append(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
     ) -> Result<AppendInfo, ErrorCode> {
         if self.opens_transaction(batch.header(), AppendOrigin::Client) {
             return Err(ErrorCode::InvalidTxnState);
         }
-        self.append_from(AppendOrigin::Client, now_ms, memory, batch)
+        self.append_from(AppendOrigin::Client, wall_time, memory, batch)
     }
 
     /// Appends a client's batch without a copy: it was received into a chunk, at the position given
@@ -416,7 +416,7 @@ impl<M: ChunkAllocator> Partition<M> {
     /// As [`Partition::append`].
     pub fn append_in_place(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         header: &BatchHeader,
         make: impl FnOnce(&[u8], &[u8; HEADER_BYTES]) -> M::Chunk,
     ) -> Result<AppendInfo, ErrorCode> {
@@ -424,7 +424,7 @@ impl<M: ChunkAllocator> Partition<M> {
             return Err(ErrorCode::InvalidTxnState);
         }
         self.check_leader()?;
-        let appended = self.log.append_in_place(now_ms, header, self.leader_epoch, make);
+        let appended = self.log.append_in_place(wall_time, header, self.leader_epoch, make);
         self.appended(header, appended)
     }
 
@@ -437,7 +437,7 @@ impl<M: ChunkAllocator> Partition<M> {
         &mut self,
         guard: VerificationGuard,
         origin: AppendOrigin,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
     ) -> Result<AppendInfo, ErrorCode> {
@@ -449,7 +449,7 @@ impl<M: ChunkAllocator> Partition<M> {
             self.verifications.check(header, guard)?;
         }
         self.verifications.confirm(header.producer_id, guard);
-        self.append_from(origin, now_ms, memory, batch)
+        self.append_from(origin, wall_time, memory, batch)
     }
 
     /// Appends a checked batch of any origin. The caller has verified its transaction, if any.
@@ -459,12 +459,12 @@ impl<M: ChunkAllocator> Partition<M> {
     pub fn append_from(
         &mut self,
         origin: AppendOrigin,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
     ) -> Result<AppendInfo, ErrorCode> {
         self.check_leader()?;
-        let appended = self.log.append_from(origin, now_ms, memory, batch, self.leader_epoch);
+        let appended = self.log.append_from(origin, wall_time, memory, batch, self.leader_epoch);
         self.appended(batch.header(), appended)
     }
 
@@ -487,11 +487,11 @@ impl<M: ChunkAllocator> Partition<M> {
     /// Returns Kafka's error code. Nothing was appended.
     pub fn append_as_coordinator(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
     ) -> Result<AppendInfo, ErrorCode> {
-        self.append_from(AppendOrigin::Coordinator, now_ms, memory, batch)
+        self.append_from(AppendOrigin::Coordinator, wall_time, memory, batch)
     }
 
     /// Starts verifying a transactional offset commit. Returns `None` if the transaction is open
@@ -554,7 +554,7 @@ impl<M: ChunkAllocator> Partition<M> {
     /// Returns Kafka's error code. Nothing was appended.
     pub fn append_marker(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         marker: &TxnMarker,
         version: i8,
@@ -564,7 +564,8 @@ impl<M: ChunkAllocator> Partition<M> {
         if self.is_under_min_isr() {
             return Err(ErrorCode::NotEnoughReplicas);
         }
-        let appended = self.log.append_marker(now_ms, memory, marker, version, self.leader_epoch);
+        let appended =
+            self.log.append_marker(wall_time, memory, marker, version, self.leader_epoch);
         let appended = appended.map_err(append_error)?;
         self.verifications.end_by_marker(marker, version);
         out.ended.push((*marker, appended.base_offset));
@@ -646,7 +647,7 @@ impl<M: ChunkAllocator> Partition<M> {
             // Fail waiting markers: they have no timeout, and their coordinator may have other
             // markers to retry.
             self.all_waiters.retain(|&(_, waiter)| {
-                let is_marker = matches!(waiter.what, AckCondition::Marker(_));
+                let is_marker = matches!(waiter.what, AckRecipient::Marker(_));
                 if is_marker {
                     out.acknowledged.push((waiter, ErrorCode::NotEnoughReplicasAfterAppend));
                 }
@@ -707,14 +708,14 @@ impl<M: ChunkAllocator> Partition<M> {
         self.log.read(from, upto, bytes_max, min_one).map_err(read_error)
     }
 
-    /// Deletes the segments that have expired at wall clock time `now_ms`, on a leader or a
+    /// Deletes the segments that have expired at wall clock time `wall_time`, on a leader or a
     /// follower. Waiting fetches are woken, because their offset may be gone.
     pub fn apply_retention(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         out: &mut PartitionProgress,
     ) -> Option<ExpiredSegments> {
-        let expired = self.log.apply_retention(now_ms, self.high_watermark)?;
+        let expired = self.log.apply_retention(wall_time, self.high_watermark)?;
         self.wake_all(out);
         Some(expired)
     }

@@ -11,6 +11,7 @@
 //! Invariants: a batch that needs no change is not copied, and a valid uncompressed batch is
 //! scanned only once. Memory is bounded by [`Codecs`]. A batch is accepted or refused as a whole.
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::rules::{BatchValidation, RecompressionMode, TopicRules};
 use ringlog_wire::batch::{
     Batch, BatchError, BatchHeader, Codecs, Compression, HEADER_BYTES, INFLATED_BYTES_MAX, MAGIC,
@@ -75,8 +76,8 @@ pub struct BatchContext<'a> {
     pub rules: &'a TopicRules,
     /// The version of the Produce request that carries the batch.
     pub produce_version: i16,
-    /// The current time, in milliseconds since 1970.
-    pub now_ms: i64,
+    /// The current time.
+    pub wall_time: WallTime,
     /// The most records that a refusal may list. [`RECORD_PROBLEMS_MAX`] applies as well.
     pub problems_max: usize,
 }
@@ -269,7 +270,7 @@ fn stamped<'a>(batch: Batch<'a>, context: BatchContext<'_>, max_timestamp: i64) 
     let kind = context.rules.timestamp_type;
     let max_timestamp = match kind {
         TimestampType::CreateTime => max_timestamp.max(NO_TIMESTAMP),
-        TimestampType::LogAppendTime => context.now_ms,
+        TimestampType::LogAppendTime => context.wall_time.millis(),
     };
     let header = batch.header();
     if header.timestamp_type() == kind && header.max_timestamp == max_timestamp {
@@ -296,8 +297,9 @@ fn check_records(
     let is_off = rules.timestamp_type == TimestampType::CreateTime
         && (has_wrapped
             || summary.min_timestamp
-                < context.now_ms.saturating_sub(rules.timestamp_before_max_ms)
-            || summary.max_timestamp > context.now_ms.saturating_add(rules.timestamp_after_max_ms));
+                < context.wall_time.millis().saturating_sub(rules.timestamp_before_max_ms)
+            || summary.max_timestamp
+                > context.wall_time.millis().saturating_add(rules.timestamp_after_max_ms));
     if lacks_keys || is_off || is_ours { find_problems(batch, context, codecs) } else { Ok(()) }
 }
 
@@ -379,7 +381,7 @@ fn problem_of(
     is_ours: bool,
     context: BatchContext<'_>,
 ) -> Option<RecordDefect> {
-    let BatchContext { rules, now_ms, .. } = context;
+    let BatchContext { rules, wall_time, .. } = context;
     if rules.compacted && !seen.has_key {
         return Some(RecordDefect::NoKey);
     }
@@ -391,15 +393,15 @@ fn problem_of(
         return None;
     }
     let timestamp = seen.timestamp;
-    let low = now_ms.saturating_sub(rules.timestamp_before_max_ms);
-    let high = now_ms.saturating_add(rules.timestamp_after_max_ms);
+    let low = wall_time.millis().saturating_sub(rules.timestamp_before_max_ms);
+    let high = wall_time.millis().saturating_add(rules.timestamp_after_max_ms);
     Some(RecordDefect::TimestampOutOfRange { timestamp, low, high })
 }
 
 /// Whether `timestamp` is within the topic's limits. As in Kafka, the subtraction wraps on
 /// overflow.
 fn is_timestamp_in_range(timestamp: i64, context: BatchContext<'_>) -> bool {
-    let age = context.now_ms.wrapping_sub(timestamp);
+    let age = context.wall_time.millis().wrapping_sub(timestamp);
     age <= context.rules.timestamp_before_max_ms
         && age.wrapping_neg() <= context.rules.timestamp_after_max_ms
 }
@@ -463,7 +465,12 @@ mod tests {
 
     fn code(records: Option<&[u8]>, rules: &TopicRules, produce_version: i16) -> ErrorCode {
         let problems_max = RECORD_PROBLEMS_MAX;
-        let context = BatchContext { rules, produce_version, now_ms: 1000, problems_max };
+        let context = BatchContext {
+            rules,
+            produce_version,
+            wall_time: WallTime::from_millis(1000),
+            problems_max,
+        };
         let mut codecs = Codecs::new();
         let checked = check(records, context, &mut codecs);
         checked.map_or_else(|refusal| refusal.code, |_| ErrorCode::None)
@@ -606,8 +613,12 @@ mod tests {
             recompress: RecompressionMode::To(Compression::None, 0),
             ..timely()
         };
-        let context =
-            BatchContext { rules: &rules, produce_version: 9, now_ms: 1000, problems_max: 9 };
+        let context = BatchContext {
+            rules: &rules,
+            produce_version: 9,
+            wall_time: WallTime::from_millis(1000),
+            problems_max: 9,
+        };
         let mut codecs = Codecs::new();
         let small = compressed(&plain, Compression::Gzip);
         let checked = check(Some(&small), context, &mut codecs).expect("no time is no problem");
@@ -619,8 +630,12 @@ mod tests {
     #[test]
     fn batches_of_a_request_share_what_they_may_open_to() {
         let rules = TopicRules { message_bytes_max: 1 << 20, ..rules() };
-        let context =
-            BatchContext { rules: &rules, produce_version: 9, now_ms: 1000, problems_max: 9 };
+        let context = BatchContext {
+            rules: &rules,
+            produce_version: 9,
+            wall_time: WallTime::from_millis(1000),
+            problems_max: 9,
+        };
         let plain = at(0, &[1000], 4 << 20);
         for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
             let small = compressed(&plain, codec);
@@ -640,8 +655,12 @@ mod tests {
         let rules = timely();
         let rules = TopicRules { message_bytes_max: 1 << 20, ..rules };
         for (problems_max, named) in [(0, 0), (7, 7), (1000, RECORD_PROBLEMS_MAX)] {
-            let context =
-                BatchContext { rules: &rules, produce_version: 9, now_ms: 1000, problems_max };
+            let context = BatchContext {
+                rules: &rules,
+                produce_version: 9,
+                wall_time: WallTime::from_millis(1000),
+                problems_max,
+            };
             let mut codecs = Codecs::new();
             let refusal = check(Some(&bytes), context, &mut codecs).expect_err("the future");
             assert_eq!(refusal.code, ErrorCode::InvalidTimestamp);

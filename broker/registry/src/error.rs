@@ -97,7 +97,9 @@ impl Error {
 /// Returns an [`Error`] with the given [`RegistryErrorCode`] and a formatted message.
 macro_rules! refuse {
     ($code:ident, $($message:tt)+) => {
-        return Err($crate::Error::new($crate::RegistryErrorCode::$code, format!($($message)+)).into())
+        return Err(
+            $crate::Error::new($crate::RegistryErrorCode::$code, format!($($message)+)).into()
+        )
     };
 }
 pub(crate) use refuse;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use jsonwebtoken::{Algorithm, EncodingKey};
 use ringlog_controller::decisions::users::first_user;
+use ringlog_ids::WallTime;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::access::jwt::{JwtRules, SigningKeys};
 use ringlog_metadata::access::login::{
@@ -106,7 +107,7 @@ impl Connection<'_> {
         }
         let mut context = LoginContext {
             now_ms: self.now_ms,
-            wall_ms: START * 1000 + self.now_ms,
+            wall_time: WallTime::from_millis(START * 1000 + self.now_ms),
             security: &self.listener.security,
             cluster_id: self.listener.cluster_id,
             token_keys: &mut TokenKeys::default(),
@@ -350,7 +351,9 @@ fn a_token_needs_the_providers_signature_and_all_of_its_claims() {
     let provider = Provider::new();
     let rules = rules(&provider);
     let good = claims(START + 60);
-    let validate = |token: &str| rules.validate(START * 1000, token).map(|(name, _)| name);
+    let validate = |token: &str| {
+        rules.validate(WallTime::from_millis(START * 1000), token).map(|(name, _)| name)
+    };
     let with = |name: &str, value: Value| {
         let mut claims = good.clone();
         claims[name] = value;
@@ -464,7 +467,7 @@ fn no_changed_token_is_valid_and_no_key_set_causes_a_panic() {
         let random = &mut fastrand::Rng::with_seed(seed);
         for _ in 0..300 {
             let changed = String::from_utf8_lossy(&mutate(random, valid.as_bytes())).into_owned();
-            let is_valid = rules.validate(START * 1000, &changed).is_ok();
+            let is_valid = rules.validate(WallTime::from_millis(START * 1000), &changed).is_ok();
             assert_eq!(is_valid, changed == valid, "RINGLOG_SEED={seed}");
             // The provider signs odd headers and claims, and publishes odd keys.
             let keys = Arc::<SigningKeys>::default();
@@ -474,8 +477,9 @@ fn no_changed_token_is_valid_and_no_key_set_causes_a_panic() {
             let odd_claims = odd(&claims(START + 60).to_string()).unwrap_or(claims(i64::MAX));
             let token =
                 provider.sign(&odd(&header).unwrap_or(json!({"alg": "ES256"})), &odd_claims);
-            let _ = rules.validate(START * 1000, &token);
-            let _ = JwtRules { keys, ..rules.clone() }.validate(START * 1000, &token);
+            let _ = rules.validate(WallTime::from_millis(START * 1000), &token);
+            let _ = JwtRules { keys, ..rules.clone() }
+                .validate(WallTime::from_millis(START * 1000), &token);
         }
     }
 }

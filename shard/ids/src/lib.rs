@@ -1,12 +1,17 @@
 //! The numbers of a process's shards and log directories. Each has its own type, so that swapped
-//! arguments do not compile. Both index vectors and slices directly.
+//! arguments do not compile. Both index vectors and slices directly. [`WallTime`] is a type for the
+//! same reason.
 //!
 //! They have a crate of their own because the state machines need them too, and those must not
 //! depend on the runtime.
 #![forbid(unsafe_code)]
 
+mod wall_time;
+
 use std::fmt;
 use std::ops::{Index, IndexMut};
+
+pub use self::wall_time::WallTime;
 
 macro_rules! position {
     ($(#[$doc:meta])* $name:ident) => {

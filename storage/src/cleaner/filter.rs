@@ -180,7 +180,8 @@ impl CompactionFilter {
             }
         }
         // A horizon beyond the range of timestamps is never reached, so none is set.
-        let new_horizon = plan.now_ms.checked_add(plan.config.compaction.delete_retention_ms);
+        let new_horizon =
+            plan.wall_time.millis().checked_add(plan.config.compaction.delete_retention_ms);
         let horizon = header.delete_horizon().or(new_horizon.filter(|_| needs_horizon));
         if !self.verdicts.contains(&true) {
             if plan.keeps_header(header) {
@@ -208,7 +209,8 @@ pub(super) fn depends_only_on_map(plan: &CleaningPlan, header: &BatchHeader) -> 
 }
 
 fn is_past_horizon(plan: &CleaningPlan, header: &BatchHeader) -> bool {
-    !plan.keeps_tombstones && header.delete_horizon().is_some_and(|horizon| horizon <= plan.now_ms)
+    !plan.keeps_tombstones
+        && header.delete_horizon().is_some_and(|horizon| horizon <= plan.wall_time.millis())
 }
 
 fn decompressed<'a>(batch: &Batch<'a>, codecs: &'a mut Codecs) -> Result<Batch<'a>, BatchError> {

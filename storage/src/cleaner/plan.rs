@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::BatchHeader;
 
 use crate::config::LogConfig;
@@ -15,7 +16,7 @@ use crate::transaction::{AbortedTxn, check_index_size, decode_index};
 pub struct CleaningPlan {
     pub(crate) dir: PathBuf,
     pub(crate) config: LogConfig,
-    pub(crate) now_ms: i64,
+    pub(crate) wall_time: WallTime,
     /// The offsets whose keys are to be mapped. The end is a segment's base offset.
     pub(crate) dirty: Range<i64>,
     /// All segments: a transaction's marker may lie behind the dirty range.

@@ -1,6 +1,7 @@
 //! Appends a batch to the log in memory. The batch is checked and then copied once, or not at all
 //! if it arrived in a chunk of its own. Nothing here touches a disk.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES, TimestampType};
 
 use super::Log;
@@ -103,12 +104,12 @@ impl<M: ChunkAllocator> Log<M> {
     /// with the base offset and `leader_epoch` stamped in. After an error nothing has changed.
     pub fn append(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
         leader_epoch: i32,
     ) -> Result<AppendInfo, AppendError> {
-        self.append_from(AppendOrigin::Client, now_ms, memory, batch, leader_epoch)
+        self.append_from(AppendOrigin::Client, wall_time, memory, batch, leader_epoch)
     }
 
     /// Like `append`, for a batch of the given origin. The caller must verify with the transaction
@@ -116,7 +117,7 @@ impl<M: ChunkAllocator> Log<M> {
     pub fn append_from(
         &mut self,
         origin: AppendOrigin,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
         leader_epoch: i32,
@@ -125,7 +126,7 @@ impl<M: ChunkAllocator> Log<M> {
             Some(duplicate) => Ok(duplicate),
             None => {
                 let header = self.stamped(batch.header(), leader_epoch);
-                self.append_checked(now_ms, memory, &header, batch.body(), None)
+                self.append_checked(wall_time, memory, &header, batch.body(), None)
             }
         }
     }
@@ -145,9 +146,9 @@ impl<M: ChunkAllocator> Log<M> {
 
     /// The position in its chunk at which a client's batch must begin for [`Log::append_in_place`].
     /// Returns `None` if the batch would begin a new segment, in which case it must be copied.
-    pub fn position_in_block(&self, now_ms: i64, header: &BatchHeader) -> Option<usize> {
+    pub fn position_in_block(&self, wall_time: WallTime, header: &BatchHeader) -> Option<usize> {
         let header = &BatchHeader { base_offset: self.end, ..*header };
-        (!self.must_roll(header, now_ms)).then(|| self.last_block_bytes())
+        (!self.must_roll(header, wall_time)).then(|| self.last_block_bytes())
     }
 
     /// Like [`Log::append`], but without a copy, for a batch that is already in a chunk at the
@@ -155,20 +156,20 @@ impl<M: ChunkAllocator> Log<M> {
     /// begin with and the header to store. It is called only if the batch is appended.
     pub fn append_in_place(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         header: &BatchHeader,
         leader_epoch: i32,
         make: impl FnOnce(&[u8], &[u8; HEADER_BYTES]) -> M::Chunk,
     ) -> Result<AppendInfo, AppendError> {
         let header = &self.stamped(header, leader_epoch);
-        assert!(!self.must_roll(header, now_ms), "the caller has asked for its position");
+        assert!(!self.must_roll(header, wall_time), "the caller has asked for its position");
         if let Some(duplicate) = self.admit(AppendOrigin::Client, header, leader_epoch)? {
             return Ok(duplicate);
         }
         let put = |tail: &mut TailCache<M::Chunk>, offset, head: &[u8; HEADER_BYTES]| {
-            tail.adopt(offset, header.size(), now_ms, |before| make(before, head));
+            tail.adopt(offset, header.size(), wall_time, |before| make(before, head));
         };
-        Ok(self.place(now_ms, header, None, put))
+        Ok(self.place(wall_time, header, None, put))
     }
 
     /// Checks whether a batch may be appended. For a duplicate, returns the original's offsets.
@@ -216,29 +217,29 @@ impl<M: ChunkAllocator> Log<M> {
     /// Appends a checked batch, whose header has its final base offset and leader epoch.
     pub(super) fn append_checked(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         header: &BatchHeader,
         body: &[u8],
         marker: Option<&TxnMarker>,
     ) -> Result<AppendInfo, AppendError> {
         let bytes = header.size();
-        let reserved = if self.must_roll(header, now_ms) {
+        let reserved = if self.must_roll(header, wall_time) {
             if self.segments.len() - self.first_open() >= OPEN_SEGMENTS_MAX {
                 return Err(AppendError::NoMemory);
             }
             let next = TailCache::new(0, Vec::new());
-            let reserved = next.reserve(memory, bytes, now_ms).ok_or(AppendError::NoMemory)?;
+            let reserved = next.reserve(memory, bytes, wall_time).ok_or(AppendError::NoMemory)?;
             self.roll();
             reserved
         } else {
             let tail = &self.active().tail;
-            tail.reserve(memory, bytes, now_ms).ok_or(AppendError::NoMemory)?
+            tail.reserve(memory, bytes, wall_time).ok_or(AppendError::NoMemory)?
         };
         let put = |tail: &mut TailCache<M::Chunk>, offset, head: &[u8; HEADER_BYTES]| {
-            tail.append(reserved, offset, [head, body], now_ms);
+            tail.append(reserved, offset, [head, body], wall_time);
         };
-        Ok(self.place(now_ms, header, marker, put))
+        Ok(self.place(wall_time, header, marker, put))
     }
 
     pub(super) fn check_batch(
@@ -266,7 +267,7 @@ impl<M: ChunkAllocator> Log<M> {
     /// Adds a batch to the active segment. `put` is given its offset, and its header as stored.
     pub(super) fn place(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         header: &BatchHeader,
         marker: Option<&TxnMarker>,
         put: impl FnOnce(&mut TailCache<M::Chunk>, i64, &[u8; HEADER_BYTES]),
@@ -281,8 +282,8 @@ impl<M: ChunkAllocator> Log<M> {
         put(&mut segment.tail, previous_end, &head);
         segment.note(header, index_interval_bytes);
         assert!(segment.tail.end() == segment.size, "the tail ends where the segment does");
-        segment.created_ms.get_or_insert(now_ms);
-        segment.modified_ms = now_ms;
+        segment.created_ms.get_or_insert(wall_time.millis());
+        segment.modified_ms = wall_time.millis();
         let mark = BatchPosition { offset: header.next_offset(), position: segment.size };
         let writer = segment.writer.as_mut().expect("the active segment has a writer");
         writer.add_mark(mark);

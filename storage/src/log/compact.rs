@@ -8,6 +8,8 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
+use ringlog_ids::WallTime;
+
 use super::{FailedOperation, Log, LogFailure};
 use crate::cleaner::plan::{LastBatch, SourceSegment};
 use crate::cleaner::{CleaningPlan, SegmentSwap};
@@ -47,7 +49,7 @@ impl<M: ChunkAllocator> Log<M> {
 
     /// The offsets that a round could map now: whole sealed segments, below the last stable offset
     /// and older than `min.compaction.lag.ms`.
-    fn cleanable(&self, now_ms: i64, high_watermark: i64) -> Range<i64> {
+    fn cleanable(&self, wall_time: WallTime, high_watermark: i64) -> Range<i64> {
         let start = self.cleaning.offset.max(self.local_start);
         let stable = self.last_stable_offset(high_watermark);
         let lag_ms = self.config.compaction.lag_ms_min;
@@ -55,7 +57,8 @@ impl<M: ChunkAllocator> Log<M> {
             let segment = &self.segments[index];
             segment.writer.is_some()
                 || self.segment_end(index) > stable
-                || (lag_ms > 0 && segment.largest_timestamp() > now_ms.saturating_sub(lag_ms))
+                || (lag_ms > 0
+                    && segment.largest_timestamp() > wall_time.millis().saturating_sub(lag_ms))
         };
         let end = (self.segment_for(start)..self.segments.len()).find(is_uncleanable);
         start..self.segments[end.expect("the active segment has a writer")].base_offset
@@ -63,11 +66,11 @@ impl<M: ChunkAllocator> Log<M> {
 
     /// The dirty share of the log's cleanable bytes, if a round is due: the share is above
     /// `min.cleanable.dirty.ratio`, or a dirty segment is older than `max.compaction.lag.ms`.
-    pub fn needs_cleaning(&self, now_ms: i64, high_watermark: i64) -> Option<f64> {
+    pub fn needs_cleaning(&self, wall_time: WallTime, high_watermark: i64) -> Option<f64> {
         if !self.config.cleanup.compact || self.failure.is_some() || self.cleaning.is_running {
             return None;
         }
-        let dirty = self.cleanable(now_ms, high_watermark);
+        let dirty = self.cleanable(wall_time, high_watermark);
         let first = self.segment_for(dirty.start);
         let end = self.segment_for(dirty.end);
         let is_busy = |segment: &Segment<M::Chunk>| {
@@ -83,7 +86,7 @@ impl<M: ChunkAllocator> Log<M> {
         let dirty_bytes: u64 = self.segments.range(first..end).map(|it| it.size).sum();
         let ratio = dirty_bytes as f64 / (clean_bytes + dirty_bytes).max(1) as f64;
         let config = &self.config.compaction;
-        let overdue = 1..now_ms.saturating_sub(config.lag_ms_max);
+        let overdue = 1..wall_time.millis().saturating_sub(config.lag_ms_max);
         let is_overdue = self.segments.range(first..self.segments.len() - 1).any(|segment| {
             overdue.contains(&segment.first_timestamp)
                 || overdue.contains(&segment.max_timestamp.timestamp)
@@ -92,8 +95,12 @@ impl<M: ChunkAllocator> Log<M> {
     }
 
     /// Begins a round, if one is due. It lasts until [`Log::end_cleaning`].
-    pub fn begin_cleaning(&mut self, now_ms: i64, high_watermark: i64) -> Option<CleaningPlan> {
-        self.needs_cleaning(now_ms, high_watermark)?;
+    pub fn begin_cleaning(
+        &mut self,
+        wall_time: WallTime,
+        high_watermark: i64,
+    ) -> Option<CleaningPlan> {
+        self.needs_cleaning(wall_time, high_watermark)?;
         self.cleaning.is_running = true;
         let segments = self.segments.iter().enumerate().map(|(index, segment)| SourceSegment {
             offsets: segment.base_offset..self.segment_end(index),
@@ -108,8 +115,8 @@ impl<M: ChunkAllocator> Log<M> {
         Some(CleaningPlan {
             dir: self.dir.clone(),
             config: self.config.clone(),
-            now_ms,
-            dirty: self.cleanable(now_ms, high_watermark),
+            wall_time,
+            dirty: self.cleanable(wall_time, high_watermark),
             segments: segments.collect(),
             producers: producers.collect(),
             keeps_tombstones: false,

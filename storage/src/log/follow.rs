@@ -4,6 +4,7 @@
 //! Invariant: a batch is stored byte for byte as the leader has it. Leader epochs, producers and
 //! transactions are updated as recovery would, so that the follower can take over at any time.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::{Batch, BatchHeader};
 
 use super::{AppendError, AppendInfo, Log, Truncation};
@@ -24,7 +25,7 @@ impl<M: ChunkAllocator> Log<M> {
     /// the base offset of an empty segment. After an error nothing has changed.
     pub fn append_as_follower(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         batch: &Batch<'_>,
     ) -> Result<AppendInfo, AppendError> {
@@ -45,7 +46,8 @@ impl<M: ChunkAllocator> Log<M> {
             // The log rolls, and a new segment begins at its end.
             self.end = header.base_offset;
         }
-        let appended = self.append_checked(now_ms, memory, header, batch.body(), marker.as_ref());
+        let appended =
+            self.append_checked(wall_time, memory, header, batch.body(), marker.as_ref());
         let appended = appended.inspect_err(|_| self.end = end)?;
         if header.base_offset > end {
             let first = if self.awaits_checkpoint() { self.checkpoints.gaps.start } else { end };
@@ -57,7 +59,7 @@ impl<M: ChunkAllocator> Log<M> {
 
     /// Whether [`Log::adopt_as_follower`] takes these batches, which begin `start` bytes into their
     /// chunk: they continue the active segment without a gap, a marker or a roll.
-    pub fn can_adopt(&self, now_ms: i64, headers: &[BatchHeader], start: usize) -> bool {
+    pub fn can_adopt(&self, wall_time: WallTime, headers: &[BatchHeader], start: usize) -> bool {
         let mut end = self.end;
         let mut epoch = i32::MIN;
         let mut size = self.active().size;
@@ -76,7 +78,7 @@ impl<M: ChunkAllocator> Log<M> {
                 && size <= self.config.segment_bytes
                 && !header.is_control()
                 && self.check_batch(header, epoch).is_ok()
-                && !self.must_roll(header, now_ms);
+                && !self.must_roll(header, wall_time);
             if !fits {
                 return false;
             }
@@ -88,16 +90,16 @@ impl<M: ChunkAllocator> Log<M> {
     /// that their chunk has to begin with; the batches, and nothing else, follow there.
     pub fn adopt_as_follower(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         headers: &[BatchHeader],
         make: impl FnOnce(&[u8]) -> M::Chunk,
     ) {
         let Some((first, rest)) = headers.split_first() else { return };
-        self.place(now_ms, first, None, |tail, offset, _| {
-            tail.adopt(offset, first.size(), now_ms, make)
+        self.place(wall_time, first, None, |tail, offset, _| {
+            tail.adopt(offset, first.size(), wall_time, make)
         });
         for header in rest {
-            self.place(now_ms, header, None, |tail, offset, _| {
+            self.place(wall_time, header, None, |tail, offset, _| {
                 tail.adopt_next(offset, header.size())
             });
         }

@@ -5,6 +5,8 @@
 //! Invariants: only whole segments expire, oldest first, and none that reaches above the high
 //! watermark.
 
+use ringlog_ids::WallTime;
+
 use super::Log;
 use crate::ops::ChunkAllocator;
 use crate::segment::Segment;
@@ -21,20 +23,24 @@ pub struct ExpiredSegments {
 }
 
 impl<M: ChunkAllocator> Log<M> {
-    /// Moves the log start offset past the segments that have expired at wall clock time `now_ms`,
-    /// first by size and then by time. If the active segment is among them, the log rolls. Returns
-    /// `None` if nothing has expired.
+    /// Moves the log start offset past the segments that have expired at wall clock time
+    /// `wall_time`, first by size and then by time. If the active segment is among them, the log
+    /// rolls. Returns `None` if nothing has expired.
     ///
     /// A tiered log expires through its manifest. It expires here only if its uploads are paused
     /// and it has no records left in the bucket.
-    pub fn apply_retention(&mut self, now_ms: i64, high_watermark: i64) -> Option<ExpiredSegments> {
+    pub fn apply_retention(
+        &mut self,
+        wall_time: WallTime,
+        high_watermark: i64,
+    ) -> Option<ExpiredSegments> {
         let is_local = self.log_start == self.local_start
             && self.config.tiering.is_none_or(|tiering| tiering.is_paused);
         if !self.config.cleanup.delete || self.failure.is_some() || !is_local {
             return None;
         }
         let limits = self.config.retention;
-        let age_ms = |segment: &Segment<M::Chunk>| segment.age_ms(now_ms);
+        let age_ms = |segment: &Segment<M::Chunk>| segment.age_ms(wall_time);
         let (start, expired) =
             self.find_expired(limits.bytes, limits.ms, high_watermark, age_ms)?;
         self.roll_if_at_end(start);
@@ -44,14 +50,14 @@ impl<M: ChunkAllocator> Log<M> {
 
     /// The offset below which `local.retention.*` would delete the local segments of a tiered log,
     /// if it may delete up to `bound`. Returns `None` if it would delete nothing.
-    pub fn local_excess(&self, now_ms: i64, bound: i64) -> Option<i64> {
+    pub fn local_excess(&self, wall_time: WallTime, bound: i64) -> Option<i64> {
         if self.failure.is_some() {
             return None;
         }
         let tiering = self.config.tiering?;
         // A timestamp in the future must not keep a segment on the disk (KAFKA-20609).
-        let age_ms = |segment: &Segment<M::Chunk>| match segment.age_ms(now_ms) {
-            ..0 => now_ms.saturating_sub(segment.modified_ms),
+        let age_ms = |segment: &Segment<M::Chunk>| match segment.age_ms(wall_time) {
+            ..0 => wall_time.millis().saturating_sub(segment.modified_ms),
             age_ms => age_ms,
         };
         self.find_expired(tiering.local_bytes, tiering.local_ms, bound, age_ms)
@@ -61,8 +67,8 @@ impl<M: ChunkAllocator> Log<M> {
     /// Deletes the local segments that have passed `local.retention.*` and end at or below
     /// `uploaded`. The caller must know that the bucket has this log's records below that offset.
     /// Returns whether the local start offset has moved.
-    pub fn free_local(&mut self, now_ms: i64, uploaded: i64) -> bool {
-        let Some(start) = self.local_excess(now_ms, uploaded) else { return false };
+    pub fn free_local(&mut self, wall_time: WallTime, uploaded: i64) -> bool {
+        let Some(start) = self.local_excess(wall_time, uploaded) else { return false };
         self.roll_if_at_end(start);
         self.local_start = start;
         self.as_closed = false;
@@ -71,10 +77,10 @@ impl<M: ChunkAllocator> Log<M> {
 
     /// Rolls a tiered log whose only segment has passed `local.retention.*`, so that the segment
     /// can be uploaded. Returns whether the log has rolled.
-    pub fn roll_for_upload(&mut self, now_ms: i64, high_watermark: i64) -> bool {
+    pub fn roll_for_upload(&mut self, wall_time: WallTime, high_watermark: i64) -> bool {
         let is_due = self.config.tiering.is_some_and(|tiering| !tiering.is_paused)
             && self.active().base_offset <= self.local_start
-            && self.local_excess(now_ms, high_watermark).is_some();
+            && self.local_excess(wall_time, high_watermark).is_some();
         if is_due {
             self.roll_now();
         }

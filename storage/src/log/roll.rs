@@ -7,6 +7,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::BatchHeader;
 
 use super::Log;
@@ -19,7 +20,7 @@ impl<M: ChunkAllocator> Log<M> {
     /// rolls if the segment would be too large or too old by batch timestamps, an index is full, or
     /// the relative offset would not fit in 32 bits. Ringlog also rolls at
     /// `ABORTED_PER_SEGMENT_MAX` aborted transactions. `header` has its final base offset.
-    pub(super) fn must_roll(&self, header: &BatchHeader, now_ms: i64) -> bool {
+    pub(super) fn must_roll(&self, header: &BatchHeader, wall_time: WallTime) -> bool {
         let segment = self.active();
         if segment.size == 0 {
             return false;
@@ -34,7 +35,7 @@ impl<M: ChunkAllocator> Log<M> {
         let waited_ms = if segment.first_timestamp >= 0 {
             header.max_timestamp.saturating_sub(segment.first_timestamp)
         } else {
-            segment.created_ms.map_or(0, |created| now_ms.saturating_sub(created))
+            segment.created_ms.map_or(0, |created| wall_time.millis().saturating_sub(created))
         };
         waited_ms > self.segment_ms() - self.jitter_ms()
             || segment.loaded().is_some_and(|indexes| {

@@ -13,6 +13,7 @@ mod write;
 
 use std::path::{Path, PathBuf};
 
+use ringlog_ids::WallTime;
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
@@ -99,7 +100,7 @@ impl Bench {
         let (batch, rest) = Batch::parse(bytes).expect("a good batch");
         assert!(rest.is_empty());
         let log = self.log.as_mut().expect("the log is open");
-        log.append(self.now_ms, &mut self.memory, &batch, epoch)
+        log.append(WallTime::from_millis(self.now_ms), &mut self.memory, &batch, epoch)
     }
 
     /// Appends `count` batches of one record with a value of `value_bytes`.

@@ -11,6 +11,7 @@
 
 use std::path::PathBuf;
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::Batch;
 
 use super::Log;
@@ -81,7 +82,7 @@ impl<M: ChunkAllocator> Log<M> {
     /// if no transaction is open, because it may be a retry. After an error nothing has changed.
     pub fn append_marker(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         marker: &TxnMarker,
         version: i8,
@@ -90,12 +91,12 @@ impl<M: ChunkAllocator> Log<M> {
         if marker.producer_id < 0 || marker.producer_epoch < 0 {
             return Err(AppendError::Malformed);
         }
-        let bytes = marker.encode(now_ms);
+        let bytes = marker.encode(wall_time);
         let (batch, _) = Batch::parse(&bytes).expect("it was just built");
         self.check_batch(batch.header(), leader_epoch)?;
         self.producers.check_marker(marker, version).map_err(AppendError::Producer)?;
         let header = self.stamped(batch.header(), leader_epoch);
-        self.append_checked(now_ms, memory, &header, batch.body(), Some(marker))
+        self.append_checked(wall_time, memory, &header, batch.body(), Some(marker))
     }
 
     /// Records the transaction that a newly appended marker has ended.

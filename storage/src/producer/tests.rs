@@ -1,5 +1,7 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
+use ringlog_ids::WallTime;
+
 use super::snapshot::{COUNT_AT, CRC_AT, ENTRIES_AT, ENTRY_BYTES};
 use super::*;
 
@@ -117,7 +119,7 @@ fn a_new_epoch_begins_at_zero_and_fences_the_old() {
 fn expired(table: &mut ProducerTable, now_ms: i64) -> usize {
     let before = table.count();
     for _ in 0..LOOKS_MIN {
-        while !table.expire(now_ms, 1000, 2) {}
+        while !table.expire(WallTime::from_millis(now_ms), 1000, 2) {}
     }
     before - table.count()
 }
@@ -127,7 +129,7 @@ fn who_writes_records_of_long_ago_is_not_silent() {
     let mut table = ProducerTable::new(10);
     for sequence in 0..i32::from(LOOKS_MIN) {
         table.update(&batch(1, 0, sequence, 1));
-        assert!(table.expire(i64::MAX, 1000, 10) && table.count() == 1);
+        assert!(table.expire(WallTime::from_millis(i64::MAX), 1000, 10) && table.count() == 1);
     }
     assert_eq!(expired(&mut table, i64::MAX), 1);
 }

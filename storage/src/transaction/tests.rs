@@ -1,3 +1,4 @@
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::*;
@@ -28,7 +29,7 @@ fn control(key: &[u8], value: &[u8]) -> Vec<u8> {
 #[test]
 fn markers_are_kafkas() {
     for committed in [true, false] {
-        let bytes = marker(committed).encode(1000);
+        let bytes = marker(committed).encode(WallTime::from_millis(1000));
         let (batch, _) = Batch::parse(&bytes).unwrap();
         batch.verify_crc().unwrap();
         let header = batch.header();

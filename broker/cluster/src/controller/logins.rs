@@ -164,7 +164,7 @@ impl ControllerLogins {
         }
         let mut context = LoginContext {
             now_ms,
-            wall_ms: core.wall_ms(),
+            wall_time: core.wall_time(),
             security: &self.security,
             cluster_id: &self.cluster_id,
             token_keys: &mut self.token_keys,

@@ -257,12 +257,12 @@ impl ControllerThread {
         }
         let store = Arc::clone(&self.store);
         let image = image.clone();
-        let now_ms = core.wall_ms();
+        let wall_time = core.wall_time();
         self.is_snapshotting = true;
         core.blocking(Box::new(move || {
             let mut store = store.lock().expect("jobs do not panic");
             store.flush_mark();
-            ControllerMessage::Snapshotted(store.snapshot_if_due(now_ms, &image))
+            ControllerMessage::Snapshotted(store.snapshot_if_due(wall_time, &image))
         }));
     }
 
@@ -541,8 +541,8 @@ impl Service for ControllerThread {
             self.write(core, is_tick);
         }
         if is_working && is_tick && self.stop.is_none() {
-            let wall_ms = core.wall_ms();
-            self.node.decide(now_ms, |it, out| it.remove_expired_tokens(now_ms, wall_ms, out));
+            let wall_time = core.wall_time();
+            self.node.decide(now_ms, |it, out| it.remove_expired_tokens(now_ms, wall_time, out));
             self.consider_snapshot(core);
         }
         if self.node.quorum.has_live_leader() {

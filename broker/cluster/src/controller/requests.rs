@@ -139,8 +139,14 @@ impl ControllerRequests {
                 let acls = &Arc::clone(&node.image().acls);
                 let policy = AccessPolicy { authorizer, acls, audit: &self.audit };
                 let users = || self.inbound.logins.node_users(|conn| self.inbound.is_node(conn));
-                let mut call =
-                    ControllerCall::new(node, policy, &users, now_ms, core.wall_ms(), random_uuid);
+                let mut call = ControllerCall::new(
+                    node,
+                    policy,
+                    &users,
+                    now_ms,
+                    core.wall_time(),
+                    random_uuid,
+                );
                 let outcome = if self.inbound.trusted.contains(&frame.conn) {
                     run(&mut call, &request)
                 } else {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use ringlog_controller::quorum::recovery::{FLUSHED_FILE, render_flushed};
 use ringlog_controller::quorum::{CommitState, DiskOp, DiskWork, ElectionState};
 use ringlog_dirs::space::DiskSpace;
+use ringlog_ids::WallTime;
 use ringlog_metadata::snapshot::SnapshotId;
 use ringlog_metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule};
 use ringlog_metadata::{MetadataImage, MetadataPosition, snapshot};
@@ -278,36 +279,39 @@ impl MetadataLogStore {
     /// failure is only logged, because the log still has everything.
     pub fn snapshot_if_due(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         image: &MetadataImage,
     ) -> Option<(SnapshotId, Arc<[u8]>)> {
-        let has_failed = self.failed_ms.is_some_and(|at| (at..at + RETRY_MS).contains(&now_ms));
+        let has_failed =
+            self.failed_ms.is_some_and(|at| (at..at + RETRY_MS).contains(&wall_time.millis()));
         if has_failed || self.unfinished.is_some() {
             return None;
         }
-        let since_ms = *self.rolling.since_ms.get_or_insert(now_ms);
-        self.rolling.is_due |= now_ms - since_ms >= self.rolling.age_ms_max;
-        let done = self.delete_expired(now_ms).and_then(|()| self.snapshot(now_ms, image));
+        let since_ms = *self.rolling.since_ms.get_or_insert(wall_time.millis());
+        self.rolling.is_due |= wall_time.millis() - since_ms >= self.rolling.age_ms_max;
+        let done = self
+            .delete_expired(wall_time.millis())
+            .and_then(|()| self.snapshot(wall_time.millis(), image));
         done.unwrap_or_else(|error| {
             tracing::warn!(%error, "a metadata snapshot cannot be written or deleted: retrying");
-            self.failed_ms = Some(now_ms);
+            self.failed_ms = Some(wall_time.millis());
             None
         })
     }
 
     fn snapshot(
         &mut self,
-        now_ms: i64,
+        wall_ms: i64,
         image: &MetadataImage,
     ) -> io::Result<Option<(SnapshotId, Arc<[u8]>)>> {
         let id = SnapshotId::of(image);
         // On a full volume, the remaining space is left for metadata records and committed offsets.
-        if self.space.is_full() || !self.snapshots.begin(now_ms, id) {
+        if self.space.is_full() || !self.snapshots.begin(wall_ms, id) {
             return Ok(None);
         }
-        let bytes = snapshot::encode(image, now_ms);
+        let bytes = snapshot::encode(image, wall_ms);
         let written = self.data.replace(path(&id.file_name()), &bytes);
-        let file = SnapshotFile { id, bytes: bytes.len() as u64, written_ms: now_ms };
+        let file = SnapshotFile { id, bytes: bytes.len() as u64, written_ms: wall_ms };
         self.snapshots.ended(written.is_ok().then_some(file));
         written?;
         tracing::info!(end_offset = id.end_offset, bytes = file.bytes, "wrote a metadata snapshot");
@@ -319,9 +323,9 @@ impl MetadataLogStore {
         Ok(Some((id, bytes.into())))
     }
 
-    fn delete_expired(&mut self, now_ms: i64) -> io::Result<()> {
+    fn delete_expired(&mut self, wall_ms: i64) -> io::Result<()> {
         let log_bytes = self.segments.iter().map(|it| it.size).sum();
-        if let Some(id) = self.snapshots.take_expired(now_ms, log_bytes) {
+        if let Some(id) = self.snapshots.take_expired(wall_ms, log_bytes) {
             self.data.remove(path(&id.file_name()))?;
         }
         while self

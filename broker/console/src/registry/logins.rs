@@ -14,6 +14,7 @@ use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use ringlog_config::tls::ListenerTls;
 use ringlog_config::{Config, HttpListen, Listener, ListenerId, random_uuid};
+use ringlog_ids::WallTime;
 use ringlog_metadata::MetadataImage;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::access::login::{LoginContext, LoginEvent, LoginSettings, ServerLogin};
@@ -303,7 +304,7 @@ pub(super) fn log_in(
     let begun = (node.clocks.now)();
     let mut context = LoginContext {
         now_ms: 0,
-        wall_ms: (node.clocks.wall_ms)(),
+        wall_time: WallTime::from_millis((node.clocks.wall_ms)()),
         security: &image.security,
         cluster_id: &image.cluster_id,
         token_keys: &mut TokenKeys::default(),

@@ -1,6 +1,7 @@
 //! Creates, renews and removes delegation tokens (KIP-48). The caller has checked that the client
 //! may ask for tokens at all, and that it may create one for the owner that it names.
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::access::tokens::TokenSettings;
 use ringlog_metadata::access::{Principal, tokens};
 use ringlog_wire::api::create_delegation_token::{CreatableRenewers, CreateDelegationTokenRequest};
@@ -27,7 +28,7 @@ pub struct TokenCaller<'a> {
     /// The steady clock, in milliseconds.
     pub now_ms: i64,
     /// The wall clock, in milliseconds since 1970. A token's times are on this clock.
-    pub wall_ms: i64,
+    pub wall_time: WallTime,
 }
 
 /// `asked_ms` if it is positive and not above `max_ms`, and otherwise `max_ms`.
@@ -62,13 +63,13 @@ impl Controller {
                 Err(ErrorCode::InvalidPrincipalType)
             }
         };
-        let after = |ms: i64| caller.wall_ms.saturating_add(ms);
+        let after = |ms: i64| caller.wall_time.millis().saturating_add(ms);
         let max_timestamp = after(period_ms(request.max_lifetime_ms, settings.lifetime_ms_max));
         let token = DelegationTokenRecord {
             owner: tokens::owner(request, caller.principal).to_string(),
             requester: caller.principal.to_string(),
             renewers: request.renewers.iter().map(renewer).collect::<Result<_, _>>()?,
-            issue_timestamp: caller.wall_ms,
+            issue_timestamp: caller.wall_time.millis(),
             max_timestamp,
             expiration_timestamp: max_timestamp.min(after(settings.renewal_ms_max)),
             token_id: id.to_string(),
@@ -101,7 +102,7 @@ impl Controller {
         out: &mut Batches,
     ) -> Result<i64, ErrorCode> {
         let token = self.find_token(hmac)?;
-        if tokens::has_expired(&token, caller.wall_ms) {
+        if tokens::has_expired(&token, caller.wall_time) {
             return Err(ErrorCode::DelegationTokenExpired);
         }
         let period_ms = period_ms(asked_ms, self.token_settings()?.renewal_ms_max);
@@ -132,7 +133,7 @@ impl Controller {
 
     fn set_expiry(
         &mut self,
-        TokenCaller { principal, now_ms, wall_ms }: TokenCaller<'_>,
+        TokenCaller { principal, now_ms, wall_time }: TokenCaller<'_>,
         token: DelegationTokenRecord,
         period_ms: i64,
         out: &mut Batches,
@@ -141,11 +142,11 @@ impl Controller {
         if token.owner != who && !token.renewers.contains(&who) {
             return Err(ErrorCode::DelegationTokenOwnerMismatch);
         }
-        if period_ms >= 0 && tokens::has_expired(&token, wall_ms) {
+        if period_ms >= 0 && tokens::has_expired(&token, wall_time) {
             return Err(ErrorCode::DelegationTokenExpired);
         }
         let expiration_timestamp =
-            token.max_timestamp.min(wall_ms.saturating_add(period_ms.max(0)));
+            token.max_timestamp.min(wall_time.millis().saturating_add(period_ms.max(0)));
         if period_ms < 0 {
             self.remove_tokens(now_ms, vec![token.token_id], out);
         } else {
@@ -155,14 +156,15 @@ impl Controller {
         Ok(expiration_timestamp)
     }
 
-    /// Removes the tokens that have expired at `wall_ms`, once in each check interval.
-    pub fn remove_expired_tokens(&mut self, now_ms: i64, wall_ms: i64, out: &mut Batches) {
+    /// Removes the tokens that have expired at `wall_time`, once in each check interval.
+    pub fn remove_expired_tokens(&mut self, now_ms: i64, wall_time: WallTime, out: &mut Batches) {
         let Ok(settings) = self.token_settings() else { return };
         if now_ms < self.next_token_check_ms {
             return;
         }
         self.next_token_check_ms = now_ms.saturating_add(settings.check_interval_ms);
-        let expired = self.image().security.tokens().filter(|it| tokens::has_expired(it, wall_ms));
+        let expired =
+            self.image().security.tokens().filter(|it| tokens::has_expired(it, wall_time));
         self.remove_tokens(now_ms, expired.map(|it| it.token_id.clone()).collect(), out);
     }
 

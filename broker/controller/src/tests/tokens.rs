@@ -1,5 +1,6 @@
 //! The controller's limits on delegation tokens, and its index of their secrets.
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::access::tokens::TokenSettings;
 use ringlog_wire::ErrorCode;
@@ -24,7 +25,7 @@ fn controller_after(log: &[u8]) -> Controller {
 }
 
 fn caller(principal: &Principal) -> TokenCaller<'_> {
-    TokenCaller { principal, now_ms: NOW_MS, wall_ms: NOW_MS }
+    TokenCaller { principal, now_ms: NOW_MS, wall_time: WallTime::from_millis(NOW_MS) }
 }
 
 #[test]
@@ -63,6 +64,6 @@ fn a_new_controller_finds_tokens_by_their_secrets_until_they_are_removed() {
     let unknown = second.renew_token(caller(&alice), &lapsed[1..], 5, &mut out);
     assert_eq!(unknown, Err(ErrorCode::DelegationTokenNotFound));
     assert_eq!(second.expire_token(caller(&alice), &removed, -1, &mut out), Ok(NOW_MS));
-    second.remove_expired_tokens(NOW_MS, NOW_MS + LIFETIME_MS, &mut out);
+    second.remove_expired_tokens(NOW_MS, WallTime::from_millis(NOW_MS + LIFETIME_MS), &mut out);
     assert_eq!([removed, lapsed].map(|secret| second.token_ids.find(&secret)), [None, None]);
 }

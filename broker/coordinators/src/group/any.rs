@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ringlog_metadata::access::CachedRights;
+use ringlog_metadata::access::RightsSnapshot;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::records::GroupRecord;
@@ -16,7 +16,7 @@ pub struct ClientInfo {
     /// The address as Kafka writes it: a slash and the IP address.
     pub host: String,
     /// The sender's rights, if the broker has an authorizer.
-    pub rights: Option<Arc<CachedRights>>,
+    pub rights: Option<Arc<RightsSnapshot>>,
 }
 
 /// The identity that an offset commit claims.

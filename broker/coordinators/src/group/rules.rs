@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_metadata::access::{AclOperation, CachedRights, Resource};
+use ringlog_metadata::access::{AclOperation, Resource, RightsSnapshot};
 use ringlog_wire::api::consumer_group_describe::{Assignment, TopicPartitions};
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -71,14 +71,14 @@ pub(super) fn check_batch(records: &[GroupRecord], bytes_max: usize) -> Result<(
 }
 
 /// Whether a client with these `rights` may describe the topic.
-pub(super) fn may_see(rights: Option<&CachedRights>, topic: &str) -> bool {
+pub(super) fn may_see(rights: Option<&RightsSnapshot>, topic: &str) -> bool {
     rights.is_none_or(|it| it.allows(AclOperation::Describe, Resource::topic(topic)))
 }
 
 /// Checks that a member may be sent an assignment of these topics. Fails with
 /// TOPIC_AUTHORIZATION_FAILED.
 pub(super) fn may_see_all(
-    rights: Option<&CachedRights>,
+    rights: Option<&RightsSnapshot>,
     topics: &BTreeSet<String>,
 ) -> Result<(), GroupError> {
     if topics.iter().all(|name| may_see(rights, name)) {

@@ -4,6 +4,7 @@
 //! it also has the record's key and value. A record that cannot be copied, because it is gone or
 //! too large for the topic, still gets its letter.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::{
     Batch, BatchBuilder, BatchOptions, Codecs, Compression, INFLATED_BYTES_MAX, Record,
 };
@@ -43,8 +44,8 @@ pub struct DeadLetterBatch {
     pub partition: i32,
     /// The letters in ascending order. There is at least one.
     pub all: Vec<DeadLetter>,
-    /// Their timestamp, in milliseconds since 1970.
-    pub now_ms: i64,
+    /// Their timestamp.
+    pub wall_time: WallTime,
     /// The largest batch that the dead-letter topic takes, in bytes.
     pub batch_bytes_max: usize,
 }
@@ -102,8 +103,9 @@ impl DeadLetterBatch {
             ("__dlq.errors.message", message),
         ]
         .map(|(name, value)| (name, Some(value.as_bytes())));
-        let size_with =
-            |batch: &BatchBuilder, (key, value)| batch.size_with(self.now_ms, key, value, &headers);
+        let size_with = |batch: &BatchBuilder, (key, value)| {
+            batch.size_with(self.wall_time.millis(), key, value, &headers)
+        };
         let empty = BatchBuilder::new(BatchOptions::default());
         let (key, value) = copied
             .map(|record| (record.key, record.value))
@@ -112,7 +114,7 @@ impl DeadLetterBatch {
         let bytes_max = self.batch_bytes_max.min(BATCH_BYTES_MAX);
         let has_capacity = batch.count() == 0 || size_with(batch, (key, value)) <= bytes_max;
         if has_capacity {
-            batch.push(self.now_ms, key, value, &headers);
+            batch.push(self.wall_time.millis(), key, value, &headers);
         }
         has_capacity
     }

@@ -120,7 +120,7 @@ impl ClientRights<'_> {
 
 /// A client's [`ClientRights`] at one moment, in a form that can go to another shard.
 #[derive(Clone, Debug, PartialEq)]
-pub struct CachedRights {
+pub struct RightsSnapshot {
     /// The node's settings.
     pub authorizer: Arc<Authorizer>,
     /// The cluster's ACLs at that moment.
@@ -129,10 +129,10 @@ pub struct CachedRights {
     pub subject: AclSubject,
 }
 
-impl CachedRights {
+impl RightsSnapshot {
     /// As [`ClientRights::allows`].
     pub fn allows(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
-        let CachedRights { authorizer, acls, subject: AclSubject { principal, host } } = self;
+        let RightsSnapshot { authorizer, acls, subject: AclSubject { principal, host } } = self;
         ClientRights { authorizer, acls, principal, host: *host }.allows(operation, resource)
     }
 }

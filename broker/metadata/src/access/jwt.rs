@@ -14,6 +14,8 @@ use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, crypto};
 use serde_json::Value;
 
+use ringlog_ids::WallTime;
+
 /// The longest token, in bytes. Tokens that list many groups reach about 16 KiB.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// The longest header of a token, in bytes of base64. It is parsed before the login.
@@ -133,15 +135,20 @@ impl JwtRules {
     ///
     /// # Errors
     /// Why the token is not valid, for the log.
-    pub fn validate(&self, wall_ms: i64, token: &str) -> Result<(String, i64), &'static str> {
+    pub fn validate(
+        &self,
+        wall_time: WallTime,
+        token: &str,
+    ) -> Result<(String, i64), &'static str> {
         let claims = self.keys.verify(token)?;
         let time_ms = |name: &str| claims[name].as_f64().map(|seconds| (seconds * 1000.0) as i64);
         let (expires_ms, _) =
             time_ms("exp").zip(time_ms("iat")).ok_or("the token lacks the claim exp or iat")?;
-        if expires_ms.saturating_add(self.clock_skew_ms) <= wall_ms {
+        if expires_ms.saturating_add(self.clock_skew_ms) <= wall_time.millis() {
             return Err("the token has expired");
         }
-        let has_begun = |from_ms: i64| from_ms.saturating_sub(self.clock_skew_ms) <= wall_ms;
+        let has_begun =
+            |from_ms: i64| from_ms.saturating_sub(self.clock_skew_ms) <= wall_time.millis();
         if !claims["nbf"].is_null() && !time_ms("nbf").is_some_and(has_begun) {
             return Err("the token is not valid yet");
         }

@@ -12,7 +12,7 @@ mod resource;
 pub mod tokens;
 
 pub use self::authorizer::{
-    AclSubject, Authorizer, CachedRights, ClientRights, STANDARD_AUTHORIZER, super_users,
+    AclSubject, Authorizer, ClientRights, RightsSnapshot, STANDARD_AUTHORIZER, super_users,
 };
 pub use self::principal::Principal;
 pub use self::resource::{AclOperation, Resource, ResourceKind};

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringlog_ids::WallTime;
 use ringlog_wire::api::create_delegation_token::CreateDelegationTokenRequest;
 use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::sasl::Secret;
@@ -41,9 +42,9 @@ pub fn principal(text: &str) -> Principal {
     Principal { kind: kind.to_string().into(), ..Principal::user(name) }
 }
 
-/// Whether the token has expired at `wall_ms`, in milliseconds since 1970.
-pub fn has_expired(token: &DelegationTokenRecord, wall_ms: i64) -> bool {
-    token.expiration_timestamp.min(token.max_timestamp) < wall_ms
+/// Whether the token has expired at `wall_time`.
+pub fn has_expired(token: &DelegationTokenRecord, wall_time: WallTime) -> bool {
+    token.expiration_timestamp.min(token.max_timestamp) < wall_time.millis()
 }
 
 /// The principals that may see a token without any ACL: its owner, requester and renewers.

@@ -298,7 +298,8 @@ impl ClientConnections {
             || cx.core.queued_bytes(conn) + session.ready_bytes()
                 >= OUTPUT_PER_CONNECTION_MAX + pushes_max
             // A consumer gets more records only when the kernel has taken its earlier ones.
-            || (row.is_some_and(ApiSpec::reads_records) && cx.core.queued_bytes(conn) > OUTPUT_SMALL)
+            || (row.is_some_and(ApiSpec::reads_records)
+                && cx.core.queued_bytes(conn) > OUTPUT_SMALL)
         {
             return Err(StallReason::Responses);
         }

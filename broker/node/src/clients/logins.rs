@@ -125,7 +125,7 @@ impl ClientConnections {
         };
         let mut context = LoginContext {
             now_ms: cx.core.steady_ms(),
-            wall_ms: cx.core.wall_ms(),
+            wall_time: cx.core.wall_time(),
             security: &cx.metadata.image.security,
             cluster_id: &cx.metadata.image.cluster_id,
             token_keys: &mut self.logins.token_keys,

@@ -24,7 +24,7 @@ use ringlog_metadata::MetadataDelta;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_partition::replica::{AckCondition, PartitionProgress};
+use ringlog_partition::replica::{AckRecipient, PartitionProgress};
 use ringlog_partition::slab::{DiskWorkKey, ForwardKey, LogKey, Slab};
 use ringlog_shard::JobQueue;
 use ringlog_shard::buf::{ReadBuf, Slice};
@@ -350,10 +350,10 @@ impl Components {
         self.shares.partitions.log_changed(cx, log_key);
         for (waiter, error) in advanced.acknowledged.drain(..) {
             match waiter.what {
-                AckCondition::Produce(request) => {
+                AckRecipient::Produce(request) => {
                     self.produces.acknowledged(cx, log_key, request, waiter, error)
                 }
-                AckCondition::Marker(call) => {
+                AckRecipient::Marker(call) => {
                     let response = self.partition_calls.marker_result(call, waiter.entry, error);
                     self.partition_calls.answered(cx, &mut self.coordinators, call, [response]);
                 }

@@ -251,7 +251,7 @@ fn may_append(cx: &mut Context<'_>, log_key: LogKey) -> bool {
 }
 
 fn clock(cx: &Context<'_>) -> ClockReadings {
-    ClockReadings { now_ms: cx.core.steady_ms(), wall_ms: cx.core.wall_ms() }
+    ClockReadings { now_ms: cx.core.steady_ms(), wall_time: cx.core.wall_time() }
 }
 
 impl Coordinators {
@@ -471,7 +471,7 @@ impl Coordinators {
         records: &[(Vec<u8>, Option<Vec<u8>>)],
         transactional: Option<(i64, i16)>,
     ) -> Option<i64> {
-        let now_ms = cx.core.wall_ms();
+        let wall_time = cx.core.wall_time();
         // Use sequence 0, as Kafka does: its cleaner cannot rewrite a producer's batch without a
         // sequence.
         let options = transactional
@@ -479,7 +479,7 @@ impl Coordinators {
             .unwrap_or_default();
         let mut builder = BatchBuilder::new(options);
         for (key, value) in records {
-            builder.push(now_ms, Some(key), value.as_deref(), &[]);
+            builder.push(wall_time.millis(), Some(key), value.as_deref(), &[]);
         }
         if builder.size() > BATCH_BYTES_MAX {
             return None;
@@ -489,7 +489,7 @@ impl Coordinators {
         let (batch, _) = Batch::parse(&bytes).expect("it was just built");
         let partition = &mut cx.logs.get_mut(log_key)?.partition;
         let mut memory = PoolMemory(cx.core.pool());
-        match partition.append_as_coordinator(now_ms, &mut memory, &batch) {
+        match partition.append_as_coordinator(wall_time, &mut memory, &batch) {
             Ok(appended) => {
                 cx.logs.touch(log_key);
                 Some(appended.last_offset + 1)

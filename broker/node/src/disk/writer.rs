@@ -13,7 +13,7 @@ use ringlog_config::IoMode;
 use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
 use ringlog_dirs::log_dirs::FileGrowth;
 use ringlog_dirs::scheduler::{IoClass, IoTicket};
-use ringlog_ids::DirIndex;
+use ringlog_ids::{DirIndex, WallTime};
 use ringlog_metrics::log_dirs::saturation_warning;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
@@ -74,7 +74,7 @@ impl DiskWriter {
         replica.is_queued_ahead |= moves_ahead;
         if !std::mem::replace(&mut replica.waits_to_write[class as usize], true) || moves_ahead {
             let age = if class == IoClass::Behind {
-                age_of(replica, cx.core.wall_ms())
+                age_of(replica, cx.core.wall_time())
             } else {
                 Duration::ZERO
             };
@@ -425,11 +425,11 @@ fn is_urgent(replica: &LocalReplica) -> bool {
 
 /// For how long a log's next write counts as having waited. The oldest records go first, because
 /// that frees the journal.
-fn age_of(replica: &LocalReplica, wall_ms: i64) -> Duration {
+fn age_of(replica: &LocalReplica, wall_time: WallTime) -> Duration {
     let appended_ms =
         replica.partition.log.next_write_appended_ms().filter(|_| !replica.is_queued_ahead);
     Duration::from_millis(
-        appended_ms.map_or(AGE_MS_MAX, |at| (wall_ms - at).clamp(0, AGE_MS_MAX)) as u64
+        appended_ms.map_or(AGE_MS_MAX, |at| (wall_time.millis() - at).clamp(0, AGE_MS_MAX)) as u64,
     )
 }
 

@@ -155,7 +155,7 @@ impl LogCleaner {
 
     fn begin_round(&mut self, cx: &mut Context<'_>, may_retry: bool, pace: Option<CleanerPace>) {
         self.idle_since_ms = Some(cx.core.steady_ms());
-        let now_ms = cx.core.wall_ms();
+        let wall_time = cx.core.wall_time();
         let retried_ms =
             if may_retry { cx.core.steady_ms() - settings(cx).backoff_ms } else { i64::MIN };
         let is_skipped = |log_key| {
@@ -167,7 +167,7 @@ impl LogCleaner {
             compacted.filter(|&log_key| is_compacted(cx, log_key) && !is_skipped(log_key));
         let due = candidates.filter_map(|log_key| {
             let partition = &cx.logs.get(log_key)?.partition;
-            Some((log_key, partition.log.needs_cleaning(now_ms, partition.high_watermark())?))
+            Some((log_key, partition.log.needs_cleaning(wall_time, partition.high_watermark())?))
         });
         // Logs that are retried go first, starting with the oldest failure.
         let turn = |log_key| self.postponed.get(&log_key).map(Reverse);
@@ -182,7 +182,7 @@ impl LogCleaner {
         let replica = cx.logs.get_mut(log_key).expect("it was just found");
         let topic_partition = replica.topic_partition;
         let partition = &mut replica.partition;
-        let plan = partition.log.begin_cleaning(now_ms, partition.high_watermark());
+        let plan = partition.log.begin_cleaning(wall_time, partition.high_watermark());
         let mut plan = plan.expect("a round is due");
         if !is_fully_replicated(cx, topic_partition) {
             plan.keep_tombstones();

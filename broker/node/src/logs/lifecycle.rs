@@ -171,9 +171,9 @@ impl LogManager {
         partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
         if let Some(leader) = self.closed[dir].leader(topic_partition) {
             cx.reclaim_for_records(leader.unwritten_bytes());
-            let now_ms = cx.core.wall_ms();
+            let wall_time = cx.core.wall_time();
             let epoch = cx.metadata.leader_epoch(topic_partition.topic, topic_partition.index);
-            partition.restore_pushed(now_ms, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
+            partition.restore_pushed(wall_time, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
         }
         if let Some(leader) = self.closed[dir].forget(topic_partition) {
             partition.resume(leader);

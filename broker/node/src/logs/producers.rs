@@ -155,7 +155,7 @@ impl ProducerStateMaintenance {
         for at in 0..self.encoding.len() {
             cx.logs.touch(self.encoding[at]);
         }
-        let now_ms = cx.core.wall_ms();
+        let wall_time = cx.core.wall_time();
         while cx.turn.has_time(TurnTask::ProducerExpiry)
             && let Some(at) = self.next_at.filter(|at| *at <= cx.core.now())
             && self.encoding.len() < SNAPSHOTS_MAX
@@ -164,7 +164,7 @@ impl ProducerStateMaintenance {
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
             let log = &mut replica.partition.log;
             let is_through =
-                log.expire_producers(now_ms, cx.turn.units_left(TurnTask::ProducerExpiry));
+                log.expire_producers(wall_time, cx.turn.units_left(TurnTask::ProducerExpiry));
             cx.turn.spend(TurnTask::ProducerExpiry, 1 + log.producers().count());
             if !is_through {
                 self.due.push_front(log_key);

@@ -159,7 +159,7 @@ fn check_log(cx: &mut Context<'_>, log_key: LogKey) -> u64 {
         return 0;
     };
     let mut advanced = PartitionProgress::default();
-    let expired = replica.partition.apply_retention(cx.core.wall_ms(), &mut advanced);
+    let expired = replica.partition.apply_retention(cx.core.wall_time(), &mut advanced);
     let Some(ExpiredSegments { by_size, by_time, bytes }) = expired else { return 0 };
     let log = &replica.partition.log;
     let partition = log.dir().display();

@@ -373,7 +373,7 @@ fn append(
     records: ReplicatedRecords<'_>,
 ) -> Result<FetchPosition, FollowerError> {
     let bytes = records.bytes().len();
-    let now_ms = cx.core.wall_ms();
+    let wall_time = cx.core.wall_time();
     cx.reclaim_for_records(bytes);
     cx.logs.touch(log_key);
     let replica = cx.logs.get_mut(log_key).ok_or(FollowerError::Stale)?;
@@ -381,20 +381,20 @@ fn append(
     let partition = &mut replica.partition;
     let adoptable = match &records {
         ReplicatedRecords::Pooled(receive_chunk) => {
-            partition.adoptable(now_ms, position, receive_chunk, receive_chunk.start())
+            partition.adoptable(wall_time, position, receive_chunk, receive_chunk.start())
         }
         ReplicatedRecords::Received(_) => None,
     };
     match (records, adoptable) {
         (ReplicatedRecords::Pooled(mut receive_chunk), Some(headers)) => {
             receive_chunk.truncate(headers.iter().map(BatchHeader::size).sum());
-            partition.log.adopt_as_follower(now_ms, &headers, |before| {
+            partition.log.adopt_as_follower(wall_time, &headers, |before| {
                 LogChunk::adopt(receive_chunk, before, &[])
             });
         }
         (records, _) => {
             let memory = &mut PoolMemory(cx.core.pool());
-            partition.append_as_follower(now_ms, memory, position, records.bytes())?;
+            partition.append_as_follower(wall_time, memory, position, records.bytes())?;
         }
     }
     let end = partition.position();

@@ -130,7 +130,10 @@ impl OffsetLookups {
 
     /// A connection has ended: its lookups are dropped.
     pub fn disconnected(&mut self, conn: ConnId) {
-        let is_of_conn = |it: &PendingOffsets| matches!(it.origin, LookupOrigin::Client(to, ..) if to.conn == conn);
+        let is_of_conn = |it: &PendingOffsets| match it.origin {
+            LookupOrigin::Client(to, ..) => to.conn == conn,
+            _ => false,
+        };
         for key in self.pending.keys_where(is_of_conn) {
             self.pending.remove(key);
         }

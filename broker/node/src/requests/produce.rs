@@ -31,7 +31,7 @@ use ringlog_api::produce::{
 use ringlog_api::{PARTITIONS_MAX, Request, ResponseTarget, produce};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::space::SpaceAccount;
-use ringlog_ids::ShardId;
+use ringlog_ids::{ShardId, WallTime};
 use ringlog_metadata::access::{AclOperation, Resource};
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{TopicPartition, names};
@@ -43,7 +43,7 @@ use ringlog_partition::gather::{ByShard, FanOutRequests};
 use ringlog_partition::refused::early::{FirstRefusedBatches, RequestedTopic, UnknownPartitions};
 use ringlog_partition::refused::gaps::SequenceGaps;
 use ringlog_partition::replica::{
-    AckCondition, AckWaiter, Acks, Partition, ReplicaRole, TopicName, VerificationGuard,
+    AckRecipient, AckWaiter, Acks, Partition, ReplicaRole, TopicName, VerificationGuard,
 };
 use ringlog_partition::slab::{LogKey, ProduceKey, SharePartitionKey, Slab, VerificationKey};
 use ringlog_partition::topics::{PartitionLocation, Topic};
@@ -122,7 +122,7 @@ impl IncomingBatch {
         request: ProduceKey,
         entry: u32,
     ) -> IncomingBatch {
-        let what = AckCondition::Produce(request);
+        let what = AckRecipient::Produce(request);
         let waiter = AckWaiter { what, shard, entry, base_offset: -1, log_append_time: -1 };
         IncomingBatch { to, waiter, stage: BatchStage::Received }
     }
@@ -191,11 +191,11 @@ impl AppendParams {
         }
     }
 
-    fn context<'a>(&self, rules: &'a TopicRules, now_ms: i64) -> BatchContext<'a> {
+    fn context<'a>(&self, rules: &'a TopicRules, wall_time: WallTime) -> BatchContext<'a> {
         BatchContext {
             rules,
             produce_version: self.version,
-            now_ms,
+            wall_time,
             problems_max: self.problems_left,
         }
     }
@@ -358,16 +358,16 @@ fn wait_for_acks(
 /// so that the log can adopt the chunk without a copy.
 fn was_received_in_place(
     partition: &Partition<LogMemory>,
-    now_ms: i64,
+    wall_time: WallTime,
     batch: &Batch<'_>,
     pooled: Option<&ReceiveChunk>,
 ) -> bool {
-    pooled.is_some_and(|receive_chunk| {
-        std::ptr::eq(batch.body(), &receive_chunk[HEADER_BYTES..])
+    pooled.is_some_and(|chunk| {
+        std::ptr::eq(batch.body(), &chunk[HEADER_BYTES..])
             // Copy a batch that fits the log's last chunk, or that chunk would be cached mostly
             // empty.
             && partition.log.chunk_space() < batch.header().size()
-            && partition.log.position_in_block(now_ms, batch.header()) == Some(receive_chunk.start())
+            && partition.log.position_in_block(wall_time, batch.header()) == Some(chunk.start())
     })
 }
 
@@ -826,8 +826,8 @@ impl PendingProduces {
             || ProduceError::new(ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
         let replica =
             cx.logs.get_mut(log_key).filter(|replica| !replica.deleted).ok_or_else(gone)?;
-        let now_ms = cx.core.wall_ms();
-        let context = params.context(&replica.partition.rules, now_ms);
+        let wall_time = cx.core.wall_time();
+        let context = params.context(&replica.partition.rules, wall_time);
         let batch = match stage {
             BatchStage::Received => {
                 let checked = params.allowance.check(records, context, &mut self.codecs)?;
@@ -867,7 +867,7 @@ impl PendingProduces {
         let appended = if params.acks == Acks::All && partition.is_under_min_isr() {
             Err(ErrorCode::NotEnoughReplicas)
         } else if let BatchStage::Verified(_, guard) = stage {
-            partition.append_verified(guard, origin, now_ms, memory, &batch)
+            partition.append_verified(guard, origin, wall_time, memory, &batch)
         } else if partition.needs_verification(&header, origin, claim) {
             let why = "Too many transactions are being verified.";
             let guard = partition
@@ -876,8 +876,8 @@ impl PendingProduces {
             let unverified = UnverifiedBatch::new(cx, log_key, incoming, guard, &batch);
             params.unverified.push(unverified);
             return Ok(());
-        } else if was_received_in_place(partition, now_ms, &batch, params.pooled.as_ref()) {
-            partition.append_in_place(now_ms, &header, |before, head| {
+        } else if was_received_in_place(partition, wall_time, &batch, params.pooled.as_ref()) {
+            partition.append_in_place(wall_time, &header, |before, head| {
                 copied = before.len() + head.len();
                 LogChunk::adopt(
                     params.pooled.take().expect("the batch is in pool memory"),
@@ -886,7 +886,7 @@ impl PendingProduces {
                 )
             })
         } else {
-            partition.append(now_ms, memory, &batch)
+            partition.append(wall_time, memory, &batch)
         };
         let appended = appended.map_err(|error| {
             if is_retried_by_producer(error) {

@@ -13,7 +13,7 @@ use ringlog_coordinators::txn::settle::{HangingTxnCandidate, LeaderLog, OpenTxnF
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest, transaction_config, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
-use ringlog_partition::replica::{AckCondition, AckWaiter, Acks, Partition, PartitionProgress};
+use ringlog_partition::replica::{AckRecipient, AckWaiter, Acks, Partition, PartitionProgress};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
 use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::ErrorCode;
@@ -61,14 +61,14 @@ pub fn append_marker(
     callers: &[MarkerCaller],
 ) -> Result<(), ErrorCode> {
     cx.reclaim_for_records(0);
-    let now_ms = cx.core.wall_ms();
+    let wall_time = cx.core.wall_time();
     let partition = &mut cx.logs.get_mut(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
     let memory = &mut PoolMemory(cx.core.pool());
     let mut advanced = PartitionProgress::default();
-    let appended = partition.append_marker(now_ms, memory, marker, version, &mut advanced)?;
+    let appended = partition.append_marker(wall_time, memory, marker, version, &mut advanced)?;
     for caller in callers {
         let waiter = AckWaiter {
-            what: AckCondition::Marker(caller.call_key),
+            what: AckRecipient::Marker(caller.call_key),
             shard: cx.metadata.shard,
             entry: caller.entry,
             base_offset: appended.base_offset,

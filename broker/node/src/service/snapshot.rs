@@ -9,7 +9,9 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::cluster::availability::UnavailablePartitions;
 use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_metrics::groups::GroupQuery;
-use ringlog_metrics::snapshot::{HeldBack, MemoryUse, ReplicaCounts, ReplicaSize, ShardMetrics};
+use ringlog_metrics::snapshot::{
+    MemoryUse, ReplicaCounts, ReplicaSize, ShardMetrics, StalledConnections,
+};
 use ringlog_metrics::{
     DiskOpCategory, MetricsDetail, PartitionMetrics, ShardSnapshot, ShardTotals, TopicCounters,
     TopicMetrics,
@@ -209,7 +211,7 @@ fn metrics(
         fetches: components.fetches.metrics(),
         connections_closed: counters.connections_closed,
         connections_refused: counters.connections_refused.to_vec(),
-        held_back: HeldBack {
+        held_back: StalledConnections {
             stalled: clients.stalled_count(),
             throttled: clients.throttles.count(),
             by_quota: counters.throttled.to_vec(),

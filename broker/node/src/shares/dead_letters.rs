@@ -123,7 +123,7 @@ impl DeadLetterWriter {
             topic: topic.name.name.to_string(),
             partition,
             all,
-            now_ms: cx.core.wall_ms(),
+            wall_time: cx.core.wall_time(),
             batch_bytes_max: mailbox.batch_bytes_max,
         };
         let key = share_partition.key;

@@ -542,7 +542,10 @@ impl SharePartitions {
             let is_idle = share_partition.visited_ms < now_ms - IDLE_MS
                 && share_partition.is_at_rest()
                 && matches!(share_partition.mail, DeadLetterState::Idle);
-            let may_retry = matches!(share_partition.stage, InitializationStage::Broken { until_ms } if until_ms <= now_ms);
+            let may_retry = match share_partition.stage {
+                InitializationStage::Broken { until_ms } => until_ms <= now_ms,
+                _ => false,
+            };
             if may_retry || (share_partition.queue.is_empty() && (has_failed || is_idle)) {
                 self.remove(cx, key, NOT_LEADER);
             } else if has_failed {
@@ -604,7 +607,7 @@ fn seek(
         timestamp: match share_partition.settings.auto_offset_reset {
             OffsetReset::Earliest => EARLIEST,
             OffsetReset::Latest => LATEST,
-            OffsetReset::ByDuration(ms) => cx.core.wall_ms().saturating_sub(ms).max(0),
+            OffsetReset::ByDuration(ms) => cx.core.wall_time().millis().saturating_sub(ms).max(0),
         },
         isolation: IsolationLevel::Uncommitted,
         is_for_any_replica: false,

@@ -300,7 +300,8 @@ impl LocalSharePartition {
     /// Whether the group has unfinished records that [may come
     /// back](LocalSharePartition::may_come_back). It can neither deliver nor skip them.
     fn awaits_deletion(&self, cx: &mut Context<'_>) -> bool {
-        matches!(&self.stage, InitializationStage::Ready(it) if self.may_come_back(cx, it.in_flight().start))
+        let InitializationStage::Ready(it) = &self.stage else { return false };
+        self.may_come_back(cx, it.in_flight().start)
     }
 
     /// Whether DeleteRecords has removed the record at `offset` here, but a crash or an election

@@ -186,9 +186,9 @@ fn head_of(
     generation: u32,
 ) -> Option<BackupHeader> {
     let image = &cx.metadata.image;
-    let wall_ms = cx.core.wall_ms();
+    let wall_time = cx.core.wall_time();
     let BackupSubject::Offsets(incarnation) = subject else {
-        return Some(BackupHeader::of_metadata(image, generation, wall_ms));
+        return Some(BackupHeader::of_metadata(image, generation, wall_time));
     };
     if !coordinators.is_running(incarnation) {
         return None;
@@ -199,5 +199,5 @@ fn head_of(
         epoch: partition.leader_epoch,
         offset: partition.log.end_offset(),
     };
-    Some(BackupHeader::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_ms))
+    Some(BackupHeader::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_time))
 }

@@ -98,7 +98,7 @@ fn tier_context(cx: &Context<'_>) -> Option<TierContext> {
     Some(TierContext {
         generation: cx.shared.tier.generation()?,
         now_ms: cx.core.steady_ms(),
-        wall_ms: cx.core.wall_ms(),
+        wall_time: cx.core.wall_time(),
         metadata_offset: cx.metadata.image.applied.offset,
         interval_ms: TierSettings::of(cx.metadata.config_sources()).interval_ms,
         page_segments: cx.shared.config.tier.page_segments,
@@ -372,9 +372,9 @@ impl TieredReplicas {
 /// again.
 fn finish_reconciliation(cx: &mut Context<'_>, log_key: LogKey) {
     cx.reclaim_for_records(0);
-    let now_ms = cx.core.wall_ms();
+    let wall_time = cx.core.wall_time();
     let Some(replica) = cx.logs.get_mut(log_key) else { return };
-    if replica.partition.finish_reconciliation(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {
+    if replica.partition.finish_reconciliation(wall_time, &mut PoolMemory(cx.core.pool())).is_ok() {
         let topic_partition = replica.topic_partition;
         cx.emit(ShardEvent::Reconciled(topic_partition));
     }

@@ -7,6 +7,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::{AppendError, ChunkAllocator, Truncation};
@@ -207,7 +208,7 @@ impl<M: ChunkAllocator> Partition<M> {
     /// See [`FollowerError`]. Batches before a refused one stay in the log.
     pub fn append_as_follower(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         position: FetchPosition,
         batches: &[u8],
@@ -219,12 +220,14 @@ impl<M: ChunkAllocator> Partition<M> {
             let batch = batch?;
             let base = batch.header().base_offset;
             let is_empty = self.log.end_offset() == self.log.local_start_offset();
-            self.log.append_as_follower(now_ms, memory, &batch).map_err(|error| match error {
-                AppendError::UnexpectedOffset { .. } if is_empty && base >= 0 => {
-                    FollowerError::StartsAt(base)
-                }
-                error => FollowerError::Append(error),
-            })?;
+            self.log.append_as_follower(wall_time, memory, &batch).map_err(
+                |error| match error {
+                    AppendError::UnexpectedOffset { .. } if is_empty && base >= 0 => {
+                        FollowerError::StartsAt(base)
+                    }
+                    error => FollowerError::Append(error),
+                },
+            )?;
         }
         Ok(())
     }
@@ -235,7 +238,7 @@ impl<M: ChunkAllocator> Partition<M> {
     /// without a copy.
     pub fn adoptable(
         &self,
-        now_ms: i64,
+        wall_time: WallTime,
         position: FetchPosition,
         bytes: &[u8],
         start: usize,
@@ -243,7 +246,7 @@ impl<M: ChunkAllocator> Partition<M> {
         let headers =
             checked_batches(bytes, position.leader_epoch).map(|it| Some(*it.ok()?.header()));
         let headers = headers.collect::<Option<Vec<_>>>()?;
-        (self.is_at(position) && self.log.can_adopt(now_ms, &headers, start)).then_some(headers)
+        (self.is_at(position) && self.log.can_adopt(wall_time, &headers, start)).then_some(headers)
     }
 
     /// Requests the truncation that follows from the leader's report that the logs diverge.

@@ -13,6 +13,7 @@
 //! - An offset that was pushed to a follower never names another record in the same leader epoch,
 //!   even if the leader's own write of that record fails.
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::cluster::directories::DIRECTORY_LOST;
 use ringlog_metadata::{BrokerImage, PartitionImage};
 use ringlog_storage::epochs::EpochEnd;
@@ -346,7 +347,8 @@ impl<M: ChunkAllocator> Partition<M> {
 
     /// Whether this leader's high watermark may still be below its predecessor's (KIP-207).
     pub fn is_high_watermark_stale(&self) -> bool {
-        matches!(&self.state, RoleState::Leader(leader) if self.high_watermark < leader.start_offset)
+        let RoleState::Leader(leader) = &self.state else { return false };
+        self.high_watermark < leader.start_offset
     }
 
     /// Notes a follower's fetch, which acknowledges everything below its offset. Returns where the
@@ -519,7 +521,7 @@ impl<M: ChunkAllocator> Partition<M> {
     /// The log still lacks pushed records. It must not be used then, and has to be opened again.
     pub fn restore_pushed(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
         before: &LeaderState,
         leader_epoch: i32,
@@ -530,7 +532,7 @@ impl<M: ChunkAllocator> Partition<M> {
         let mut rest = &before.unwritten[..];
         while let Ok((batch, after)) = Batch::parse(rest) {
             if batch.header().base_offset >= self.log.end_offset() {
-                self.log.append_as_follower(now_ms, memory, &batch)?;
+                self.log.append_as_follower(wall_time, memory, &batch)?;
             }
             rest = after;
         }

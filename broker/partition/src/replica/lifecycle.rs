@@ -311,7 +311,8 @@ impl<M: ChunkAllocator> ClosedLogs<M> {
             log.state == LogOpenState::Opening || exists(*topic_partition)
         });
         for (topic_partition, log) in &mut self.logs {
-            if matches!(log.state, LogOpenState::Failed { retry_ms: Some(at_ms) } if at_ms <= now_ms)
+            if let LogOpenState::Failed { retry_ms: Some(at_ms) } = log.state
+                && at_ms <= now_ms
             {
                 log.state = LogOpenState::Opening;
                 log.is_reported = false;

@@ -7,6 +7,7 @@ mod pushing;
 mod replication;
 mod tiered;
 
+use ringlog_ids::WallTime;
 use ringlog_storage::sim::{Fault, FaultPoint, SimDisk, SimMemory};
 use ringlog_storage::{DiskErrorKind, Durability, LogConfig, RecoveryHint};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
@@ -62,7 +63,7 @@ impl Bench {
         }
         let bytes = builder.finish();
         let (batch, _) = Batch::parse(&bytes).expect("a good batch");
-        self.partition.append(1000, &mut self.memory, &batch)
+        self.partition.append(WallTime::from_millis(1000), &mut self.memory, &batch)
     }
 
     /// Runs the log's disk operations until none are left.
@@ -90,7 +91,7 @@ impl Bench {
 
 fn waiter(entry: u32) -> AckWaiter {
     AckWaiter {
-        what: AckCondition::Produce(ProduceKey::default()),
+        what: AckRecipient::Produce(ProduceKey::default()),
         shard: ShardId(0),
         entry,
         base_offset: 0,
@@ -124,28 +125,36 @@ fn rule_33_a_transaction_begins_when_its_coordinator_knows_of_it() {
     let first = parse(&first);
     let second = parse(&second);
     let Bench { memory, partition, .. } = &mut bench;
-    let refused = partition.append(1, memory, &first);
+    let refused = partition.append(WallTime::from_millis(1), memory, &first);
     assert_eq!(refused, Err(ErrorCode::InvalidTxnState));
     let guard = partition.begin_verification(first.header(), OWN).expect("room");
     let origin = AppendOrigin::ClientOfVersion2;
-    let early = partition.append_verified(guard, origin, 1, memory, &second);
+    let early = partition.append_verified(guard, origin, WallTime::from_millis(1), memory, &second);
     assert_eq!(early, Err(ErrorCode::OutOfOrderSequenceNumber));
-    assert!(partition.append_verified(guard, origin, 1, memory, &first).is_ok());
+    assert!(
+        partition.append_verified(guard, origin, WallTime::from_millis(1), memory, &first).is_ok()
+    );
     let origin = AppendOrigin::ClientOfVersion2;
     assert!(!partition.needs_verification(second.header(), origin, OWN), "it is open now");
-    assert!(partition.append(1, memory, &second).is_ok());
+    assert!(partition.append(WallTime::from_millis(1), memory, &second).is_ok());
     // The marker ends the transaction, which invalidates the verification guard.
     let marker =
         TxnMarker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
     let mut out = PartitionProgress::default();
-    partition.append_marker(1, memory, &marker, 1, &mut out).expect("appended");
+    partition
+        .append_marker(WallTime::from_millis(1), memory, &marker, 1, &mut out)
+        .expect("appended");
     assert_eq!(out.ended, [(marker, 2)]);
     let third = transactional(2);
-    let late = partition.append_verified(guard, origin, 1, memory, &parse(&third));
+    let late =
+        partition.append_verified(guard, origin, WallTime::from_millis(1), memory, &parse(&third));
     assert_eq!(late, Err(ErrorCode::InvalidTxnState));
     partition.rules.verifies_transactions = false;
     assert!(partition.needs_verification(parse(&third).header(), origin, OWN), "rule 34");
-    assert!(partition.append(1, memory, &parse(&third)).is_ok(), "nobody asks");
+    assert!(
+        partition.append(WallTime::from_millis(1), memory, &parse(&third)).is_ok(),
+        "nobody asks"
+    );
 }
 
 #[test]
@@ -156,7 +165,9 @@ fn an_open_transaction_is_verified_again_under_another_id_and_by_a_new_leader() 
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
     let mut verify_and_append = |partition: &mut Partition<SimMemory>| {
         let guard = partition.begin_verification(batch.header(), OWN).expect("room");
-        partition.append_verified(guard, AppendOrigin::Client, 1, memory, &batch).expect("appended")
+        partition
+            .append_verified(guard, AppendOrigin::Client, WallTime::from_millis(1), memory, &batch)
+            .expect("appended")
     };
     let needs = |partition: &Partition<SimMemory>| {
         [OWN, ClaimedTransactionalId(Some("other")), ClaimedTransactionalId(None)]
@@ -192,8 +203,16 @@ fn rule_35_a_late_marker_leaves_the_next_transaction_its_verification() {
             coordinator_epoch: 0,
         };
         let mut out = PartitionProgress::default();
-        partition.append_marker(1, memory, &marker, 2, &mut out).expect("appended");
-        partition.append_verified(guard, AppendOrigin::ClientOfVersion2, 1, memory, &batch)
+        partition
+            .append_marker(WallTime::from_millis(1), memory, &marker, 2, &mut out)
+            .expect("appended");
+        partition.append_verified(
+            guard,
+            AppendOrigin::ClientOfVersion2,
+            WallTime::from_millis(1),
+            memory,
+            &batch,
+        )
     };
     assert!(append(1).is_ok());
     // A marker with a later epoch comes from a newer instance, so the batch is fenced.
@@ -211,7 +230,9 @@ fn rule_33_offsets_of_a_transaction_that_has_ended_meanwhile_open_no_other() {
     let marker =
         TxnMarker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
     let mut out = PartitionProgress::default();
-    partition.append_marker(1, memory, &marker, 1, &mut out).expect("appended");
+    partition
+        .append_marker(WallTime::from_millis(1), memory, &marker, 1, &mut out)
+        .expect("appended");
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Err(ErrorCode::InvalidTxnState));
     // The next transaction needs a new verification, but only until it is open.
     let guard =
@@ -219,7 +240,7 @@ fn rule_33_offsets_of_a_transaction_that_has_ended_meanwhile_open_no_other() {
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
     let bytes = transactional(0);
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
-    partition.append_as_coordinator(1, memory, &batch).expect("appended");
+    partition.append_as_coordinator(WallTime::from_millis(1), memory, &batch).expect("appended");
     assert_eq!(partition.begin_offsets_verification(9, 1, OWN), Ok(None));
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
     assert_eq!(
@@ -234,7 +255,10 @@ fn rule_38_committed_readers_stop_where_something_is_undecided() {
     bench.partition.rules.verifies_transactions = false;
     let bytes = transactional(0);
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
-    bench.partition.append(1000, &mut bench.memory, &batch).expect("appended");
+    bench
+        .partition
+        .append(WallTime::from_millis(1000), &mut bench.memory, &batch)
+        .expect("appended");
     bench.settle();
     bench.advance();
     let both = [IsolationLevel::Uncommitted, IsolationLevel::Committed];
@@ -245,7 +269,10 @@ fn rule_38_committed_readers_stop_where_something_is_undecided() {
         TxnMarker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
     let memory = &mut bench.memory;
     let out = &mut PartitionProgress::default();
-    bench.partition.append_marker(1, memory, &marker, 1, out).expect("appended");
+    bench
+        .partition
+        .append_marker(WallTime::from_millis(1), memory, &marker, 1, out)
+        .expect("appended");
     assert_eq!(bench.partition.last_stable_offset(), 0, "the marker may still be lost");
     bench.partition.watch(watcher(1));
     bench.settle();

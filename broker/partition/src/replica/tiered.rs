@@ -1,5 +1,6 @@
 //! Connects a partition with its [`TieringState`], if its topic uses tiered storage.
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::PartitionImage;
 use ringlog_metadata::image::RECOVERING;
 use ringlog_storage::{AppendError, ChunkAllocator, Truncation};
@@ -129,7 +130,7 @@ impl<M: ChunkAllocator> Partition<M> {
     /// A marker was not appended. The call may be repeated.
     pub fn finish_reconciliation(
         &mut self,
-        now_ms: i64,
+        wall_time: WallTime,
         memory: &mut impl ChunkAllocator<Chunk = M::Chunk>,
     ) -> Result<(), AppendError> {
         let Some(tier) = &mut self.tier else { return Ok(()) };
@@ -137,7 +138,7 @@ impl<M: ChunkAllocator> Partition<M> {
             for marker in markers {
                 if self.log.open_transaction(marker.producer_id).is_some() {
                     let epoch = self.leader_epoch;
-                    self.log.append_marker(now_ms, memory, marker, MARKER_VERSION, epoch)?;
+                    self.log.append_marker(wall_time, memory, marker, MARKER_VERSION, epoch)?;
                 }
             }
         }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::image::{QuorumImage, Voter};
 use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
 use ringlog_metadata::{
@@ -231,9 +232,14 @@ pub fn cut_offsets(
 
 /// The first segment of a partition of `__consumer_offsets` that holds `entries`.
 ///
-/// The offsets count as committed at `wall_ms`, so that none expires before its group is back. They
-/// have no leader epoch: a consumer would take an epoch that the bucket lacks for a truncation.
-pub fn offsets_segment(entries: &[CommittedOffsets], leader_epoch: i32, wall_ms: i64) -> Vec<u8> {
+/// The offsets count as committed at `wall_time`, so that none expires before its group is back.
+/// They have no leader epoch: a consumer would take an epoch that the bucket lacks for a
+/// truncation.
+pub fn offsets_segment(
+    entries: &[CommittedOffsets],
+    leader_epoch: i32,
+    wall_time: WallTime,
+) -> Vec<u8> {
     let records = entries.iter().flat_map(|entry| {
         entry.partitions.iter().map(move |(partition, offset, metadata)| {
             let group = entry.group.clone();
@@ -242,7 +248,7 @@ pub fn offsets_segment(entries: &[CommittedOffsets], leader_epoch: i32, wall_ms:
                 offset: *offset,
                 leader_epoch: -1,
                 metadata: metadata.clone(),
-                commit_timestamp: wall_ms,
+                commit_timestamp: wall_time.millis(),
                 topic_id: entry.topic_id.parse().unwrap_or_default(),
                 ..OffsetCommitValue::default()
             };
@@ -263,7 +269,7 @@ pub fn offsets_segment(entries: &[CommittedOffsets], leader_epoch: i32, wall_ms:
             let mut key = Vec::new();
             let mut value = Vec::new();
             record.encode(&mut key, &mut value);
-            batch.push(wall_ms, Some(&key), Some(&value), &[]);
+            batch.push(wall_time.millis(), Some(&key), Some(&value), &[]);
         }
         segment.extend(batch.finish());
     }

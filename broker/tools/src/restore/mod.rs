@@ -19,6 +19,7 @@ use anyhow::{Context, anyhow, bail};
 use ringlog_bucket::BucketStore;
 use ringlog_config::Config;
 use ringlog_config::cluster::ControllerConfig;
+use ringlog_ids::WallTime;
 use ringlog_metadata::bootstrap;
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
@@ -197,7 +198,7 @@ fn final_steps(found: &BucketContents, new: &NewCluster, wall_ms: i64) -> Vec<Fi
     let filled = found.offsets.iter().filter(|it| !it.entries.is_empty());
     let segments = filled.filter_map(|it| {
         let leader_epoch = topic?.partitions.get(&it.index)?.leader_epoch;
-        Some((it.index, offsets_segment(&it.entries, leader_epoch, wall_ms)))
+        Some((it.index, offsets_segment(&it.entries, leader_epoch, WallTime::from_millis(wall_ms))))
     });
     datadir::restore_steps(wall_ms, &new.founder, &found.seed, segments.collect())
 }

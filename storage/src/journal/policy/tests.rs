@@ -1,5 +1,6 @@
 //! Drives a policy as a shard does, with real logs on simulated disks.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 use ringlog_wire::{TopicPartition, Uuid};
 
@@ -125,7 +126,7 @@ impl Bench {
         builder.push(0, None, Some(&vec![7; value_bytes as usize]), &[]);
         let bytes = builder.finish();
         let (batch, _) = Batch::parse(&bytes).unwrap();
-        self.logs[key].log.append(0, &mut self.memory, &batch, 0).unwrap();
+        self.logs[key].log.append(WallTime::from_millis(0), &mut self.memory, &batch, 0).unwrap();
     }
 
     fn route(&mut self, key: usize) -> WriteRoute {

@@ -1,5 +1,6 @@
 //! Compaction's rules, case by case.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::{Codecs, Compression, TimestampType};
 
 use super::*;
@@ -53,7 +54,11 @@ impl Bench {
     fn cleaner(&mut self, limits: CleanerLimits) -> Option<Cleaner> {
         let now_ms = self.now_ms;
         let end = self.log().end_offset();
-        Some(Cleaner::new(self.log().begin_cleaning(now_ms, end)?, limits, &[0; 16]))
+        Some(Cleaner::new(
+            self.log().begin_cleaning(WallTime::from_millis(now_ms), end)?,
+            limits,
+            &[0; 16],
+        ))
     }
 
     /// Runs a cleaning round if one is due, and returns the offset up to which the log is clean.
@@ -123,7 +128,7 @@ fn headers_of_an_epochs_markers_stay_while_it_has_no_batch() {
         TxnMarker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
     for now_ms in 1000..1003 {
         let log = bench.log.as_mut().unwrap();
-        log.append_marker(now_ms, &mut bench.memory, &commit, 1, 0).unwrap();
+        log.append_marker(WallTime::from_millis(now_ms), &mut bench.memory, &commit, 1, 0).unwrap();
     }
     for _ in 0..2 {
         bench.now_ms += 1000;
@@ -139,7 +144,12 @@ fn an_aborted_transaction_goes_in_three_rounds() {
     bench.put_as(BatchOptions::transactional(9, 0, 0), "a=1");
     let abort =
         TxnMarker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
-    bench.log.as_mut().unwrap().append_marker(1000, &mut bench.memory, &abort, 2, 0).unwrap();
+    bench
+        .log
+        .as_mut()
+        .unwrap()
+        .append_marker(WallTime::from_millis(1000), &mut bench.memory, &abort, 2, 0)
+        .unwrap();
     let mut round = || {
         bench.now_ms += 1000;
         bench.put_segment("z=1");
@@ -200,7 +210,11 @@ fn the_lags_and_the_ratio_decide_when_a_round_is_due() {
     bench.put_segment("a=1 b=1");
     assert_eq!(bench.clean(ROOMY), Ok(None), "younger than the minimum lag");
     bench.now_ms += 10;
-    assert_eq!(bench.log().needs_cleaning(1010, 1), None, "above the high watermark");
+    assert_eq!(
+        bench.log().needs_cleaning(WallTime::from_millis(1010), 1),
+        None,
+        "above the high watermark"
+    );
     assert_eq!(bench.clean(ROOMY), Ok(Some(2)));
     bench.put_segment("a=2");
     bench.put_as(BatchOptions::default(), "a=3");
@@ -220,7 +234,7 @@ fn segments_are_not_merged_beyond_32_bit_offsets() {
         let bytes = keyed(options, 1000, "a=1");
         let log = bench.log.as_mut().unwrap();
         let (batch, _) = Batch::parse(&bytes).unwrap();
-        log.append_as_follower(1000, &mut bench.memory, &batch).unwrap();
+        log.append_as_follower(WallTime::from_millis(1000), &mut bench.memory, &batch).unwrap();
     }
     bench.put_segment("b=1");
     bench.clean(ROOMY).unwrap();
@@ -238,7 +252,12 @@ fn a_follower_copies_gaps_empty_batches_and_delete_horizons() {
     leader.clean(ROOMY).unwrap();
     let mut rest = leader.disk.content(&path("0.log")).unwrap();
     while let Ok((batch, after)) = Batch::parse(rest) {
-        follower.log.as_mut().unwrap().append_as_follower(0, &mut follower.memory, &batch).unwrap();
+        follower
+            .log
+            .as_mut()
+            .unwrap()
+            .append_as_follower(WallTime::from_millis(0), &mut follower.memory, &batch)
+            .unwrap();
         rest = after;
     }
     follower.settle();

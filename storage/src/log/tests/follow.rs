@@ -1,5 +1,6 @@
 //! Tests of a follower's appends, for cases that the simulator does not generate.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::encode_offset_and_epoch;
 
 use super::*;
@@ -10,7 +11,7 @@ fn replicate(bench: &mut Bench, offset: i64, epoch: i32) -> Result<Vec<u8>, Appe
     encode_offset_and_epoch(bytes.first_chunk_mut().expect("a header"), offset, epoch);
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
     let log = bench.log.as_mut().expect("the log is open");
-    log.append_as_follower(1000, &mut bench.memory, &batch)?;
+    log.append_as_follower(WallTime::from_millis(1000), &mut bench.memory, &batch)?;
     Ok(bytes)
 }
 
@@ -41,7 +42,8 @@ fn a_follower_takes_the_odd_producers_that_an_apache_leader_stores() {
         encode_offset_and_epoch(bytes.first_chunk_mut().expect("a header"), 0, 1);
         let (batch, _) = Batch::parse(&bytes).expect("a good batch");
         let log = bench.log.as_mut().expect("the log is open");
-        log.append_as_follower(1000, &mut bench.memory, &batch).expect("appended");
+        log.append_as_follower(WallTime::from_millis(1000), &mut bench.memory, &batch)
+            .expect("appended");
         bench.settle();
         bench.open(config(), CRASHED).expect("it opens");
         assert_eq!(bench.read(0, 1, 1, true), Ok(bytes));
@@ -157,11 +159,14 @@ fn adopted_batches_are_read_and_recovered_like_copied_ones() {
     let mut bench = Bench::new(config());
     replicate(&mut bench, 0, 1).expect("appended");
     let start = batches[0].len();
-    assert!(!bench.log().can_adopt(1000, &headers, start + 1), "misplaced in the chunk");
-    assert!(!bench.log().can_adopt(1000, &headers[1..], start), "a gap");
-    assert!(bench.log().can_adopt(1000, &headers, start));
+    assert!(
+        !bench.log().can_adopt(WallTime::from_millis(1000), &headers, start + 1),
+        "misplaced in the chunk"
+    );
+    assert!(!bench.log().can_adopt(WallTime::from_millis(1000), &headers[1..], start), "a gap");
+    assert!(bench.log().can_adopt(WallTime::from_millis(1000), &headers, start));
     let mut chunk = bench.memory.take(crate::CHUNK_SIZES[0]).expect("memory");
-    bench.log().adopt_as_follower(1000, &headers, |before| {
+    bench.log().adopt_as_follower(WallTime::from_millis(1000), &headers, |before| {
         chunk.append(&[before, &batches[1], &batches[2]].concat());
         chunk
     });

@@ -1,5 +1,7 @@
 //! Tests of retention, jitter and flush settings, for cases that the simulator does not generate.
 
+use ringlog_ids::WallTime;
+
 use super::*;
 use crate::{CleanupPolicy, FlushPolicy, RetentionConfig};
 
@@ -15,15 +17,19 @@ fn a_segment_without_timestamps_ages_from_its_last_change() {
     let mut bench = Bench::new(one_second());
     bench.now_ms = 5000;
     bench.append_bytes(&batch(BatchOptions::default(), 1, 10, -1), 0).expect("appended");
-    assert_eq!(bench.log().apply_retention(6000, 1), None);
+    assert_eq!(bench.log().apply_retention(WallTime::from_millis(6000), 1), None);
     bench.close();
     bench.disk.modified_ms = 5000;
     bench.open(one_second(), CLEAN).expect("it opens");
-    assert_eq!(bench.log().apply_retention(6000, 1), None);
-    assert!(bench.log().apply_retention(6001, 1).is_some());
+    assert_eq!(bench.log().apply_retention(WallTime::from_millis(6000), 1), None);
+    assert!(bench.log().apply_retention(WallTime::from_millis(6001), 1).is_some());
     bench.settle();
     assert_eq!(bench.log().segment_offsets().collect::<Vec<_>>(), [1]);
-    assert_eq!(bench.log().apply_retention(i64::MAX, 1), None, "an empty log does not roll");
+    assert_eq!(
+        bench.log().apply_retention(WallTime::from_millis(i64::MAX), 1),
+        None,
+        "an empty log does not roll"
+    );
 }
 
 #[test]
@@ -32,7 +38,7 @@ fn nothing_expires_unless_the_policy_deletes() {
         let cleanup = CleanupPolicy { delete: false, compact };
         let mut bench = Bench::new(LogConfig { cleanup, ..one_second() });
         bench.append(1, 10);
-        assert_eq!(bench.log().apply_retention(i64::MAX, 1), None);
+        assert_eq!(bench.log().apply_retention(WallTime::from_millis(i64::MAX), 1), None);
     }
 }
 
@@ -85,7 +91,7 @@ fn a_requested_flush_reopens_a_released_file() {
 fn the_leader_epochs_of_deleted_segments_leave_their_file_at_once() {
     let mut bench = Bench::new(one_second());
     bench.append(3, 10);
-    assert!(bench.log().apply_retention(i64::MAX, 3).is_some());
+    assert!(bench.log().apply_retention(WallTime::from_millis(i64::MAX), 3).is_some());
     bench.settle();
     let file = bench.file(Path::new("leader-epoch-checkpoint"));
     let epochs = crate::epochs::EpochCache::parse(&file).expect("a valid file");

@@ -2,6 +2,8 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
+use ringlog_ids::WallTime;
+
 use super::*;
 use crate::producer::ProducerError;
 use crate::transaction::{ABORTED_PER_SEGMENT_MAX, AbortedTxn, TxnMarker};
@@ -18,7 +20,8 @@ impl Bench {
     fn end(&mut self, producer_id: i64, committed: bool) -> Result<i64, AppendError> {
         let marker = TxnMarker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
         let log = self.log.as_mut().expect("the log is open");
-        let appended = log.append_marker(self.now_ms, &mut self.memory, &marker, 1, 0)?;
+        let appended =
+            log.append_marker(WallTime::from_millis(self.now_ms), &mut self.memory, &marker, 1, 0)?;
         assert_eq!(appended.base_offset, appended.last_offset);
         Ok(appended.base_offset)
     }
@@ -138,7 +141,7 @@ fn a_markers_errors_are_told_and_change_nothing() {
         let marker =
             TxnMarker { producer_id, producer_epoch, committed: true, coordinator_epoch: 0 };
         let log = bench.log.as_mut().expect("the log is open");
-        log.append_marker(1000, &mut bench.memory, &marker, version, 0)
+        log.append_marker(WallTime::from_millis(1000), &mut bench.memory, &marker, version, 0)
     };
     let fenced = ProducerError::InvalidEpoch { current: 0, found: 0 };
     assert_eq!(write(7, 0, 2), Err(AppendError::Producer(fenced)));

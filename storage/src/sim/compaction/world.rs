@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use ringlog_ids::WallTime;
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions, Codecs, Compression};
 
@@ -106,7 +107,7 @@ impl World {
             47..67 => self.run_ops(count),
             67..87 => (0..count).for_each(|_| self.clean()),
             87..90 => {
-                let expired = self.log.apply_retention(self.now_ms, flushed);
+                let expired = self.log.apply_retention(WallTime::from_millis(self.now_ms), flushed);
                 self.expirations += u64::from(expired.is_some());
             }
             90 => self.log.advance_log_start(self.random.below(flushed as u64 / 2 + 1) as i64),
@@ -163,7 +164,10 @@ impl World {
         let codec = if self.random.chance(1, 8) { Compression::Snappy } else { Compression::None };
         let (_, header) = plain.recompress(&mut self.codecs, codec, 0, usize::MAX).unwrap();
         let batch = Batch::from_parts(header, self.codecs.body());
-        let appended = self.log.append(self.now_ms, &mut self.memory, &batch, 0).unwrap();
+        let appended = self
+            .log
+            .append(WallTime::from_millis(self.now_ms), &mut self.memory, &batch, 0)
+            .unwrap();
         let header = BatchHeader { base_offset: appended.base_offset, ..*plain.header() };
         let records = contents(&Batch::from_parts(header, plain.body()), &mut self.codecs);
         self.model.entries.push(Entry { header, records, commits: None });
@@ -172,8 +176,15 @@ impl World {
     fn end_transaction(&mut self, producer_id: i64) {
         let committed = self.random.chance(2, 3);
         let marker = TxnMarker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
-        let appended = self.log.append_marker(self.now_ms, &mut self.memory, &marker, 1, 0);
-        let mut header = BatchHeader::parse(&marker.encode(self.now_ms)).unwrap();
+        let appended = self.log.append_marker(
+            WallTime::from_millis(self.now_ms),
+            &mut self.memory,
+            &marker,
+            1,
+            0,
+        );
+        let mut header =
+            BatchHeader::parse(&marker.encode(WallTime::from_millis(self.now_ms))).unwrap();
         header.base_offset = appended.unwrap().base_offset;
         self.model.entries.push(Entry { header, records: Vec::new(), commits: Some(committed) });
     }
@@ -199,7 +210,8 @@ impl World {
                 load_factor: 0.9,
                 step_bytes: self.random.pick(&[1, 300, 2000, 1 << 20]),
             };
-            let plan = self.log.begin_cleaning(self.now_ms, self.log.end_offset());
+            let plan =
+                self.log.begin_cleaning(WallTime::from_millis(self.now_ms), self.log.end_offset());
             self.round = plan.map(|plan| (Cleaner::new(plan, limits, &[3; 16]), None));
             return;
         };

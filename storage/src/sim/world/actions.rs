@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use super::model::Expected;
@@ -294,9 +295,15 @@ impl World {
         let log = self.log.as_mut().expect("the log is open");
         let was_failed = log.is_failed();
         let response = if expected == Expected::Append && self.random.chance(1, 3) {
-            self.replicate(&marker.encode(self.now_ms))
+            self.replicate(&marker.encode(WallTime::from_millis(self.now_ms)))
         } else {
-            log.append_marker(self.now_ms, &mut self.memory, &marker, version, leader_epoch)
+            log.append_marker(
+                WallTime::from_millis(self.now_ms),
+                &mut self.memory,
+                &marker,
+                version,
+                leader_epoch,
+            )
         };
         match (response, expected) {
             (Err(AppendError::Failed), _) if was_failed => Ok(()),
@@ -307,7 +314,7 @@ impl World {
             (Ok(appended), Expected::Append) if !appended.duplicate => {
                 self.counts.markers += 1;
                 self.trace(|| format!("{marker:?} at {}", appended.base_offset));
-                let bytes = marker.encode(self.now_ms);
+                let bytes = marker.encode(WallTime::from_millis(self.now_ms));
                 let kept = self.model.append(&bytes, leader_epoch);
                 if kept.header.base_offset == appended.base_offset {
                     Ok(())
@@ -346,20 +353,31 @@ impl World {
         let was_failed = log.is_failed();
         let receive_chunk = match origin {
             AppendOrigin::Client if self.random.chance(1, 4) => {
-                let at = log.position_in_block(self.now_ms, &header);
+                let at = log.position_in_block(WallTime::from_millis(self.now_ms), &header);
                 at.and_then(|at| chunk_of(&mut self.memory, at + bytes.len()))
             }
             _ => None,
         };
         let response = match receive_chunk {
-            Some(mut chunk) => log.append_in_place(self.now_ms, &header, epoch, |before, head| {
-                for part in &[before, head, batch.body()] {
-                    chunk.append(part);
-                }
-                chunk
-            }),
+            Some(mut chunk) => log.append_in_place(
+                WallTime::from_millis(self.now_ms),
+                &header,
+                epoch,
+                |before, head| {
+                    for part in &[before, head, batch.body()] {
+                        chunk.append(part);
+                    }
+                    chunk
+                },
+            ),
             None if is_follower => self.replicate(bytes),
-            None => log.append_from(origin, self.now_ms, &mut self.memory, &batch, epoch),
+            None => log.append_from(
+                origin,
+                WallTime::from_millis(self.now_ms),
+                &mut self.memory,
+                &batch,
+                epoch,
+            ),
         };
         let fits = header.size() as u64 <= self.config.segment_bytes;
         match (response, expected) {

@@ -1,6 +1,7 @@
 //! Runs the log as a follower, which appends a leader's batches and truncates after a divergence.
 
 use anyhow::Result;
+use ringlog_ids::WallTime;
 use ringlog_wire::batch::{Batch, encode_offset_and_epoch};
 
 use super::World;
@@ -24,7 +25,7 @@ impl World {
         encode_offset_and_epoch(head, offset, self.model.epoch);
         let (batch, _) = Batch::parse(&bytes).expect("built here");
         let log = self.log.as_mut().expect("the log is open");
-        log.append_as_follower(self.now_ms, &mut self.memory, &batch)
+        log.append_as_follower(WallTime::from_millis(self.now_ms), &mut self.memory, &batch)
     }
 
     /// Simulates a new leader that shares only a prefix of the log. The rest must be truncated.

@@ -2,6 +2,8 @@
 
 use anyhow::{Result, bail};
 
+use ringlog_ids::WallTime;
+
 use super::World;
 
 impl World {
@@ -18,7 +20,7 @@ impl World {
         let now_ms = self.now_ms;
         let high_watermark = self.log().written_offset();
         let wanted = self.start_after_retention(high_watermark);
-        let expired = self.log().apply_retention(now_ms, high_watermark);
+        let expired = self.log().apply_retention(WallTime::from_millis(now_ms), high_watermark);
         let start = self.log().log_start_offset();
         self.trace(|| format!("retention: {expired:?}, log start {start}"));
         if start != wanted {

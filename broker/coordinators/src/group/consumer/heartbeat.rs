@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::access::CachedRights;
+use ringlog_metadata::access::RightsSnapshot;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, EPOCH_JOIN,
@@ -302,7 +302,7 @@ fn updated(
 fn assignment(
     at: &ConsumerGroupContext<'_>,
     member: &ConsumerGroupMember,
-    rights: Option<&CachedRights>,
+    rights: Option<&RightsSnapshot>,
 ) -> Assignment {
     let is_visible =
         |id| at.topics.with_id(id).is_some_and(|(name, _)| rules::may_see(rights, name));

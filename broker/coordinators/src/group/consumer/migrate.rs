@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::access::CachedRights;
+use ringlog_metadata::access::RightsSnapshot;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::consumer_protocol::{
     self, ConsumerProtocolAssignment, ConsumerProtocolSubscription, PROTOCOL_TYPE, TopicPartition,
@@ -31,7 +31,7 @@ impl ConsumerGroup {
     /// topics that the members name, because the new assignments show which of them exist.
     pub fn from_classic(
         at: &ConsumerGroupContext<'_>,
-        rights: Option<&CachedRights>,
+        rights: Option<&RightsSnapshot>,
         classic: &ClassicSnapshot,
     ) -> Result<(ConsumerGroup, Vec<GroupRecord>), GroupError> {
         check_upgrade(at, classic)?;
@@ -170,7 +170,7 @@ fn cannot_upgrade(classic: &ClassicSnapshot, why: &str) -> GroupError {
     GroupError::new(ErrorCode::GroupIdNotFound, message)
 }
 
-fn check_describe(rights: Option<&CachedRights>, topic: &str) -> Result<(), GroupError> {
+fn check_describe(rights: Option<&RightsSnapshot>, topic: &str) -> Result<(), GroupError> {
     if rules::may_see(rights, topic) {
         return Ok(());
     }
@@ -181,7 +181,7 @@ fn check_describe(rights: Option<&CachedRights>, topic: &str) -> Result<(), Grou
 /// Converts a classic member into a stable member with its assignment of the last generation.
 fn upgraded(
     at: &ConsumerGroupContext<'_>,
-    rights: Option<&CachedRights>,
+    rights: Option<&RightsSnapshot>,
     classic: &ClassicSnapshot,
     old: &ClassicMember,
 ) -> Result<ConsumerGroupMember, GroupError> {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ringlog_metadata::access::CachedRights;
+use ringlog_metadata::access::RightsSnapshot;
 
 use super::regex;
 use super::step::ConsumerGroupContext;
@@ -19,7 +19,7 @@ pub(super) struct RegexResolution {
     /// When the resolution was requested.
     pub since_ms: i64,
     /// The rights of the member who requested it, if the broker has an authorizer.
-    pub rights: Option<Arc<CachedRights>>,
+    pub rights: Option<Arc<RightsSnapshot>>,
     pub todo: BTreeSet<String>,
     pub current: Option<CurrentRegex>,
     pub done: BTreeMap<String, BTreeSet<String>>,
@@ -56,7 +56,7 @@ impl CurrentRegex {
     pub fn advance(
         &mut self,
         at: &ConsumerGroupContext<'_>,
-        rights: Option<&CachedRights>,
+        rights: Option<&RightsSnapshot>,
         steps: &mut usize,
     ) -> bool {
         let Some(regex) = &self.regex else { return true };

@@ -6,7 +6,7 @@
 use ringlog_metadata::access::{AclOperation, AclSubject, Resource};
 use ringlog_wire::api::create_topics::CreatableTopic;
 
-use super::{StreamsGroupEffects, StreamsHeartbeat};
+use super::{StreamsEffects, StreamsHeartbeat};
 
 /// Milliseconds after which a request without a result counts as lost. The runtime gives up sooner.
 const IN_FLIGHT_MS_MAX: i64 = 30_000;
@@ -53,7 +53,7 @@ impl InternalTopicCreation {
         now_ms: i64,
         StreamsHeartbeat { client, subject, request }: &StreamsHeartbeat,
         missing: &[CreatableTopic],
-        effects: &mut StreamsGroupEffects,
+        effects: &mut StreamsEffects,
     ) -> String {
         if missing.is_empty() {
             return String::new();

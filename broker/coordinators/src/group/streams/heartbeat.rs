@@ -15,7 +15,7 @@ use super::target::UpdatedTopology;
 use super::tasks::OwnedTasks;
 use super::topology::ConfiguredTopology;
 use super::{
-    AssignmentBackoff, StreamsGroup, StreamsGroupContext, StreamsGroupData, StreamsGroupEffects,
+    AssignmentBackoff, StreamsEffects, StreamsGroup, StreamsGroupContext, StreamsGroupData,
     StreamsHeartbeat, check, records,
 };
 use crate::group::any::AnyGroup;
@@ -50,7 +50,7 @@ impl StreamsGroup {
         &mut self,
         at: &StreamsGroupContext<'_>,
         call: &StreamsHeartbeat,
-        effects: &mut StreamsGroupEffects,
+        effects: &mut StreamsEffects,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         let request = &call.request;
         let id = call.request.member_id.as_str();
@@ -264,7 +264,7 @@ impl StreamsGroup {
         at: &StreamsGroupContext<'_>,
         call: &StreamsHeartbeat,
         delay: Option<String>,
-        effects: &mut StreamsGroupEffects,
+        effects: &mut StreamsEffects,
     ) -> Vec<Status> {
         let mut all = Vec::new();
         let mut add = |status_code, status_detail| all.push(Status { status_code, status_detail });
@@ -311,7 +311,7 @@ impl StreamsGroup {
         &mut self,
         at: &StreamsGroupContext<'_>,
         request: &StreamsGroupHeartbeatRequest,
-        effects: &mut StreamsGroupEffects,
+        effects: &mut StreamsEffects,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         self.member(&request.member_id)?;
         effects.records = self.fence(at, [&request.member_id])?;

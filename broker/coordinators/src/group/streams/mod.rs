@@ -103,7 +103,7 @@ struct StreamsGroupContext<'a> {
 
 /// What a step wants done. The group has already applied the records.
 #[derive(Default)]
-struct StreamsGroupEffects {
+struct StreamsEffects {
     records: Vec<GroupRecord>,
     creation: Option<TopicCreation>,
 }

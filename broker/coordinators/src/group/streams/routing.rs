@@ -7,8 +7,8 @@ use ringlog_wire::api::streams_group_describe::DescribedGroup;
 use ringlog_wire::api::streams_group_heartbeat::{EPOCH_JOIN, StreamsGroupHeartbeatResponse};
 
 use super::{
-    DescribeStreamsGroup, StreamsGroup, StreamsGroupContext, StreamsGroupEffects,
-    StreamsGroupEvent, StreamsHeartbeat, check,
+    DescribeStreamsGroup, StreamsEffects, StreamsGroup, StreamsGroupContext, StreamsGroupEvent,
+    StreamsHeartbeat, check,
 };
 use crate::group::any::AnyGroup;
 use crate::group::kind::Group;
@@ -75,10 +75,10 @@ impl GroupCoordinator {
                 .on_streams(now, id, out, |group, at, effects| group.heartbeat(at, call, effects)),
             Some(old @ Group::Classic(_)) if epoch == EPOCH_JOIN && old.any().is_empty() => {
                 let records = old.any().tombstones();
-                self.begin_streams(now, call, StreamsGroupEffects { records, creation: None }, out)
+                self.begin_streams(now, call, StreamsEffects { records, creation: None }, out)
             }
             None if epoch == EPOCH_JOIN => {
-                self.begin_streams(now, call, StreamsGroupEffects::default(), out)
+                self.begin_streams(now, call, StreamsEffects::default(), out)
             }
             _ => Err(self.no_group_for_heartbeat(ModernGroupKind::Streams, id, epoch)),
         });
@@ -96,7 +96,7 @@ impl GroupCoordinator {
         &mut self,
         now: EventContext<'_>,
         call: &StreamsHeartbeat,
-        mut effects: StreamsGroupEffects,
+        mut effects: StreamsEffects,
         out: &mut GroupOutput,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         let id = &call.request.group_id;
@@ -114,10 +114,10 @@ impl GroupCoordinator {
         now: EventContext<'_>,
         id: &str,
         out: &mut GroupOutput,
-        what: impl FnOnce(&mut StreamsGroup, &StreamsGroupContext<'_>, &mut StreamsGroupEffects) -> R,
+        what: impl FnOnce(&mut StreamsGroup, &StreamsGroupContext<'_>, &mut StreamsEffects) -> R,
     ) -> R {
         let at = context(now, id, &self.config, &self.meter, self.claim(id));
-        let mut effects = StreamsGroupEffects::default();
+        let mut effects = StreamsEffects::default();
         let Some(Group::Streams(group)) = self.groups.get_mut(id) else {
             unreachable!("it was looked up")
         };
@@ -131,7 +131,7 @@ impl GroupCoordinator {
 
     fn emit(
         &mut self,
-        StreamsGroupEffects { records, creation }: StreamsGroupEffects,
+        StreamsEffects { records, creation }: StreamsEffects,
         out: &mut GroupOutput,
     ) {
         self.append(records, out);

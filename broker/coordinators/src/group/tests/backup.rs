@@ -1,5 +1,6 @@
 //! The way of committed offsets into a restored log, and from there into the next backup.
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::internal_topics::{CommittedOffsets, CoordinatorKind};
 use ringlog_partition::tier::restore::offsets_segment;
@@ -18,7 +19,7 @@ fn the_pages_of_a_backup_have_each_restored_offset_once() {
     };
     let of_group = |at| [entry(at, "a", 1, 4), entry(at, "ab", 3, 1), entry(at, "b", 2, 1)];
     let mut entries: Vec<_> = (0..300).flat_map(of_group).collect();
-    let segment = offsets_segment(&entries, 7, 1);
+    let segment = offsets_segment(&entries, 7, WallTime::from_millis(1));
     assert!(segment.len() > 64 << 10, "it has several batches");
     let mut machine = CoordinatorMachine::new(
         CoordinatorKind::Groups,
@@ -57,7 +58,7 @@ fn long_strings_make_a_page_shorter() {
             topic_id: uuid(1).to_string(),
             partitions: vec![(0, 0, "x".repeat(note_bytes))],
         };
-        let segment = offsets_segment(&[entry(1), entry(2)], 7, 1);
+        let segment = offsets_segment(&[entry(1), entry(2)], 7, WallTime::from_millis(1));
         let mut machine = CoordinatorMachine::new(
             CoordinatorKind::Groups,
             &BrokerDefaults::default(),

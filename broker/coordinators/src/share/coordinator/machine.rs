@@ -232,8 +232,8 @@ impl ShareCoordinator {
             stored.start_offset = start_offset;
             stored.delivery_complete_count = if start_offset == NO_START_OFFSET { -1 } else { 0 };
             stored.batches = StateBatches::default();
-            stored.create_timestamp = env.clock.wall_ms;
-            stored.snapshot(key, env.end_offset, env.clock.wall_ms)
+            stored.create_timestamp = env.clock.wall_time.millis();
+            stored.snapshot(key, env.end_offset, env.clock.wall_time)
         });
         Ok((Some(record), StoredState::default()))
     }
@@ -334,8 +334,8 @@ impl ShareCoordinator {
         self.change(key, env.end_offset, |stored| {
             stored.apply(&mut update);
             if stored.updates > updates_max {
-                stored.create_timestamp = env.clock.wall_ms;
-                return stored.snapshot(key, env.end_offset, env.clock.wall_ms);
+                stored.create_timestamp = env.clock.wall_time.millis();
+                return stored.snapshot(key, env.end_offset, env.clock.wall_time);
             }
             stored.update_record(key, &update)
         })
@@ -402,11 +402,9 @@ impl ShareCoordinator {
             records.extend(if is_gone(key) {
                 self.remove(key)
             } else {
-                Some(
-                    self.change(key, offset, |stored| {
-                        stored.snapshot(key, offset, env.clock.wall_ms)
-                    }),
-                )
+                Some(self.change(key, offset, |stored| {
+                    stored.snapshot(key, offset, env.clock.wall_time)
+                }))
             });
         }
         if is_all {

@@ -1,5 +1,6 @@
 //! The state of one share partition in its coordinator, and the records that hold it.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::records::share::{
     SharePartitionKey, ShareRecord, ShareSnapshotValue, ShareUpdateValue,
 };
@@ -92,7 +93,7 @@ impl StoredShareState {
     }
 
     /// Makes the next snapshot, which the caller writes at `offset`.
-    pub fn snapshot(&mut self, key: &ShareKey, offset: i64, wall_ms: i64) -> ShareRecord {
+    pub fn snapshot(&mut self, key: &ShareKey, offset: i64, wall_time: WallTime) -> ShareRecord {
         self.snapshot_epoch = self.snapshot_epoch.checked_add(1).unwrap_or(0);
         self.snapshot_offset = offset;
         self.updates = 0;
@@ -103,7 +104,7 @@ impl StoredShareState {
             start_offset: self.start_offset,
             delivery_complete_count: self.delivery_complete_count,
             create_timestamp: self.create_timestamp,
-            write_timestamp: wall_ms,
+            write_timestamp: wall_time.millis(),
             state_batches: converted(self.batches.as_slice()),
         };
         ShareRecord::ShareSnapshot { key: record_key(key), value: Some(value) }

@@ -1,5 +1,6 @@
 //! Written cases for the share coordinator, and the bench that the simulator shares with them.
 
+use ringlog_ids::WallTime;
 use ringlog_wire::ErrorCode::{
     self, CoordinatorNotAvailable, FencedLeaderEpoch, FencedStateEpoch, InvalidRequest,
     UnknownServerError, UnknownTopicOrPartition,
@@ -56,7 +57,10 @@ impl Bench {
         &mut self,
         step: impl FnOnce(&mut ShareCoordinator, ShareCoordinatorContext<'_>) -> T,
     ) -> T {
-        let clock = ClockReadings { now_ms: self.now_ms, wall_ms: self.now_ms + 7 };
+        let clock = ClockReadings {
+            now_ms: self.now_ms,
+            wall_time: WallTime::from_millis(self.now_ms + 7),
+        };
         let env = ShareCoordinatorContext { clock, end_offset: self.end(), topics: &self.topics };
         step(&mut self.machine, env)
     }

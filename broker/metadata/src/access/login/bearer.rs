@@ -1,6 +1,8 @@
 //! The mechanism OAUTHBEARER (RFC 7628, KIP-255). A refusal takes two steps: the client gets
 //! [`REFUSAL`] as a challenge, confirms it, and then gets the error.
 
+use ringlog_ids::WallTime;
+
 use super::exchange::{
     AuthenticatedIdentity, ListenerCredentials, LoginRefusal, SaslProgress, check_authorization_id,
     split_header,
@@ -13,13 +15,13 @@ pub(super) const REFUSAL: &str = r#"{"status":"invalid_token"}"#;
 /// Checks the client's first message.
 pub(super) fn check(
     credentials: &ListenerCredentials,
-    wall_ms: i64,
+    wall_time: WallTime,
     message: &[u8],
 ) -> Result<SaslProgress, LoginRefusal> {
     let (requested, token) = parse(message)
         .ok_or_else(|| LoginRefusal::public("The OAUTHBEARER message is malformed"))?;
     let rules = credentials.jwt.as_ref().ok_or("the listener has no keys");
-    match rules.and_then(|rules| rules.validate(wall_ms, token)) {
+    match rules.and_then(|rules| rules.validate(wall_time, token)) {
         Err(why) => Ok(SaslProgress::TokenRefused(why.into())),
         Ok((subject, expires_ms)) => {
             check_authorization_id(&requested, &subject)?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_ids::WallTime;
 use ringlog_wire::Uuid;
 use ringlog_wire::sasl::Secret;
 
@@ -28,8 +29,8 @@ pub struct ListenerCredentials {
 pub struct LoginContext<'a> {
     /// The steady clock, in milliseconds.
     pub now_ms: i64,
-    /// The wall clock, in milliseconds since 1970.
-    pub wall_ms: i64,
+    /// The wall clock.
+    pub wall_time: WallTime,
     /// The SCRAM credentials and the delegation tokens.
     pub security: &'a SecurityImage,
     /// The cluster's id, from which the salts of unknown SCRAM users are made up.

@@ -312,7 +312,7 @@ impl ServerLogin {
                 })
             }
             (SaslMechanism::OAuthBearer, ExpectedSaslMessage::First) => {
-                bearer::check(credentials, context.wall_ms, message)
+                bearer::check(credentials, context.wall_time, message)
             }
         };
         let refusal = match progress {
@@ -362,7 +362,8 @@ impl ServerLogin {
                 ));
             }
         };
-        let of_token = expires_ms.map(|at_ms| at_ms.saturating_sub(context.wall_ms).max(1));
+        let of_token =
+            expires_ms.map(|at_ms| at_ms.saturating_sub(context.wall_time.millis()).max(1));
         let configured = self.settings.lifetimes_ms.get(&mechanism).copied();
         let lifetime_ms = of_token.into_iter().chain(configured).min();
         let ends_ms = lifetime_ms.map(|it| context.now_ms.saturating_add(it));

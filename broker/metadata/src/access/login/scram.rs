@@ -91,7 +91,7 @@ pub(super) fn begin(
     let made_up = made_up_salt(context, hash, &first.name);
     let (user, salt, iterations) = if first.is_token {
         let token = context.security.token(&first.name);
-        let token = token.filter(|it| !tokens::has_expired(it, context.wall_ms));
+        let token = token.filter(|it| !tokens::has_expired(it, context.wall_time));
         let (token, key) = token.zip(credentials.token_key.as_ref()).ok_or_else(|| {
             refusal(hash, "the delegation token is unknown or has expired, or tokens are off")
         })?;

@@ -162,11 +162,11 @@ impl AppendQueues {
         self.unchecked.pop_front();
         let first = &self.by_partition[&topic_partition].others[0];
         let records = first.records.clone();
-        let now_ms = cx.core.wall_ms();
+        let wall_time = cx.core.wall_time();
         let AppendParams { version: produce_version, problems_left: problems_max, .. } =
             first.params;
         cx.spawn_unordered(move || {
-            let context = BatchContext { rules: &rules, produce_version, now_ms, problems_max };
+            let context = BatchContext { rules: &rules, produce_version, wall_time, problems_max };
             let mut codecs = Codecs::new();
             if rules.compacted {
                 // The cleaner holds a whole decompressed batch in memory.

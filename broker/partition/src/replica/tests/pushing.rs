@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::TopicPartition;
 use ringlog_wire::batch::BatchRun;
 use ringlog_wire::link::{LeaderPush, LinkTerms, ReportEntry, StreamAction};
@@ -211,9 +212,15 @@ fn a_reopened_leader_appends_what_it_had_pushed_and_nothing_else() {
     let before = leading.benches.remove(0).partition.into_parts().1.expect("it led");
     let Bench { mut memory, mut partition, .. } =
         Bench::open(SimDisk::new(1), Durability::Written, 0);
-    assert!(partition.restore_pushed(0, &mut SimMemory::new(0), &before, 3).is_err());
+    assert!(
+        partition
+            .restore_pushed(WallTime::from_millis(0), &mut SimMemory::new(0), &before, 3)
+            .is_err()
+    );
     for _ in 0..2 {
-        partition.restore_pushed(0, &mut memory, &before, 3).expect("appended");
+        partition
+            .restore_pushed(WallTime::from_millis(0), &mut memory, &before, 3)
+            .expect("appended");
         assert_eq!(partition.log.end_offset(), 5);
     }
 }

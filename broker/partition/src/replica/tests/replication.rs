@@ -1,5 +1,6 @@
 //! Replication between three replicas of one partition, each on its own simulated disk.
 
+use ringlog_ids::WallTime;
 use ringlog_simulation::Random;
 use ringlog_storage::sim::Crash;
 
@@ -52,7 +53,8 @@ impl Cluster {
         let bytes = builder.finish();
         let leader = self.metadata.leader as usize;
         let Bench { memory, partition, .. } = &mut self.nodes[leader];
-        let appended = partition.append(1000, memory, &Batch::parse(&bytes).unwrap().0);
+        let appended =
+            partition.append(WallTime::from_millis(1000), memory, &Batch::parse(&bytes).unwrap().0);
         let base_offset = appended.expect("appended").base_offset;
         partition.wait(acks, base_offset + 1, AckWaiter { base_offset, ..waiter(self.produced) });
         self.produced += 1;
@@ -79,7 +81,9 @@ impl Cluster {
         let plan = leader.partition.read(position.offset, IsolationLevel::Replica, 1, true);
         let batch = leader.one_batch(position.offset, plan.expect("read"));
         partition.leader_answered(position, leader.partition.high_watermark(), 0);
-        partition.append_as_follower(1000, memory, position, &batch).expect("appended");
+        partition
+            .append_as_follower(WallTime::from_millis(1000), memory, position, &batch)
+            .expect("appended");
     }
 
     fn catch_up(&mut self, nodes: &[usize]) {
@@ -249,15 +253,17 @@ fn a_new_leader_knows_the_producers_and_their_open_transactions() {
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
     let Bench { memory, partition, .. } = &mut cluster.nodes[0];
     partition.rules.verifies_transactions = false;
-    partition.append(1, memory, &batch).expect("appended");
+    partition.append(WallTime::from_millis(1), memory, &batch).expect("appended");
     cluster.catch_up(&ALL);
     cluster.elect(1, &[0, 1, 2]);
     let Bench { memory, partition, .. } = &mut cluster.nodes[1];
-    assert!(partition.append(1, memory, &batch).expect("a retry").duplicate);
+    assert!(partition.append(WallTime::from_millis(1), memory, &batch).expect("a retry").duplicate);
     assert_eq!((partition.high_watermark(), partition.last_stable_offset()), (1, 0));
     let marker =
         TxnMarker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
-    partition.append_marker(1, memory, &marker, 1, &mut cluster.out).expect("appended");
+    partition
+        .append_marker(WallTime::from_millis(1), memory, &marker, 1, &mut cluster.out)
+        .expect("appended");
     cluster.catch_up(&ALL);
     assert!(cluster.nodes.iter().all(|node| node.partition.last_stable_offset() == 2));
 }
@@ -289,8 +295,9 @@ fn bad_answers_append_nothing() {
     let good = cluster.nodes[0].segment().to_vec();
     let Bench { memory, partition, .. } = &mut cluster.nodes[1];
     let position = partition.next_fetch().expect("it follows");
-    let mut append =
-        |position, batches: &[u8]| partition.append_as_follower(1, memory, position, batches);
+    let mut append = |position, batches: &[u8]| {
+        partition.append_as_follower(WallTime::from_millis(1), memory, position, batches)
+    };
     let late = FetchPosition { leader_epoch: 0, ..position };
     assert_eq!(append(late, &good), Err(FollowerError::Stale));
     let cut_short = &good[..good.len() - 1];
@@ -339,7 +346,7 @@ fn a_shrunken_isr_releases_markers_and_the_consumers_of_a_follower() {
     cluster.nodes[0].partition.wait(
         Acks::All,
         1,
-        AckWaiter { what: AckCondition::Marker(PartitionCallKey::default()), ..waiter(1) },
+        AckWaiter { what: AckRecipient::Marker(PartitionCallKey::default()), ..waiter(1) },
     );
     let consumer =
         SessionWatcher { shard: ShardId(0), session: SessionKey::default(), session_index: 0 };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::image::RECOVERING;
 use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::{RetentionConfig, TieringConfig};
@@ -102,7 +103,9 @@ impl Tiered {
         let bytes = builder.finish();
         let Bench { partition, memory, .. } = &mut self.bench;
         let batch = Batch::parse(&bytes).unwrap().0;
-        partition.append_from(AppendOrigin::Client, 1000, memory, &batch).unwrap();
+        partition
+            .append_from(AppendOrigin::Client, WallTime::from_millis(1000), memory, &batch)
+            .unwrap();
         self.bench.settle();
         self.bench.advance();
     }
@@ -122,7 +125,13 @@ impl Tiered {
         let marker = TxnMarker { producer_id, producer_epoch: 0, committed, coordinator_epoch: 0 };
         let Bench { partition, memory, .. } = &mut self.bench;
         partition
-            .append_marker(1000, memory, &marker, 1, &mut PartitionProgress::default())
+            .append_marker(
+                WallTime::from_millis(1000),
+                memory,
+                &marker,
+                1,
+                &mut PartitionProgress::default(),
+            )
             .unwrap();
         self.append(1);
     }
@@ -135,7 +144,7 @@ impl Tiered {
             while let Some(response) = responses.pop_front() {
                 let context = TierContext {
                     now_ms: self.now_ms,
-                    wall_ms: 1000,
+                    wall_time: WallTime::from_millis(1000),
                     generation: 1,
                     metadata_offset: 0,
                     interval_ms: 1000,
@@ -165,7 +174,7 @@ impl Tiered {
             partition.tier.as_ref().unwrap().reconciliation(),
             ManifestReconciliation::Finishing(_)
         ) {
-            partition.finish_reconciliation(1000, memory).unwrap();
+            partition.finish_reconciliation(WallTime::from_millis(1000), memory).unwrap();
         }
         self.bench.settle();
         if let Some(truncation) = self.bench.partition.requested_truncation() {
@@ -224,7 +233,10 @@ fn nothing_leaves_the_disk_while_the_bucket_is_away() {
     leader.append(10);
     leader.run(&mut bucket);
     assert_eq!(
-        leader.bench.partition.apply_retention(1000, &mut PartitionProgress::default()),
+        leader
+            .bench
+            .partition
+            .apply_retention(WallTime::from_millis(1000), &mut PartitionProgress::default()),
         None
     );
     assert_eq!(leader.offsets(), [0, 0, 10]);

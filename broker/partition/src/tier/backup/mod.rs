@@ -16,6 +16,7 @@ pub mod settings;
 mod tests;
 mod writer;
 
+use ringlog_ids::WallTime;
 use ringlog_metadata::internal_topics::CommittedOffsets;
 use ringlog_metadata::snapshot::{SnapshotError, SnapshotId};
 use ringlog_metadata::{MetadataImage, snapshot};
@@ -74,7 +75,11 @@ pub struct BackupHeader {
 
 impl BackupHeader {
     /// The head of a backup of `image`, without a checksum yet.
-    pub fn of_metadata(image: &MetadataImage, generation: u32, wall_ms: i64) -> BackupHeader {
+    pub fn of_metadata(
+        image: &MetadataImage,
+        generation: u32,
+        wall_time: WallTime,
+    ) -> BackupHeader {
         let SnapshotId { end_offset: offset, epoch } = SnapshotId::of(image);
         let directories = image.quorum.voters.iter().map(|voter| voter.directory);
         let origin = directories.filter(|id| !id.is_zero()).take(ORIGIN_IDS_MAX);
@@ -82,7 +87,7 @@ impl BackupHeader {
             stamp: BackupVersion { generation, epoch, offset },
             cluster_id: image.cluster_id.to_string(),
             origin: origin.map(|id| id.to_string()).collect(),
-            taken_ms: wall_ms,
+            taken_ms: wall_time.millis(),
             checksum: 0,
         }
     }
@@ -93,11 +98,11 @@ impl BackupHeader {
         cluster_id: &str,
         topic: Uuid,
         stamp: BackupVersion,
-        wall_ms: i64,
+        wall_time: WallTime,
     ) -> BackupHeader {
         let cluster_id = cluster_id.to_string();
         let origin = vec![topic.to_string()];
-        BackupHeader { stamp, cluster_id, origin, taken_ms: wall_ms, checksum: 0 }
+        BackupHeader { stamp, cluster_id, origin, taken_ms: wall_time.millis(), checksum: 0 }
     }
 
     /// Reads the head at the start of `bytes`, and returns it with the bytes after it. Returns

@@ -1,3 +1,5 @@
+use ringlog_ids::WallTime;
+
 use super::*;
 use crate::tier::bucket::{
     BucketError, BucketRequest, BucketResponse, BucketResult, ObjectVersion, PutCondition,
@@ -64,7 +66,7 @@ fn head(generation: u32, epoch: i32, offset: i64) -> BackupHeader {
         "cluster",
         Uuid([7; 16]),
         BackupVersion { generation, epoch, offset },
-        0,
+        WallTime::from_millis(0),
     )
 }
 

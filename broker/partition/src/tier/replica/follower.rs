@@ -13,11 +13,12 @@ use crate::tier::reader::ManifestRead;
 
 impl<M: ChunkAllocator> TieringReplica<'_, M> {
     pub(super) fn poll_follower(&mut self) {
-        self.log.roll_for_upload(self.context.wall_ms, self.high_watermark);
+        self.log.roll_for_upload(self.context.wall_time, self.high_watermark);
         if !self.is_free() {
             return;
         }
-        let has_excess = self.log.local_excess(self.context.wall_ms, self.high_watermark).is_some();
+        let has_excess =
+            self.log.local_excess(self.context.wall_time, self.high_watermark).is_some();
         if !has_excess {
             self.tier.checks.forget();
         }

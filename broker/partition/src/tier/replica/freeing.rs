@@ -24,7 +24,7 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         let context = self.context;
         let committed = self.high_watermark;
         let uploaded = manifest.end_offset;
-        let Some(excess) = self.log.local_excess(context.wall_ms, uploaded.min(committed)) else {
+        let Some(excess) = self.log.local_excess(context.wall_time, uploaded.min(committed)) else {
             self.tier.checks.forget();
             return false;
         };
@@ -44,7 +44,7 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
             );
         }
         let checked = unchecked.map_or(excess, |it| it.base_offset);
-        let has_freed = self.log.free_local(context.wall_ms, checked);
+        let has_freed = self.log.free_local(context.wall_time, checked);
         self.tier.checks.problem.take_if(|_| has_freed);
         has_freed
     }

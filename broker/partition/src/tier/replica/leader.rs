@@ -29,7 +29,7 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         if let Some((manifest, _)) = &claimed {
             self.log.advance_log_start(manifest.log_start.min(self.high_watermark));
             self.free_local(manifest);
-            self.log.roll_for_upload(self.context.wall_ms, self.high_watermark);
+            self.log.roll_for_upload(self.context.wall_time, self.high_watermark);
         }
         if !self.tier.deletions.is_in_flight
             && let Some(name) = self.tier.deletions.names.pop_front()
@@ -89,7 +89,7 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         let mut bytes = manifest.bytes() + self.log.bytes_from(manifest.end_offset);
         let expired = manifest.segments().take_while(|segment| {
             bytes -= segment.bytes;
-            let age_ms = self.context.wall_ms.saturating_sub(segment.age_timestamp);
+            let age_ms = self.context.wall_time.millis().saturating_sub(segment.age_timestamp);
             config.retention.bytes.is_some_and(|limit| bytes >= limit)
                 || config.retention.ms.is_some_and(|limit| age_ms > limit)
         });

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use ringlog_ids::WallTime;
 use ringlog_storage::producer::ProducerTable;
 use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::transaction::TxnMarker;
@@ -28,8 +29,8 @@ const RECONCILING_PAUSE_MS_MAX: i64 = 1000;
 pub struct TierContext {
     /// The steady clock, in milliseconds.
     pub now_ms: i64,
-    /// The wall clock, in milliseconds since 1970.
-    pub wall_ms: i64,
+    /// The wall clock.
+    pub wall_time: WallTime,
     /// The generation with which this cluster owns the bucket.
     pub generation: u32,
     /// The offset up to which the shard has applied the metadata log.

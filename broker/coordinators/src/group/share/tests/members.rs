@@ -162,9 +162,8 @@ fn an_id_belongs_to_one_kind_of_group() {
         JoinGroupRequest { group_id: group_id(), session_timeout_ms: 9_000, ..Default::default() };
     let join =
         it.ask(|to| GroupEvent::JoinGroup(to, JoinGroup { client: client(), version: 5, request }));
-    assert!(
-        matches!(join, GroupResponse::JoinGroup(it) if it.error_code == ErrorCode::InconsistentGroupProtocol)
-    );
+    let expected = ErrorCode::InconsistentGroupProtocol;
+    assert!(matches!(join, GroupResponse::JoinGroup(it) if it.error_code == expected));
     let request = consumers::first("c", &[]);
     let delete = OffsetDeleteRequest { group_id: group_id(), topics: vec![] };
     for response in [
