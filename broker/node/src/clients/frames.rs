@@ -392,7 +392,7 @@ impl ClientConnections {
                 }
                 let line = self.lines.by_cause.get_mut(&need).expect("the need is listed");
                 let conn = line.pop(cx.core.now()).expect("the line is not empty");
-                self.lines.resumed = Some(conn);
+                self.lines.resumed = Some((conn, need));
                 self.unstall(cx, components, conn);
                 // Otherwise the whole line would pass before the topic is congested again.
                 components.produces.publish_congestion(cx);

@@ -29,8 +29,8 @@ const CALL_BYTES_SMALL: usize = 1 << 10;
 pub struct WaitQueues {
     /// No line in here is empty.
     pub by_cause: BTreeMap<StallReason, WaitQueue<ConnId>>,
-    /// The connection that is having its turn.
-    pub resumed: Option<ConnId>,
+    /// The connection that is having its turn, and the line that it has left.
+    pub resumed: Option<(ConnId, StallReason)>,
 }
 
 /// Whether a request holds little memory while it is being answered.
@@ -86,6 +86,17 @@ pub fn is_available(cx: &mut Context<'_>, components: &Components, need: StallRe
     }
 }
 
+/// Whether a connection that has just `left` a line also passes the line for `need`. That holds for
+/// the needs of the same request, which could otherwise go from line to line for ever.
+fn passes(left: StallReason, need: StallReason) -> bool {
+    let of_records = need == StallReason::Resource(ExhaustedResource::RecordMemory);
+    match left {
+        StallReason::Topic(_) => of_records,
+        StallReason::TurnBudget => !of_records,
+        _ => left == need,
+    }
+}
+
 impl WaitQueues {
     /// Whether a request of `conn` has to join the line for `need`.
     pub fn must_wait(
@@ -95,7 +106,8 @@ impl WaitQueues {
         conn: ConnId,
         need: StallReason,
     ) -> bool {
-        let has_others_ahead = self.by_cause.contains_key(&need) && self.resumed != Some(conn);
+        let has_others_ahead = self.by_cause.contains_key(&need)
+            && !self.resumed.is_some_and(|(resumed, left)| resumed == conn && passes(left, need));
         // A request that waits for its topic has not asked for memory yet.
         has_others_ahead
             || matches!(need, StallReason::Topic(_))

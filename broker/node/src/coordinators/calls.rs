@@ -38,11 +38,9 @@ const SMALL_BYTES_MAX: usize = 1 << 20;
 const LARGE_AT_ONCE: usize = 4;
 /// The same for slow entries, so that they cannot pile up on the coordinator's shard.
 const SLOW_AT_ONCE: usize = 16;
-/// A slow entry counts as this many others in the turn's budget.
-const SLOW_UNITS: usize = TurnTask::CoordinatorCalls.units_per_turn() / SLOW_AT_ONCE;
-/// A request that begins or resumes sends this many entries even if the turn has no time left. So
-/// an ordinary request never pauses, and no later one of its connection overtakes it.
-const STEP_ENTRIES: usize = 16;
+/// A request pauses when its own entries have cost a whole turn. So an ordinary request never does,
+/// and no later one of its connection overtakes it.
+const STEP_UNITS: usize = TurnTask::CoordinatorCalls.units_per_turn();
 /// The most requests of one kind that wait for their turn on a shard. A request stays in its queue
 /// when its connection closes, so nothing else bounds their number.
 pub(super) const QUEUED_MAX: usize = 1024;
@@ -114,11 +112,10 @@ impl ResponseCollector {
 
 struct PendingCall {
     gathering: ResponseCollector,
-    /// The entries that were sent since the request began or was last paused.
-    sent: usize,
-    /// What each entry takes of the turn's budget.
+    /// What the request has taken of the turns' budgets since it began or was last paused.
+    spent_units: usize,
+    /// What each entry takes.
     entry_units: usize,
-    is_paused: bool,
     is_listing: bool,
     /// The memory of the request and of the answers so far.
     charge: MemoryCharge,
@@ -150,9 +147,8 @@ impl CoordinatorCalls {
             CallWeight::Light => (all, 1, all, 0),
             CallWeight::LargeResponses => (LARGE_AT_ONCE, 1, GATHERED_BYTES_MAX, 0),
             CallWeight::Commit(bytes) => (all, 1, all, bytes),
-            CallWeight::Listing(bytes) | CallWeight::SlowCommit(bytes) => {
-                (SLOW_AT_ONCE, SLOW_UNITS, all, bytes)
-            }
+            CallWeight::SlowCommit(bytes) => (SLOW_AT_ONCE, STEP_UNITS / SLOW_AT_ONCE, all, bytes),
+            CallWeight::Listing(bytes) => (SLOW_AT_ONCE, STEP_UNITS, all, bytes),
         };
         let is_listing = matches!(call.weight, CallWeight::Listing(_));
         if is_listing && self.listings.len() >= QUEUED_MAX {
@@ -167,9 +163,8 @@ impl CoordinatorCalls {
         let gathering = ResponseCollector::new(call.subrequests.into(), at_once, available);
         let key = self.calls.insert(PendingCall {
             gathering,
-            sent: 0,
+            spent_units: 0,
             entry_units,
-            is_paused: false,
             is_listing,
             charge: cx.account.charge(MemoryCategory::Calls, bytes),
             client: Responder { to, respond: call.respond },
@@ -209,8 +204,7 @@ impl CoordinatorCalls {
         self.share_offsets.start_next(cx);
         let Some(key) = self.paused.pop_front() else { return };
         let Some(call) = self.calls.get_mut(key) else { return };
-        call.sent = 0;
-        call.is_paused = false;
+        call.spent_units = 0;
         self.proceed(cx, key);
     }
 
@@ -221,16 +215,12 @@ impl CoordinatorCalls {
         let queue = if call.is_listing { &mut self.listings } else { &mut self.large };
         let may_send = !is_queued || queue.front() == Some(&key);
         while may_send
-            && !call.is_paused
+            && call.spent_units < STEP_UNITS
             && let Some((entry, (topic_partition, subrequest))) = call.gathering.next()
         {
-            call.sent += 1;
+            call.spent_units += call.entry_units;
             cx.turn.spend(TurnTask::CoordinatorCalls, call.entry_units);
-            // Each entry of a listing carries the request's filters, which can be large.
-            if call.is_listing
-                || (call.sent >= STEP_ENTRIES && !cx.turn.has_time(TurnTask::CoordinatorCalls))
-            {
-                call.is_paused = true;
+            if call.spent_units >= STEP_UNITS {
                 self.paused.push_back(key);
             }
             cx.call_coordinator(CoordinatorCaller::Client(key, entry), topic_partition, subrequest);

@@ -27,10 +27,10 @@ fn largest_bytes(backlog: &FairShare<Uuid>) -> usize {
 }
 
 /// Whether `topic` may add `bytes` that wait to be decompressed or compressed. Once the shard is
-/// half [full](is_full), the topics share 3/4 of the `limit`, so that such batches do not fill it.
+/// half [full](is_full), a batch needs a share of 4 times its size, because `limit` can fall.
 pub fn has_share(backlog: &FairShare<Uuid>, topic: Uuid, bytes: usize, limit: usize) -> bool {
     !is_full(backlog, limit / 2)
-        || bytes <= backlog.available_to(&topic, limit / 4 * 3 + largest_bytes(backlog))
+        || 4 * bytes <= backlog.available_to(&topic, limit + largest_bytes(backlog))
 }
 
 /// The congested topics of a shard on which batches may take `limit` bytes.
@@ -90,6 +90,19 @@ mod tests {
         assert!(!is_full(&backlog, limit));
         backlog.add(&SMALL, limit);
         assert!(is_full(&backlog, limit));
+    }
+
+    #[test]
+    fn topics_that_hold_much_leave_room_for_one_that_holds_little() {
+        let limit = 100 << 20;
+        let mut backlog = FairShare::default();
+        for topic in (10..200).cycle().take(1000).map(|number| Uuid([number; 16])) {
+            if has_share(&backlog, topic, 1 << 20, limit) {
+                backlog.add(&topic, 1 << 20);
+            }
+        }
+        assert!(is_full(&backlog, limit / 2) && !is_full(&backlog, limit));
+        assert!(has_share(&backlog, SMALL, 100_000, limit));
     }
 
     #[test]
