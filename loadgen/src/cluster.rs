@@ -123,6 +123,9 @@ impl Cluster {
     }
 
     /// The topic that a response identifies by its `name` or, if that is empty, by its `id`.
+    ///
+    /// # Errors
+    /// The topic is not one of the run's topics.
     pub fn find(&self, name: &str, id: Uuid) -> Result<&RunTopic, Error> {
         let found = if name.is_empty() { self.by_id.get(&id) } else { self.by_name.get(name) };
         found.map(|at| &self.topics[*at]).ok_or_else(|| Error::protocol("an unknown topic"))
@@ -142,6 +145,9 @@ impl Cluster {
     }
 
     /// Opens a blocking connection to the broker with this id.
+    ///
+    /// # Errors
+    /// The broker's address is not known, or connecting or logging in fails.
     pub fn connect(&self, broker: i32) -> Result<ControlConnection, Error> {
         let address = self.view().addresses.get(&broker).cloned();
         let unknown = || Error::Refused(format!("broker {broker}"), ErrorCode::LeaderNotAvailable);
@@ -149,12 +155,18 @@ impl Cluster {
     }
 
     /// Opens a blocking connection to the broker at `address`.
+    ///
+    /// # Errors
+    /// The broker cannot be reached, or it refuses ApiVersions or the login.
     pub fn connect_to(&self, address: &str) -> Result<ControlConnection, Error> {
         ControlConnection::connect(address, &self.security)
     }
 
     /// Opens a blocking connection to the first broker that answers. The next call begins with that
     /// broker, so that one which hangs costs only one timeout.
+    ///
+    /// # Errors
+    /// No broker can be connected to. The error is that of the first one tried.
     pub fn connect_to_any(&self) -> Result<ControlConnection, Error> {
         let view = self.view();
         let first = view.last_good.as_ref().unwrap_or(&self.bootstrap[0]).clone();
@@ -168,6 +180,9 @@ impl Cluster {
     }
 
     /// Asks for the metadata of these topics, and notes the addresses of the brokers.
+    ///
+    /// # Errors
+    /// The request fails, or the response has an error code.
     pub fn ask(
         &self,
         control: &mut ControlConnection,

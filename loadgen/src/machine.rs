@@ -68,6 +68,9 @@ pub(crate) fn load_cores(cores: usize, has_local_brokers: bool) -> usize {
 
 /// Calls `action` with the calling thread restricted to `cpus`. The threads and processes that it
 /// starts keep the restriction.
+///
+/// # Errors
+/// The thread's CPU affinity cannot be read or set, or `action` fails.
 pub fn on_cpus<T>(cpus: &[usize], action: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     let failed = |error: rustix::io::Errno| Error::io(format!("use CPUs {cpus:?}"), error.into());
     let before = rustix::thread::sched_getaffinity(None).map_err(failed)?;

@@ -514,6 +514,9 @@ impl RunOptions {
 pub struct CpuList(pub Vec<usize>);
 
 /// Parses a list such as `0,4-7`. This process must be allowed to run on each of the CPUs.
+///
+/// # Errors
+/// The list is malformed, or names a CPU that this process may not use.
 pub fn parse_cpus(text: &str) -> anyhow::Result<CpuList> {
     let allowed = crate::machine::allowed_cpus();
     let mut cpus = std::collections::BTreeSet::new();
@@ -530,6 +533,9 @@ pub fn parse_cpus(text: &str) -> anyhow::Result<CpuList> {
 }
 
 /// Parses a number with an optional decimal unit, such as `1.5M`, and rounds it.
+///
+/// # Errors
+/// The text is not such a number, or the amount is neither 0 nor from 1 to below 1e15.
 pub fn parse_amount(text: &str) -> anyhow::Result<u64> {
     let mut units = [("k", 1e3), ("K", 1e3), ("M", 1e6), ("G", 1e9), ("T", 1e12), ("", 1.0)].iter();
     let amount = units.find_map(|it| Some(text.strip_suffix(it.0)?.parse::<f64>().ok()? * it.1));
@@ -540,6 +546,9 @@ pub fn parse_amount(text: &str) -> anyhow::Result<u64> {
 }
 
 /// Parses `KEY=VALUE`.
+///
+/// # Errors
+/// The text has no `=`.
 pub fn parse_pair(text: &str) -> anyhow::Result<(String, String)> {
     let (key, value) = text.split_once('=').context("expected KEY=VALUE")?;
     Ok((key.into(), value.into()))

@@ -96,6 +96,9 @@ fn enlarge(
 }
 
 /// Like [`resolve`], for brokers that have so many `shards` together.
+///
+/// # Errors
+/// An option is invalid or conflicts with another, or the workload cannot be read.
 pub fn resolve_for(
     shards: usize,
     defaults: &[&str],

@@ -387,6 +387,9 @@ impl<M: Send + 'static> Reactor<M> {
 
     /// Connects to a peer. [`crate::Service::connected`] or [`crate::Service::closed`] reports the
     /// outcome. Output that is queued before then is sent once the connection is established.
+    ///
+    /// # Errors
+    /// The socket cannot be created.
     pub fn connect(&mut self, to: SocketAddr) -> io::Result<ConnId> {
         let conn = self.conns.insert(Conn::new(Socket::outgoing(to)?, ConnPhase::Connecting));
         let fd = self.conns.get(conn).map(Conn::descriptor).expect("just inserted");

@@ -171,6 +171,9 @@ struct ShardSetup<M> {
 }
 
 /// Starts the shards. `make` makes the service of each, on its own thread.
+///
+/// # Errors
+/// The configuration is invalid, a required io_uring is missing, or a shard cannot start.
 pub fn run<S, F>(config: ShardConfig, make: F) -> Result<ShardsHandle<S::Message>, StartError>
 where
     S: Service,

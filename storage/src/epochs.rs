@@ -130,6 +130,9 @@ impl EpochCache {
     }
 
     /// Reads `leader-epoch-checkpoint`.
+    ///
+    /// # Errors
+    /// The text is malformed, has too many epochs, or its epochs or offsets do not increase.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
         let lines = text::parse(bytes)?;
         let mut cache = Self::new();

@@ -118,6 +118,9 @@ impl OffsetIndex {
 
     /// Adds an entry. The caller ensures that `offset` and `position` exceed those of the last
     /// entry.
+    ///
+    /// # Errors
+    /// The index is full.
     pub fn append(&mut self, offset: i64, position: u32) -> Result<(), IndexFull> {
         if self.is_full() {
             return Err(IndexFull);
@@ -181,6 +184,9 @@ impl OffsetIndex {
 
     /// Reads a file's bytes. `end_offset` is the segment's exclusive end, `segment_bytes` its true
     /// length.
+    ///
+    /// # Errors
+    /// The size is invalid, or entries do not increase or point outside the segment.
     pub fn decode(
         base_offset: i64,
         bytes: &[u8],
@@ -257,6 +263,9 @@ impl TimeIndex {
     }
 
     /// Adds an entry if the timestamp has grown. Returns whether an entry was added.
+    ///
+    /// # Errors
+    /// The index is full.
     pub fn append(&mut self, timestamp: i64, offset: i64) -> Result<bool, IndexFull> {
         if self.is_full() { Err(IndexFull) } else { Ok(self.push(timestamp, offset)) }
     }
@@ -310,6 +319,9 @@ impl TimeIndex {
     }
 
     /// Reads a file's bytes. `end_offset` is the segment's exclusive end.
+    ///
+    /// # Errors
+    /// The size is invalid, or entries do not increase or are out of range.
     pub fn decode(
         base_offset: i64,
         bytes: &[u8],
@@ -409,6 +421,9 @@ impl SegmentIndexes {
 
     /// Records a batch that is appended at `position`, or found there during a rebuild. The batch
     /// gets an entry if it starts more than `interval_bytes` after the last entry's position.
+    ///
+    /// # Errors
+    /// The batch needs an entry, and one of the indexes is full.
     pub fn batch(
         &mut self,
         position: u32,

@@ -273,6 +273,9 @@ impl ProducerTable {
     }
 
     /// Decides whether a batch is the next in sequence, a duplicate or invalid. Changes nothing.
+    ///
+    /// # Errors
+    /// The epoch, sequence or transaction state is wrong, or the producer table is full.
     pub fn check(
         &self,
         batch: &ProducerBatch,
@@ -323,6 +326,9 @@ impl ProducerTable {
     /// transaction version 2, a marker carries a new producer epoch. The current epoch is accepted
     /// only if no transaction is open: the marker is then a retry whose first reply was lost.
     /// Changes nothing.
+    ///
+    /// # Errors
+    /// The producer's or the coordinator's epoch is outdated, or the producer table is full.
     pub fn check_marker(&self, marker: &TxnMarker, version: i8) -> Result<(), ProducerError> {
         if !self.may_take(marker.producer_id) {
             return Err(ProducerError::TableFull);

@@ -129,6 +129,9 @@ macro_rules! field {
 
 impl BatchHeader {
     /// Reads the first 61 bytes. The format and the length are checked, nothing else.
+    ///
+    /// # Errors
+    /// There are fewer than 61 bytes, the magic is not 2, or the length is too small.
     #[inline]
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let Some(head) = bytes.first_chunk::<HEADER_BYTES>() else {
@@ -218,6 +221,9 @@ impl BatchHeader {
     }
 
     /// How the records are compressed.
+    ///
+    /// # Errors
+    /// The attributes name an unknown codec.
     #[inline]
     pub fn compression(&self) -> Result<Compression, BatchError> {
         match (self.attributes & COMPRESSION_MASK) as u8 {
@@ -275,6 +281,9 @@ pub struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     /// Parses the batch at the start of `bytes`. Also returns the bytes that follow it.
+    ///
+    /// # Errors
+    /// The header's magic or length is invalid, or `bytes` ends before the batch does.
     #[inline]
     pub fn parse(bytes: &'a [u8]) -> Result<(Batch<'a>, &'a [u8]), BatchError> {
         let header = BatchHeader::parse(bytes)?;
@@ -342,6 +351,9 @@ impl<'a> Batch<'a> {
     }
 
     /// The first record that is `wanted`, compressed or not. Offset deltas may have gaps.
+    ///
+    /// # Errors
+    /// The records cannot be decompressed, or are malformed.
     pub fn find(
         &self,
         codecs: &mut Codecs,
@@ -358,6 +370,9 @@ impl<'a> Batch<'a> {
     /// Validates the records while recompressing them into a body of at most `bytes_max` bytes. The
     /// returned header differs only in its compression, length and CRC. The new body is available
     /// from [`Codecs::body`] until the next batch is processed.
+    ///
+    /// # Errors
+    /// The records are corrupt or too large, or the new body would exceed `bytes_max`.
     pub fn recompress(
         &self,
         codecs: &mut Codecs,
@@ -370,6 +385,9 @@ impl<'a> Batch<'a> {
 
     /// Decompresses the batch. Unlike in [`Batch::recompress`], offset deltas may have gaps, as
     /// compaction leaves them.
+    ///
+    /// # Errors
+    /// The records are corrupt, or too large once decompressed.
     pub fn open(&self, codecs: &mut Codecs, bytes_max: usize) -> Result<BatchHeader, BatchError> {
         match self.rewrite(codecs, Compression::None, -1, bytes_max, false) {
             Err(BatchError::Deflated { .. }) => {

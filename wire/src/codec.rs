@@ -147,6 +147,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Counts `count` elements against the limit. Call it before reading them.
+    ///
+    /// # Errors
+    /// The elements weigh more than is left of the limit.
     #[inline]
     pub fn weigh(&mut self, count: usize) -> Result<()> {
         // A group id and a topic's name fit into 512 bytes. Further bytes count 4 times.
@@ -194,12 +197,18 @@ impl<'a> Reader<'a> {
     }
 
     /// One byte; anything but zero is true, as in Kafka.
+    ///
+    /// # Errors
+    /// No byte remains.
     #[inline]
     pub fn bool(&mut self) -> Result<bool> {
         Ok(self.u8()? != 0)
     }
 
     /// Sixteen bytes.
+    ///
+    /// # Errors
+    /// Fewer than 16 bytes remain.
     #[inline]
     pub fn uuid(&mut self) -> Result<Uuid> {
         let (head, rest) = self.rest.split_first_chunk::<16>().ok_or(DecodeError::Truncated)?;
@@ -208,6 +217,9 @@ impl<'a> Reader<'a> {
     }
 
     /// The next `length` bytes, borrowed from the input.
+    ///
+    /// # Errors
+    /// Fewer than `length` bytes remain.
     #[inline]
     pub fn take(&mut self, length: usize) -> Result<&'a [u8]> {
         let (head, rest) = self.rest.split_at_checked(length).ok_or(DecodeError::Truncated)?;
@@ -216,6 +228,9 @@ impl<'a> Reader<'a> {
     }
 
     /// An unsigned varint of at most 32 bits.
+    ///
+    /// # Errors
+    /// The input ends within the varint, or the varint is too long.
     #[inline]
     pub fn uvarint(&mut self) -> Result<u32> {
         match self.rest.split_first() {
@@ -266,6 +281,9 @@ impl<'a> Reader<'a> {
     }
 
     /// A string or null, borrowed from the input.
+    ///
+    /// # Errors
+    /// The length is invalid, or the string is truncated or not UTF-8.
     #[inline]
     pub fn string_or_null(&mut self, flexible: bool) -> Result<Option<&'a str>> {
         let Some(bytes) = self.text_or_null(flexible)? else { return Ok(None) };
@@ -274,6 +292,9 @@ impl<'a> Reader<'a> {
 
     /// Reads a nullable string that is only shown to people. The string is cut at its first invalid
     /// UTF-8 byte.
+    ///
+    /// # Errors
+    /// The length is invalid, or the input ends too early.
     #[inline]
     pub fn words_or_null(&mut self, flexible: bool) -> Result<Option<&'a str>> {
         let bytes = self.text_or_null(flexible)?;
@@ -281,6 +302,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a nullable string. Invalid UTF-8 is replaced, as Java does.
+    ///
+    /// # Errors
+    /// The length is invalid, or the string is truncated or too long after the replacements.
     pub fn any_string_or_null(&mut self, flexible: bool) -> Result<Option<Cow<'a, str>>> {
         // The strict check is several times faster than the lossy one.
         let read = |bytes| {
@@ -294,12 +318,18 @@ impl<'a> Reader<'a> {
     }
 
     /// A string, borrowed from the input.
+    ///
+    /// # Errors
+    /// The length is invalid, or the string is null, truncated or not UTF-8.
     #[inline]
     pub fn string(&mut self, flexible: bool) -> Result<&'a str> {
         self.string_or_null(flexible)?.ok_or(DecodeError::Null)
     }
 
     /// Bytes or records, or null, borrowed from the input.
+    ///
+    /// # Errors
+    /// The length is invalid, or the input ends too early.
     #[inline]
     pub fn bytes_or_null(&mut self, flexible: bool) -> Result<Option<&'a [u8]>> {
         let Some(length) = self.length(flexible, true)? else { return Ok(None) };
@@ -307,12 +337,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Bytes, borrowed from the input.
+    ///
+    /// # Errors
+    /// The length is invalid or stands for null, or the input ends too early.
     #[inline]
     pub fn bytes(&mut self, flexible: bool) -> Result<&'a [u8]> {
         self.bytes_or_null(flexible)?.ok_or(DecodeError::Null)
     }
 
     /// The count of an array or null. It never exceeds the bytes that remain.
+    ///
+    /// # Errors
+    /// The count is malformed, or larger than the number of bytes that remain.
     #[inline]
     pub fn count_or_null(&mut self, flexible: bool) -> Result<Option<usize>> {
         let Some(count) = self.length(flexible, true)? else { return Ok(None) };
@@ -323,6 +359,9 @@ impl<'a> Reader<'a> {
     }
 
     /// The count of an array. It never exceeds the bytes that remain.
+    ///
+    /// # Errors
+    /// The count is null, malformed, or larger than the number of bytes that remain.
     #[inline]
     pub fn count(&mut self, flexible: bool) -> Result<usize> {
         self.count_or_null(flexible)?.ok_or(DecodeError::Null)
@@ -330,6 +369,9 @@ impl<'a> Reader<'a> {
 
     /// Charges `count` elements of `size` bytes to the memory allowance. Call it before allocating
     /// them.
+    ///
+    /// # Errors
+    /// The elements need more than is left of the allowance.
     #[inline]
     pub fn charge(&mut self, count: usize, size: usize) -> Result<()> {
         let bytes = count.saturating_mul(size);
@@ -340,6 +382,9 @@ impl<'a> Reader<'a> {
     /// Reads a struct's tagged fields. `each` gets a tag and a reader over exactly that field, and
     /// returns whether it knows the tag. A known field must be read to its end. An unknown field is
     /// skipped.
+    ///
+    /// # Errors
+    /// The fields are malformed, a known field has bytes left over, or `each` fails.
     #[inline]
     pub fn tags(
         &mut self,

@@ -53,6 +53,9 @@ impl std::error::Error for FrameError {}
 
 /// The length of the whole frame in bytes, including the size prefix. Returns `None` until `head`
 /// holds the complete prefix.
+///
+/// # Errors
+/// The size is negative, or larger than `max`.
 #[inline]
 pub fn frame_size(head: &[u8], max: u32) -> Result<Option<usize>, FrameError> {
     let Some(size) = head.first_chunk::<SIZE_BYTES>() else { return Ok(None) };

@@ -53,6 +53,9 @@ impl<'a> RequestHeader<'a> {
     /// Reads the header of a request to `api` from a frame's content (without the size). Returns
     /// the header and the body. The caller must have checked from the prefix that `api` serves this
     /// version.
+    ///
+    /// # Errors
+    /// The header is truncated or malformed.
     #[inline]
     pub fn parse(api: &Api, bytes: &'a [u8]) -> Result<(RequestHeader<'a>, &'a [u8])> {
         let mut input = Reader::limited(bytes, REQUEST_ELEMENTS_MAX);
@@ -107,6 +110,9 @@ pub fn begin_response(api: &Api, version: i16, correlation_id: i32, out: &mut Ve
 }
 
 /// Reads a response's header from a frame's content, and gives the correlation id and the body.
+///
+/// # Errors
+/// The header is truncated or malformed.
 #[inline]
 pub fn parse_response<'a>(api: &Api, version: i16, bytes: &'a [u8]) -> Result<(i32, &'a [u8])> {
     let mut input = Reader::new(bytes);

@@ -53,6 +53,9 @@ impl fmt::Display for NameError<'_> {
 }
 
 /// Validates a topic name.
+///
+/// # Errors
+/// The name is empty, `.`, `..`, too long, or has a character outside `a-zA-Z0-9._-`.
 pub fn check_topic_name(name: &str) -> Result<(), NameError<'_>> {
     if name.is_empty() {
         return Err(NameError::Empty);

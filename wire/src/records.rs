@@ -178,6 +178,9 @@ impl MetadataRecord {
     }
 
     /// Reads a record's value, and the version it was written in.
+    ///
+    /// # Errors
+    /// The type or a version is unknown, or the value is malformed or has bytes left over.
     pub fn decode_value(value: &[u8]) -> Result<(MetadataRecord, i16)> {
         let mut input = Reader::new(value);
         let frame_version = input.uvarint()?;

@@ -36,6 +36,9 @@ pub fn partitions(
 }
 
 /// Reads a manifest with its pages. A page can expire meanwhile, so this tries twice.
+///
+/// # Errors
+/// The bucket fails a request, or the manifest or one of its pages is unreadable.
 pub fn manifest(
     store: &dyn BucketStore,
     keys: &ObjectKeys,

@@ -82,6 +82,9 @@ pub struct Connection {
 
 /// Connects to the first address of `to` that accepts. `timeout` also bounds each later read and
 /// write. With `tls`, the broker's certificate must name the host of `address`.
+///
+/// # Errors
+/// The name does not resolve, or no address accepts the connection.
 pub fn open_stream(
     to: impl ToSocketAddrs,
     address: &str,
@@ -126,6 +129,9 @@ impl Connection {
     }
 
     /// Reads the next response, which must have the correlation id `sent`, and returns its body.
+    ///
+    /// # Errors
+    /// The read fails, or the response has a bad size, header or correlation id.
     pub fn receive(&mut self, api: &Api, version: i16, sent: i32) -> Result<Vec<u8>, CallError> {
         let failed = |cause: FailureCause| cause.of(api, version);
         let mut content =
@@ -143,6 +149,9 @@ impl Connection {
     }
 
     /// Sends a request in this version, and reads its response.
+    ///
+    /// # Errors
+    /// The connection fails, or the response is too large, malformed or out of order.
     pub fn call<R: Message>(
         &mut self,
         api: &Api,
@@ -194,6 +203,9 @@ impl Connection {
     }
 
     /// Logs in with SASL.
+    ///
+    /// # Errors
+    /// The login is refused, or the connection fails during the exchange.
     pub fn log_in(&mut self, credentials: &Arc<SaslCredentials>) -> Result<(), CallError> {
         let refused = |why| FailureCause::Login(why).of(&sasl_authenticate::API, login::VERSION);
         let mut nonce = login::Nonce::default();

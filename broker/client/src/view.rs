@@ -51,6 +51,9 @@ pub fn address_of(broker: &DescribeClusterBroker) -> String {
 }
 
 /// All registered brokers, including the fenced ones, by ascending id.
+///
+/// # Errors
+/// The request fails, or the response has an error code.
 pub fn describe_brokers(client: &mut BrokerClient) -> Result<DescribeClusterResponse> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
     let mut cluster: DescribeClusterResponse = client.call(&describe_cluster::API, &request)?;
@@ -87,6 +90,9 @@ impl ClusterView {
 }
 
 /// Asks the active controller about its plan. An Apache controller has none, and takes none.
+///
+/// # Errors
+/// The request fails, or the response has an error code.
 pub fn read_plan(client: &mut BrokerClient) -> Result<PlanStatus> {
     let request = ListPartitionReassignmentsRequest {
         topics: Some(Vec::new()),
@@ -108,6 +114,9 @@ pub struct QuorumInfo {
 
 impl QuorumInfo {
     /// Asks the active controller, through the broker of `client`.
+    ///
+    /// # Errors
+    /// The request fails, or the response has an error code.
     pub fn read(client: &mut BrokerClient) -> Result<QuorumInfo> {
         let DescribeQuorumResponse { error_code, error_message, topics, nodes } =
             client.call(&describe_quorum::API, &requests::describe_quorum())?;

@@ -604,6 +604,9 @@ pub fn parse_list(text: &str) -> Result<Vec<usize>, InvalidValue> {
 }
 
 /// Reads `512M`, `4G`, `1Gi`, `1073741824`. All units are powers of 1024.
+///
+/// # Errors
+/// The text is not a whole number with a known unit, or the size overflows 64 bits.
 pub fn parse_bytes(text: &str) -> Result<u64, InvalidValue> {
     let malformed = || invalid!("expected a size such as 512M or 4G, found {text:?}");
     let upper = text.trim().to_ascii_uppercase();

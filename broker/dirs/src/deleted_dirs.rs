@@ -67,6 +67,9 @@ impl DeletedDirs {
     }
 
     /// Renames `dir` if it is a deleted partition's.
+    ///
+    /// # Errors
+    /// The rename fails. A missing directory or a failed flush is no error.
     pub fn free_name(&self, dir: &str) -> io::Result<()> {
         let mut pending = self.lock();
         let Some(marked) = pending.get(dir).cloned() else { return Ok(()) };
@@ -94,6 +97,9 @@ impl DeletedDirs {
     /// At a start: removes the directories of deleted topics, renamed or not, and takes them out of
     /// `found`. `ids` has each directory's topic. Absence from the image is no proof of a deletion,
     /// because the metadata log may have been damaged. So this reads that log, from `metadata`.
+    ///
+    /// # Errors
+    /// The metadata log cannot be read, or a directory cannot be renamed.
     pub fn finish_deletions(
         &self,
         found: &mut FoundDirectories,

@@ -440,6 +440,9 @@ fn check_unknown(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), I
 }
 
 /// Validates one value. Names that are not Kafka's may have any value.
+///
+/// # Errors
+/// The value has the wrong type for the setting, or is not one that it allows.
 pub fn check_one(name: &str, value: &str) -> Result<(), InvalidSetting> {
     let Some(kind) = kind_of(name) else { return Ok(()) };
     let number = trim(value).parse::<i64>();

@@ -196,6 +196,9 @@ impl ImageBuilder {
 
     /// Applies every batch in `bytes` that is not applied yet. `bytes` must hold whole batches in
     /// ascending order, whose CRCs the log has already checked.
+    ///
+    /// # Errors
+    /// A batch or record is malformed, or a record cannot be applied to the image.
     pub fn apply_batches(&mut self, mut bytes: &[u8]) -> Result<(), FoldError> {
         while !bytes.is_empty() {
             let offset = self.image.applied.offset + 1;
@@ -209,6 +212,9 @@ impl ImageBuilder {
     }
 
     /// Folds one batch.
+    ///
+    /// # Errors
+    /// A batch or record is malformed, or a record cannot be applied to the image.
     pub fn apply_batch(&mut self, batch: &Batch<'_>) -> Result<(), FoldError> {
         let header = *batch.header();
         let corrupt = |error| FoldError::Batch { offset: header.base_offset, error };

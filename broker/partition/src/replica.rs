@@ -759,6 +759,9 @@ impl<M: ChunkAllocator> Partition<M> {
 
     /// Checks that this node leads, in the epoch that a client names (KIP-320). An epoch of -1
     /// matches any (rule 51 of `wire/PROTOCOL.md`).
+    ///
+    /// # Errors
+    /// The epoch is older or newer than this replica's, or this node does not lead.
     pub fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
         match epoch {
             -1 => self.check_leader(),

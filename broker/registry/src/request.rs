@@ -125,6 +125,9 @@ impl RegistryRequest {
     }
 
     /// Parses a request. The path and the query are still percent-encoded.
+    ///
+    /// # Errors
+    /// The body is too large, or the method, path, query or body is not valid.
     pub fn parse(method: &str, path: &str, query: &str, body: &[u8]) -> Result<Self, Error> {
         if body.len() > BODY_BYTES_MAX {
             refuse!(TooLarge, "The request is larger than {BODY_BYTES_MAX} bytes.");

@@ -124,6 +124,9 @@ impl<T: Clone> SchemaCache<T> {
     }
 
     /// Returns what is remembered about a schema, or else calls `fetch`.
+    ///
+    /// # Errors
+    /// `fetch` fails, a recent failure still applies, or too many lookups have failed lately.
     pub fn get(
         &mut self,
         name: SchemaName,

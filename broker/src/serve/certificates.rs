@@ -28,6 +28,9 @@ pub(super) struct CertificateWatcher {
 
 impl CertificateWatcher {
     /// Starts the thread, if the node uses TLS.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
     pub fn start(
         tls: &TlsListeners,
         clocks: Clocks,

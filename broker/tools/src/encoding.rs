@@ -39,6 +39,9 @@ pub struct MessageEncoders {
 
 impl MessageEncoders {
     /// Fetches the schemas. Without a subject, this makes no request.
+    ///
+    /// # Errors
+    /// A subject's schema cannot be fetched, or no encoder can be made from it.
     pub fn new(args: &EncodingArgs, brokers: &BootstrapServers) -> Result<MessageEncoders> {
         let schemas = RegistrySchemas(args.registry.client(brokers)?);
         let workers = SchemaWorkers::default();

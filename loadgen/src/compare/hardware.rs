@@ -35,6 +35,9 @@ fn in_parallel<T: Send>(
 }
 
 /// The bytes per second that the disks of these directories store together.
+///
+/// # Errors
+/// A test file cannot be written in one of the directories.
 pub fn write_rate(dirs: &[PathBuf], span: Duration) -> Result<f64, Error> {
     let files = dirs.iter().flat_map(|dir| {
         (0..WRITERS).map(|it| dir.join(format!("ringlog-self-test-{}-{it}", std::process::id())))
@@ -74,6 +77,9 @@ fn create(path: &Path) -> io::Result<File> {
 
 /// The bytes per second that these CPUs together copy and checksum. A broker does both with each
 /// batch.
+///
+/// # Errors
+/// A thread cannot be restricted to its CPU.
 pub fn copy_rate(cpus: &[usize], span: Duration) -> Result<f64, Error> {
     let copy = || {
         let mut memory = vec![1u8; PIECES_IN_MEMORY * PIECE_BYTES];

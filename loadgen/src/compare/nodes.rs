@@ -61,6 +61,9 @@ pub struct RunningNodes {
 
 impl RunningNodes {
     /// Starts the nodes, and waits until each knows all others.
+    ///
+    /// # Errors
+    /// A node cannot be prepared or started, exits, or is not ready within the timeout.
     pub fn start(plan: &NodesPlan, options: &RunOptions) -> Result<RunningNodes, Error> {
         let count = plan.cpus.len();
         let addresses = free_addresses(2 * count)?;

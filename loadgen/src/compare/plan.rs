@@ -127,6 +127,9 @@ pub fn canonical(key: &str) -> &str {
 }
 
 /// Makes and checks the configurations of all workloads.
+///
+/// # Errors
+/// The arguments repeat, conflict or vary too much, or a configuration fails its trial.
 pub fn configurations(arguments: &CompareArguments) -> Result<Vec<Configuration>, Error> {
     let shortcuts = [("nodes", &arguments.nodes), ("duration", &arguments.duration)];
     let mut fixed: Vec<(&str, &str)> = arguments.with.iter().map(|it| (&*it.0, &*it.1)).collect();

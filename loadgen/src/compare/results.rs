@@ -240,6 +240,9 @@ pub struct ComparisonResults {
 
 impl ComparisonResults {
     /// Reads what an earlier comparison has left in `folder`.
+    ///
+    /// # Errors
+    /// The results or their logs cannot be read, or the page was made with `--log`.
     pub fn read(folder: &Path) -> Result<ComparisonResults, Error> {
         let path = folder.join(FILE);
         let parsed = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));

@@ -95,6 +95,9 @@ impl Connection {
     }
 
     /// Writes as much as the socket accepts without blocking, and returns the number of bytes.
+    ///
+    /// # Errors
+    /// The connection is broken. A full socket is no error, and gives 0.
     pub fn send(&mut self, bytes: &[u8]) -> Result<usize, Error> {
         loop {
             return match self.stream.write(bytes) {
@@ -110,6 +113,9 @@ impl Connection {
     }
 
     /// Reads the available bytes, and calls `each` with every whole frame, without its size prefix.
+    ///
+    /// # Errors
+    /// The connection is closed or broken, a frame is refused, or `each` fails.
     pub fn receive(
         &mut self,
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,

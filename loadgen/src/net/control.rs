@@ -41,6 +41,9 @@ pub struct ControlConnection {
 
 impl ControlConnection {
     /// Connects, asks for the versions, and logs in if `security` has credentials.
+    ///
+    /// # Errors
+    /// The broker cannot be reached, or it refuses ApiVersions or the login.
     pub fn connect(address: &str, security: &SecurityConfig) -> Result<ControlConnection, Error> {
         let failed = |error| explain(error, address);
         let stream = open_stream(address, address, security.tls.as_ref(), CONTROL_TIMEOUT)
@@ -66,6 +69,9 @@ impl ControlConnection {
     }
 
     /// The highest version of `api` that both sides know.
+    ///
+    /// # Errors
+    /// The two sides have no version of `api` in common.
     pub fn negotiate(&self, api: &Api) -> Result<i16, Error> {
         let Api { name, min, max, .. } = api;
         self.connection.newest_version(api).ok_or_else(|| {
@@ -85,6 +91,9 @@ impl ControlConnection {
 
     /// Requests a producer id and epoch. An idempotent producer gets a new id. A transactional
     /// producer keeps its id, and its open transaction is aborted.
+    ///
+    /// # Errors
+    /// The request fails, or the response has an error code.
     pub fn init_producer_id(&mut self, id: Option<&str>) -> Result<ProducerIdentity, Error> {
         let request = requests::init_producer_id(id, TRANSACTION_TIMEOUT.as_millis() as i32);
         let response: InitProducerIdResponse = self.call(&api::init_producer_id::API, &request)?;
@@ -93,6 +102,9 @@ impl ControlConnection {
     }
 
     /// The address of the broker that coordinates a group or a transactional id.
+    ///
+    /// # Errors
+    /// The request fails, or the response has an error code.
     pub fn find_coordinator(&mut self, key_type: i8, key: &str) -> Result<String, Error> {
         let response: find_coordinator::FindCoordinatorResponse =
             self.call(&find_coordinator::API, &requests::find_coordinator(key_type, key))?;
@@ -106,6 +118,9 @@ impl ControlConnection {
     }
 
     /// The offset of each partition at a timestamp, under the given isolation level.
+    ///
+    /// # Errors
+    /// The request fails, or a partition has an error code or is missing from the answer.
     pub fn offsets(
         &mut self,
         topic: &str,
@@ -134,6 +149,9 @@ impl ControlConnection {
     }
 
     /// The effective settings of a topic or a broker, each with the settings that it overrides.
+    ///
+    /// # Errors
+    /// The request fails, or its result is missing or has an error code.
     pub fn settings(
         &mut self,
         resource_type: i8,
@@ -152,6 +170,9 @@ impl ControlConnection {
     }
 
     /// Sends a request in the highest version that both sides support, and returns the response.
+    ///
+    /// # Errors
+    /// There is no common version, the connection fails, or the response is malformed.
     pub fn call<R: Message>(&mut self, api: &Api, request: &impl Message) -> Result<R, Error> {
         let version = self.negotiate(api)?;
         self.connection.call(api, version, request).map_err(|error| explain(error, &self.peer))

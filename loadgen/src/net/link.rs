@@ -78,6 +78,9 @@ impl BrokerLink {
     }
 
     /// Takes over an open connection to the target.
+    ///
+    /// # Errors
+    /// One of the link's APIs has no common version, or the socket cannot be registered.
     pub fn attach(
         &mut self,
         cx: &WorkerContext<'_>,
@@ -91,6 +94,9 @@ impl BrokerLink {
     }
 
     /// Takes the result of the attempt that [`BrokerLink::can_send`] has begun.
+    ///
+    /// # Errors
+    /// The attempt has failed for good. A temporary failure only schedules a retry.
     pub fn dialed(
         &mut self,
         cx: &mut WorkerContext<'_>,
@@ -167,6 +173,9 @@ impl BrokerLink {
     }
 
     /// Handles an event of the socket, and calls `each` with the body of each response.
+    ///
+    /// # Errors
+    /// A response is malformed or unexpected, or `each` fails. A lost connection is no error.
     pub fn receive<'a>(
         &mut self,
         cx: &mut WorkerContext<'a>,

@@ -128,6 +128,9 @@ pub struct BatchGenerator {
 
 impl BatchGenerator {
     /// Builds the templates for a run with this many `partitions`.
+    ///
+    /// # Errors
+    /// The sample file is unusable, or the payload varies too little for compression.
     pub fn new(options: &RunOptions, partitions: usize) -> Result<BatchGenerator, Error> {
         let producing = &options.producing;
         let compression = options.producing.compression;

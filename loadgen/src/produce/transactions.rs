@@ -103,6 +103,9 @@ impl TransactionManager {
 
     /// Sends what is due. `is_settled` says that every batch that was sent is acknowledged, and
     /// `is_last` that no further batch will follow.
+    ///
+    /// # Errors
+    /// The pending request to the coordinator has timed out.
     pub fn step(
         &mut self,
         cx: &mut WorkerContext<'_>,

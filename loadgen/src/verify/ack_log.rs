@@ -87,6 +87,9 @@ struct RangeProgress {
 
 impl AckCheck {
     /// Reads the file. Its lines may come from several runs, in any order.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a complete line is malformed.
     pub fn read(path: &Path) -> Result<AckCheck, Error> {
         let text = std::fs::read_to_string(path)
             .map_err(|error| Error::io(format!("read {}", path.display()), error))?;

@@ -87,6 +87,9 @@ pub fn write(value: &mut [u8], stamp: &MessageStamp) {
 }
 
 /// Reads the stamp of a message and checks its checksum.
+///
+/// # Errors
+/// The value is too short for a stamp, or its magic number or checksum is wrong.
 pub fn read(value: &[u8]) -> Result<MessageStamp, PayloadError> {
     if value.len() < STAMP_BYTES {
         return Err(PayloadError::TooShort { bytes: value.len() });

@@ -20,6 +20,9 @@ const NUMBERS: [(&str, &str, i64); 10] = [
 ];
 
 /// Translates the `text` of the file at `path` into options.
+///
+/// # Errors
+/// The text is not one YAML mapping, or has an unknown key or an unusable value.
 pub fn words(text: &str, path: &Path) -> anyhow::Result<Vec<String>> {
     let documents = YamlLoader::load_from_str(text)?;
     let [file @ Yaml::Hash(entries)] = &documents[..] else {

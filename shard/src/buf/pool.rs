@@ -106,6 +106,9 @@ fn all_free(class: usize) -> u64 {
 impl BufferPool {
     /// A pool of `capacity` bytes, rounded up to a megabyte, which is also its first budget. The
     /// system gives the memory when it is first used.
+    ///
+    /// # Errors
+    /// `capacity` is too large, or the address space cannot be mapped.
     pub fn new(name: &'static str, capacity: usize) -> io::Result<BufferPool> {
         let count = capacity.div_ceil(CHUNK_BYTES_MAX).max(1);
         let units = count * (CHUNK_BYTES_MAX / CHUNK_BYTES_MIN);
@@ -134,6 +137,9 @@ impl BufferPool {
     /// Enables pre-faulting: from the first allocation on, a background thread faults in memory
     /// ahead of its use. A first page fault takes milliseconds on some machines. The thread first
     /// calls `lower_priority`.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
     pub fn touch_ahead(&mut self, lower_priority: fn()) -> io::Result<()> {
         self.prefaulter = Some(Prefaulter::start(self.shared.clone(), lower_priority)?);
         Ok(())

@@ -36,6 +36,9 @@ unsafe impl Sync for MemoryRegion {}
 
 impl MemoryRegion {
     /// Takes `bytes` (a multiple of the block size) of address space.
+    ///
+    /// # Errors
+    /// The kernel refuses the mapping.
     #[cfg(not(miri))]
     pub fn new(bytes: usize) -> io::Result<MemoryRegion> {
         assert!(bytes > 0 && bytes.is_multiple_of(BLOCK_BYTES), "a region is whole blocks");
@@ -100,6 +103,9 @@ impl MemoryRegion {
     }
 
     /// Takes `bytes` of memory from the allocator: miri knows nothing of mappings.
+    ///
+    /// # Errors
+    /// The allocator is out of memory.
     #[cfg(miri)]
     pub fn new(bytes: usize) -> io::Result<MemoryRegion> {
         assert!(bytes > 0 && bytes.is_multiple_of(BLOCK_BYTES), "a region is whole blocks");

@@ -15,6 +15,9 @@ use std::io::{self, Read};
 use std::sync::OnceLock;
 
 /// Fills `bytes` from the system's random source. Only the first call needs a free file descriptor.
+///
+/// # Errors
+/// `/dev/urandom` cannot be opened or read.
 pub fn random(bytes: &mut [u8]) -> io::Result<()> {
     crate::seam::simulated!({
         sim::random().fill(bytes);

@@ -127,6 +127,9 @@ impl StoreContents {
     }
 
     /// As in Kafka, any white space may stand for the line breaks.
+    ///
+    /// # Errors
+    /// A section has no end or is not base64, or a key cannot be decrypted.
     pub fn of_pem(text: &str, passwords: StorePasswords<'_>) -> Result<StoreContents, StoreError> {
         let mut store = StoreContents::default();
         for section in text.split(PEM_BEGIN).skip(1) {

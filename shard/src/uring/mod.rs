@@ -234,6 +234,9 @@ impl Ring {
     }
 
     /// A duplicate of the ring's file descriptor, which stays valid after the original is closed.
+    ///
+    /// # Errors
+    /// The process has no free file descriptor.
     pub fn duplicate_descriptor(&self) -> io::Result<OwnedFd> {
         // SAFETY: the descriptor is open as long as `self.io`, and borrowed for this call.
         unsafe { BorrowedFd::borrow_raw(self.io.as_raw_fd()) }.try_clone_to_owned()

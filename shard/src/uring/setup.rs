@@ -53,6 +53,9 @@ pub fn try_out() -> io::Result<()> {
 }
 
 /// Which of these operations the kernel does not have.
+///
+/// # Errors
+/// The kernel refuses to create a ring, or to probe it.
 pub fn unsupported(needed: &[(&'static str, u8)]) -> io::Result<Vec<&'static str>> {
     let ring = build(8)?;
     let mut probe = Probe::new();
@@ -71,6 +74,9 @@ impl Ring {
     }
 
     /// Makes a ring that belongs to the calling thread.
+    ///
+    /// # Errors
+    /// The kernel refuses the ring or its buffer groups.
     pub fn new(config: RingConfig) -> io::Result<Ring> {
         let io = build(config.entries)?;
         let small = config.small;

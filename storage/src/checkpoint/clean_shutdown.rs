@@ -31,6 +31,9 @@ impl CleanShutdown {
     }
 
     /// Reads a file's bytes.
+    ///
+    /// # Errors
+    /// The bytes are not the expected JSON object, or the version is not 0.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
         let CleanShutdownJson { version, broker_epoch } = json_object(bytes)?;
         if version != 0 {

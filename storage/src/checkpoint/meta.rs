@@ -51,6 +51,9 @@ impl MetaProperties {
     }
 
     /// Reads a file's bytes.
+    ///
+    /// # Errors
+    /// The text is malformed, the version is not 1, or an id is missing or invalid.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
         let mut keys = unique_keys(utf8(bytes)?)?;
         let mut take = |key: &'static str, what: &'static str| {

@@ -33,6 +33,9 @@ impl OffsetCheckpoint {
     }
 
     /// Reads a file's bytes.
+    ///
+    /// # Errors
+    /// The text is malformed, or names a partition twice.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
         let mut offsets = BTreeMap::new();
         for (number, line) in text::parse(bytes)? {

@@ -29,6 +29,9 @@ impl PartitionMetadata {
     }
 
     /// Reads a file's bytes.
+    ///
+    /// # Errors
+    /// The text is not exactly one `version: 0` line and one valid `topic_id` line.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
         let text = utf8(bytes)?;
         let mut version = None;

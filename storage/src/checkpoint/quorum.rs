@@ -65,6 +65,9 @@ impl QuorumState {
     }
 
     /// Reads a file's bytes, version 0 or 1.
+    ///
+    /// # Errors
+    /// The JSON is malformed, lacks a key, or has an invalid version, id or epoch.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
         let fields: QuorumStateJson = json_object(bytes)?;
         let missing = |key| CheckpointError::at(0, "a key is missing", key);

@@ -95,6 +95,9 @@ impl CompactionFilter {
     }
 
     /// Adds a batch's keys to the map, as far as they fit. Returns the bytes of records looked at.
+    ///
+    /// # Errors
+    /// The records cannot be decompressed, or are malformed.
     pub fn map_batch(
         &mut self,
         plan: &CleaningPlan,
@@ -152,6 +155,9 @@ impl CompactionFilter {
     }
 
     /// Appends what stays of a batch to `output`. Returns the bytes of records looked at.
+    ///
+    /// # Errors
+    /// The records cannot be decompressed or read, or those that stay cannot be encoded.
     pub fn copy_batch(
         &mut self,
         plan: &CleaningPlan,

@@ -61,6 +61,9 @@ impl OutputSegment {
 
     /// Writes the buffer. Writing back in small pieces keeps the device's queue short for
     /// producers. Returns the bytes written.
+    ///
+    /// # Errors
+    /// The segment would grow past 2 GiB, or the write fails.
     pub fn write(&mut self, disk: &mut dyn Disk) -> Result<u64, CleanError> {
         let bytes = self.buffer.len() as u64;
         if self.written + bytes > SEGMENT_BYTES_MAX {

@@ -87,6 +87,9 @@ impl JournalFence {
 
     /// Like [`JournalFence::write_all`], and then removes the partition's fence of the `previous`
     /// era.
+    ///
+    /// # Errors
+    /// The new fence cannot be written. A failure to remove the old one is ignored.
     pub fn write(self, disk: &mut dyn Disk, previous: Option<u64>) -> Result<(), DiskError> {
         JournalFence::write_all(disk, &[self])?;
         if let Some(era) = previous {

@@ -183,6 +183,9 @@ impl<M: ChunkAllocator> Log<M> {
     /// Plans a read of whole batches, starting with the batch that holds `from`. The batches lie
     /// below `upto` and total at most `bytes_max`. With `min_one`, the first batch is returned
     /// however large it is.
+    ///
+    /// # Errors
+    /// `from` is outside the local log.
     pub fn read(
         &self,
         from: i64,

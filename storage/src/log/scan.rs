@@ -101,6 +101,9 @@ impl<'a> SegmentScanner<'a> {
 
     /// Calls `found` for each valid batch with its header, its position and, if it is a transaction
     /// marker, the decoded marker.
+    ///
+    /// # Errors
+    /// The file cannot be read. An invalid batch is no error, and ends the scan with a cut.
     pub fn scan(
         &mut self,
         path: &Path,

@@ -152,6 +152,9 @@ impl<M: ChunkAllocator> Log<M> {
     }
 
     /// Searches the bytes that were read for a plan.
+    ///
+    /// # Errors
+    /// The plan's segment is gone, a batch is corrupt, or more bytes must be read.
     pub fn finish_offset_for_timestamp(
         &self,
         plan: &DiskReadPlan,

@@ -178,6 +178,9 @@ impl ProducerTable {
 
     /// Decodes a snapshot. The caller drops expired producers with `expire`. If there are more than
     /// `producers_max` producers, the most recently active ones are kept.
+    ///
+    /// # Errors
+    /// The size, version or CRC is wrong, or an entry is invalid.
     pub fn decode_snapshot(bytes: &[u8], producers_max: usize) -> Result<Self, SnapshotError> {
         let size = Err(SnapshotError::Size { bytes: bytes.len() });
         let mut reader = FieldReader { bytes };

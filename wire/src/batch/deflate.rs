@@ -80,6 +80,9 @@ const BROKEN: BatchError = BatchError::Corrupt("zstd");
 
 impl<'a> BatchCompressor<'a> {
     /// An encoder that writes at most `bytes_max` bytes into `deflate.body`.
+    ///
+    /// # Errors
+    /// The codec's header exceeds `bytes_max`, or zstd cannot be set up.
     pub fn new(
         deflate: &'a mut CompressionState,
         to: Compression,
@@ -120,6 +123,9 @@ impl<'a> BatchCompressor<'a> {
     }
 
     /// Compresses the next bytes of the records.
+    ///
+    /// # Errors
+    /// The body would exceed `bytes_max`, or the codec fails.
     pub fn put(&mut self, bytes: &[u8]) -> Result<(), BatchError> {
         let deflated = BatchError::Deflated { bytes_max: self.bytes_max };
         match &mut self.kind {
@@ -138,6 +144,9 @@ impl<'a> BatchCompressor<'a> {
     }
 
     /// Completes the compressed body.
+    ///
+    /// # Errors
+    /// The body would exceed `bytes_max`, or the codec fails.
     pub fn finish(self) -> Result<(), BatchError> {
         let deflated = BatchError::Deflated { bytes_max: self.bytes_max };
         match self.kind {

@@ -215,6 +215,9 @@ impl ControlRecord {
 
     /// Reads a record. A newer version is read as the last known version, because versions only add
     /// fields.
+    ///
+    /// # Errors
+    /// The type is unknown, the version is negative, or the key or value is malformed.
     pub fn decode(key: &[u8], value: &[u8]) -> Result<ControlRecord> {
         let version = Reader::new(value).i16()?;
         let key = ControlKey::decode(key)?;

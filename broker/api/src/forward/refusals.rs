@@ -88,6 +88,9 @@ impl ForwardableRequest {
     }
 
     /// Decodes the body of a request of any API that is forwarded.
+    ///
+    /// # Errors
+    /// The body is malformed for this API and version.
     pub fn decode(api: &Api, version: i16, body: &[u8]) -> Result<ForwardableRequest, DecodeError> {
         Ok(match *api {
             create_topics::API => of_create_topics(Message::read(version, body)?),

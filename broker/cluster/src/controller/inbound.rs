@@ -71,6 +71,9 @@ pub enum ParsedRequest<'a> {
 
 impl RequestFrame {
     /// Reads the header. `find` returns the API of a key, if that API is served.
+    ///
+    /// # Errors
+    /// The header is malformed, or its API or version (ApiVersions aside) is not served.
     pub fn parse(
         &self,
         find: impl Fn(i16) -> Option<&'static Api>,

@@ -61,6 +61,9 @@ impl AdminClientPool {
     }
 
     /// Calls `work` with a client that has logged in as `user`. This blocks.
+    ///
+    /// # Errors
+    /// A new client cannot connect, or `work` fails.
     pub fn with<T>(
         &self,
         user: &Arc<ConsoleUser>,

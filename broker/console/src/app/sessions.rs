@@ -53,6 +53,9 @@ pub(super) struct LoginForm {
 
 impl LoginForm {
     /// The user that the form claims. The cluster has yet to check the credentials.
+    ///
+    /// # Errors
+    /// The form's mechanism is not among those `offered`.
     pub fn into_user(self, offered: &[SaslMechanism]) -> Result<ConsoleUser, ConsoleError> {
         let mechanism = SaslMechanism::named(&self.mechanism).filter(|it| offered.contains(it));
         let mechanism = mechanism.ok_or(ConsoleError::invalid("This mechanism is not enabled."))?;

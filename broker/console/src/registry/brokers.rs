@@ -109,6 +109,9 @@ impl BrokerConnections {
     }
 
     /// Creates the topic, with as many replicas as committed offsets have.
+    ///
+    /// # Errors
+    /// The controller cannot be asked, or refuses. An existing topic is no error.
     pub fn create_topic(&mut self) -> Result<(), Error> {
         let replicas = self.node.config.defaults.number("offsets.topic.replication.factor") as i16;
         let settings = [
@@ -151,6 +154,9 @@ impl BrokerConnections {
     /// Checks that no later leader has acknowledged a write, which a leader that the network has
     /// cut off would not notice. Such a write is on `min.insync.replicas` replicas, so it is ruled
     /// out once fewer replicas remain that have not confirmed the epoch.
+    ///
+    /// # Errors
+    /// Too few replicas confirm the leader's epoch.
     pub fn confirm(
         &mut self,
         image: &MetadataImage,
@@ -178,6 +184,9 @@ impl BrokerConnections {
     }
 
     /// Whether the leader has the records that were written up to `end` in `epoch` (KIP-320).
+    ///
+    /// # Errors
+    /// The leader cannot be asked, or answers with an error code.
     pub fn has_records(
         &mut self,
         leader: SchemasTopicLeader,
@@ -198,6 +207,9 @@ impl BrokerConnections {
     }
 
     /// The batches from `offset` on, or `None` if the log does not have that offset.
+    ///
+    /// # Errors
+    /// The leader cannot be asked, or answers with an error other than OFFSET_OUT_OF_RANGE.
     pub fn fetch(
         &mut self,
         leader: SchemasTopicLeader,
@@ -267,6 +279,9 @@ impl BrokerConnections {
     }
 
     /// The id of a group in which another schema registry has members.
+    ///
+    /// # Errors
+    /// A group coordinator cannot be asked, or answers with an error code.
     pub fn outside_registry(&mut self, image: &MetadataImage) -> Result<Option<String>, Error> {
         let Some(offsets) = image.topic_named(OFFSETS_TOPIC) else { return Ok(None) };
         let coordinators: BTreeSet<i32> = offsets.partitions.values().map(|it| it.leader).collect();

@@ -21,6 +21,9 @@ pub(super) struct NodeContext {
 
 impl NodeContext {
     /// The cluster's metadata. Until the broker serves, it may have outdated users and ACLs.
+    ///
+    /// # Errors
+    /// The broker is still starting.
     pub fn image(&self) -> Result<Arc<MetadataImage>, Error> {
         let status = self.status.lock();
         let image = status.image.clone().filter(|_| status.has_served);

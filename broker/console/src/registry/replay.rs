@@ -32,6 +32,9 @@ impl ReplayedRegistry {
     }
 
     /// Applies the next batch. Like other registries, this takes no account of transactions.
+    ///
+    /// # Errors
+    /// The batch's CRC is wrong, or its records cannot be decompressed or read.
     pub fn apply(&mut self, batch: &Batch<'_>, lines: &mut LogLimiter) -> Result<(), BatchError> {
         batch.verify_crc()?;
         let header = batch.header();

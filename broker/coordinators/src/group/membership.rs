@@ -196,6 +196,9 @@ impl<P: GroupProtocol> ModernGroup<P> {
 
     /// Checks who commits offsets. Returns the member if it has sent an older epoch than its own.
     /// No member is needed while the group is empty, or for a transaction that names none.
+    ///
+    /// # Errors
+    /// The member is unknown, the epoch is above its own, or the request version is too old.
     pub fn stale_committer(&self, who: OffsetCommitter) -> Result<Option<&P::Member>, ErrorCode> {
         let OffsetCommitter { member_id, instance_id, generation, transactional, version } = who;
         let is_nameless = generation == -1 && member_id.is_empty() && instance_id.is_none();
@@ -227,6 +230,9 @@ impl<P: GroupProtocol> ModernGroup<P> {
     }
 
     /// Checks who fetches offsets. A client without a member id and an epoch always may.
+    ///
+    /// # Errors
+    /// The member is unknown, or `epoch` is not its current epoch.
     pub fn check_fetcher(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         match member_id.and_then(|id| self.members.get(id)) {
             None if member_id.is_none() && epoch < 0 => Ok(()),

@@ -66,6 +66,9 @@ impl MemoryAdmissionPolicy {
     }
 
     /// Decides whether the state may grow by `bytes`.
+    ///
+    /// # Errors
+    /// The group would be too large, or the limit (plus reserve, if it exists) is exceeded.
     pub fn admit(&self, claim: AllocationPurpose, bytes: usize) -> Result<(), RefusalReason> {
         let size = match claim {
             AllocationPurpose::New => bytes,

@@ -85,6 +85,9 @@ struct RequestHandler<'a> {
 
 impl Registry {
     /// Decides the next step of a request. `allows` says which rights its user has.
+    ///
+    /// # Errors
+    /// The user lacks a right, the call is refused, or `_schemas` does not fit in memory.
     pub fn handle(
         &self,
         request: &RegistryRequest,

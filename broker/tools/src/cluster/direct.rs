@@ -156,6 +156,9 @@ pub fn check_at_rest(client: &mut BrokerClient) -> Result<()> {
 }
 
 /// Waits until a broker shows the result of the moves that have just ended.
+///
+/// # Errors
+/// No broker can be asked, or `is_done` is still false after the last poll.
 pub fn await_view(
     bootstrap: &BootstrapServers,
     is_done: impl Fn(&ClusterView) -> bool,

@@ -33,6 +33,9 @@ struct ClusterUsage {
 }
 
 /// Measures the cluster, and plans the next round of `task`.
+///
+/// # Errors
+/// A partition that must be copied has no leader, or the planner refuses the task.
 pub fn plan(
     bootstrap: &BootstrapServers,
     view: &ClusterView,

@@ -59,6 +59,9 @@ pub fn id(command: &ClusterCommand, out: &mut String) -> Result<()> {
 }
 
 /// Runs `cub`.
+///
+/// # Errors
+/// The login is refused, or too few brokers are running when the time is up.
 pub fn wait_until_ready(command: &CubCommand) -> Result<()> {
     let CubCommand::KafkaReady { server, brokers, seconds } = command;
     let timeout = Duration::from_secs(u64::from(*seconds));
@@ -103,6 +106,9 @@ fn api_lines(broker: &BootstrapServers) -> Result<Vec<String>> {
 }
 
 /// Runs `kafka-metadata-quorum`.
+///
+/// # Errors
+/// The cluster cannot be asked, or no voter is the active controller.
 pub fn quorum(args: &QuorumArgs, out: &mut String) -> Result<()> {
     let mut admin = args.server.admin()?;
     let cluster = admin.with_any(describe_brokers)?;

@@ -31,12 +31,18 @@ impl ServerArgs {
     }
 
     /// Connects as soon as a broker runs.
+    ///
+    /// # Errors
+    /// The connection settings are invalid, the login is refused, or no broker runs in time.
     pub fn admin(&self) -> Result<Admin> {
         wait_for_brokers(&self.bootstrap()?, 1, TIMEOUT)
     }
 }
 
 /// Connects as soon as `count` brokers run. A refused login ends the wait.
+///
+/// # Errors
+/// The login is refused, or too few brokers are running when the time is up.
 pub fn wait_for_brokers(
     bootstrap: &BootstrapServers,
     count: usize,

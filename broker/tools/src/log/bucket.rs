@@ -35,6 +35,9 @@ const BEYOND: &str = "it is a segment beyond the end of its manifest: its upload
     added yet, or the manifest is an old version and its records cannot be read";
 
 /// Verifies all of a bucket. The paths in the output are the keys of objects.
+///
+/// # Errors
+/// The bucket cannot be listed. Damaged objects are reported to `out` instead.
 pub fn run(out: &mut ReportWriter, store: &dyn BucketStore) -> io::Result<()> {
     let topics = contents::topics(store).map_err(failed)?;
     let mut check = BucketCheck { out, store };

@@ -122,6 +122,9 @@ pub fn files_in(dir: &Path) -> io::Result<Vec<LogFile>> {
 }
 
 /// Opens a regular file, and gives its size. A pipe or a device could block for ever.
+///
+/// # Errors
+/// The path cannot be opened, or is not a regular file.
 #[allow(clippy::disallowed_methods, reason = "a tool that runs outside of any broker")]
 pub fn open(path: &Path) -> io::Result<(File, u64)> {
     match fs::metadata(path)? {
@@ -136,6 +139,9 @@ pub fn invalid(what: impl Display) -> io::Error {
 }
 
 /// Reads a whole file and parses it.
+///
+/// # Errors
+/// The file cannot be read, is too large, or is rejected by `parse`.
 pub fn parse<T, E: Display>(path: &Path, parse: impl Fn(&[u8]) -> Result<T, E>) -> io::Result<T> {
     let (mut file, size) = open(path)?;
     if size > SMALL_FILE_BYTES_MAX {

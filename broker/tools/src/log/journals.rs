@@ -24,6 +24,9 @@ pub fn note(out: &mut ReportWriter, path: &Path) {
 }
 
 /// Verifies the journals of the data directory `data`, which has the directories `partitions`.
+///
+/// # Errors
+/// The journals' directory or list cannot be read. Damage is reported to `out` instead.
 pub fn verify(
     out: &mut ReportWriter,
     data: &Path,

@@ -42,6 +42,9 @@ impl RecordDecoder {
     }
 
     /// Decodes a record. A type or version that is newer than this build stays raw.
+    ///
+    /// # Errors
+    /// The record's key or value is malformed.
     pub fn decode(
         self,
         of: &BatchHeader,
@@ -96,6 +99,9 @@ impl RecordContent {
 }
 
 /// The batch without compression. The framing of its records is checked on the way.
+///
+/// # Errors
+/// The records are corrupt, or too large once decompressed.
 pub fn decompress<'a>(batch: &Batch<'_>, codecs: &'a mut Codecs) -> Result<Batch<'a>, BatchError> {
     let header = batch.header();
     // A batch that compaction has emptied may still name a compression codec.

@@ -48,6 +48,9 @@ impl BatchReader {
     }
 
     /// Reads the next item, and returns it with its byte position.
+    ///
+    /// # Errors
+    /// The file cannot be read. A broken batch is an item, not an error.
     pub fn read(&mut self) -> io::Result<(u64, SegmentItem<'_>)> {
         let position = self.position;
         let have = (self.size - self.position) as usize;

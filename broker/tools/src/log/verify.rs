@@ -271,6 +271,9 @@ impl LogCheck {
     }
 
     /// Checks the next batch and its records.
+    ///
+    /// # Errors
+    /// The CRC, the offsets or the leader epoch are wrong, or a record cannot be decoded.
     pub fn batch(&mut self, batch: &Batch<'_>, decoder: RecordDecoder) -> io::Result<()> {
         batch.verify_crc().map_err(invalid)?;
         let header = batch.header();

@@ -47,6 +47,9 @@ struct ErrorBody {
 
 impl RegistryEndpoint {
     /// The registry at an address that may hold a percent-encoded user and password.
+    ///
+    /// # Errors
+    /// The registry's address is not a valid URL.
     pub fn at(url: &str, tls: Option<ClientTls>, timeout: Duration) -> Result<RegistryEndpoint> {
         web::check_url(url).map_err(|why| Error::invalid(why.to_string()))?;
         let (scheme, rest) = url.split_once("://").expect("the address has a scheme");
@@ -60,6 +63,9 @@ impl RegistryEndpoint {
     }
 
     /// The registry of the first broker that answers.
+    ///
+    /// # Errors
+    /// No registry of this cluster can be reached, or the login would be exposed without TLS.
     pub fn find(brokers: &BootstrapServers) -> Result<RegistryEndpoint> {
         let mut client = BrokerClient::connect(brokers)?;
         let request = DescribeClusterRequest { include_http: true, ..Default::default() };
@@ -100,6 +106,9 @@ impl RegistryEndpoint {
     }
 
     /// Sends one request, and returns the body of a successful answer.
+    ///
+    /// # Errors
+    /// The registry cannot be reached, or its answer is too large or not a success.
     pub fn send(&self, method: &Method, target: &str, body: Option<&Value>) -> Result<String> {
         let mut request = Request::builder().method(method).uri(format!("{}{target}", self.url));
         if let Some(authorization) = &self.authorization {

@@ -45,6 +45,9 @@ impl RegistryArgs {
     }
 
     /// A client of the chosen registry, which has not connected yet.
+    ///
+    /// # Errors
+    /// The registry's address is not a valid URL.
     pub fn client(&self, brokers: &BootstrapServers) -> Result<RestClient> {
         match self.url() {
             Some(url) => RestClient::at(url, brokers.security().tls, brokers.timeout())

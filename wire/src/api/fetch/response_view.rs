@@ -23,6 +23,9 @@ pub type PartitionDataIter<'a> = Elements<'a, PartitionDataView<'a>>;
 
 impl<'a> ResponseView<'a> {
     /// Walks and checks the whole body, though not the record batches. Allocates nothing.
+    ///
+    /// # Errors
+    /// The body is truncated or malformed.
     pub fn parse(version: i16, body: &'a [u8]) -> Result<ResponseView<'a>> {
         assert!(API.serves(version), "the client asked in a version that is spoken here");
         let flexible = API.is_flexible(version);

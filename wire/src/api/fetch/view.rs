@@ -34,6 +34,9 @@ pub type IndexIter<'a> = Elements<'a, i32>;
 
 impl<'a> RequestView<'a> {
     /// Walks and checks the whole body. Allocates nothing.
+    ///
+    /// # Errors
+    /// The body is truncated or malformed, or has more elements than a request may have.
     pub fn parse(version: i16, body: &'a [u8]) -> Result<RequestView<'a>> {
         assert!(API.serves(version), "the session refuses other versions");
         let flexible = API.is_flexible(version);

@@ -21,6 +21,9 @@ pub type PartitionResultIter<'a> = Elements<'a, PartitionResultView<'a>>;
 
 impl<'a> ResponseView<'a> {
     /// Walks and checks the whole body. Allocates nothing.
+    ///
+    /// # Errors
+    /// The body is truncated or malformed.
     pub fn parse(version: i16, body: &'a [u8]) -> Result<ResponseView<'a>> {
         assert!(API.serves(version), "the client asked in a version that is spoken here");
         let flexible = API.is_flexible(version);

@@ -22,6 +22,9 @@ pub type PartitionIter<'a> = Elements<'a, PartitionView<'a>>;
 
 impl<'a> RequestView<'a> {
     /// Walks and checks the whole body. Allocates nothing.
+    ///
+    /// # Errors
+    /// The body is truncated or malformed, or has more elements than a request may have.
     pub fn parse(version: i16, body: &'a [u8]) -> Result<RequestView<'a>> {
         assert!(API.serves(version), "the session refuses other versions");
         let flexible = API.is_flexible(version);

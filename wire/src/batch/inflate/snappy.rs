@@ -37,6 +37,9 @@ impl<'a> SnappyReader<'a> {
 
     /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end. No block
     /// may decompress to more than `left` bytes, or than [`INFLATED_BYTES_MAX`].
+    ///
+    /// # Errors
+    /// A block is corrupt, or decompresses to more than is allowed.
     pub fn read(&mut self, out: &mut [u8], left: u64) -> Result<usize, BatchError> {
         while self.opened.is_read() {
             let Some(block) = self.next_block()? else { return Ok(0) };

@@ -233,6 +233,9 @@ impl ClassicGroup {
     }
 
     /// Checks that the member exists and has not been fenced by its instance id.
+    ///
+    /// # Errors
+    /// UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another member has the instance id.
     pub fn check_member(&self, id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             match self.instances.get(instance_id) {
@@ -245,6 +248,9 @@ impl ClassicGroup {
     }
 
     /// Whether offsets may be committed (rule 70 of `wire/PROTOCOL.md`).
+    ///
+    /// # Errors
+    /// The member is unknown, fenced or of another generation, or a rebalance is completing.
     pub fn check_commit(
         &self,
         id: &str,

@@ -84,6 +84,9 @@ impl CompiledRegex {
 }
 
 /// Compiles an expression that a whole name has to match.
+///
+/// # Errors
+/// The pattern is too long, invalid or unsupported, or its compiled form is too large.
 pub fn compile(pattern: &str) -> Result<CompiledRegex, RegexError> {
     if pattern.len() > REGEX_BYTES_MAX {
         return Err(RegexError::TooLong);

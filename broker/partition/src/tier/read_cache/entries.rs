@@ -166,6 +166,9 @@ impl<S> CacheEntries<S> {
     }
 
     /// Returns an entry that has arrived. Otherwise notes that a reader waits for it.
+    ///
+    /// # Errors
+    /// The entry has not arrived yet, or loading it has failed.
     pub fn demand(&mut self, now_ms: i64, id: RemoteCacheKey) -> Result<&CacheEntry<S>, CacheMiss> {
         let entry = self.all.get_mut(&id).ok_or(CacheMiss::Loading)?;
         entry.used_ms = now_ms;

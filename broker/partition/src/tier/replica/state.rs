@@ -476,6 +476,9 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
     }
 
     /// Takes an answer for `reader`, and sends its next request if it needs one.
+    ///
+    /// # Errors
+    /// The manifest is unreadable, of a later generation, or marked as not restored.
     pub fn read_on(
         &mut self,
         mut reader: ManifestReader,
@@ -509,6 +512,9 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
     }
 
     /// Decodes the answer to a request for the index of `segment`.
+    ///
+    /// # Errors
+    /// The request has failed, or the index is missing or cannot be decoded.
     pub fn index_in(
         &self,
         segment: &RemoteSegment,
