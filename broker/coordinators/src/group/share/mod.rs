@@ -14,8 +14,7 @@
 //!   `ShareGroup::replay`. Only deadlines and the [`ShareStateCall`] in flight are not stored.
 //! * A partition is assigned only after its state was initialized.
 //! * A group has at most one [`ShareStateCall`] in flight. If an operator has caused it, the group
-//! has
-//!   no members until it ends.
+//!   has no members until it ends.
 //! * An initialization that follows an unfinished one has a higher state epoch. So the share
 //!   coordinator refuses the earlier one if it arrives late, and keeps the members' progress.
 
