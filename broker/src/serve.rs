@@ -374,8 +374,8 @@ impl Server {
         )
     }
 
-    /// Waits until the shards have ended (they are asked with `Notice::Stop`), then leaves the
-    /// directory as a cleanly stopped Kafka does.
+    /// Waits until the shards have ended (they are asked with `ClusterNotice::Stop`), then leaves
+    /// the directory as a cleanly stopped Kafka does.
     ///
     /// # Errors
     /// What went wrong; the directory then has no marker, and the next start recovers.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ringlog_shard::fs::{File, OpenMode};
+use ringlog_shard::fs::{File, FileOpenMode};
 use ringlog_storage::journal::{DIR, LIST};
 
 use crate::common::process::{Launch, Signal};
@@ -62,11 +62,11 @@ fn the_replay_waits_for_a_late_write_of_the_killed_broker() {
 
     // A write in flight keeps its file open, as this handle does.
     let segment = dir.path().join("orders-0/00000000000000000000.log");
-    let in_flight = File::open_direct(&segment, OpenMode::Write).unwrap();
+    let in_flight = File::open_direct(&segment, FileOpenMode::Write).unwrap();
     assert!(in_flight.is_direct());
     let broker = launch("--shards 1 --memory 64M", &dir).start_unready();
     eventually("the wait", || broker.lines_with("waiting for the last writes").pop());
-    let late = File::open_buffered(&segment, OpenMode::Write).unwrap();
+    let late = File::open_buffered(&segment, FileOpenMode::Write).unwrap();
     late.write_at(batch(&[b"first"]).len() as u64, &[0; 1000]).unwrap();
     drop(in_flight);
     broker.await_ready();

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::attempt::{MissReason, RateAttempt};
+pub use self::attempt::{RateAttempt, RateMissReason};
 use crate::error::Error;
 use crate::interrupt;
 use crate::measure::collector::WINDOWS_PER_RUN;
@@ -78,9 +78,9 @@ pub enum SearchState {
     /// This is the highest rate.
     Found(u64),
     /// Even the lowest rate has missed the goal.
-    NoRate(MissReason),
+    NoRate(RateMissReason),
     /// The generator or the emulation has kept the search from going higher.
-    Limited(MissReason),
+    Limited(RateMissReason),
     /// Another run would exceed the time limit.
     OutOfTime,
     /// A run has failed with this message.
@@ -126,8 +126,8 @@ impl RateSearch {
     }
 
     /// Why a rate is ruled out, if it is.
-    fn miss_at(&self, rate: u64) -> Option<MissReason> {
-        let misses: Vec<MissReason> =
+    fn miss_at(&self, rate: u64) -> Option<RateMissReason> {
+        let misses: Vec<RateMissReason> =
             self.attempts_at(rate).filter_map(|attempt| attempt.miss).collect();
         misses.last().copied().filter(|miss| miss.is_of_broker() || misses.len() > 1)
     }
@@ -139,7 +139,7 @@ impl RateSearch {
     }
 
     /// The lowest rate above the candidate that is ruled out.
-    fn lowest_miss(&self) -> Option<(u64, MissReason)> {
+    fn lowest_miss(&self) -> Option<(u64, RateMissReason)> {
         let candidate = self.candidate().unwrap_or(0);
         let higher = self.attempts.iter().map(|it| it.rate).filter(|rate| *rate > candidate);
         higher.filter_map(|rate| Some((rate, self.miss_at(rate)?))).min_by_key(|(rate, _)| *rate)
@@ -255,7 +255,7 @@ mod tests {
     /// a second.
     fn search(
         full_load_rate: u64,
-        broker: impl Fn(u64, usize) -> Option<MissReason>,
+        broker: impl Fn(u64, usize) -> Option<RateMissReason>,
     ) -> RateSearch {
         let mut search = RateSearch {
             goal_ms: 100.0,
@@ -276,7 +276,7 @@ mod tests {
     fn a_capacity_is_found_far_below_and_far_above_the_rate_of_full_load() {
         for capacity in (0..150).map(|it| (100.0 * 1.08_f64.powi(it)) as u64) {
             let search =
-                search(200_000, |rate, _| (rate > capacity).then_some(MissReason::Latency));
+                search(200_000, |rate, _| (rate > capacity).then_some(RateMissReason::Latency));
             let found = search.rate().unwrap();
             assert!((capacity * 93 / 100..=capacity).contains(&found), "{found} of {capacity}");
         }
@@ -285,7 +285,8 @@ mod tests {
     #[test]
     fn the_result_lies_below_every_rate_that_has_missed() {
         for unlucky in (LEVEL_MIN..=120).map(rate_at) {
-            let broker = |rate, _| (rate > 1000 || rate == unlucky).then_some(MissReason::Latency);
+            let broker =
+                |rate, _| (rate > 1000 || rate == unlucky).then_some(RateMissReason::Latency);
             let search = search(1700, broker);
             let found = search.rate().unwrap();
             assert!(search.attempts.iter().all(|it| it.miss.is_none() == (it.rate <= found)));
@@ -294,7 +295,7 @@ mod tests {
 
     #[test]
     fn the_result_says_what_went_wrong_above_it() {
-        let search = search(1500, |rate, _| (rate > 1000).then_some(MissReason::Disks));
+        let search = search(1500, |rate, _| (rate > 1000).then_some(RateMissReason::Disks));
         assert_eq!(
             search.statement("it"),
             "With a p99 of at most 100 ms, it sustains 1,000 msg/s. At 1,060 msg/s, unwritten \
@@ -304,13 +305,13 @@ mod tests {
 
     #[test]
     fn the_generator_and_the_emulation_get_a_second_try_and_then_leave_no_figure() {
-        for limit in [MissReason::Generator, MissReason::Emulation] {
+        for limit in [RateMissReason::Generator, RateMissReason::Emulation] {
             let limited = search(5000, |rate, _| (rate > 1000).then_some(limit));
             assert_eq!(limited.state(), SearchState::Limited(limit));
             assert!(!limited.statement("it").contains("msg/s"));
             let disturbed = search(5000, |rate, tries| match rate {
                 ..=1000 if tries > 0 => None,
-                1001..2000 if tries > 0 => Some(MissReason::Latency),
+                1001..2000 if tries > 0 => Some(RateMissReason::Latency),
                 _ => Some(limit),
             });
             assert_eq!(disturbed.rate(), Some(1000));
@@ -320,8 +321,8 @@ mod tests {
     #[test]
     fn a_search_ends_at_the_lowest_rate_and_at_its_time_limit() {
         for full_load_rate in [0, 5_000_000] {
-            let search = search(full_load_rate, |_, _| Some(MissReason::Latency));
-            assert_eq!(search.state(), SearchState::NoRate(MissReason::Latency));
+            let search = search(full_load_rate, |_, _| Some(RateMissReason::Latency));
+            assert_eq!(search.state(), SearchState::NoRate(RateMissReason::Latency));
         }
         assert_eq!(search(1000, |_, _| None).state(), SearchState::OutOfTime);
     }

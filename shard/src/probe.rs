@@ -12,7 +12,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::buf::BLOCK_BYTES;
 use crate::config::ReactorBackend;
-use crate::fs::{DataDir, File, OpenMode};
+use crate::fs::{DataDir, File, FileOpenMode};
 use crate::uring;
 
 /// The locked memory, in bytes, that glommio needs for its rings, according to its documentation.
@@ -271,7 +271,7 @@ pub fn directory(path: &Path) -> Vec<HostFinding> {
 
 fn try_out(path: &Path) -> io::Result<(File, DataDir)> {
     let dir = DataDir::create(path)?;
-    let file = dir.open_direct(TRIAL_FILE, OpenMode::Create)?;
+    let file = dir.open_direct(TRIAL_FILE, FileOpenMode::Create)?;
     Ok((file, dir))
 }
 

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
-use ringlog_shard::fs::{DataDir, File, OpenMode};
+use ringlog_shard::fs::{DataDir, File, FileOpenMode};
 use ringlog_shard::{
     CloseReason, ConnId, EventLoopHost, Reactor, ReactorBackend, Service, ShardConfig, ShardId, run,
 };
@@ -63,9 +63,9 @@ impl Service for Writer {
     type Message = ();
 
     fn start(&mut self, core: &mut Reactor<()>) {
-        let file = File::open_direct(&self.path, OpenMode::CreateNew).unwrap();
+        let file = File::open_direct(&self.path, FileOpenMode::CreateNew).unwrap();
         core.allocate(&file, 0, WRITES * CHUNK_BYTES as u64, ALLOCATE);
-        self.read_only = Some(File::open_direct(&self.path, OpenMode::Read).unwrap());
+        self.read_only = Some(File::open_direct(&self.path, FileOpenMode::Read).unwrap());
         self.file = Some(file);
     }
 

@@ -46,12 +46,12 @@ pub use config::{
     SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, TieringConfig,
 };
 pub use log::{
-    AbortedTxnSearch, AppendError, AppendInfo, CHECK_STEP_BYTES, CopyError, CutReason,
-    DiskReadPlan, EPOCHS_NAME, ExpiredSegments, FailedOperation, GapRefill, IndexLoadPlan, Log,
-    LogCopy, LogCursor, LogFailure, LookBack, OpenBatch, OpenError, PrefetchStage, ReadBatches,
-    ReadError, ReadPlan, RecoveryHint, RecoveryReport, RemoteLogState, SEALED_INDEXES_MAX,
-    SegmentCheck, SegmentCheckResult, SegmentExtent, SegmentUpload, StoredBatches,
-    TimestampAndOffset, TimestampLookupStep, TimestampReadPlan, TruncatedTail, Truncation,
+    AbortedTxnSearch, AppendError, AppendInfo, CHECK_STEP_BYTES, CopyError, DiskReadPlan,
+    EPOCHS_NAME, ExpiredSegments, FailedOperation, GapRefill, IndexLoadPlan, Log, LogCopy,
+    LogCursor, LogFailure, LookBack, OpenBatch, OpenError, PrefetchStage, ReadBatches, ReadError,
+    ReadPlan, RecoveryHint, RecoveryReport, RemoteLogState, SEALED_INDEXES_MAX, SegmentCheck,
+    SegmentCheckResult, SegmentExtent, SegmentUpload, StoredBatches, TimestampAndOffset,
+    TimestampLookupStep, TimestampReadPlan, TruncatedTail, Truncation, TruncationReason,
     TxnIndexReadPlan, UnstoredRecords, UploadEnd, UploadError, UploadPiece, mark_lost_start,
 };
 pub use ops::*;

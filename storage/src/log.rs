@@ -57,7 +57,7 @@ pub use copy::{CopyError, LogCopy, StoredBatches};
 pub use failure::{FailedOperation, LogFailure};
 pub use gaps::{GapRefill, mark_lost_start};
 pub use look_back::LookBack;
-pub use open::{CutReason, OpenError, RecoveryHint, RecoveryReport, TruncatedTail};
+pub use open::{OpenError, RecoveryHint, RecoveryReport, TruncatedTail, TruncationReason};
 pub use prefetch::PrefetchStage;
 pub use read::{
     DiskReadPlan, IndexLoadPlan, LogCursor, ReadBatches, ReadError, ReadPlan, SEALED_INDEXES_MAX,

@@ -19,7 +19,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{AuthorizedView, HandlerOutcome, PARTITIONS_MAX, Request};
 use crate::coordinators::{IDS_MAX, TypedResponses};
-use crate::outcome::CallWeight;
+use crate::outcome::CoordinatorCallWeight;
 
 /// Answers an AddPartitionsToTxn request.
 pub fn handle(
@@ -58,7 +58,7 @@ pub fn handle(
             .map(|(asked, outcome)| outcome.unwrap_or_else(|code| refused(asked, code)));
         response(version, results.collect())
     };
-    request.call_coordinators(view, Write, subrequests, CallWeight::Light, respond)
+    request.call_coordinators(view, Write, subrequests, CoordinatorCallWeight::Light, respond)
 }
 
 /// Up to version 3 a request has one transaction, in fields of its own.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_metrics::offline::OfflineCause;
-use ringlog_partition::datadir::several::MoveNames;
+use ringlog_partition::datadir::several::LogMoveNames;
 use ringlog_partition::replica::ReplicaRole;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::alter_replica_log_dirs::{
@@ -37,7 +37,7 @@ fn request_move(
 ) -> Result<(), ErrorCode> {
     let refuse_if = |is_refused, code| if is_refused { Err(code) } else { Ok(()) };
     let dirs = &metadata.dirs;
-    let is_too_long = MoveNames::new(name, index, Uuid::ZERO).is_none();
+    let is_too_long = LogMoveNames::new(name, index, Uuid::ZERO).is_none();
     refuse_if(is_too_long, ErrorCode::InvalidTopicException)?;
     refuse_if(dirs.absent.iter().any(|it| it.path == path), ErrorCode::KafkaStorageError)?;
     let dir = dirs

@@ -12,7 +12,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
 use super::{AuthorizedView, HandlerOutcome, Request};
-use crate::outcome::{CallWeight, CoordinatorCall, CoordinatorResponses, Respond};
+use crate::outcome::{CoordinatorCall, CoordinatorCallWeight, CoordinatorResponses, Respond};
 
 /// The most group ids or transactional ids in a request that is not cut into pieces.
 pub const IDS_MAX: usize = 10_000;
@@ -84,13 +84,13 @@ fn addressed(
     view: &AuthorizedView<'_>,
     operation: AclOperation,
     kind: CoordinatorKind,
-    weight: CallWeight,
+    weight: CoordinatorCallWeight,
     subrequests: &mut dyn Iterator<Item = (String, CoordinatorRequest)>,
 ) -> Vec<(Result<TopicPartition, ErrorCode>, CoordinatorRequest)> {
     let mut mentions = HashMap::<String, usize>::new();
     let mut partition = |id: String| {
         let topic_partition = view.coordinator_of(operation, kind, &id)?;
-        if weight == CallWeight::LargeResponses {
+        if weight == CoordinatorCallWeight::LargeResponses {
             let count = mentions.entry(id).or_insert(0);
             *count += 1;
             if *count > MENTIONS_MAX {
@@ -110,7 +110,7 @@ impl Request<'_> {
         view: &AuthorizedView<'_>,
         operation: AclOperation,
         subrequests: impl Iterator<Item = (String, Q)>,
-        weight: CallWeight,
+        weight: CoordinatorCallWeight,
         respond: impl FnOnce(&AuthorizedView<'_>, TypedResponses<Q>) -> R + 'static,
     ) -> HandlerOutcome {
         let mut untyped = subrequests.map(|(id, subrequest)| (id, subrequest.untyped()));
@@ -133,7 +133,7 @@ impl Request<'_> {
             here.map(|topic_partition| (Ok(topic_partition), subrequest().untyped())).collect();
         let respond =
             self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
-        let weight = CallWeight::Listing(self.body.len());
+        let weight = CoordinatorCallWeight::Listing(self.body.len());
         HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
@@ -147,7 +147,7 @@ impl Request<'_> {
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> HandlerOutcome {
         let topic_partition = view.coordinator_of(operation, Q::KIND, id);
-        self.call_one(topic_partition, subrequest, CallWeight::Light, respond)
+        self.call_one(topic_partition, subrequest, CoordinatorCallWeight::Light, respond)
     }
 
     /// Like [`Request::call_coordinator`], for a commit: its memory is counted while it waits.
@@ -162,7 +162,7 @@ impl Request<'_> {
         self.call_one(
             topic_partition,
             subrequest,
-            CallWeight::Commit(OFFSETS_HELD * self.body.len()),
+            CoordinatorCallWeight::Commit(OFFSETS_HELD * self.body.len()),
             respond,
         )
     }
@@ -171,7 +171,7 @@ impl Request<'_> {
         &self,
         topic_partition: Result<TopicPartition, ErrorCode>,
         subrequest: Q,
-        weight: CallWeight,
+        weight: CoordinatorCallWeight,
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> HandlerOutcome {
         let subrequests = vec![(topic_partition, subrequest.untyped())];

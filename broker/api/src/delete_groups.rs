@@ -13,7 +13,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, each_once};
-use crate::outcome::CallWeight;
+use crate::outcome::CoordinatorCallWeight;
 
 /// Answers a DeleteGroups request.
 pub fn handle(
@@ -32,7 +32,7 @@ pub fn handle(
         let results = each.collect();
         DeleteGroupsResponse { throttle_time_ms: 0, results }
     };
-    request.call_coordinators(view, Delete, subrequests, CallWeight::Light, respond)
+    request.call_coordinators(view, Delete, subrequests, CoordinatorCallWeight::Light, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

@@ -13,7 +13,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{IDS_MAX, TypedResponses, each_once};
-use crate::outcome::CallWeight;
+use crate::outcome::CoordinatorCallWeight;
 
 /// Answers a DescribeGroups request.
 pub fn handle(
@@ -49,7 +49,13 @@ pub fn handle(
         }
         DescribeGroupsResponse { throttle_time_ms: 0, groups }
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
+    request.call_coordinators(
+        view,
+        Describe,
+        subrequests,
+        CoordinatorCallWeight::LargeResponses,
+        respond,
+    )
 }
 
 /// The result for a group whose coordinator could not answer.

@@ -11,7 +11,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, each_once};
-use crate::outcome::CallWeight;
+use crate::outcome::CoordinatorCallWeight;
 
 /// Answers a DescribeTransactions request.
 pub fn handle(
@@ -36,7 +36,13 @@ pub fn handle(
         let transaction_states = each.collect();
         DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states }
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
+    request.call_coordinators(
+        view,
+        Describe,
+        subrequests,
+        CoordinatorCallWeight::LargeResponses,
+        respond,
+    )
 }
 
 /// The result for a transactional id whose coordinator could not answer.

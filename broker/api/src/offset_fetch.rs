@@ -16,7 +16,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{AuthorizedView, HandlerOutcome, PARTITIONS_MAX, Request};
 use crate::coordinators::TypedResponses;
-use crate::outcome::CallWeight;
+use crate::outcome::CoordinatorCallWeight;
 
 /// Answers an OffsetFetch request.
 pub fn handle(
@@ -55,7 +55,13 @@ pub fn handle(
         let groups = groups.zip(forbidden).map(|(it, forbidden)| merge(view, it, forbidden));
         response(version, groups.collect())
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
+    request.call_coordinators(
+        view,
+        Describe,
+        subrequests,
+        CoordinatorCallWeight::LargeResponses,
+        respond,
+    )
 }
 
 /// Takes the topics that the client may not describe out of a group's request, and returns their

@@ -70,14 +70,14 @@ pub struct CoordinatorCall {
     pub subrequests:
         Vec<(Result<TopicPartition, ErrorCode>, ringlog_coordinators::CoordinatorRequest)>,
     /// How the call's memory is bounded.
-    pub weight: CallWeight,
+    pub weight: CoordinatorCallWeight,
     /// Makes the reply.
     pub respond: Respond<CoordinatorResponses>,
 }
 
 /// How much memory and time a [`CoordinatorCall`] can use, which decides how it is limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CallWeight {
+pub enum CoordinatorCallWeight {
     /// The requests and responses are small and need no limit.
     Light,
     /// Each response may be large, because it describes a whole group or transaction.
@@ -86,8 +86,8 @@ pub enum CallWeight {
     Listing(usize),
     /// A commit holds this many bytes while its offsets wait for the disk.
     Commit(usize),
-    /// Like [`CallWeight::Commit`], and each of many entries may keep its coordinator busy for
-    /// milliseconds.
+    /// Like [`CoordinatorCallWeight::Commit`], and each of many entries may keep its coordinator
+    /// busy for milliseconds.
     SlowCommit(usize),
 }
 

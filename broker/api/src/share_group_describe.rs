@@ -10,7 +10,7 @@ use ringlog_wire::api::share_group_describe::{
 
 use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, each_once};
-use crate::outcome::CallWeight;
+use crate::outcome::CoordinatorCallWeight;
 
 /// Answers a ShareGroupDescribe request.
 pub fn handle(
@@ -37,7 +37,13 @@ pub fn handle(
         });
         ShareGroupDescribeResponse { throttle_time_ms: 0, groups: groups.collect() }
     };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
+    request.call_coordinators(
+        view,
+        Describe,
+        subrequests,
+        CoordinatorCallWeight::LargeResponses,
+        respond,
+    )
 }
 
 /// The group as the client may see it: not at all, if it is assigned a topic that is hidden.

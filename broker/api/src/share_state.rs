@@ -29,7 +29,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::{HandlerOutcome, MetadataCache, PARTITIONS_MAX, Request, denied};
 use crate::guard::message_of;
-use crate::outcome::{CallWeight, CoordinatorCall, CoordinatorResponses};
+use crate::outcome::{CoordinatorCall, CoordinatorCallWeight, CoordinatorResponses};
 
 /// The most bytes of group ids in the keys of one request. The id is hashed and written once for
 /// each partition.
@@ -255,14 +255,16 @@ pub fn handle<A: ShareStateApi>(metadata: &MetadataCache, request: &Request<'_>)
     };
     let named: Vec<_> = entries.iter().map(|(topic, index, _)| (*topic, *index)).collect();
     let weight = match entries.first() {
-        Some((_, _, StateRequest::Read { .. })) => CallWeight::LargeResponses,
+        Some((_, _, StateRequest::Read { .. })) => CoordinatorCallWeight::LargeResponses,
         // A write may have to visit its partition's whole state. The coordinators' memory bounds
         // that work only if no partition is named twice, which an Apache broker may do.
         Some((_, _, StateRequest::Write(_))) if has_repeats(&named) => {
-            CallWeight::SlowCommit(2 * request.body.len())
+            CoordinatorCallWeight::SlowCommit(2 * request.body.len())
         }
-        Some((_, _, StateRequest::Write(_))) => CallWeight::Commit(2 * request.body.len()),
-        _ => CallWeight::Light,
+        Some((_, _, StateRequest::Write(_))) => {
+            CoordinatorCallWeight::Commit(2 * request.body.len())
+        }
+        _ => CoordinatorCallWeight::Light,
     };
     let group: Arc<str> = group.into();
     let subrequest = |(topic, partition, asked)| {

@@ -10,7 +10,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{AuthorizedView, HandlerOutcome, Request};
 use crate::coordinators::{TypedResponses, each_once};
-use crate::outcome::CallWeight;
+use crate::outcome::CoordinatorCallWeight;
 
 /// Answers a StreamsGroupDescribe request.
 pub fn handle(
@@ -38,7 +38,13 @@ pub fn handle(
             });
             StreamsGroupDescribeResponse { throttle_time_ms: 0, groups: each.collect() }
         };
-    request.call_coordinators(view, Describe, subrequests, CallWeight::LargeResponses, respond)
+    request.call_coordinators(
+        view,
+        Describe,
+        subrequests,
+        CoordinatorCallWeight::LargeResponses,
+        respond,
+    )
 }
 
 /// A group as this client gets it. The whole group is refused if its topology has a topic that the

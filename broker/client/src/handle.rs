@@ -28,7 +28,7 @@ pub struct Admin {
     /// The open connections, by address.
     clients: BTreeMap<String, BrokerClient>,
     /// The address that gets the requests which any broker can answer.
-    home: String,
+    default_address: String,
     /// The addresses of the running brokers by id, as of the last Metadata response.
     pub(crate) brokers: BTreeMap<i32, String>,
     /// The leader of each partition by topic and index, as of the topic's last Metadata response.
@@ -80,11 +80,11 @@ impl Admin {
     /// As for [`BrokerClient::connect`].
     pub fn connect(bootstrap: &BootstrapServers) -> Result<Admin> {
         let client = BrokerClient::connect(bootstrap)?;
-        let home = client.address().to_string();
+        let default_address = client.address().to_string();
         Ok(Admin {
             bootstrap: bootstrap.clone(),
-            clients: BTreeMap::from([(home.clone(), client)]),
-            home,
+            clients: BTreeMap::from([(default_address.clone(), client)]),
+            default_address,
             brokers: BTreeMap::new(),
             leaders: BTreeMap::new(),
         })
@@ -155,7 +155,7 @@ impl Admin {
         action: &mut dyn FnMut(&mut BrokerClient) -> Result<()>,
     ) -> Result<()> {
         let address = match target {
-            RequestTarget::Any => &self.home,
+            RequestTarget::Any => &self.default_address,
             RequestTarget::Broker(id) => self.brokers.get(&id).ok_or_else(|| {
                 Error::new(ErrorKind::Unavailable, format!("broker {id} is not running"))
             })?,
@@ -164,7 +164,7 @@ impl Admin {
         let (result, client) = match self.clients.remove(address).map(&mut run) {
             Some((result, client)) if client.state != ConnectionState::Closed => (result, client),
             _ => run(match target {
-                RequestTarget::Any => self.find_home()?,
+                RequestTarget::Any => self.connect_to_default()?,
                 RequestTarget::Broker(id) => self.connect_to(id, address)?,
             }),
         };
@@ -175,13 +175,13 @@ impl Admin {
     }
 
     /// Connects to the first known address that answers. The previous home is tried last.
-    fn find_home(&mut self) -> Result<BrokerClient> {
+    fn connect_to_default(&mut self) -> Result<BrokerClient> {
         let mut all: Vec<&str> = self.bootstrap.addresses.split(',').map(str::trim).collect();
         let others = self.brokers.values().map(String::as_str);
         all.extend(others.filter(|it| !self.bootstrap.addresses.contains(it)));
-        all.sort_by_key(|address| *address == self.home);
+        all.sort_by_key(|address| *address == self.default_address);
         let client = BrokerClient::connect(&self.bootstrap.at(all.join(",")))?;
-        self.home = client.address().into();
+        self.default_address = client.address().into();
         Ok(client)
     }
 

@@ -179,12 +179,13 @@ fn access(
     let open = usable.iter().filter(|(_, it)| !it.protocol.has_sasl());
     let open = open.min_by_key(|(_, it)| it.name != inter_broker);
     let open = open.map(|(id, _)| ConsoleAccess::Open(*id));
-    let lack = if usable.is_empty() { ONLY_CERTIFICATES } else { why_not_open.unwrap_or(NO_SASL) };
+    let missing =
+        if usable.is_empty() { ONLY_CERTIFICATES } else { why_not_open.unwrap_or(NO_SASL) };
     match flag {
         ConsoleFlag::Auto => Ok(open
             .filter(|_| why_not_open.is_none())
             .or(login)
-            .unwrap_or(ConsoleAccess::Closed(lack))),
+            .unwrap_or(ConsoleAccess::Closed(missing))),
         ConsoleFlag::Login => {
             login.ok_or("a login needs a listener with SASL that asks for no client certificate")
         }

@@ -59,7 +59,7 @@ use self::memory::{MEMORY_PER_DEFAULT_SHARD, MEMORY_PER_SHARD_MIN};
 pub use self::origin::ConfigOrigins;
 use self::origin::ConfigReport;
 use self::role::{ControllerRole, NodeRole};
-pub use self::sasl::{KeySource, LoginConfig};
+pub use self::sasl::{JwtKeySource, LoginConfig};
 pub use self::sources::{ConfigInputs, HostNetwork, canonical_host_name};
 pub use self::tier::TierConfig;
 

@@ -16,7 +16,7 @@ use ringlog_wire::sasl::jaas::{self, LoginModule};
 use ringlog_wire::sasl::{SaslMechanism, Secret};
 
 pub(crate) use self::names::is_for_logins;
-pub use self::oauth::KeySource;
+pub use self::oauth::JwtKeySource;
 use crate::cluster::ControllerConfig;
 use crate::environment::PASSWORD_VARIABLE;
 use crate::error::{InvalidValue, invalid};
@@ -42,7 +42,7 @@ pub struct LoginConfig {
     /// The settings of this node's controller listener, if that has SASL.
     pub of_controller: Option<Arc<LoginSettings>>,
     /// Where the keys for OAUTHBEARER come from.
-    pub key_sources: Vec<KeySource>,
+    pub key_sources: Vec<JwtKeySource>,
     /// Present if delegation tokens are enabled.
     pub tokens: Option<TokenSettings>,
     /// `--add-user` with its password.
@@ -117,7 +117,7 @@ fn number(
 fn of_listener(
     sources: &ConfigInputs,
     listener: &str,
-    key_sources: &mut Vec<KeySource>,
+    key_sources: &mut Vec<JwtKeySource>,
     report: &mut ConfigReport,
 ) -> LoginSettings {
     let mechanisms = mechanisms(sources, listener, report);

@@ -85,9 +85,9 @@ impl ConnectionActivity {
 
 /// A connection's [`ConnectionActivity`], which its task shares with the task that accepts
 /// connections.
-struct SharedActivity(Mutex<ConnectionActivity>);
+struct SharedConnectionActivity(Mutex<ConnectionActivity>);
 
-impl SharedActivity {
+impl SharedConnectionActivity {
     fn get(&self) -> ConnectionActivity {
         *lock(&self.0)
     }
@@ -105,7 +105,7 @@ impl SharedActivity {
 }
 
 struct OpenConnection {
-    progress: Arc<SharedActivity>,
+    progress: Arc<SharedConnectionActivity>,
     task: JoinHandle<()>,
     source: IpAddr,
 }
@@ -140,8 +140,9 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<HttpServices>, conne
         if open.len() >= connections_max {
             close_one(&mut open);
         }
-        let progress =
-            Arc::new(SharedActivity(Mutex::new(ConnectionActivity::idle_for(READ_TIMEOUT))));
+        let progress = Arc::new(SharedConnectionActivity(Mutex::new(
+            ConnectionActivity::idle_for(READ_TIMEOUT),
+        )));
         let task = tokio::spawn(connection(stream, peer.ip(), site.clone(), progress.clone()));
         open.push(OpenConnection { progress, task, source: source(peer.ip()) });
         // The new connection reads its request before a flood of others can replace it.
@@ -153,7 +154,7 @@ async fn connection(
     mut stream: TcpStream,
     peer: IpAddr,
     site: Arc<HttpServices>,
-    progress: Arc<SharedActivity>,
+    progress: Arc<SharedConnectionActivity>,
 ) {
     // Without this option, a response only arrives later.
     let _ = stream.set_nodelay(true);
@@ -193,7 +194,7 @@ async fn serve(
     peer: IpAddr,
     chain: Chain,
     site: &Arc<HttpServices>,
-    progress: &Arc<SharedActivity>,
+    progress: &Arc<SharedConnectionActivity>,
 ) {
     let shared = (site.clone(), progress.clone(), chain);
     let service = service_fn(move |mut request: Request<Incoming>| {

@@ -24,8 +24,8 @@ use std::fmt::{self, Display, Write};
 
 pub use clock::ClockReadings;
 pub use machine::{
-    CoordinatorCommand, CoordinatorEvent, CoordinatorMachine, CoordinatorRequest,
-    CoordinatorResponse, CoordinatorResult, QueryKind, StepContext,
+    CoordinatorCommand, CoordinatorEvent, CoordinatorMachine, CoordinatorQueryKind,
+    CoordinatorRequest, CoordinatorResponse, CoordinatorResult, StepContext,
 };
 pub use replay::{ReplayOutcome, ReplaySummary, ReplayTarget, UnreadableRecord, replay};
 pub use request::TypedRequest;

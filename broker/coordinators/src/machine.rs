@@ -43,7 +43,7 @@ pub enum CoordinatorEvent {
 
 /// A kind of request that changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum QueryKind {
+pub enum CoordinatorQueryKind {
     /// A request that lists all groups or all transactions.
     List,
     /// A request about one group, transaction or share partition.
@@ -58,28 +58,32 @@ impl CoordinatorEvent {
                 _,
                 txn::QueryTxnOutcomes { questions, .. },
             )) => questions.iter().any(|it| it.is_abandoned),
-            _ => self.query() == Some(QueryKind::List),
+            _ => self.query() == Some(CoordinatorQueryKind::List),
         }
     }
 
     /// The kind of query that this event is, if it changes nothing.
-    pub fn query(&self) -> Option<QueryKind> {
+    pub fn query(&self) -> Option<CoordinatorQueryKind> {
         use group::GroupEvent::{
             ConsumerDescribe, DescribeGroup, FetchCommittedOffsets, ListGroups,
         };
         match self {
             CoordinatorEvent::Group(group::GroupEvent::Streams(
                 group::streams::StreamsGroupEvent::Describe(..),
-            )) => Some(QueryKind::Lookup),
+            )) => Some(CoordinatorQueryKind::Lookup),
             CoordinatorEvent::Group(ListGroups(..))
-            | CoordinatorEvent::Transaction(txn::TxnEvent::List(..)) => Some(QueryKind::List),
+            | CoordinatorEvent::Transaction(txn::TxnEvent::List(..)) => {
+                Some(CoordinatorQueryKind::List)
+            }
             CoordinatorEvent::Group(
                 DescribeGroup(..) | ConsumerDescribe(..) | FetchCommittedOffsets(..),
             )
             | CoordinatorEvent::Share(_, _, StateRequest::Summary)
-            | CoordinatorEvent::Transaction(txn::TxnEvent::Describe(..)) => Some(QueryKind::Lookup),
+            | CoordinatorEvent::Transaction(txn::TxnEvent::Describe(..)) => {
+                Some(CoordinatorQueryKind::Lookup)
+            }
             CoordinatorEvent::Group(group::GroupEvent::Share(it)) if it.is_query() => {
-                Some(QueryKind::Lookup)
+                Some(CoordinatorQueryKind::Lookup)
             }
             _ => None,
         }
@@ -332,8 +336,8 @@ impl CoordinatorMachine {
         }
     }
 
-    /// Answers a [`QueryKind`]. The replay need not have ended: the answer is as of its last
-    /// record.
+    /// Answers a [`CoordinatorQueryKind`]. The replay need not have ended: the answer is as of its
+    /// last record.
     pub fn query(
         &mut self,
         event: CoordinatorEvent,

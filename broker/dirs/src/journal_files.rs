@@ -2,8 +2,8 @@
 
 use std::io;
 
-use ringlog_shard::fs::{DataDir, File, OpenMode};
-use ringlog_storage::journal::{FileAction, FileJob, JournalKind, JournalName};
+use ringlog_shard::fs::{DataDir, File, FileOpenMode};
+use ringlog_storage::journal::{FileJob, JournalFileAction, JournalKind, JournalName};
 
 /// See [`keep_dirty_share`].
 const WRITE_BACK_SHARE: u64 = 128;
@@ -14,9 +14,9 @@ const WRITE_BACK_SHARE: u64 = 128;
 /// The file is missing, or the disk fails.
 pub fn open(data: &DataDir, path: &str, is_buffered: bool) -> io::Result<File> {
     if is_buffered {
-        data.open_buffered(path, OpenMode::Write)
+        data.open_buffered(path, FileOpenMode::Write)
     } else {
-        data.open_direct(path, OpenMode::Write)
+        data.open_direct(path, FileOpenMode::Write)
     }
 }
 
@@ -32,16 +32,16 @@ pub fn run(
     is_buffered: bool,
 ) -> io::Result<Option<File>> {
     let path = name.path(job.index);
-    if job.action != FileAction::Reuse {
+    if job.action != JournalFileAction::Reuse {
         data.truncate(&path, 0)?;
     }
-    if job.action == FileAction::Renew && name.kind == JournalKind::Cached {
+    if job.action == JournalFileAction::Renew && name.kind == JournalKind::Cached {
         // Linux remembers when an inode became dirty, even if it is emptied. So a new inode takes
         // the name. If the disk is too full for that, the old one does the same job.
         let new = name.path("new");
         let _ = data.write_at(&new, 0, &[]).and_then(|()| data.rename(&new, &path));
     }
-    (job.action != FileAction::Empty).then(|| open(data, &path, is_buffered)).transpose()
+    (job.action != JournalFileAction::Empty).then(|| open(data, &path, is_buffered)).transpose()
 }
 
 /// Has Linux write back some zeros, in proportion to the `previous` file of a cached journal.

@@ -17,7 +17,7 @@ use ringlog_metrics::snapshot::SpaceMetrics;
 use ringlog_partition::datadir::{RESERVE, SPARE};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::space::VolumeUsage;
-use ringlog_shard::fs::{DataDir, OpenMode, VolumeSpace};
+use ringlog_shard::fs::{DataDir, FileOpenMode, VolumeSpace};
 
 /// Bytes that a shard charges ahead, so that small batches do not touch the shared counter.
 const CREDIT_BYTES: u64 = 64 << 10;
@@ -98,7 +98,7 @@ impl DiskSpace {
         }
         if !self.data.exists(SPARE).unwrap_or(true) {
             // The next measurement tries again.
-            let _ = self.data.open_buffered(SPARE, OpenMode::Create);
+            let _ = self.data.open_buffered(SPARE, FileOpenMode::Create);
         }
         let settled = self.settled.load(Acquire);
         let unlimited = VolumeUsage { total: 0, free: i64::MAX as u64, reserved: 0 };
@@ -152,7 +152,7 @@ impl DiskSpace {
     }
 
     fn resize_reserve(&self, bytes: u64) -> io::Result<()> {
-        let file = self.data.open_buffered(RESERVE, OpenMode::Create)?;
+        let file = self.data.open_buffered(RESERVE, FileOpenMode::Create)?;
         if file.size()? < bytes {
             return file.allocate(0, bytes);
         }

@@ -1,7 +1,7 @@
 //! The cluster's metadata: the image that results from replaying Kafka's metadata log.
 //!
 //! ```text
-//! log bytes ──replay──▶ Fold ──▶ Delta ──▶ DeltaQueue ──▶ every shard
+//! log bytes ──replay──▶ ImageBuilder ──▶ MetadataDelta ──▶ DeltaQueue ──▶ every shard
 //! ```
 //!
 //! - [`image`], [`fold`], [`features`]: the metadata, and how records change it.

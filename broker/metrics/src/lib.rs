@@ -11,7 +11,7 @@
 //! and renders the copies in Prometheus' format.
 //!
 //! ```text
-//! shard: Counters ──Query::Snapshot──► Snapshot ──► HTTP thread: report ──► text
+//! shard: ShardCounters ──ShardQuery──► ShardSnapshot ──► HTTP thread: report ──► text
 //! ```
 //!
 //! Invariants: a counter is a plain number that only its shard touches. A request costs a few

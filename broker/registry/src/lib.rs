@@ -33,7 +33,7 @@ mod versions;
 pub use error::{Error, RegistryErrorCode};
 pub use findings::{ParserRequest, ParserResults, SchemaParser, SchemaTexts};
 pub use handle::{CompatibilityVerdict, RegistryAction, RegistryWrite};
-pub use record::{RegistryRecord, SkipReason};
+pub use record::{RecordSkipReason, RegistryRecord};
 pub use request::{BODY_BYTES_MAX, RegistryRequest};
 pub use rights::{RegistryRight, topic_of};
 pub use schema::{

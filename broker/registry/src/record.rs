@@ -38,7 +38,7 @@ impl RegistryRecord {
 
 /// Why a record was not applied. The replay goes on after it.
 #[derive(Debug, thiserror::Error)]
-pub enum SkipReason {
+pub enum RecordSkipReason {
     /// The key or the value is not as expected.
     #[error("the record is not understood: {0}")]
     Malformed(#[from] serde_json::Error),

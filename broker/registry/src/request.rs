@@ -43,7 +43,7 @@ pub(crate) enum RegistryCall {
     Contexts,
     Subjects,
     Schemas,
-    Id(SchemaId, IdCall),
+    Id(SchemaId, SchemaIdCall),
     Guid(Guid),
     Subject(String, SubjectCall),
     /// Concerns a subject's settings, or the global ones.
@@ -51,7 +51,7 @@ pub(crate) enum RegistryCall {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum IdCall {
+pub(crate) enum SchemaIdCall {
     Schema,
     Text,
     Subjects,
@@ -141,7 +141,7 @@ impl RegistryRequest {
     pub fn is_by_id(&self) -> bool {
         matches!(
             self.call,
-            RegistryCall::Id(_, IdCall::Schema | IdCall::Text) | RegistryCall::Guid(_)
+            RegistryCall::Id(_, SchemaIdCall::Schema | SchemaIdCall::Text) | RegistryCall::Guid(_)
         )
     }
 
@@ -201,10 +201,10 @@ fn route(method: &str, path: &[&str], body: &[u8]) -> Result<RegistryCall, Error
         ("GET", ["schemas", "guids", guid]) => RegistryCall::Guid(parse("GUID", guid)?),
         ("GET", ["schemas", "ids", id, rest @ ..]) => {
             let call = match rest {
-                [] => IdCall::Schema,
-                ["schema"] => IdCall::Text,
-                ["subjects"] => IdCall::Subjects,
-                ["versions"] => IdCall::Versions,
+                [] => SchemaIdCall::Schema,
+                ["schema"] => SchemaIdCall::Text,
+                ["subjects"] => SchemaIdCall::Subjects,
+                ["versions"] => SchemaIdCall::Versions,
                 _ => return Err(unknown()),
             };
             RegistryCall::Id(SchemaId(parse("id", id)?), call)

@@ -129,7 +129,7 @@ impl CompatibilityConfig {
 
 /// The value of a MODE record.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StoredMode {
+pub(crate) struct ModeRecordValue {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     pub mode: RegistryMode,

@@ -9,11 +9,11 @@ use md5::{Digest, Md5};
 use serde_json::from_slice;
 
 use crate::record::{
-    RecordKey, RegistryRecord, RetiredSchemaId, SalvagedFields, SkipReason, StoredKey,
+    RecordKey, RecordSkipReason, RegistryRecord, RetiredSchemaId, SalvagedFields, StoredKey,
     StoredVersion, has_context,
 };
 use crate::schema::{Guid, SchemaId, SubjectVersion, to_json};
-use crate::settings::{CompatibilityConfig, RegistryMode, StoredMode};
+use crate::settings::{CompatibilityConfig, ModeRecordValue, RegistryMode};
 use crate::versions::{SchemaVersions, VersionFilter};
 
 /// The bytes of state at which only deletions are accepted: about 300,000 versions of 1 KB.
@@ -30,7 +30,7 @@ const PARSED_FACTOR: usize = 16;
 pub struct Registry {
     pub(crate) versions: SchemaVersions,
     configs: BTreeMap<RecordKey, CompatibilityConfig>,
-    modes: BTreeMap<RecordKey, StoredMode>,
+    modes: BTreeMap<RecordKey, ModeRecordValue>,
     /// The highest id in any record so far, or 0.
     pub(crate) highest_id: SchemaId,
     /// The highest id that a NOOP record has retired, or 0.
@@ -121,10 +121,10 @@ impl Registry {
         offset: i64,
         key: &[u8],
         value: Option<&[u8]>,
-    ) -> Result<(), SkipReason> {
+    ) -> Result<(), RecordSkipReason> {
         if self.statistics().bytes >= 2 * self.bytes_max {
             self.is_incomplete = true;
-            return Err(SkipReason::Full);
+            return Err(RecordSkipReason::Full);
         }
         let digest: [u8; 16] = Md5::digest(key).into();
         self.bytes -= self.sizes.remove(&digest).unwrap_or(0);
@@ -142,7 +142,7 @@ impl Registry {
         applied.map(drop)
     }
 
-    fn apply_tombstone(&mut self, spelling: &[u8]) -> Result<(), SkipReason> {
+    fn apply_tombstone(&mut self, spelling: &[u8]) -> Result<(), RecordSkipReason> {
         let key = parse_key(spelling)?.key;
         match &key {
             RecordKey::Schema(name) => self.remove_version(name),
@@ -168,10 +168,10 @@ impl Registry {
         offset: i64,
         spelling: &[u8],
         value: &[u8],
-    ) -> Result<usize, SkipReason> {
+    ) -> Result<usize, RecordSkipReason> {
         let StoredKey { key, seq, .. } = parse_key(spelling)?;
         if let Some(expected) = seq.filter(|expected| *expected != offset) {
-            return Err(SkipReason::Misplaced(expected));
+            return Err(RecordSkipReason::Misplaced(expected));
         }
         let mut extra_bytes = 0;
         match &key {
@@ -210,9 +210,9 @@ impl Registry {
         &mut self,
         name: &SubjectVersion,
         value: StoredVersion,
-    ) -> Result<usize, SkipReason> {
+    ) -> Result<usize, RecordSkipReason> {
         if value.subject != name.subject || value.version != name.version {
-            return Err(SkipReason::Mismatch);
+            return Err(RecordSkipReason::Mismatch);
         }
         let StoredVersion { id, deleted, .. } = value;
         let other = to_json(&value.other);
@@ -220,7 +220,7 @@ impl Registry {
         let schema = value.into_schema()?;
         self.remove_version(name);
         if self.versions.schema(id).is_some_and(|entry| entry.schema != schema) {
-            return Err(SkipReason::DuplicateId(id));
+            return Err(RecordSkipReason::DuplicateId(id));
         }
         self.versions.insert(name, id, schema, deleted, &other);
         self.retired.remove(&id);
@@ -241,12 +241,12 @@ impl Registry {
     }
 
     /// Protects a record that was not applied, and its id.
-    fn skip(&mut self, offset: i64, key: &[u8], value: &[u8], reason: &SkipReason) {
+    fn skip(&mut self, offset: i64, key: &[u8], value: &[u8], reason: &RecordSkipReason) {
         let SalvagedFields { keytype, subject, id } = SalvagedFields::of(key, value);
         if let Some(id) = id {
             self.retire(id, None);
         }
-        if matches!(reason, SkipReason::Context | SkipReason::Misplaced(_)) {
+        if matches!(reason, RecordSkipReason::Context | RecordSkipReason::Misplaced(_)) {
             return;
         }
         let subject = match keytype.as_deref() {
@@ -287,7 +287,7 @@ impl Registry {
         config
     }
 
-    pub(crate) fn own_mode(&self, subject: Option<&str>) -> Option<&StoredMode> {
+    pub(crate) fn own_mode(&self, subject: Option<&str>) -> Option<&ModeRecordValue> {
         self.modes.get(&RecordKey::mode(subject))
     }
 
@@ -301,13 +301,13 @@ impl Registry {
     }
 }
 
-fn parse_key(spelling: &[u8]) -> Result<StoredKey, SkipReason> {
+fn parse_key(spelling: &[u8]) -> Result<StoredKey, RecordSkipReason> {
     let stored: StoredKey = from_slice(spelling)?;
     if stored.key.subject().is_some_and(has_context) {
-        return Err(SkipReason::Context);
+        return Err(RecordSkipReason::Context);
     }
     if stored.magic > stored.key.magic() {
-        return Err(SkipReason::Magic(stored.magic));
+        return Err(RecordSkipReason::Magic(stored.magic));
     }
     Ok(stored)
 }

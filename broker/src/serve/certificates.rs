@@ -134,7 +134,7 @@ pub fn security_warnings(config: &Config, now: i64) -> Vec<String> {
         .and_then(|it| Some((&it.listener, config.cluster.controller_protocol, it.address?)));
     let reachable = own.chain(controller).filter(|(.., at)| !at.ip().to_canonical().is_loopback());
     let exposed = reachable.filter_map(|(name, protocol, address)| {
-        let lack = match protocol {
+        let missing = match protocol {
             SecurityProtocol::Plaintext => {
                 "neither encrypts nor authenticates. Use SSL or SASL_SSL"
             }
@@ -143,7 +143,7 @@ pub fn security_warnings(config: &Config, now: i64) -> Vec<String> {
             _ if config.tls.of(name)?.state().material.requires_certificates() => return None,
             _ => "lets clients in without a certificate. Set ssl.client.auth=required",
         };
-        Some(format!("other machines can reach the listener {name} at {address}, and it {lack}"))
+        Some(format!("other machines can reach the listener {name} at {address}, and it {missing}"))
     });
     exposed.chain(certificate_warnings(&config.tls, now)).collect()
 }

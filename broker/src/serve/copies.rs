@@ -1,5 +1,5 @@
 //! At a start, leaves one copy of each replica: it completes the moves between log directories that
-//! were decided, and gives up the others. [`MoveNames`] shows what a crash can leave.
+//! were decided, and gives up the others. [`LogMoveNames`] shows what a crash can leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,7 +10,7 @@ use ringlog_config::{Config, random_uuid};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::{MetadataImage, TopicPartition};
-use ringlog_partition::datadir::several::{ListedDirectory, MoveNames};
+use ringlog_partition::datadir::several::{ListedDirectory, LogMoveNames};
 use ringlog_partition::datadir::{self, FileOperation, FoundDirectories};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
@@ -90,7 +90,7 @@ pub(super) fn settle(
     (0..dirs.len()).try_for_each(|target| complete_decided(dirs, listings, target))?;
     for (target, dir) in dirs.iter().enumerate() {
         for (future, topic, index) in std::mem::take(&mut listings[target].found.futures) {
-            let names = MoveNames::of_future(&future).expect("it has such a name");
+            let names = LogMoveNames::of_future(&future).expect("it has such a name");
             let topic_partition =
                 image.topic_named(&topic).map(|it| TopicPartition { topic: it.id, index });
             let own = topic_partition
@@ -128,8 +128,8 @@ fn complete_decided(
     target: usize,
 ) -> anyhow::Result<()> {
     for (future, topic, index) in listings[target].found.futures.clone() {
-        let MoveNames { live, discarded, .. } =
-            MoveNames::of_future(&future).expect("it has such a name");
+        let LogMoveNames { live, discarded, .. } =
+            LogMoveNames::of_future(&future).expect("it has such a name");
         let has_old_log =
             |at: &usize| *at != target && listings[*at].found.deleted.contains(&discarded);
         let Some(source) = (0..dirs.len()).find(has_old_log) else { continue };

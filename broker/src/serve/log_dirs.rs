@@ -12,7 +12,7 @@ use ringlog_config::{Config, absolute, random_uuid};
 use ringlog_dirs::blocking::BlockingDisk;
 use ringlog_dirs::log_dirs::AbsentDir;
 use ringlog_metadata::ids;
-use ringlog_partition::datadir::several::{DIRECTORIES, ListedDirectory, MoveNames};
+use ringlog_partition::datadir::several::{DIRECTORIES, ListedDirectory, LogMoveNames};
 use ringlog_partition::datadir::{
     self, DataDirError, DataDirKind, DataDirUser, FoundDirectories, RootFiles,
 };
@@ -243,7 +243,7 @@ impl AdditionalLogDirs {
             contents.map(|it| &it.found).into_iter().chain(self.usable.iter().map(|it| &it.found))
         };
         let has_log = |future: &str| {
-            let live = MoveNames::of_future(future).map(|names| names.live);
+            let live = LogMoveNames::of_future(future).map(|names| names.live);
             all().flat_map(|it| &it.partitions).any(|(name, ..)| Some(name) == live.as_ref())
         };
         match all().flat_map(|it| &it.futures).find(|(name, ..)| !has_log(name)) {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use ringlog_config::{Config, KeySource, web};
+use ringlog_config::{Config, JwtKeySource, web};
 use ringlog_metrics::status::SharedStatus;
 
 /// How long one fetch may take.
@@ -46,7 +46,7 @@ pub(super) fn start(config: &Config, status: &Arc<SharedStatus>) -> anyhow::Resu
     Ok(())
 }
 
-fn refresh(source: &KeySource, status: &Weak<SharedStatus>, mut is_current: bool) {
+fn refresh(source: &JwtKeySource, status: &Weak<SharedStatus>, mut is_current: bool) {
     let mut fetched_at = Instant::now();
     let mut backoff = source.backoff;
     while status.strong_count() > 0 {
@@ -67,7 +67,7 @@ fn refresh(source: &KeySource, status: &Weak<SharedStatus>, mut is_current: bool
 }
 
 /// Tells `/health` the result of a fetch, and logs it if it is a change.
-fn report(source: &KeySource, status: &SharedStatus, loaded: &anyhow::Result<()>) {
+fn report(source: &JwtKeySource, status: &SharedStatus, loaded: &anyhow::Result<()>) {
     let origin = &source.origin;
     let Err(why) = loaded else {
         if status.lock().key_problems.remove(origin).is_some() {
@@ -85,7 +85,7 @@ fn report(source: &KeySource, status: &SharedStatus, loaded: &anyhow::Result<()>
     }
 }
 
-fn load(source: &KeySource) -> anyhow::Result<()> {
+fn load(source: &JwtKeySource) -> anyhow::Result<()> {
     let json = match source.url.strip_prefix("file:") {
         Some(path) => std::fs::read(path.strip_prefix("//").unwrap_or(path))
             .context("the file cannot be read")?,

@@ -5,7 +5,7 @@ use super::caveats::{Caveats, MetricKind};
 use super::metrics::{ComparisonVerdict, number};
 use super::results::{ComparisonResults, SearchRow};
 use crate::report::{grouped, table};
-use crate::search::{MissReason, RateSearch, SearchState};
+use crate::search::{RateMissReason, RateSearch, SearchState};
 
 /// One highest rate is better than another if it is this many times as high, which takes four
 /// levels of the search. A search is not repeated, so its spread is unknown.
@@ -67,8 +67,10 @@ pub fn conclusion(results: &ComparisonResults, row: &SearchRow) -> String {
 /// The sustained rate at full load, or what has limited most of its rounds.
 pub fn without_goal(results: &ComparisonResults, row: &SearchRow) -> String {
     let rounds = results.full_load_of(row).map_or(&[][..], |it| &it.rounds);
-    let limits: Vec<MissReason> =
-        rounds.iter().filter_map(|round| MissReason::outside_broker(&round.reports[0])).collect();
+    let limits: Vec<RateMissReason> = rounds
+        .iter()
+        .filter_map(|round| RateMissReason::outside_broker(&round.reports[0]))
+        .collect();
     if 2 * limits.len() > rounds.len() {
         return limits[0].to_string();
     }

@@ -24,7 +24,7 @@ use super::spread::ROUNDS_MIN;
 use crate::error::Error;
 use crate::measure::settings::OR;
 use crate::report::table;
-use crate::search::MissReason;
+use crate::search::RateMissReason;
 
 /// The percentile curve ends at 99.999 %.
 const PERCENTILE_STEPS: u32 = 60;
@@ -329,7 +329,7 @@ fn workload_data(results: &ComparisonResults, workload: &str) -> Value {
             "withoutGoal": highest_rates::without_goal(results, row),
         }));
         let attempts = row.search.attempts.iter();
-        let shown = attempts.filter(|it| matches!(it.miss, None | Some(MissReason::Latency)));
+        let shown = attempts.filter(|it| matches!(it.miss, None | Some(RateMissReason::Latency)));
         points.extend(shown.map(|it| (&row.label, it.rate, it.p99_ms)));
     }
     for (case, row) in results.rows().filter(|(case, _)| case.workload == workload) {

@@ -14,7 +14,7 @@ const QUEUE_GROWTH_SECONDS_MAX: f64 = 0.25;
 /// Why a rate does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum MissReason {
+pub enum RateMissReason {
     /// The p99 was above the goal.
     Latency,
     /// Messages piled up in the producers.
@@ -29,31 +29,31 @@ pub enum MissReason {
     Emulation,
 }
 
-impl MissReason {
+impl RateMissReason {
     /// Whether the miss says something about the broker.
     pub fn is_of_broker(self) -> bool {
-        !matches!(self, MissReason::Generator | MissReason::Emulation)
+        !matches!(self, RateMissReason::Generator | RateMissReason::Emulation)
     }
 
     /// What may have limited a run, other than the broker.
-    pub fn outside_broker(report: &RunReport) -> Option<MissReason> {
+    pub fn outside_broker(report: &RunReport) -> Option<RateMissReason> {
         if report.is_generator_saturated || report.is_generator_late() {
-            Some(MissReason::Generator)
+            Some(RateMissReason::Generator)
         } else {
-            report.is_emulation_late.then_some(MissReason::Emulation)
+            report.is_emulation_late.then_some(RateMissReason::Emulation)
         }
     }
 }
 
-impl fmt::Display for MissReason {
+impl fmt::Display for RateMissReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            MissReason::Latency => "the p99 was too high",
-            MissReason::Producers => "messages piled up in the producers",
-            MissReason::Consumers => "the consumers fell behind",
-            MissReason::Disks => "unwritten data piled up",
-            MissReason::Generator => "the generator was the limit",
-            MissReason::Emulation => "the emulation was the limit",
+            RateMissReason::Latency => "the p99 was too high",
+            RateMissReason::Producers => "messages piled up in the producers",
+            RateMissReason::Consumers => "the consumers fell behind",
+            RateMissReason::Disks => "unwritten data piled up",
+            RateMissReason::Generator => "the generator was the limit",
+            RateMissReason::Emulation => "the emulation was the limit",
         })
     }
 }
@@ -72,7 +72,7 @@ pub struct RateAttempt {
     /// The mean size of a batch.
     pub messages_per_batch: f64,
     /// It is `None` if the rate has met the goal and can last.
-    pub miss: Option<MissReason>,
+    pub miss: Option<RateMissReason>,
 }
 
 impl RateAttempt {
@@ -87,17 +87,17 @@ impl RateAttempt {
         let p99_ms = latency.map_or(0.0, |it| it.p99_us / 1e3);
         let usual_seconds = report.work.latency.map_or(0.0, |it| it.p50_us / 1e6);
         let queue_seconds = report.counts.overdue as f64 / report.rate as f64;
-        let blame = |miss| Some(MissReason::outside_broker(report).unwrap_or(miss));
+        let blame = |miss| Some(RateMissReason::outside_broker(report).unwrap_or(miss));
         let miss = if report.are_disks_behind {
             // Neither a late generator nor one short delay can overload a disk.
             let was_delayed = report.emulation_delay_seconds > DISK_LAG_SECONDS_MAX;
-            Some(if was_delayed { MissReason::Emulation } else { MissReason::Disks })
+            Some(if was_delayed { RateMissReason::Emulation } else { RateMissReason::Disks })
         } else if p99_ms > goal_ms || latency.is_none() {
-            blame(MissReason::Latency)
+            blame(RateMissReason::Latency)
         } else if queue_seconds - usual_seconds > QUEUE_GROWTH_SECONDS_MAX {
-            blame(MissReason::Producers)
+            blame(RateMissReason::Producers)
         } else if report.are_consumers_behind {
-            blame(MissReason::Consumers)
+            blame(RateMissReason::Consumers)
         } else {
             None
         };
@@ -155,13 +155,16 @@ mod tests {
             RateAttempt::of(&report, 1000.0).miss
         };
         assert_eq!(miss(900, |it| it.counts.overdue = 900), None);
-        assert_eq!(miss(400, |it| it.counts.overdue = 800), Some(MissReason::Producers));
-        assert_eq!(miss(1100, |it| it.own_delay = latency(50)), Some(MissReason::Latency));
-        assert_eq!(miss(9, |it| it.end_to_end_latency = latency(1100)), Some(MissReason::Latency));
-        assert_eq!(miss(9, |it| it.are_consumers_behind = true), Some(MissReason::Consumers));
-        assert_eq!(miss(9, |it| it.are_disks_behind = true), Some(MissReason::Disks));
+        assert_eq!(miss(400, |it| it.counts.overdue = 800), Some(RateMissReason::Producers));
+        assert_eq!(miss(1100, |it| it.own_delay = latency(50)), Some(RateMissReason::Latency));
+        assert_eq!(
+            miss(9, |it| it.end_to_end_latency = latency(1100)),
+            Some(RateMissReason::Latency)
+        );
+        assert_eq!(miss(9, |it| it.are_consumers_behind = true), Some(RateMissReason::Consumers));
+        assert_eq!(miss(9, |it| it.are_disks_behind = true), Some(RateMissReason::Disks));
         assert_eq!(miss(900, |it| it.own_delay = latency(800)), None);
-        assert_eq!(miss(1100, |it| it.own_delay = latency(800)), Some(MissReason::Generator));
-        assert_eq!(miss(1100, |it| it.is_emulation_late = true), Some(MissReason::Emulation));
+        assert_eq!(miss(1100, |it| it.own_delay = latency(800)), Some(RateMissReason::Generator));
+        assert_eq!(miss(1100, |it| it.is_emulation_late = true), Some(RateMissReason::Emulation));
     }
 }

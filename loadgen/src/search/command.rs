@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{MissReason, RateSearch, SearchState};
+use super::{RateMissReason, RateSearch, SearchState};
 use crate::error::Error;
 use crate::options::RunOptions;
 use crate::report::{RunStatus, RunSummary, grouped};
@@ -42,7 +42,7 @@ pub fn run(options: &RunOptions) -> Result<RunSummary, Error> {
         });
         return Ok(RunSummary { text: result.to_string(), status });
     }
-    let without_goal = match MissReason::outside_broker(&report) {
+    let without_goal = match RateMissReason::outside_broker(&report) {
         _ if report.stopped => "the run was stopped early".into(),
         Some(miss) => miss.to_string(),
         None => format!("the broker sustains {} msg/s", grouped(search.full_load_rate)),

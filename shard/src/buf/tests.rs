@@ -1,7 +1,7 @@
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::fs::{File, OpenMode};
+use crate::fs::{File, FileOpenMode};
 
 #[test]
 fn appended_bytes_are_frozen_and_outlive_chunk_and_pool() {
@@ -40,14 +40,14 @@ fn a_range_is_written_whole_or_the_error_is_told() {
     chunk.append(&[7; 5000]);
     let range = chunk.write(0..8192);
     let path = std::env::temp_dir().join(format!("ringlog-buf-{}-range", std::process::id()));
-    let file = File::open_buffered(&path, OpenMode::Create).unwrap();
+    let file = File::open_buffered(&path, FileOpenMode::Create).unwrap();
     range.write_to(&file, 4096).unwrap();
     let written = std::fs::read(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
     assert_eq!((written.len(), &written[4096..9096]), (4096 + 8192, &[7; 5000][..]));
     assert!(written[..4096].iter().chain(&written[9096..]).all(|byte| *byte == 0));
 
-    let full = File::open_buffered(std::path::Path::new("/dev/full"), OpenMode::Write).unwrap();
+    let full = File::open_buffered(std::path::Path::new("/dev/full"), FileOpenMode::Write).unwrap();
     let error = range.write_to(&full, 0).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, RwLock};
 
 use super::*;
 use crate::buf::{BLOCK_BYTES, BufferPool, CHUNK_BYTES_MIN};
-use crate::fs::OpenMode;
+use crate::fs::FileOpenMode;
 use crate::uring::BufferConfig;
 use crate::uring::SendBuffer;
 
@@ -53,7 +53,7 @@ fn connection() -> (TcpStream, TcpStream) {
 /// A file without a name.
 fn file(name: &str) -> File {
     let path = std::env::temp_dir().join(format!("ringlog-epoll-{}-{name}", std::process::id()));
-    let file = File::open_direct(&path, OpenMode::Create).unwrap();
+    let file = File::open_direct(&path, FileOpenMode::Create).unwrap();
     std::fs::remove_file(path).unwrap();
     file
 }

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 
 use rustix::fs::{Advice, CWD, FlockOperation, RenameFlags};
 
-use super::{File, OpenMode};
+use super::{File, FileOpenMode};
 use crate::probe;
 use crate::seam::simulated;
 
@@ -240,20 +240,20 @@ impl DataDir {
 
     /// Reads part of a file. Returns fewer bytes than requested only at the end of the file.
     pub fn read_at(&self, path: impl AsRef<Path>, at: u64, bytes: &mut [u8]) -> io::Result<usize> {
-        File::open_buffered(&self.path(path), OpenMode::Read)?.read_at(at, bytes)
+        File::open_buffered(&self.path(path), FileOpenMode::Read)?.read_at(at, bytes)
     }
 
     /// Drops a file's clean pages from the page cache, so that later reads come from the disk.
     /// Dirty pages stay.
     pub fn forget(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        let file = File::open_buffered(&self.path(path), OpenMode::Read)?;
+        let file = File::open_buffered(&self.path(path), FileOpenMode::Read)?;
         simulated!(sim::disk::of(file.simulated(), |disk| disk.drop_clean_pages(file.simulated())));
         Ok(rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?)
     }
 
     /// Writes into a file (made if missing) and does not flush it.
     pub fn write_at(&self, path: impl AsRef<Path>, at: u64, bytes: &[u8]) -> io::Result<()> {
-        File::open_buffered(&self.path(path), OpenMode::Create)?.write_at(at, bytes)
+        File::open_buffered(&self.path(path), FileOpenMode::Create)?.write_at(at, bytes)
     }
 
     /// Makes `bytes` the whole content of a file (made if missing), and does not flush it.
@@ -300,7 +300,7 @@ impl DataDir {
         // Until an earlier swap is durable, a crash could give the spare its old name back.
         sync_dir(dir)?;
         let swap = || {
-            let file = File::open_buffered(&spare, OpenMode::Write)?;
+            let file = File::open_buffered(&spare, FileOpenMode::Write)?;
             file.write_at(0, bytes)?;
             file.set_size(bytes.len() as u64)?;
             file.sync_all()?;
@@ -319,18 +319,18 @@ impl DataDir {
 
     /// Cuts or extends a file.
     pub fn truncate(&self, path: impl AsRef<Path>, bytes: u64) -> io::Result<()> {
-        File::open_buffered(&self.path(path), OpenMode::Write)?.set_size(bytes)
+        File::open_buffered(&self.path(path), FileOpenMode::Write)?.set_size(bytes)
     }
 
     /// Flushes a file's bytes.
     pub fn sync_file(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        File::open_buffered(&self.path(path), OpenMode::Read)?.sync_data()
+        File::open_buffered(&self.path(path), FileOpenMode::Read)?.sync_data()
     }
 
     /// Writes a file's dirty pages to the device. This makes nothing durable, but shortens the next
     /// flush. Falls back to a flush where `sync_file_range` is not supported.
     pub fn write_back(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        let file = File::open_buffered(&self.path(path), OpenMode::Write)?;
+        let file = File::open_buffered(&self.path(path), FileOpenMode::Write)?;
         simulated!(Ok(()));
         let unsupported = [libc::ENOSYS, libc::EPERM, libc::EINVAL, libc::EOPNOTSUPP].map(Some);
         match crate::uring::write_back(file.as_fd()) {
@@ -382,7 +382,7 @@ impl DataDir {
     }
 
     /// Opens a file for direct I/O; see [`File::open_direct`].
-    pub fn open_direct(&self, path: impl AsRef<Path>, mode: OpenMode) -> io::Result<File> {
+    pub fn open_direct(&self, path: impl AsRef<Path>, mode: FileOpenMode) -> io::Result<File> {
         File::open_direct(&self.path(path), mode)
     }
 
@@ -392,12 +392,12 @@ impl DataDir {
     pub fn has_direct_writer(&self, path: impl AsRef<Path>) -> bool {
         simulated!(false);
         let try_lock = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive);
-        let file = self.open_buffered(path, OpenMode::Write);
+        let file = self.open_buffered(path, FileOpenMode::Write);
         file.is_ok_and(|file| try_lock(file) == Err(rustix::io::Errno::WOULDBLOCK))
     }
 
     /// Opens a file for I/O through the page cache.
-    pub fn open_buffered(&self, path: impl AsRef<Path>, mode: OpenMode) -> io::Result<File> {
+    pub fn open_buffered(&self, path: impl AsRef<Path>, mode: FileOpenMode) -> io::Result<File> {
         File::open_buffered(&self.path(path), mode)
     }
 
@@ -405,7 +405,7 @@ impl DataDir {
     /// another process holds the lock. This is the kind of lock that Java's `FileChannel.lock`
     /// takes. It belongs to the process, so closing the file anywhere in this process releases it.
     pub fn lock(&self, path: impl AsRef<Path>) -> io::Result<Option<FileLock>> {
-        let file = self.open_buffered(path, OpenMode::Create)?;
+        let file = self.open_buffered(path, FileOpenMode::Create)?;
         // A simulated machine has one process.
         simulated!(Ok(Some(FileLock { _file: file })));
         match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -417,7 +417,7 @@ impl DataDir {
 }
 
 fn write_file(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let file = File::open_buffered(path, OpenMode::Create)?;
+    let file = File::open_buffered(path, FileOpenMode::Create)?;
     if file.size()? > 0 {
         file.set_size(0)?;
     }

@@ -16,7 +16,7 @@ use crate::sim::disk::OpenFile;
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OpenMode {
+pub enum FileOpenMode {
     /// Open an existing file for reading.
     Read,
     /// Open an existing file for reading and writing.
@@ -53,7 +53,7 @@ enum FileHandle {
 
 #[cfg(feature = "sim")]
 impl File {
-    fn open_simulated(path: &Path, mode: OpenMode, direct: bool) -> io::Result<File> {
+    fn open_simulated(path: &Path, mode: FileOpenMode, direct: bool) -> io::Result<File> {
         let file = crate::sim::disk::at(path, |disk| disk.open(path, mode, direct))?;
         Ok(File { inner: FileHandle::Simulated(file), direct })
     }
@@ -79,11 +79,11 @@ impl File {
     /// [`BLOCK_BYTES`] of alignment, the file is opened buffered: see [`File::is_direct`].
     ///
     /// A writer gets the lock that [`has_direct_writer`](super::DataDir::has_direct_writer) sees.
-    pub fn open_direct(path: &Path, mode: OpenMode) -> io::Result<File> {
+    pub fn open_direct(path: &Path, mode: FileOpenMode) -> io::Result<File> {
         simulated!(File::open_simulated(path, mode, true));
         match open(path, mode, OFlags::DIRECT.bits() as i32) {
             Ok(inner) => {
-                if mode != OpenMode::Read {
+                if mode != FileOpenMode::Read {
                     // Neither a file system without such locks nor a foreign lock may stop a log.
                     let _ = rustix::fs::flock(&inner, FlockOperation::NonBlockingLockShared);
                 }
@@ -102,7 +102,7 @@ impl File {
     }
 
     /// Opens for I/O through the page cache.
-    pub fn open_buffered(path: &Path, mode: OpenMode) -> io::Result<File> {
+    pub fn open_buffered(path: &Path, mode: FileOpenMode) -> io::Result<File> {
         simulated!(File::open_simulated(path, mode, false));
         Ok(File { inner: FileHandle::Kernel(Arc::new(open(path, mode, 0)?)), direct: false })
     }
@@ -205,18 +205,18 @@ impl AsRawFd for File {
 }
 
 /// The mode for a second attempt to open a file, which the first attempt may have created.
-fn after_first(mode: OpenMode) -> OpenMode {
-    if mode == OpenMode::CreateNew { OpenMode::Create } else { mode }
+fn after_first(mode: FileOpenMode) -> FileOpenMode {
+    if mode == FileOpenMode::CreateNew { FileOpenMode::Create } else { mode }
 }
 
-fn open(path: &Path, mode: OpenMode, flags: i32) -> io::Result<std::fs::File> {
+fn open(path: &Path, mode: FileOpenMode, flags: i32) -> io::Result<std::fs::File> {
     let mut options = OpenOptions::new();
     options.read(true).custom_flags(flags);
     match mode {
-        OpenMode::Read => {}
-        OpenMode::Write => _ = options.write(true),
-        OpenMode::Create => _ = options.write(true).create(true).truncate(false),
-        OpenMode::CreateNew => _ = options.write(true).create_new(true),
+        FileOpenMode::Read => {}
+        FileOpenMode::Write => _ = options.write(true),
+        FileOpenMode::Create => _ = options.write(true).create(true).truncate(false),
+        FileOpenMode::CreateNew => _ = options.write(true).create_new(true),
     }
     options.open(path)
 }

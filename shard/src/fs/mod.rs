@@ -9,7 +9,7 @@ mod dir;
 mod file;
 
 pub use dir::{DataDir, DirEntry, FileLock, REPLACEMENT_SUFFIX, Volume, VolumeSpace};
-pub use file::{DirectAlignment, File, OpenMode};
+pub use file::{DirectAlignment, File, FileOpenMode};
 
 use std::io::{self, Read};
 use std::sync::OnceLock;

@@ -76,10 +76,10 @@ fn a_path_that_leaves_is_a_bug() {
 #[test]
 fn direct_files_open_and_grow() {
     let dir = scratch("direct");
-    let file = dir.open_direct("log", OpenMode::CreateNew).unwrap();
+    let file = dir.open_direct("log", FileOpenMode::CreateNew).unwrap();
     file.allocate(0, 1 << 20).unwrap();
     assert_eq!(file.size().unwrap(), 1 << 20);
-    assert!(dir.open_direct("log", OpenMode::CreateNew).is_err());
+    assert!(dir.open_direct("log", FileOpenMode::CreateNew).is_err());
     if let Some(alignment) = file.alignment().unwrap() {
         assert!(alignment.offset.is_power_of_two());
     }

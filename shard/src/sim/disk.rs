@@ -13,7 +13,7 @@ use ringlog_simulation::{DirNode, FileNode, Inode, NameOrder, SECTOR_BYTES, Volu
 
 use super::{Crash, Micros, NOW, Random, Trace, current, error};
 use crate::buf::BLOCK_BYTES;
-use crate::fs::{DirEntry, OpenMode, VolumeSpace};
+use crate::fs::{DirEntry, FileOpenMode, VolumeSpace};
 
 /// The size in bytes that the simulated volume reports.
 const VOLUME_BYTES: u64 = 1 << 40;
@@ -347,23 +347,23 @@ impl Disk {
     pub(crate) fn open(
         &mut self,
         path: &Path,
-        mode: OpenMode,
+        mode: FileOpenMode,
         direct: bool,
     ) -> io::Result<OpenFile> {
         self.inject(&[DiskFault::NoDescriptors])?;
         let (dir, name) = self.volume.locate(path)?;
         let index = match (self.volume.entry(dir, name), mode) {
-            (Some(_), OpenMode::CreateNew) => return error(libc::EEXIST),
+            (Some(_), FileOpenMode::CreateNew) => return error(libc::EEXIST),
             (Some(Inode::Dir(_)), _) => return error(libc::EISDIR),
             (Some(Inode::File(index)), _) => index,
-            (None, OpenMode::Read | OpenMode::Write) => return error(libc::ENOENT),
-            (None, OpenMode::Create | OpenMode::CreateNew) => {
+            (None, FileOpenMode::Read | FileOpenMode::Write) => return error(libc::ENOENT),
+            (None, FileOpenMode::Create | FileOpenMode::CreateNew) => {
                 self.begin_change(CREATION_FAULTS)?;
                 self.volume.add_file(dir, name)
             }
         };
         tracing::trace!(?path, ?mode, file = index, "open");
-        let is_writable = mode != OpenMode::Read;
+        let is_writable = mode != FileOpenMode::Read;
         Ok(OpenFile { disk: self.number, index, is_writable, is_direct: direct })
     }
 
@@ -378,7 +378,7 @@ impl Disk {
     }
 
     pub(crate) fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>> {
-        let file = self.open(path, OpenMode::Read, false)?;
+        let file = self.open(path, FileOpenMode::Read, false)?;
         let mut bytes = vec![0; self.size(file) as usize];
         self.read(file, 0, &mut bytes).map(|_| bytes)
     }

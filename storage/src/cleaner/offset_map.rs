@@ -55,7 +55,7 @@ impl OffsetMap {
     /// and in this loop the waits overlap.
     pub fn prefetch(&self, keys: impl Iterator<Item = KeyDigest>) {
         for key in keys {
-            std::hint::black_box(self.slots[self.home(key.low)]);
+            std::hint::black_box(self.slots[self.ideal_slot(key.low)]);
         }
     }
 
@@ -79,13 +79,13 @@ impl OffsetMap {
     }
 
     /// The slot at which the search for a digest begins.
-    fn home(&self, low: u64) -> usize {
+    fn ideal_slot(&self, low: u64) -> usize {
         ((u128::from(low) * self.slots.len() as u128) >> 64) as usize
     }
 
     /// The slot that holds a digest, or the free one where it belongs.
     fn probe(&self, low: u64, high: u64) -> usize {
-        let mut at = self.home(low);
+        let mut at = self.ideal_slot(low);
         while self.slots[at][2] != 0 && self.slots[at][..2] != [low, high] {
             at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
         }

@@ -37,9 +37,9 @@ pub use fences::JournalFences;
 pub use files::{DIR, FILES, JournalFence, JournalFiles, JournalName, LIST, create, remove};
 pub use frame::{ENTRY_HEADER_BYTES, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader, JournalEntry};
 pub use policy::{
-    BypassReason, DeviceCache, FRAME_BYTES_MAX, FileAction, FileJob, FramePlacement,
-    JournalConditions, JournalGroupProgress, JournalPolicy, JournalUsage, LogMut, LogTable,
-    UnwrittenMemoryUsage, WriteMode, WriteRoute,
+    BypassReason, DeviceCache, FRAME_BYTES_MAX, FileJob, FramePlacement, JournalConditions,
+    JournalFileAction, JournalGroupProgress, JournalPolicy, JournalUsage, JournalWriteMode, LogMut,
+    LogTable, UnwrittenMemoryUsage, WriteRoute,
 };
 pub use replay::{JournalContents, LeftoverEntries, ReplayFlush, RestoredEntries, restore, select};
 

@@ -23,7 +23,7 @@ use ringlog_wire::batch::legacy;
 use super::look_back::LookBack;
 use super::recover::{RecoveryAttempt, RecoveryOutcome};
 use super::recover_swap::recover_swaps;
-pub use super::scan::CutReason;
+pub use super::scan::TruncationReason;
 use super::{EPOCHS_NAME, FileRemovals, Log, RecoveryCheckpoints};
 use crate::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use crate::config::LogConfig;
@@ -53,7 +53,7 @@ pub struct RecoveryHint {
 
 /// Why a log is built from its files.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum OpenReason {
+pub(super) enum LogOpenReason {
     /// The process starts, or the log has failed. What the scan has checked gets a recovery point
     /// at once, unless it is little, so that a crash loop never repeats a long scan.
     Recovery,
@@ -74,7 +74,7 @@ pub struct TruncatedTail {
     /// The number of bytes removed from the segment.
     pub bytes: u64,
     /// What recovery found at that position.
-    pub reason: CutReason,
+    pub reason: TruncationReason,
 }
 
 /// What opening found and did.
@@ -86,7 +86,7 @@ pub struct RecoveryReport {
     pub scanned_bytes: u64,
     /// Batches that were checked.
     pub scanned_batches: u64,
-    /// Where the last segment was cut. [`CutReason::Unwritten`] loses nothing.
+    /// Where the last segment was cut. [`TruncationReason::Unwritten`] loses nothing.
     pub cut: Option<TruncatedTail>,
     /// The base offsets of the segments that were removed because they lay after a cut.
     pub removed_segments: Vec<i64>,
@@ -110,7 +110,7 @@ pub struct RecoveryReport {
 impl RecoveryReport {
     /// Whether recovery found signs that appended records were lost.
     pub fn is_loss(&self) -> bool {
-        let torn = self.cut.is_some_and(|cut| cut.reason != CutReason::Unwritten);
+        let torn = self.cut.is_some_and(|cut| cut.reason != TruncationReason::Unwritten);
         torn || self.lost_below_recovery_point || !self.removed_segments.is_empty()
     }
 }
@@ -224,7 +224,8 @@ fn settle<C: Chunk>(
     let mut corrected = Vec::new();
     loop {
         let mut outcome = RecoveryAttempt::settle(disk, dir, config, hint, look_back, listing)?;
-        let Some(cut) = outcome.report.cut.filter(|it| it.reason == CutReason::Misplaced) else {
+        let Some(cut) = outcome.report.cut.filter(|it| it.reason == TruncationReason::Misplaced)
+        else {
             outcome.report.corrected_offsets = corrected;
             return Ok(outcome);
         };
@@ -292,11 +293,11 @@ impl<M: ChunkAllocator> Log<M> {
         topic_id: Uuid,
         look_back: LookBack<'_>,
     ) -> Result<(Log<M>, RecoveryReport), OpenError> {
-        Log::open_for(OpenReason::Recovery, disk, dir.into(), config, hint, topic_id, look_back)
+        Log::open_for(LogOpenReason::Recovery, disk, dir.into(), config, hint, topic_id, look_back)
     }
 
     pub(super) fn open_for(
-        why: OpenReason,
+        why: LogOpenReason,
         disk: &mut dyn Disk,
         dir: PathBuf,
         config: LogConfig,
@@ -311,7 +312,7 @@ impl<M: ChunkAllocator> Log<M> {
             let path = dir.join(name);
             at(&path, remove_if_there(disk, &path))?;
         }
-        if !hint.clean && why == OpenReason::Recovery {
+        if !hint.clean && why == LogOpenReason::Recovery {
             forget_unflushed(disk, &dir, &listing, hint.recovery_point)?;
         }
         let outcome = settle(disk, &dir, &config, hint, look_back, &listing)?;
@@ -321,9 +322,9 @@ impl<M: ChunkAllocator> Log<M> {
         for (base_offset, position) in first.into_iter().chain(cut) {
             refuse_old_format(disk, dir.join(file_name(base_offset, "log")), position)?;
         }
-        let resumes = why == OpenReason::Recovery && outcome.may_resume(&config, hint);
+        let resumes = why == LogOpenReason::Recovery && outcome.may_resume(&config, hint);
         outcome.make_cut(disk, &dir, &listing, if resumes { config.rescan_bytes } else { 0 })?;
-        let wants_checkpoint = why == OpenReason::Recovery && !resumes;
+        let wants_checkpoint = why == LogOpenReason::Recovery && !resumes;
         let (log, mut report) =
             Log::assemble(wants_checkpoint, disk, dir, config, hint, topic_id, outcome)?;
         if resumes {

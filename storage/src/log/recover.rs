@@ -12,8 +12,8 @@ use super::EPOCHS_NAME;
 use super::append::note_producer;
 use super::look_back::LookBack;
 use super::open::{
-    CutReason, OpenError, PartitionDirListing, RecoveryHint, RecoveryReport, SegmentFiles,
-    TruncatedTail, at, flushed, next_file, remove_if_there,
+    OpenError, PartitionDirListing, RecoveryHint, RecoveryReport, SegmentFiles, TruncatedTail,
+    TruncationReason, at, flushed, next_file, remove_if_there,
 };
 use super::scan::{ScanEnd, ScanStart, SegmentScanner};
 use crate::config::LogConfig;
@@ -95,12 +95,12 @@ enum SegmentRecovery<C: Chunk> {
     /// The segment is kept, possibly truncated. The number is its end offset.
     Kept(Box<Segment<C>>, i64),
     /// The segment and all later segments are discarded.
-    Gone(CutReason),
+    Gone(TruncationReason),
 }
 
 impl<'a> RecoveryAttempt<'a> {
     /// Runs attempts, each trusting less than the previous one, until the result is consistent
-    /// or ends at a [`CutReason::Misplaced`] batch.
+    /// or ends at a [`TruncationReason::Misplaced`] batch.
     pub fn settle<C: Chunk>(
         disk: &mut dyn Disk,
         dir: &Path,
@@ -120,7 +120,7 @@ impl<'a> RecoveryAttempt<'a> {
         loop {
             let trust = TrustedOffsets { clean, trusted, anchor };
             let outcome = RecoveryAttempt::run(disk, dir, config, trust, hint, look_back, listing)?;
-            if outcome.report.cut.is_some_and(|cut| cut.reason == CutReason::Misplaced) {
+            if outcome.report.cut.is_some_and(|cut| cut.reason == TruncationReason::Misplaced) {
                 return Ok(outcome);
             }
             // The recovery point was outdated. Compacted batches are already flushed, and cannot be
@@ -349,7 +349,10 @@ impl<'a> RecoveryAttempt<'a> {
                 None => self.config.cleanup.compact,
             };
         if base_offset < end || (base_offset > end && !gap_is_allowed) {
-            return Ok(SegmentRecovery::Gone(CutReason::Gap { expected: end, found: base_offset }));
+            return Ok(SegmentRecovery::Gone(TruncationReason::Gap {
+                expected: end,
+                found: base_offset,
+            }));
         }
         if base_offset > end {
             self.compacted_at = Some(base_offset - 1);

@@ -23,7 +23,7 @@ const CRC_FROM: usize = 21;
 
 /// Why a scan ended before the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CutReason {
+pub enum TruncationReason {
     /// Zeros: space that was allocated and not written.
     Unwritten,
     /// The file ends inside a batch.
@@ -66,7 +66,7 @@ pub(super) struct ScanStart {
     pub epoch: i32,
     /// Batches that end below this offset are taken whatever their CRC.
     pub crc_from: i64,
-    /// The log's recovery point. A batch below it may be found [`CutReason::Misplaced`].
+    /// The log's recovery point. A batch below it may be found [`TruncationReason::Misplaced`].
     pub recovery_point: i64,
     /// Whether no batch that follows a gap can end after the recovery point. A saved recovery point
     /// may be older than a compaction, which leaves gaps anywhere below the newest snapshot.
@@ -78,7 +78,7 @@ pub(super) struct ScanStart {
 pub(super) struct ScanEnd {
     pub position: u64,
     pub next: Option<i64>,
-    pub cut: Option<CutReason>,
+    pub cut: Option<TruncationReason>,
 }
 
 /// A window over a file.
@@ -123,7 +123,7 @@ impl<'a> SegmentScanner<'a> {
                 }
             };
             if !self.crc_is_right(path, &from, at.position, &header)? {
-                at.cut = Some(CutReason::Crc);
+                at.cut = Some(TruncationReason::Crc);
                 break;
             }
             let marker = self.marker(path, &from, at.position, &header)?;
@@ -144,20 +144,24 @@ impl<'a> SegmentScanner<'a> {
         position: u64,
         next: Option<i64>,
         epoch: i32,
-    ) -> Result<Result<BatchHeader, CutReason>, DiskError> {
+    ) -> Result<Result<BatchHeader, TruncationReason>, DiskError> {
         if position + HEADER_BYTES as u64 > from.size {
             let rest = self.window(path, from.size, position, (from.size - position) as usize)?;
             let zeros = rest.iter().all(|&byte| byte == 0);
-            return Ok(Err(if zeros { CutReason::Unwritten } else { CutReason::Partial }));
+            return Ok(Err(if zeros {
+                TruncationReason::Unwritten
+            } else {
+                TruncationReason::Partial
+            }));
         }
         let head = self.window(path, from.size, position, HEADER_BYTES)?;
         if head.len() < HEADER_BYTES {
-            return Ok(Err(CutReason::Partial));
+            return Ok(Err(TruncationReason::Partial));
         }
         if head.iter().all(|&byte| byte == 0) {
-            return Ok(Err(CutReason::Unwritten));
+            return Ok(Err(TruncationReason::Unwritten));
         }
-        let Ok(header) = BatchHeader::parse(head) else { return Ok(Err(CutReason::Header)) };
+        let Ok(header) = BatchHeader::parse(head) else { return Ok(Err(TruncationReason::Header)) };
         if let Some(expected) = next.filter(|it| *it != header.base_offset)
             && self.belongs_at(
                 path,
@@ -166,7 +170,7 @@ impl<'a> SegmentScanner<'a> {
                 BatchHeader { base_offset: expected, ..header },
             )?
         {
-            return Ok(Err(CutReason::Misplaced));
+            return Ok(Err(TruncationReason::Misplaced));
         }
         Ok(check(&header, from, position, next, epoch).map(|()| header))
     }
@@ -273,25 +277,28 @@ fn check(
     position: u64,
     next: Option<i64>,
     epoch: i32,
-) -> Result<(), CutReason> {
+) -> Result<(), TruncationReason> {
     let base = header.base_offset;
     let last = base.checked_add(i64::from(header.last_offset_delta));
     let in_segment = last.and_then(|last| last.checked_sub(from.base_offset));
     let fits = in_segment.is_some_and(|distance| (0..=i64::from(i32::MAX)).contains(&distance));
     if !fits || header.last_offset_delta < 0 || base < from.base_offset {
-        return Err(CutReason::Header);
+        return Err(TruncationReason::Header);
     }
     if position + header.size() as u64 > from.size {
-        return Err(CutReason::Partial);
+        return Err(TruncationReason::Partial);
     }
     if let Some(expected) = next {
         let gap = base > expected && base >= from.gaps_below;
         if base < expected || gap {
-            return Err(CutReason::Gap { expected, found: base });
+            return Err(TruncationReason::Gap { expected, found: base });
         }
     }
     if (0..epoch).contains(&header.partition_leader_epoch) {
-        return Err(CutReason::Epoch { latest: epoch, found: header.partition_leader_epoch });
+        return Err(TruncationReason::Epoch {
+            latest: epoch,
+            found: header.partition_leader_epoch,
+        });
     }
     Ok(())
 }

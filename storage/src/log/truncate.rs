@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::look_back::LookBack;
-use super::open::{OpenError, OpenReason, RecoveryHint, RecoveryReport};
+use super::open::{LogOpenReason, OpenError, RecoveryHint, RecoveryReport};
 use super::open::{at, flushed, remove_if_there};
 use super::scan::{ScanStart, SegmentScanner};
 use super::{EPOCHS_NAME, Log};
@@ -176,7 +176,7 @@ impl<M: ChunkAllocator> Log<M> {
         let config = self.config.clone();
         let look_back = LookBack::default();
         let (mut log, report) = Log::open_for(
-            OpenReason::Truncation,
+            LogOpenReason::Truncation,
             disk,
             dir,
             config,

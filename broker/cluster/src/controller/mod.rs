@@ -83,7 +83,7 @@ pub enum ControllerMessage {
 
 /// How far a stop has come. The times are the latest at which each phase ends.
 #[derive(Clone, Copy)]
-enum StopPhase {
+enum ControllerStopPhase {
     Lingering { until_ms: i64 },
     HandingOver { until_ms: i64 },
 }
@@ -121,7 +121,7 @@ pub struct ControllerThread {
     /// The position of the metadata that the status shows.
     published: MetadataPosition,
     tick_ms: i64,
-    stop: Option<StopPhase>,
+    stop: Option<ControllerStopPhase>,
     failure: Option<String>,
 }
 
@@ -183,8 +183,9 @@ impl ControllerThread {
             self.node.quorum.stop(core.steady_ms());
             self.requests.close_all(core);
             if self.is_alone {
-                self.stop =
-                    Some(StopPhase::HandingOver { until_ms: core.steady_ms() + FAREWELL_MS });
+                self.stop = Some(ControllerStopPhase::HandingOver {
+                    until_ms: core.steady_ms() + FAREWELL_MS,
+                });
             }
         }
     }
@@ -245,7 +246,9 @@ impl ControllerThread {
                 self.node.decide(now_ms, |it, out| it.change_partition(now_ms, *change, out));
             }
             BrokerMessage::Stop => {
-                self.stop.get_or_insert(StopPhase::Lingering { until_ms: now_ms + LINGER_MS_MAX });
+                self.stop.get_or_insert(ControllerStopPhase::Lingering {
+                    until_ms: now_ms + LINGER_MS_MAX,
+                });
             }
         }
     }
@@ -429,16 +432,17 @@ impl ControllerThread {
             self.leaving_ms = now_ms;
         }
         match self.stop? {
-            StopPhase::Lingering { until_ms } => {
+            ControllerStopPhase::Lingering { until_ms } => {
                 let until_ms = until_ms.min(self.leaving_ms + FAREWELL_MS);
                 if now_ms < until_ms {
                     return Some(until_ms);
                 }
                 self.node.quorum.stop(now_ms);
-                self.stop = Some(StopPhase::HandingOver { until_ms: now_ms + FAREWELL_MS });
+                self.stop =
+                    Some(ControllerStopPhase::HandingOver { until_ms: now_ms + FAREWELL_MS });
                 Some(now_ms + 1)
             }
-            StopPhase::HandingOver { until_ms } => {
+            ControllerStopPhase::HandingOver { until_ms } => {
                 let is_told = now_ms >= until_ms || !self.node.quorum.is_handing_over();
                 if is_told && !self.is_writing && !self.is_snapshotting {
                     core.stop();

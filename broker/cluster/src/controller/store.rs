@@ -19,7 +19,7 @@ use ringlog_metadata::snapshot::SnapshotId;
 use ringlog_metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule};
 use ringlog_metadata::{MetadataImage, MetadataPosition, snapshot};
 use ringlog_partition::datadir::{METADATA_DIR, SPARE};
-use ringlog_shard::fs::{DataDir, File, OpenMode, is_out_of_descriptors};
+use ringlog_shard::fs::{DataDir, File, FileOpenMode, is_out_of_descriptors};
 use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::quorum::QUORUM_STATE;
 use ringlog_wire::Uuid;
@@ -134,7 +134,7 @@ impl MetadataLogStore {
         }
         if self.open_mark.is_none() {
             // The next epoch tries again.
-            let _ = self.data.open_buffered(path(SPARE), OpenMode::Create);
+            let _ = self.data.open_buffered(path(SPARE), FileOpenMode::Create);
         }
         let file = open(&self.data, &mut self.open_mark, path(FLUSHED_FILE))?;
         self.is_mark_dirty = true;
@@ -214,7 +214,7 @@ impl MetadataLogStore {
         // If this fails halfway, no batch may go behind `base_offset` in the previous segment.
         self.rolling.is_due = true;
         self.open_segment = None;
-        let create = || self.data.open_buffered(segment_path(base_offset), OpenMode::Create);
+        let create = || self.data.open_buffered(segment_path(base_offset), FileOpenMode::Create);
         // The reserve has no inodes to give, so it is used only if there is no other segment.
         let file =
             if self.segments.is_empty() { self.space.with_reserve(create) } else { create() }?;
@@ -349,7 +349,7 @@ pub(super) fn is_out_of_space(error: &io::Error) -> bool {
 fn open<'a>(data: &DataDir, slot: &'a mut Option<File>, path: PathBuf) -> io::Result<&'a File> {
     match slot {
         Some(file) => Ok(file),
-        None => Ok(slot.insert(data.open_buffered(path, OpenMode::Write)?)),
+        None => Ok(slot.insert(data.open_buffered(path, FileOpenMode::Write)?)),
     }
 }
 

@@ -14,7 +14,7 @@ const HANDLER: &str = "sasl.server.callback.handler.class";
 
 /// Where an identity provider publishes its keys, and how often they are fetched.
 #[derive(Clone, Debug)]
-pub struct KeySource {
+pub struct JwtKeySource {
     /// `sasl.oauthbearer.jwks.endpoint.url`. It begins with `file:`, `http://` or `https://`, and
     /// may hold a password.
     pub url: String,
@@ -34,7 +34,7 @@ pub struct KeySource {
 pub(super) fn resolve(
     sources: &ConfigInputs,
     listener: &str,
-    known: &mut Vec<KeySource>,
+    known: &mut Vec<JwtKeySource>,
     report: &mut ConfigReport,
 ) -> Option<JwtRules> {
     let handler = setting(sources, listener, OAuthBearer, HANDLER);
@@ -68,7 +68,14 @@ pub(super) fn resolve(
     let at = known.iter().position(|it| it.url == url.value).unwrap_or_else(|| {
         let origin = url.origin.origin;
         let url = url.value;
-        known.push(KeySource { url, origin, refresh, backoff, backoff_max, keys: Arc::default() });
+        known.push(JwtKeySource {
+            url,
+            origin,
+            refresh,
+            backoff,
+            backoff_max,
+            keys: Arc::default(),
+        });
         known.len() - 1
     });
     Some(JwtRules {

@@ -78,10 +78,10 @@ impl Cluster {
     /// For each goal above the load, a figure for each partition, broker or topic. Less is better.
     fn measures(&self) -> [Vec<usize>; 4] {
         let squares = |counts: Vec<usize>| counts.iter().map(|it| it * it).sum();
-        let lack = |it: DiskCapacity| (it.total_bytes / 5 - it.free_bytes).max(0) as usize;
+        let missing = |it: DiskCapacity| (it.total_bytes / 5 - it.free_bytes).max(0) as usize;
         [
             self.partitions().map(|it| squares(self.losses(it))).collect(),
-            self.brokers.iter().map(|it| it.disks.map_or(0, lack)).collect(),
+            self.brokers.iter().map(|it| it.disks.map_or(0, missing)).collect(),
             self.topics.iter().map(|it| squares(self.spread(it, usize::MAX))).collect(),
             self.topics.iter().map(|it| squares(self.spread(it, 1))).collect(),
         ]

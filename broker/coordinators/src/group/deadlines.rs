@@ -6,7 +6,7 @@ use crate::memory::release_if_empty;
 
 /// The action that a member must take before a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TimerKind {
+pub(super) enum MemberTimerKind {
     /// The member must send a heartbeat.
     Session,
     /// The member must revoke partitions or tasks, and leave this epoch.
@@ -24,13 +24,13 @@ const KINDS: usize = 4;
 /// Milliseconds until fencing is retried after its records did not fit into a batch.
 const RETRY_MS: i64 = 1_000;
 
-impl TimerKind {
+impl MemberTimerKind {
     fn slot(self) -> usize {
         match self {
-            TimerKind::Session => 0,
-            TimerKind::Rebalance { .. } => 1,
-            TimerKind::Join => 2,
-            TimerKind::Sync => 3,
+            MemberTimerKind::Session => 0,
+            MemberTimerKind::Rebalance { .. } => 1,
+            MemberTimerKind::Join => 2,
+            MemberTimerKind::Sync => 3,
         }
     }
 }
@@ -39,26 +39,26 @@ impl TimerKind {
 #[derive(Debug, Default)]
 pub(super) struct MemberDeadlines {
     due: BTreeSet<MemberDeadline>,
-    of_member: BTreeMap<String, [Option<(i64, TimerKind)>; KINDS]>,
+    of_member: BTreeMap<String, [Option<(i64, MemberTimerKind)>; KINDS]>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct MemberDeadline {
     at_ms: i64,
     member: String,
-    kind: TimerKind,
+    kind: MemberTimerKind,
 }
 
 impl MemberDeadlines {
     /// Sets a timer, replacing the member's earlier timer of the same kind.
-    pub fn set(&mut self, member: &str, kind: TimerKind, at_ms: i64) {
+    pub fn set(&mut self, member: &str, kind: MemberTimerKind, at_ms: i64) {
         self.cancel(member, kind);
         self.of_member.entry(member.to_string()).or_default()[kind.slot()] = Some((at_ms, kind));
         self.due.insert(MemberDeadline { at_ms, member: member.to_string(), kind });
     }
 
     /// Sets a timer unless the member already has a timer of this kind.
-    pub fn set_if_absent(&mut self, member: &str, kind: TimerKind, at_ms: i64) {
+    pub fn set_if_absent(&mut self, member: &str, kind: MemberTimerKind, at_ms: i64) {
         let slots = self.of_member.get(member);
         if slots.is_none_or(|slots| slots[kind.slot()].is_none()) {
             self.set(member, kind, at_ms);
@@ -66,7 +66,7 @@ impl MemberDeadlines {
     }
 
     /// Cancels the member's timer of this kind.
-    pub fn cancel(&mut self, member: &str, kind: TimerKind) {
+    pub fn cancel(&mut self, member: &str, kind: MemberTimerKind) {
         let Some(slots) = self.of_member.get_mut(member) else { return };
         if let Some((at_ms, kind)) = slots[kind.slot()].take() {
             let deadline = MemberDeadline { at_ms, member: member.to_string(), kind };
@@ -95,14 +95,14 @@ impl MemberDeadlines {
 
     /// Sets the timers again whose members could not be fenced, because the batch limit is too
     /// small for their records.
-    pub fn retry(&mut self, now_ms: i64, due: &BTreeMap<String, TimerKind>) {
+    pub fn retry(&mut self, now_ms: i64, due: &BTreeMap<String, MemberTimerKind>) {
         for (id, kind) in due {
             self.set(id, *kind, now_ms + RETRY_MS);
         }
     }
 
     /// Removes and returns the earliest expired timer.
-    pub fn pop(&mut self, now_ms: i64) -> Option<(String, TimerKind)> {
+    pub fn pop(&mut self, now_ms: i64) -> Option<(String, MemberTimerKind)> {
         if self.next_ms()? > now_ms {
             return None;
         }

@@ -15,7 +15,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::consumer_group_heartbeat::EPOCH_JOIN;
 
 use super::any::OffsetCommitter;
-use super::deadlines::{MemberDeadlines, TimerKind};
+use super::deadlines::{MemberDeadlines, MemberTimerKind};
 use super::records::ModernGroupKind;
 use super::rules::GroupError;
 use crate::TopicsView;
@@ -244,13 +244,13 @@ impl<P: GroupProtocol> ModernGroup<P> {
 
     /// Starts a member's session timeout anew.
     pub fn renew_session(&mut self, now_ms: i64, id: &str, timeout_ms: i32) {
-        self.deadlines.set(id, TimerKind::Session, now_ms + i64::from(timeout_ms));
+        self.deadlines.set(id, MemberTimerKind::Session, now_ms + i64::from(timeout_ms));
     }
 
     /// Sets or cancels a member's deadline for revoking partitions or tasks.
     pub fn expect_revocation(&mut self, now_ms: i64, id: &str) {
         let ReconciliationProgress { epoch, revoke_within_ms, .. } = self.members[id].progress();
-        let kind = TimerKind::Rebalance { epoch };
+        let kind = MemberTimerKind::Rebalance { epoch };
         match revoke_within_ms {
             Some(timeout_ms) => self.deadlines.set(id, kind, now_ms + i64::from(timeout_ms)),
             None => self.deadlines.cancel(id, kind),
@@ -259,7 +259,11 @@ impl<P: GroupProtocol> ModernGroup<P> {
 
     /// Takes the members that must be fenced, each with its earliest expired timer, until their
     /// tombstones fill half a batch. The others stay due for the next call.
-    pub fn expired(&mut self, now_ms: i64, batch_bytes_max: usize) -> BTreeMap<String, TimerKind> {
+    pub fn expired(
+        &mut self,
+        now_ms: i64,
+        batch_bytes_max: usize,
+    ) -> BTreeMap<String, MemberTimerKind> {
         let tombstone_bytes = |name: &str| TOMBSTONE_BYTES + self.id.len() + name.len();
         let mut due = BTreeMap::new();
         let mut bytes = 0;
@@ -268,9 +272,9 @@ impl<P: GroupProtocol> ModernGroup<P> {
         {
             let Some(member) = self.members.get(&id) else { continue };
             let applies = match kind {
-                TimerKind::Session => true,
-                TimerKind::Rebalance { epoch } => member.progress().epoch == epoch,
-                TimerKind::Join | TimerKind::Sync => member.is_classic(),
+                MemberTimerKind::Session => true,
+                MemberTimerKind::Rebalance { epoch } => member.progress().epoch == epoch,
+                MemberTimerKind::Join | MemberTimerKind::Sync => member.is_classic(),
             };
             if applies && !due.contains_key(&id) {
                 bytes += 3 * tombstone_bytes(&id) + member.regex().map_or(0, tombstone_bytes);

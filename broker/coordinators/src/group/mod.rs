@@ -20,7 +20,7 @@
 //!   durable. If the append fails, the caller discards the state and replays the log.
 //! - Replaying the log reproduces the state, except for rebalances in progress and pending member
 //!   ids, which Kafka does not store either.
-//! - Every request (`Ticket`) is answered exactly once.
+//! - Every request (`RequestTicket`) is answered exactly once.
 //! - Memory is bounded by the shard's [`CoordinatorMemory`]; a member has at most one pending
 //!   JoinGroup and one pending SyncGroup.
 

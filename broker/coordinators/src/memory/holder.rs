@@ -25,15 +25,15 @@ impl PrefixGranularity {
 
 /// A holder's key in the tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct HolderKey {
+pub(super) struct MemoryHolderKey {
     pub grain: PrefixGranularity,
     index: u32,
 }
 
-impl HolderKey {
-    pub fn of(kind: CoordinatorKind, name: &str, grain: PrefixGranularity) -> HolderKey {
+impl MemoryHolderKey {
+    pub fn of(kind: CoordinatorKind, name: &str, grain: PrefixGranularity) -> MemoryHolderKey {
         let hash = crate::java_hash(family(name, grain)).unsigned_abs();
-        HolderKey { grain, index: kind as u32 * SLOTS + hash % SLOTS }
+        MemoryHolderKey { grain, index: kind as u32 * SLOTS + hash % SLOTS }
     }
 }
 

@@ -18,7 +18,7 @@ use std::rc::Rc;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 
 pub use holder::MemoryHolder;
-use holder::{HolderKey, PrefixGranularity};
+use holder::{MemoryHolderKey, PrefixGranularity};
 pub(crate) use policy::AllocationPurpose;
 use policy::MemoryAdmissionPolicy;
 pub use policy::RefusalReason;
@@ -56,15 +56,15 @@ pub(crate) fn with_reserve(limit: usize) -> usize {
 
 /// How much state a holder has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HolderUsage {
+pub struct MemoryHolderUsage {
     /// The bytes of memory.
     pub bytes: usize,
     /// The number of groups, transactional ids or share partitions.
     pub count: usize,
 }
 
-impl HolderUsage {
-    fn replace(&mut self, before: HolderUsage, after: HolderUsage) {
+impl MemoryHolderUsage {
+    fn replace(&mut self, before: MemoryHolderUsage, after: MemoryHolderUsage) {
         self.bytes = self.bytes + after.bytes - before.bytes;
         self.count = self.count + after.count - before.count;
     }
@@ -86,13 +86,13 @@ struct MemoryLedger {
     policy: MemoryAdmissionPolicy,
     refusal: Option<MemoryRefusal>,
     /// All state is counted once for each [`PrefixGranularity`].
-    held: BTreeMap<HolderKey, HolderUsage>,
+    held: BTreeMap<MemoryHolderKey, MemoryHolderUsage>,
     /// For each slot in use, the holder that has last added a name to it.
-    holders: BTreeMap<HolderKey, MemoryHolder>,
+    holders: BTreeMap<MemoryHolderKey, MemoryHolder>,
 }
 
 impl MemoryLedger {
-    fn largest(&self, grain: PrefixGranularity) -> Option<(MemoryHolder, HolderUsage)> {
+    fn largest(&self, grain: PrefixGranularity) -> Option<(MemoryHolder, MemoryHolderUsage)> {
         let all = self.held.iter().filter(|(slot, held)| slot.grain == grain && held.bytes > 0);
         let (slot, held) = all.max_by_key(|(_, held)| held.bytes)?;
         Some((self.holders.get(slot)?.clone(), *held))
@@ -111,7 +111,7 @@ impl CoordinatorMemory {
     }
 
     /// Who holds most, and how much. That is a fine family, unless those are mere fragments.
-    pub fn largest(&self) -> Option<(MemoryHolder, HolderUsage)> {
+    pub fn largest(&self) -> Option<(MemoryHolder, MemoryHolderUsage)> {
         let ledger = self.0.borrow();
         let (coarse, whole) = ledger.largest(PrefixGranularity::Coarse)?;
         let fine = ledger
@@ -132,7 +132,7 @@ pub(crate) struct MemoryMeter {
     pub memory: CoordinatorMemory,
     kind: CoordinatorKind,
     bytes: usize,
-    held: BTreeMap<HolderKey, HolderUsage>,
+    held: BTreeMap<MemoryHolderKey, MemoryHolderUsage>,
     is_loading: bool,
 }
 
@@ -178,30 +178,31 @@ impl MemoryMeter {
     /// Counts a new group, transactional id or share partition.
     pub fn insert(&mut self, name: &str, bytes: usize) {
         let holder = |grain| {
-            (HolderKey::of(self.kind, name, grain), MemoryHolder::of(self.kind, name, grain))
+            (MemoryHolderKey::of(self.kind, name, grain), MemoryHolder::of(self.kind, name, grain))
         };
         self.memory.0.borrow_mut().holders.extend(PrefixGranularity::ALL.map(holder));
-        self.replace(name, HolderUsage::default(), HolderUsage { bytes, count: 1 });
+        self.replace(name, MemoryHolderUsage::default(), MemoryHolderUsage { bytes, count: 1 });
     }
 
     /// Undoes [`MemoryMeter::insert`].
     pub fn remove(&mut self, name: &str, bytes: usize) {
-        self.replace(name, HolderUsage { bytes, count: 1 }, HolderUsage::default());
+        self.replace(name, MemoryHolderUsage { bytes, count: 1 }, MemoryHolderUsage::default());
     }
 
     /// Counts the difference between two sizes for the state with this name.
     pub fn resize(&mut self, name: &str, before: usize, after: usize) {
         if before != after {
-            let held = |bytes| HolderUsage { bytes, count: 0 };
+            let held = |bytes| MemoryHolderUsage { bytes, count: 0 };
             self.replace(name, held(before), held(after));
         }
     }
 
-    fn replace(&mut self, name: &str, before: HolderUsage, after: HolderUsage) {
+    fn replace(&mut self, name: &str, before: MemoryHolderUsage, after: MemoryHolderUsage) {
         self.bytes = self.bytes + after.bytes - before.bytes;
         let ledger = &mut *self.memory.0.borrow_mut();
         ledger.policy.count(before.bytes, after.bytes, self.is_loading);
-        for slot in PrefixGranularity::ALL.map(|grain| HolderKey::of(self.kind, name, grain)) {
+        for slot in PrefixGranularity::ALL.map(|grain| MemoryHolderKey::of(self.kind, name, grain))
+        {
             self.held.entry(slot).or_default().replace(before, after);
             ledger.held.entry(slot).or_default().replace(before, after);
         }
@@ -212,7 +213,7 @@ impl MemoryMeter {
         let ledger = &mut *self.memory.0.borrow_mut();
         ledger.policy.count(std::mem::take(&mut self.bytes), 0, self.is_loading);
         for (slot, held) in std::mem::take(&mut self.held) {
-            ledger.held.entry(slot).or_default().replace(held, HolderUsage::default());
+            ledger.held.entry(slot).or_default().replace(held, MemoryHolderUsage::default());
         }
     }
 }

@@ -92,6 +92,6 @@ fn a_dropped_coordinator_gives_its_memory_back() {
     drop(flood);
     let (holder, held) = other.memory.largest().expect("a holder");
     assert_eq!(holder.to_string(), "transactional ids named flood-*");
-    assert_eq!(held, HolderUsage { bytes: 10, count: 1 });
+    assert_eq!(held, MemoryHolderUsage { bytes: 10, count: 1 });
     assert!(other.admit("flood-2", AllocationPurpose::New, LIMIT / 2));
 }

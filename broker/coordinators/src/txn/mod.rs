@@ -16,9 +16,9 @@
 //! rebuilt from the log.
 //!
 //! Guarantees: all partitions of a transaction get the decision in its PREPARE_* record. A producer
-//! with an outdated epoch is refused. Every request (`Ticket`) is answered exactly once. Replaying
-//! the records gives the same [`Transaction`]s, except for `last_producer_epoch`, which Kafka's
-//! record has no field for.
+//! with an outdated epoch is refused. Every request (`RequestTicket`) is answered exactly once.
+//! Replaying the records gives the same [`Transaction`]s, except for `last_producer_epoch`, which
+//! Kafka's record has no field for.
 //!
 //! The behaviour follows Kafka 4.3.1 (kafka.coordinator.transaction), with three deliberate
 //! differences. A change has no pending state, so a request that follows a change in flight sees

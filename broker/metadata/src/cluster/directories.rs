@@ -98,7 +98,7 @@ pub fn move_rate(sources: ConfigSources<'_>) -> Option<i64> {
 
 /// Why a replica is watched.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum WatchReason {
+enum ReplicaWatchReason {
     /// The replica's metadata has changed.
     #[default]
     Changed,
@@ -158,7 +158,7 @@ pub struct DirAssignmentTracker {
     node_id: i32,
     ids: Vec<Uuid>,
     has_bucket: bool,
-    watched: BTreeMap<TopicPartition, WatchReason>,
+    watched: BTreeMap<TopicPartition, ReplicaWatchReason>,
     /// For each of `ids`.
     conditions: Vec<LogDirCondition>,
     /// They are known only while this broker cannot write.
@@ -203,7 +203,7 @@ impl DirAssignmentTracker {
             } else if before == WriteHealth::Failed {
                 // The logs get time to reopen on the disk that works again.
                 for watch in self.watched.values_mut() {
-                    if let WatchReason::OfflineSince(since_ms) = watch {
+                    if let ReplicaWatchReason::OfflineSince(since_ms) = watch {
                         *since_ms = now_ms;
                     }
                 }
@@ -270,13 +270,13 @@ impl DirAssignmentTracker {
                         lost.push(topic_partition);
                     }
                 }
-                (true, WatchReason::OfflineSince(since_ms)) => {
+                (true, ReplicaWatchReason::OfflineSince(since_ms)) => {
                     let is_overdue = now_ms - since_ms >= RESIGN_AFTER_MS;
                     if is_overdue && should_leave() {
                         lost.push(topic_partition);
                     }
                 }
-                (true, _) => *watch = WatchReason::OfflineSince(now_ms),
+                (true, _) => *watch = ReplicaWatchReason::OfflineSince(now_ms),
                 // An Apache leader takes a lost replica back while its partition is idle. To report
                 // it again would change the ISR every second.
                 (false, _) if stands_back => {
@@ -287,12 +287,12 @@ impl DirAssignmentTracker {
                 // Its shard has yet to create it.
                 (false, _) if dir.is_none() => {}
                 (false, _) if dir.is_some_and(|dir| recorded != self.ids[dir]) => {
-                    *watch = WatchReason::Reported;
+                    *watch = ReplicaWatchReason::Reported;
                     here.extend(dir.map(|dir| (dir, topic_partition)));
                 }
                 // Kafka's controller elects by the directory that it had before the request, so
                 // only a repeated report makes this replica the leader.
-                (false, WatchReason::Reported) if partition.leader == NO_LEADER => {
+                (false, ReplicaWatchReason::Reported) if partition.leader == NO_LEADER => {
                     again.extend(dir.map(|dir| (dir, topic_partition)))
                 }
                 (false, _) => return false,

@@ -51,7 +51,7 @@ const ANONYMOUS: i32 = -1;
 
 /// How far the observer is with checking that no controller has this broker's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum IdCheck {
+enum NodeIdCheck {
     /// Only the leader describes the quorum, and a fetch has to find it first.
     FindingLeader,
     /// The next request asks the leader for the voters.
@@ -97,7 +97,7 @@ pub enum ObserverError {
 /// The metadata log as far as this broker has fetched it.
 pub struct MetadataObserver {
     node_id: i32,
-    id_check: IdCheck,
+    id_check: NodeIdCheck,
     directory: Uuid,
     fold: ImageBuilder,
     /// The newest epoch of the quorum that any controller has named.
@@ -114,7 +114,7 @@ impl MetadataObserver {
     pub fn new(cluster_id: &str, node_id: i32, directory: Uuid) -> MetadataObserver {
         MetadataObserver {
             node_id,
-            id_check: IdCheck::FindingLeader,
+            id_check: NodeIdCheck::FindingLeader,
             directory,
             fold: ImageBuilder::new(MetadataImage::new(cluster_id)).with_deltas(),
             epoch: 0,
@@ -126,14 +126,14 @@ impl MetadataObserver {
 
     /// For a broker that is also a controller, and so shares its id with one.
     pub fn beside_controller(self) -> MetadataObserver {
-        MetadataObserver { id_check: IdCheck::Shared, ..self }
+        MetadataObserver { id_check: NodeIdCheck::Shared, ..self }
     }
 
     /// Whether the image has everything that the leader last reported as committed, and the
     /// broker may use its id.
     pub fn is_caught_up(&self) -> bool {
         let image = self.fold.published();
-        [IdCheck::Passed, IdCheck::Shared].contains(&self.id_check)
+        [NodeIdCheck::Passed, NodeIdCheck::Shared].contains(&self.id_check)
             && image.metadata_version().is_some()
             && (0..=image.applied.offset + 1).contains(&self.high_watermark)
     }
@@ -148,16 +148,16 @@ impl MetadataObserver {
     }
 
     fn replica_id(&self) -> i32 {
-        if self.id_check == IdCheck::Passed { self.node_id } else { ANONYMOUS }
+        if self.id_check == NodeIdCheck::Passed { self.node_id } else { ANONYMOUS }
     }
 
     /// The request for the quorum's voters, if it is the next one. It comes before all others.
     pub fn voters_request(&mut self) -> Option<DescribeQuorumRequest> {
-        if self.id_check != IdCheck::AskingLeader {
+        if self.id_check != NodeIdCheck::AskingLeader {
             return None;
         }
         // If no answer comes, another controller may lead by then.
-        self.id_check = IdCheck::FindingLeader;
+        self.id_check = NodeIdCheck::FindingLeader;
         let partitions = vec![PartitionAsked { partition_index: 0 }];
         let topics = vec![TopicAsked { topic_name: METADATA_TOPIC.into(), partitions }];
         Some(DescribeQuorumRequest { topics })
@@ -178,7 +178,7 @@ impl MetadataObserver {
             code @ ErrorCode::NotLeaderOrFollower => Ok(ObserverOutcome::Refused(code)),
             // A broker may lack the permission to describe the quorum, and has to work without it.
             _ => {
-                self.id_check = IdCheck::Passed;
+                self.id_check = NodeIdCheck::Passed;
                 Ok(ObserverOutcome::Again)
             }
         }
@@ -187,7 +187,7 @@ impl MetadataObserver {
     fn check_id(&self, controllers: impl IntoIterator<Item = i32>) -> Result<(), ObserverError> {
         match controllers
             .into_iter()
-            .find(|id| *id == self.node_id && self.id_check != IdCheck::Shared)
+            .find(|id| *id == self.node_id && self.id_check != NodeIdCheck::Shared)
         {
             Some(id) => Err(ObserverError::IdOfController(id)),
             None => Ok(()),
@@ -229,7 +229,7 @@ impl MetadataObserver {
     /// Why the broker cannot be a member of this cluster, for the operator.
     pub fn fetched(&mut self, response: &FetchResponse) -> Result<ObserverOutcome, ObserverError> {
         // Once the right cluster is known to exist, an address of another cluster is only skipped.
-        let knows_cluster = self.epoch > 0 || self.id_check == IdCheck::Shared;
+        let knows_cluster = self.epoch > 0 || self.id_check == NodeIdCheck::Shared;
         if response.error_code == ErrorCode::InconsistentClusterId && !knows_cluster {
             return Err(ObserverError::OtherCluster(self.cluster_id()));
         }
@@ -251,8 +251,8 @@ impl MetadataObserver {
                 None => ObserverOutcome::Refused(data.error_code),
             });
         }
-        if self.id_check == IdCheck::FindingLeader {
-            self.id_check = IdCheck::AskingLeader;
+        if self.id_check == NodeIdCheck::FindingLeader {
+            self.id_check = NodeIdCheck::AskingLeader;
         }
         if data.diverging_epoch.end_offset >= 0 {
             return self.diverged();

@@ -31,9 +31,9 @@ pub struct UnreadResponses {
     held: usize,
     /// The bytes of the replies since then.
     uncounted: usize,
-    /// Whether this shard is counted in `Pressure::short_shards`.
+    /// Whether this shard is counted in `ResourcePressure::short_shards`.
     is_short: bool,
-    /// The same for `Pressure::starved_shards`.
+    /// The same for `ResourcePressure::starved_shards`.
     is_starved: bool,
 }
 

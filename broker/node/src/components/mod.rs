@@ -38,7 +38,7 @@ use crate::context::disk::{DiskWork, QueuedIo};
 use crate::context::outbox::Responder;
 use crate::coordinators::Coordinators;
 use crate::coordinators::calls::CoordinatorCalls;
-use crate::coordinators::creations::AskedTopics;
+use crate::coordinators::creations::RequestedTopics;
 use crate::disk::journal::Journals;
 use crate::disk::reader::DiskReader;
 use crate::disk::space_monitor::SpaceMonitor;
@@ -96,7 +96,7 @@ pub enum ForwardOrigin {
     /// Nobody, because these topics are created automatically.
     AutoCreation { names: Vec<String>, _charge: MemoryCharge },
     /// A streams group that needs its internal topics.
-    Group(AskedTopics),
+    Group(RequestedTopics),
     /// The share partitions that need the dead-letter topic with this name.
     DeadLetters(String),
     /// The calls to share coordinators, which need `__share_group_state`.
@@ -252,7 +252,7 @@ impl Components {
 
     /// Forwards the request of the coordinator `log_key` for a streams group's internal topics.
     fn create_topics(&mut self, cx: &mut Context<'_>, log_key: LogKey, creation: TopicCreation) {
-        let asker = ForwardOrigin::Group(AskedTopics::new(log_key, &creation));
+        let asker = ForwardOrigin::Group(RequestedTopics::new(log_key, &creation));
         self.forward(cx, asker, api::forward::for_streams_group(creation));
     }
 

@@ -37,16 +37,16 @@ pub struct CheckpointedOffsets {
 
 /// What [`OpenLogs::review`] has last found in a log.
 #[derive(Clone, Copy, Default)]
-struct ReviewedLogState {
+struct CachedLogSummary {
     is_in_set: [bool; LogSet::ALL.len()],
     index_bytes: usize,
     unwritten_bytes: u64,
 }
 
-impl ReviewedLogState {
-    fn of(replica: &LocalReplica) -> ReviewedLogState {
+impl CachedLogSummary {
+    fn of(replica: &LocalReplica) -> CachedLogSummary {
         let log = &replica.partition.log;
-        ReviewedLogState {
+        CachedLogSummary {
             is_in_set: LogSet::ALL.map(|set| set.includes(replica)),
             index_bytes: if replica.deleted { 0 } else { log.index_bytes() },
             unwritten_bytes: log.unwritten_bytes(),
@@ -56,7 +56,7 @@ impl ReviewedLogState {
 
 /// The last steps of a log that moves to another directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MoveStep {
+pub enum LogMoveStep {
     /// The log waits until its batches are acknowledged.
     Settling,
     /// The log is about to leave the table.
@@ -76,7 +76,7 @@ pub struct LocalReplica {
     is_dirty: bool,
     /// Whether the log waits for the next [`OpenLogs::review`].
     is_changed: bool,
-    reviewed: ReviewedLogState,
+    reviewed: CachedLogSummary,
     /// The log's key in the eviction queue, if it is queued.
     eviction_key: Option<u64>,
     /// When the log was last read from the disk.
@@ -101,7 +101,7 @@ pub struct LocalReplica {
     /// Whether a helper thread writes the records that this failed log has only in a journal.
     pub is_being_rescued: bool,
     /// Present during the last steps of a move. Clients' batches wait meanwhile.
-    pub move_step: Option<MoveStep>,
+    pub move_step: Option<LogMoveStep>,
     /// The log's part of [`OpenLogs::held_bytes`].
     shard_held_bytes: u64,
     /// The log's part of [`LogDirTotals::held_bytes`], which is 0 if the log has failed.
@@ -125,7 +125,7 @@ impl LocalReplica {
             files: Vec::new(),
             is_dirty: false,
             is_changed: true,
-            reviewed: ReviewedLogState::default(),
+            reviewed: CachedLogSummary::default(),
             eviction_key: None,
             read_at: None,
             waits_to_write: [false; 3],
@@ -179,7 +179,7 @@ impl LocalReplica {
 
     /// Whether the log is about to leave the table for the last step of its move.
     pub fn is_switching(&self) -> bool {
-        self.move_step == Some(MoveStep::Switching)
+        self.move_step == Some(LogMoveStep::Switching)
     }
 
     /// Whether the log leaves the table as soon as its segments have all records.
@@ -257,7 +257,7 @@ impl OpenLogs {
     pub fn review(&mut self) {
         while let Some(log_key) = self.changed.pop() {
             self.prefetch_ahead(self.changed.iter().rev());
-            if let Some(reviewed) = self.get(log_key).map(ReviewedLogState::of) {
+            if let Some(reviewed) = self.get(log_key).map(CachedLogSummary::of) {
                 self.note_review(log_key, reviewed);
             }
         }
@@ -270,7 +270,7 @@ impl OpenLogs {
         }
     }
 
-    fn note_review(&mut self, log_key: LogKey, new: ReviewedLogState) {
+    fn note_review(&mut self, log_key: LogKey, new: CachedLogSummary) {
         let Some(replica) = self.replicas.get_mut(log_key) else { return };
         replica.is_changed = false;
         let old = std::mem::replace(&mut replica.reviewed, new);
@@ -318,7 +318,7 @@ impl OpenLogs {
     }
 
     pub fn remove(&mut self, log_key: LogKey) -> Option<LocalReplica> {
-        self.note_review(log_key, ReviewedLogState::default());
+        self.note_review(log_key, CachedLogSummary::default());
         let replica = self.replicas.remove(log_key)?;
         let sums = &mut self.by_dir[replica.dir];
         self.held_bytes -= replica.shard_held_bytes;

@@ -13,7 +13,7 @@
 use std::collections::VecDeque;
 
 use ringlog_api::ResponseTarget;
-use ringlog_api::outcome::{CallWeight, CoordinatorCall, CoordinatorResponses};
+use ringlog_api::outcome::{CoordinatorCall, CoordinatorCallWeight, CoordinatorResponses};
 use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse, RESPONSE_BYTES_MAX};
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::refusals::ResponsibleParty;
@@ -100,7 +100,7 @@ impl ResponseCollector {
     }
 
     /// Whether the responses so far exceed [`SMALL_BYTES_MAX`]. Only requests of
-    /// [`CallWeight::LargeResponses`] can be large.
+    /// [`CoordinatorCallWeight::LargeResponses`] can be large.
     fn is_large(&self) -> bool {
         self.available < GATHERED_BYTES_MAX - SMALL_BYTES_MAX
     }
@@ -144,13 +144,15 @@ impl CoordinatorCalls {
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ResponseTarget, call: CoordinatorCall) {
         let all = usize::MAX;
         let (at_once, entry_units, available, bytes) = match call.weight {
-            CallWeight::Light => (all, 1, all, 0),
-            CallWeight::LargeResponses => (LARGE_AT_ONCE, 1, GATHERED_BYTES_MAX, 0),
-            CallWeight::Commit(bytes) => (all, 1, all, bytes),
-            CallWeight::SlowCommit(bytes) => (SLOW_AT_ONCE, STEP_UNITS / SLOW_AT_ONCE, all, bytes),
-            CallWeight::Listing(bytes) => (SLOW_AT_ONCE, STEP_UNITS, all, bytes),
+            CoordinatorCallWeight::Light => (all, 1, all, 0),
+            CoordinatorCallWeight::LargeResponses => (LARGE_AT_ONCE, 1, GATHERED_BYTES_MAX, 0),
+            CoordinatorCallWeight::Commit(bytes) => (all, 1, all, bytes),
+            CoordinatorCallWeight::SlowCommit(bytes) => {
+                (SLOW_AT_ONCE, STEP_UNITS / SLOW_AT_ONCE, all, bytes)
+            }
+            CoordinatorCallWeight::Listing(bytes) => (SLOW_AT_ONCE, STEP_UNITS, all, bytes),
         };
-        let is_listing = matches!(call.weight, CallWeight::Listing(_));
+        let is_listing = matches!(call.weight, CoordinatorCallWeight::Listing(_));
         if is_listing && self.listings.len() >= QUEUED_MAX {
             cx.refused(
                 ExhaustedResource::CallMemory,

@@ -11,17 +11,17 @@ use super::Coordinators;
 use crate::context::Context;
 
 /// The topics that a group has asked the controller for.
-pub struct AskedTopics {
+pub struct RequestedTopics {
     /// The key of the log of the group's coordinator.
     log_key: LogKey,
     group_id: String,
     names: Vec<String>,
 }
 
-impl AskedTopics {
-    pub fn new(log_key: LogKey, creation: &TopicCreation) -> AskedTopics {
+impl RequestedTopics {
+    pub fn new(log_key: LogKey, creation: &TopicCreation) -> RequestedTopics {
         let names = creation.topics.iter().map(|topic| topic.name.clone()).collect();
-        AskedTopics { log_key, group_id: creation.group_id.clone(), names }
+        RequestedTopics { log_key, group_id: creation.group_id.clone(), names }
     }
 }
 
@@ -30,7 +30,7 @@ impl Coordinators {
     pub fn topics_created(
         &mut self,
         cx: &mut Context<'_>,
-        AskedTopics { log_key, group_id, names }: AskedTopics,
+        RequestedTopics { log_key, group_id, names }: RequestedTopics,
         result: Result<Vec<u8>, ForwardFailure>,
     ) {
         let failures = forward::not_created(names, result);

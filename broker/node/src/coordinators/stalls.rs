@@ -15,7 +15,7 @@
 //! [replicated write](group::GroupEvent::ConfirmLeadership), so a stalled log has none.
 
 use ringlog_coordinators::{
-    CoordinatorEvent, CoordinatorResponse, QueryKind, RequestTicket, group,
+    CoordinatorEvent, CoordinatorQueryKind, CoordinatorResponse, RequestTicket, group,
 };
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_partition::slab::{CallerKey, LogKey};
@@ -156,7 +156,7 @@ impl Coordinators {
         // With enough in-sync replicas, the stall is a timeout, so this broker may be cut off.
         let may_be_replaced = !partition.is_under_min_isr();
         match (event.query(), &event) {
-            (Some(QueryKind::Lookup), _) if partition.is_high_watermark_stale() => {
+            (Some(CoordinatorQueryKind::Lookup), _) if partition.is_high_watermark_stale() => {
                 Err(ErrorCode::CoordinatorNotAvailable)
             }
             _ if coordinator.machine.needs_confirmed_leadership(&event) => {

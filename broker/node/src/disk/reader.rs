@@ -15,7 +15,7 @@ use ringlog_partition::replica::read_error;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::JobQueue;
 use ringlog_shard::buf::{ReadBuf, Slice};
-use ringlog_shard::fs::{self, File, OpenMode};
+use ringlog_shard::fs::{self, File, FileOpenMode};
 use ringlog_storage::{DiskReadPlan, FileId, IndexLoadPlan, ReadError, ReadPlan};
 use ringlog_wire::error::ErrorCode;
 
@@ -95,7 +95,7 @@ impl DiskReader {
             let io = cx.shared.config.io;
             let id = plan.file;
             let job =
-                move || BlockingRead::File(id, open_segment(&data, &path, io, OpenMode::Read));
+                move || BlockingRead::File(id, open_segment(&data, &path, io, FileOpenMode::Read));
             return read_blocking(cx, read, job);
         };
         if !has_turn {

@@ -20,7 +20,7 @@ use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::{DiskOpCategory, StartedDiskOp};
 use ringlog_partition::slab::{DiskWorkKey, LogKey};
 use ringlog_shard::JobQueue;
-use ringlog_shard::fs::{DataDir, OpenMode};
+use ringlog_shard::fs::{DataDir, FileOpenMode};
 use ringlog_storage::journal::JournalKind;
 use ringlog_storage::{DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOpKind};
 
@@ -495,7 +495,7 @@ fn run_blocking(
                 data.sync_dir(dir)?;
             }
             let (io, lease) = lease.expect("a segment is opened with a lease");
-            let file = open_segment(data, &path(name), io, OpenMode::Create)?;
+            let file = open_segment(data, &path(name), io, FileOpenMode::Create)?;
             let current_size = file.size()?;
             if current_size < *size {
                 ignore_no_space(file.allocate(current_size, *size))?;

@@ -28,7 +28,7 @@ use ringlog_metadata::access::AclSubject;
 use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_metrics::ShardQuery;
 use ringlog_partition::datadir::PartitionEnd;
-use ringlog_partition::datadir::several::MoveNames;
+use ringlog_partition::datadir::several::LogMoveNames;
 use ringlog_partition::fetch_session::FetchSession;
 use ringlog_partition::replica::Acks;
 use ringlog_partition::replica::pusher::LinkId;
@@ -286,7 +286,7 @@ pub enum BusMessage {
     Offsets { request: OffsetLookupKey, lookups: Vec<OffsetLookup>, wanted: Weak<()> },
     /// The answer to [`BusMessage::Offsets`].
     OffsetsFound { request: OffsetLookupKey, results: Vec<OffsetLookupResult> },
-    /// The one answer to `Event::FindEnds`. A shard sends it only to itself.
+    /// The one answer to `ShardEvent::FindEnds`. A shard sends it only to itself.
     EndsFound { request: ShareOffsetsKey, ends: Ends },
     /// Requests to partitions that the receiving shard owns.
     Subrequests { request: PartitionCallKey, entries: Vec<RequestEntry> },
@@ -400,7 +400,7 @@ pub struct LogMovePaths {
     pub topic_partition: TopicPartition,
     pub source: DirIndex,
     pub target: DirIndex,
-    pub names: MoveNames,
+    pub names: LogMoveNames,
 }
 
 /// The result of a job of a move.

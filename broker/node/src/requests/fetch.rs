@@ -112,7 +112,7 @@ struct ColdEntry {
 }
 
 /// What one pass over a fetch's entries has found.
-struct PassResults {
+struct FetchPassResults {
     /// Each entry's result, as far as it could be read from memory.
     results: Vec<FetchedPartition>,
     /// The pending disk reads.
@@ -465,7 +465,7 @@ impl PendingFetches {
         }
         let PendingFetch { bytes_max: whole, bytes_min, isolation, requester, .. } = *pending;
         let bytes_max = bytes_per_shard(&fetches, whole).max(bytes_min.min(whole));
-        let PassResults { results, colds, remote } =
+        let FetchPassResults { results, colds, remote } =
             self.read_fetches(cx, &fetches, bytes_max, whole, requester, isolation);
         let Some(pending) = self.pending.get_mut(key) else { return };
         let now = cx.core.now();
@@ -521,7 +521,7 @@ impl PendingFetches {
         whole: usize,
         requester: FetchRequester,
         isolation: IsolationLevel,
-    ) -> PassResults {
+    ) -> FetchPassResults {
         let mut left = share;
         let mut results = Vec::with_capacity(fetches.len());
         let mut colds = Vec::new();
@@ -554,7 +554,7 @@ impl PendingFetches {
             };
             results.push(result);
         }
-        PassResults { results, colds, remote }
+        FetchPassResults { results, colds, remote }
     }
 
     /// Reads what an entry of a pass wants from files.

@@ -29,7 +29,7 @@ use crate::tier::reads;
 use crate::tier::reads::{RemoteReadObstacle, TimestampSearchStep};
 
 /// The requester of a lookup. The reference is alive for as long as the client is connected.
-enum LookupOrigin {
+enum OffsetLookupOrigin {
     Client(ResponseTarget, Respond<Vec<OffsetLookupResult>>, Arc<()>),
     Shard(ShardId, OffsetLookupKey, Weak<()>),
     /// The share partition with this key, on this shard.
@@ -40,7 +40,7 @@ enum LookupOrigin {
 
 /// A ListOffsets request, or another shard's part of one.
 struct PendingOffsets {
-    origin: LookupOrigin,
+    origin: OffsetLookupOrigin,
     lookups: Vec<OffsetLookup>,
     /// Each lookup's result. It is REQUEST_TIMED_OUT until the real one arrives.
     results: Vec<OffsetLookupResult>,
@@ -50,7 +50,7 @@ struct PendingOffsets {
 
 /// A request that has not begun, because one of its logs may be [opening].
 struct PostponedLookup {
-    origin: LookupOrigin,
+    origin: OffsetLookupOrigin,
     lookups: Vec<OffsetLookup>,
     locations: Vec<Result<PartitionLocation, ErrorCode>>,
     until: Instant,
@@ -82,7 +82,7 @@ impl OffsetLookups {
         let (lookups, locations) = lookups.into_iter().unzip();
         self.look_up_offsets(
             cx,
-            LookupOrigin::Client(to, respond, Arc::new(())),
+            OffsetLookupOrigin::Client(to, respond, Arc::new(())),
             lookups,
             locations,
         );
@@ -99,7 +99,7 @@ impl OffsetLookups {
     ) {
         self.look_up_offsets(
             cx,
-            LookupOrigin::Share(share),
+            OffsetLookupOrigin::Share(share),
             vec![lookup],
             vec![Ok(PartitionLocation::Leader(log_key))],
         );
@@ -120,7 +120,7 @@ impl OffsetLookups {
             is_for_any_replica: false,
             timeout: None,
         });
-        self.place_and_look_up(cx, LookupOrigin::Lag(call), lookups.collect());
+        self.place_and_look_up(cx, OffsetLookupOrigin::Lag(call), lookups.collect());
     }
 
     /// Whether that lookup is still in progress.
@@ -131,7 +131,7 @@ impl OffsetLookups {
     /// A connection has ended: its lookups are dropped.
     pub fn disconnected(&mut self, conn: ConnId) {
         let is_of_conn = |it: &PendingOffsets| match it.origin {
-            LookupOrigin::Client(to, ..) => to.conn == conn,
+            OffsetLookupOrigin::Client(to, ..) => to.conn == conn,
             _ => false,
         };
         for key in self.pending.keys_where(is_of_conn) {
@@ -160,7 +160,7 @@ impl OffsetLookups {
     fn look_up_offsets(
         &mut self,
         cx: &mut Context<'_>,
-        origin: LookupOrigin,
+        origin: OffsetLookupOrigin,
         lookups: Vec<OffsetLookup>,
         locations: Vec<Result<PartitionLocation, ErrorCode>>,
     ) {
@@ -211,9 +211,9 @@ impl OffsetLookups {
             }
         }
         let wanted = match &origin {
-            LookupOrigin::Client(.., wanted) => Arc::downgrade(wanted),
-            LookupOrigin::Shard(.., wanted) => Weak::clone(wanted),
-            LookupOrigin::Share(_) | LookupOrigin::Lag(_) => Weak::new(),
+            OffsetLookupOrigin::Client(.., wanted) => Arc::downgrade(wanted),
+            OffsetLookupOrigin::Shard(.., wanted) => Weak::clone(wanted),
+            OffsetLookupOrigin::Share(_) | OffsetLookupOrigin::Lag(_) => Weak::new(),
         };
         let wait = lookups.first().and_then(|it| it.timeout).unwrap_or(Duration::MAX);
         let wait = wait.min(PARTS_WAIT_MAX);
@@ -313,8 +313,12 @@ impl OffsetLookups {
     /// Whether the client that asked is still there.
     pub fn is_wanted(&self, request: OffsetLookupKey) -> bool {
         match self.pending.get(request).map(|pending| &pending.origin) {
-            Some(LookupOrigin::Client(..) | LookupOrigin::Share(_) | LookupOrigin::Lag(_)) => true,
-            Some(LookupOrigin::Shard(_, _, wanted)) => wanted.strong_count() > 0,
+            Some(
+                OffsetLookupOrigin::Client(..)
+                | OffsetLookupOrigin::Share(_)
+                | OffsetLookupOrigin::Lag(_),
+            ) => true,
+            Some(OffsetLookupOrigin::Shard(_, _, wanted)) => wanted.strong_count() > 0,
             None => false,
         }
     }
@@ -349,14 +353,14 @@ impl OffsetLookups {
             return;
         };
         match origin {
-            LookupOrigin::Shard(shard, request, _) => {
+            OffsetLookupOrigin::Shard(shard, request, _) => {
                 cx.post(shard, BusMessage::OffsetsFound { request, results });
             }
-            LookupOrigin::Share(share) => cx.emit(ShareEvent::StartFound(share, results[0])),
-            LookupOrigin::Client(to, respond, _) => {
+            OffsetLookupOrigin::Share(share) => cx.emit(ShareEvent::StartFound(share, results[0])),
+            OffsetLookupOrigin::Client(to, respond, _) => {
                 cx.build_and_respond(Responder { to, respond }, results)
             }
-            LookupOrigin::Lag(request) => {
+            OffsetLookupOrigin::Lag(request) => {
                 let end = |it: OffsetLookupResult| {
                     if it.error.is_none() { Ok(it.offset) } else { Err(it.error) }
                 };
@@ -376,13 +380,13 @@ impl OffsetLookups {
         wanted: Weak<()>,
         lookups: Vec<OffsetLookup>,
     ) {
-        self.place_and_look_up(cx, LookupOrigin::Shard(from, request, wanted), lookups);
+        self.place_and_look_up(cx, OffsetLookupOrigin::Shard(from, request, wanted), lookups);
     }
 
     fn place_and_look_up(
         &mut self,
         cx: &mut Context<'_>,
-        origin: LookupOrigin,
+        origin: OffsetLookupOrigin,
         lookups: Vec<OffsetLookup>,
     ) {
         let location = |lookup: &OffsetLookup| {
@@ -390,7 +394,7 @@ impl OffsetLookups {
                 .metadata
                 .location(lookup.topic_partition)
                 .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            if matches!(origin, LookupOrigin::Shard(..)) {
+            if matches!(origin, OffsetLookupOrigin::Shard(..)) {
                 location.if_owned()
             } else {
                 Ok(location)

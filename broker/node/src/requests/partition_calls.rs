@@ -45,7 +45,7 @@ use crate::requests::settlements::{HangingTxnResolver, MarkerCaller, append_mark
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
 
 /// The recipient of the answers.
-enum CallOrigin {
+enum PartitionCallOrigin {
     Client(Responder<PartitionResponses>),
     /// A request from another shard: that shard, its key there, and each entry's position there.
     Shard(ShardId, PartitionCallKey, Vec<u32>),
@@ -56,13 +56,13 @@ enum CallOrigin {
 /// A request whose results are being gathered.
 struct PendingCall {
     responses: PartitionResponses,
-    origin: CallOrigin,
+    origin: PartitionCallOrigin,
     /// The transactions that the request's markers end on this shard, by entry.
     fingerprints: BTreeMap<u32, Fingerprint>,
 }
 
 impl PendingCall {
-    fn new(responses: PartitionResponses, origin: CallOrigin) -> PendingCall {
+    fn new(responses: PartitionResponses, origin: PartitionCallOrigin) -> PendingCall {
         PendingCall { responses, origin, fingerprints: BTreeMap::new() }
     }
 }
@@ -126,7 +126,7 @@ impl PartitionCalls {
         call: PartitionCall,
     ) {
         let has_markers = call.subrequests.iter().any(is_marker);
-        let origin = CallOrigin::Client(Responder { to, respond: call.respond });
+        let origin = PartitionCallOrigin::Client(Responder { to, respond: call.respond });
         let key = self.begin_call(cx, coordinators, origin, call.subrequests);
         if has_markers {
             // The sender repeats a marker that has timed out.
@@ -159,7 +159,7 @@ impl PartitionCalls {
                 continue;
             };
             let responses = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
-            let origin = CallOrigin::Coordinator(coordinator, markers.clone());
+            let origin = PartitionCallOrigin::Coordinator(coordinator, markers.clone());
             let call_key = self.pending.insert(PendingCall::new(responses, origin));
             self.pending.add_parts(call_key, 1);
             cx.emit(ShardEvent::SendMarker(leader, RemoteMarker { call_key, markers }));
@@ -186,7 +186,7 @@ impl PartitionCalls {
             ))
         };
         let subrequests = markers.partitions.iter().map(subrequest).collect();
-        let origin = CallOrigin::Coordinator(coordinator, markers);
+        let origin = PartitionCallOrigin::Coordinator(coordinator, markers);
         let key = self.begin_call(cx, coordinators, origin, subrequests);
         self.answered(cx, coordinators, key, []);
     }
@@ -210,8 +210,11 @@ impl PartitionCalls {
             Some(location) => Ok((item.topic_partition, location.if_owned()?, item.subrequest)),
         };
         let subrequests = entries.iter().map(subrequest).collect();
-        let origin =
-            CallOrigin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
+        let origin = PartitionCallOrigin::Shard(
+            from,
+            request,
+            entries.iter().map(|ask| ask.entry).collect(),
+        );
         let key = self.begin_call(cx, coordinators, origin, subrequests);
         self.answered(cx, coordinators, key, []);
     }
@@ -241,15 +244,15 @@ impl PartitionCalls {
     ) {
         let Some(PendingCall { responses, origin, .. }) = self.pending.remove(key) else { return };
         match origin {
-            CallOrigin::Client(client) => cx.build_and_respond(client, responses),
-            CallOrigin::Shard(shard, request, entries) => {
+            PartitionCallOrigin::Client(client) => cx.build_and_respond(client, responses),
+            PartitionCallOrigin::Shard(shard, request, entries) => {
                 let responses = entries.into_iter().zip(responses);
                 let responses = responses
                     .map(|(entry, result)| RoutedPartitionResponse { entry, result })
                     .collect();
                 cx.post(shard, BusMessage::PartitionResponses { request, responses });
             }
-            CallOrigin::Coordinator(which, markers) => {
+            PartitionCallOrigin::Coordinator(which, markers) => {
                 coordinators.markers_written(cx, which, markers, responses);
             }
         }
@@ -261,7 +264,7 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        origin: CallOrigin,
+        origin: PartitionCallOrigin,
         subrequests: PartitionRequests,
     ) -> PartitionCallKey {
         let responses = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();

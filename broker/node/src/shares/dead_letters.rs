@@ -21,7 +21,7 @@ use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::batch::end_offset;
 
 use super::partitions::SharePartitions;
-use super::share_partition::{DeadLetterState, LocalSharePartition, MailError};
+use super::share_partition::{DeadLetterError, DeadLetterState, LocalSharePartition};
 use crate::context::Context;
 use crate::files::read::READ_BYTES_MAX;
 use crate::message::JobCompletion;
@@ -35,7 +35,7 @@ const LETTERS_MAX: usize = 1000;
 
 /// A batch under way.
 struct PendingDeadLetterBatch {
-    mailbox: DeadLetterPartition,
+    destination: DeadLetterPartition,
     /// The offsets of the records whose letters it has. They are known once it is built.
     offsets: Vec<i64>,
 }
@@ -70,11 +70,11 @@ impl DeadLetterWriter {
             && let Some(share_partition) = partitions.next_with_letters()
         {
             let key = share_partition.key;
-            share_partition.mail = self
+            share_partition.dead_letter_state = self
                 .begin_batch(cx, share_partition, fetches)
                 .unwrap_or_else(DeadLetterState::Paused);
-            if matches!(share_partition.mail, DeadLetterState::Idle) {
-                share_partition.mail_trouble = None;
+            if matches!(share_partition.dead_letter_state, DeadLetterState::Idle) {
+                share_partition.dead_letter_error = None;
                 partitions.settle(cx, key);
             }
         }
@@ -86,7 +86,7 @@ impl DeadLetterWriter {
         cx: &mut Context<'_>,
         share_partition: &mut LocalSharePartition,
         fetches: &mut PendingFetches,
-    ) -> Result<DeadLetterState, MailError> {
+    ) -> Result<DeadLetterState, DeadLetterError> {
         let letters_max = match share_partition.oversized_letters.len() {
             0 => LETTERS_MAX,
             count => count.div_ceil(2),
@@ -97,37 +97,40 @@ impl DeadLetterWriter {
         };
         let group = share_partition.name.group.to_string();
         let partition = share_partition.name.partition;
-        let mut mailbox = match dead_letters::route(cx.metadata.config_sources(), &group, partition)
-        {
-            DeadLetterRoute::To(mailbox) => mailbox,
-            DeadLetterRoute::Blocked(why) => return Err(MailError::Blocked(why)),
-            DeadLetterRoute::Create(topic) => return Err(self.create(cx, topic)),
-            DeadLetterRoute::None => {
-                share_partition.call(cx, |machine, _| machine.give_up_letters());
-                return Ok(DeadLetterState::Idle);
-            }
-        };
+        let mut destination =
+            match dead_letters::route(cx.metadata.config_sources(), &group, partition) {
+                DeadLetterRoute::To(destination) => destination,
+                DeadLetterRoute::Blocked(why) => return Err(DeadLetterError::Blocked(why)),
+                DeadLetterRoute::Create(topic) => return Err(self.create(cx, topic)),
+                DeadLetterRoute::None => {
+                    share_partition.call(cx, |machine, _| machine.give_up_letters());
+                    return Ok(DeadLetterState::Idle);
+                }
+            };
         if share_partition.oversized_letters == [all[0].offset] {
-            mailbox.wants_copies = false;
+            destination.wants_copies = false;
         }
-        let originals = if mailbox.wants_copies {
+        let originals = if destination.wants_copies {
             originals(cx, share_partition, fetches, &mut all)?
         } else {
             Some(Vec::new())
         };
         let Some(originals) = originals else { return Ok(DeadLetterState::Reading) };
-        let topic =
-            cx.metadata.topics.with_id(share_partition.name.topic).ok_or(MailError::TopicGone)?;
+        let topic = cx
+            .metadata
+            .topics
+            .with_id(share_partition.name.topic)
+            .ok_or(DeadLetterError::TopicGone)?;
         let letters = DeadLetterBatch {
             group,
             topic: topic.name.name.to_string(),
             partition,
             all,
             wall_time: cx.core.wall_time(),
-            batch_bytes_max: mailbox.batch_bytes_max,
+            batch_bytes_max: destination.batch_bytes_max,
         };
         let key = share_partition.key;
-        self.parcels.insert(key, PendingDeadLetterBatch { mailbox, offsets: Vec::new() });
+        self.parcels.insert(key, PendingDeadLetterBatch { destination, offsets: Vec::new() });
         cx.spawn_unordered(move || {
             let pieces: Vec<&[u8]> = originals.iter().map(|slice| &slice[..]).collect();
             let (batch, offsets) = letters.batch(&pieces.concat());
@@ -137,11 +140,11 @@ impl DeadLetterWriter {
     }
 
     /// Asks the controller for a topic, unless that is under way. Returns why the letters wait.
-    fn create(&mut self, cx: &mut Context<'_>, topic: CreatableTopic) -> MailError {
+    fn create(&mut self, cx: &mut Context<'_>, topic: CreatableTopic) -> DeadLetterError {
         let name = topic.name.clone();
         match self.creations.get(&name) {
             Some(TopicCreation::Ended { refusal: Some(why), .. }) => {
-                return MailError::NotCreated { topic: name, why: why.clone() };
+                return DeadLetterError::NotCreated { topic: name, why: why.clone() };
             }
             Some(TopicCreation::Asked | TopicCreation::Ended { refusal: None, .. }) => {}
             None => {
@@ -149,7 +152,7 @@ impl DeadLetterWriter {
                 cx.emit(ShareEvent::CreateDeadLetterTopic(topic));
             }
         }
-        MailError::Creating { topic: name }
+        DeadLetterError::Creating { topic: name }
     }
 
     /// The controller has answered the request for this topic.
@@ -176,8 +179,8 @@ impl DeadLetterWriter {
     ) {
         let Some(parcel) = self.parcels.get_mut(&sender) else { return };
         parcel.offsets = offsets;
-        let topic = parcel.mailbox.name.clone();
-        let to = parcel.mailbox.topic_partition;
+        let topic = parcel.destination.name.clone();
+        let to = parcel.destination.topic_partition;
         cx.emit(ShareEvent::WriteDeadLetters(DeadLetters { sender, topic, to, batch }));
     }
 
@@ -189,20 +192,21 @@ impl DeadLetterWriter {
         key: SharePartitionKey,
         error: ErrorCode,
     ) {
-        let Some(PendingDeadLetterBatch { mailbox, offsets }) = self.parcels.remove(&key) else {
+        let Some(PendingDeadLetterBatch { destination, offsets }) = self.parcels.remove(&key)
+        else {
             return;
         };
         let result = match error {
             ErrorCode::None => Ok(offsets),
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge
-                if offsets.len() > 1 || mailbox.wants_copies =>
+                if offsets.len() > 1 || destination.wants_copies =>
             {
                 partitions.shrink_letters(cx, key, offsets);
                 return cx.emit(ShareEvent::DeadLettersDue);
             }
-            _ => Err(MailError::Write {
-                topic: mailbox.name.to_string(),
-                index: mailbox.topic_partition.index,
+            _ => Err(DeadLetterError::Write {
+                topic: destination.name.to_string(),
+                index: destination.topic_partition.index,
                 error,
             }),
         };
@@ -218,9 +222,9 @@ fn originals(
     share_partition: &mut LocalSharePartition,
     fetches: &mut PendingFetches,
     all: &mut Vec<DeadLetter>,
-) -> Result<Option<Vec<Slice>>, MailError> {
+) -> Result<Option<Vec<Slice>>, DeadLetterError> {
     if share_partition.may_come_back(cx, all[0].offset) {
-        return Err(MailError::NotReadableYet);
+        return Err(DeadLetterError::NotReadableYet);
     }
     let log_start =
         cx.logs.get(share_partition.log_key).map_or(0, |it| it.partition.earliest_offset());
@@ -234,8 +238,8 @@ fn originals(
     };
     match end_offset(fetched.slices.iter().map(|slice| &slice[..])).filter(|end| *end > from) {
         Some(end) => all.retain(|letter| letter.offset < end),
-        None if fetched.error.is_none() => return Err(MailError::NotReadableYet),
-        None => return Err(MailError::Read(fetched.error)),
+        None if fetched.error.is_none() => return Err(DeadLetterError::NotReadableYet),
+        None => return Err(DeadLetterError::Read(fetched.error)),
     }
     Ok(Some(fetched.slices.into_iter().collect()))
 }

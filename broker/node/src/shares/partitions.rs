@@ -26,7 +26,8 @@ use rustc_hash::FxHashMap;
 
 use super::memory::ShareMemoryByClient;
 use super::share_partition::{
-    BROKEN, DeadLetterState, DiskRead, EntryId, InitializationStage, LocalSharePartition, MailError,
+    BROKEN, DeadLetterError, DeadLetterState, DiskRead, LocalSharePartition, ShareInitStage,
+    ShareRequestEntryId,
 };
 use crate::context::Context;
 use crate::message::event::ShareEvent;
@@ -131,7 +132,7 @@ impl SharePartitions {
             log_key,
             leader_epoch: cx.logs.get(log_key).map_or(-1, |it| it.partition.leader_epoch),
             settings,
-            stage: InitializationStage::Loading,
+            stage: ShareInitStage::Loading,
             queue: VecDeque::new(),
             is_woken: false,
             is_backlog_awaited: false,
@@ -139,8 +140,8 @@ impl SharePartitions {
             disk_read: DiskRead::None,
             is_stalled: false,
             visited_ms: cx.core.steady_ms(),
-            mail: DeadLetterState::Idle,
-            mail_trouble: None,
+            dead_letter_state: DeadLetterState::Idle,
+            dead_letter_error: None,
             oversized_letters: Vec::new(),
             memory,
         };
@@ -174,20 +175,20 @@ impl SharePartitions {
             share_partition.write(cx);
         }
         share_partition.wake_first(cx);
-        if let InitializationStage::Ready(machine) = &share_partition.stage {
+        if let ShareInitStage::Ready(machine) = &share_partition.stage {
             self.expiry_ms = self.expiry_ms.into_iter().chain(machine.expiry_ms()).min();
             share_partition
                 .memory
                 .set(SHARE_PARTITION_BYTES + share_partition.name.group.len() + machine.bytes());
         }
-        if matches!(share_partition.mail, DeadLetterState::Idle) {
+        if matches!(share_partition.dead_letter_state, DeadLetterState::Idle) {
             match share_partition.letters(cx, 1).map(|due| due.is_empty()) {
                 Some(false) => {
-                    share_partition.mail = DeadLetterState::Busy;
+                    share_partition.dead_letter_state = DeadLetterState::Busy;
                     self.with_letters.push_back(key);
                     cx.emit(ShareEvent::DeadLettersDue);
                 }
-                Some(true) => share_partition.mail_trouble = None,
+                Some(true) => share_partition.dead_letter_error = None,
                 None => {}
             }
         }
@@ -209,7 +210,7 @@ impl SharePartitions {
     ) {
         let Some(share_partition) = self.all.get_mut(key) else { return };
         share_partition.oversized_letters = offsets;
-        share_partition.mail = DeadLetterState::Idle;
+        share_partition.dead_letter_state = DeadLetterState::Idle;
         self.settle(cx, key);
     }
 
@@ -218,7 +219,7 @@ impl SharePartitions {
         &mut self,
         cx: &mut Context<'_>,
         key: SharePartitionKey,
-        result: Result<Vec<i64>, MailError>,
+        result: Result<Vec<i64>, DeadLetterError>,
     ) {
         self.tally.dead_lettered += result.as_ref().map_or(0, Vec::len) as u64;
         let Some(share_partition) = self.all.get_mut(key) else { return };
@@ -226,11 +227,11 @@ impl SharePartitions {
         match result {
             Ok(offsets) => {
                 share_partition.call(cx, |machine, _| machine.letters_done(&offsets));
-                share_partition.mail = DeadLetterState::Idle;
-                share_partition.mail_trouble = None;
+                share_partition.dead_letter_state = DeadLetterState::Idle;
+                share_partition.dead_letter_error = None;
                 self.settle(cx, key);
             }
-            Err(why) => share_partition.mail = DeadLetterState::Paused(why),
+            Err(why) => share_partition.dead_letter_state = DeadLetterState::Paused(why),
         }
     }
 
@@ -238,7 +239,7 @@ impl SharePartitions {
     pub fn stuck_letters(&self) -> Option<(String, String)> {
         self.all.keys().find_map(|key| {
             let share_partition = self.all.get(key)?;
-            let (why, ticks) = share_partition.mail_trouble.as_ref()?;
+            let (why, ticks) = share_partition.dead_letter_error.as_ref()?;
             (*ticks >= STUCK_TICKS).then(|| (share_partition.name.group.to_string(), why.clone()))
         })
     }
@@ -259,7 +260,8 @@ impl SharePartitions {
         let (key, share_partition) = match (found, &change) {
             (Ok(key), _) => (key, self.all.get_mut(key).expect("the index is current")),
             (Err(code), &SharePartitionChange::Acknowledge { request, entry, .. }) => {
-                return EntryId { shard: from, request, entry }.acknowledged(cx, Some((code, "")));
+                return ShareRequestEntryId { shard: from, request, entry }
+                    .acknowledged(cx, Some((code, "")));
             }
             (Err(_), _) => return,
         };
@@ -273,14 +275,14 @@ impl SharePartitions {
                     .run(cx, &mut self.tally, |it, turn| it.release_session(turn, &session.holder));
             }
             SharePartitionChange::Acknowledge { request, entry, acknowledgements } => {
-                let entry_id = EntryId { shard: from, request, entry };
+                let entry_id = ShareRequestEntryId { shard: from, request, entry };
                 let write = share_partition.run(cx, &mut self.tally, |machine, turn| {
                     let write =
                         machine.acknowledge(turn, &session.holder.member, &acknowledgements)?;
                     Ok(Some(write).filter(|write| !machine.is_stored(*write)))
                 });
                 let not_held = (ErrorCode::InvalidRecordState, "The member holds no records.");
-                let is_broken = matches!(share_partition.stage, InitializationStage::Broken { .. });
+                let is_broken = matches!(share_partition.stage, ShareInitStage::Broken { .. });
                 match write.unwrap_or(Err(if is_broken { BROKEN } else { not_held })) {
                     Ok(Some(write)) => share_partition.unconfirmed.push_back((write, entry_id)),
                     response => entry_id.acknowledged(cx, response.err()),
@@ -308,7 +310,8 @@ impl SharePartitions {
             } else if budget.stops_for_disk() && portion.queue.is_none() {
                 continue;
             }
-            let entry_id = EntryId { shard: from, request: *request, entry: portion.entry };
+            let entry_id =
+                ShareRequestEntryId { shard: from, request: *request, entry: portion.entry };
             match self.find_or_load(cx, session, settings, portion.topic_partition) {
                 Ok(key) => {
                     let share_partition = self.all.get_mut(key).expect("it was just found");
@@ -330,7 +333,7 @@ impl SharePartitions {
                             changed.push(key);
                         }
                     }
-                    let is_loading = matches!(share_partition.stage, InitializationStage::Loading)
+                    let is_loading = matches!(share_partition.stage, ShareInitStage::Loading)
                         && !share_partition.is_stalled;
                     if is_loading && portion.is_first && budget.is_slow {
                         budget.awaits_disk = true;
@@ -411,8 +414,8 @@ impl SharePartitions {
             log_failure(cx, share_partition, error);
         }
         match (&share_partition.stage, result) {
-            (InitializationStage::Broken { .. }, _) => {}
-            (InitializationStage::Ready(_), _) if error.is_none() || share_partition.is_stalled => {
+            (ShareInitStage::Broken { .. }, _) => {}
+            (ShareInitStage::Ready(_), _) if error.is_none() || share_partition.is_stalled => {
                 let ended =
                     share_partition.call(cx, |machine, _| machine.end_write(error.is_none()));
                 let Some(ended) = ended else { return };
@@ -424,14 +427,14 @@ impl SharePartitions {
                     entry_id.acknowledged(cx, error.map(|code| (code, why)));
                 }
             }
-            (InitializationStage::Ready(_), _) => {
+            (ShareInitStage::Ready(_), _) => {
                 let why = "The group's offsets were changed, or the partition has a new leader.";
                 return self.remove(cx, key, error.map_or(NOT_LEADER, |code| (code, why)));
             }
             // Java's consumer would throw COORDINATOR_NOT_AVAILABLE from `poll`.
             (_, Err(_)) => {
                 share_partition.stage =
-                    InitializationStage::Failed(error.filter(|_| !share_partition.is_stalled))
+                    ShareInitStage::Failed(error.filter(|_| !share_partition.is_stalled))
             }
             (_, Ok(state)) if state.start_offset >= 0 => {
                 share_partition.start(cx, || SharePartition::load(&state));
@@ -449,7 +452,7 @@ impl SharePartitions {
         found: OffsetLookupResult,
     ) {
         let Some(share_partition) = self.all.get_mut(key) else { return };
-        let InitializationStage::Seeking { state_epoch, end } = share_partition.stage else {
+        let ShareInitStage::Seeking { state_epoch, end } = share_partition.stage else {
             return;
         };
         let start = if found.offset >= 0 { found.offset } else { end };
@@ -458,14 +461,13 @@ impl SharePartitions {
             ErrorCode::None
                 if wants_old_records && share_partition.may_come_back(cx, start - 1) =>
             {
-                InitializationStage::Failed(None)
+                ShareInitStage::Failed(None)
             }
-            ErrorCode::None => InitializationStage::Ready(Box::new(SharePartition::starting_at(
-                state_epoch,
-                start,
-            ))),
-            code @ ErrorCode::CorruptMessage => InitializationStage::Failed(Some(code)),
-            _ => InitializationStage::Failed(None),
+            ErrorCode::None => {
+                ShareInitStage::Ready(Box::new(SharePartition::starting_at(state_epoch, start)))
+            }
+            code @ ErrorCode::CorruptMessage => ShareInitStage::Failed(Some(code)),
+            _ => ShareInitStage::Failed(None),
         };
         self.settle(cx, key);
     }
@@ -482,8 +484,8 @@ impl SharePartitions {
             share_partition.read_done(from, fetched);
             // After a read without batches, a fetch would only repeat it. The tick wakes that one.
             if matches!(share_partition.disk_read, DiskRead::Done { .. }) {
-                if matches!(share_partition.mail, DeadLetterState::Reading) {
-                    share_partition.mail = DeadLetterState::Idle;
+                if matches!(share_partition.dead_letter_state, DeadLetterState::Reading) {
+                    share_partition.dead_letter_state = DeadLetterState::Idle;
                 }
                 self.settle(cx, key);
             }
@@ -518,7 +520,7 @@ impl SharePartitions {
         }
         for key in self.all.keys().collect::<Vec<_>>() {
             let Some(share_partition) = self.all.get_mut(key) else { continue };
-            let InitializationStage::Ready(machine) = &share_partition.stage else { continue };
+            let ShareInitStage::Ready(machine) = &share_partition.stage else { continue };
             let Some(at) = machine.expiry_ms() else { continue };
             if at <= now_ms {
                 share_partition.run(cx, &mut self.tally, SharePartition::expire);
@@ -538,12 +540,12 @@ impl SharePartitions {
             {
                 share_partition.disk_read = DiskRead::None;
             }
-            let has_failed = matches!(share_partition.stage, InitializationStage::Failed(_));
+            let has_failed = matches!(share_partition.stage, ShareInitStage::Failed(_));
             let is_idle = share_partition.visited_ms < now_ms - IDLE_MS
                 && share_partition.is_at_rest()
-                && matches!(share_partition.mail, DeadLetterState::Idle);
+                && matches!(share_partition.dead_letter_state, DeadLetterState::Idle);
             let may_retry = match share_partition.stage {
-                InitializationStage::Broken { until_ms } => until_ms <= now_ms,
+                ShareInitStage::Broken { until_ms } => until_ms <= now_ms,
                 _ => false,
             };
             if may_retry || (share_partition.queue.is_empty() && (has_failed || is_idle)) {
@@ -553,11 +555,12 @@ impl SharePartitions {
             } else {
                 share_partition.write(cx);
                 // Stuck letters cause no write, so only a load tells of a reset or a deletion.
-                let ticks = share_partition.mail_trouble.as_ref().map_or(0, |(_, ticks)| *ticks);
+                let ticks =
+                    share_partition.dead_letter_error.as_ref().map_or(0, |(_, ticks)| *ticks);
                 if ticks % STUCK_TICKS == STUCK_TICKS - 1 && share_partition.is_at_rest() {
                     share_partition.load(cx);
                 }
-                share_partition.retry_mail();
+                share_partition.retry_dead_letters();
                 log_stuck_letters(cx, share_partition);
                 self.settle(cx, key);
             }
@@ -572,7 +575,7 @@ impl SharePartitions {
     /// The metrics.
     pub fn metrics(&self, cx: &Context<'_>) -> ShareMetrics {
         let in_flight = self.all.keys().filter_map(|key| match &self.all.get(key)?.stage {
-            InitializationStage::Ready(machine) => {
+            ShareInitStage::Ready(machine) => {
                 Some(machine.in_flight().end - machine.in_flight().start)
             }
             _ => None,
@@ -599,7 +602,7 @@ fn seek(
     state_epoch: i32,
 ) {
     let end = cx.logs.get(share_partition.log_key).map_or(0, |it| it.partition.high_watermark());
-    share_partition.stage = InitializationStage::Seeking { state_epoch, end };
+    share_partition.stage = ShareInitStage::Seeking { state_epoch, end };
     let lookup = OffsetLookup {
         entry: 0,
         topic_partition: share_partition.of(),
@@ -625,11 +628,8 @@ fn log_failure(
         let topic =
             cx.metadata.topics.with_id(share_partition.name.topic).map_or("", |it| &it.name.name);
         let group: String = share_partition.name.group.chars().take(200).collect();
-        let action = if let InitializationStage::Ready(_) = share_partition.stage {
-            "write"
-        } else {
-            "read"
-        };
+        let action =
+            if let ShareInitStage::Ready(_) = share_partition.stage { "write" } else { "read" };
         let partition = share_partition.name.partition;
         let why = message.as_deref().unwrap_or_default();
         let line = format!("cannot {action} a share partition's state");
@@ -639,7 +639,7 @@ fn log_failure(
 
 /// Warns when dead letters have become stuck, and then once a minute.
 fn log_stuck_letters(cx: &mut Context<'_>, share_partition: &LocalSharePartition) {
-    if let Some((why, ticks)) = &share_partition.mail_trouble
+    if let Some((why, ticks)) = &share_partition.dead_letter_error
         && ticks % 60 == STUCK_TICKS
         && cx.log_limiter.allow()
     {

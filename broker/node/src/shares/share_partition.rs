@@ -43,28 +43,28 @@ pub const BROKEN: Refusal =
 
 /// An entry of a request on some shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EntryId {
+pub struct ShareRequestEntryId {
     pub shard: ShardId,
     pub request: ShareRequestKey,
     pub entry: u32,
 }
 
-impl EntryId {
+impl ShareRequestEntryId {
     /// Tells the request the result of its acknowledgements.
     pub fn acknowledged(self, cx: &mut Context<'_>, refusal: Option<Refusal>) {
-        let EntryId { shard, request, entry } = self;
+        let ShareRequestEntryId { shard, request, entry } = self;
         cx.post(shard, ShareMessage::Acknowledged { request, entry, refusal }.into());
     }
 
     /// Tells the fetch that it is its turn.
     pub fn wake(self, cx: &mut Context<'_>) {
-        let EntryId { shard, request, entry } = self;
+        let ShareRequestEntryId { shard, request, entry } = self;
         cx.post(shard, ShareMessage::Wake { request, entry }.into());
     }
 }
 
 /// How far a share partition is with its start.
-pub enum InitializationStage {
+pub enum ShareInitStage {
     /// It waits for its state from the share coordinator.
     Loading,
     /// It is new, and waits for the offset that `share.auto.offset.reset` chooses. `end` was the
@@ -80,12 +80,12 @@ pub enum InitializationStage {
     Broken { until_ms: i64 },
 }
 
-impl InitializationStage {
+impl ShareInitStage {
     /// The error that fetches get in this stage.
     pub fn error(&self) -> Option<ErrorCode> {
         match self {
-            InitializationStage::Failed(error) => *error,
-            InitializationStage::Broken { .. } => Some(BROKEN.0),
+            ShareInitStage::Failed(error) => *error,
+            ShareInitStage::Broken { .. } => Some(BROKEN.0),
             _ => None,
         }
     }
@@ -104,7 +104,7 @@ pub enum DiskRead {
 
 /// Why a share partition's dead letters have to wait.
 #[derive(Debug, thiserror::Error)]
-pub enum MailError {
+pub enum DeadLetterError {
     /// The settings do not allow the delivery, for this reason.
     #[error("{0}")]
     Blocked(String),
@@ -131,7 +131,7 @@ pub enum DeadLetterState {
     /// It waits for the disk, for records to copy.
     Reading,
     /// It tries again at the next tick.
-    Paused(MailError),
+    Paused(DeadLetterError),
 }
 
 /// One share partition.
@@ -144,25 +144,25 @@ pub struct LocalSharePartition {
     pub leader_epoch: i32,
     /// The group's settings at the last request.
     pub settings: ShareSettings,
-    pub stage: InitializationStage,
+    pub stage: ShareInitStage,
     /// The fetches that wait for records. Only the first may acquire them.
-    pub queue: VecDeque<EntryId>,
+    pub queue: VecDeque<ShareRequestEntryId>,
     /// Whether the first fetch was woken, and has not visited since.
     pub is_woken: bool,
     /// Whether some fetch in the queue waits only while [`LocalSharePartition::may_have_backlog`]
     /// holds.
     pub is_backlog_awaited: bool,
     /// The acknowledgements that wait for the write with this number, in ascending order.
-    pub unconfirmed: VecDeque<(u64, EntryId)>,
+    pub unconfirmed: VecDeque<(u64, ShareRequestEntryId)>,
     pub disk_read: DiskRead,
     /// Whether the last request to the share coordinator has found it unavailable. Then only a tick
     /// begins a write.
     pub is_stalled: bool,
     /// When the last fetch has visited, on the steady clock, in milliseconds.
     pub visited_ms: i64,
-    pub mail: DeadLetterState,
+    pub dead_letter_state: DeadLetterState,
     /// Why its dead letters have last failed, and at how many ticks in a row.
-    pub mail_trouble: Option<(String, u32)>,
+    pub dead_letter_error: Option<(String, u32)>,
     /// The offsets of the letters in the last batch, if the dead-letter topic found that too large.
     pub oversized_letters: Vec<i64>,
     /// Its memory counts for the client whose fetch has loaded it.
@@ -177,7 +177,7 @@ impl LocalSharePartition {
 
     /// Asks the share coordinator for the state.
     pub fn load(&mut self, cx: &mut Context<'_>) {
-        self.stage = InitializationStage::Loading;
+        self.stage = ShareInitStage::Loading;
         self.ask(cx, StateRequest::Read { leader_epoch: self.leader_epoch });
     }
 
@@ -216,7 +216,7 @@ impl LocalSharePartition {
         cx: &mut Context<'_>,
         call: impl FnOnce(&mut SharePartition, &ShareSettings) -> T,
     ) -> Option<T> {
-        let InitializationStage::Ready(machine) = &mut self.stage else { return None };
+        let ShareInitStage::Ready(machine) = &mut self.stage else { return None };
         let outcome = contain(|| call(machine, &self.settings));
         outcome.inspect_err(|why| self.panicked(cx, why)).ok()
     }
@@ -224,7 +224,7 @@ impl LocalSharePartition {
     /// Begins to deliver, with the state machine that `make` returns.
     pub fn start(&mut self, cx: &mut Context<'_>, make: impl FnOnce() -> SharePartition) {
         match contain(make) {
-            Ok(machine) => self.stage = InitializationStage::Ready(Box::new(machine)),
+            Ok(machine) => self.stage = ShareInitStage::Ready(Box::new(machine)),
             Err(why) => self.panicked(cx, &why),
         }
     }
@@ -238,7 +238,7 @@ impl LocalSharePartition {
         let why = &panic.message;
         let line = "internal error in a share partition. Please report this";
         tracing::error!(group, topic, partition = self.name.partition, why, "{line}");
-        self.stage = InitializationStage::Broken { until_ms: now_ms + BROKEN_MS };
+        self.stage = ShareInitStage::Broken { until_ms: now_ms + BROKEN_MS };
         for (_, entry_id) in self.unconfirmed.drain(..) {
             entry_id.acknowledged(cx, Some(BROKEN));
         }
@@ -247,8 +247,8 @@ impl LocalSharePartition {
 
     /// Whether loading the state again would lose nothing.
     pub fn is_at_rest(&self) -> bool {
-        matches!(&self.stage, InitializationStage::Ready(machine) if machine.is_at_rest())
-            && matches!(self.mail, DeadLetterState::Idle | DeadLetterState::Paused(_))
+        matches!(&self.stage, ShareInitStage::Ready(machine) if machine.is_at_rest())
+            && matches!(self.dead_letter_state, DeadLetterState::Idle | DeadLetterState::Paused(_))
     }
 
     /// Takes a fetch out of the queue.
@@ -281,8 +281,8 @@ impl LocalSharePartition {
     /// Whether the log may have records to deliver, once the state is loaded and they are read.
     pub fn may_have_backlog(&mut self, cx: &mut Context<'_>) -> bool {
         match &self.stage {
-            InitializationStage::Failed(_) | InitializationStage::Broken { .. } => false,
-            InitializationStage::Ready(machine) if machine.has_started() => {
+            ShareInitStage::Failed(_) | ShareInitStage::Broken { .. } => false,
+            ShareInitStage::Ready(machine) if machine.has_started() => {
                 matches!(self.disk_read, DiskRead::Open) || self.next_offset(cx).is_some()
             }
             _ => !self.is_stalled,
@@ -300,7 +300,7 @@ impl LocalSharePartition {
     /// Whether the group has unfinished records that [may come
     /// back](LocalSharePartition::may_come_back). It can neither deliver nor skip them.
     fn awaits_deletion(&self, cx: &mut Context<'_>) -> bool {
-        let InitializationStage::Ready(it) = &self.stage else { return false };
+        let ShareInitStage::Ready(it) = &self.stage else { return false };
         self.may_come_back(cx, it.in_flight().start)
     }
 
@@ -445,13 +445,13 @@ impl LocalSharePartition {
     }
 
     /// Lets dead letters that have failed, or whose read has found nothing, be tried again.
-    pub fn retry_mail(&mut self) {
-        match std::mem::replace(&mut self.mail, DeadLetterState::Idle) {
-            DeadLetterState::Busy => self.mail = DeadLetterState::Busy,
+    pub fn retry_dead_letters(&mut self) {
+        match std::mem::replace(&mut self.dead_letter_state, DeadLetterState::Idle) {
+            DeadLetterState::Busy => self.dead_letter_state = DeadLetterState::Busy,
             DeadLetterState::Idle | DeadLetterState::Reading => {}
             DeadLetterState::Paused(why) => {
-                let ticks = self.mail_trouble.take().map_or(0, |(_, ticks)| ticks);
-                self.mail_trouble = Some((why.to_string(), ticks.saturating_add(1)));
+                let ticks = self.dead_letter_error.take().map_or(0, |(_, ticks)| ticks);
+                self.dead_letter_error = Some((why.to_string(), ticks.saturating_add(1)));
             }
         }
     }

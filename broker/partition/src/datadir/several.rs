@@ -77,7 +77,7 @@ pub fn further_format_step(node_id: i32, identity: DataDirIdentity) -> FileOpera
 /// The unfinished copy has a name that every start removes, also Apache Kafka's. The empty
 /// directory beside it makes Ringlog begin the move again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MoveNames {
+pub struct LogMoveNames {
     /// `topic-0`.
     pub live: String,
     /// `topic-0.<id>-future`.
@@ -86,13 +86,13 @@ pub struct MoveNames {
     pub discarded: String,
 }
 
-impl MoveNames {
+impl LogMoveNames {
     /// The names for a move with a random `id`, or `None` if the topic's name is too long for them.
-    pub fn new(topic: &str, partition: i32, id: Uuid) -> Option<MoveNames> {
+    pub fn new(topic: &str, partition: i32, id: Uuid) -> Option<LogMoveNames> {
         let live = format!("{topic}-{partition}");
         let future = format!("{live}.{:032x}{FUTURE_SUFFIX}", u128::from_be_bytes(id.0));
         let discarded = delete_dir(topic, partition, id);
-        (future.len() <= NAME_BYTES_MAX).then_some(MoveNames { live, future, discarded })
+        (future.len() <= NAME_BYTES_MAX).then_some(LogMoveNames { live, future, discarded })
     }
 
     /// A name with which the directory `future` can be removed. It is neither that of the
@@ -102,11 +102,11 @@ impl MoveNames {
     }
 
     /// The names that belong to the directory `future`.
-    pub fn of_future(future: &str) -> Option<MoveNames> {
+    pub fn of_future(future: &str) -> Option<LogMoveNames> {
         let stem = future.strip_suffix(FUTURE_SUFFIX)?;
         let live = stem.rsplit_once('.')?.0.into();
         let discarded = format!("{stem}{DELETE_SUFFIX}");
-        Some(MoveNames { live, future: future.into(), discarded })
+        Some(LogMoveNames { live, future: future.into(), discarded })
     }
 }
 
@@ -124,8 +124,8 @@ mod tests {
         assert_eq!(ListedDirectory::parse(&bytes).unwrap(), list);
         assert!(ListedDirectory::parse(b"/a\n").is_err());
 
-        let names = MoveNames::new("a.b-c", 3, id).unwrap();
-        assert_eq!(MoveNames::of_future(&names.future), Some(names));
-        assert_eq!(MoveNames::new(&"x".repeat(214), 0, id), None);
+        let names = LogMoveNames::new("a.b-c", 3, id).unwrap();
+        assert_eq!(LogMoveNames::of_future(&names.future), Some(names));
+        assert_eq!(LogMoveNames::new(&"x".repeat(214), 0, id), None);
     }
 }

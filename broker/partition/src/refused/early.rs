@@ -106,9 +106,9 @@ impl FirstRefusedBatches {
     }
 }
 
-/// Like `EarlyProducers`, for partitions that are not in this broker's metadata yet. In a cluster,
-/// a client may learn of a partition before the broker does. Such a partition has no owning shard
-/// yet, so the connection's shard remembers the refusal.
+/// Like `FirstRefusedBatches`, for partitions that are not in this broker's metadata yet. In a
+/// cluster, a client may learn of a partition before the broker does. Such a partition has no
+/// owning shard yet, so the connection's shard remembers the refusal.
 ///
 /// Nobody checks the rights to an unknown topic id. So the owner is the principal, which keeps one
 /// from making another's batches wait.

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{EarlyReturn, RegistryAction, RequestHandler, ask, respond};
 use crate::error::refuse;
 use crate::findings::ParserTask;
-use crate::request::{IdCall, VersionSelector};
+use crate::request::{SchemaIdCall, VersionSelector};
 use crate::schema::{Guid, Schema, SchemaFormat, SchemaId, to_json};
 use crate::versions::{SchemaEntry, SchemaVersion, VersionFilter};
 
@@ -18,7 +18,7 @@ impl RequestHandler<'_> {
     pub(super) fn get_by_id(
         &self,
         id: SchemaId,
-        call: IdCall,
+        call: SchemaIdCall,
     ) -> Result<RegistryAction, EarlyReturn> {
         let Some(entry) = self.versions.schema(id) else {
             refuse!(SchemaNotFound, "Schema {id} not found.");
@@ -28,10 +28,12 @@ impl RequestHandler<'_> {
         }
         let shown = self.readable_versions(id).filter(|it| self.options.show().includes(it));
         match call {
-            IdCall::Schema => self.get_schema(entry),
-            IdCall::Text => self.text(entry).map(RegistryAction::Response),
-            IdCall::Subjects => self.list(BTreeSet::from_iter(shown.map(|it| &it.name.subject))),
-            IdCall::Versions => self.list(shown.map(|it| it.name)),
+            SchemaIdCall::Schema => self.get_schema(entry),
+            SchemaIdCall::Text => self.text(entry).map(RegistryAction::Response),
+            SchemaIdCall::Subjects => {
+                self.list(BTreeSet::from_iter(shown.map(|it| &it.name.subject)))
+            }
+            SchemaIdCall::Versions => self.list(shown.map(|it| it.name)),
         }
     }
 

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use super::{EarlyReturn, RegistryAction, RequestHandler};
 use crate::error::{Error, refuse};
 use crate::record::{RecordKey, RegistryRecord};
-use crate::settings::{CompatibilityConfig, RegistryMode, StoredMode};
+use crate::settings::{CompatibilityConfig, ModeRecordValue, RegistryMode};
 use crate::versions::VersionFilter;
 
 impl RequestHandler<'_> {
@@ -77,7 +77,7 @@ impl RequestHandler<'_> {
             self.require_space()?;
         }
         let other = previous.map(|it| it.other.clone()).unwrap_or_default();
-        let value = StoredMode { subject: subject.map(str::to_owned), mode, other };
+        let value = ModeRecordValue { subject: subject.map(str::to_owned), mode, other };
         let record = RegistryRecord::new(&RecordKey::mode(subject), &value);
         self.write(subject, vec![record], &json!({ "mode": mode }))
     }

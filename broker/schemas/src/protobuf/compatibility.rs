@@ -58,8 +58,10 @@ impl CompatibilityCheck {
         for oneof in reader.oneofs() {
             let mut written = oneof.fields().filter_map(|it| writer.get_field(it.number()));
             let Some(first) = written.next() else { continue };
-            let home = real_oneof(&first);
-            if let Some(other) = written.find(|it| home.is_none() || real_oneof(it) != home) {
+            let own_oneof = real_oneof(&first);
+            if let Some(other) =
+                written.find(|it| own_oneof.is_none() || real_oneof(it) != own_oneof)
+            {
                 let both = format!("{} and {}", first.name(), other.name());
                 let reason = format!("the writer may set both {both}, but the reader keeps one");
                 self.report(oneof.full_name(), &reason);

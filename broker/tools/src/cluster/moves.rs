@@ -40,7 +40,7 @@ pub struct MoveArgs {
 
 /// How a plan has ended for the command.
 #[derive(PartialEq, Eq)]
-enum PlanOutcome {
+enum BalancingOutcome {
     /// The user did not agree.
     Declined,
     /// All goals are met.
@@ -69,9 +69,9 @@ pub fn balance(
         }
     }
     match run(bootstrap, &view, BalancingTask::Balance { replicas, min_isr }, args)? {
-        PlanOutcome::Declined => {}
-        PlanOutcome::Complete => say("The cluster is balanced."),
-        PlanOutcome::CarriedOut => say("The plan is carried out."),
+        BalancingOutcome::Declined => {}
+        BalancingOutcome::Complete => say("The cluster is balanced."),
+        BalancingOutcome::CarriedOut => say("The plan is carried out."),
     }
     Ok(())
 }
@@ -90,7 +90,8 @@ pub fn decommission(bootstrap: &BootstrapServers, id: i32, args: &MoveArgs) -> R
             // The controller may be about to fill a broker that has just joined.
             direct::remove_defaults(bootstrap, &[balance::PENDING])?;
         }
-    } else if run(bootstrap, &view, BalancingTask::Decommission(id), args)? == PlanOutcome::Declined
+    } else if run(bootstrap, &view, BalancingTask::Decommission(id), args)?
+        == BalancingOutcome::Declined
     {
         return Ok(());
     }
@@ -153,7 +154,7 @@ fn run(
     view: &ClusterView,
     task: BalancingTask,
     args: &MoveArgs,
-) -> Result<PlanOutcome> {
+) -> Result<BalancingOutcome> {
     let rate =
         parse_bytes(&args.throttle).map_err(|why| Error::invalid(format!("--throttle: {why}")))?;
     let job = BalancingJob { task, rate: i64::try_from(rate).unwrap_or(i64::MAX).max(1) };
@@ -161,15 +162,15 @@ fn run(
     if status.takes_plans && status.task == Some(task.to_string()) {
         say("The controller is already carrying out this plan.");
         if !is_confirmed(&format!("Go on at {} per second?", args.throttle), args.yes) {
-            return Ok(PlanOutcome::Declined);
+            return Ok(BalancingOutcome::Declined);
         }
-        return ask_and_watch(bootstrap, job).map(|()| PlanOutcome::CarriedOut);
+        return ask_and_watch(bootstrap, job).map(|()| BalancingOutcome::CarriedOut);
     }
     check_at_rest(&mut BrokerClient::connect(bootstrap)?)?;
     let round = usage::plan(bootstrap, view, task)?;
     show(&round, task, args);
     if !is_confirmed("Carry it out?", args.yes) {
-        return Ok(PlanOutcome::Declined);
+        return Ok(BalancingOutcome::Declined);
     }
     // The controller or another operator may have begun moves in the meantime.
     check_at_rest(&mut BrokerClient::connect(bootstrap)?)?;
@@ -181,7 +182,7 @@ fn run(
              Ctrl-C cancels the moves that have not ended.");
         direct::carry_out(bootstrap, view, job, round)?;
     }
-    Ok(if meets_goals { PlanOutcome::Complete } else { PlanOutcome::CarriedOut })
+    Ok(if meets_goals { BalancingOutcome::Complete } else { BalancingOutcome::CarriedOut })
 }
 
 fn show(round: &ReassignmentRound, task: BalancingTask, args: &MoveArgs) {

@@ -37,7 +37,7 @@ use std::time::{Duration, Instant};
 
 pub use self::logs::{JournalUsage, LogMut, LogTable};
 use self::rotation::FileRotation;
-pub use self::rotation::{FileAction, FileJob};
+pub use self::rotation::{FileJob, JournalFileAction};
 pub use self::route::{BypassReason, JournalConditions, UnwrittenMemoryUsage, WriteRoute};
 use self::space::JournalSpace;
 use super::{ENTRY_HEADER_BYTES, FrameHeader, JournalFences, JournalKind, JournalSizes};
@@ -89,21 +89,21 @@ const _: () = assert!(FRAME_BYTES_MAX as u64 + BLOCK_BYTES <= GROWTH_BYTES, "a f
 
 /// How the owner writes a journal's frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteMode {
+pub enum JournalWriteMode {
     /// The shard writes each frame itself, and waits for the write.
     Blocking,
     /// The shard submits the writes, and they complete in any order.
     Submitted,
 }
 
-impl WriteMode {
+impl JournalWriteMode {
     /// The mode for a journal of this kind. io_uring would wake a thread for each buffered write,
     /// which pays only where one hanging disk must not keep the shard from its other disks.
-    pub fn of(kind: JournalKind, has_several_disks: bool) -> WriteMode {
+    pub fn of(kind: JournalKind, has_several_disks: bool) -> JournalWriteMode {
         if kind == JournalKind::Flushed || has_several_disks {
-            WriteMode::Submitted
+            JournalWriteMode::Submitted
         } else {
-            WriteMode::Blocking
+            JournalWriteMode::Blocking
         }
     }
 }
@@ -164,7 +164,7 @@ struct JournalPause {
 pub struct JournalPolicy<T: LogTable> {
     dir: T::Dir,
     kind: JournalKind,
-    mode: WriteMode,
+    mode: JournalWriteMode,
     space: JournalSpace<T>,
     rotation: FileRotation,
     /// Whether a frame has to release a file, even if there are no records.
@@ -189,7 +189,7 @@ impl<T: LogTable> JournalPolicy<T> {
     pub fn new(
         dir: T::Dir,
         kind: JournalKind,
-        mode: WriteMode,
+        mode: JournalWriteMode,
         mut sizes: JournalSizes,
     ) -> JournalPolicy<T> {
         assert!(0 < sizes.usual && sizes.usual <= sizes.burst, "a journal has room");
@@ -200,7 +200,7 @@ impl<T: LogTable> JournalPolicy<T> {
             sizes.burst = sizes.usual;
         }
         assert!(
-            kind == JournalKind::Cached || mode == WriteMode::Submitted,
+            kind == JournalKind::Cached || mode == JournalWriteMode::Submitted,
             "a flush must not block"
         );
         JournalPolicy {
@@ -232,7 +232,7 @@ impl<T: LogTable> JournalPolicy<T> {
 
     /// How the owner has to write the frames.
     #[inline]
-    pub fn mode(&self) -> WriteMode {
+    pub fn mode(&self) -> JournalWriteMode {
         self.mode
     }
 
@@ -554,7 +554,7 @@ impl<T: LogTable> JournalPolicy<T> {
         // Only the last frame of a group is not full. Zeros behind it overlap no write in flight.
         let is_last = size + ENTRY_HEADER_BYTES < FRAME_BYTES_MAX;
         let may_pad =
-            is_last || self.kind == JournalKind::Flushed || self.mode == WriteMode::Blocking;
+            is_last || self.kind == JournalKind::Flushed || self.mode == JournalWriteMode::Blocking;
         if may_pad && end > at.next_multiple_of(BLOCK_BYTES) {
             // The kernel would have to read a page that is not cached and is only partly written.
             end = end.next_multiple_of(BLOCK_BYTES);
@@ -585,7 +585,7 @@ impl<T: LogTable> JournalPolicy<T> {
         let span = self.kind.span(size);
         self.space.advance(span);
         self.group.bytes += span;
-        if self.mode == WriteMode::Submitted {
+        if self.mode == JournalWriteMode::Submitted {
             self.group.writes_in_flight += 1;
         }
     }

@@ -32,12 +32,12 @@ pub struct FileJob {
     /// The file's number, below [`FILES`].
     pub index: usize,
     /// What to do.
-    pub action: FileAction,
+    pub action: JournalFileAction,
 }
 
 /// See [`FileJob`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FileAction {
+pub enum JournalFileAction {
     /// Open the file as it is. It becomes the next one.
     Reuse,
     /// Empty the file and open it. It becomes the next one.
@@ -204,8 +204,8 @@ impl FileRotation {
         let FileJob { index, action } = job?;
         self.files[index].has_job = true;
         self.next = match action {
-            FileAction::Empty => self.next.filter(|next| *next != index),
-            FileAction::Reuse | FileAction::Renew => Some(index),
+            JournalFileAction::Empty => self.next.filter(|next| *next != index),
+            JournalFileAction::Reuse | JournalFileAction::Renew => Some(index),
         };
         job
     }
@@ -231,12 +231,14 @@ impl FileRotation {
                     && self.files[index].frame_bytes > spare_bytes_max
                     && self.next != Some(index)
             };
-            return find(FileAction::Empty, &|index| is_spent(index) || is_surplus(index));
+            return find(JournalFileAction::Empty, &|index| is_spent(index) || is_surplus(index));
         }
-        find(FileAction::Reuse, &|index| self.files[index].since.is_some() && !is_spent(index))
-            .or_else(|| find(FileAction::Renew, &is_spent))
-            .filter(|_| !self.has_failed)
-            .or_else(|| find(FileAction::Renew, &|_| true))
+        find(JournalFileAction::Reuse, &|index| {
+            self.files[index].since.is_some() && !is_spent(index)
+        })
+        .or_else(|| find(JournalFileAction::Renew, &is_spent))
+        .filter(|_| !self.has_failed)
+        .or_else(|| find(JournalFileAction::Renew, &|_| true))
     }
 
     /// A job has ended.
@@ -246,7 +248,7 @@ impl FileRotation {
         if !has_succeeded {
             self.search_from = index + 1;
             self.next.take_if(|next| *next == index);
-        } else if action != FileAction::Reuse {
+        } else if action != JournalFileAction::Reuse {
             self.files[index] = FileState::default();
         }
     }
@@ -310,7 +312,7 @@ mod tests {
         assert_eq!(rotation.next_job(now, head, 0), None, "no frame has released it");
         rotation.released = head;
         rotation.tick();
-        let emptying = FileJob { index: 0, action: FileAction::Empty };
+        let emptying = FileJob { index: 0, action: JournalFileAction::Empty };
         assert_eq!(rotation.next_job(now, head, 0), Some(emptying));
     }
 

@@ -79,7 +79,7 @@ impl Bench {
     /// An open journal, and `count` logs that have stored one record each.
     fn new(kind: JournalKind, count: usize) -> Bench {
         let mut bench = Bench {
-            policy: JournalPolicy::new((), kind, WriteMode::of(kind, false), SIZES),
+            policy: JournalPolicy::new((), kind, JournalWriteMode::of(kind, false), SIZES),
             logs: Vec::new(),
             fences: JournalFences::default(),
             memory: SimMemory::new(64 << 20),
@@ -280,7 +280,7 @@ fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flu
     bench.policy = JournalPolicy::new(
         (),
         JournalKind::Cached,
-        WriteMode::of(JournalKind::Cached, true),
+        JournalWriteMode::of(JournalKind::Cached, true),
         SIZES,
     );
     assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::NoJournal));
@@ -522,7 +522,7 @@ fn an_idle_journal_empties_its_file_after_a_frame_has_released_it() {
     let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.journal(0, 200);
     bench.turn(15 * SECOND);
-    assert_eq!(bench.tick(), [FileJob { index: 1, action: FileAction::Renew }]);
+    assert_eq!(bench.tick(), [FileJob { index: 1, action: JournalFileAction::Renew }]);
     assert!(bench.tick().is_empty() && !bench.policy.is_group_due(), "the log needs it");
     bench.store(0);
     assert!(bench.tick().is_empty() && bench.tick().is_empty());
@@ -531,7 +531,7 @@ fn an_idle_journal_empties_its_file_after_a_frame_has_released_it() {
     assert!(!bench.policy.is_group_due());
     bench.tick();
     assert_eq!(bench.write(40)[0].header.needed_from, 200);
-    assert_eq!(bench.tick(), [FileJob { index: 0, action: FileAction::Empty }]);
+    assert_eq!(bench.tick(), [FileJob { index: 0, action: JournalFileAction::Empty }]);
     assert!((0..100).all(|_| bench.tick().is_empty() && !bench.policy.is_group_due()));
 }
 
@@ -540,7 +540,8 @@ fn many_slow_logs_are_written_before_the_write_back_only_if_that_saves_bytes() {
     for (bytes, seconds) in [(10_000, 20), (200, 75)] {
         let mut bench = Bench::new(JournalKind::Cached, 200);
         let sizes = JournalSizes { usual: 8 * SIZE, burst: 8 * SIZE };
-        bench.policy = JournalPolicy::new((), JournalKind::Cached, WriteMode::Blocking, sizes);
+        bench.policy =
+            JournalPolicy::new((), JournalKind::Cached, JournalWriteMode::Blocking, sizes);
         bench.conditions.spare_disk_bytes = u64::MAX;
         bench.turn(Duration::ZERO);
         for key in 0..200 {
@@ -607,7 +608,7 @@ fn a_flush_is_due_a_quarter_of_a_journal_after_the_last_one() {
 #[test]
 fn logs_do_not_wait_for_a_late_write_to_the_page_cache() {
     let mut bench = Bench::new(JournalKind::Cached, 2);
-    bench.policy.mode = WriteMode::Submitted;
+    bench.policy.mode = JournalWriteMode::Submitted;
     bench.journal(0, 1000);
     assert_eq!(bench.produce(1, 1), WriteRoute::Journal);
     bench.turn(2 * GROUP_TIME_MAX);

@@ -1,7 +1,7 @@
 //! Tests of opening a log after a clean stop, after a crash, and with unexpected files.
 
 use super::*;
-use crate::CutReason;
+use crate::TruncationReason;
 
 fn reopened(bench: &mut Bench, hint: RecoveryHint) {
     bench.log = None;
@@ -116,7 +116,7 @@ fn a_crash_keeps_what_was_written_and_cuts_the_rest() {
     reopened(&mut bench, CRASHED);
     assert_eq!(bench.log().end_offset(), 50);
     let cut = bench.report.cut.expect("the allocated space is cut");
-    assert_eq!((cut.offset, cut.reason), (50, CutReason::Unwritten));
+    assert_eq!((cut.offset, cut.reason), (50, TruncationReason::Unwritten));
     assert!(!bench.report.is_loss());
     assert!(bench.read_all(0, 1 << 20) == written);
     assert_eq!(bench.log().recovery_point(), 50);
@@ -172,7 +172,7 @@ fn a_bad_batch_ends_the_log_and_is_reported() {
     bench.disk.write_at(&path(LOG), 20 * size + 500, b"not what it was").expect("written");
     reopened(&mut bench, CRASHED);
     let cut = bench.report.cut.expect("cut");
-    assert_eq!((cut.offset, cut.position, cut.reason), (20, 20 * size, CutReason::Crc));
+    assert_eq!((cut.offset, cut.position, cut.reason), (20, 20 * size, TruncationReason::Crc));
     assert!(bench.report.is_loss());
     assert_eq!(bench.log().end_offset(), 20);
     bench.append(1, 10);

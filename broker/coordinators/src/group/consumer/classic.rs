@@ -16,7 +16,7 @@ use super::heartbeat::MemberUpdate;
 use super::member::{ConsumerGroupMember, MemberState};
 use super::step::ConsumerGroupContext;
 use super::{ClientInfo, ConsumerGroup, GroupError, GroupOutcome, MigrationPolicy, migrate};
-use crate::group::deadlines::TimerKind;
+use crate::group::deadlines::MemberTimerKind;
 use crate::group::membership::GroupMember;
 use crate::group::rules;
 
@@ -116,10 +116,10 @@ impl ConsumerGroup {
         join: &ClassicJoin<'_>,
     ) {
         let sync_ms = i64::from(join.rebalance_timeout_ms);
-        self.deadlines.cancel(&member.id, TimerKind::Join);
-        self.deadlines.cancel(&member.id, TimerKind::Rebalance { epoch: 0 });
+        self.deadlines.cancel(&member.id, MemberTimerKind::Join);
+        self.deadlines.cancel(&member.id, MemberTimerKind::Rebalance { epoch: 0 });
         self.expect_session(now_ms, member);
-        self.deadlines.set(&member.id, TimerKind::Sync, now_ms + sync_ms);
+        self.deadlines.set(&member.id, MemberTimerKind::Sync, now_ms + sync_ms);
     }
 
     /// Downgrades the group because its last consumer-protocol member, a static member, rejoins
@@ -183,7 +183,7 @@ impl ConsumerGroup {
         let version = consumer_protocol::read_version(metadata).unwrap_or(0);
         let held = migrate::without_epochs(&member.assigned);
         let assignment = migrate::assignment_bytes(&held, version, at.topics);
-        self.deadlines.cancel(&member.id, TimerKind::Sync);
+        self.deadlines.cancel(&member.id, MemberTimerKind::Sync);
         self.expect_session(at.now_ms, &member);
         Ok(SyncGroupResponse {
             protocol_type: request.protocol_type.clone(),
@@ -268,7 +268,7 @@ impl ConsumerGroup {
 
     fn expect_join(&mut self, now_ms: i64, member: &ConsumerGroupMember) {
         let at_ms = now_ms + i64::from(member.rebalance_timeout_ms);
-        self.deadlines.set_if_absent(&member.id, TimerKind::Join, at_ms);
+        self.deadlines.set_if_absent(&member.id, MemberTimerKind::Join, at_ms);
     }
 
     fn expect_session(&mut self, now_ms: i64, member: &ConsumerGroupMember) {

@@ -17,7 +17,7 @@ use super::step::ConsumerGroupContext;
 use super::target::MemberChange;
 use super::{ClientInfo, ConsumerGroup, GroupError, GroupOutcome, check, records};
 use crate::group::assignor::Partitions;
-use crate::group::deadlines::TimerKind;
+use crate::group::deadlines::MemberTimerKind;
 use crate::group::membership::GroupMember;
 use crate::group::rules;
 
@@ -118,8 +118,8 @@ impl ConsumerGroup {
         };
         let (records, member) = self.apply_step(at, decided);
         self.renew_session(at.now_ms, &member.id, at.config.session_timeout_ms);
-        self.deadlines.cancel(&member.id, TimerKind::Join);
-        self.deadlines.cancel(&member.id, TimerKind::Sync);
+        self.deadlines.cancel(&member.id, MemberTimerKind::Join);
+        self.deadlines.cancel(&member.id, MemberTimerKind::Sync);
         Ok(GroupOutcome { records, response, downgrade: None })
     }
 

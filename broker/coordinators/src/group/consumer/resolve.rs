@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::group::GroupRecord;
 
-use super::resolving::{CurrentRegex, RegexResolution, ResolutionStart};
+use super::resolving::{CurrentRegex, RegexResolution, RegexResolutionStart};
 use super::step::ConsumerGroupContext;
 use super::target::MemberChange;
 use super::{ConsumerGroup, GroupError, ResolvedRegex, records, regex};
@@ -119,12 +119,12 @@ impl ConsumerGroup {
         let Some(mut resolving) = self.own.resolving.take() else { return Vec::new() };
         let now = at.topics.version();
         let begun =
-            resolving.begun.get_or_insert(ResolutionStart { version: now, at_ms: at.now_ms });
+            resolving.begun.get_or_insert(RegexResolutionStart { version: now, at_ms: at.now_ms });
         if begun.version != now {
             // Topics that changed meanwhile may be missed. Version 0 forces a new resolution.
             begun.version = 0;
         }
-        let ResolutionStart { version, at_ms: begun_ms } = *begun;
+        let RegexResolutionStart { version, at_ms: begun_ms } = *begun;
         let mut steps = STEPS_PER_CALL;
         loop {
             let current = resolving.current.take();

@@ -23,12 +23,12 @@ pub(super) struct RegexResolution {
     pub todo: BTreeSet<String>,
     pub current: Option<CurrentRegex>,
     pub done: BTreeMap<String, BTreeSet<String>>,
-    pub begun: Option<ResolutionStart>,
+    pub begun: Option<RegexResolutionStart>,
 }
 
 /// The version of the topic metadata and the time at which matching began.
 #[derive(Clone, Debug)]
-pub(super) struct ResolutionStart {
+pub(super) struct RegexResolutionStart {
     pub version: i64,
     pub at_ms: i64,
 }

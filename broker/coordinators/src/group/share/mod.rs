@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! heartbeat ── subscribe ─ group epoch ─ target ─ member epoch ─→ records, response
-//!     └─ a partition has no state ─→ "initializing" ─ StateCall ─→ "initialized" ─→ assignable
+//!     └─ a partition has no state ─→ "initializing" ─ a call ─→ "initialized" ─→ assignable
 //! ```
 //!
 //! Several members may read one partition, so a member revokes nothing: it moves to the target

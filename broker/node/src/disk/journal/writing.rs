@@ -12,8 +12,9 @@ use ringlog_shard::JobQueue;
 use ringlog_shard::fs::File;
 use ringlog_storage::SegmentExtent;
 use ringlog_storage::journal::{
-    ENTRY_HEADER_BYTES, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FileAction, FileJob, FrameBuilder,
-    FramePlacement, JournalEntry, JournalGroupProgress, JournalName, JournalPolicy, WriteMode,
+    ENTRY_HEADER_BYTES, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FileJob, FrameBuilder, FramePlacement,
+    JournalEntry, JournalFileAction, JournalGroupProgress, JournalName, JournalPolicy,
+    JournalWriteMode,
 };
 
 use crate::context::Context;
@@ -41,7 +42,7 @@ pub struct Journal {
 
 impl Journal {
     pub fn new(dirs: &LogDirs, dir: DirIndex, name: JournalName, file: File) -> Journal {
-        let mode = WriteMode::of(name.kind, dirs.are_several());
+        let mode = JournalWriteMode::of(name.kind, dirs.are_several());
         let policy = JournalPolicy::new(dir, name.kind, mode, dirs.open[dir].journal_sizes);
         let frame = FrameBuilder::default();
         Journal {
@@ -119,7 +120,7 @@ impl Journal {
         let Some(FramePlacement { at, header, padding }) = placement else { return };
         let bytes = self.frame.finish(self.name.salt, header, padding);
         match self.policy.mode() {
-            WriteMode::Blocking => {
+            JournalWriteMode::Blocking => {
                 let begun = cx.counters.disk_begun(DiskOpCategory::Journal, cx.core.read_clock());
                 let result = self.file.write_at(at, bytes);
                 let written = result.is_ok().then_some(size as u64);
@@ -128,7 +129,7 @@ impl Journal {
                     return self.failed(cx, &error);
                 }
             }
-            WriteMode::Submitted => {
+            JournalWriteMode::Submitted => {
                 cx.reclaim_memory(bytes.len());
                 let chunk = piece_sizes(bytes.len()).next().and_then(|it| cx.core.pool().take(it));
                 let Some(mut chunk) = chunk else { return self.policy.frame_lacks_memory() };
@@ -169,7 +170,7 @@ impl Journal {
             let Journal { dir, name, .. } = *self;
             let data = cx.shared.dirs.open[dir].data.clone();
             let is_buffered = !self.file.is_direct();
-            let mut previous = self.other_file.take_if(|_| job.action != FileAction::Empty);
+            let mut previous = self.other_file.take_if(|_| job.action != JournalFileAction::Empty);
             if !self.is_writing_back
                 && let Some(previous) = previous.take()
             {

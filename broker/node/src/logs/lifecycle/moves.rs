@@ -3,7 +3,7 @@
 //! A log stays in service while helper threads [copy](LogCopy) its segments. When the copy has
 //! nearly caught up, the log is closed, the rest is copied, and the copy is opened in its place.
 //! New batches wait for that moment, and the earlier ones are acknowledged before it, so that no
-//! producer has to retry. [`MoveNames`] shows the steps on the two disks.
+//! producer has to retry. [`LogMoveNames`] shows the steps on the two disks.
 //!
 //! Invariants:
 //! - The renaming of the log's directory decides a move. Before that, any failure leaves the log
@@ -27,7 +27,7 @@ use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::move_rate;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::datadir::assignments::{DirAssignment, FutureReplica};
-use ringlog_partition::datadir::several::MoveNames;
+use ringlog_partition::datadir::several::LogMoveNames;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::JobQueue;
@@ -36,7 +36,7 @@ use ringlog_wire::ErrorCode;
 
 use super::{LogManager, REOPEN_AFTER_MS, fence, take_out};
 use crate::context::Context;
-use crate::context::logs::MoveStep;
+use crate::context::logs::LogMoveStep;
 use crate::memory::pool::LogMemory;
 use crate::message::event::ShardEvent;
 use crate::message::{AfterCheckpoint, BusMessage, JobCompletion, LogMovePaths, MoveJob};
@@ -53,7 +53,7 @@ const THROTTLE_POLL: Duration = Duration::from_millis(20);
 const SETTLING_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum MoveStage {
+enum LogMoveStage {
     /// The log is in service, and no job runs.
     Idle,
     /// The log is in service, and a job copies some of it.
@@ -73,9 +73,9 @@ enum MoveStage {
     Stuck,
 }
 
-impl MoveStage {
+impl LogMoveStage {
     fn is_switching(self) -> bool {
-        matches!(self, MoveStage::Saving(_) | MoveStage::Switching | MoveStage::Decided)
+        matches!(self, LogMoveStage::Saving(_) | LogMoveStage::Switching | LogMoveStage::Decided)
     }
 }
 
@@ -83,7 +83,7 @@ struct LogDirMove {
     route: LogMovePaths,
     log_key: LogKey,
     copy: LogCopy,
-    stage: MoveStage,
+    stage: LogMoveStage,
     /// Present while a helper of one directory works, or is about to work, in the other one.
     visit: Option<CrossDiskPermit>,
 }
@@ -123,7 +123,7 @@ impl LogDirMoves {
         let wanted: Vec<_> = self.wanted.iter().copied().collect();
         // A job on a disk that is down may never end, and must not hold up the other moves.
         let is_working = |it: &&LogDirMove| {
-            !matches!(it.stage, MoveStage::Idle | MoveStage::Stuck)
+            !matches!(it.stage, LogMoveStage::Idle | LogMoveStage::Stuck)
                 && it.route.is_up(&cx.shared.dirs)
         };
         let mut free_steps =
@@ -141,15 +141,15 @@ impl LogDirMoves {
     /// Lets a log drain once its batches are verified and acknowledged.
     fn settle(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
         let Some(it) = self.running.get_mut(&topic_partition) else { return };
-        let MoveStage::Settling(until) = it.stage else { return };
+        let LogMoveStage::Settling(until) = it.stage else { return };
         let replica = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
         let is_busy = replica.partition.has_waiters() || replica.partition.is_verifying();
         if is_busy && cx.core.now() < until {
             self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
             return;
         }
-        it.stage = MoveStage::Draining;
-        replica.move_step = Some(MoveStep::Switching);
+        it.stage = LogMoveStage::Draining;
+        replica.move_step = Some(LogMoveStep::Switching);
         cx.logs.touch(it.log_key);
     }
 
@@ -172,7 +172,7 @@ impl LogDirMoves {
         let log_key =
             log_key.filter(|it| cx.logs.get(*it).is_some_and(|it| !it.partition.log.is_failed()));
         match self.running.get(&topic_partition) {
-            Some(it) if it.stage.is_switching() || it.stage == MoveStage::Stuck => return false,
+            Some(it) if it.stage.is_switching() || it.stage == LogMoveStage::Stuck => return false,
             Some(it)
                 if log_key == Some(it.log_key)
                     && assignment.is_some_and(|h| h.wanted == it.route.target) =>
@@ -199,7 +199,7 @@ impl LogDirMoves {
         log_key: LogKey,
     ) -> bool {
         let topic = &cx.logs.get(log_key).expect("it is in service").partition.topic;
-        let names = MoveNames::new(&topic.name, topic_partition.index, random_uuid());
+        let names = LogMoveNames::new(&topic.name, topic_partition.index, random_uuid());
         let names = names.expect("a request for a topic with so long a name is refused");
         let route = LogMovePaths {
             topic_partition,
@@ -210,7 +210,7 @@ impl LogDirMoves {
         if !route.is_up(&cx.shared.dirs) {
             return false;
         }
-        let MoveNames { live, discarded, .. } = &route.names;
+        let LogMoveNames { live, discarded, .. } = &route.names;
         let copy = LogCopy::new(live.into(), discarded.into());
         cx.shared.dirs.assignments().set_future(
             topic_partition,
@@ -219,7 +219,7 @@ impl LogDirMoves {
         start_step(cx, &route, copy.clone(), None, 0);
         self.running.insert(
             topic_partition,
-            LogDirMove { route, log_key, copy, stage: MoveStage::Copying, visit: None },
+            LogDirMove { route, log_key, copy, stage: LogMoveStage::Copying, visit: None },
         );
         true
     }
@@ -228,7 +228,8 @@ impl LogDirMoves {
     fn advance(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) -> bool {
         let dirs = &cx.shared.dirs;
         let now_ms = cx.core.steady_ms();
-        let is_ready = |it: &&mut LogDirMove| it.stage == MoveStage::Idle && it.route.is_up(dirs);
+        let is_ready =
+            |it: &&mut LogDirMove| it.stage == LogMoveStage::Idle && it.route.is_up(dirs);
         let Some(it) = self.running.get_mut(&topic_partition).filter(is_ready) else {
             return false;
         };
@@ -257,11 +258,11 @@ impl LogDirMoves {
             dirs.move_throttle.record(now_ms, missing.min(step_bytes) as usize, rate);
         }
         if is_last {
-            it.stage = MoveStage::Settling(cx.core.now() + SETTLING_MAX);
-            replica.move_step = Some(MoveStep::Settling);
+            it.stage = LogMoveStage::Settling(cx.core.now() + SETTLING_MAX);
+            replica.move_step = Some(LogMoveStep::Settling);
             return true;
         }
-        it.stage = MoveStage::Copying;
+        it.stage = LogMoveStage::Copying;
         start_step(cx, &it.route, it.copy.clone(), it.copy.next(&segments), step_bytes);
         true
     }
@@ -277,7 +278,7 @@ impl LogDirMoves {
         else {
             return discard(cx, route.clone());
         };
-        it.stage = MoveStage::Idle;
+        it.stage = LogMoveStage::Idle;
         it.visit = None;
         // Without its log, the next poll gives the move up.
         let Some(log) = cx.logs.get(it.log_key).map(|replica| &replica.partition.log) else {
@@ -326,7 +327,7 @@ impl LogDirMoves {
             cx.logs.touch(log_key);
         }
         // A job that is running does that when it has ended.
-        if !matches!(stage, MoveStage::Copying | MoveStage::Switching) {
+        if !matches!(stage, LogMoveStage::Copying | LogMoveStage::Switching) {
             discard(cx, route);
         }
     }
@@ -340,8 +341,8 @@ impl LogDirMoves {
     ) {
         let it =
             self.running.get_mut(&topic_partition).expect("a log that is dropped leaves the queue");
-        let is_saved =
-            std::mem::replace(&mut it.stage, MoveStage::Switching) == MoveStage::Saving(Some(true));
+        let is_saved = std::mem::replace(&mut it.stage, LogMoveStage::Switching)
+            == LogMoveStage::Saving(Some(true));
         let route = it.route.clone();
         let mut copy = it.copy.clone();
         let dirs = Arc::clone(&cx.shared.dirs);
@@ -378,7 +379,7 @@ impl LogDirMoves {
     pub(super) fn decided(&self, topic_partition: TopicPartition) -> Option<LogMovePaths> {
         self.running
             .get(&topic_partition)
-            .filter(|it| it.stage == MoveStage::Decided)
+            .filter(|it| it.stage == LogMoveStage::Decided)
             .map(|it| it.route.clone())
     }
 
@@ -424,7 +425,7 @@ impl LogManager {
         };
         let (topic_partition, end) = replica.report_offsets();
         let it = self.moves.running.get_mut(&topic_partition).expect("only a move drains a log");
-        it.stage = MoveStage::Saving(None);
+        it.stage = LogMoveStage::Saving(None);
         self.closed[replica.dir].switch(topic_partition, replica.partition);
         cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(vec![(topic_partition, end)]));
         cx.post(
@@ -437,9 +438,9 @@ impl LogManager {
     /// that has failed, the log is closed and opened again where it is.
     pub fn move_prepared(&mut self, cx: &mut Context<'_>, log_key: LogKey, is_saved: bool) {
         let waits =
-            |it: &&mut LogDirMove| it.log_key == log_key && it.stage == MoveStage::Saving(None);
+            |it: &&mut LogDirMove| it.log_key == log_key && it.stage == LogMoveStage::Saving(None);
         let Some(it) = self.moves.running.values_mut().find(waits) else { return };
-        it.stage = MoveStage::Saving(Some(is_saved));
+        it.stage = LogMoveStage::Saving(Some(is_saved));
         let LogMovePaths { topic_partition, source, .. } = it.route;
         self.checkpoints_saved(cx, source, topic_partition, is_saved);
     }
@@ -452,12 +453,12 @@ impl LogManager {
             affected.map(|it| (it.route.topic_partition, it.log_key, it.stage)).collect();
         for (topic_partition, log_key, stage) in affected {
             match stage {
-                MoveStage::Settling(_) | MoveStage::Draining => {
+                LogMoveStage::Settling(_) | LogMoveStage::Draining => {
                     self.moves.abandon(cx, topic_partition)
                 }
-                MoveStage::Saving(None) => self.move_prepared(cx, log_key, false),
+                LogMoveStage::Saving(None) => self.move_prepared(cx, log_key, false),
                 // The job cannot be taken back, so another broker has to lead.
-                MoveStage::Switching if !cx.metadata.stopping => {
+                LogMoveStage::Switching if !cx.metadata.stopping => {
                     self.outages.went_offline(
                         cx,
                         topic_partition,
@@ -475,7 +476,7 @@ impl LogManager {
         self.moves
             .running
             .values()
-            .any(|it| matches!(it.stage, MoveStage::Saving(_) | MoveStage::Switching))
+            .any(|it| matches!(it.stage, LogMoveStage::Saving(_) | LogMoveStage::Switching))
     }
 
     /// A job of a move has ended.
@@ -504,11 +505,11 @@ impl LogManager {
             self.closed[source].forget(topic_partition);
             return discard(cx, route);
         };
-        it.stage = MoveStage::Idle;
+        it.stage = LogMoveStage::Idle;
         it.visit = None;
         match result {
             Ok(Ok(())) => {
-                it.stage = MoveStage::Decided;
+                it.stage = LogMoveStage::Decided;
                 let both = self.closed.get_disjoint_mut([source.index(), target.index()]);
                 let [from, to] = both.expect("a move has two directories");
                 from.switched(topic_partition, Some(to));
@@ -534,7 +535,7 @@ impl LogManager {
                 cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
             }
             Err((error, false)) => {
-                it.stage = MoveStage::Stuck;
+                it.stage = LogMoveStage::Stuck;
                 cx.counters.faults.moves_failed += 1;
                 self.outages.went_offline(cx, topic_partition, OfflineCause::FlushFailed, &error);
                 self.closed[source].fail(topic_partition, Default::default(), None);
@@ -579,7 +580,7 @@ fn discard(cx: &mut Context<'_>, route: LogMovePaths) {
     });
 }
 
-/// The steps on the disks, which all block. [`MoveNames`] numbers them.
+/// The steps on the disks, which all block. [`LogMoveNames`] numbers them.
 impl LogMovePaths {
     fn is_up(&self, dirs: &LogDirs) -> bool {
         !dirs.open[self.source].is_down() && dirs.open[self.target].takes_logs()
@@ -598,7 +599,7 @@ impl LogMovePaths {
     fn decide(&self, dirs: &LogDirs) -> io::Result<()> {
         let source = &dirs.open[self.source];
         let target = &dirs.open[self.target];
-        let MoveNames { live, future, discarded } = &self.names;
+        let LogMoveNames { live, future, discarded } = &self.names;
         target.deleted.free_name(live)?;
         if target.data.exists(live)? {
             return Err(io::ErrorKind::AlreadyExists.into());
@@ -611,7 +612,7 @@ impl LogMovePaths {
     /// Step 4. It may be repeated.
     pub(super) fn promote(&self, dirs: &LogDirs) -> io::Result<()> {
         let target = &dirs.open[self.target].data;
-        let MoveNames { live, future, .. } = &self.names;
+        let LogMoveNames { live, future, .. } = &self.names;
         if target.exists(future)? {
             // Otherwise a power loss could leave two logs.
             dirs.open[self.source].data.sync_dir("")?;

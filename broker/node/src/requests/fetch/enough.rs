@@ -11,14 +11,14 @@ use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::end_offset;
 
-use super::state::{MissedLogs, PassSummary};
+use super::state::{FetchPassSummary, MissedLogs};
 use super::{FetchOrigin, FetchSessionMode, PendingFetch, PendingFetches};
 use crate::context::Context;
 use crate::requests::opening;
 
 impl PendingFetches {
     /// What the complete pass of the fetch `key` has found.
-    pub(super) fn summarize(&mut self, cx: &Context<'_>, key: FetchKey) -> PassSummary {
+    pub(super) fn summarize(&mut self, cx: &Context<'_>, key: FetchKey) -> FetchPassSummary {
         let missed_logs = self.pending[key].find_missed_logs(cx);
         let pending = &self.pending[key];
         let has_session = match pending.session_mode {
@@ -32,7 +32,7 @@ impl PendingFetches {
         let is_stale = (awaits_bucket || !is_enough)
             && entries.any(|((_, location), result)| !self.is_as_seen(cx, *location, result));
         let has_content = pending.results.iter().any(|it| it.is_urgent() || it.bytes() > 0);
-        PassSummary { missed_logs, has_content, is_enough, awaits_bucket, is_stale }
+        FetchPassSummary { missed_logs, has_content, is_enough, awaits_bucket, is_stale }
     }
 
     /// Whether a fetch waits for the bucket even if it has other records. Only a slow consumer

@@ -42,7 +42,7 @@ pub(super) enum FetchState {
     /// There is something to read, but the last pass was too recent.
     Paused { until: Instant },
     /// A pass is under way.
-    Reading(OpenPass),
+    Reading(RunningFetchPass),
     /// The fetch has too few records, and watches its partitions.
     AwaitingRecords { until: Instant },
     /// There was no memory for the records. Freed memory sends no signal, so this state polls.
@@ -53,7 +53,7 @@ pub(super) enum FetchState {
 
 /// The progress of a pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct OpenPass {
+pub(super) struct RunningFetchPass {
     /// When the pass stops waiting for the disk, if it ever does.
     timeout_at: Option<Instant>,
     /// How many other shards have not responded yet.
@@ -64,7 +64,7 @@ pub(super) struct OpenPass {
     pub lacks_memory: bool,
 }
 
-impl OpenPass {
+impl RunningFetchPass {
     /// Whether the pass has used up its time for the disk.
     pub fn is_late(&self, now: Instant) -> bool {
         self.timeout_at.is_some_and(|at| at <= now)
@@ -99,7 +99,7 @@ pub(super) enum MissedLogs {
 
 /// What a complete pass has found.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PassSummary {
+pub(super) struct FetchPassSummary {
     pub missed_logs: MissedLogs,
     /// Whether there is any record or error to report.
     pub has_content: bool,
@@ -166,7 +166,7 @@ impl FetchMachine {
     }
 
     /// The pass that is under way.
-    pub fn pass(&self) -> Option<OpenPass> {
+    pub fn pass(&self) -> Option<RunningFetchPass> {
         if let FetchState::Reading(pass) = self.state { Some(pass) } else { None }
     }
 
@@ -184,7 +184,7 @@ impl FetchMachine {
             self.next_pass_at += PAUSE_PER_PARTITION * partitions as u32;
         }
         self.state =
-            FetchState::Reading(OpenPass { timeout_at, open_shards, ..Default::default() });
+            FetchState::Reading(RunningFetchPass { timeout_at, open_shards, ..Default::default() });
     }
 
     /// Another shard has responded.
@@ -202,7 +202,7 @@ impl FetchMachine {
     }
 
     /// The pass is complete. If the fetch is to respond, the pass stays [readable](Self::pass).
-    pub fn after_pass(&mut self, now: Instant, found: PassSummary) -> FetchDecision {
+    pub fn after_pass(&mut self, now: Instant, found: FetchPassSummary) -> FetchDecision {
         let pass = self.pass().expect("a pass has begun");
         if found.missed_logs != MissedLogs::None {
             let give_up_at = *self.log_deadline.get_or_insert(now + READ_WAIT_MAX);

@@ -17,12 +17,12 @@ pub struct CodecAllowance {
     /// The work on the shard itself.
     pub work: u64,
     /// The effort and the allowed bytes of the check in progress.
-    granted: Option<GrantedWork>,
+    granted: Option<GrantedCodecWork>,
     /// The bytes that have been decompressed.
     pub inflated: u64,
 }
 
-struct GrantedWork {
+struct GrantedCodecWork {
     effort: u64,
     bytes: u64,
 }
@@ -45,7 +45,7 @@ impl CodecAllowance {
             let Some(work) = self.work.checked_sub(least) else { return Ok(None) };
             let bytes = work / effort;
             self.work = work;
-            self.granted = Some(GrantedWork { effort, bytes });
+            self.granted = Some(GrantedCodecWork { effort, bytes });
             codecs.allow(bytes);
         }
         match validate::check(Some(records), context, codecs) {
@@ -61,7 +61,7 @@ impl CodecAllowance {
     /// Subtracts what the last check has used.
     #[inline]
     pub fn settle(&mut self, codecs: &Codecs) {
-        let Some(GrantedWork { effort, bytes }) = self.granted.take() else { return };
+        let Some(GrantedCodecWork { effort, bytes }) = self.granted.take() else { return };
         let used = bytes - codecs.left();
         self.work -= used * effort;
         self.inflated += used;

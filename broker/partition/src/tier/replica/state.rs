@@ -209,7 +209,7 @@ pub struct TieringState {
 
 impl TieringState {
     /// The state of a replica that has not read its manifest yet. `number` must differ from that of
-    /// any earlier `Tier` whose answers may still arrive.
+    /// any earlier `TieringState` whose answers may still arrive.
     pub fn new(keys: ObjectKeys, number: u32) -> TieringState {
         TieringState {
             keys,
@@ -533,7 +533,8 @@ impl<M: ChunkAllocator> TieringReplica<'_, M> {
         key.map(|key| self.ask(TierTask::ReadProducers, BucketRequest::get(key))).is_some()
     }
 
-    /// Has the log replaced with one that continues `manifest`. This `Tier` ends with the old log.
+    /// Has the log replaced with one that continues `manifest`. This `TieringState` ends with the
+    /// old log.
     pub fn resume_after(&mut self, manifest: &Manifest, producers: Option<Vec<u8>>) {
         let offsets = manifest.log_start..manifest.end_offset;
         let resume = RemoteLogState { offsets, epochs: manifest.epoch_cache(), producers };

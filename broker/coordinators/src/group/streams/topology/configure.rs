@@ -28,7 +28,7 @@ pub enum ConfiguredTopology {
     /// Every topic exists with the right number of partitions.
     Ready(ReadyTopology),
     /// The group gets no tasks until its topics change.
-    Waiting(NotReadyReason),
+    Waiting(TopologyNotReady),
 }
 
 /// A topology whose tasks can run.
@@ -41,7 +41,7 @@ pub struct ReadyTopology {
 
 /// Why the tasks of a topology cannot run.
 #[derive(Clone, Debug, PartialEq)]
-pub struct NotReadyReason {
+pub struct TopologyNotReady {
     /// The status for the members: MISSING_SOURCE_TOPICS (1), INCORRECTLY_PARTITIONED_TOPICS (2) or
     /// MISSING_INTERNAL_TOPICS (3).
     pub status_code: i8,
@@ -61,7 +61,7 @@ impl ConfiguredTopology {
     }
 
     fn waiting(status_code: i8, detail: String) -> ConfiguredTopology {
-        ConfiguredTopology::Waiting(NotReadyReason { status_code, detail, create: Vec::new() })
+        ConfiguredTopology::Waiting(TopologyNotReady { status_code, detail, create: Vec::new() })
     }
 }
 
@@ -129,7 +129,7 @@ impl Topology {
         }
         let names = listed(create.iter().map(|topic| shown(&topic.name)), ", ", MISSING_SHOWN_MAX);
         let detail = format!("Internal topics are missing: {names}");
-        ConfiguredTopology::Waiting(NotReadyReason {
+        ConfiguredTopology::Waiting(TopologyNotReady {
             status_code: STATUS_MISSING_INTERNAL_TOPICS,
             detail,
             create,

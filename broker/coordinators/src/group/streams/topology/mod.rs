@@ -23,7 +23,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub use check::{check, check_names, check_supported, topic_names};
-pub use configure::{ConfiguredTopology, NotReadyReason, ReadyTopology, TASKS_MAX};
+pub use configure::{ConfiguredTopology, ReadyTopology, TASKS_MAX, TopologyNotReady};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::Topology as RequestTopology;
 use ringlog_wire::records::streams_group::{StreamsGroupTopologyValue, Subtopology, TopicInfo};

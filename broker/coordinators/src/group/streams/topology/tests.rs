@@ -41,7 +41,7 @@ fn topology<T: AsRef<str>>(subtopologies: &[T]) -> Topology {
     Topology::from_request(&request(subtopologies))
 }
 
-fn waiting(topology: &Topology, topics: &TestTopics) -> NotReadyReason {
+fn waiting(topology: &Topology, topics: &TestTopics) -> TopologyNotReady {
     match topology.configure(topics).unwrap() {
         ConfiguredTopology::Waiting(waiting) => waiting,
         ready => panic!("{ready:?}"),

@@ -7,16 +7,16 @@ use super::FetchDecision::{Respond, Retry, Watch};
 use super::FetchState::{AwaitingLog, AwaitingMemory, AwaitingRecords, Paused, Ready};
 use super::*;
 
-const NOTHING: PassSummary = PassSummary {
+const NOTHING: FetchPassSummary = FetchPassSummary {
     missed_logs: MissedLogs::None,
     has_content: false,
     is_enough: false,
     awaits_bucket: false,
     is_stale: false,
 };
-const LITTLE: PassSummary = PassSummary { has_content: true, ..NOTHING };
-const ENOUGH: PassSummary = PassSummary { is_enough: true, ..LITTLE };
-const OPENING: PassSummary = PassSummary { missed_logs: MissedLogs::Opening, ..ENOUGH };
+const LITTLE: FetchPassSummary = FetchPassSummary { has_content: true, ..NOTHING };
+const ENOUGH: FetchPassSummary = FetchPassSummary { is_enough: true, ..LITTLE };
+const OPENING: FetchPassSummary = FetchPassSummary { missed_logs: MissedLogs::Opening, ..ENOUGH };
 
 fn at(ms: u64) -> Instant {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -32,17 +32,17 @@ fn reading(max_wait_ms: u64, partitions: usize) -> FetchMachine {
 
 #[test]
 fn a_pass_leads_to_a_response_or_to_one_wait() {
-    let downloading = PassSummary { awaits_bucket: true, ..ENOUGH };
+    let downloading = FetchPassSummary { awaits_bucket: true, ..ENOUGH };
     let unchanged = reading(2000, 1).state;
     for (now, found, next, state) in [
         (0, ENOUGH, Respond, unchanged),
         (0, LITTLE, Watch, AwaitingRecords { until: at(2000) }),
         (2000, NOTHING, Respond, unchanged),
-        (0, PassSummary { is_stale: true, ..NOTHING }, Retry, Ready),
+        (0, FetchPassSummary { is_stale: true, ..NOTHING }, Retry, Ready),
         (0, downloading, Watch, AwaitingRecords { until: at(500) }),
         (500, downloading, Respond, unchanged),
         (2000, OPENING, Retry, AwaitingLog { give_up_at: at(6000) }),
-        (0, PassSummary { missed_logs: MissedLogs::Open, ..ENOUGH }, Retry, Ready),
+        (0, FetchPassSummary { missed_logs: MissedLogs::Open, ..ENOUGH }, Retry, Ready),
     ] {
         let mut fetch = reading(2000, 1);
         assert_eq!(fetch.after_pass(at(now), found), next, "{found:?} at {now}");
