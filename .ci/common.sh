@@ -113,6 +113,8 @@ install_go_and_node() {
 
 # The commit of the last release, from which the upgrade is tested. This is version 0.3.0.
 last_release=${RINGLOG_UPGRADE_FROM:-c8ea25a70730}
+old_version=(--from "$last_release")
+[[ ! -f $last_release ]] || old_version=(--old "$last_release")
 
 # The long suites with real processes run on a release build.
 prepare_suites() {
