@@ -120,7 +120,7 @@ old_version=(--from "$last_release")
 prepare_suites() {
     install_suite_tools
     step cargo build --release --locked
-    step cargo build --locked --workspace --all-targets
+    step cargo build --locked --package ringlog-acceptance
 }
 acceptance() { target/debug/acceptance "$@"; }
 
