@@ -55,7 +55,7 @@ func recordsOf(topic string, partition int32, values []string) []*kgo.Record {
 }
 
 func (b *broker) Committed(group, topic string, partitions int32) ([]int64, error) {
-	found, err := b.admin.FetchCommittedOffsets(b.context, group)
+	found, err := b.admin.FetchOffsets(b.context, group)
 	if err != nil {
 		return nil, err
 	}
