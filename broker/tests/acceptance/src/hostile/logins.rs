@@ -70,7 +70,8 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let lines_max = LINES_PER_SECOND_MAX * (seconds + 2.0);
     promises.at_most("new log lines", lines_after - lines_before, lines_max, "lines");
     let left = server.task().descriptors()?.saturating_sub(descriptors) as f64;
-    promises.of_speed(|it| it.at_most("descriptors left behind", left, 0.0, ""));
+    // The probing client makes the broker open a few files meanwhile.
+    promises.at_most("descriptors left behind", left, 10.0, "");
     prober.finish(&mut harness.promises)?;
     server.stop()
 }
