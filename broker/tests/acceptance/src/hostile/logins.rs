@@ -36,6 +36,14 @@ const ALICE: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsas
     org.apache.kafka.common.security.plain.PlainLoginModule required \
     username=alice password=secret;";
 
+/// Counts the descriptors of a process. A journal's are left out, because the records of the
+/// probing client make it open a second file after some seconds.
+fn descriptors_without_journals(process_id: u32) -> Result<usize, Failure> {
+    let entries = fs::read_dir(format!("/proc/{process_id}/fd"))?;
+    let targets = entries.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+    Ok(targets.filter(|path| !path.to_string_lossy().contains("/ringlog.journal")).count())
+}
+
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
     let setup = harness.setup(&folder, &["--memory", "128M"], &SETTINGS);
@@ -49,7 +57,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
         fail_round(setup.address(), round)?;
     }
     let memory = settled_resident(&server)?;
-    let descriptors = server.task().descriptors()?;
+    let descriptors = descriptors_without_journals(server.id())?;
     let lines_before = lines()?;
     let begun = Instant::now();
     let mut refused = 0;
@@ -69,9 +77,8 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     promises.note("log lines before and after", format!("{lines_before}, {lines_after}"));
     let lines_max = LINES_PER_SECOND_MAX * (seconds + 2.0);
     promises.at_most("new log lines", lines_after - lines_before, lines_max, "lines");
-    let left = server.task().descriptors()?.saturating_sub(descriptors) as f64;
-    // The probing client makes the broker open a few files meanwhile.
-    promises.at_most("descriptors left behind", left, 10.0, "");
+    let left = descriptors_without_journals(server.id())?.saturating_sub(descriptors);
+    promises.exactly("descriptors left behind", left as u64, 0);
     prober.finish(&mut harness.promises)?;
     server.stop()
 }
