@@ -86,8 +86,8 @@ pub fn is_available(cx: &mut Context<'_>, components: &Components, need: StallRe
     }
 }
 
-/// Whether a connection that has just `left` a line also passes the line for `need`. That holds for
-/// the needs of the same request, which could otherwise go from line to line for ever.
+/// Whether a connection that has just `left` one line may skip the line for `need`. A request that
+/// needs two things could otherwise move between their lines for ever.
 fn passes(left: StallReason, need: StallReason) -> bool {
     let of_records = need == StallReason::Resource(ExhaustedResource::RecordMemory);
     match left {
@@ -124,5 +124,22 @@ impl WaitQueues {
             };
             line.describe(now, reason)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_cannot_use_one_line_to_starve_another() {
+        let time = StallReason::TurnBudget;
+        let records = StallReason::Resource(ExhaustedResource::RecordMemory);
+        let calls = StallReason::Resource(ExhaustedResource::CallMemory);
+        for (left, need) in [(records, time), (calls, time), (time, records), (calls, records)] {
+            assert!(!passes(left, need), "from {left:?} to {need:?}");
+        }
+        assert!([time, records, calls].into_iter().all(|line| passes(line, line)));
+        assert!(passes(time, calls), "a call that has waited for time keeps its place");
     }
 }
