@@ -38,7 +38,7 @@ pub(crate) enum ReceiveState {
     On,
     /// The receive was cancelled, and its last completion is pending.
     Stopping,
-    /// The receive ended for lack of buffers and is queued for a restart.
+    /// The receive waits in a queue: for buffers, or for its turn to fill a receive chunk.
     Starved,
 }
 
@@ -55,6 +55,8 @@ pub(crate) struct Conn {
     pub(crate) starved_since: Option<u64>,
     /// The buffer for the next received bytes, if any. It is `None` while the ring owns the buffer.
     pub(crate) receive_chunk: Option<ReceiveChunk>,
+    /// The bytes of the last receive into the receive chunk, if that emptied the socket.
+    pub(crate) partial_receive_bytes: Option<usize>,
     /// How many more receives are single-shot, because the service is likely to request a receive
     /// chunk.
     pub(crate) heads: u8,
@@ -90,6 +92,7 @@ impl Conn {
             misfits: 0,
             starved_since: None,
             receive_chunk: None,
+            partial_receive_bytes: None,
             heads: 0,
             is_accepted: phase == ConnPhase::Open,
             paused: false,

@@ -35,6 +35,10 @@ use crate::uring::{BufferGroupId, LentBuffer};
 const HEAD_BYTES: usize = 4 << 10;
 /// After this many receives without a receive chunk, the connection returns to normal receives.
 const HEADS_MAX: u8 = 4;
+/// A turn starts receives into receive chunks for about this many bytes, which is what the large
+/// receive buffers hold. The kernel copies them while it submits, so more would delay the disk's
+/// writes and all responses, and push the records out of the CPU's cache.
+const CHUNK_BYTES_PER_TURN: usize = 2 << 20;
 
 /// One end of a connection between two threads of this process. It has no address, so no other
 /// process can reach it. See [`Reactor::adopt`].
@@ -100,6 +104,8 @@ pub(crate) struct DeferredWork {
     pub(crate) replay: Vec<ConnId>,
     /// Connections paused in this turn, whose receive is to be stopped unless they are resumed.
     pub(crate) pausing: Vec<ConnId>,
+    /// Connections that wait to receive into their receive chunks, the oldest first.
+    pub(crate) chunk_receives: VecDeque<ConnId>,
 }
 
 /// A shard, as its service sees it.
@@ -513,8 +519,9 @@ impl<M> Reactor<M> {
             // The next bytes may end the handshake's step or the receive chunk, and then none may
             // follow.
             self.ring.receive_once(key, fd, BufferGroupId::Small, self.limits.small_buffer_bytes);
-        } else if let Some(receive_chunk) = found.receive_chunk.take_if(|_| stage.is_none()) {
-            self.ring.receive_into(key, fd, receive_chunk);
+        } else if found.receive_chunk.is_some() && stage.is_none() {
+            found.receiving = ReceiveState::Starved;
+            self.deferred.chunk_receives.push_back(conn);
         } else if found.heads > 0 {
             found.heads -= 1;
             self.ring.receive_once(key, fd, BufferGroupId::Small, HEAD_BYTES);
@@ -641,6 +648,26 @@ impl<M> Reactor<M> {
             }
         }
         self.deferred.pausing = pausing;
+    }
+
+    /// Starts this turn's receives into receive chunks.
+    pub(crate) fn start_chunk_receives(&mut self) {
+        let mut expected_bytes = 0;
+        while expected_bytes < CHUNK_BYTES_PER_TURN
+            && let Some(conn) = self.deferred.chunk_receives.pop_front()
+        {
+            let Some(found) = self.conns.get_mut(conn) else { continue };
+            if let Some(receive_chunk) = found.receive_chunk.take() {
+                // A slow sender counts only with what it is likely to have sent.
+                let missing = receive_chunk.missing();
+                expected_bytes += found.partial_receive_bytes.unwrap_or(missing).min(missing);
+                found.receiving = ReceiveState::On;
+                self.ring.receive_into(Conns::key(conn), found.descriptor(), receive_chunk);
+            } else {
+                found.receiving = ReceiveState::Off;
+                self.arm(conn);
+            }
+        }
     }
 
     /// Restarts receives that ran out of buffers, a few per turn, the oldest first.

@@ -113,6 +113,7 @@ impl<S: Service> Shard<S> {
         self.core.stop_paused();
         self.core.flush_output(std::mem::take(&mut self.received_bytes));
         self.core.rearm_starved();
+        self.core.start_chunk_receives();
         let Reactor { bus, ring, counts, sockets_to_close, .. } = &mut self.core;
         bus.wake_receivers(|descriptor| {
             counts.wakeups += 1;
@@ -140,6 +141,7 @@ impl<S: Service> Shard<S> {
             || !core.deferred.closed.is_empty()
             || !core.deferred.replay.is_empty()
             || !core.starved.is_empty()
+            || !core.deferred.chunk_receives.is_empty()
             || !core.deferred.dirty.is_empty()
     }
 
@@ -294,6 +296,7 @@ impl<S: Service> Shard<S> {
             Ok(0) => self.core.end(conn, CloseReason::Peer),
             Ok(bytes) => {
                 self.received_bytes += bytes;
+                found.partial_receive_bytes = (receive_chunk.missing() > 0).then_some(bytes);
                 self.service.chunk_received(&mut self.core, conn, receive_chunk);
             }
             Err(error) => {
