@@ -365,7 +365,7 @@ impl Components {
     pub fn message(&mut self, cx: &mut Context<'_>, from: ShardId, message: BusMessage) {
         let Components { produces, fetches, offsets, partition_calls, coordinators, .. } = self;
         match message {
-            BusMessage::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
+            BusMessage::Produce(parts) => produces.serve_shard(cx, from, parts),
             BusMessage::Produced(results) => {
                 results.into_iter().for_each(|(key, result)| produces.produced(cx, key, result))
             }

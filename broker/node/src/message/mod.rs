@@ -76,7 +76,7 @@ pub enum ShardMessage {
 }
 
 /// The recipient of a produce request's results.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProduceOrigin {
     /// The request under this key, with acks = 1 or all.
     Request(ProduceKey, Acks),
@@ -85,18 +85,19 @@ pub enum ProduceOrigin {
     AcksZero(ConnId),
 }
 
-/// The parts of a produce request whose partitions another shard owns.
+/// What the parts of a produce request have in common.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardedProduce {
     pub on_behalf: ProduceOrigin,
     /// The request's version.
     pub version: i16,
     pub transactional_id: Option<Arc<str>>,
-    pub parts: Vec<ProducePart>,
 }
 
 /// One partition's records from a produce request, on their way to the owning shard.
 #[derive(Debug)]
 pub struct ProducePart {
+    pub request: ForwardedProduce,
     /// The partition's position in the request.
     pub entry: u32,
     /// The partition to append to.
@@ -105,6 +106,14 @@ pub struct ProducePart {
     pub records: Bytes,
     /// Whether earlier records were refused because the partition was not known yet.
     pub is_overtaking: bool,
+}
+
+impl ProducePart {
+    /// Whether `next` is a later part of the same request. Requests with acks = 0 have no key, so
+    /// two of them can pass for one, which does no harm.
+    pub fn is_continued_by(&self, next: &ProducePart) -> bool {
+        self.request == next.request && self.entry < next.entry
+    }
 }
 
 /// The result for one partition of a produce request.
@@ -262,7 +271,7 @@ pub enum BusMessage {
     /// Asks the owner to append records. The owner answers each part in a
     /// [`BusMessage::Produced`]. With acks = 0 it only reports a refusal, with
     /// [`BusMessage::UnackedFailed`].
-    Produce(ForwardedProduce),
+    Produce(Vec<ProducePart>),
     /// A part of a produce request with acks = 0 of this connection was refused.
     UnackedFailed { conn: ConnId, error: ErrorCode },
     /// All answers to [`BusMessage::Produce`] of one turn, each with the key of its request.

@@ -23,6 +23,7 @@ mod waiting;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+use std::vec;
 
 use bytes::Bytes;
 use ringlog_api::produce::{
@@ -39,7 +40,7 @@ use ringlog_metrics::DisconnectReason;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::condition::AppendCondition;
-use ringlog_partition::gather::{ByShard, FanOutRequests};
+use ringlog_partition::gather::FanOutRequests;
 use ringlog_partition::refused::early::{FirstRefusedBatches, RequestedTopic, UnknownPartitions};
 use ringlog_partition::refused::gaps::SequenceGaps;
 use ringlog_partition::replica::{
@@ -227,8 +228,6 @@ struct RequestState<'a> {
     error: Option<RequestError>,
     /// Whether the client may write to the coordinators' topics.
     is_admin: bool,
-    /// Parts for other shards, by shard.
-    remote: ByShard<ProducePart>,
 }
 
 /// Closes the connection after a produce with acks = 0 has failed. The client has no other way to
@@ -437,7 +436,7 @@ pub struct PendingProduces {
     verifications: Slab<VerificationKey, PendingVerification>,
     /// Records of other shards that wait for memory, oldest first. They count in their senders'
     /// accounts, which bounds this queue and holds their producers back.
-    forwarded: VecDeque<(ShardId, ForwardedProduce)>,
+    forwarded: VecDeque<(ShardId, vec::IntoIter<ProducePart>)>,
     /// Producers whose batches were refused while their log was not open or the disk was full.
     refused_sequences: FirstRefusedBatches,
     /// The same for partitions that were not in this broker's metadata yet.
@@ -490,21 +489,14 @@ impl PendingProduces {
             key: self.pending.next_key(),
             is_admin: produce::may_write_internal(&authorizer, request.client_id),
             error,
-            remote: ByShard::default(),
         };
         prefetch::for_request(cx, view, request.version);
         for topic in view.topics() {
             self.produce_topic(cx, request, &mut state, &topic);
         }
-        let RequestState { pending, key, remote, mut params, .. } = state;
+        let RequestState { pending, key, mut params, .. } = state;
         let timeout = Duration::from_millis(u64::try_from(view.timeout_ms()).unwrap_or(0));
         self.park(cx, pending, key, timeout);
-        for (shard, parts) in remote.into_groups() {
-            let transactional_id = params.transactional_id.clone();
-            let version = params.version;
-            let forwarded = ForwardedProduce { on_behalf, version, transactional_id, parts };
-            cx.post(shard, BusMessage::Produce(forwarded));
-        }
         self.verify(cx, &mut params);
         cx.turn.spend(TurnTask::ClientBatches, (REQUEST_WORK - params.allowance.work) as usize);
         params.allowance.inflated as usize
@@ -526,13 +518,14 @@ impl PendingProduces {
             Some(PartitionLocation::OtherShard(shard)) => shard,
             _ => cx.metadata.shard,
         };
-        let forwarded = ForwardedProduce {
+        let request = ForwardedProduce {
             on_behalf: ProduceOrigin::Request(key, acks),
             version: TOPIC_ID_VERSION,
             transactional_id: None,
-            parts: vec![ProducePart { entry: 0, to, records: batch.into(), is_overtaking: false }],
         };
-        cx.post(owner, BusMessage::Produce(forwarded));
+        let part =
+            ProducePart { request, entry: 0, to, records: batch.into(), is_overtaking: false };
+        cx.post(owner, BusMessage::Produce(vec![part]));
     }
 
     /// Whether a client's request with `bytes` of records may begin. This frees memory for it.
@@ -663,9 +656,11 @@ impl PendingProduces {
         let entry = state.pending.entries.len() as u32;
         if let PartitionLocation::OtherShard(shard) = location {
             let records = Self::records_for_shard(cx, state, records);
-            let part =
-                ProducePart { entry, to, records, is_overtaking: state.params.is_overtaking };
-            state.remote.push(shard, part);
+            let AppendParams { on_behalf, version, is_overtaking, .. } = state.params;
+            let transactional_id = state.params.transactional_id.clone();
+            let request = ForwardedProduce { on_behalf, version, transactional_id };
+            let part = ProducePart { request, entry, to, records, is_overtaking };
+            cx.outbox.forward(cx.core, shard, part);
         } else {
             let incoming = IncomingBatch::received(to, cx.metadata.shard, state.key, entry);
             if let Err(refusal) =
@@ -913,28 +908,35 @@ impl PendingProduces {
     }
 
     /// Handles records that another shard has forwarded for partitions of this shard.
-    pub fn serve_shard(
-        &mut self,
-        cx: &mut Context<'_>,
-        from: ShardId,
-        forwarded: ForwardedProduce,
-    ) {
-        self.forwarded.push_back((from, forwarded));
+    pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: ShardId, parts: Vec<ProducePart>) {
+        if self.forwarded.is_empty() {
+            prefetch::for_parts(cx, &parts);
+        }
+        self.forwarded.push_back((from, parts.into_iter()));
         self.resume_backlog(cx);
     }
 
     /// Appends other shards' records as far as there is memory for them. At a stop, it passes all
     /// of them on to their partitions.
     pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
-        while let Some((from, forwarded)) = self.forwarded.pop_front() {
-            let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
-            let must_wait =
-                !cx.turn.has_time(TurnTask::ForwardedBatches) || !self.try_free_memory(cx, bytes);
-            if must_wait && !cx.metadata.stopping {
-                self.forwarded.push_front((from, forwarded));
-                return;
+        while let Some((from, mut parts)) = self.forwarded.pop_front() {
+            while let Some(of_request) =
+                parts.as_slice().chunk_by(ProducePart::is_continued_by).next()
+            {
+                let bytes = of_request.iter().map(|part| part.records.len()).sum();
+                let must_wait = !cx.turn.has_time(TurnTask::ForwardedBatches)
+                    || !self.try_free_memory(cx, bytes);
+                if must_wait && !cx.metadata.stopping {
+                    self.forwarded.push_front((from, parts));
+                    return;
+                }
+                let request = of_request[0].request.clone();
+                let count = of_request.len();
+                self.append_forwarded(cx, from, request, parts.by_ref().take(count));
             }
-            self.append_forwarded(cx, from, forwarded);
+            if let Some((_, next)) = self.forwarded.front() {
+                prefetch::for_parts(cx, next.as_slice());
+            }
         }
     }
 
@@ -949,16 +951,16 @@ impl PendingProduces {
         cx: &mut Context<'_>,
         from: ShardId,
         forwarded: ForwardedProduce,
+        parts: impl Iterator<Item = ProducePart>,
     ) {
-        let ForwardedProduce { on_behalf, version, transactional_id, parts } = forwarded;
+        let ForwardedProduce { on_behalf, version, transactional_id } = forwarded;
         let request = match on_behalf {
             ProduceOrigin::Request(request, _) => request,
             ProduceOrigin::AcksZero(_) => ProduceKey::default(),
         };
         let mut params = AppendParams::new(on_behalf, version, transactional_id);
         let mut has_refused = false;
-        prefetch::for_parts(cx, &parts);
-        for ProducePart { entry, to, records, is_overtaking } in parts {
+        for ProducePart { entry, to, records, is_overtaking, .. } in parts {
             params.is_overtaking = is_overtaking;
             let location = cx.metadata.location(to);
             let incoming = IncomingBatch::received(to, from, request, entry);

@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::memory::account::{MemoryCategory, MemoryCharge};
 
 /// About what a copy and its entry in a message take, apart from the records.
-const COPY_OVERHEAD_BYTES: usize = 160;
+const COPY_OVERHEAD_BYTES: usize = 192;
 
 /// The part of a produce request that was received into pool memory.
 pub enum PooledProduceData {
