@@ -90,6 +90,8 @@ pub struct CachedPartition {
     /// The high watermark and log start offset of the last response.
     sent_high_watermark: i64,
     sent_log_start: i64,
+    /// Whether the partition is still as the last response has described it, and is watched.
+    is_unchanged: bool,
     /// The partition's position in the order of a response. Lower values come first.
     turn: u64,
 }
@@ -198,8 +200,16 @@ impl FetchSession {
         if let Some(&session_index) = member.places.get(&index) {
             let entry =
                 self.entries[session_index as usize].as_mut().expect("a place that is named");
+            // A consumer that has only moved on to the end has nothing to read. The leader must
+            // see a follower's new offset, because that acknowledges records.
+            let at_end = PartitionFetchParams { offset: entry.sent_high_watermark, ..entry.wanted };
             entry.wanted = wanted;
-            self.active.insert((entry.turn, session_index));
+            if entry.is_unchanged && wanted == at_end && !self.owner.is_follower {
+                self.active.remove(&(entry.turn, session_index));
+            } else {
+                entry.is_unchanged = false;
+                self.active.insert((entry.turn, session_index));
+            }
             return;
         }
         let topic = Arc::clone(&member.name);
@@ -213,6 +223,7 @@ impl FetchSession {
             wanted,
             sent_high_watermark,
             sent_log_start,
+            is_unchanged: false,
             turn,
         });
         let session_index = match self.free.pop() {
@@ -244,8 +255,17 @@ impl FetchSession {
     }
 
     fn activate(&mut self, session_index: u32) {
-        if let Some(turn) = self.entry(session_index).map(|entry| entry.turn) {
-            self.active.insert((turn, session_index));
+        if let Some(Some(entry)) = self.entries.get_mut(session_index as usize) {
+            entry.is_unchanged = false;
+            self.active.insert((entry.turn, session_index));
+        }
+    }
+
+    /// Notes that a partition is as [`FetchSession::mark_sent`] has left it, and that the caller
+    /// watches it. It becomes idle when its consumer asks for the high watermark.
+    pub fn mark_unchanged(&mut self, session_index: u32) {
+        if let Some(Some(entry)) = self.entries.get_mut(session_index as usize) {
+            entry.is_unchanged = true;
         }
     }
 
@@ -262,6 +282,7 @@ impl FetchSession {
         let Some(Some(entry)) = self.entries.get_mut(session_index as usize) else { return };
         entry.sent_high_watermark = seen.high_watermark;
         entry.sent_log_start = seen.log_start;
+        entry.is_unchanged = false;
         if seen.must_be_sent {
             // Report the partition again when the error clears.
             entry.sent_high_watermark = NEVER_SENT;
@@ -607,6 +628,32 @@ mod tests {
             is_catching_up: false,
             high_watermark,
             log_start: 0,
+        }
+    }
+
+    #[test]
+    fn a_consumer_that_moves_to_the_end_of_an_unchanged_partition_needs_no_read() {
+        for (is_follower, has_moved, offset, needs_read) in [
+            (false, false, 7, false),
+            (false, false, 6, true),
+            (false, false, 8, true),
+            (false, true, 7, true),
+            (true, false, 7, true),
+        ] {
+            let mut sessions = FetchSessionCache::default();
+            let owner = SessionOwner { is_follower, ..CONSUMER };
+            let mut asked = asked(&[0]);
+            let key = sessions.create(0, &mut counter(), ShardId(0), 1, owner, asked.clone());
+            let key = key.expect("room");
+            let session = sessions.get_mut(key).unwrap();
+            session.mark_sent(0, &seen(true, 7));
+            session.mark_unchanged(0);
+            if has_moved {
+                sessions.activate(key, 0);
+            }
+            asked[0].3.offset = offset;
+            sessions.update(key, 0, &asked, &NONE);
+            assert_eq!(active(&sessions, key) == [0], needs_read, "{owner:?} at {offset}");
         }
     }
 

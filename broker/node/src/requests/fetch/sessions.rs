@@ -247,8 +247,11 @@ impl PendingFetches {
             let may_become_idle = entry.may_become_idle(&seen);
             let name = Arc::clone(&entry.topic);
             session.mark_sent(ask.session_index, &seen);
-            if is_as_seen && may_become_idle {
-                session.mark_idle(ask.session_index);
+            if is_as_seen && !seen.must_be_sent {
+                session.mark_unchanged(ask.session_index);
+                if may_become_idle {
+                    session.mark_idle(ask.session_index);
+                }
                 self.watch_partition(cx, key, ask, *location);
             }
             if has_changed {
