@@ -20,7 +20,7 @@ use crate::serve::{self, DryRun};
 pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     // The broker raises its soft limit too, so only the hard one matters.
     probe::raise_open_files();
-    let mut findings = probe::kernel(config.io_backend.demanded());
+    let mut findings = probe::kernel(serve::shard_config(config));
     let DryRun { refusals, warnings, cluster_id } = serve::dry_run(config);
     // The probe writes a file, so it stays out of a directory that is not this broker's to use.
     if refusals.is_empty() {

@@ -55,7 +55,7 @@ use ringlog_node::{ClosedLog, ProcessState, ShardMessage, ShardStartup, close_lo
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{FileOperation, PRODUCER_HISTORIES, RootFiles};
 use ringlog_shard::fs::{DataDir, FileLock, Volume};
-use ringlog_shard::{ReactorBackend, ShardConfig, ZeroCopy, probe};
+use ringlog_shard::{ReactorBackend, ShardConfig, ZeroCopy, locked_memory, probe};
 use ringlog_storage::producer::history;
 use ringlog_wire::records::PartitionChangeRecord;
 
@@ -316,7 +316,24 @@ fn run_shards(
             startups[name.shard].journals.push((dir, name, file));
         }
     }
-    let shard_config = ShardConfig {
+    let mut shard_config = shard_config(config);
+    let locked_memory = locked_memory::fit(&mut shard_config);
+    let shards =
+        ringlog_node::run_shards(shard_config, Arc::clone(shared), Arc::clone(image), startups)?;
+    if locked_memory.level != probe::Severity::Ok && shards.backend() == ReactorBackend::IoUring {
+        tracing::info!("{locked_memory}");
+    }
+    Ok(shards)
+}
+
+/// How a broker's shards run if no limit of the host is in their way.
+pub(crate) fn shard_config(config: &Config) -> ShardConfig {
+    // -1 leaves the size to Linux, and so would 0 in place of the smallest size.
+    let bytes_of =
+        |setting| u32::try_from(config.defaults.number(setting)).ok().map(|it| it.max(1));
+    ShardConfig {
+        socket_unsent_bytes: bytes_of("socket.send.buffer.bytes"),
+        socket_receive_bytes: bytes_of("socket.receive.buffer.bytes").map(|bytes| bytes as usize),
         shards: config.shards,
         cpus: config.cpus.clone(),
         listeners: config.listeners.iter().map(|listener| listener.address).collect(),
@@ -333,8 +350,7 @@ fn run_shards(
         connections_max: usize::MAX,
         disks: config.log_dirs.len(),
         ..ShardConfig::default()
-    };
-    Ok(ringlog_node::run_shards(shard_config, Arc::clone(shared), Arc::clone(image), startups)?)
+    }
 }
 
 impl Server {

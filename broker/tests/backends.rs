@@ -1,7 +1,7 @@
 //! The choice between io_uring and epoll. A real seccomp filter takes io_uring away from the
 //! processes that these tests start. The program `without-io-uring` does that for all tests.
 
-use ringlog_testkit::process::everything_of;
+use ringlog_testkit::process::{as_ordinary_user, everything_of};
 
 use rustix::io::Errno;
 
@@ -122,4 +122,32 @@ fn check_names_the_backend() {
 fn io_uring_is_the_default_where_it_works() {
     assert_eq!(assert_runs_on(&launch("--shards 1 --memory 64M"), "io_uring"), [""; 0]);
     assert!(run("check").1.contains("ok    I/O backend: found io_uring"));
+}
+
+/// The memory of a broker's rings. Only some kernels count it as locked memory.
+fn ring_bytes(broker: &Process) -> usize {
+    let maps = broker.task().read("maps");
+    let ranges = maps.lines().filter(|it| it.ends_with("[io_uring]")).map(|line| {
+        let mut addresses = line.split(['-', ' ']).map(|it| usize::from_str_radix(it, 16).unwrap());
+        addresses.next().unwrap()..addresses.next().unwrap()
+    });
+    ranges.map(|range| range.len()).sum()
+}
+
+#[test]
+#[ignore = "needs root and io_uring"]
+fn an_ordinary_user_runs_many_shards_on_io_uring_and_is_told_once_what_to_raise() {
+    for (nodes, flags) in [(1, "--shards 64 --memory 2G"), (3, "--shards 8 --memory 256M")] {
+        let launch = Launch { flags, wrapper: as_ordinary_user().leak(), ..Launch::default() };
+        for mut broker in Vec::from_iter((0..nodes).map(|_| launch.clone().start())) {
+            let topic = broker.client().create("kept", 1);
+            broker.client().append(&topic, 0, batch(&[&value(0, 0)]));
+            assert_eq!(broker.lines_with("ulimit -l").len(), 1, "{flags}");
+            assert!((1..=2 << 20).contains(&ring_bytes(&broker)), "{}", ring_bytes(&broker));
+            broker.restart(Signal::KILL);
+            assert_eq!(assert_runs_on(&broker, "io_uring"), [""; 0], "{flags}");
+            assert_eq!(broker.lines_with("plain threads"), [""; 0], "{flags}");
+            assert_has_records(&mut broker.client(), &topic, 0, 1);
+        }
+    }
 }

@@ -172,6 +172,14 @@ fn consumers_on_every_shard_wait_for_a_read_buffer() {
     });
 }
 
+/// The bytes that the kernel holds for the peer of each connection to this local port.
+fn send_queues(port: u16) -> Vec<usize> {
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let rows = table.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+    let own = rows.filter(|row| row[1].ends_with(&format!(":{port:04X}")));
+    own.map(|row| usize::from_str_radix(&row[4][..8], 16).unwrap()).collect()
+}
+
 #[test]
 fn consumers_that_read_slowly_or_not_at_all_stay_connected_and_hold_nobody_up() {
     let (broker, topic) = cold_backlog("64M");
@@ -202,6 +210,10 @@ fn consumers_that_read_slowly_or_not_at_all_stay_connected_and_hold_nobody_up() 
     });
     let copied = scrape_fresh(&broker).sum("ringlog_memory_used_bytes", &[("use", "slow_readers")]);
     assert!(copied > 0.0, "the readers have used up what they may pin");
+    // A last packet may exceed `socket.send.buffer.bytes`. Without a limit, Linux holds megabytes.
+    let queues = send_queues(broker.address().port());
+    assert!(queues.iter().filter(|bytes| **bytes > 0).count() >= 20, "{queues:?}");
+    assert!(queues.iter().all(|bytes| *bytes < 500_000), "{queues:?}");
     assert_eq!(closed_connections(&broker), 0.0);
 }
 

@@ -45,8 +45,8 @@ pub enum EventLoopHost {
 pub enum ZeroCopy {
     /// The kernel copies every send.
     Never,
-    /// On each connection that does not run over loopback, until the kernel reports that it has
-    /// copied the bytes anyway.
+    /// On each connection that does not run over loopback. If the kernel reports that it has copied
+    /// the bytes anyway, the connection tries again only after 256 MiB.
     UntilCopied,
     /// Whatever the kernel reports.
     Always,
@@ -65,6 +65,11 @@ pub struct ShardConfig {
     /// The addresses to listen on. Every shard has its own socket for each address (SO_REUSEPORT).
     /// Port 0 selects a free port, which [`crate::ShardsHandle::local_addrs`] reports.
     pub listeners: Vec<SocketAddr>,
+    /// About the most bytes that wait in the socket of an accepted connection until its peer can
+    /// take them (`TCP_NOTSENT_LOWAT`). Bytes on their way do not count. `None` allows megabytes.
+    pub socket_unsent_bytes: Option<u32>,
+    /// The receive buffer of an accepted connection (`SO_RCVBUF`). With `None`, Linux adapts it.
+    pub socket_receive_bytes: Option<usize>,
     /// How long an idle shard polls for work before it sleeps.
     pub spin: Duration,
     /// How long a shard whose poll has found no work lets new work accumulate. Only its timers end
@@ -127,6 +132,8 @@ impl Default for ShardConfig {
             thread_name: "shard",
             cpus: None,
             listeners: Vec::new(),
+            socket_unsent_bytes: None,
+            socket_receive_bytes: None,
             spin: Duration::from_micros(30),
             coalesce: Duration::ZERO,
             memory: 256 << 20,

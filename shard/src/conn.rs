@@ -16,6 +16,10 @@ use crate::uring::BufferGroupId;
 /// slot index.
 const KEY_GENERATION_BITS: u32 = 24;
 
+/// After the kernel has copied a zero-copy send, this many bytes go in ordinary sends. The cause
+/// may pass, as a packet capture does.
+const COPIED_PAUSE_BYTES: u64 = 256 << 20;
+
 /// A connection's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnPhase {
@@ -73,8 +77,8 @@ pub(crate) struct Conn {
     pub(crate) lent: usize,
     /// The bytes of all sends that the kernel has finished with.
     pub(crate) sent: u64,
-    /// Whether the kernel copies or refuses this connection's zero-copy sends, once that is known.
-    pub(crate) is_copied: Option<bool>,
+    /// The value of `sent` from which on zero-copy sends are worth a try, once that is known.
+    zero_copy_from: Option<u64>,
     pub(crate) connecting: bool,
     /// Whether the connection is in the list of connections with new output.
     pub(crate) dirty: bool,
@@ -102,7 +106,7 @@ impl Conn {
             sending: 0,
             lent: 0,
             sent: 0,
-            is_copied: None,
+            zero_copy_from: None,
             connecting: phase == ConnPhase::Connecting,
             dirty: false,
             tls: None,
@@ -119,7 +123,13 @@ impl Conn {
     /// charged whole pages for the copy, and shrinks its window. If that window ends up below one
     /// segment, it never grows again, and TCP sends only every 200 ms.
     pub(crate) fn may_save_copy(&mut self) -> bool {
-        !*self.is_copied.get_or_insert_with(|| self.socket.is_loopback())
+        let first = || if self.socket.is_loopback() { u64::MAX } else { 0 };
+        self.sent >= *self.zero_copy_from.get_or_insert_with(first)
+    }
+
+    /// The kernel has copied or refused a zero-copy send.
+    pub(crate) fn pause_zero_copy(&mut self) {
+        self.zero_copy_from = Some(self.sent + COPIED_PAUSE_BYTES);
     }
 
     /// Whether the ring holds an operation of this connection.

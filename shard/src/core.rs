@@ -270,6 +270,14 @@ impl<M: Send + 'static> Reactor<M> {
         }
     }
 
+    /// Exempts a connection from [`ShardConfig::socket_unsent_bytes`], because its own protocol
+    /// bounds its output.
+    pub fn lift_unsent_limit(&self, conn: ConnId) {
+        if let Some(found) = self.conns.get(conn) {
+            found.socket.lift_unsent_limit();
+        }
+    }
+
     /// Bytes of a connection's output that the kernel has not taken yet.
     pub fn queued_bytes(&self, conn: ConnId) -> usize {
         self.conns.get(conn).map_or(0, |found| found.output.bytes() + found.sending)

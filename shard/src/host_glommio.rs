@@ -14,22 +14,17 @@ use std::time::Duration;
 
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 
-use crate::probe::MEMLOCK_BYTES_MIN;
-
+/// The entries of each of glommio's rings, which stay idle.
+const RING_ENTRIES: usize = 16;
 /// glommio's preemption timer cannot be turned off, so it is set to a year.
 const PREEMPT_AFTER: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Creates this thread's executor. The error message gives the cause and the remedy.
+/// Creates this thread's executor.
 pub(crate) fn make() -> io::Result<LocalExecutor> {
     let builder = LocalExecutorBuilder::new(Placement::Unbound).name("shard");
-    let builder = builder.io_memory(64 << 10).preempt_timer(PREEMPT_AFTER);
-    naming_new_threads(c"glommio-idle", || builder.make()).map_err(|error| {
-        io::Error::other(format!(
-            "glommio cannot start ({error}); it needs {} KiB of locked memory per shard: \
-                 raise `ulimit -l` (LimitMEMLOCK= under systemd)",
-            MEMLOCK_BYTES_MIN >> 10
-        ))
-    })
+    let builder = builder.io_memory(64 << 10).ring_depth(RING_ENTRIES).preempt_timer(PREEMPT_AFTER);
+    naming_new_threads(c"glommio-idle", || builder.make())
+        .map_err(|error| io::Error::other(format!("glommio cannot start ({error})")))
 }
 
 /// Calls `start`, whose unnamed threads get `name`. They would otherwise inherit the name of the

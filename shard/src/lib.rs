@@ -34,6 +34,7 @@ mod idle;
 #[allow(unsafe_code)]
 pub mod lane;
 mod load;
+pub mod locked_memory;
 mod mailbox;
 pub mod net;
 mod output;

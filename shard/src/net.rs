@@ -6,16 +6,20 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::{Duration, Instant};
 
-/// How long to retry binding a port that is in use, and how often.
+/// How long to wait for what an earlier process holds, and how often to try.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(500);
 const PREDECESSOR_LOOK: Duration = Duration::from_millis(5);
 
-/// Binds with retries: a killed process keeps its port until the kernel has torn it down.
-pub(crate) fn bind_when_free<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
+/// Repeats an `attempt` that fails with `shortage`. A killed process keeps its ports and its locked
+/// memory until the kernel has torn it down.
+pub(crate) fn after_predecessor<T>(
+    shortage: io::ErrorKind,
+    attempt: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
     let until = Instant::now() + PREDECESSOR_WAIT_MAX;
     loop {
-        match bind() {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
+        match attempt() {
+            Err(error) if error.kind() == shortage && Instant::now() < until => {
                 std::thread::sleep(PREDECESSOR_LOOK);
             }
             done => return done,
@@ -28,7 +32,7 @@ pub(crate) fn bind_when_free<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<
 /// # Errors
 /// The OS error, such as [`io::ErrorKind::AddrInUse`] if the address is taken.
 pub fn listen(to: SocketAddr) -> io::Result<TcpListener> {
-    bind_when_free(|| TcpListener::bind(to))
+    after_predecessor(io::ErrorKind::AddrInUse, || TcpListener::bind(to))
 }
 
 /// A connection to `to`, with every later read and write bounded by `timeout`.

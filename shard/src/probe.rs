@@ -8,19 +8,12 @@ use std::path::Path;
 
 use io_uring::opcode;
 use rustix::fs::FsWord;
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::buf::BLOCK_BYTES;
-use crate::config::ReactorBackend;
+use crate::config::{ReactorBackend, ShardConfig};
 use crate::fs::{DataDir, File, FileOpenMode};
-use crate::uring;
-
-/// The locked memory, in bytes, that glommio needs for its rings, according to its documentation.
-pub(crate) const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
-
-/// The recommended minimum of locked memory, in bytes. It lets glommio start and a shard register
-/// chunk memory.
-const MEMLOCK_BYTES_GOOD: u64 = 8 << 20;
+use crate::{locked_memory, uring};
 
 /// The recommended limit of open files: the default of `max.connections`, plus 4096 segments.
 const OPEN_FILES_GOOD: u64 = 20_480;
@@ -66,7 +59,7 @@ impl fmt::Display for HostFinding {
 }
 
 /// Builds a finding. `level` and `remedy` apply only if `fine` is false.
-fn finding(
+pub(crate) fn finding(
     name: &'static str,
     found: impl Into<String>,
     expected: impl Into<String>,
@@ -83,18 +76,27 @@ fn finding(
 
 /// Raises the soft limit of open files to the hard limit, and returns the limit now in effect.
 pub fn raise_open_files() -> u64 {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    crate::seam::simulated!(u64::MAX);
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    let now = if setrlimit(Resource::Nofile, raised).is_ok() { raised } else { limit };
-    now.current.unwrap_or(u64::MAX)
+    raise_to_hard_limit(Resource::Nofile).unwrap_or(u64::MAX)
 }
 
-/// Looks at the kernel and the limits of this process. `wanted` is
-/// [`ShardConfig::backend`](crate::ShardConfig::backend).
-pub fn kernel(wanted: Option<ReactorBackend>) -> Vec<HostFinding> {
+/// Raises a soft limit, and returns the limit now in effect. `None` means that there is none.
+pub(crate) fn raise_to_hard_limit(resource: Resource) -> Option<u64> {
+    crate::seam::simulated!(None);
+    let limit = getrlimit(resource);
+    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    if setrlimit(resource, raised).is_ok() { raised.current } else { limit.current }
+}
+
+/// Looks at the kernel and the limits of this process, for shards with this configuration.
+pub fn kernel(mut config: ShardConfig) -> Vec<HostFinding> {
+    let wanted = config.backend;
     let expected = wanted.unwrap_or(ReactorBackend::IoUring);
+    let locked_memory = locked_memory::fit(&mut config);
+    let io_uring = || {
+        let findings = io_uring()?;
+        uring::try_out(config.shards, config.ring_entries).map_err(|error| ring(Err(error)))?;
+        Ok(findings)
+    };
     let backend = |found: ReactorBackend| {
         finding(
             "I/O backend",
@@ -108,7 +110,7 @@ pub fn kernel(wanted: Option<ReactorBackend>) -> Vec<HostFinding> {
     // With epoll chosen, io_uring is not even tried: a seccomp filter may kill a process for that.
     let mut findings = match (expected == ReactorBackend::IoUring).then(io_uring) {
         None => vec![backend(ReactorBackend::Epoll)],
-        Some(Ok([ring, operations])) => vec![backend(expected), ring, operations, locked_memory()],
+        Some(Ok([ring, operations])) => vec![backend(expected), ring, operations, locked_memory],
         Some(Err(obstacle)) if wanted.is_some() => vec![obstacle],
         Some(Err(obstacle)) => {
             vec![backend(ReactorBackend::Epoll), HostFinding { level: Severity::Slow, ..obstacle }]
@@ -124,7 +126,7 @@ pub fn kernel(wanted: Option<ReactorBackend>) -> Vec<HostFinding> {
 /// Why shards cannot use io_uring.
 pub fn io_uring() -> Result<[HostFinding; 2], HostFinding> {
     let passed = |it: HostFinding| if it.level == Severity::Ok { Ok(it) } else { Err(it) };
-    Ok([passed(ring(uring::try_out()))?, passed(operations())?])
+    Ok([passed(ring(uring::try_out(1, 8)))?, passed(operations())?])
 }
 
 pub(crate) fn kernel_release() -> String {
@@ -160,7 +162,10 @@ fn ring_finding(tried: io::Result<()>, disabled: Option<&str>, release: &str) ->
             "in a container, use a seccomp profile that allows io_uring; else use Linux 6.1 or \
              newer, with CONFIG_IO_URING"
         }
-        (Some(libc::ENOMEM), _) => "raise the limit of locked memory (ulimit -l)",
+        (Some(libc::ENOMEM), _) => {
+            "the rings exceed the limit of locked memory, which all processes of a user share: set \
+             `ulimit -l unlimited`"
+        }
         _ => "use Linux 6.1 or newer, with CONFIG_IO_URING",
     };
     let expected = "io_uring with SINGLE_ISSUER and DEFER_TASKRUN (Linux 6.1)";
@@ -191,27 +196,6 @@ fn operations() -> HostFinding {
     let expected = format!("all {} operations that shards use", needed.len());
     let remedy = "use Linux 6.1 or newer";
     finding("io_uring operations", found, expected, missing.is_empty(), Severity::Fatal, remedy)
-}
-
-fn kib(bytes: Option<u64>) -> String {
-    bytes.map_or("unlimited".into(), |bytes| format!("{} KiB", bytes >> 10))
-}
-
-fn locked_memory() -> HostFinding {
-    memlock_finding(getrlimit(Resource::Memlock).current)
-}
-
-fn memlock_finding(limit: Option<u64>) -> HostFinding {
-    let expected = format!("at least {}", kib(Some(MEMLOCK_BYTES_GOOD)));
-    let remedy = if limit.is_some_and(|limit| limit < MEMLOCK_BYTES_MIN) {
-        "raise `ulimit -l` (LimitMEMLOCK= under systemd, --ulimit memlock= in Docker); below 512 \
-         KiB glommio does not start, and shards run on plain threads"
-    } else {
-        "raise `ulimit -l` (LimitMEMLOCK= under systemd, --ulimit memlock= in Docker): log memory \
-         that cannot be registered costs up to a fifth of the write throughput"
-    };
-    let fine = limit.is_none_or(|limit| limit >= MEMLOCK_BYTES_GOOD);
-    finding("locked memory (RLIMIT_MEMLOCK)", kib(limit), expected, fine, Severity::Slow, remedy)
 }
 
 fn open_files() -> HostFinding {
@@ -374,7 +358,9 @@ mod tests {
 
     #[test]
     fn this_machine_can_run_shards() {
-        for finding in kernel(None).into_iter().chain(directory(&std::env::temp_dir())) {
+        for finding in
+            kernel(ShardConfig::default()).into_iter().chain(directory(&std::env::temp_dir()))
+        {
             println!("{finding}");
             assert!(finding.level != Severity::Fatal, "{finding}");
         }
@@ -394,7 +380,6 @@ mod tests {
         check(libc::EINVAL, None, "Linux 6.1 or newer");
         check(libc::ENOSYS, None, "seccomp");
         check(libc::ENOSYS, None, "CONFIG_IO_URING");
-        assert!(memlock_finding(Some(64 << 10)).to_string().contains("glommio does not start"));
-        assert_eq!(memlock_finding(None).level, Severity::Ok);
+        check(libc::ENOMEM, None, "ulimit -l");
     }
 }

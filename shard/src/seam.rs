@@ -111,6 +111,15 @@ impl Socket {
         }
     }
 
+    /// Lets the whole send buffer fill. A socket that refuses this has no such limit.
+    pub(crate) fn lift_unsent_limit(&self) {
+        match self {
+            Socket::Kernel(socket) => drop(socket.set_tcp_notsent_lowat(0)),
+            #[cfg(feature = "sim")]
+            Socket::Simulated(_) => {}
+        }
+    }
+
     /// Ends both directions, unless they have ended already.
     pub(crate) fn shut_down(&self) {
         match self {

@@ -5,9 +5,9 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 
 use socket2::{Domain, Protocol, Socket, Type};
@@ -205,6 +205,11 @@ fn note_fallback(HostFinding { found, remedy, .. }: &HostFinding) {
     }
 }
 
+fn note_plain_thread(why: &io::Error) {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| tracing::warn!("shards are running on plain threads: {why}"));
+}
+
 /// Starts the shards on `backend`. If that fails, no service was made and no port stays in use.
 fn launch<S, F>(
     config: &ShardConfig,
@@ -329,6 +334,7 @@ fn listen(
         bound(addr, false).map_err(|error| StartError::Listen(addr, error))?;
         for own in &mut sockets {
             let socket = bound(addr, true).map_err(|error| StartError::Listen(addr, error))?;
+            size_buffers(&socket, config).map_err(|error| StartError::Listen(addr, error))?;
             socket.listen(LISTEN_BACKLOG).map_err(|error| StartError::Listen(addr, error))?;
             let bound = socket.local_addr().ok().and_then(|bound| bound.as_socket());
             addr = bound.unwrap_or(addr);
@@ -337,6 +343,12 @@ fn listen(
         addrs.push(addr);
     }
     Ok((sockets, addrs))
+}
+
+/// Accepted connections inherit these options.
+fn size_buffers(listener: &Socket, config: &ShardConfig) -> io::Result<()> {
+    config.socket_unsent_bytes.map_or(Ok(()), |bytes| listener.set_tcp_notsent_lowat(bytes))?;
+    config.socket_receive_bytes.map_or(Ok(()), |bytes| listener.set_recv_buffer_size(bytes))
 }
 
 fn bound(addr: SocketAddr, shared: bool) -> io::Result<Socket> {
@@ -351,7 +363,7 @@ fn bound(addr: SocketAddr, shared: bool) -> io::Result<Socket> {
     }
     // Accepted connections inherit this.
     socket.set_tcp_nodelay(true)?;
-    crate::net::bind_when_free(|| socket.bind(&addr.into()))?;
+    crate::net::after_predecessor(io::ErrorKind::AddrInUse, || socket.bind(&addr.into()))?;
     Ok(socket)
 }
 
@@ -378,9 +390,7 @@ fn shard_thread<S: Service>(
     }
     let executor = match host {
         EventLoopHost::Bare => None,
-        EventLoopHost::Glommio => host_glommio::make()
-            .inspect_err(|why| tracing::warn!(shard = %id, "running on a plain thread: {why}"))
-            .ok(),
+        EventLoopHost::Glommio => host_glommio::make().inspect_err(note_plain_thread).ok(),
     };
     let mut shard = Shard::new(make(id), core);
     shard.start();

@@ -404,7 +404,7 @@ impl<S: Service> Shard<S> {
         let found = core.conns.get_mut(conn).expect("kept until the ring is done");
         // A lack of lockable memory passes, so the next send tries again.
         if result.as_ref().map_or_else(|it| !out_of_resources(it), |_| was_copied) {
-            found.is_copied = Some(true);
+            found.pause_zero_copy();
         }
         let bytes = result.unwrap_or(0);
         found.lent -= batch.bytes();

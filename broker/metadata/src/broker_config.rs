@@ -269,7 +269,9 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "share.coordinator.state.topic.replication.factor", Int(1, 32_767), "1", Static;
     "share.coordinator.state.topic.segment.bytes", Int(1, INT_MAX), "104857600", Static;
     "share.coordinator.write.timeout.ms", Int(1, INT_MAX), "5000", Static;
+    "socket.receive.buffer.bytes", Int(-1, INT_MAX), "-1", Static;
     "socket.request.max.bytes", Int(1024, INT_MAX), "104857600", Static;
+    "socket.send.buffer.bytes", Int(-1, INT_MAX), "262144", Static;
     "super.users", Text, "", Static;
     "transaction.abort.timed.out.transaction.cleanup.interval.ms", Int(1, INT_MAX), "10000", Static;
     "transaction.max.timeout.ms", Int(1, INT_MAX), "900000", Static;

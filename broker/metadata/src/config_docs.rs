@@ -439,8 +439,14 @@ const BROKERS: &[(&str, &str)] = &[
      "The segment size with which __share_group_state is created, in bytes."),
     ("share.coordinator.write.timeout.ms",
      "How long the share coordinator waits for the replicas of its log, in milliseconds."),
+    ("socket.receive.buffer.bytes",
+     "The kernel's receive buffer for each connection, in bytes, up to net.core.rmem_max. With \
+      -1, Linux adapts it."),
     ("socket.request.max.bytes",
      "The size of the largest request that the broker accepts, in bytes."),
+    ("socket.send.buffer.bytes",
+     "How many bytes may wait in the kernel for a client that does not read. Bytes on their way \
+      do not count. With -1, Linux decides."),
     ("super.users",
      "The principals that may do everything, whatever the ACLs say, as in User:admin;User:broker."),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms",

@@ -190,8 +190,6 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "socket.connection.setup.timeout.max.ms", LONG, "30000", Static;
     "socket.connection.setup.timeout.ms", LONG, "10000", Static;
     "socket.listen.backlog.size", INT, "50", Static;
-    "socket.receive.buffer.bytes", INT, "102400", Static;
-    "socket.send.buffer.bytes", INT, "102400", Static;
     "ssl.allow.dn.changes", Boolean, "false", Static;
     "ssl.allow.san.changes", Boolean, "false", Static;
     "ssl.cipher.suites", List, "", Dynamic;

@@ -27,7 +27,7 @@ use crate::fs::File;
 pub use receive::{LentBuffer, ReceivedBuffer};
 pub use registered::RegisteredBuffers;
 pub use send::{SendBatch, SendBuffer, ZeroCopyNotification};
-pub use setup::{BufferConfig, RingConfig, try_out, unsupported};
+pub use setup::{BufferConfig, RingConfig, ring_bytes, try_out, unsupported};
 pub use sys::{EventFd, disconnect, forbid, run_in_background, write_back};
 pub(crate) use sys::{signal, unacknowledged_bytes, with_descriptor};
 

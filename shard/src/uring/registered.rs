@@ -118,7 +118,7 @@ impl RegisteredBuffers {
             }
             Err(error) => {
                 let registered = self.done.iter().filter(|done| **done).count();
-                tracing::info!(
+                tracing::debug!(
                     %error,
                     registered_mib = registered,
                     "no more memory can be registered with io_uring (memlock limit); the rest is \

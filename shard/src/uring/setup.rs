@@ -6,6 +6,7 @@ use io_uring::{IoUring, Probe};
 
 use super::receive::BufferGroup;
 use super::{BufferGroupId, RegisteredBuffers, Ring, SubmitWait};
+use crate::net::after_predecessor;
 
 /// Completion-queue entries for each submission-queue entry: multishot operations complete many
 /// times.
@@ -31,6 +32,15 @@ pub struct BufferConfig {
     pub bytes: usize,
 }
 
+/// About how many bytes of locked memory a ring with this many `entries` takes.
+pub fn ring_bytes(entries: u32) -> usize {
+    const SUBMISSION_BYTES: u32 = 64 + 4;
+    const COMPLETION_BYTES: u32 = 16;
+    let queues = entries * (SUBMISSION_BYTES + COMPLETIONS_PER_ENTRY * COMPLETION_BYTES);
+    // The header and the two buffer groups take a page each.
+    queues as usize + 3 * rustix::param::page_size()
+}
+
 /// Builds the kind of ring that shards use. It has a single issuer, and the kernel defers
 /// completion work until that thread enters the kernel.
 fn build(entries: u32) -> io::Result<IoUring> {
@@ -45,11 +55,12 @@ fn build(entries: u32) -> io::Result<IoUring> {
         .build(entries)
 }
 
-/// Whether a ring as shards use it can be made and entered.
-pub fn try_out() -> io::Result<()> {
+/// Whether `count` rings as shards use them can be made and entered, with `entries` each.
+pub fn try_out(count: usize, entries: u32) -> io::Result<()> {
     let buffers = BufferConfig { count: 1, bytes: 4096 };
-    let config = RingConfig { entries: 8, large: buffers, small: buffers };
-    Ring::new(config)?.submit(SubmitWait::No)
+    let config = RingConfig { entries, large: buffers, small: buffers };
+    let mut rings = (0..count).map(|_| Ring::new(config)).collect::<io::Result<Vec<_>>>()?;
+    rings.iter_mut().try_for_each(|ring| ring.submit(SubmitWait::No))
 }
 
 /// Which of these operations the kernel does not have.
@@ -57,7 +68,7 @@ pub fn try_out() -> io::Result<()> {
 /// # Errors
 /// The kernel refuses to create a ring, or to probe it.
 pub fn unsupported(needed: &[(&'static str, u8)]) -> io::Result<Vec<&'static str>> {
-    let ring = build(8)?;
+    let ring = after_predecessor(io::ErrorKind::OutOfMemory, || build(8))?;
     let mut probe = Probe::new();
     ring.submitter().register_probe(&mut probe)?;
     let missing = needed.iter().filter(|(_, code)| !probe.is_supported(*code));
@@ -78,6 +89,10 @@ impl Ring {
     /// # Errors
     /// The kernel refuses the ring or its buffer groups.
     pub fn new(config: RingConfig) -> io::Result<Ring> {
+        after_predecessor(io::ErrorKind::OutOfMemory, || Ring::try_new(config))
+    }
+
+    fn try_new(config: RingConfig) -> io::Result<Ring> {
         let io = build(config.entries)?;
         let small = config.small;
         let large = config.large;

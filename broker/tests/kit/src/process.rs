@@ -11,6 +11,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 pub use rustix::process::Signal;
@@ -45,6 +47,17 @@ pub fn tethered(cpus: &str) -> Command {
         command.args(["taskset", "-c", cpus]);
     }
     command
+}
+
+/// The words of a wrapper that execs programs as a new user, who has Linux's usual 8 MiB of locked
+/// memory for all of them. They may still use root's files, so a test need not give those away.
+pub fn as_ordinary_user() -> String {
+    static USERS: AtomicU32 = AtomicU32::new(0);
+    let id = (1 << 30) + (std::process::id() << 7) + USERS.fetch_add(1, Relaxed) % (1 << 7);
+    format!(
+        "prlimit --memlock=8388608 setpriv --reuid {id} --regid {id} --clear-groups \
+         --inh-caps +dac_override --ambient-caps +dac_override --pdeathsig KILL"
+    )
 }
 
 /// A child process that is killed when this is dropped.
