@@ -201,6 +201,8 @@ impl StartingBroker {
             dirs: Arc::new(dirs),
             connections,
             pressure: Default::default(),
+            catch_up: Default::default(),
+            common_lines: Default::default(),
             cleaning_shards: Default::default(),
             offline: Default::default(),
             tier: Default::default(),

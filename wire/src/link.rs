@@ -20,8 +20,12 @@ use crate::frame::FRAME_BYTES_MAX;
 
 /// The key and the versions of a link. The key is "RL" in ASCII, far from those of Kafka's vendors.
 /// Version 0 had no `headers_crc`. A broker that has only that version replicates by Fetch.
+/// Version 2 adds [`StreamAction::Received`].
 pub const API: Api =
-    Api { key: 0x524c, name: "PeerLink", min: 1, max: 1, advertised_min: 1, flexible_from: 0 };
+    Api { key: 0x524c, name: "PeerLink", min: 1, max: 2, advertised_min: 1, flexible_from: 0 };
+
+/// The first version of [`API`] that has [`StreamAction::Received`].
+pub const RECEIPTS_VERSION: i16 = 2;
 
 /// The most entries in one [`FollowerReport`].
 pub const ENTRIES_MAX: usize = 1024;
@@ -64,8 +68,7 @@ pub struct LinkTerms {
 pub struct FollowerReport {
     /// The sender's identity and limits.
     pub terms: LinkTerms,
-    /// Whether the leader must answer with [`LeaderPush::Alive`], and send the news that it has
-    /// held back, such as high watermarks.
+    /// Whether the leader must answer with [`LeaderPush::Alive`].
     pub is_keepalive: bool,
     /// At most [`ENTRIES_MAX`] actions, which the leader applies in this order.
     pub entries: Vec<ReportEntry>,
@@ -109,6 +112,11 @@ pub enum StreamAction {
     /// Another replica has found damage in this partition, so the receiver should verify its own
     /// copy. Any replica may send this to any other, without a stream.
     Verify,
+    /// Records that wanted a confirmation have arrived. This says nothing about their durability.
+    Received {
+        /// The offset after these records.
+        offset: i64,
+    },
 }
 
 /// A message from a leader to a follower.
@@ -131,7 +139,8 @@ pub enum LeaderPush {
         /// The leader's log start offset.
         log_start: i64,
         /// Whether the follower must confirm its offset even if that has not changed. A follower
-        /// rejoins the ISR only through a fresh confirmation.
+        /// rejoins the ISR only through a fresh confirmation. Records with this flag get a
+        /// [`StreamAction::Received`] too.
         wants_confirmation: bool,
     },
     /// The stream did not start, because the follower's log diverges from the leader's (KIP-595).

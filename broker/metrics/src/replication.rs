@@ -15,6 +15,8 @@ pub struct ReplicationMetrics {
     pub bytes_out: u64,
     /// The part of `bytes_out` that was pushed over peer links.
     pub bytes_pushed: u64,
+    /// The pushes that have had to wait for a follower's catch-up window.
+    pub catch_up_waits: u64,
     /// The peer links that are open to leaders now.
     pub links: u64,
     /// Connections to leaders that have failed while they had partitions.
@@ -94,7 +96,7 @@ pub(crate) fn report_each(text: &mut PrometheusText, partitions: &[&PartitionMet
 
 /// The metrics that are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Row<ReplicationMetrics>; 17] = [
+const SUMS: [Row<ReplicationMetrics>; 18] = [
     ("kafka_server_replicamanager_leadercount", MetricKind::Gauge,
      "Partitions led here.", |it| it.leaders),
     ("kafka_server_replicamanager_underreplicatedpartitions", MetricKind::Gauge,
@@ -120,6 +122,9 @@ const SUMS: [Row<ReplicationMetrics>; 17] = [
      |it| it.partition_reads),
     ("ringlog_replication_pushed_bytes_total", MetricKind::Counter,
      "Bytes of records sent to followers over peer links.", |it| it.bytes_pushed),
+    ("ringlog_replication_catch_up_waits_total", MetricKind::Counter,
+     "Pushes to replicas that are not in sync, which waited to keep the network's queue short.",
+     |it| it.catch_up_waits),
     ("ringlog_replication_links", MetricKind::Gauge,
      "Peer links that are open from this broker to leaders.", |it| it.links),
     ("ringlog_replication_connection_failures_total", MetricKind::Counter,

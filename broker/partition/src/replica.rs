@@ -11,6 +11,7 @@
 //! follower truncates. A write is acknowledged when it is durable here (acks = 1) or below the high
 //! watermark (acks = all). A single broker is a leader whose list of followers is empty.
 
+pub mod catch_up;
 mod follower;
 pub mod isr_changes;
 mod leader;

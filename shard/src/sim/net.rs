@@ -33,10 +33,18 @@ pub(super) struct Network {
     latency: Micros,
     /// Extra latency from the first address to the second.
     distances: BTreeMap<(IpAddr, IpAddr), Micros>,
+    /// The narrow links from the first address to the second.
+    bottlenecks: BTreeMap<(IpAddr, IpAddr), Bottleneck>,
     /// The address of each host name.
     names: BTreeMap<String, IpAddr>,
     /// The send window: how many bytes a shard may send on a connection that its peer has not read.
     pub(super) window_bytes: usize,
+}
+
+/// A link whose packets wait in one queue, which has no limit.
+struct Bottleneck {
+    bytes_per_second: u64,
+    free_at: Micros,
 }
 
 #[derive(Default)]
@@ -87,6 +95,7 @@ impl Network {
             partitions: BTreeMap::new(),
             firewalls: BTreeMap::new(),
             distances: BTreeMap::new(),
+            bottlenecks: BTreeMap::new(),
             names: BTreeMap::new(),
             latency: random.pick(&[20, 200, 2000]),
             window_bytes: random.pick(&[8 << 10, 64 << 10, 4 << 20]),
@@ -107,6 +116,12 @@ pub fn set_network(latency: Duration, window_bytes: usize) {
 pub fn set_distance(one: IpAddr, other: IpAddr, round_trip: Duration) {
     let one_way = round_trip.as_micros() as Micros / 2;
     with(|world| world.net.distances.extend([((one, other), one_way), ((other, one), one_way)]));
+}
+
+/// Limits the rate of all connections from one address to another together.
+pub fn set_bandwidth(from: IpAddr, to: IpAddr, bytes_per_second: u64) {
+    let link = Bottleneck { bytes_per_second, free_at: 0 };
+    with(|world| world.net.bottlenecks.insert((from, to), link));
 }
 
 /// Gives a host name this address on all machines. Without an address, its lookups fail.
@@ -248,7 +263,14 @@ impl World {
         let [one, other] = [from, to].map(|id| net.sockets[id].address.ip());
         let healed = net.partitions.get(&(one, other)).copied().unwrap_or(0);
         let distance = net.distances.get(&(one, other)).copied().unwrap_or(0);
-        let arrival = healed.max(NOW.get()) + distance + self.random.latency(net.latency);
+        let mut departure = healed.max(NOW.get());
+        if let (Some(link), Packet::Data(bytes)) = (net.bottlenecks.get_mut(&(one, other)), &packet)
+        {
+            let took = bytes.len() as u64 * 1_000_000 / link.bytes_per_second;
+            departure = departure.max(link.free_at) + took as Micros;
+            link.free_at = departure;
+        }
+        let arrival = departure + distance + self.random.latency(net.latency);
         let arrival = arrival.max(net.sockets[from].last_arrival);
         net.sockets[from].last_arrival = arrival;
         self.at(arrival, move || with(|world| world.arrive(to, packet)));

@@ -380,7 +380,7 @@ impl Components {
             }
             BusMessage::Handover(message) => fetches.hand_over(cx, from, *message),
             BusMessage::Share(message) => self.shares.message(cx, fetches, from, *message),
-            BusMessage::Link(link, LinkMessage::Report(report, _)) => {
+            BusMessage::Link(link, LinkMessage::Report(report)) => {
                 self.replication.pushing.report(cx, link, report)
             }
             BusMessage::Link(link, LinkMessage::Pushes(pushes)) => {

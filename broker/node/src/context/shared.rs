@@ -13,11 +13,13 @@ use ringlog_metadata::cluster::throttle::ReplicationThrottle;
 use ringlog_metadata::quota::QuotaBuckets;
 use ringlog_metrics::ShardSnapshot;
 use ringlog_metrics::bucket::BucketTraffic;
+use ringlog_metrics::limiter::CommonLogLines;
 use ringlog_metrics::offline::OfflinePartitions;
 use ringlog_metrics::outcomes::RequestFailures;
 use ringlog_metrics::status::{HealthFindings, ProcessStatus, SharedStatus};
 use ringlog_net::connections::ConnectionQuotas;
 use ringlog_partition::datadir::PartitionEnd;
+use ringlog_partition::replica::catch_up::CatchUpWindows;
 use ringlog_storage::producer::ProducerHistory;
 
 use crate::context::logs::LocalReplica;
@@ -43,6 +45,10 @@ pub struct ProcessState {
     pub quota_buckets: Mutex<QuotaBuckets>,
     /// What the shards are short of.
     pub pressure: ResourcePressure,
+    /// How much the shards may push to each follower's replicas that are not in sync.
+    pub catch_up: CatchUpWindows,
+    /// Which shard logs each problem that all shards have.
+    pub common_lines: CommonLogLines,
     /// How many shards are in a round of compaction.
     pub cleaning_shards: AtomicUsize,
     /// The partitions that take no writes.

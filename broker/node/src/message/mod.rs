@@ -31,7 +31,7 @@ use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::datadir::several::LogMoveNames;
 use ringlog_partition::fetch_session::FetchSession;
 use ringlog_partition::replica::Acks;
-use ringlog_partition::replica::pusher::LinkId;
+use ringlog_partition::replica::pusher::{LinkId, SharedLink};
 use ringlog_partition::slab::{
     CoordinatorCallKey, FetchKey, ForwardKey, HandoverKey, LogKey, OffsetCommitKey,
     OffsetLookupKey, PartitionCallKey, ProduceKey, SessionKey, ShareOffsetsKey, SharePartitionKey,
@@ -52,7 +52,7 @@ use ringlog_storage::{
     UploadPiece,
 };
 use ringlog_wire::error::ErrorCode;
-use ringlog_wire::link::{FollowerReport, LeaderPush};
+use ringlog_wire::link::{LeaderPush, LinkTerms, ReportEntry};
 
 use crate::files::handles::FileJob;
 use crate::files::read::{BlockingRead, ColdRead, FetchEntry};
@@ -254,11 +254,19 @@ pub type Ends = Vec<(TopicPartition, Result<i64, ErrorCode>)>;
 /// The end of an attempt to open a partition's log.
 pub type Opened = Result<(Log<LogMemory>, RecoveryReport), OpenError>;
 
+/// The entries of a follower's report that concern the partitions of one shard.
+pub struct ForwardedReport {
+    /// The follower's terms, within this broker's limits.
+    pub terms: LinkTerms,
+    pub entries: Vec<ReportEntry>,
+    pub shared: Arc<SharedLink>,
+}
+
 /// A message between the shard that has a peer link's connection and a shard that owns some of its
 /// partitions.
 pub enum LinkMessage {
-    /// For an owner: its part of a follower's report. The token counts the reports on the bus.
-    Report(FollowerReport, Arc<()>),
+    /// For an owner: its part of a follower's report.
+    Report(ForwardedReport),
     /// For the connection's shard: headers to send, each with its records.
     Pushes(Vec<(LeaderPush, Vec<Slice>)>),
     /// For an owner: the connection has ended.

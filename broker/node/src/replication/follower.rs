@@ -80,10 +80,12 @@ impl FollowerSession {
         let Some(broker_epoch) = broker_epoch else { return };
         let link = &mut self.link;
         let followed = &mut self.followed;
-        if self.receiving.is_none() && cluster.settings.pushes && link.version(&link::API).is_some()
+        if self.receiving.is_none()
+            && cluster.settings.pushes
+            && let Some(version) = link.version(&link::API)
         {
             link.begin_streaming(cx.core.now(), cluster.settings.socket_timeout);
-            self.receiving = Some(PushConnection::default());
+            self.receiving = Some(PushConnection::new(version));
             cx.counters.replication.links += 1;
         }
         match &mut self.receiving {

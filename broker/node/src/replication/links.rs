@@ -9,7 +9,7 @@ use ringlog_api::Request;
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::{AclOperation, AclSubject, Resource};
-use ringlog_partition::replica::pusher::LinkId;
+use ringlog_partition::replica::pusher::{LinkId, SharedLink};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
@@ -17,7 +17,7 @@ use ringlog_wire::link::{API, FollowerReport, LeaderPush, LinkTerms, ReportEntry
 
 use crate::context::Context;
 use crate::context::outbox::ConnectionAction;
-use crate::message::{BusMessage, LinkMessage};
+use crate::message::{BusMessage, ForwardedReport, LinkMessage};
 
 /// The most reports of one link that may wait for other shards. A follower that keeps to the
 /// protocol reports only what it was sent, so it stays far below this.
@@ -37,8 +37,8 @@ struct OpenLink {
     subject: Option<AclSubject>,
     /// The shards that have got entries of this link.
     owners: BTreeSet<ShardId>,
-    /// Every report on the bus holds a clone of this.
-    waiting: Arc<()>,
+    /// Every owner, and every report on the bus, holds a clone of this.
+    shared: Arc<SharedLink>,
     /// When the last report arrived, in steady-clock milliseconds.
     heard_ms: i64,
     /// A buffer for one push's header; only its capacity is kept.
@@ -65,9 +65,10 @@ impl OpenLink {
 #[derive(Default)]
 pub struct ReplicationLinks(BTreeMap<u64, OpenLink>);
 
-/// The most bytes that the two windows of a link can put into the connection's output queue.
+/// The most bytes that the two windows of a link can put into the connection's output queue. The
+/// owners' guaranteed parts can double a window.
 pub fn windows_bytes_max(cx: &Context<'_>) -> usize {
-    2 * cx.shared.config.window_bytes_max() as usize
+    4 * cx.shared.config.window_bytes_max() as usize
 }
 
 impl ReplicationLinks {
@@ -79,15 +80,18 @@ impl ReplicationLinks {
                 Ok(report) => report,
                 Err(error) => return cx.close(conn, error.to_string()),
             };
-        let link = self.0.entry(conn.as_u64()).or_insert_with(|| OpenLink {
-            conn,
-            subject: cx.metadata.policy().guard(request).subject(),
-            owners: BTreeSet::new(),
-            waiting: Arc::new(()),
-            heard_ms: 0,
-            header: Vec::new(),
+        let link = self.0.entry(conn.as_u64()).or_insert_with(|| {
+            cx.core.lift_unsent_limit(conn);
+            OpenLink {
+                conn,
+                subject: cx.metadata.policy().guard(request).subject(),
+                owners: BTreeSet::new(),
+                shared: Arc::new(SharedLink::new(cx.shared.catch_up.of(terms.node_id))),
+                heard_ms: 0,
+                header: Vec::new(),
+            }
         });
-        if Arc::strong_count(&link.waiting) > REPORTS_WAITING_MAX {
+        if Arc::strong_count(&link.shared) > REPORTS_WAITING_MAX {
             return cx.close(conn, "the peer link sends reports too fast".into());
         }
         link.heard_ms = cx.core.steady_ms();
@@ -119,21 +123,18 @@ impl ReplicationLinks {
             by_owner.entry(owner).or_default().push(entry);
         }
         if is_keepalive {
-            link.owners.iter().for_each(|owner| _ = by_owner.entry(*owner).or_default());
             link.send(cx, LeaderPush::Alive, Vec::new());
         }
-        // The owners share the link's window. Each may always have one push in flight.
         let window_bytes = u64::from(terms.window_bytes).min(cx.shared.config.window_bytes_max());
         let terms = LinkTerms {
-            window_bytes: (window_bytes / link.owners.len().max(1) as u64).max(1) as u32,
+            window_bytes: window_bytes as u32,
             push_bytes_max: terms.push_bytes_max.min(window_bytes as u32).max(1),
             ..terms
         };
         let id = LinkId { shard: cx.metadata.shard, conn: conn.as_u64() };
         for (owner, entries) in by_owner {
-            let report = FollowerReport { terms, is_keepalive, entries };
-            let message = LinkMessage::Report(report, Arc::clone(&link.waiting));
-            cx.post(owner, BusMessage::Link(id, message));
+            let report = ForwardedReport { terms, entries, shared: Arc::clone(&link.shared) };
+            cx.post(owner, BusMessage::Link(id, LinkMessage::Report(report)));
         }
     }
 

@@ -16,21 +16,25 @@ use ringlog_shard::buf::Slice;
 use ringlog_storage::{LogCursor, ReadPlan};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchRun;
-use ringlog_wire::link::{FollowerReport, LeaderPush, ReportEntry, StreamAction, StreamId};
+use ringlog_wire::link::{LeaderPush, ReportEntry, StreamAction, StreamId};
 
 use super::links::ReplicationLinks;
+use super::receiving::keepalive_interval;
 use super::upkeep;
 use crate::context::Context;
 use crate::files::read::{ColdRead, ReadPurpose, within_a_read};
 use crate::memory::pool::LogMemory;
 use crate::message::event::ShardEvent;
-use crate::message::{BusMessage, LinkMessage};
+use crate::message::{BusMessage, ForwardedReport, LinkMessage};
 use crate::tier::reads;
 use crate::tier::reads::{RemoteReadObstacle, RemoteReadResult};
 
 /// How long a stream waits after it was throttled, found no memory for a disk read, or found its
 /// records missing in the cache of the bucket.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// How often a shard looks whether other shards have left room in a catch-up window.
+const CATCH_UP_POLL: Duration = Duration::from_millis(4);
 
 /// The most disk reads for pushes that a shard has open. The windows do not limit them, because a
 /// follower can abandon a stream during its read.
@@ -47,6 +51,10 @@ pub struct PushSender {
     /// The streams that get another turn at `retry_at`.
     paused: BTreeSet<(TopicPartition, LinkId)>,
     retry_at: Option<Instant>,
+    /// When to look at the catch-up windows again, if streams wait for them.
+    poll_at: Option<Instant>,
+    /// When the streams send the news that no records have taken along.
+    news_at: Option<Instant>,
     disk_reads: usize,
 }
 
@@ -117,8 +125,8 @@ fn plan_read(
 
 impl PushSender {
     /// Applies the part of a follower's report that concerns this shard.
-    pub fn report(&mut self, cx: &mut Context<'_>, link: LinkId, report: FollowerReport) {
-        self.pusher.open(link, report.terms);
+    pub fn report(&mut self, cx: &mut Context<'_>, link: LinkId, report: ForwardedReport) {
+        self.pusher.open(link, report.terms, report.shared);
         let log_keys: Vec<_> =
             report.entries.iter().map(|entry| log_key_of(cx, entry.stream.into())).collect();
         for (index, ReportEntry { stream, action }) in report.entries.into_iter().enumerate() {
@@ -150,9 +158,6 @@ impl PushSender {
                 self.queue(link, push, Vec::new());
             }
         }
-        if report.is_keepalive {
-            self.pusher.send_quiet_news(link);
-        }
     }
 
     /// A link has been closed.
@@ -181,11 +186,19 @@ impl PushSender {
 
     /// When [`PushSender::timer`] has something to do.
     pub fn deadline(&self) -> Option<Instant> {
-        self.retry_at
+        [self.retry_at, self.poll_at, self.news_at].into_iter().flatten().min()
     }
 
-    /// Gives the paused streams another turn, if it is time.
-    pub fn timer(&mut self, now: Instant) {
+    /// Gives a turn to the streams that have waited long enough.
+    pub fn timer(&mut self, cx: &Context<'_>) {
+        let now = cx.core.now();
+        if self.poll_at.is_some_and(|at| at <= now) {
+            self.poll_at =
+                self.pusher.wake_admitted(cx.core.steady_ms()).then(|| now + CATCH_UP_POLL);
+        }
+        if self.news_at.take_if(|at| *at <= now).is_some() {
+            self.pusher.send_quiet_news();
+        }
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             for (topic_partition, link) in std::mem::take(&mut self.paused) {
                 self.pusher.wake(topic_partition, link);
@@ -209,14 +222,19 @@ impl PushSender {
                 continue;
             }
             let partition = cx.logs.get(log_key).filter(|it| !it.deleted).map(|it| &it.partition);
-            let step = self.pusher.step(link, stream, partition, is_urgent);
-            if let PushAction::Send(push) = step {
-                self.queue(link, push, Vec::new());
+            let now_ms = cx.core.steady_ms();
+            let step = self.pusher.step(now_ms, link, stream, partition, is_urgent);
+            match step {
+                PushAction::Send(push) => self.queue(link, push, Vec::new()),
+                PushAction::Poll => {
+                    cx.counters.replication.catch_up_waits += 1;
+                    self.poll_at.get_or_insert(cx.core.now() + CATCH_UP_POLL);
+                }
+                PushAction::Wait | PushAction::Read { .. } => {}
             }
             let PushAction::Read { from, upto, bytes_max, cursor } = step else { continue };
             let partition = partition.expect("only an open log is read");
             let throttle = leader_throttle(cx, partition, follower);
-            let now_ms = cx.core.steady_ms();
             let (from, plan) = match throttle {
                 Some((it, rate)) if it.is_exceeded(now_ms, rate) => (from, Ok(ReadPlan::Empty)),
                 _ => plan_read(cx, log_key, from..upto, bytes_max, cursor),
@@ -246,6 +264,12 @@ impl PushSender {
                 Err(code) => Err(code),
             };
             self.send_records(cx, link, stream, log_key, slices);
+        }
+        if self.news_at.is_none() && self.pusher.has_quiet_news() {
+            // All shards choose the same times, so a follower wakes only once for their news.
+            let interval_ms = keepalive_interval(cx).as_millis() as u64;
+            let wait_ms = interval_ms - cx.core.steady_ms() as u64 % interval_ms;
+            self.news_at = Some(cx.core.now() + Duration::from_millis(wait_ms));
         }
         for (link, push, records) in self.unsent.drain(..) {
             if link.shard == cx.metadata.shard {

@@ -33,6 +33,11 @@ const BUFFER_KEPT_MAX: usize = 1 << 20;
 /// How many pushes are prefetched together. Their records pass through the CPU's cache too.
 const PREFETCHED_PUSHES: usize = 16;
 
+/// The time between a follower's keepalives, and the longest time that a leader holds news back.
+pub fn keepalive_interval(cx: &Context<'_>) -> Duration {
+    cx.shared.cluster.settings.fetch_wait.clamp(KEEPALIVE_MIN, KEEPALIVE_MAX)
+}
+
 /// What a leader has done wrong on a peer link.
 #[derive(Debug, thiserror::Error)]
 pub enum BadPush {
@@ -48,6 +53,7 @@ struct ArrivingPush {
     stream: StreamId,
     bytes: usize,
     headers_crc: u32,
+    wants_receipt: bool,
 }
 
 /// The follower's end of one link.
@@ -60,9 +66,16 @@ pub struct PushConnection {
     /// What has arrived of those records, unless they are received into a chunk.
     buffer: Vec<u8>,
     keepalive_at: Option<Instant>,
+    /// The version of [`link::API`] that both ends speak.
+    version: i16,
 }
 
 impl PushConnection {
+    /// A link on which both ends speak this `version` of [`link::API`].
+    pub fn new(version: i16) -> PushConnection {
+        PushConnection { version, ..PushConnection::default() }
+    }
+
     /// When the next keepalive is due.
     pub fn deadline(&self) -> Option<Instant> {
         self.keepalive_at
@@ -93,8 +106,7 @@ impl PushConnection {
         let now = cx.core.now();
         let is_keepalive = self.keepalive_at.is_none_or(|at| at <= now);
         if is_keepalive {
-            let interval = cx.shared.cluster.settings.fetch_wait;
-            self.keepalive_at = Some(now + interval.clamp(KEEPALIVE_MIN, KEEPALIVE_MAX));
+            self.keepalive_at = Some(now + keepalive_interval(cx));
             for topic_partition in self.receiver.stop_stalled(now) {
                 self.confirm(cx, followed, topic_partition);
             }
@@ -217,7 +229,10 @@ impl PushConnection {
         followed: &mut FollowedPartitions,
         records: ReplicatedRecords<'_>,
     ) {
-        let Some(ArrivingPush { stream, headers_crc, .. }) = self.arriving.take() else { return };
+        let Some(ArrivingPush { stream, headers_crc, wants_receipt, .. }) = self.arriving.take()
+        else {
+            return;
+        };
         let Some(position) = self.position(cx, followed, stream) else { return };
         let topic_partition = stream.into();
         if BatchRun::of([records.bytes()].into_iter())
@@ -230,14 +245,13 @@ impl PushConnection {
             );
             return self.receiver.stop(topic_partition);
         }
-        match followed.append(cx, topic_partition, position, records) {
-            Some(end) => self.receiver.appended(
-                cx.core.now(),
-                topic_partition,
-                end,
-                throttled_rate(cx, topic_partition).is_some(),
-            ),
-            None => self.receiver.stop(topic_partition),
+        let Some(end) = followed.append(cx, topic_partition, position, records) else {
+            return self.receiver.stop(topic_partition);
+        };
+        let is_throttled = throttled_rate(cx, topic_partition).is_some();
+        self.receiver.appended(cx.core.now(), topic_partition, end, is_throttled);
+        if wants_receipt {
+            self.receiver.send_receipt(stream, end.offset);
         }
     }
 
@@ -281,8 +295,12 @@ impl PushConnection {
         else {
             return Ok(());
         };
-        if let LeaderPush::Records { bytes: bytes @ 1.., headers_crc, .. } = push {
-            self.arriving = Some(ArrivingPush { stream, bytes: bytes as usize, headers_crc });
+        if let LeaderPush::Records { bytes: bytes @ 1.., headers_crc, wants_confirmation, .. } =
+            push
+        {
+            let wants_receipt = wants_confirmation && self.version >= link::RECEIPTS_VERSION;
+            self.arriving =
+                Some(ArrivingPush { stream, bytes: bytes as usize, headers_crc, wants_receipt });
         }
         let topic_partition = TopicPartition::from(stream);
         if let LeaderPush::Refused { error_code, log_start, .. } = push
@@ -308,7 +326,8 @@ impl PushConnection {
                 if bytes == 0 {
                     followed.schedule.clear_failures(topic_partition);
                 }
-                if wants_confirmation {
+                // Records are confirmed anyway, once they are durable.
+                if wants_confirmation && bytes == 0 {
                     self.receiver.confirm_again(topic_partition);
                 }
                 return Ok(());

@@ -25,7 +25,7 @@ const WORK: &[PeriodicWork] = &[
         .due(|_, shard| shard.components.fetches.deadline()),
     on_timer(|cx, shard| shard.components.shares.timer(cx))
         .due(|cx, shard| shard.components.shares.deadline(cx)),
-    on_timer(|cx, shard| shard.components.replication.pushing.timer(cx.core.now()))
+    on_timer(|cx, shard| shard.components.replication.pushing.timer(cx))
         .due(|_, shard| shard.components.replication.pushing.deadline()),
     on_timer(|cx, shard| shard.components.coordinators.timer(cx))
         .due(|cx, shard| shard.components.coordinators.deadline(cx)),

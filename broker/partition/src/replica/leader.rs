@@ -241,9 +241,13 @@ impl LeaderState {
         if self.is_below(min_isr) {
             return UNKNOWN;
         }
-        let counts =
-            |it: &&RemoteReplica| it.is_in_sync || it.is_joining || self.is_proposed(it.id);
-        self.followers.iter().filter(counts).map(|it| it.durable_offset).fold(own_durable, i64::min)
+        let awaited = self.followers.iter().filter(|it| self.awaits(it));
+        awaited.map(|it| it.durable_offset).fold(own_durable, i64::min)
+    }
+
+    #[inline]
+    fn awaits(&self, follower: &RemoteReplica) -> bool {
+        follower.is_in_sync || follower.is_joining || self.is_proposed(follower.id)
     }
 
     /// Proposes the followers that satisfy `is_member` as the ISR, if that is a change.
@@ -275,6 +279,13 @@ impl<M: ChunkAllocator> Partition<M> {
     /// Whether this node leads, and the follower `id` is in the ISR according to the metadata.
     pub fn is_in_sync(&self, id: i32) -> bool {
         self.followers().iter().any(|follower| follower.id == id && follower.is_in_sync)
+    }
+
+    /// Whether this node leads, and its high watermark waits for the follower `id`. That begins
+    /// before the metadata has the follower in the ISR.
+    pub fn awaits(&self, id: i32) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return false };
+        leader.followers.iter().any(|follower| follower.id == id && leader.awaits(follower))
     }
 
     /// The log start offset that other replicas or requests may be waiting for. On a leader, this

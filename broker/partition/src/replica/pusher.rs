@@ -6,13 +6,18 @@
 //!
 //! Unconfirmed bytes are limited by a window. A link has one window for its in-sync replicas and
 //! another for those that catch up, so a reassignment cannot use up the window of the others. One
-//! stream may fill only half of a window, so a slow partition leaves room for the others.
+//! stream may fill only half of a window, so a slow partition leaves room for the others. Each
+//! shard of the leader may use what the other shards leave of a window, and at least an equal part.
+//! Replicas that catch up also wait for the follower's [`CatchUpWindow`].
 //!
 //! A push costs both brokers about the same, whether it has one small batch or ten. So while a
 //! follower is busy, a stream *gathers*: it holds its new batches back until its last push is
 //! confirmed. They would only have waited in the follower's socket.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use ringlog_ids::ShardId;
 use ringlog_metadata::{BrokerImage, TopicPartition};
@@ -23,14 +28,47 @@ use ringlog_wire::link::{LeaderPush, LinkTerms, ReportEntry, StreamAction, Strea
 use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 
+use super::catch_up::{CatchUpClaim, CatchUpWindow};
 use super::{FetchPosition, FollowerFetch, Partition};
 use crate::slab::LogKey;
 
 /// A follower counts as busy only if at least this many pushes are unconfirmed.
 pub(super) const BUSY_PUSHES: usize = 32;
 
+/// A shard tells the others its use of a window in multiples of this many bytes, so that small
+/// pushes touch no shared cache line.
+pub(super) const PORTION_BYTES: usize = 64 << 10;
+
+/// The indexes of a link's windows.
+const CATCHING_UP: usize = 0;
+const IN_SYNC: usize = 1;
+
+/// What the shards that push to one link share.
+#[derive(Debug, Default)]
+pub struct SharedLink {
+    shards: AtomicUsize,
+    /// For each window, the sum of the shards' [`FlowWindow::published_bytes`].
+    unconfirmed_bytes: [AtomicUsize; 2],
+    catch_up: Arc<CatchUpWindow>,
+}
+
+impl SharedLink {
+    /// A new link to the follower that has this window.
+    pub fn new(catch_up: Arc<CatchUpWindow>) -> SharedLink {
+        SharedLink { catch_up, ..SharedLink::default() }
+    }
+
+    /// How many more bytes the in-sync replicas have on their way than the others, if that is over
+    /// a portion. The others may send as many without waiting. Otherwise producers that fill the
+    /// link by themselves would keep them from ever catching up.
+    fn lead_of_producers(&self) -> Option<usize> {
+        let [catching_up, in_sync] = self.unconfirmed_bytes.each_ref().map(|it| it.load(Relaxed));
+        in_sync.checked_sub(catching_up).filter(|lead| *lead > PORTION_BYTES)
+    }
+}
+
 /// Identifies a link within a broker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId {
     /// The shard that has the connection.
     pub shard: ShardId,
@@ -39,7 +77,7 @@ pub struct LinkId {
 }
 
 /// A push that the follower has not confirmed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct UnconfirmedPush {
     /// The offset after its records.
     end: i64,
@@ -47,6 +85,8 @@ struct UnconfirmedPush {
     /// The index of the window that counts its bytes.
     window: usize,
     sent_ms: i64,
+    /// Present until the follower has received a push that waited for the catch-up window.
+    claim: Option<CatchUpClaim>,
 }
 
 #[derive(Debug)]
@@ -63,10 +103,14 @@ struct PushStream {
     /// The unconfirmed pushes, oldest first.
     unconfirmed: VecDeque<UnconfirmedPush>,
     unconfirmed_bytes: usize,
+    /// The place of the next push in the catch-up window.
+    claim: Option<CatchUpClaim>,
     /// The high watermark and the log start offset in the last push.
     sent_high_watermark: i64,
     sent_log_start: i64,
     is_in_sync: bool,
+    /// Whether producers wait for the follower. This chooses the window.
+    is_awaited: bool,
     is_single: bool,
     state: StreamState,
     /// Whether the next step sends the leader's offsets even without records.
@@ -112,6 +156,8 @@ struct FlowWindow {
     /// The members of `queue`.
     queued: FxHashSet<TopicPartition>,
     unconfirmed_bytes: usize,
+    /// The part of `unconfirmed_bytes` that the other shards know of.
+    published_bytes: usize,
     unconfirmed_pushes: usize,
     /// The milliseconds from a push to its confirmation: the last such time, and the shortest.
     last_delay_ms: i64,
@@ -132,8 +178,8 @@ impl FlowWindow {
     }
 
     /// Takes the stream whose turn it is, unless `bytes_max` bytes are unconfirmed.
-    fn next_turn(&mut self, bytes_max: u32) -> Option<TopicPartition> {
-        if self.unconfirmed_bytes >= bytes_max as usize {
+    fn next_turn(&mut self, bytes_max: usize) -> Option<TopicPartition> {
+        if self.unconfirmed_bytes >= bytes_max {
             return None;
         }
         self.queued.take(&self.queue.pop_front()?)
@@ -143,10 +189,9 @@ impl FlowWindow {
 #[derive(Debug, Default)]
 struct FollowerLink {
     terms: LinkTerms,
+    shared: Arc<SharedLink>,
     /// The window of the replicas that catch up, and the window of the in-sync replicas.
     windows: [FlowWindow; 2],
-    /// The streams that have news which can wait for the next keepalive.
-    quiet_news: FxHashSet<TopicPartition>,
 }
 
 /// What the caller has to do for a stream.
@@ -154,6 +199,8 @@ struct FollowerLink {
 pub enum PushAction {
     /// Nothing.
     Wait,
+    /// Call [`ReplicaPusher::wake_admitted`] from time to time.
+    Poll,
     /// Send this header, which has no records.
     Send(LeaderPush),
     /// Read whole batches, at least one, and pass the result to [`ReplicaPusher::read_done`].
@@ -176,6 +223,10 @@ pub struct ReplicaPusher {
     links: BTreeMap<LinkId, FollowerLink>,
     /// The links that may have a waiting stream and room in its window.
     ready: BTreeSet<LinkId>,
+    /// The streams that wait for a catch-up window, with the tickets of their claims.
+    waiting: BTreeMap<LinkId, VecDeque<(u64, TopicPartition)>>,
+    /// The streams that have news which can wait for [`ReplicaPusher::send_quiet_news`].
+    quiet_news: FxHashSet<(TopicPartition, LinkId)>,
 }
 
 /// The push that ends a stream with `code`. `partition` is the replica, if its log is open.
@@ -198,6 +249,7 @@ impl PushStream {
     ) -> LeaderPush {
         self.sent_high_watermark = partition.high_watermark();
         self.sent_log_start = partition.log.log_start_offset();
+        let wants_response = std::mem::take(&mut self.must_tell) || self.claim.is_some();
         LeaderPush::Records {
             stream: self.id,
             from: self.next,
@@ -205,7 +257,16 @@ impl PushStream {
             headers_crc: records.map_or(0, |it| it.headers_crc),
             high_watermark: self.sent_high_watermark,
             log_start: self.sent_log_start,
-            wants_confirmation: std::mem::take(&mut self.must_tell) && !self.is_in_sync,
+            wants_confirmation: wants_response && !self.is_in_sync,
+        }
+    }
+
+    /// The follower has received the records below `offset`.
+    fn received(&mut self, now_ms: i64, offset: i64) {
+        for push in self.unconfirmed.iter_mut().take_while(|push| push.end <= offset) {
+            if let Some(claim) = push.claim.take() {
+                claim.received(now_ms, push.sent_ms);
+            }
         }
     }
 }
@@ -213,7 +274,7 @@ impl PushStream {
 impl FollowerLink {
     /// Queues a stream for a turn.
     fn wake(&mut self, stream: &PushStream) {
-        let window = &mut self.windows[usize::from(stream.is_in_sync)];
+        let window = &mut self.windows[usize::from(stream.is_awaited)];
         if stream.state == StreamState::Idle && window.queued.insert(stream.id.into()) {
             window.queue.push_back(stream.id.into());
         }
@@ -221,15 +282,49 @@ impl FollowerLink {
 
     /// Whether a stream may push records before more of its earlier ones are confirmed.
     fn may_push(&self, stream: &PushStream) -> bool {
-        let is_busy = self.windows[usize::from(stream.is_in_sync)].is_busy();
+        let window = usize::from(stream.is_awaited);
+        let is_busy = self.windows[window].is_busy();
         // A stream that is behind has full pushes, and nothing to gain.
         let gathers = is_busy && stream.cursor.is_some() && !stream.unconfirmed.is_empty();
-        !gathers && stream.unconfirmed_bytes * 2 < self.terms.window_bytes as usize
+        !gathers && stream.unconfirmed_bytes * 2 < self.bytes_max(window)
+    }
+
+    /// The most bytes of a stream's next push, or `None` while it waits for the catch-up window.
+    fn push_bytes(&self, now_ms: i64, stream: &mut PushStream) -> Option<usize> {
+        let bytes_max = self.terms.push_bytes_max as usize;
+        let unclaimed =
+            if stream.is_awaited { Some(bytes_max) } else { self.shared.lead_of_producers() };
+        if let Some(bytes) = unclaimed {
+            stream.claim = None;
+            return Some(bytes.min(bytes_max));
+        }
+        let claim = stream.claim.get_or_insert_with(|| self.shared.catch_up.claim(bytes_max));
+        claim.granted_bytes(now_ms).map(|bytes| bytes.min(bytes_max))
+    }
+
+    /// The unconfirmed bytes at which this shard stops pushing into a window.
+    fn bytes_max(&self, window: usize) -> usize {
+        let whole = self.terms.window_bytes as usize;
+        let all = self.shared.unconfirmed_bytes[window].load(Relaxed);
+        let others = all - self.windows[window].published_bytes;
+        whole.saturating_sub(others).max(whole / self.shared.shards.load(Relaxed)).max(1)
+    }
+
+    /// Tells the other shards how much of the windows this one uses.
+    fn publish(&mut self) {
+        for (window, all) in self.windows.iter_mut().zip(&self.shared.unconfirmed_bytes) {
+            let bytes = window.unconfirmed_bytes / PORTION_BYTES * PORTION_BYTES;
+            let before = std::mem::replace(&mut window.published_bytes, bytes);
+            if bytes != before {
+                all.fetch_add(bytes.wrapping_sub(before), Relaxed);
+            }
+        }
     }
 
     fn reserve(&mut self, stream: &mut PushStream, end: i64, bytes: usize, sent_ms: i64) {
-        let window = usize::from(stream.is_in_sync);
-        stream.unconfirmed.push_back(UnconfirmedPush { end, bytes, window, sent_ms });
+        let window = usize::from(stream.is_awaited);
+        let claim = stream.claim.take();
+        stream.unconfirmed.push_back(UnconfirmedPush { end, bytes, window, sent_ms, claim });
         stream.unconfirmed_bytes += bytes;
         self.windows[window].unconfirmed_bytes += bytes;
         self.windows[window].unconfirmed_pushes += 1;
@@ -238,7 +333,7 @@ impl FollowerLink {
     fn release(
         &mut self,
         stream: &mut PushStream,
-        UnconfirmedPush { bytes, window, .. }: UnconfirmedPush,
+        &UnconfirmedPush { bytes, window, .. }: &UnconfirmedPush,
     ) {
         stream.unconfirmed_bytes -= bytes;
         self.windows[window].unconfirmed_bytes -= bytes;
@@ -248,14 +343,19 @@ impl FollowerLink {
 
 impl ReplicaPusher {
     /// Opens a link, or updates its terms. Call it for each report, before the report's entries.
-    pub fn open(&mut self, link: LinkId, terms: LinkTerms) {
-        self.links.entry(link).or_default().terms = terms;
+    pub fn open(&mut self, link: LinkId, terms: LinkTerms, shared: Arc<SharedLink>) {
+        let join = || {
+            shared.shards.fetch_add(1, Relaxed);
+            FollowerLink { shared, ..FollowerLink::default() }
+        };
+        self.links.entry(link).or_insert_with(join).terms = terms;
     }
 
     /// Forgets a link and its streams.
     pub fn close(&mut self, link: LinkId) {
         self.links.remove(&link);
         self.ready.remove(&link);
+        self.waiting.remove(&link);
         self.streams.0.retain(|_, streams| {
             streams.retain(|stream| stream.link != link);
             !streams.is_empty()
@@ -287,6 +387,10 @@ impl ReplicaPusher {
                 StreamAction::Confirm { offset, log_start },
                 Some(&mut PushStream { leader_epoch, .. }),
             ) => FetchPosition { leader_epoch, offset, last_epoch: -1, log_start },
+            (StreamAction::Received { offset }, Some(stream)) => {
+                stream.received(now_ms, offset.min(stream.next));
+                return None;
+            }
             (StreamAction::Stop, Some(_)) => {
                 self.end(topic_partition, link);
                 return None;
@@ -342,9 +446,11 @@ impl ReplicaPusher {
             cursor: None,
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
+            claim: None,
             sent_high_watermark: -1,
             sent_log_start: -1,
             is_in_sync,
+            is_awaited: is_in_sync,
             is_single,
             state: StreamState::Idle,
             must_tell: false,
@@ -365,9 +471,12 @@ impl ReplicaPusher {
         else {
             return;
         };
-        while let Some(&oldest) = stream.unconfirmed.front().filter(|it| it.end <= offset) {
-            stream.unconfirmed.pop_front();
-            link.release(stream, oldest);
+        // A follower of link version 1 sends no receipts.
+        stream.received(now_ms, offset);
+        while stream.unconfirmed.front().is_some_and(|it| it.end <= offset)
+            && let Some(oldest) = stream.unconfirmed.pop_front()
+        {
+            link.release(stream, &oldest);
             link.windows[oldest.window].note_delay(now_ms - oldest.sent_ms);
         }
         self.ready.insert(link_id);
@@ -381,7 +490,7 @@ impl ReplicaPusher {
             return;
         };
         for push in std::mem::take(&mut stream.unconfirmed) {
-            link.release(&mut stream, push);
+            link.release(&mut stream, &push);
         }
         self.ready.insert(link_id);
     }
@@ -396,6 +505,22 @@ impl ReplicaPusher {
         }
     }
 
+    /// Gives the streams a turn that their catch-up windows have admitted. Returns whether others
+    /// still wait.
+    pub fn wake_admitted(&mut self, now_ms: i64) -> bool {
+        let mut waiting = std::mem::take(&mut self.waiting);
+        waiting.retain(|link_id, streams| {
+            let admitted_below = self.links[link_id].shared.catch_up.admit(now_ms);
+            let admitted = streams.partition_point(|(ticket, _)| *ticket < admitted_below);
+            for (_, topic_partition) in streams.drain(..admitted) {
+                self.wake(topic_partition, *link_id);
+            }
+            !streams.is_empty()
+        });
+        self.waiting = waiting;
+        !self.waiting.is_empty()
+    }
+
     /// Gives the streams of a partition a turn, because its log or its metadata may have changed.
     pub fn partition_changed(&mut self, topic_partition: TopicPartition) {
         for stream in self.streams.0.get(&topic_partition).into_iter().flatten() {
@@ -404,11 +529,15 @@ impl ReplicaPusher {
         }
     }
 
-    /// Makes a link's streams send the news that they have held back. A high watermark usually
+    /// Whether [`ReplicaPusher::send_quiet_news`] may have something to send.
+    pub fn has_quiet_news(&self) -> bool {
+        !self.quiet_news.is_empty()
+    }
+
+    /// Makes the streams send the news that they have held back. A high watermark usually
     /// travels with the next records, which saves the follower a wake-up for every write.
-    pub fn send_quiet_news(&mut self, link_id: LinkId) {
-        let Some(link) = self.links.get_mut(&link_id) else { return };
-        for topic_partition in std::mem::take(&mut link.quiet_news) {
+    pub fn send_quiet_news(&mut self) {
+        for (topic_partition, link_id) in std::mem::take(&mut self.quiet_news) {
             if let Some(stream) = self.streams.get_mut(topic_partition, link_id) {
                 stream.must_tell = true;
                 self.wake(topic_partition, link_id);
@@ -426,8 +555,11 @@ impl ReplicaPusher {
     pub fn next_turn(&mut self) -> Option<(LinkId, StreamId, LogKey, i32)> {
         while let Some(&link_id) = self.ready.first() {
             let link = self.links.get_mut(&link_id).expect("a closed link is not ready");
-            let bytes_max = link.terms.window_bytes;
-            let next = link.windows.iter_mut().rev().find_map(|it| it.next_turn(bytes_max));
+            link.publish();
+            let next = [IN_SYNC, CATCHING_UP].into_iter().find_map(|window| {
+                let bytes_max = link.bytes_max(window);
+                link.windows[window].next_turn(bytes_max)
+            });
             let Some(topic_partition) = next else {
                 self.ready.remove(&link_id);
                 continue;
@@ -446,6 +578,7 @@ impl ReplicaPusher {
     /// log is gone. If consumers read from followers, the high watermark `is_urgent`.
     pub fn step<M: ChunkAllocator>(
         &mut self,
+        now_ms: i64,
         link_id: LinkId,
         id: StreamId,
         partition: Option<&Partition<M>>,
@@ -469,19 +602,29 @@ impl ReplicaPusher {
             }
         };
         stream.is_in_sync = partition.is_in_sync(follower);
+        stream.is_awaited = stream.is_in_sync || partition.awaits(follower);
         let has_new_high_watermark = stream.sent_high_watermark != partition.high_watermark();
         if has_new_high_watermark || !stream.is_in_sync {
-            link.quiet_news.insert(topic_partition);
+            self.quiet_news.insert((topic_partition, link_id));
         }
         let from = stream.next;
         let upto = partition.pushable_offset();
         if from < upto && link.may_push(stream) {
-            let bytes_max = link.terms.push_bytes_max as usize;
+            let earlier_ticket = stream.claim.as_ref().map(|claim| claim.ticket);
+            let Some(bytes_max) = link.push_bytes(now_ms, stream) else {
+                let ticket = stream.claim.as_ref().expect("the stream waits").ticket;
+                if earlier_ticket == Some(ticket) {
+                    return PushAction::Wait;
+                }
+                self.waiting.entry(link_id).or_default().push_back((ticket, topic_partition));
+                return PushAction::Poll;
+            };
             link.reserve(stream, i64::MAX, bytes_max, 0);
             stream.state = StreamState::Reading;
             let cursor = stream.cursor.filter(|_| upto == partition.log.end_offset());
             return PushAction::Read { from, upto, bytes_max, cursor };
         }
+        stream.claim = None;
         let has_news = (stream.must_tell && !stream.is_in_sync)
             || (has_new_high_watermark && (stream.must_tell || is_urgent))
             || stream.sent_log_start != partition.log.log_start_offset();
@@ -508,7 +651,7 @@ impl ReplicaPusher {
         let stream = self.streams.get_mut(topic_partition, link_id).filter(is_reading)?;
         let link = self.links.get_mut(&link_id)?;
         let reserved = stream.unconfirmed.pop_back().expect("a read reserves its bytes");
-        link.release(stream, reserved);
+        link.release(stream, &reserved);
         stream.state = StreamState::Idle;
         self.ready.insert(link_id);
         let Some(partition) = partition else {
@@ -524,6 +667,7 @@ impl ReplicaPusher {
             }
         };
         partition.note_pushed(end);
+        stream.claim = reserved.claim.inspect(|claim| claim.sent(now_ms, bytes));
         let header = stream.header(partition, Some(records));
         link.reserve(stream, end, bytes, now_ms);
         stream.next = end;

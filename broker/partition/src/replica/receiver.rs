@@ -112,6 +112,11 @@ impl PushReceiver {
         self.writing.entry(topic_partition).or_insert(now);
     }
 
+    /// Tells the leader that the records below `offset` have arrived.
+    pub fn send_receipt(&mut self, stream: StreamId, offset: i64) {
+        self.entries.push(ReportEntry { stream, action: StreamAction::Received { offset } });
+    }
+
     /// Has the next [`PushReceiver::confirm`] tell the leader, even if nothing has changed.
     pub fn confirm_again(&mut self, topic_partition: TopicPartition) {
         if let Some(stream) = self.streams.get_mut(&topic_partition) {

@@ -74,6 +74,63 @@ fn overlapping_writes_take_one_round_trip_each() {
     });
 }
 
+/// Writes `batches` of 50 KB to a topic's first partition, without waiting for followers.
+async fn write_backlog(story: &Story, topic: &str, batches: usize) {
+    let batch = record(None, Some(&"x".repeat(50_000)));
+    for _ in 0..batches {
+        assert_eq!(story.try_produce(1, topic, &[0], 1, &batch).await, [ErrorCode::None]);
+    }
+}
+
+#[test]
+fn idle_shards_leave_their_part_of_the_window_to_a_busy_partition() {
+    let round_trip = Duration::from_millis(60);
+    let settings = &["replica.fetch.response.max.bytes=1000000"];
+    for shards in [1, 8, 32] {
+        tell(Setup { shards, round_trip, settings, ..PAIR }, async move |story| {
+            // The follower's only link reaches all shards of the leader.
+            restart_with(&story, 2, |flags| flags.shards = Some(1)).await;
+            story.create_topic("idle", shards as i32, &[1, 2], &[]).await;
+            orders(&story, &[1, 2]).await;
+            let began = sim::elapsed();
+            write_backlog(&story, "orders", 60).await;
+            story.produce("orders", "last").await;
+            let took = sim::elapsed() - began;
+            assert!(took < 8 * round_trip, "6 half windows took {took:?} with {shards} shards");
+        });
+    }
+}
+
+#[test]
+fn a_catch_up_fills_a_narrow_link_and_does_not_delay_other_producers() {
+    let round_trip = Duration::from_millis(30);
+    tell(Setup { shards: 4, round_trip, ..PAIR }, async move |story| {
+        orders(&story, &[1, 2]).await;
+        let backlogs = ["a", "b", "c", "d"];
+        for topic in backlogs {
+            story.create_topic(topic, 1, &[1, 2], &[("min.insync.replicas", "1")]).await;
+        }
+        story.stop(2).await;
+        // The high watermark waits for a follower that was in sync a second ago.
+        sim::sleep(seconds(2)).await;
+        for topic in backlogs {
+            write_backlog(&story, topic, 50).await;
+        }
+        sim::set_bandwidth(story.broker(1).machine.ip(), story.broker(2).machine.ip(), 2_500_000);
+        story.start(2).await;
+        let began = sim::elapsed();
+        story.wait_for_isr("orders", &[1, 2]).await;
+        let mut writes = 0;
+        while backlogs.iter().any(|topic| story.partitions(topic)[0].isr.len() < 2) {
+            let took = story.produce("orders", "next").await;
+            assert!(took < 5 * round_trip, "a write took {took:?}");
+            writes += 1;
+        }
+        let took = sim::elapsed() - began;
+        assert!(writes > 10 && took < seconds(6), "{writes} writes, and 10 MB in {took:?}");
+    });
+}
+
 /// Such a follower's confirmations are always behind the leader's log.
 #[test]
 #[ignore = "slow"]

@@ -12,6 +12,23 @@ const BROKER_EPOCH: i64 = 40;
 const LAG_MS_MAX: i64 = 30_000;
 const OF: TopicPartition = TopicPartition { topic: Uuid([1; 16]), index: 0 };
 
+/// The registration of a follower that may join the ISR.
+pub(super) fn active_broker() -> BrokerImage {
+    BrokerImage {
+        id: 2,
+        epoch: BROKER_EPOCH,
+        incarnation: Uuid::ZERO,
+        endpoints: Vec::new(),
+        features: Vec::new(),
+        rack: None,
+        fenced: false,
+        is_migrating_zk_broker: false,
+        in_controlled_shutdown: false,
+        directories: Vec::new(),
+        cordoned_directories: None,
+    }
+}
+
 /// Node 1 leads, nodes 2 and 3 follow, and `min.insync.replicas` is 2.
 struct Leading {
     bench: Bench,
@@ -28,19 +45,7 @@ impl Leading {
         bench.partition.rules.min_isr = 2;
         let metadata =
             PartitionImage { replicas: vec![1, 2, 3], ..PartitionImage::single(1, LEADER_EPOCH) };
-        let broker = BrokerImage {
-            id: 2,
-            epoch: BROKER_EPOCH,
-            incarnation: Uuid::ZERO,
-            endpoints: Vec::new(),
-            features: Vec::new(),
-            rack: None,
-            fenced: false,
-            is_migrating_zk_broker: false,
-            in_controlled_shutdown: false,
-            directories: Vec::new(),
-            cordoned_directories: None,
-        };
+        let broker = active_broker();
         let mut leader = Leading { bench, metadata, broker, now_ms: 0 };
         leader.set_isr(isr);
         leader.bench.append(0, 10).unwrap();

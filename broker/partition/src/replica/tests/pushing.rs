@@ -1,14 +1,17 @@
 //! The two ends of a peer link: the leader's windows, and the follower's confirmations.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use ringlog_ids::WallTime;
-use ringlog_metadata::TopicPartition;
+use ringlog_metadata::{BrokerImage, TopicPartition};
 use ringlog_wire::batch::BatchRun;
 use ringlog_wire::link::{LeaderPush, LinkTerms, ReportEntry, StreamAction};
 
 use super::*;
-use crate::replica::pusher::{BUSY_PUSHES, LinkId, PushAction, ReplicaPusher};
+use crate::replica::pusher::{
+    BUSY_PUSHES, LinkId, PORTION_BYTES, PushAction, ReplicaPusher, SharedLink,
+};
 use crate::replica::receiver::PushReceiver;
 use crate::replica::schedule::FollowerFetchSchedule;
 
@@ -25,17 +28,28 @@ struct Leading {
     benches: Vec<Bench>,
     pusher: ReplicaPusher,
     now_ms: i64,
+    /// Without a registration, the follower cannot join the ISR.
+    broker: Option<BrokerImage>,
 }
 
 impl Leading {
     /// Starts a stream for each entry of `is_in_sync`.
     fn new(is_in_sync: &[bool]) -> Leading {
-        let mut leading =
-            Leading { benches: Vec::new(), pusher: ReplicaPusher::default(), now_ms: 0 };
-        let window_bytes = WINDOW_BYTES;
-        let push_bytes_max = PUSH_BYTES as u32;
+        Leading::sharing(Arc::default(), 1, is_in_sync)
+    }
+
+    /// One of the shards that push to a link. Its window and pushes are `scale` times as large.
+    fn sharing(shared: Arc<SharedLink>, scale: usize, is_in_sync: &[bool]) -> Leading {
+        let mut leading = Leading {
+            benches: Vec::new(),
+            pusher: ReplicaPusher::default(),
+            now_ms: 0,
+            broker: None,
+        };
+        let window_bytes = WINDOW_BYTES * scale as u32;
+        let push_bytes_max = (PUSH_BYTES * scale) as u32;
         let terms = LinkTerms { node_id: 2, broker_epoch: -1, window_bytes, push_bytes_max };
-        leading.pusher.open(LINK, terms);
+        leading.pusher.open(LINK, terms, shared);
         for (index, &is_in_sync) in (0..).zip(is_in_sync) {
             let mut bench = Bench::open(SimDisk::new(1), Durability::Written, 0);
             let isr = if is_in_sync { vec![1, 2] } else { vec![1] };
@@ -60,7 +74,7 @@ impl Leading {
         let replica =
             Ok((crate::slab::LogKey::from_u64(1), &mut self.benches[index as usize].partition));
         let entry = ReportEntry { stream: of(index).stream(1), action };
-        let response = self.pusher.apply(self.now_ms, LINK, entry, replica, None);
+        let response = self.pusher.apply(self.now_ms, LINK, entry, replica, self.broker.as_ref());
         self.pusher.partition_changed(of(index));
         response
     }
@@ -69,17 +83,17 @@ impl Leading {
         self.report(index, StreamAction::Confirm { offset, log_start: 0 })
     }
 
-    /// Pushes as much as the windows allow, one record and [`PUSH_BYTES`] at a time. Returns the
-    /// number of pushes for each partition.
+    /// Pushes as much as the windows allow, one record of the permitted size at a time. Returns
+    /// the number of pushes for each partition.
     fn push(&mut self) -> Vec<usize> {
         let mut counts = vec![0; self.benches.len()];
         while let Some((link, id, ..)) = self.pusher.next_turn() {
             let partition = &mut self.benches[id.index as usize].partition;
-            if let PushAction::Read { from, .. } =
-                self.pusher.step(link, id, Some(partition), false)
+            if let PushAction::Read { from, bytes_max, .. } =
+                self.pusher.step(self.now_ms, link, id, Some(partition), false)
             {
                 let read =
-                    Ok(Some(BatchRun { end_offset: from + 1, bytes: PUSH_BYTES, headers_crc: 0 }));
+                    Ok(Some(BatchRun { end_offset: from + 1, bytes: bytes_max, headers_crc: 0 }));
                 self.pusher
                     .read_done(self.now_ms, link, id, Some(partition), read)
                     .expect("a header");
@@ -116,11 +130,45 @@ fn replicas_that_catch_up_have_a_window_of_their_own() {
 }
 
 #[test]
+fn a_shard_uses_what_the_others_leave_of_a_window_and_at_least_an_equal_part() {
+    let shared = Arc::<SharedLink>::default();
+    let [mut first, mut second, _idle @ ..] =
+        [(); 5].map(|()| Leading::sharing(Arc::clone(&shared), PORTION_BYTES, &[true, true]));
+    assert_eq!(first.push(), [5, 5]);
+    assert_eq!(second.push(), [1, 1]);
+    first.report(0, StreamAction::Stop);
+    first.report(1, StreamAction::Stop);
+    first.push();
+    second.confirm(0, 1);
+    second.confirm(1, 1);
+    assert_eq!(second.push(), [5, 5]);
+}
+
+#[test]
+fn a_replica_that_catches_up_waits_for_receipts_unless_producers_fill_the_link() {
+    let mut leading = Leading::sharing(Arc::default(), PORTION_BYTES, &[false]);
+    assert_eq!(leading.push(), [4]);
+    leading.report(0, StreamAction::Received { offset: 3 });
+    assert_eq!(leading.push(), [3]);
+    // Five pushes are half of a window.
+    assert_eq!(Leading::sharing(Arc::default(), PORTION_BYTES, &[false, true]).push(), [5, 5]);
+}
+
+#[test]
+fn a_follower_that_is_about_to_join_the_isr_does_not_wait_behind_a_backlog() {
+    let mut leading = Leading::sharing(Arc::default(), PORTION_BYTES, &[false, false]);
+    assert_eq!(leading.push(), [2, 2]);
+    leading.broker = Some(isr::active_broker());
+    leading.confirm(1, 2);
+    assert_eq!(leading.push()[1], 5);
+}
+
+#[test]
 fn streams_gather_their_batches_only_while_the_follower_is_busy() {
     let mut leading = Leading::new(&[true, true]);
     let terms =
         LinkTerms { node_id: 2, broker_epoch: -1, window_bytes: 1 << 20, push_bytes_max: 100 };
-    leading.pusher.open(LINK, terms);
+    leading.pusher.open(LINK, terms, Arc::default());
     assert_eq!(leading.push(), [100, 100]);
     let append_and_push = |leading: &mut Leading, sequence| {
         leading.benches[0].append(sequence, 1).expect("appended");
