@@ -296,12 +296,13 @@ fn connection_limits(config: &Config) -> connections::ConnectionLimits {
     let fixed = DESCRIPTORS_FIXED + config.tier.descriptors() + per_shard * config.shards as u64;
     let http = |files| ringlog_console::connections_max(files) as u64;
     let available = files.saturating_sub(fixed + http(files)).max(files / 2);
-    if available < wanted {
+    let spare = (connections::spare_descriptors(config.shards) * config.shards) as u64;
+    if available < wanted + spare {
         tracing::warn!(
-            connections = available,
+            connections = available.saturating_sub(spare),
             "the limit of open files, {files}, allows fewer connections than max.connections = \
              {wanted}; raise it to {} plus 3 for each partition (ulimit -n)",
-            wanted + fixed + http(u64::MAX)
+            wanted + spare + fixed + http(u64::MAX)
         );
     }
     connections::ConnectionLimits::new(&config.defaults, available as usize)

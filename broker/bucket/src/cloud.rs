@@ -42,6 +42,8 @@ const RETRIES: RetryConfig = RetryConfig {
 /// shards would share a slow link until all of them time out.
 const LARGE_PUTS_MAX: usize = 16;
 const LARGE_BYTES: usize = 1 << 20;
+/// The most deletions in flight. Many shards may have thousands, which must not delay the reads.
+const DELETIONS_MAX: usize = REQUESTS_MAX / 4;
 /// The limit for a request with all of its pages, and with the waits for its turn and for
 /// credentials.
 const DEADLINE: Duration = Duration::from_secs(300);
@@ -217,6 +219,7 @@ struct CloudClient {
     secrets: RedactedSecrets,
     requests: Semaphore,
     large_puts: Semaphore,
+    deletions: Semaphore,
 }
 
 impl CloudClient {
@@ -247,7 +250,8 @@ impl CloudClient {
         };
         let requests = Semaphore::new(REQUESTS_MAX);
         let large_puts = Semaphore::new(LARGE_PUTS_MAX);
-        Ok(CloudClient { store, prefix, is_gcs, secrets, requests, large_puts })
+        let deletions = Semaphore::new(DELETIONS_MAX);
+        Ok(CloudClient { store, prefix, is_gcs, secrets, requests, large_puts, deletions })
     }
 
     async fn respond(&self, request: BucketRequest) -> BucketResult {
@@ -294,9 +298,17 @@ impl CloudClient {
     }
 
     async fn carry_out(&self, request: BucketRequest) -> Result<BucketResult, Error> {
-        let is_large =
-            matches!(&request, BucketRequest::Put { bytes, .. } if bytes.len() >= LARGE_BYTES);
-        let _large = if is_large { Some(self.large_puts.acquire().await) } else { None };
+        let _turn_of_kind = match &request {
+            BucketRequest::Put { bytes, .. } if bytes.len() >= LARGE_BYTES => {
+                Some(self.large_puts.acquire().await)
+            }
+            BucketRequest::Delete { .. } | BucketRequest::DeleteAll { .. } => {
+                Some(self.deletions.acquire().await)
+            }
+            BucketRequest::Get { .. } | BucketRequest::Put { .. } | BucketRequest::List { .. } => {
+                None
+            }
+        };
         let _turn = self.requests.acquire().await;
         match request {
             BucketRequest::Get { key, range } => self.get(self.path(&key)?, range).await,

@@ -57,6 +57,14 @@ struct ConnectionCounts {
     by_address: HashMap<IpAddr, usize>,
 }
 
+/// The file descriptors that each of this many `shards` reserves beyond those of its logs. They
+/// cover several readers of one log.
+pub fn spare_descriptors(shards: usize) -> usize {
+    const OF_ALL_SHARDS: usize = 96;
+    const OF_ONE_SHARD_MIN: usize = 6;
+    (OF_ALL_SHARDS / shards).max(OF_ONE_SHARD_MIN)
+}
+
 /// Counts the open connections of all shards and enforces the limits.
 #[derive(Debug)]
 pub struct ConnectionQuotas {

@@ -25,7 +25,7 @@ use ringlog_metadata::cluster::holds::RetentionHolds;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metadata::{MetadataImage, TopicPartition};
 use ringlog_metrics::bucket::BucketRequestInfo;
-use ringlog_metrics::limiter::LogLimiter;
+use ringlog_metrics::limiter::{CommonProblem, LogLimiter};
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::{DisconnectReason, ShardCounters, TopicCounters};
@@ -223,6 +223,11 @@ impl<'a> Context<'a> {
             ResponsibleParty::Client,
             &format_args!("a request ({why})"),
         );
+    }
+
+    /// Whether this shard is the one that logs a problem of the whole node.
+    pub fn reports(&self, problem: CommonProblem) -> bool {
+        self.shared.common_lines.allow(self.core.steady_ms(), self.metadata.shard, problem)
     }
 
     /// Reserves the file descriptors that this many open logs need.

@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_net::connections::ConnectionQuotas;
+use ringlog_net::connections::{ConnectionQuotas, spare_descriptors};
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
 use ringlog_storage::FileId;
@@ -22,8 +22,6 @@ use crate::files::segment_file::{Lease, SegmentFile};
 
 /// Descriptors that a log may need: two to write while it rolls, and one to read.
 const PER_LOG: usize = 3;
-/// A shard reserves descriptors for this many extra logs, to cover several readers of one log.
-const SPARE_LOGS: usize = 32;
 /// A read handle is closed this long after it was opened; opening it again costs microseconds.
 const READ_HANDLE_TTL: Duration = Duration::from_secs(10);
 
@@ -34,7 +32,11 @@ pub type FileJob = Box<dyn Fn() -> io::Result<Option<SegmentFile>> + Send>;
 #[derive(Default)]
 pub struct FileHandles {
     /// Descriptors that the shard has reserved.
+    reserved: usize,
+    /// The part of `reserved` that is for files.
     budget: usize,
+    /// How many connections the shard has made to other brokers. They need descriptors too.
+    pub peer_connections: usize,
     /// Its clones count the descriptors that are open for writing, or being opened.
     pub writing: Lease,
 
@@ -77,10 +79,11 @@ impl FileHandles {
 
     /// Reserves descriptors for a shard that has `logs` logs and is one of `shards`.
     pub fn reserve(&mut self, connections: &ConnectionQuotas, shards: usize, logs: usize) {
-        let wanted = (logs + SPARE_LOGS) * PER_LOG;
-        if wanted != self.budget {
-            self.budget = connections.reserve_descriptors(self.budget, wanted, shards);
+        let wanted = logs * PER_LOG + spare_descriptors(shards) + self.peer_connections;
+        if wanted != self.reserved {
+            self.reserved = connections.reserve_descriptors(self.reserved, wanted, shards);
         }
+        self.budget = self.reserved.saturating_sub(self.peer_connections);
     }
 
     /// Closes old read handles, or all of them if descriptors have run out.

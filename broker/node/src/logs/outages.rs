@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use ringlog_dirs::blocking::partition_dir;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
+use ringlog_metrics::limiter::CommonProblem;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::topics::PartitionLocation;
 
@@ -71,7 +72,8 @@ impl DiskOutages {
         cx.metadata.offline.set(topic_partition, Some(cause));
         cx.counters.faults.failures += 1;
         // A cause that affects the whole volume is logged for the first partition only.
-        if is_news || cause.may_be_loss() || cause == OfflineCause::BadDirectory {
+        let is_own = cause.may_be_loss() || cause == OfflineCause::BadDirectory;
+        if is_own || (is_news && cx.reports(CommonProblem::Outage(cause))) {
             tracing::error!(partition, %error, "{}", cause.advice());
         }
     }
@@ -91,6 +93,7 @@ impl DiskOutages {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         if let Some((took, kind)) = cx.counters.slowest_disk_operation.take()
             && took > SLOW_OPERATION
+            && cx.reports(CommonProblem::SlowDisk)
         {
             let operation = kind.name();
             let took_ms = took.as_millis() as u64;

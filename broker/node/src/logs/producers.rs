@@ -122,7 +122,8 @@ impl ProducerStateMaintenance {
         let growth = |log_key| {
             Some((log_key, cx.logs.get(log_key)?.partition.log.bytes_since_checkpoint()?))
         };
-        self.chosen = self.choice.next_round(cx.logs.keys().filter_map(growth).collect());
+        let grown = cx.logs.keys().filter_map(growth).collect();
+        self.chosen = self.choice.next_round(cx.shared.config.shards, grown);
         // By its high watermark, a start notices the loss of a log that has had no checkpoint.
         if self.unreported.is_empty() {
             self.unreported.extend(&self.due);

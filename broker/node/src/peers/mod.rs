@@ -206,10 +206,19 @@ impl PeerBrokers {
         of_followers.chain(of_calls).flatten().filter(|at| *at > now).min()
     }
 
+    fn links(&self) -> impl Iterator<Item = &OutgoingLink> {
+        let of_followers = self.followers.values().map(|follower| &follower.link);
+        of_followers.chain(self.by_id.values().flat_map(PeerBroker::all_links))
+    }
+
     /// Whether `conn` is a connection that this shard has made.
     pub fn owns(&self, conn: ConnId) -> bool {
-        self.followers.values().any(|follower| follower.link.owns(conn))
-            || self.by_id.values().flat_map(PeerBroker::all_links).any(|link| link.owns(conn))
+        self.links().any(|link| link.owns(conn))
+    }
+
+    /// Counts the connections for the shard's reserve of file descriptors. Call it once a second.
+    pub fn count_connections(&self, cx: &mut Context<'_>) {
+        cx.disk.handles.peer_connections = self.links().filter(|link| !link.is_down()).count();
     }
 
     fn follower_on(&mut self, conn: ConnId) -> Option<&mut FollowerSession> {

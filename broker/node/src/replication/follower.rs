@@ -5,6 +5,7 @@
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
+use ringlog_metrics::limiter::CommonProblem;
 use ringlog_net::link::OutgoingLink;
 use ringlog_shard::buf::ReceiveChunk;
 use ringlog_shard::{CloseReason, ConnId};
@@ -127,8 +128,9 @@ impl FollowerSession {
         cx.counters.replication.connection_failures += 1;
         let failures = self.link.failures();
         let is_news = failures == 1 || (failures >= 8 && failures.is_power_of_two());
-        if is_news && cx.log_limiter.allow() {
-            let leader = self.followed.leader;
+        let leader = self.followed.leader;
+        if is_news && cx.reports(CommonProblem::UnreachableLeader(leader)) && cx.log_limiter.allow()
+        {
             let address = self.link.address().map(tracing::field::display);
             tracing::warn!(leader, address, why, "cannot replicate from a leader: retrying");
         }

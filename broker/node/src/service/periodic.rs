@@ -63,6 +63,7 @@ const WORK: &[PeriodicWork] = &[
     each_tick(|cx, shard| shard.components.disk.pulse.tick(cx)),
     each_tick(|cx, shard| shard.components.disk.usage.tick(cx)),
     each_tick(|cx, shard| shard.components.tier.upkeep.poll(cx)),
+    each_tick(|cx, shard| shard.components.peers.count_connections(cx)),
     each_tick(|cx, shard| shard.components.disk.writer.tick(cx)),
     each_tick(|cx, shard| shard.components.disk.journals.tick(cx)),
     each_tick(|cx, shard| shard.components.producers.tick(cx)),

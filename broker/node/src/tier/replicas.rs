@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
 use ringlog_config::random_uuid;
+use ringlog_metrics::limiter::CommonProblem;
 use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::bucket::{BucketError, BucketRequest, BucketResult};
@@ -148,6 +149,7 @@ impl TieredReplicas {
         let now_ms = cx.core.steady_ms();
         match stalled.next() {
             Some(_) if self.warned_ms.is_some_and(|at_ms| now_ms - at_ms < REMINDER_MS) => {}
+            Some(_) if !cx.reports(CommonProblem::StalledTier) => {}
             Some((problem, dir)) => {
                 let partition = dir.display();
                 let others = stalled.count();
