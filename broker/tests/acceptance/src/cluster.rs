@@ -7,8 +7,10 @@
 mod admin;
 mod bad_input;
 mod bench;
+mod cable;
 pub(super) mod chaos;
 mod clients;
+mod distance;
 mod drain;
 mod failover;
 mod grow;
@@ -74,6 +76,8 @@ pub enum Experiment {
     Chaos(chaos::Arguments),
     /// Hold up a transaction marker, which must not end the next transaction (needs root)
     LateMarker,
+    /// Replication over a long and over a narrow link, with many shards (needs root)
+    Distance,
     /// Rate, latency and CPU of three Ringlogs, against three Apache brokers or against Fetch
     Bench(bench::Arguments),
     /// Check the lag, the alerts and the dashboard with a real Prometheus (needs root)
@@ -107,6 +111,7 @@ pub fn run(workspace: &Workspace, experiment: &Experiment) -> Result<(), Failure
         Experiment::Saturation(it) => ("saturation", saturation::run(workspace, it, &mut promises)),
         Experiment::Chaos(it) => ("chaos", chaos::run(workspace, it, &mut promises)),
         Experiment::LateMarker => ("late-marker", late_marker::run(workspace, &mut promises)),
+        Experiment::Distance => ("distance", distance::run(workspace, &mut promises)),
         Experiment::Bench(it) => (it.name(), bench::run(workspace, it, &mut promises)),
         Experiment::Monitoring(it) => ("monitoring", monitoring::run(workspace, it, &mut promises)),
         Experiment::Repair(it) => ("repair", repair::run(workspace, it, &mut promises)),

@@ -16,7 +16,7 @@ use ringlog_testkit::machine::Machine;
 use ringlog_testkit::workspace::Workspace;
 use stage::Stage;
 
-use crate::cluster::harness::Kind;
+use crate::cluster::harness::{HostArguments, Kind};
 use crate::promises::Promises;
 
 /// The episodes, in the order in which they run.
@@ -42,7 +42,7 @@ const EPISODES: [&str; 18] = [
 ];
 /// This episode needs small brokers, so it runs once at the end, on a cluster of its own.
 const HUGE: &str = "huge";
-const HUGE_MEMORY_MIB: u32 = 192;
+const HUGE_MEMORY_MIB_PER_SHARD: u32 = 96;
 
 /// The options of `cargo acceptance year`.
 #[derive(clap::Args)]
@@ -66,14 +66,20 @@ pub struct Arguments {
     /// Ringlog's memory and Kafka's heap, in MiB [default: 1024; three nodes: 512; quick: 96]
     #[arg(long)]
     memory: Option<u32>,
+    #[command(flatten)]
+    hosts: HostArguments,
 }
 
 impl Arguments {
+    fn shards(&self) -> u8 {
+        self.hosts.shards.unwrap_or(2)
+    }
+
     fn memory_mib(&self, kind: Kind, episode: &str) -> u32 {
         match self.memory {
             // With so small a heap, Kafka fails too, which would excuse Ringlog's failures.
             _ if episode == HUGE && kind == Kind::Kafka => 1024,
-            _ if episode == HUGE => HUGE_MEMORY_MIB,
+            _ if episode == HUGE => HUGE_MEMORY_MIB_PER_SHARD * u32::from(self.shards()),
             Some(memory) => memory,
             None if self.quick => 96,
             None if self.nodes == 1 => 1024,

@@ -196,14 +196,14 @@ impl Broker {
 
     /// The configuration and the clocks of the next process.
     pub fn configure(&self) -> (Config, Clocks) {
-        let shards = self.shards.unwrap_or_else(|| sim::random().pick(&[1, 1, 2, 2, 3]));
+        let shards = self.shards.unwrap_or_else(random_shards);
         let cpus = (0..shards).collect();
         tracing::info!(broker = self.id, ?cpus, "start");
         let hardware = ringlog_config::MachineResources {
             cpus,
             siblings: vec![],
             cpu_quota: None,
-            memory_bytes: 512 << 20,
+            memory_bytes: shards.max(2) as u64 * (256 << 20),
         };
         let mut config =
             Config::resolve(self.flags.borrow().clone(), Flags::default(), &hardware).unwrap();
@@ -287,4 +287,10 @@ impl Broker {
         let is_flushed = is_flushed && !self.lacks_disk.get();
         self.crash(if is_flushed { Crash::PowerLoss } else { Crash::Kill });
     }
+}
+
+/// The number of shards for one start. Many shards are rare, because they take long to simulate.
+fn random_shards() -> usize {
+    let is_large = sim::random().percent(10);
+    sim::random().pick(if is_large { &[8, 8, 32] } else { &[1, 1, 2, 2, 3] })
 }

@@ -14,6 +14,7 @@ use ringlog_testkit::table::Spread;
 use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
+use super::cable::PeerNetwork;
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, comma_separated, require, words};
 use super::replicas::{self, Until};
 use super::tools;
@@ -131,7 +132,7 @@ fn start<'a>(
         apache_settings: APACHE_SETTINGS.into(),
         is_benchmark: true,
         fetching: OTHER_IDS.into(),
-        peer_delay,
+        peer_network: peer_delay.map(|delay| PeerNetwork { delay, bytes_per_second: None }),
         ..Options::default()
     };
     let topology = Topology { quorum, ..Topology::of(&[[Kind::Ringlog; 3], [other; 3]].concat()) };

@@ -16,7 +16,9 @@ use ringlog_testkit::table::Spread;
 use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, now_ms};
 
-use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Quorum, Topology, require};
+use super::harness::{
+    Cluster, FIRST_CONTROLLER, HostArguments, Kind, Options, Quorum, Resources, Topology, require,
+};
 use super::sandbox::{self, host};
 use super::saturation::BusyLoops;
 use super::secured::{self, Secrets};
@@ -47,6 +49,8 @@ const BLACKOUT: Duration = Duration::from_secs(4);
 pub struct Arguments {
     #[command(flatten)]
     topology: Topology,
+    #[command(flatten)]
+    hosts: HostArguments,
     /// Keep injecting new faults for this many minutes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
     minutes: u64,
@@ -77,6 +81,7 @@ impl Arguments {
         let faults = Vec::new();
         Self {
             topology,
+            hosts: HostArguments::default(),
             minutes,
             seed,
             faults,
@@ -225,7 +230,12 @@ fn schedule(arguments: &Arguments) -> impl Iterator<Item = ChaosStep> {
     })
 }
 
-fn options(topology: &Topology, secrets: Option<Rc<Secrets>>, s3: Option<&S3>) -> Options {
+fn options(
+    hosts: HostArguments,
+    topology: &Topology,
+    secrets: Option<Rc<Secrets>>,
+    s3: Option<&S3>,
+) -> Options {
     let mut options = Options {
         settings: match topology.quorum {
             Quorum::Apache => vec![LAG_TIME, HEARTBEAT_INTERVAL],
@@ -235,7 +245,10 @@ fn options(topology: &Topology, secrets: Option<Rc<Secrets>>, s3: Option<&S3>) -
         is_sandboxed: true,
         secrets,
         s3: s3.map(|it| it.endpoint),
-        ..Options::default()
+        resources: hosts
+            .shards
+            .map(|shards| Resources { memory_mib: 512.max(64 * u32::from(shards)), shards }),
+        ..hosts.options()
     };
     if s3.is_some() {
         options.settings.push(TASK_INTERVAL);
@@ -254,7 +267,8 @@ fn play(
     promises: &mut Promises,
 ) -> Result<Stalls, Failure> {
     let uses_names = arguments.lacks(Fault::NewAddresses).is_none();
-    let options = Options { uses_names, ..options(topology, secrets.clone(), s3.as_ref()) };
+    let options =
+        Options { uses_names, ..options(arguments.hosts, topology, secrets.clone(), s3.as_ref()) };
     let mut cluster = Cluster::start(workspace, topology, options)?;
     cluster.probe()?;
     if secrets.is_some() {

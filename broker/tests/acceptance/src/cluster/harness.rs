@@ -18,6 +18,7 @@ use ringlog_testkit::{Failure, TemporaryFolder, http, kafka, process};
 use ringlog_wire::Uuid;
 use serde_json::{Value, json};
 
+use super::cable::PeerNetwork;
 use super::relay;
 use super::sandbox::{self, Disk, Sandbox};
 use super::secured::{self, Secrets};
@@ -30,7 +31,7 @@ pub const FIRST_CONTROLLER: u8 = 101;
 const PORT: u16 = 9092;
 /// The port of a controller that shares its process with a broker.
 const COMBINED_PORT: u16 = 9093;
-/// With [`Options::peer_delay`], the port of a broker's listener for other brokers, and of the
+/// With [`Options::peer_network`], the port of a broker's listener for other brokers, and of the
 /// relay through which they reach it.
 const PEERS_PORT: u16 = 9094;
 const RELAY_PORT: u16 = 9095;
@@ -126,6 +127,32 @@ pub struct Resources {
     pub shards: u8,
 }
 
+/// The machines that the Ringlog brokers seem to run on.
+#[derive(Clone, Copy, Default, clap::Args)]
+pub struct HostArguments {
+    /// The shards of each broker [default: 1 or 2]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub shards: Option<u8>,
+    /// Run all brokers as one ordinary user, with 8 MiB of locked memory (needs root)
+    #[arg(long)]
+    without_root: bool,
+    /// Delay the packets between the brokers by this many milliseconds, one way
+    #[arg(long)]
+    delay_ms: Option<u64>,
+}
+
+impl HostArguments {
+    /// The default options, with this user and this network.
+    pub fn options(&self) -> Options {
+        let delay = self.delay_ms.map(Duration::from_millis);
+        Options {
+            user: self.without_root.then(process::as_ordinary_user),
+            peer_network: delay.map(|delay| PeerNetwork { delay, bytes_per_second: None }),
+            ..Options::default()
+        }
+    }
+}
+
 /// How the nodes are run.
 #[derive(Default)]
 pub struct Options {
@@ -154,8 +181,11 @@ pub struct Options {
     pub has_distant_listener: bool,
     /// The Ringlog brokers that replicate with Fetch requests, and not over peer links.
     pub fetching: Vec<u8>,
-    /// How long bytes take from one Ringlog broker to another. Clients are not delayed.
-    pub peer_delay: Option<Duration>,
+    /// The distance between the brokers. Clients are not delayed. Without a sandbox, a relay delays
+    /// their connections, but not those to the controllers.
+    pub peer_network: Option<PeerNetwork>,
+    /// The wrapper that runs the Ringlog nodes as another user.
+    pub user: Option<String>,
     /// With these, all listeners of a sandboxed cluster use SASL_SSL and ACLs.
     pub secrets: Option<Rc<Secrets>>,
     /// The `ringlog` program that nodes start with, in place of the one under test.
@@ -251,12 +281,12 @@ impl<'a> Cluster<'a> {
         for (id, kind) in (1..).zip(&topology.brokers) {
             let disk = cluster.disk(id);
             if let Some(sandbox) = &mut cluster.sandbox {
-                sandbox.add_broker(id, &disk)?;
+                sandbox.add_broker(id, &disk, cluster.options.peer_network)?;
             }
             if is_formatted {
                 cluster.apache_command(id)?;
             }
-            if let (Some(delay), ip) = (cluster.options.peer_delay, cluster.address(id).ip()) {
+            if let (Some(delay), ip) = (cluster.relay_delay(), cluster.address(id).ip()) {
                 relay::start((ip, RELAY_PORT).into(), (ip, PEERS_PORT).into(), delay)?;
             }
             cluster.spawn_broker(id, *kind)?;
@@ -343,9 +373,12 @@ impl<'a> Cluster<'a> {
             flags += &format!(" --join {}", self.controller_addresses());
         }
         flags += &if id < FIRST_CONTROLLER {
+            let has_one = self.listeners(id).len() == 1;
+            let listen =
+                if has_one { self.address(id).to_string() } else { self.bound_listeners(id) };
             format!(
-                " {} --shards {shards} --memory {memory_mib}M --cpus none --spin-micros 0",
-                self.listener_flags(id)
+                " --listen {listen} --shards {shards} --memory {memory_mib}M --cpus none \
+                 --spin-micros 0"
             )
         } else {
             " --roles controller".into()
@@ -361,6 +394,7 @@ impl<'a> Cluster<'a> {
         let under_test = self.workspace.binaries().join("ringlog");
         let program = self.options.program.as_ref().unwrap_or(&under_test);
         let mut command = self.options.s3.map_or(Vec::new(), s3::command_prefix);
+        command.extend(self.options.user.iter().flat_map(|it| words(it)).map(String::from));
         command.push(program.display().to_string());
         command.extend(flags.split(' ').map(String::from));
         command.extend(["--data-dir".into(), self.log_dirs(id).join(",")]);
@@ -368,28 +402,51 @@ impl<'a> Cluster<'a> {
         command
     }
 
-    fn listener_flags(&self, id: u8) -> String {
-        let address = self.address(id);
-        let (bound, advertised) = if self.options.uses_names {
-            (self.sandbox().named_address(id).into(), format!("{}:{PEERS_PORT}", sandbox::name(id)))
-        } else if self.options.peer_delay.is_some() {
-            (address.ip(), format!("{}:{RELAY_PORT}", address.ip()))
-        } else if self.options.has_distant_listener {
-            return format!("--listen {}", self.both_listeners(id, DISTANT_PORT));
-        } else {
-            return format!("--listen {address}");
-        };
-        format!(
-            "--listen PLAINTEXT://{address},PEERS://{bound}:{PEERS_PORT} \
-             --set advertised.listeners=PLAINTEXT://{address},PEERS://{advertised} \
-             --set inter.broker.listener.name=PEERS \
-             --set listener.security.protocol.map=PLAINTEXT:PLAINTEXT,PEERS:PLAINTEXT"
-        )
+    fn relay_delay(&self) -> Option<Duration> {
+        self.options.peer_network.filter(|_| !self.options.is_sandboxed).map(|it| it.delay)
     }
 
-    fn both_listeners(&self, id: u8, distant_port: u16) -> String {
+    /// The listeners of a broker, as it binds them and as it advertises them.
+    fn listeners(&self, id: u8) -> Vec<(&'static str, String, String)> {
         let address = self.address(id);
-        format!("PLAINTEXT://{address},DISTANT://{}:{distant_port}", address.ip())
+        let at = |port| format!("{}:{port}", address.ip());
+        let name = if self.options.secrets.is_some() { secured::LISTENER } else { "PLAINTEXT" };
+        let mut all = vec![(name, at(PORT), at(PORT))];
+        if self.options.uses_names {
+            let bound = format!("{}:{PEERS_PORT}", self.sandbox().named_address(id));
+            all.push(("PEERS", bound, format!("{}:{PEERS_PORT}", sandbox::name(id))));
+        } else if self.relay_delay().is_some() {
+            all.push(("PEERS", at(PEERS_PORT), at(RELAY_PORT)));
+        }
+        if self.options.has_distant_listener {
+            all.push(("DISTANT", at(DISTANT_PORT), at(DISTANT_RELAY_PORT)));
+        }
+        all
+    }
+
+    /// The value of `listeners`, without the controller's.
+    fn bound_listeners(&self, id: u8) -> String {
+        let all = self.listeners(id);
+        comma_separated(all.iter().map(|(name, bound, _)| format!("{name}://{bound}")))
+    }
+
+    /// The settings for a broker's further listeners.
+    fn listener_settings(&self, id: u8) -> Vec<String> {
+        let all = if id < FIRST_CONTROLLER { self.listeners(id) } else { Vec::new() };
+        if all.len() < 2 {
+            return Vec::new();
+        }
+        let advertised = all.iter().map(|(name, _, advertised)| format!("{name}://{advertised}"));
+        let names = all.iter().map(|(name, ..)| *name).chain(["CONTROLLER"]);
+        let protocols = names.map(|name| format!("{name}:PLAINTEXT"));
+        let mut settings = vec![
+            format!("advertised.listeners={}", comma_separated(advertised)),
+            format!("listener.security.protocol.map={}", comma_separated(protocols)),
+        ];
+        if all.iter().any(|(name, ..)| *name == "PEERS") {
+            settings.push("inter.broker.listener.name=PEERS".into());
+        }
+        settings
     }
 
     fn settings(&self, id: u8) -> Vec<String> {
@@ -399,13 +456,7 @@ impl<'a> Cluster<'a> {
         let metadata = self.options.has_metadata_dir.then_some(metadata);
         let mut settings = Vec::from_iter(shared.chain(secured).chain(metadata));
         settings.push(format!("broker.rack=rack-{id}"));
-        if self.options.has_distant_listener {
-            let protocols = "PLAINTEXT:PLAINTEXT,DISTANT:PLAINTEXT,CONTROLLER:PLAINTEXT";
-            settings.extend([
-                format!("advertised.listeners={}", self.both_listeners(id, DISTANT_RELAY_PORT)),
-                format!("listener.security.protocol.map={protocols}"),
-            ]);
-        }
+        settings.extend(self.listener_settings(id));
         settings
     }
 
@@ -417,12 +468,7 @@ impl<'a> Cluster<'a> {
         let mut listeners = Vec::new();
         if is_broker {
             roles.push("broker");
-            let name = if self.options.secrets.is_some() { secured::LISTENER } else { "PLAINTEXT" };
-            listeners.push(if self.options.has_distant_listener {
-                self.both_listeners(id, DISTANT_PORT)
-            } else {
-                format!("{name}://{}", self.address(id))
-            });
+            listeners.push(self.bound_listeners(id));
         }
         if self.controller_ids.contains(&id) {
             roles.push("controller");

@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use ringlog_testkit::{Failure, process};
 
+use super::cable::{self, PeerNetwork};
+
 /// The environment variable that names a suite's original network namespace, set when it leaves.
 const OUTER_NAMESPACE: &str = "PERF_OUTER_NAMESPACE";
 /// The size of a broker's disk, which is a sparse file.
@@ -55,7 +57,8 @@ pub fn enter(environment: Vec<(&str, PathBuf)>) -> Result<(), Failure> {
     Err(format!("cannot run unshare: {}", command.exec()).into())
 }
 
-fn ip(arguments: &str) -> Result<(), Failure> {
+/// Runs `ip` with these words.
+pub fn ip(arguments: &str) -> Result<(), Failure> {
     process::run("ip", arguments.split(' ')).map(drop)
 }
 
@@ -212,9 +215,19 @@ impl Sandbox {
     }
 
     /// Makes a broker's namespace, and mounts its disk at `disk`.
-    pub fn add_broker(&mut self, id: u8, disk: &Path) -> Result<(), Failure> {
+    pub fn add_broker(
+        &mut self,
+        id: u8,
+        disk: &Path,
+        network: Option<PeerNetwork>,
+    ) -> Result<(), Failure> {
         ip(&format!("netns add broker{id}"))?;
-        ip(&format!("link add port{id} type veth peer name eth0 netns broker{id}"))?;
+        if let Some(network) = network {
+            cable::connect(&format!("port{id}"), "eth0", network)?;
+            ip(&format!("link set eth0 netns broker{id}"))?;
+        } else {
+            ip(&format!("link add port{id} type veth peer name eth0 netns broker{id}"))?;
+        }
         ip(&format!("link set port{id} master switch0 up"))?;
         ip(&format!("-n broker{id} address add {}/24 dev eth0", host(id)))?;
         ip(&format!("-n broker{id} link set eth0 up"))?;

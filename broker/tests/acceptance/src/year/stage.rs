@@ -26,7 +26,6 @@ use crate::cluster::harness::{
 const EPISODE_TIME_MAX: Duration = Duration::from_secs(600);
 const REPORT_TIME_MAX: Duration = Duration::from_secs(30);
 const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
-const SHARDS: u8 = 2;
 /// The first three restore defaults that the harness changes. The others speed the year up.
 const SETTINGS: [&str; 5] = [
     "offsets.topic.num.partitions=50",
@@ -74,9 +73,9 @@ impl<'a> Stage<'a> {
             settings: single.chain(SETTINGS).collect(),
             apache_settings: SETTINGS.into(),
             further_log_dirs: 1,
-            resources: Some(Resources { memory_mib, shards: SHARDS }),
+            resources: Some(Resources { memory_mib, shards: arguments.shards() }),
             has_distant_listener: true,
-            ..Options::default()
+            ..arguments.hosts.options()
         };
         let brokers = vec![kind; arguments.nodes];
         let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&brokers) };
@@ -110,7 +109,7 @@ impl<'a> Stage<'a> {
             "distantPort": DISTANT_PORT,
             "relayPort": DISTANT_RELAY_PORT,
             "memoryMib": self.memory_mib,
-            "shards": SHARDS,
+            "shards": self.arguments.shards(),
             "isQuick": self.arguments.quick,
             "isKafka": self.kind == Kind::Kafka,
             "episodeSeconds": EPISODE_TIME_MAX.as_secs(),
