@@ -16,7 +16,8 @@ use ringlog_wire::consumer_protocol::{
 use super::consumers::{alive, first, given};
 use super::*;
 
-const SEEDS: u64 = 10;
+/// Only some seeds downgrade their group, and any range of this many has to include one.
+const SEEDS: u64 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Phase {
