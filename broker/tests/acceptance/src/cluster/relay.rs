@@ -1,8 +1,9 @@
 //! A TCP relay that delays every byte, as a distant network does. It needs no root and no `netem`.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::mpsc;
+use std::sync::{Mutex, mpsc};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
@@ -11,8 +12,13 @@ const READ_BYTES: usize = 256 << 10;
 const READS_MAX: usize = 1024;
 
 /// Passes the connections that arrive at `from` on to `to`, with `delay` in each direction. The
-/// relay runs until this process ends.
+/// relay runs until this process ends, so it also serves a later cluster that asks for the same.
 pub fn start(from: SocketAddr, to: SocketAddr, delay: Duration) -> io::Result<()> {
+    static RUNNING: Mutex<BTreeSet<(SocketAddr, SocketAddr, Duration)>> =
+        Mutex::new(BTreeSet::new());
+    if !RUNNING.lock().expect("no holder panics").insert((from, to, delay)) {
+        return Ok(());
+    }
     let listener = TcpListener::bind(from)?;
     let pass_on = move |client: TcpStream| -> io::Result<()> {
         let server = TcpStream::connect(to)?;
