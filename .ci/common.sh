@@ -125,9 +125,10 @@ prepare_suites() {
 acceptance() { target/debug/acceptance "$@"; }
 
 # Runs the calling script's functions part_NAME, either all or those that the arguments name. The
-# function `prepare` runs first, if there is one. Each run draws a new $seed.
+# function `prepare` runs first, if there is one. Each run draws a new $seed. The part that
+# $background_part names runs beside the later ones, with the CPU time that they leave.
 run_parts() {
-    local part parts failed=()
+    local part parts failed=() background=
     mapfile -t parts < <(sed -n 's/^part_\(.*\)() {$/\1/p' ".ci/${0##*/}")
     if [[ ${1-} == --list ]]; then
         printf '%s\n' "${parts[@]}"
@@ -145,10 +146,19 @@ run_parts() {
         # A part ends at its first failure, and the others still run. Bash would ignore `set -e` in
         # a subshell on the left of `||`.
         set +e
-        (set -e; "part_$part")
-        (($? == 0)) || failed+=("$part")
+        if [[ $part == "${background_part-}" ]] && (($# > 1)); then
+            (set -e; renice -n 19 -p $BASHPID; "part_$part") >"target/$part.log" 2>&1 &
+            background=$!
+        else
+            (set -e; "part_$part")
+            (($? == 0)) || failed+=("$part")
+        fi
         set -e
     done
+    if [[ -n $background ]]; then
+        wait "$background" || failed+=("$background_part")
+        cat "target/$background_part.log"
+    fi
     if ((${#failed[@]})); then
         echo "Some parts failed. Repeat them with: RINGLOG_FIRST_SEED=$seed $0 ${failed[*]}" >&2
         return 1
