@@ -296,7 +296,8 @@ impl Console {
         let form: LoginForm = parse(&read_body(request, LOGIN_BYTES_MAX).await?)?;
         let user = Arc::new(form.into_user(&self.mechanisms)?);
         let permit = self.logins.clone().try_acquire_owned().map_err(|_| ConsoleError::busy())?;
-        if !self.change_sessions(|sessions, now| sessions.attempts.try_begin(peer, now)) {
+        if !self.change_sessions(|sessions, now| sessions.attempts.try_begin(peer, &user.name, now))
+        {
             return Err(ConsoleError::too_many_logins());
         }
         let console = self.clone();

@@ -1,4 +1,4 @@
-//! The users who are logged in to the console, and the failed logins of each address.
+//! The users who are logged in to the console, and the failed logins.
 //!
 //! Invariants: credentials stay in memory only, and only as long as their session. There are at
 //! most [`SESSIONS_MAX`] sessions, and a user who opens too many loses only their own.
@@ -133,7 +133,7 @@ impl ConsoleSessions {
 
     /// Begins the session of a user whose login from `peer` has succeeded.
     pub fn begin(&mut self, user: Arc<ConsoleUser>, peer: IpAddr, now: Instant) {
-        self.attempts.succeeded(peer);
+        self.attempts.succeeded(peer, &user.name);
         self.sessions.push(ConsoleSession { user, begun: now, used: now });
         if self.sessions.len() > SESSIONS_MAX {
             let all = &self.sessions;

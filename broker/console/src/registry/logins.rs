@@ -40,7 +40,7 @@ use crate::lock::lock;
 /// works for this much longer.
 const TRUSTED: Duration = Duration::from_secs(10);
 /// For this long, repeating the same wrong password does not count as another guess. Otherwise one
-/// misconfigured application would lock out all others at its address.
+/// misconfigured application would lock out the others of its user.
 const REFUSAL_KEPT: Duration = Duration::from_secs(60);
 /// The most checks that are remembered. Each takes about 300 bytes.
 const CHECKED_MAX: usize = 16 << 10;
@@ -200,18 +200,19 @@ impl RegistryLogins {
         };
         let digest = ScramHash::Sha256.digest(header.as_bytes());
         let listeners = offer.logins.iter().map(|it| it.listener.to_string()).collect();
+        let user = basic_login(header).map_or_else(|| header.to_owned(), |(user, _)| user);
         let claim = PresentedCredentials { source: source(peer), listeners, digest };
-        if let Some(principal) = self.trusted(&claim)? {
+        if let Some(principal) = self.trusted(&claim, &user)? {
             return Ok(principal);
         }
         // An address has one check at a time, so clients that start together need only the first.
         let _share = self.threads.share(RequestOwner::Address(claim.source)).await;
-        if let Some(principal) = self.trusted(&claim)? {
+        if let Some(principal) = self.trusted(&claim, &user)? {
             return Ok(principal);
         }
         let image = self.node.image()?;
         let is_guess = !lock(&self.checked).contains_key(&claim);
-        if is_guess && !lock(&self.attempts).try_begin(peer, (self.node.clocks.now)()) {
+        if is_guess && !lock(&self.attempts).try_begin(peer, &user, (self.node.clocks.now)()) {
             return Err(Error::new(RegistryErrorCode::TooManyLogins, TOO_MANY_LOGINS));
         }
         let node = self.node.clone();
@@ -220,15 +221,19 @@ impl RegistryLogins {
         let checked = self.threads.run(move || Ok(check(&node, &image, &logins, &header))).await?;
         let principal = checked.principal.clone();
         if is_guess && principal.is_some() {
-            lock(&self.attempts).succeeded(peer);
+            lock(&self.attempts).succeeded(peer, &user);
         }
         self.record(claim, checked, peer);
         principal.ok_or_else(unauthorized)
     }
 
-    fn trusted(&self, claim: &PresentedCredentials) -> Result<Option<Principal>, Error> {
+    fn trusted(
+        &self,
+        claim: &PresentedCredentials,
+        user: &str,
+    ) -> Result<Option<Principal>, Error> {
         // This comes first, or the remembered logins would tell which further guess is right.
-        if lock(&self.attempts).are_used_up(claim.source) {
+        if lock(&self.attempts).are_used_up(claim.source, user) {
             return Err(Error::new(RegistryErrorCode::TooManyLogins, TOO_MANY_LOGINS));
         }
         let now = (self.node.clocks.now)();
@@ -282,16 +287,24 @@ fn check(
 
 /// The credentials in an `Authorization` header, if its scheme suits `mechanism`.
 fn credentials(header: &str, mechanism: SaslMechanism) -> Option<SaslCredentials> {
-    let (scheme, value) = header.split_once(' ')?;
-    let value_of = |expected| scheme.eq_ignore_ascii_case(expected).then_some(value.trim());
-    match mechanism {
-        SaslMechanism::OAuthBearer => Some(SaslCredentials::of_token(value_of("Bearer")?.into())),
+    Some(match mechanism {
+        SaslMechanism::OAuthBearer => SaslCredentials::of_token(value_of(header, "Bearer")?.into()),
         SaslMechanism::Plain | SaslMechanism::Scram(_) => {
-            let text = String::from_utf8(STANDARD.decode(value_of("Basic")?).ok()?).ok()?;
-            let (user, password) = text.split_once(':')?;
-            Some(SaslCredentials::of_password(mechanism, user, password.into()))
+            let (user, password) = basic_login(header)?;
+            SaslCredentials::of_password(mechanism, &user, password.into())
         }
-    }
+    })
+}
+
+/// The user and the password in an `Authorization` header.
+fn basic_login(header: &str) -> Option<(String, String)> {
+    let text = String::from_utf8(STANDARD.decode(value_of(header, "Basic")?).ok()?).ok()?;
+    text.split_once(':').map(|(user, password)| (user.into(), password.into()))
+}
+
+fn value_of<'a>(header: &'a str, scheme: &str) -> Option<&'a str> {
+    let (given, value) = header.split_once(' ')?;
+    given.eq_ignore_ascii_case(scheme).then_some(value.trim())
 }
 
 /// Runs both sides of a listener's SASL login in memory. Returns `None` if the login fails.
