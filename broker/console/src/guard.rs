@@ -32,7 +32,10 @@ pub(crate) fn check_host(headers: &HeaderMap, hosts: &[String]) -> Result<(), &'
 
 /// Like [`check_host`], but only for a browser's request. Scrapers and probes may use any name.
 pub(crate) fn check_browser(headers: &HeaderMap, hosts: &[String]) -> Result<(), &'static str> {
-    let is_browser = headers.contains_key(ACCEPT_LANGUAGE)
+    // Node's `fetch` sends a language and a mode. A browser never sends the mode without the site,
+    // and a page can add neither.
+    let is_node = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
+    let is_browser = headers.contains_key(ACCEPT_LANGUAGE) && !is_node
         || headers.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/"));
     if is_browser { check_host(headers, hosts) } else { Ok(()) }
 }
