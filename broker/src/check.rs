@@ -1,13 +1,15 @@
 //! `ringlog check`: whether the broker would start, what the kernel, the limits, the file system
 //! and the disk will do to performance, and how to mend it. The findings come from `serve` and from
-//! `shard`; this file prints them. It also tests the bucket of tiered storage.
+//! `shard`; this file prints them. It also tests the bucket of tiered storage, and reads the
+//! schema registry's topic.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use ringlog_bucket::BucketStore;
-use ringlog_config::Config;
+use ringlog_config::{Config, RegistryAccess};
+use ringlog_metadata::internal_topics::SCHEMAS_TOPIC;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_partition::tier::bucket::BucketRequest;
 use ringlog_partition::tier::owner::{BucketOwner, ConditionalPutCheck, OWNER_KEY, OwnerProblem};
@@ -52,7 +54,7 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
         }
     }
     let security = serve::security_warnings(config, (clocks.wall_ms)() / 1000);
-    for warning in warnings.into_iter().chain(security) {
+    for warning in warnings.into_iter().chain(security).chain(registry_warnings(config)) {
         println!("warn  {warning}");
     }
     for refusal in refusals {
@@ -67,6 +69,18 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     match worst {
         Severity::Fatal => ExitCode::FAILURE,
         Severity::Ok | Severity::Slow => ExitCode::SUCCESS,
+    }
+}
+
+/// What the schema registry will skip or cannot obey, if this node has a replica of its topic.
+fn registry_warnings(config: &Config) -> Vec<String> {
+    let mut replicas = config.log_dirs.iter().map(|dir| dir.join(format!("{SCHEMAS_TOPIC}-0")));
+    match replicas.find(|dir| dir.is_dir()) {
+        Some(dir) if config.console.registry != RegistryAccess::Off => {
+            ringlog_tools::log::schema_limitations(&dir, config.registry_bytes_max())
+                .unwrap_or_else(|error| vec![format!("{}: {error}", dir.display())])
+        }
+        _ => Vec::new(),
     }
 }
 

@@ -2,7 +2,8 @@
 //! rights are tested in `logins/registry.rs`.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
 
 use ringlog_partition::condition::AppendCondition;
 use ringlog_testkit::http;
@@ -14,13 +15,13 @@ use ringlog_wire::api::leave_group::{self, LeaveGroupRequest, LeaveGroupResponse
 use ringlog_wire::batch::{BatchBuilder, BatchOptions, Compression};
 use serde_json::{Value, json};
 
-use crate::common::cli::Cli;
+use crate::common::cli::{Cli, outputs, ringlog};
 use crate::common::client::Topic;
 use crate::common::cluster::Cluster;
 use crate::common::process::{Launch, Signal};
 use crate::common::records::{build, compressed};
 use crate::common::rest::Rest;
-use crate::common::{Broker, Options, eventually, now_ms, wait_until};
+use crate::common::{Broker, Dir, Options, eventually, now_ms, wait_until};
 
 const TOPIC: &str = "_schemas";
 const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
@@ -38,9 +39,21 @@ fn create(broker: &Broker, settings: &[(&str, &str)]) -> Topic {
 
 /// A batch in which another registry stores version 1 of a subject. Without an id, it deletes it.
 fn stored(subject: &str, id: Option<i32>) -> Vec<u8> {
+    stored_as(subject, id.map(|id| json!({"id": id, "schema": fixed(subject)})))
+}
+
+fn stored_as(subject: &str, value: Option<Value>) -> Vec<u8> {
     let key = json!({"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1});
-    let value = |id| json!({"subject": subject, "version": 1, "id": id, "schema": fixed(subject)});
-    let value = id.map(|id| value(id).to_string().into_bytes());
+    let value = value.map(|mut value| {
+        value["subject"] = subject.into();
+        value["version"] = 1.into();
+        value
+    });
+    record(&key, value.as_ref())
+}
+
+fn record(key: &Value, value: Option<&Value>) -> Vec<u8> {
+    let value = value.map(|it| it.to_string().into_bytes());
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.push(now_ms(), Some(key.to_string().as_bytes()), value.as_deref(), &[]);
     batch.finish()
@@ -103,7 +116,7 @@ fn the_leader_appends_a_conditional_batch_only_at_its_offset_and_in_its_epoch() 
 
 #[test]
 fn only_a_write_creates_the_topic_and_ids_survive_a_kill() {
-    let flags = "--shards 2 --memory 128M --console off";
+    let flags = "--shards 2 --memory 128M --console off --registry open";
     let mut node = Launch { flags, ..Launch::default() }.start();
     assert_eq!(insist(node.http(), "GET /subjects", ""), json!([]));
     assert!(!Cli(node.address.to_string()).out("topic list").contains(TOPIC));
@@ -255,11 +268,174 @@ fn pages_of_other_sites_and_proxies_to_a_local_broker_are_refused() {
         ("Host: evil.test\r\nOrigin: http://evil.test\r\nUser-Agent: Mozilla/5.0", 40301),
         ("Host: localhost\r\nX-Forwarded-For: 192.0.2.1", 40301),
         ("Host: localhost\r\nSec-Fetch-Site: none\r\nUser-Agent: Mozilla/5.0", 200),
+        // Node's `fetch`, and a page that tries to look like it.
+        ("Host: service\r\nAccept-Language: *\r\nSec-Fetch-Mode: cors\r\nUser-Agent: node", 200),
+        ("Host: evil.test\r\nAccept-Language: *\r\nUser-Agent: node", 40301),
         ("Host: any.test\r\nAuthorization: Basic YTpi", 200),
     ] {
         let code = Rest::with_headers(broker.http(), headers).code("GET /subjects", "");
         assert_eq!(code, expected, "{headers}");
     }
+}
+
+#[test]
+fn anonymous_clients_make_changes_only_where_the_operator_has_let_them_in() {
+    for (flags, said, read, write) in [
+        ("--shards 1 --memory 64M", "takes changes without a login", 200, 200),
+        ("--shards 1 --memory 64M --console off", "only with a login", 200, 40301),
+        ("--shards 1 --memory 64M --registry login", "only with a login", 200, 40301),
+        ("--shards 1 --memory 64M --registry off", "the schema registry is off", 40301, 40301),
+    ] {
+        let node = Launch { flags, ..Launch::default() }.start();
+        let mut client = node.client();
+        let topic = client.try_create_with(TOPIC, 1, &[COMPACT]).unwrap();
+        client.append(&topic, 0, stored("a", Some(1)));
+        assert_eq!(node.lines_with(said).len(), 1, "{flags}");
+        let mut rest = Rest::connect(node.http());
+        // A producer whose schema is registered changes nothing.
+        let known = json!({ "schema": fixed("a") }).to_string();
+        assert_eq!(rest.code("POST /subjects/a/versions", &known), read, "{flags}");
+        assert_eq!(rest.code("POST /subjects/b/versions", &known), write, "{flags}");
+        assert_eq!(rest.code("DELETE /subjects/a", ""), write, "{flags}");
+        if write != 200 {
+            assert_has(&rest.call("PUT /config", FULL), "--registry o");
+        }
+    }
+}
+
+#[test]
+fn a_takeover_reports_what_it_skips_and_never_serves_another_contexts_schema() {
+    let dir = Dir::fresh();
+    let data = Some(dir.path().into());
+    let mut node = Launch { flags: "--shards 1 --memory 64M", data, ..Launch::default() }.start();
+    let mut client = node.client();
+    let topic = client.try_create_with(TOPIC, 1, &[COMPACT]).unwrap();
+    for batch in [
+        stored_as("a-value", Some(json!({"id": 1, "schema": "\"int\""}))),
+        stored_as(":.eu:b-value", Some(json!({"id": 1, "schema": "\"boolean\""}))),
+        record(&json!({"keytype": "CONFIG"}), Some(&json!({"validateFields": true}))),
+        stored_as("c-value", Some(json!({"id": 2, "schema": "{"}))),
+        record(&json!({"keytype": "ASSOC"}), Some(&json!({}))),
+    ] {
+        client.append(&topic, 0, compressed(&batch, Compression::Gzip, 1));
+    }
+    let findings = [
+        "skips the contexts",
+        "of an unknown kind",
+        "does not obey some settings",
+        "cannot parse some",
+    ];
+    let has_all = |text: &str| findings.iter().all(|it| text.contains(it));
+    // No client has used the registry yet.
+    wait_until("/health has the findings", || has_all(&node.get("/health").1));
+    assert!(has_all(&node.lines_with("the schema registry is restricted").concat()));
+
+    let mut rest = Rest::connect(node.http());
+    assert_eq!(rest.code("GET /schemas/ids/1?subject=b-value", ""), 42205);
+    let cli = Cli(node.address.to_string());
+    for (topic, is_decoded) in [("a", true), ("b", false)] {
+        cli.feed(&format!("produce {topic} --input json"), br#"{"value_base64": "AAAAAAEA"}"#);
+        let message = cli.json(&format!("consume {topic}"));
+        assert_eq!(message.to_string().contains("value_decoded"), is_decoded, "{message}");
+    }
+
+    node.stop(Signal::TERM);
+    let check = format!("check --shards 1 --memory 64M --data-dir {}", dir.path().display());
+    let (_, printed, _) = outputs(&mut ringlog(&check));
+    assert!(has_all(&printed), "{printed}");
+}
+
+#[test]
+fn what_javas_serializers_and_connect_send_is_accepted_and_found() {
+    let node = Launch { flags: "--shards 1 --memory 64M", ..Launch::default() }.start();
+    let avro = |text: &str| json!({ "schema": text.replace('\'', "\"") });
+    let record_of = |name: &str, fields: &str| {
+        format!("{{'type':'record','name':'{name}','fields':[{fields}]}}")
+    };
+    let order =
+        |address: &str| avro(&record_of("Order", &format!("{{'name':'to','type':{address}}}")));
+    let protobuf = |body: &str| {
+        let text = format!("syntax = 'proto3'; {body}");
+        json!({"schemaType": "PROTOBUF", "schema": text})
+    };
+    let with_id = |mut schema: Value, id: i32| {
+        schema["id"] = id.into();
+        Some(schema)
+    };
+    let flawed = "{'name':'a','type':'string','default':null}";
+    let validated = "import 'validate/validate.proto';
+        message M { int32 a = 1 [(validate.rules).int32.gt = 0]; }";
+    let mut client = node.client();
+    let topic = client.try_create_with(TOPIC, 1, &[COMPACT]).unwrap();
+    for batch in [
+        stored_as("flawed", with_id(avro(&record_of("R", flawed)), 1)),
+        stored_as("validated", with_id(protobuf(validated), 2)),
+        record(&json!({"keytype": "CONFIG"}), Some(&json!({"compatibilityGroup": "major"}))),
+    ] {
+        client.append(&topic, 0, batch);
+    }
+
+    let address = record_of("Address", "");
+    let mut with_reference = order("'Address'");
+    with_reference["references"] = json!([{"name": "Address", "subject": "address", "version": 1}]);
+    let next = avro(&record_of("R", &format!("{flawed},{{'name':'b','type':'int','default':0}}")));
+    let choice = r#""oneOf":[{"type":["string","null"]},{"type":"integer"}]"#;
+    let json_schema =
+        |more: &str| json!({"schemaType": "JSON", "schema": format!("{{{choice}{more}}}")});
+    let event = "message Event { repeated TagsEntry tags = 1;
+        message TagsEntry { option map_entry = true; string key = 1; string value = 2; }
+        message Paid {} message Refunded {} }";
+    let mut rest = Rest::connect(node.http());
+    for (line, body, expected) in [
+        ("POST /subjects/address/versions", avro(&address), r#""version":1"#),
+        ("POST /subjects/order/versions", with_reference, r#""version":1"#),
+        ("POST /subjects/order", order(&address), r#""version":1"#),
+        ("POST /subjects/order/versions", order(&address), r#""version":1"#),
+        ("GET /subjects/order/versions/1?format=resolved", Value::Null, r#"\"name\":\"Address\""#),
+        (
+            "POST /subjects/price/versions",
+            avro("{'type':'bytes','logicalType':'decimal','precision':4,'scale':2}"),
+            r#""version":1"#,
+        ),
+        (
+            "POST /subjects/price",
+            avro("{'type':'bytes','scale':2,'precision':4,'logicalType':'decimal'}"),
+            r#""version":1"#,
+        ),
+        ("POST /subjects/flawed", avro(&record_of("R", &format!(" {flawed} "))), r#""id":1"#),
+        ("POST /subjects/flawed/versions", next.clone(), "42201"),
+        (
+            "PUT /config/flawed",
+            json!({"validateNewSchemas": false, "compatibilityGroup": ""}),
+            "false",
+        ),
+        ("POST /subjects/flawed/versions", next, r#""version":2"#),
+        (
+            "POST /subjects/row/versions",
+            protobuf(
+                "package my-db.public; message M { int32 id = 1 [(pii) = true]; int32 _id = 2; }",
+            ),
+            r#""version":1"#,
+        ),
+        ("POST /subjects/new/versions", protobuf(validated), "(validate.rules).int32.gt"),
+        ("GET /schemas/ids/2?format=serialized", Value::Null, r#""schema":"CgdkZWZhdWx0"#),
+        (
+            "POST /subjects/validated/versions",
+            protobuf("message M { int32 a = 1; }"),
+            r#""version":2"#,
+        ),
+        ("POST /subjects/event/versions", protobuf(event), "message TagsEntry"),
+        ("POST /subjects/choice/versions", json_schema(""), r#""version":1"#),
+        ("POST /subjects/choice/versions", json_schema(r#","description":"a""#), r#""version":2"#),
+    ] {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let response = rest.call(line, &body).to_string();
+        assert!(response.contains(expected), "{line} {body}: {response}");
+    }
+    let mut head = TcpStream::connect(node.http()).unwrap();
+    head.write_all(b"HEAD /subjects HTTP/1.1\r\nConnection: close\r\n\r\n").unwrap();
+    let response = std::io::read_to_string(head).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("\r\n\r\n"), "{response}");
 }
 
 #[test]

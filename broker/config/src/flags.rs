@@ -131,6 +131,20 @@ pub enum ConsoleFlag {
     Off,
 }
 
+/// Who may change the schema registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RegistryFlag {
+    /// As `open` if the console needs no login, and otherwise as `login`.
+    Auto,
+    /// Only clients with a login or a certificate may make changes.
+    Login,
+    /// A client that does not log in may make the changes that the ACLs allow it.
+    Open,
+    /// There is no schema registry.
+    Off,
+}
+
 // The headings under which `--help` groups the flags.
 const CONFIGURATION: &str = "Configuration";
 const NETWORK: &str = "Network";
@@ -278,6 +292,9 @@ pub struct Flags {
     /// has SASL if users log in, and otherwise the one between brokers or the first without SASL]
     #[arg(long, env = "RINGLOG_CONSOLE_LISTENER", value_name = "NAME", help_heading = MONITORING)]
     pub console_listener: Option<String>,
+    /// Who may change the schema registry at --http-listen [default: auto]
+    #[arg(long, env = "RINGLOG_REGISTRY", help_heading = MONITORING)]
+    pub registry: Option<RegistryFlag>,
     /// The address of an outside schema registry with which the console decodes messages. It may
     /// have the form https://USER:PASSWORD@HOST/PATH [default: the broker's own registry]
     #[arg(long, env = "RINGLOG_SCHEMA_REGISTRY", value_name = "URL", help_heading = MONITORING)]
@@ -334,6 +351,7 @@ impl Flags {
             console: self.console.or(weaker.console),
             console_hosts: self.console_hosts.or(weaker.console_hosts),
             console_listener: self.console_listener.or(weaker.console_listener),
+            registry: self.registry.or(weaker.registry),
             schema_registry: self.schema_registry.or(weaker.schema_registry),
             group_series: self.group_series.or(weaker.group_series),
             set: [weaker.set, self.set].concat(),

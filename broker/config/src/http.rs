@@ -1,14 +1,16 @@
-//! The HTTP port, and who may use its console (`broker/docs/starting/console.md`).
+//! The HTTP port, and who may use its console (`broker/docs/starting/console.md`) and its schema
+//! registry.
 //!
 //! Invariant: away from loopback, or on a broker that has logins or ACLs, the console works without
-//! a login only with `--console open`.
+//! a login only with `--console open`. The registry takes changes without a login only where the
+//! console does, or with `--registry open`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ringlog_wire::sasl::Secret;
 
 use crate::error::{InvalidValue, invalid};
-use crate::flags::ConsoleFlag;
+use crate::flags::{ConsoleFlag, RegistryFlag};
 use crate::listeners;
 use crate::listeners::{Listener, ListenerId};
 use crate::origin::ConfigReport;
@@ -60,7 +62,20 @@ pub enum ConsoleAccess {
     Off,
 }
 
-/// The settings of the console.
+/// Who may change the schema registry. Reading needs only what a Kafka listener needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RegistryAccess {
+    /// Clients that do not log in may too.
+    Open,
+    /// The same, unless a proxy has passed the request on to the loopback port.
+    OpenLocally,
+    /// Only clients with a login or a certificate may.
+    Login,
+    /// The port has no registry.
+    Off,
+}
+
+/// The settings of the console and the schema registry.
 #[derive(Clone, Debug)]
 pub struct ConsoleConfig {
     /// Who may use it.
@@ -69,7 +84,9 @@ pub struct ConsoleConfig {
     pub is_automatic: bool,
     /// The host names, in lower case, under which a browser may open it.
     pub hosts: Vec<String>,
-    /// The address of the schema registry, which may hold a password.
+    /// Who may change the broker's own schema registry.
+    pub registry: RegistryAccess,
+    /// The address of an outside schema registry, which may hold a password.
     pub schema_registry: Option<Secret>,
 }
 
@@ -140,11 +157,19 @@ pub(crate) fn resolve(
     let hosts = listed.chain(bound).chain(advertised).chain(own);
     let hosts = hosts.map(|it| it.trim().to_lowercase()).filter(|it| !it.is_empty()).collect();
     let is_automatic = flag == ConsoleFlag::Auto;
-    let schema_registry = registry(sources, report);
-    (listen, ConsoleConfig { access, is_automatic, hosts, schema_registry })
+    let schema_registry = outside_registry(sources, report);
+    let registry = match (flags.registry.unwrap_or(RegistryFlag::Auto), access) {
+        (RegistryFlag::Auto, ConsoleAccess::Open(_)) if is_automatic => RegistryAccess::OpenLocally,
+        (RegistryFlag::Auto, ConsoleAccess::Open(_)) | (RegistryFlag::Open, _) => {
+            RegistryAccess::Open
+        }
+        (RegistryFlag::Auto | RegistryFlag::Login, _) => RegistryAccess::Login,
+        (RegistryFlag::Off, _) => RegistryAccess::Off,
+    };
+    (listen, ConsoleConfig { access, is_automatic, hosts, registry, schema_registry })
 }
 
-fn registry(sources: &ConfigInputs, report: &mut ConfigReport) -> Option<Secret> {
+fn outside_registry(sources: &ConfigInputs, report: &mut ConfigReport) -> Option<Secret> {
     let url = sources.flags.schema_registry.as_ref().filter(|url| !url.is_empty())?;
     report.check(sources.origins.of("--schema-registry"), web::check_url(url))?;
     Some(url.into())

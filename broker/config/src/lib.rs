@@ -49,10 +49,10 @@ use self::cluster::ControllerConfig;
 use self::error::invalid;
 pub use self::error::{ConfigError, InvalidValue};
 pub use self::flags::{
-    ConsoleFlag, DurabilityFlag, FetchPath, Flags, IoBackend, IoMode, LogFormat, ReplicationMode,
-    retired_option,
+    ConsoleFlag, DurabilityFlag, FetchPath, Flags, IoBackend, IoMode, LogFormat, RegistryFlag,
+    ReplicationMode, retired_option,
 };
-pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen};
+pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen, RegistryAccess};
 pub use self::ids::random_uuid;
 pub use self::listeners::{Listener, ListenerId};
 use self::memory::{MEMORY_PER_DEFAULT_SHARD, MEMORY_PER_SHARD_MIN};
@@ -384,6 +384,12 @@ impl Config {
     /// configuration. Such a node needs no other node to found a cluster or to read the metadata.
     pub fn is_own_quorum(&self) -> bool {
         self.controller.as_ref().is_some_and(ControllerConfig::is_own_quorum)
+    }
+
+    /// The memory that the schema registry may take in addition to `--memory`, which is half of
+    /// that.
+    pub fn registry_bytes_max(&self) -> usize {
+        self.memory_per_shard as usize * self.shards / 2
     }
 
     /// The kind of node that this is for its data directory.

@@ -228,7 +228,7 @@ fn refused_schemas_topic(broker: &BrokerSnapshot) -> Vec<String> {
 }
 
 fn restricted_registry(broker: &BrokerSnapshot) -> Vec<String> {
-    Vec::from_iter(broker.status.registry.warning.clone())
+    broker.status.registry.warnings.clone()
 }
 
 fn problem_if(is_present: bool, text: &str) -> Vec<String> {

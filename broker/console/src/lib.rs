@@ -34,7 +34,7 @@ use std::thread::JoinHandle;
 
 use app::Console;
 use health::BrokerSnapshot;
-use ringlog_config::{Config, ConsoleAccess, HTTPS_LISTENER, HttpListen};
+use ringlog_config::{Config, ConsoleAccess, HTTPS_LISTENER, HttpListen, RegistryAccess};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_metrics::{MetricsDetail, ShardQuery};
@@ -82,6 +82,18 @@ pub fn start(
                 ConsoleAccess::Login(_) => tracing::info!(url, "the console needs a login"),
                 ConsoleAccess::Closed(why) => tracing::info!(why, "the console is closed"),
                 ConsoleAccess::Off => {}
+            }
+            match config.console.registry {
+                _ if !config.is_broker => {}
+                RegistryAccess::Open | RegistryAccess::OpenLocally => {
+                    tracing::info!(url, "the schema registry takes changes without a login");
+                }
+                RegistryAccess::Login => tracing::info!(
+                    url,
+                    "the schema registry takes changes only with a login or a certificate. \
+                     --registry open lets everyone make them"
+                ),
+                RegistryAccess::Off => tracing::info!("the schema registry is off"),
             }
             Ok(Some(http))
         }

@@ -30,7 +30,8 @@ decommissioned: []
 settings: {}
 # Further variables, such as {name: RINGLOG_DURABILITY, value: synced}.
 env: []
-# Who may use the console on port 9644: auto, login, open or off.
+# Who may use the console on port 9644: auto, login, open or off. With open, everyone may also change
+# the schema registry, unless `env` sets RINGLOG_REGISTRY.
 console: auto
 
 # Each node's broker.rack. Give at most one of these, and spread the pods with topologySpreadConstraints.

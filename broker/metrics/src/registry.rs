@@ -2,7 +2,7 @@
 
 use crate::text::{MetricKind, PrometheusText};
 
-/// The schema registry of this node. All figures are 0 until it gets its first request.
+/// The schema registry of this node. All figures are 0 until it has read its topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegistryStatus {
     /// Requests that have succeeded.
@@ -25,8 +25,8 @@ pub struct RegistryStatus {
     pub is_read_only: bool,
     /// Why `_schemas` is refused, and what to do about it.
     pub problem: Option<String>,
-    /// Why some requests fail, and what to do about it.
-    pub warning: Option<String>,
+    /// Why some requests fail, and what the registry skips in its topic.
+    pub warnings: Vec<String>,
 }
 
 pub(crate) fn families(text: &mut PrometheusText, it: &RegistryStatus) {

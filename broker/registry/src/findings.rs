@@ -3,7 +3,7 @@
 //! A question owns its texts, so the state is free while the parser works. An answer is filed under
 //! the schemas that it is about, so it stays true when the state has changed in the meantime.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use md5::{Digest, Md5};
@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, RegistryErrorCode};
 use crate::schema::{Guid, ResolvedSchema};
 use crate::settings::CompatibilityDirection;
-use crate::versions::{SchemaDigests, SchemaEntry};
+use crate::versions::{SchemaEntry, SchemaVersions};
 
 /// Understands the three formats.
 pub trait SchemaParser {
-    /// Validates a schema. [`RegistryErrorCode::InvalidSchema`] is remembered, so a timeout needs
+    /// Reads a schema. [`RegistryErrorCode::InvalidSchema`] is remembered, so a timeout needs
     /// another code.
     fn parse(&mut self, schema: &ResolvedSchema) -> Result<SchemaTexts, Error>;
 
@@ -27,25 +27,39 @@ pub trait SchemaParser {
         writer: &ResolvedSchema,
     ) -> Result<Vec<String>, Error>;
 
-    /// The descriptor of a Protobuf schema, in base64.
-    fn serialize(&mut self, schema: &ResolvedSchema) -> Result<String, Error>;
+    /// The descriptor of a Protobuf schema in Base64, or an Avro schema with its imports written
+    /// out.
+    fn convert(&mut self, schema: &ResolvedSchema) -> Result<String, Error>;
 }
 
-/// The two ways to spell a valid schema. Equal texts get the same id.
+/// The two ways to store a schema.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaTexts {
     /// The text to store by default.
-    pub stored: String,
+    pub stored: SchemaText,
     /// The text to store with `normalize=true`.
-    pub normalized: String,
+    pub normalized: SchemaText,
+    /// Why the schema may not become a new version. Another registry may have stored it anyway.
+    pub flaw: Option<String>,
 }
 
-impl SchemaTexts {
-    pub(crate) fn digests(&self) -> SchemaDigests {
-        SchemaDigests {
-            stored: Md5::digest(&self.stored).into(),
-            normalized: Md5::digest(&self.normalized).into(),
-        }
+/// A text to store. Equal texts get the same id, and equal meanings the same version of a subject.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaText {
+    /// The definition.
+    pub text: String,
+    /// What the text means.
+    pub meaning: SchemaMeaning,
+}
+
+/// A digest that two schemas share if a client can use either in place of the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaMeaning([u8; 16]);
+
+impl SchemaMeaning {
+    /// The meaning of all schemas that have this canonical form.
+    pub fn of(canonical: &str) -> Self {
+        Self(Md5::digest(canonical).into())
     }
 }
 
@@ -64,14 +78,17 @@ pub(crate) enum ParserTask {
     ParseOld(Arc<SchemaEntry>),
     /// Compare a registered schema with the request's.
     Check(Guid, CompatibilityDirection),
-    Serialize(Guid),
+    /// Give a registered schema the form that `format` asks for.
+    Convert(Guid),
 }
 
 /// What the parser has said for one request.
 #[derive(Debug, Default)]
 pub struct ParserResults {
     pub(crate) parsed: Option<ParseResult>,
-    pub(crate) serialized: BTreeMap<Guid, String>,
+    /// The registered schemas that have ended the parser. The next request tries them again.
+    too_large: BTreeSet<Guid>,
+    pub(crate) converted: BTreeMap<Guid, String>,
 }
 
 /// What is known about the request's schema.
@@ -83,6 +100,24 @@ pub(crate) struct ParseResult {
 }
 
 impl ParserResults {
+    /// The meaning of a registered schema, or `None` if it cannot be parsed. The error is the
+    /// question that has to be answered first.
+    pub(crate) fn meaning(
+        &self,
+        versions: &SchemaVersions,
+        entry: &Arc<SchemaEntry>,
+    ) -> Result<Option<SchemaMeaning>, ParserRequest> {
+        if let Some(meaning) = entry.meaning.get() {
+            return Ok(*meaning);
+        }
+        match versions.resolve(&entry.schema) {
+            Ok(schema) if !self.too_large.contains(&entry.guid) => {
+                Err(ParserRequest { schema, task: ParserTask::ParseOld(Arc::clone(entry)) })
+            }
+            _ => Ok(None),
+        }
+    }
+
     /// Asks the parser the question that resulted from these findings. An error ends the request.
     pub fn learn(
         &mut self,
@@ -95,14 +130,12 @@ impl ParserResults {
                 let texts = parser.parse(&schema)?;
                 self.parsed = Some(ParseResult { schema, texts, problems: BTreeMap::new() });
             }
-            ParserTask::ParseOld(entry) => {
-                let digests = match parser.parse(&schema) {
-                    Ok(texts) => Some(texts.digests()),
-                    Err(error) if error.code == RegistryErrorCode::InvalidSchema => None,
-                    Err(error) => return Err(error),
-                };
-                entry.digests.get_or_init(|| digests);
-            }
+            ParserTask::ParseOld(entry) => match parser.parse(&schema) {
+                Err(error) if error.code == RegistryErrorCode::TooLarge => {
+                    self.too_large.insert(entry.guid);
+                }
+                parsed => _ = entry.meaning.set(if_usable(parsed)?.map(|it| it.stored.meaning)),
+            },
             ParserTask::Check(guid, reader) => {
                 let new = self.parsed.as_mut().expect("a schema is parsed before it is compared");
                 let problems = match reader {
@@ -111,10 +144,20 @@ impl ParserResults {
                 };
                 new.problems.insert((guid, reader), problems);
             }
-            ParserTask::Serialize(guid) => {
-                _ = self.serialized.insert(guid, parser.serialize(&schema)?)
+            ParserTask::Convert(guid) => {
+                // A registered schema is always served, at worst as it is stored.
+                let converted = if_usable(parser.convert(&schema))?;
+                self.converted.insert(guid, converted.unwrap_or(schema.text));
             }
         }
         Ok(())
+    }
+}
+
+fn if_usable<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    use RegistryErrorCode::{InvalidSchema, TooLarge};
+    match result {
+        Err(error) if matches!(error.code, InvalidSchema | TooLarge) => Ok(None),
+        result => result.map(Some),
     }
 }

@@ -4,22 +4,25 @@
 //! [`Registry::apply`], and calls [`Registry::handle`] until a [`RegistryRequest`] has its answer:
 //!
 //! ```text
-//! Step::Answer   send it
-//! Step::Ask      release the state, call Findings::learn, and handle the request again
-//! Step::Write    append the records if the log ends where the state does, and send the answer;
-//!                otherwise read on, and handle the request again
+//! Response   send it
+//! Ask        release the state, call ParserResults::learn, and handle the request again
+//! Write      append the records if the log ends where the state does, and send the answer;
+//!            otherwise read on, and handle the request again
 //! ```
 //!
 //! Invariants:
 //! - Only records change the state. Handling a request needs no exclusive access to it.
 //! - An id never stands for two schemas, even after its schema was deleted and compacted away.
 //! - A record that is not understood is neither overwritten nor deleted.
+//! - A record that is skipped or not obeyed counts in [`Registry::limitations`].
 
 #![forbid(unsafe_code)]
 
+mod audit;
 mod error;
 mod findings;
 mod handle;
+mod ledger;
 mod record;
 mod request;
 mod rights;
@@ -31,11 +34,13 @@ mod tests;
 mod versions;
 
 pub use error::{Error, RegistryErrorCode};
-pub use findings::{ParserRequest, ParserResults, SchemaParser, SchemaTexts};
+pub use findings::{
+    ParserRequest, ParserResults, SchemaMeaning, SchemaParser, SchemaText, SchemaTexts,
+};
 pub use handle::{CompatibilityVerdict, RegistryAction, RegistryWrite};
-pub use record::{RecordSkipReason, RegistryRecord};
+pub use record::{AUTHOR_HEADER, RecordSkipReason, RegistryRecord};
 pub use request::{BODY_BYTES_MAX, RegistryRequest};
-pub use rights::{RegistryRight, topic_of};
+pub use rights::{RegistryRight, RegistryUser, topic_of, topics_of};
 pub use schema::{
     Guid, RegisteredSchema, ResolvedSchema, Schema, SchemaFormat, SchemaId, SchemaImport,
     SchemaMetadata, SchemaReference, SubjectVersion,

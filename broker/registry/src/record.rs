@@ -17,6 +17,10 @@ use serde_json::{Map, Value};
 
 use crate::schema::{Guid, Schema, SchemaId, SubjectVersion, to_json};
 
+/// The header that names the principal whose request has written a record. Other registries ignore
+/// it.
+pub const AUTHOR_HEADER: &str = "ringlog.principal";
+
 /// A record to append to the topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegistryRecord {
@@ -54,6 +58,9 @@ pub enum RecordSkipReason {
     /// The subject is outside the default context.
     #[error("the record belongs to a context, and contexts are not supported")]
     Context,
+    /// The key has a type such as ASSOC.
+    #[error("the record is of an unknown kind")]
+    UnknownKind,
     /// Redpanda's registry never acknowledged the record, because another writer was faster.
     #[error("the record is only valid at offset {0}")]
     Misplaced(i64),
@@ -87,7 +94,9 @@ pub(crate) enum RecordKey {
         #[serde(rename = "retiredId", skip_serializing_if = "Option::is_none")]
         retired: Option<SchemaId>,
     },
-    /// CONTEXT, ASSOC and future kinds.
+    /// Only says that a context exists.
+    Context {},
+    /// ASSOC and future kinds.
     #[serde(other)]
     Other,
 }
@@ -120,7 +129,7 @@ impl RecordKey {
             Self::Config { subject } | Self::Mode { subject } | Self::ClearSubject { subject } => {
                 subject.as_deref()
             }
-            Self::Noop { .. } | Self::Other => None,
+            Self::Noop { .. } | Self::Context {} | Self::Other => None,
         }
     }
 
@@ -184,4 +193,9 @@ impl SalvagedFields {
 /// Whether the subject has the form `:.context:name`.
 pub(crate) fn has_context(subject: &str) -> bool {
     subject.starts_with(":.")
+}
+
+/// The name in a subject of the form `:.context:name`.
+pub(crate) fn name_in_context(subject: &str) -> Option<&str> {
+    Some(subject.strip_prefix(":.")?.split_once(':')?.1)
 }

@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Error, RegistryErrorCode, refuse};
 use crate::record::has_context;
-use crate::rights::{RegistryRight, topic_of};
-use crate::schema::{Guid, Schema, SchemaId};
+use crate::rights::RegistryRight;
+use crate::schema::{Guid, Schema, SchemaFormat, SchemaId};
 use crate::settings::{CompatibilityConfig, RegistryMode};
 use crate::versions::VersionFilter;
 
@@ -109,7 +109,10 @@ pub(crate) struct QueryOptions {
     pub permanent: bool,
     pub force: bool,
     pub default_to_global: bool,
-    pub serialized: bool,
+    /// The format whose schemas are to be converted, as [`crate::SchemaParser::convert`] does.
+    pub converted: Option<SchemaFormat>,
+    /// The subject of the client's topic. Beside an id, it selects the context.
+    pub subject: Option<String>,
     pub prefix: String,
     pub offset: usize,
     pub limit: Option<usize>,
@@ -133,6 +136,8 @@ impl RegistryRequest {
             refuse!(TooLarge, "The request is larger than {BODY_BYTES_MAX} bytes.");
         }
         let path: Vec<&str> = segments(path).collect();
+        // The HTTP server leaves the body out.
+        let method = if method == "HEAD" { "GET" } else { method };
         Ok(Self { call: route(method, &path, body)?, options: QueryOptions::parse(query)? })
     }
 
@@ -145,6 +150,24 @@ impl RegistryRequest {
         )
     }
 
+    /// Whether a subject beside the id could lead to a context.
+    pub fn selects_context(&self) -> bool {
+        self.options.subject.is_some()
+    }
+
+    /// The subject of a request that may end with a version that the user can already read. It then
+    /// needs no [`Self::right`]. Serializers send these for the schemas that theirs imports.
+    pub(crate) fn subject_of_version(&self) -> Option<&str> {
+        use SubjectCall::{LookUp, Register, Text, Version, Versions};
+        match &self.call {
+            RegistryCall::Subject(
+                subject,
+                Versions | Version(_) | Text(_) | LookUp(_) | Register(_),
+            ) => Some(subject),
+            _ => None,
+        }
+    }
+
     /// The right that the path demands. Lists, ids and references are checked as they are found.
     pub(crate) fn right(&self) -> Option<RegistryRight<'_>> {
         match &self.call {
@@ -153,20 +176,18 @@ impl RegistryRequest {
             | RegistryCall::Subjects
             | RegistryCall::Schemas => None,
             RegistryCall::Id(..) | RegistryCall::Guid(_) => None,
-            RegistryCall::Subject(subject, call) => Some(call.right(topic_of(subject))),
+            RegistryCall::Subject(subject, call) => Some(call.right(subject)),
             RegistryCall::Settings(subject, SettingsCall::GetConfig | SettingsCall::GetMode) => {
-                subject.as_deref().map(topic_of).map(RegistryRight::Read)
+                subject.as_deref().map(RegistryRight::Read)
             }
-            RegistryCall::Settings(Some(subject), _) => {
-                Some(RegistryRight::Configure(topic_of(subject)))
-            }
+            RegistryCall::Settings(Some(subject), _) => Some(RegistryRight::Configure(subject)),
             RegistryCall::Settings(None, _) => Some(RegistryRight::ConfigureCluster),
         }
     }
 }
 
 impl SubjectCall {
-    fn right<'a>(&self, topic: &'a str) -> RegistryRight<'a> {
+    fn right<'a>(&self, subject: &'a str) -> RegistryRight<'a> {
         match self {
             Self::Versions
             | Self::Version(_)
@@ -174,9 +195,9 @@ impl SubjectCall {
             | Self::Referrers(_)
             | Self::LatestWithMetadata
             | Self::LookUp(_)
-            | Self::Check(..) => RegistryRight::Read(topic),
-            Self::Register(_) => RegistryRight::Write(topic),
-            Self::Delete | Self::DeleteVersion(_) => RegistryRight::Delete(topic),
+            | Self::Check(..) => RegistryRight::Read(subject),
+            Self::Register(_) => RegistryRight::Write(subject),
+            Self::Delete | Self::DeleteVersion(_) => RegistryRight::Delete(subject),
         }
     }
 }
@@ -262,6 +283,7 @@ impl QueryOptions {
             // Python's client sends `True`, and spells `deletedOnly` in its own way.
             let flag = || parse::<bool>(&name, &value.to_lowercase());
             match &*name {
+                _ if value.is_empty() && !matches!(&*name, "key" | "value") => {}
                 "deleted" => options.deleted = flag()?,
                 "deletedOnly" | "deleted_only" => options.deleted_only = flag()?,
                 "latestOnly" => options.latest_only = flag()?,
@@ -269,13 +291,13 @@ impl QueryOptions {
                 "permanent" => options.permanent = flag()?,
                 "force" => options.force = flag()?,
                 "defaultToGlobal" => options.default_to_global = flag()?,
-                "format" if value == "serialized" => options.serialized = true,
-                "format" if !value.is_empty() => {
-                    return Err(Error::unsupported(&format!("format={value}")));
+                "format" if value == "serialized" => {
+                    options.converted = Some(SchemaFormat::Protobuf)
                 }
+                "format" if value == "resolved" => options.converted = Some(SchemaFormat::Avro),
                 "ruleType" => return Err(Error::unsupported("data rules")),
-                // Beside an id, a subject only selects the context.
-                "subject" => _ = without_context(&value)?,
+                "subject" if has_context(&value) => _ = without_context(&value)?,
+                "subject" => options.subject = Some(value.to_string()),
                 "subjectPrefix" => {
                     let in_any_context = value.strip_prefix(":*:");
                     options.prefix = without_context(in_any_context.unwrap_or(&value))?.to_owned();
@@ -366,10 +388,10 @@ fn config(body: &[u8]) -> Result<CompatibilityConfig, Error> {
         config: CompatibilityConfig,
     }
     let Body { compatibility, mut config } = json(body, RegistryErrorCode::InvalidLevel)?;
-    if let Some(name) = config.unsupported() {
+    if let Some(name) = config.unsupported().next() {
         return Err(Error::unsupported(&format!("the setting '{name}'")));
     }
-    if let Some(name) = compatibility {
+    if let Some(name) = compatibility.filter(|it| !it.is_empty()) {
         config.level = Some(name.parse()?);
     }
     Ok(config)

@@ -114,7 +114,8 @@ pub struct Schema {
     /// Tags and properties.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Box<SchemaMetadata>>,
-    /// Data rules. Those that another registry has stored are served, but none are accepted.
+    /// Data rules. Those that another registry has stored are served and passed on to the next
+    /// version, but no others are accepted.
     #[serde(rename = "ruleSet", skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Box<Value>>,
     /// The definition.
@@ -123,6 +124,15 @@ pub struct Schema {
 }
 
 impl Schema {
+    pub(crate) fn has_rules(&self) -> bool {
+        self.rule_set.as_deref().is_some_and(|it| !is_empty(it))
+    }
+
+    /// The value of a property in the metadata.
+    pub(crate) fn property(&self, name: &str) -> Option<&String> {
+        self.metadata.as_ref()?.properties.get(name)
+    }
+
     /// The schema's GUID. It is computed as Confluent does, except for data rules.
     pub fn guid(&self) -> Guid {
         let mut digest = Md5::new_with_prefix(&self.text);
@@ -184,6 +194,17 @@ pub struct SchemaImport {
     pub name: String,
     /// The definition.
     pub text: String,
+}
+
+/// Whether a value switches nothing on. Terraform and other tools send these for what is unset.
+pub(crate) fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.values().all(is_empty),
+        Value::Bool(true) | Value::Number(_) => false,
+    }
 }
 
 /// Reads `null` like a missing field.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::error::{Error, RegistryErrorCode};
+use crate::schema::is_empty;
 
 /// What a new version must be compatible with. It is displayed as the API spells it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,17 +114,28 @@ pub(crate) struct CompatibilityConfig {
     pub normalize: Option<bool>,
     #[serde(rename = "compatibilityLevel", skip_serializing_if = "Option::is_none")]
     pub level: Option<CompatibilityLevel>,
+    /// Whether a new version is refused for a [`crate::SchemaTexts::flaw`]. The default is true.
+    #[serde(rename = "validateNewSchemas", skip_serializing_if = "Option::is_none")]
+    pub validates: Option<bool>,
+    /// The name of a property. Only versions with the same value in their metadata are compared.
+    #[serde(rename = "compatibilityGroup", skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
     #[serde(flatten)]
     pub other: Map<String, Value>,
 }
 
 impl CompatibilityConfig {
-    /// The name of a setting that is switched on, and that Ringlog cannot obey.
-    pub fn unsupported(&self) -> Option<&str> {
-        let is_on = |value: &Value| !matches!(value, Value::Null | Value::Bool(false));
-        let names = self.other.iter().filter(|(_, value)| is_on(value)).map(|(name, _)| name);
+    /// The names of the settings that are switched on, and that Ringlog cannot obey.
+    pub fn unsupported(&self) -> impl Iterator<Item = &str> {
+        let names = self.other.iter().filter(|(_, value)| !is_empty(value)).map(|(name, _)| name);
         // Confluent may store a record's own offset and timestamp in its value.
-        names.map(String::as_str).find(|name| !matches!(*name, "offset" | "ts"))
+        names.map(String::as_str).filter(|name| !matches!(*name, "offset" | "ts"))
+    }
+
+    /// An unsupported setting without which a new version would do harm: it would go to the wrong
+    /// subject, or lack a rule that encrypts.
+    pub fn essential_unsupported(&self) -> Option<&str> {
+        self.unsupported().find(|it| matches!(*it, "alias" | "defaultRuleSet" | "overrideRuleSet"))
     }
 }
 

@@ -4,13 +4,15 @@
 //! permanent one, and can leave a schema in front of the one that it refers to.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
-use md5::{Digest, Md5};
 use serde_json::from_slice;
 
+use crate::audit::SchemaAudit;
+use crate::ledger::{LedgerEntry, Limitation, NameDigest, RecordLedger};
 use crate::record::{
     RecordKey, RecordSkipReason, RegistryRecord, RetiredSchemaId, SalvagedFields, StoredKey,
-    StoredVersion, has_context,
+    StoredVersion, has_context, name_in_context,
 };
 use crate::schema::{Guid, SchemaId, SubjectVersion, to_json};
 use crate::settings::{CompatibilityConfig, ModeRecordValue, RegistryMode};
@@ -41,11 +43,9 @@ pub struct Registry {
     spellings: BTreeMap<RecordKey, BTreeSet<Vec<u8>>>,
     /// The records that are not understood, by their keys.
     pub(crate) unreadable: BTreeMap<Vec<u8>, UnreadableRecord>,
-    /// The estimated memory for the last record of each key, by the key's digest.
-    sizes: BTreeMap<[u8; 16], usize>,
-    /// The sum of `sizes`.
-    bytes: usize,
-    bytes_max: usize,
+    pub(crate) ledger: RecordLedger,
+    pub(crate) audit: Mutex<SchemaAudit>,
+    pub(crate) bytes_max: usize,
     /// Whether the replay has stopped for lack of room. Only lookups by id are answered then.
     pub(crate) is_incomplete: bool,
 }
@@ -70,8 +70,6 @@ pub struct RegistryStatistics {
     pub schemas: usize,
     /// An estimate of the state's memory.
     pub bytes: usize,
-    /// The number of records that are not understood, and therefore block changes.
-    pub unreadable: usize,
     /// Whether the state is too large to accept more.
     pub is_full: bool,
 }
@@ -95,8 +93,8 @@ impl Registry {
             retired: BTreeMap::new(),
             spellings: BTreeMap::new(),
             unreadable: BTreeMap::new(),
-            sizes: BTreeMap::new(),
-            bytes: 0,
+            ledger: RecordLedger::default(),
+            audit: Mutex::default(),
             bytes_max: bytes_max.min(STATE_BYTES_MAX),
             is_incomplete: false,
         }
@@ -104,42 +102,47 @@ impl Registry {
 
     /// The current figures.
     pub fn statistics(&self) -> RegistryStatistics {
-        let bytes = self.bytes + self.retired.len() * RETIRED_BYTES;
+        let bytes = self.ledger.bytes() + self.retired.len() * RETIRED_BYTES;
         RegistryStatistics {
             subjects: self.versions.subject_count(),
             versions: self.versions.count(),
             schemas: self.versions.schema_count(),
             bytes,
-            unreadable: self.unreadable.len(),
             is_full: bytes >= self.bytes_max,
         }
     }
 
-    /// Applies the topic's next record. An error is only for the log.
+    /// Applies the topic's next record. `author` is its header [`crate::AUTHOR_HEADER`]. An error
+    /// is only for the log.
     pub fn apply(
         &mut self,
         offset: i64,
         key: &[u8],
         value: Option<&[u8]>,
+        author: Option<&[u8]>,
     ) -> Result<(), RecordSkipReason> {
         if self.statistics().bytes >= 2 * self.bytes_max {
             self.is_incomplete = true;
             return Err(RecordSkipReason::Full);
         }
-        let digest: [u8; 16] = Md5::digest(key).into();
-        self.bytes -= self.sizes.remove(&digest).unwrap_or(0);
+        self.ledger.remove(key);
         self.unreadable.remove(key);
         let Some(value) = value else {
             return self.apply_tombstone(key);
         };
-        let applied = self.apply_value(offset, key, value);
+        let mut entry = LedgerEntry {
+            offset,
+            bytes: INDEX_BYTES + key.len() + value.len(),
+            author: author.map(NameDigest::of),
+            limitation: None,
+            in_context: None,
+        };
+        let applied = self.apply_value(key, value, &mut entry);
         if let Err(reason) = &applied {
-            self.skip(offset, key, value, reason);
+            self.skip(key, value, reason, &mut entry);
         }
-        let bytes = INDEX_BYTES + key.len() + value.len() + applied.as_ref().unwrap_or(&0);
-        self.sizes.insert(digest, bytes);
-        self.bytes += bytes;
-        applied.map(drop)
+        self.ledger.insert(key, entry);
+        applied
     }
 
     fn apply_tombstone(&mut self, spelling: &[u8]) -> Result<(), RecordSkipReason> {
@@ -151,6 +154,7 @@ impl Registry {
             RecordKey::DeleteSubject { .. }
             | RecordKey::ClearSubject { .. }
             | RecordKey::Noop { .. }
+            | RecordKey::Context {}
             | RecordKey::Other => {}
         }
         if let Some(spellings) = self.spellings.get_mut(&key) {
@@ -162,21 +166,23 @@ impl Registry {
         Ok(())
     }
 
-    /// Returns the bytes that the value takes in memory beyond its own size.
     fn apply_value(
         &mut self,
-        offset: i64,
         spelling: &[u8],
         value: &[u8],
-    ) -> Result<usize, RecordSkipReason> {
+        entry: &mut LedgerEntry,
+    ) -> Result<(), RecordSkipReason> {
         let StoredKey { key, seq, .. } = parse_key(spelling)?;
-        if let Some(expected) = seq.filter(|expected| *expected != offset) {
+        if let Some(expected) = seq.filter(|expected| *expected != entry.offset) {
             return Err(RecordSkipReason::Misplaced(expected));
         }
-        let mut extra_bytes = 0;
         match &key {
-            RecordKey::Schema(name) => extra_bytes = self.put_version(name, from_slice(value)?)?,
-            RecordKey::Config { .. } => _ = self.configs.insert(key.clone(), from_slice(value)?),
+            RecordKey::Schema(name) => self.put_version(name, from_slice(value)?, entry)?,
+            RecordKey::Config { .. } => {
+                let config: CompatibilityConfig = from_slice(value)?;
+                entry.limitation = config.unsupported().next().map(|_| Limitation::Setting);
+                self.configs.insert(key.clone(), config);
+            }
             RecordKey::Mode { .. } => _ = self.modes.insert(key.clone(), from_slice(value)?),
             RecordKey::DeleteSubject { subject } => {
                 let last: SubjectVersion = from_slice(value)?;
@@ -192,25 +198,21 @@ impl Registry {
                 self.retire(*id, from_slice::<RetiredSchemaId>(value)?.guid);
                 self.highest_retired_id = self.highest_retired_id.max(*id);
             }
-            RecordKey::Noop { retired: None } | RecordKey::Other => {
-                if let Some(id) = SalvagedFields::of(spelling, value).id {
-                    self.retire(id, None);
-                }
-                return Ok(0);
-            }
+            RecordKey::Noop { retired: None } | RecordKey::Context {} => return Ok(()),
+            RecordKey::Other => return Err(RecordSkipReason::UnknownKind),
         }
         if key.to_bytes() != spelling {
             self.spellings.entry(key).or_default().insert(spelling.to_vec());
         }
-        Ok(extra_bytes)
+        Ok(())
     }
 
-    /// Returns the bytes that the parsed references, metadata and data rules take.
     fn put_version(
         &mut self,
         name: &SubjectVersion,
         value: StoredVersion,
-    ) -> Result<usize, RecordSkipReason> {
+        entry: &mut LedgerEntry,
+    ) -> Result<(), RecordSkipReason> {
         if value.subject != name.subject || value.version != name.version {
             return Err(RecordSkipReason::Mismatch);
         }
@@ -219,13 +221,15 @@ impl Registry {
         let is_nested = value.other.values().any(|it| it.is_array() || it.is_object());
         let schema = value.into_schema()?;
         self.remove_version(name);
-        if self.versions.schema(id).is_some_and(|entry| entry.schema != schema) {
+        if self.versions.schema(id).is_some_and(|known| known.schema != schema) {
             return Err(RecordSkipReason::DuplicateId(id));
         }
+        entry.limitation = schema.has_rules().then_some(Limitation::DataRules);
+        entry.bytes += if is_nested { other.len() * PARSED_FACTOR } else { 0 };
         self.versions.insert(name, id, schema, deleted, &other);
         self.retired.remove(&id);
         self.highest_id = self.highest_id.max(id);
-        Ok(if is_nested { other.len() * PARSED_FACTOR } else { 0 })
+        Ok(())
     }
 
     fn remove_version(&mut self, name: &SubjectVersion) {
@@ -241,21 +245,36 @@ impl Registry {
     }
 
     /// Protects a record that was not applied, and its id.
-    fn skip(&mut self, offset: i64, key: &[u8], value: &[u8], reason: &RecordSkipReason) {
+    fn skip(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        reason: &RecordSkipReason,
+        entry: &mut LedgerEntry,
+    ) {
         let SalvagedFields { keytype, subject, id } = SalvagedFields::of(key, value);
         if let Some(id) = id {
             self.retire(id, None);
         }
-        if matches!(reason, RecordSkipReason::Context | RecordSkipReason::Misplaced(_)) {
-            return;
-        }
-        let subject = match keytype.as_deref() {
-            // Any new id could be the one in this record.
-            Some("SCHEMA") if id.is_none() => None,
-            Some("SCHEMA" | "CONFIG" | "MODE" | "DELETE_SUBJECT" | "CLEAR_SUBJECT") => subject,
-            _ => return,
+        entry.limitation = match (reason, keytype.as_deref()) {
+            (RecordSkipReason::Misplaced(_), _) => None,
+            (RecordSkipReason::Context, _) => {
+                let name = subject.as_deref().and_then(name_in_context);
+                entry.in_context = id.zip(name.map(str::to_owned)).map(Box::new);
+                Some(Limitation::Context)
+            }
+            (
+                _,
+                Some(kind @ ("SCHEMA" | "CONFIG" | "MODE" | "DELETE_SUBJECT" | "CLEAR_SUBJECT")),
+            ) => {
+                // Any new id could be the one in a schema's record.
+                let subject = subject.filter(|_| kind != "SCHEMA" || id.is_some());
+                let record = UnreadableRecord { offset: entry.offset, subject, id };
+                self.unreadable.insert(key.to_vec(), record);
+                Some(Limitation::Unreadable)
+            }
+            _ => Some(Limitation::UnknownKind),
         };
-        self.unreadable.insert(key.to_vec(), UnreadableRecord { offset, subject, id });
     }
 
     /// The records that remove `key` from the topic in all its spellings.
@@ -281,6 +300,8 @@ impl Registry {
         if let Some(own) = self.own_config(subject) {
             config.level = own.level.or(config.level);
             config.normalize = own.normalize.or(config.normalize);
+            config.validates = own.validates.or(config.validates);
+            config.group = own.group.clone().or(config.group);
             config.other.extend(own.other.clone().into_iter().filter(|(_, it)| !it.is_null()));
         }
         config.level.get_or_insert_default();

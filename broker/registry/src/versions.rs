@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Serialize, Serializer};
 
+use crate::findings::SchemaMeaning;
 use crate::schema::{Guid, RegisteredSchema, Schema, SchemaId, SubjectVersion};
 
 /// A schema, which all versions with its id share.
@@ -18,14 +19,7 @@ pub(crate) struct SchemaEntry {
     pub guid: Guid,
     pub schema: Schema,
     /// A cache that is filled when the schema is first parsed. `None` means that it is invalid.
-    pub digests: OnceLock<Option<SchemaDigests>>,
-}
-
-/// Digests of the two texts that the parser gives for a schema.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SchemaDigests {
-    pub stored: [u8; 16],
-    pub normalized: [u8; 16],
+    pub meaning: OnceLock<Option<SchemaMeaning>>,
 }
 
 #[derive(Debug)]
@@ -121,6 +115,11 @@ impl SchemaVersions {
         self.schemas.get(&id).map(Arc::as_ref)
     }
 
+    /// The schemas with a higher id than `last`, in ascending order.
+    pub fn schemas_after(&self, last: Option<SchemaId>) -> impl Iterator<Item = &Arc<SchemaEntry>> {
+        self.schemas.range((last.map_or(Unbounded, Excluded), Unbounded)).map(|(_, entry)| entry)
+    }
+
     /// The versions of one subject, or of all subjects, in ascending order.
     pub fn of<'a>(
         &'a self,
@@ -199,7 +198,7 @@ impl SchemaVersions {
             let guid = schema.guid();
             self.by_guid.insert((guid, id));
             self.by_reference.extend(schema.references.iter().map(|it| (it.target(), id)));
-            Arc::new(SchemaEntry { id, guid, schema, digests: OnceLock::new() })
+            Arc::new(SchemaEntry { id, guid, schema, meaning: OnceLock::new() })
         });
         let slot = VersionSlot { entry: Arc::clone(entry), deleted, other: other.into() };
         let replaced = self.by_name.insert(name.clone(), slot);

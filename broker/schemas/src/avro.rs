@@ -31,7 +31,9 @@ use ringlog_registry::{ResolvedSchema, SchemaTexts};
 use self::decode::Datum;
 use self::document::{AvroDocument, PropertyOrder};
 use self::library::NamedTypes;
-use crate::format::{Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid};
+use crate::format::{
+    Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid, texts_with_one_meaning,
+};
 use crate::json;
 
 /// A schema with all the types that it refers to.
@@ -47,13 +49,21 @@ impl ParsedSchema for AvroSchema {
     }
 
     fn texts(&self) -> Result<SchemaTexts, InvalidInput> {
-        validate::names_and_defaults(&NamedTypes::of(&self.root))?;
+        let flaw = validate::names_and_defaults(&NamedTypes::of(&self.root)).err();
         let stored = self.document.text(PropertyOrder::AsWritten)?;
-        Ok(SchemaTexts { stored, normalized: self.document.text(PropertyOrder::Sorted)? })
+        let normalized = self.document.text(PropertyOrder::Sorted)?;
+        Ok(texts_with_one_meaning([stored, normalized], self.document.meaning()?, flaw))
     }
 
     fn check(&self, writer: &AvroSchema) -> Vec<Incompatibility> {
         compatibility::check(&self.root, &writer.root)
+    }
+}
+
+impl AvroSchema {
+    /// The text with the imported types written out, for `format=resolved`.
+    pub(crate) fn resolved(&self) -> Result<String, InvalidInput> {
+        self.document.resolved_text()
     }
 }
 

@@ -40,8 +40,8 @@ pub(crate) enum WorkerJob<'a> {
     Parse(Cow<'a, ResolvedSchema>),
     /// The answer is a list of incompatibilities.
     Check { reader: Cow<'a, ResolvedSchema>, writer: Cow<'a, ResolvedSchema> },
-    /// The answer is the descriptor of a Protobuf schema.
-    Serialize(Cow<'a, ResolvedSchema>),
+    /// The answer is a Protobuf schema's descriptor, or an Avro schema with its imports.
+    Convert(Cow<'a, ResolvedSchema>),
     /// Keeps a schema in a slot, and frees all later slots.
     Load { slot: usize, schema: Cow<'a, ResolvedSchema> },
     /// The answer is the data as JSON.
@@ -116,7 +116,11 @@ fn run(job: WorkerJob<'_>, slots: &mut Vec<LoadedSchema>) -> Result<Value, Inval
             SchemaFormat::Protobuf => check::<ProtobufSchema>(&reader, &writer)?.into(),
             SchemaFormat::Json => check::<JsonSchema>(&reader, &writer)?.into(),
         },
-        WorkerJob::Serialize(schema) => ProtobufSchema::parse(&schema)?.serialized().into(),
+        WorkerJob::Convert(schema) => match schema.format {
+            SchemaFormat::Avro => AvroSchema::parse(&schema)?.resolved()?.into(),
+            SchemaFormat::Protobuf => ProtobufSchema::parse(&schema)?.serialized()?.into(),
+            SchemaFormat::Json => schema.text.clone().into(),
+        },
         WorkerJob::Load { slot, schema } => {
             slots.truncate(slot);
             slots.push(LoadedSchema { schema: schema.into_owned(), codec: None });

@@ -60,26 +60,29 @@ impl<'a> MessageDecoder<'a> {
             let is_id = |id| key.size != size_of::<i64>() || self.is_for_keys(id, topic);
             let framed =
                 by_header(&message.headers, KEY_HEADER, key).or_else(|| by_prefix(key, is_id));
-            key.decoded = framed.map(|it| self.decode_payload(&self.keys, key, &it));
+            key.decoded =
+                framed.map(|it| self.decode_payload(&self.keys, format!("{topic}-key"), key, &it));
         }
         if let Some(value) = &mut message.value {
             let framed = by_header(&message.headers, VALUE_HEADER, value)
                 .or_else(|| by_prefix(value, |_| true));
-            value.decoded = framed.map(|it| self.decode_payload(&self.values, value, &it));
+            value.decoded = framed
+                .map(|it| self.decode_payload(&self.values, format!("{topic}-value"), value, &it));
         }
     }
 
-    /// Whether the schema's subject is that of the topic's keys, or is named after no topic.
+    /// Whether the schema's subject is that of the topic's keys, or is named after no other topic.
     fn is_for_keys(&self, id: SchemaId, topic: &str) -> bool {
         let fetch = || self.source.subjects(id).map(Arc::from);
-        let subjects = lock(&self.subjects).get(SchemaName::Id(id), now(), fetch);
-        let fits = |it: &str| it.strip_suffix("-key") == Some(topic) || topic_of(it) == it;
+        let subjects = lock(&self.subjects).get(&(SchemaName::Id(id), String::new()), now(), fetch);
+        let fits = |it: &str| !it.ends_with("-value") && [topic, it].contains(&topic_of(it));
         subjects.is_ok_and(|subjects| subjects.iter().any(|it| fits(it)))
     }
 
     fn decode_payload(
         &self,
         schemas: &Schemas,
+        subject: String,
         payload: &Payload,
         framed: &FramedMessage,
     ) -> Result<DecodedPayload, UndecodablePayload> {
@@ -89,8 +92,9 @@ impl<'a> MessageDecoder<'a> {
             return Err(UndecodablePayload("only the beginning of the payload was read".into()));
         }
         let name = framed.name;
-        let fetch = || resolve(&*self.source, &self.source.schema(name)?).map(Arc::new);
-        let resolved = lock(schemas).get(name, now(), fetch).map_err(|why| {
+        let key = &(name, subject);
+        let fetch = || resolve(&*self.source, &self.source.schema(name, &key.1)?).map(Arc::new);
+        let resolved = lock(schemas).get(key, now(), fetch).map_err(|why| {
             UndecodablePayload(shortened(&format!("schema {name} cannot be used: {why}")))
         })?;
         let schema = match resolved.format {
@@ -100,7 +104,7 @@ impl<'a> MessageDecoder<'a> {
         };
         let json = self.workers.decode(&resolved, &framed.data).map_err(|why| {
             if matches!(why, Error::Limit) {
-                lock(schemas).refuse(name, SourceError::Refused(why.to_string()), now() + BAN_TIME);
+                lock(schemas).refuse(key, SourceError::Refused(why.to_string()), now() + BAN_TIME);
             }
             UndecodablePayload(format!("{schema} cannot read it: {why}"))
         })?;

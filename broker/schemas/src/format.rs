@@ -1,6 +1,6 @@
 //! What each format provides. All of it runs in the child process.
 
-use ringlog_registry::{ResolvedSchema, SchemaTexts};
+use ringlog_registry::{ResolvedSchema, SchemaMeaning, SchemaText, SchemaTexts};
 use serde::{Deserialize, Serialize};
 
 /// A parsed schema of one format.
@@ -13,6 +13,16 @@ pub(crate) trait ParsedSchema: Sized {
 
     /// Why this schema cannot read all data of `writer`. The list is empty if it can.
     fn check(&self, writer: &Self) -> Vec<Incompatibility>;
+}
+
+/// The stored and the normalized text of a format in which `normalize` changes no meaning.
+pub(crate) fn texts_with_one_meaning(
+    texts: [String; 2],
+    meaning: SchemaMeaning,
+    flaw: Option<InvalidInput>,
+) -> SchemaTexts {
+    let [stored, normalized] = texts.map(|text| SchemaText { text, meaning });
+    SchemaTexts { stored, normalized, flaw: flaw.map(|it| it.0) }
 }
 
 /// Converts between a schema's data and JSON. The data is all that follows the schema's id.

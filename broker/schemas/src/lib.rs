@@ -20,6 +20,8 @@ mod decoder;
 mod encoder;
 mod format;
 mod framing;
+#[cfg(test)]
+mod generated;
 mod json;
 mod json_schema;
 mod protobuf;

@@ -28,8 +28,8 @@ const ENTRY_BYTES: usize = 256;
 
 /// A schema registry. Each call must limit its time and the size of its answer.
 pub trait SchemaSource: Send + Sync {
-    /// The schema that a message names.
-    fn schema(&self, name: SchemaName) -> Result<Schema, SourceError>;
+    /// The schema that a message names. `subject` is that of its topic, and selects the context.
+    fn schema(&self, name: SchemaName, subject: &str) -> Result<Schema, SourceError>;
 
     /// The schema that a reference leads to, even if its version is soft-deleted.
     fn referenced(&self, reference: &SchemaReference) -> Result<Schema, SourceError>;
@@ -104,16 +104,19 @@ impl ReferenceWalk<'_> {
     }
 }
 
+/// A schema's name and the subject of its topic. Each context of a registry has its own ids.
+pub(crate) type SchemaKey = (SchemaName, String);
+
 /// What a registry has answered about schemas, and its recent failures.
 pub(crate) struct SchemaCache<T> {
-    responses: HashMap<SchemaName, T>,
+    responses: HashMap<SchemaKey, T>,
     bytes_of: fn(&T) -> usize,
     bytes: usize,
     failures: Vec<LookupFailure>,
 }
 
 struct LookupFailure {
-    name: SchemaName,
+    name: SchemaKey,
     error: SourceError,
     until: Instant,
 }
@@ -129,16 +132,16 @@ impl<T: Clone> SchemaCache<T> {
     /// `fetch` fails, a recent failure still applies, or too many lookups have failed lately.
     pub fn get(
         &mut self,
-        name: SchemaName,
+        name: &SchemaKey,
         now: Instant,
         fetch: impl FnOnce() -> Result<T, SourceError>,
     ) -> Result<T, SourceError> {
-        if let Some(response) = self.responses.get(&name) {
+        if let Some(response) = self.responses.get(name) {
             return Ok(response.clone());
         }
         self.failures.retain(|it| now < it.until);
         let applies =
-            |it: &&LookupFailure| it.name == name || matches!(it.error, SourceError::Down(_));
+            |it: &&LookupFailure| it.name == *name || matches!(it.error, SourceError::Down(_));
         if let Some(failure) = self.failures.iter().find(applies) {
             return Err(failure.error.clone());
         } else if self.failures.len() >= FAILURES_MAX {
@@ -151,14 +154,14 @@ impl<T: Clone> SchemaCache<T> {
             self.bytes = 0;
         }
         self.bytes += ENTRY_BYTES + (self.bytes_of)(&response);
-        self.responses.insert(name, response.clone());
+        self.responses.insert(name.clone(), response.clone());
         Ok(response)
     }
 
     /// Answers with `error` for this schema until the given time.
-    pub fn refuse(&mut self, name: SchemaName, error: SourceError, until: Instant) {
-        self.responses.remove(&name);
-        self.failures.push(LookupFailure { name, error, until });
+    pub fn refuse(&mut self, name: &SchemaKey, error: SourceError, until: Instant) {
+        self.responses.remove(name);
+        self.failures.push(LookupFailure { name: name.clone(), error, until });
     }
 }
 
@@ -179,10 +182,11 @@ mod tests {
             let requests = [start, start + FAILURE_TIME / 2, start + FAILURE_TIME].map(|time| {
                 let mut count = 0;
                 for id in 0..100 {
-                    let found = cache.get(SchemaName::Id(SchemaId(id)), time, || {
-                        count += 1;
-                        response.clone()
-                    });
+                    let found =
+                        cache.get(&(SchemaName::Id(SchemaId(id)), "a".into()), time, || {
+                            count += 1;
+                            response.clone()
+                        });
                     assert_eq!(found.is_ok(), response.is_ok());
                 }
                 count

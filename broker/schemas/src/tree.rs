@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use indexmap::IndexMap;
+use ringlog_registry::SchemaMeaning;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -37,6 +38,39 @@ impl FromStr for Json {
 }
 
 impl Json {
+    /// Sorts the keys of all objects.
+    pub fn sort_keys(&mut self) {
+        match self {
+            Json::Object(object) => {
+                object.sort_keys();
+                object.values_mut().for_each(Json::sort_keys);
+            }
+            Json::Array(items) => items.iter_mut().for_each(Json::sort_keys),
+            Json::Text(_) | Json::Literal(_) => {}
+        }
+    }
+
+    /// What JSON means whose keys have no order, and in which `1`, `1.0` and `1e0` are equal.
+    pub fn meaning(mut self) -> Result<SchemaMeaning, InvalidInput> {
+        self.sort_keys();
+        self.unify_numbers();
+        Ok(SchemaMeaning::of(&serde_json::to_string(&self)?))
+    }
+
+    fn unify_numbers(&mut self) {
+        match self {
+            Json::Object(object) => object.values_mut().for_each(Json::unify_numbers),
+            Json::Array(items) => items.iter_mut().for_each(Json::unify_numbers),
+            Json::Literal(raw) if raw.get().contains(['.', 'e', 'E']) => {
+                let number = raw.get().parse::<f64>().map(|it| it.to_string());
+                if let Some(unified) = number.ok().and_then(|it| RawValue::from_string(it).ok()) {
+                    *raw = unified;
+                }
+            }
+            Json::Text(_) | Json::Literal(_) => {}
+        }
+    }
+
     fn from_raw(raw: &RawValue) -> Result<Json, InvalidInput> {
         Ok(match raw.get().bytes().next() {
             Some(b'{') => {

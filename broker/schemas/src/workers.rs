@@ -170,8 +170,8 @@ impl SchemaParser for SchemaWorkers {
         self.ask_for_registry(&job)
     }
 
-    fn serialize(&mut self, schema: &ResolvedSchema) -> Result<String, registry::Error> {
-        self.ask_for_registry(&WorkerJob::Serialize(Cow::Borrowed(schema)))
+    fn convert(&mut self, schema: &ResolvedSchema) -> Result<String, registry::Error> {
+        self.ask_for_registry(&WorkerJob::Convert(Cow::Borrowed(schema)))
     }
 }
 

@@ -66,25 +66,69 @@ fn the_port_offers_no_more_than_a_listener_that_is_as_reachable() {
     }
 }
 
-#[test]
-fn users_have_the_rights_of_their_topics_from_their_own_address() {
-    let (_dir, node) = Node::start(
+/// Starts a node with the ACLs, which each begin with a topic and a user.
+fn start_with_acls(settings: &str, acls: &[&str]) -> (Dir, Node) {
+    let (dir, node) = Node::start(&format!(
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
-         super.users=User:root",
-    );
+         super.users=User:root
+         {settings}"
+    ));
     let files = Dir::empty();
     let root = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
                 org.apache.kafka.common.security.plain.PlainLoginModule required \
                 username=\"root\" password=\"root-secret\";";
     let file = files.write("root.properties", root);
-    for acl in [
-        "User:first --operation AlterConfigs --host 127.0.0.1",
-        "User:alice --operation Read",
-        "User:bob --operation All --host 192.0.2.1",
-    ] {
-        let words = format!("acl add --topic orders --allow-principal {acl} --command-config");
+    for (topic, rest) in acls.iter().filter_map(|it| it.split_once(' ')) {
+        let words = format!("acl add --topic {topic} --allow-principal {rest} --command-config");
         Cli(node.address.to_string()).out(&format!("{words} {}", file.display()));
     }
+    (dir, node)
+}
+
+fn code_for(node: &Node, user: &str, line: &str, body: &str) -> u64 {
+    Rest::with_login(node.server.http(), &format!("{user}:{user}-secret")).code(line, body)
+}
+
+#[test]
+fn a_default_that_lets_everyone_in_does_not_get_past_the_acls_of_the_topic() {
+    let open = "allow.everyone.if.no.acl.found=true";
+    let (_dir, node) = start_with_acls(open, &[]);
+    assert_eq!(code_for(&node, "bob", "PUT /config/other-value", FULL), 200);
+
+    let acls = [
+        "_schemas User:first --operation All",
+        "orders User:alice --operation All",
+        "acme-common.Money User:alice --operation All",
+    ];
+    let (_dir, node) = start_with_acls(open, &acls);
+    let mut root = node.as_user("root");
+    let topic = root.try_create_with("_schemas", 1, &[("cleanup.policy", "compact")]).unwrap();
+    for (user, line, body, expected) in [
+        ("bob", "PUT /config/other-value", FULL, 40301),
+        ("bob", "DELETE /subjects/other-value", "", 40301),
+        ("bob", "PUT /config", FULL, 40301),
+        ("first", "PUT /config/other-value", FULL, 200),
+        ("bob", "GET /config/other-value", "", 200),
+        ("alice", "PUT /config/orders-shop.Row", FULL, 200),
+        ("bob", "GET /config/orders-shop.Row", "", 40301),
+        ("alice", "PUT /config/acme-common.Money", FULL, 200),
+        ("bob", "GET /config/acme-common.Money", "", 40301),
+    ] {
+        assert_eq!(code_for(&node, user, line, body), expected, "{user}: {line}");
+    }
+    // Each node learns from the records whose share of the registry they take.
+    let records = root.fetch(&topic, 0, 0).records.unwrap();
+    assert!(String::from_utf8_lossy(&records).contains("User:alice"));
+}
+
+#[test]
+fn users_have_the_rights_of_their_topics_from_their_own_address() {
+    let acls = [
+        "orders User:first --operation AlterConfigs --host 127.0.0.1",
+        "orders User:alice --operation Read",
+        "orders User:bob --operation All --host 192.0.2.1",
+    ];
+    let (_dir, node) = start_with_acls("", &acls);
     for (user, line, body, expected) in [
         // This creates `_schemas`, on which the user has no right.
         ("first", "PUT /config/orders-value", FULL, 200),
@@ -97,8 +141,7 @@ fn users_have_the_rights_of_their_topics_from_their_own_address() {
         ("bob", "GET /config/orders-value", "", 40301),
         ("nobody", "GET /subjects", "", 40101),
     ] {
-        let mut rest = Rest::with_login(node.server.http(), &format!("{user}:{user}-secret"));
-        assert_eq!(rest.code(line, body), expected, "{user}: {line}");
+        assert_eq!(code_for(&node, user, line, body), expected, "{user}: {line}");
     }
 }
 
@@ -201,6 +244,8 @@ fn guessing_is_stopped_but_neither_a_crowd_nor_a_repeated_mistake_counts_as_that
         assert_eq!(begin(&guess.to_string()).receive()["error_code"], 40101);
     }
     assert_eq!(begin("first-secret").receive()["error_code"], 42901);
+    // Behind a load balancer, all users have one address.
+    assert_eq!(code_for(&node, "alice", "GET /subjects", ""), 200);
 }
 
 #[test]

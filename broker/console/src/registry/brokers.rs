@@ -15,7 +15,7 @@ use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC as TOPIC};
 use ringlog_metadata::{MetadataImage, PartitionImage};
 use ringlog_metrics::ShardQuery;
 use ringlog_partition::condition::AppendCondition;
-use ringlog_registry::{Error, RegistryErrorCode, RegistryRecord};
+use ringlog_registry::{AUTHOR_HEADER, Error, RegistryErrorCode, RegistryRecord};
 use ringlog_shard::ShardId;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
@@ -240,12 +240,14 @@ impl BrokerConnections {
         leader: SchemasTopicLeader,
         end_offset: i64,
         records: &[RegistryRecord],
+        author: Option<&str>,
     ) -> Result<AppendOutcome, Error> {
         let condition = AppendCondition { end_offset, leader_epoch: leader.epoch };
         let mut batch = BatchBuilder::new(condition.batch_options());
         let now_ms = (self.node.clocks.wall_ms)();
+        let header = author.map(|it| (AUTHOR_HEADER, Some(it.as_bytes())));
         for RegistryRecord { key, value } in records {
-            batch.push(now_ms, Some(key.as_slice()), value.as_deref(), &[]);
+            batch.push(now_ms, Some(key.as_slice()), value.as_deref(), header.as_slice());
         }
         let mut request = requests::produce(TOPIC, [(0, batch.finish())], -1, WORK_MS);
         request.topic_data[0].topic_id = leader.topic;

@@ -9,14 +9,15 @@ use std::time::Duration;
 use hyper::body::{Body, Bytes, Incoming};
 use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
-use ringlog_config::ConsoleAccess;
 use ringlog_config::tls::ListenerTls;
+use ringlog_config::{ConsoleAccess, RegistryAccess};
 use ringlog_metadata::access::{AclSubject, Principal};
 use ringlog_registry::{BODY_BYTES_MAX, Error, MEDIA_TYPE, RegistryErrorCode, RegistryRequest};
 use ringlog_wire::sasl::login::SaslCredentials;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::logins::{log_in, unauthorized};
+use super::node::RegistryClient;
 use super::threads::stopping;
 use super::{PendingRequest, RegistryService};
 use crate::body::{BodyError, SMALL_BYTES, read_body};
@@ -54,7 +55,6 @@ impl RegistryService {
         peer: IpAddr,
         chain: Chain,
     ) -> HttpResponse {
-        self.start();
         let result = self.try_respond(request, peer, chain).await;
         let status = result.as_ref().map_or_else(Error::status, |_| 200);
         match status {
@@ -78,6 +78,7 @@ impl RegistryService {
         peer: IpAddr,
         chain: Chain,
     ) -> Result<Bytes, Error> {
+        self.require_on()?;
         let headers = request.headers();
         guard::check_browser(headers, &self.node.config.console.hosts)
             .map_err(|why| Error::new(RegistryErrorCode::Forbidden, why))?;
@@ -92,7 +93,13 @@ impl RegistryService {
             return Err(Error::new(RegistryErrorCode::Unavailable, why));
         }
         let principal = self.logins.principal(headers, peer, chain).await?;
-        let user = AclSubject { principal, host: peer };
+        let may_change = match self.node.config.console.registry {
+            _ if principal != Principal::ANONYMOUS => true,
+            RegistryAccess::Open => true,
+            RegistryAccess::OpenLocally => !guard::is_proxied(headers),
+            RegistryAccess::Login | RegistryAccess::Off => false,
+        };
+        let user = RegistryClient { subject: AclSubject { principal, host: peer }, may_change };
 
         let announced = request.body().size_hint().upper().unwrap_or(u64::MAX);
         let bytes = announced.min(BODY_BYTES_MAX as u64) as usize;
@@ -118,6 +125,14 @@ impl RegistryService {
         let why = "Too many large answers are being sent. Try again soon.";
         let _charge = charge.map_err(|_| Error::new(RegistryErrorCode::Unavailable, why))?;
         Ok(Bytes::from_owner(ChargedBody { text, _charge }))
+    }
+
+    fn require_on(&self) -> Result<(), Error> {
+        if self.node.config.console.registry == RegistryAccess::Off {
+            let why = "This broker has no schema registry, because it runs with --registry off.";
+            return Err(Error::new(RegistryErrorCode::Forbidden, why));
+        }
+        Ok(())
     }
 
     /// The listeners that judge the certificates of the registry's clients.
@@ -152,7 +167,9 @@ impl RegistrySession<'_> {
     /// The API's answer to a GET request for a percent-encoded path and query. This blocks.
     pub fn respond(&self, target: &str) -> Result<String, Error> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let user = AclSubject { principal: self.principal()?, host: self.peer };
+        self.service.require_on()?;
+        let subject = AclSubject { principal: self.principal()?, host: self.peer };
+        let user = RegistryClient { subject, may_change: false };
         let call = PendingRequest::new(
             RegistryRequest::parse("GET", path, query, &[])?,
             Method::GET,
@@ -162,7 +179,6 @@ impl RegistrySession<'_> {
         let service = self.service.clone();
         let (to, response) = mpsc::channel();
         self.service.runtime.spawn(async move {
-            service.start();
             let result = service.run(call, CONSOLE_RETRY_TIME).await;
             let _ = to.send(result);
         });

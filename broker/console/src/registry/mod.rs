@@ -8,7 +8,7 @@
 //! - Only the schema of a known id is served without catching up first.
 //! - Each kind of work has its own [`threads`], and a request that waits holds none of them. So
 //!   neither a hostile schema nor a missing leader delays a lookup.
-//! - There is no thread, connection or timer before the first request.
+//! - There is no thread or connection before the topic exists or the first request arrives.
 
 mod brokers;
 mod http;
@@ -19,19 +19,20 @@ mod threads;
 mod topic;
 
 use std::io;
-use std::sync::{Arc, Mutex, Once, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use hyper::Method;
-use ringlog_config::{Config, HttpListen};
-use ringlog_metadata::access::AclSubject;
+use ringlog_config::{Config, HttpListen, RegistryAccess};
+use ringlog_metadata::internal_topics::SCHEMAS_TOPIC;
 use ringlog_metrics::ShardQuery;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_registry::{
     Error, ParserRequest, ParserResults, RegistryAction, RegistryErrorCode, RegistryRecord,
-    RegistryRequest, RegistryRight,
+    RegistryRequest,
 };
 use ringlog_schemas::{SchemaWorkers, WORKERS_MAX};
 use ringlog_shard::ShardSender;
@@ -42,7 +43,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use self::brokers::{AppendOutcome, unavailable};
 pub(crate) use self::http::RegistrySession;
 use self::logins::RegistryLogins;
-use self::node::NodeContext;
+use self::node::{NodeContext, RegistryClient};
 use self::replay::ReplayPosition;
 use self::threads::{RequestOwner, ThreadPool};
 use self::topic::{SchemasTopic, SharedRegistryState};
@@ -59,6 +60,9 @@ const CONFLICT_PAUSE: Duration = Duration::from_millis(3);
 const WRITES_IN_A_ROW: u64 = 8;
 /// How often an idle registry reads the topic. It serves a permanently deleted id for this long.
 const TICK: Duration = Duration::from_secs(5);
+/// For how long the registry parses its stored schemas in each [`TICK`], until it has seen them
+/// all.
+const AUDIT_TIME: Duration = Duration::from_millis(100);
 /// The most bytes of all large request bodies together, and of all large answers together.
 const BUDGET_BYTES: usize = 64 << 20;
 
@@ -68,7 +72,7 @@ struct PendingRequest {
     method: Method,
     /// The start of the path, for the log.
     path: String,
-    user: AclSubject,
+    user: RegistryClient,
     findings: Mutex<ParserResults>,
     /// The user's share of the parsers. The request keeps it from its first question to its end.
     parser_share: OnceLock<OwnedSemaphorePermit>,
@@ -79,7 +83,7 @@ impl PendingRequest {
         request: RegistryRequest,
         method: Method,
         path: &str,
-        user: AclSubject,
+        user: RegistryClient,
     ) -> Arc<PendingRequest> {
         let path = format!("{path:.300}");
         let findings = Mutex::default();
@@ -104,7 +108,6 @@ struct WritePermit {
 pub(crate) struct RegistryService {
     node: Arc<NodeContext>,
     runtime: Handle,
-    started: Once,
     logins: RegistryLogins,
     state: Arc<SharedRegistryState>,
     topic: Mutex<SchemasTopic>,
@@ -138,11 +141,11 @@ impl RegistryService {
             clocks,
             status: status.clone(),
             shards,
+            has_had_request: AtomicBool::new(false),
         });
         let state = Arc::new(SharedRegistryState::new(&node));
-        Ok(Arc::new(RegistryService {
+        let service = Arc::new(RegistryService {
             runtime: Handle::current(),
-            started: Once::new(),
             logins: RegistryLogins::new(node.clone(), listen)?,
             topic: Mutex::new(SchemasTopic::new(node.clone(), state.clone())),
             node,
@@ -156,21 +159,41 @@ impl RegistryService {
             body_budget: Semaphore::new(BUDGET_BYTES),
             response_budget: Arc::new(Semaphore::new(BUDGET_BYTES)),
             refusal_lines: Mutex::default(),
-        }))
-    }
-
-    /// Starts the upkeep, unless it runs.
-    fn start(self: &Arc<Self>) {
-        self.started.call_once(|| drop(self.runtime.spawn(self.clone().upkeep())));
+        });
+        if config.is_broker && config.console.registry != RegistryAccess::Off {
+            service.runtime.spawn(service.clone().upkeep());
+        }
+        Ok(service)
     }
 
     async fn upkeep(self: Arc<Self>) {
+        let mut is_needed = false;
         loop {
             sleep(TICK).await;
             self.logins.expire();
             lock(&self.refusal_lines).report();
-            // The topic reports its failures to `/health`.
-            let _ = self.with_topic(SchemasTopic::refresh).await;
+            is_needed |= self.node.is_used()
+                || self.node.image().is_ok_and(|it| it.topic_named(SCHEMAS_TOPIC).is_some());
+            if is_needed {
+                // The topic reports its failures to `/health`.
+                let _ = self.with_topic(SchemasTopic::refresh).await;
+                let service = self.clone();
+                let _ = self.parsers.run(move || service.audit()).await;
+            }
+        }
+    }
+
+    /// Parses some of the schemas that have not been parsed yet, so that `/health` can name those
+    /// that cannot be. This blocks.
+    fn audit(&self) -> Result<(), Error> {
+        let until = (self.node.clocks.now)() + AUDIT_TIME;
+        let mut findings = ParserResults::default();
+        loop {
+            let question = self.state.read().registry.audit(&findings);
+            match question.filter(|_| (self.node.clocks.now)() < until) {
+                Some(question) => findings.learn(question, &mut self.workers.clone())?,
+                None => return Ok(()),
+            }
         }
     }
 
@@ -180,6 +203,7 @@ impl RegistryService {
         call: Arc<PendingRequest>,
         retry_time: Duration,
     ) -> Result<String, Error> {
+        self.node.has_had_request.store(true, Ordering::Relaxed);
         let work = self.retry(&call, Instant::now() + retry_time);
         let late = "The request has taken too long. If it was a change, that may have been stored.";
         let result = timeout(REQUEST_TIME_MAX, work).await;
@@ -188,8 +212,8 @@ impl RegistryService {
             && lock(&self.refusal_lines).allow()
         {
             tracing::warn!(
-                principal = ?call.user.principal.to_string(),
-                host = %call.user.host,
+                principal = ?call.user.subject.principal.to_string(),
+                host = %call.user.subject.host,
                 path = ?call.path,
                 why = ?message,
                 "access refused"
@@ -203,7 +227,11 @@ impl RegistryService {
         call: &Arc<PendingRequest>,
         until: Instant,
     ) -> Result<String, Error> {
+        // Another registry may just have given the same id to a schema in a context.
+        let is_in_doubt =
+            call.request.selects_context() && self.node.status.lock().registry.is_read_only;
         if call.request.is_by_id()
+            && !is_in_doubt
             && let Ok(response) = self.attempt(call, until).await
         {
             return Ok(response);
@@ -253,6 +281,13 @@ impl RegistryService {
                     if self.write(turn, call, seen, write.records).await?
                         == AppendOutcome::Committed
                     {
+                        if !write.unchecked_versions.is_empty() {
+                            tracing::warn!(
+                                path = ?call.path,
+                                versions = ?write.unchecked_versions,
+                                "a new schema was not compared with versions that cannot be parsed"
+                            );
+                        }
                         return Ok(write.response);
                     }
                     if Instant::now() > until {
@@ -273,7 +308,7 @@ impl RegistryService {
         let (threads, _share) = if call.request.is_by_id() {
             (&self.lookups, None)
         } else {
-            (&self.queries, Some(self.queries.share(RequestOwner::of(&call.user)).await))
+            (&self.queries, Some(self.queries.share(RequestOwner::of(&call.user.subject)).await))
         };
         let service = self.clone();
         let call = call.clone();
@@ -283,8 +318,9 @@ impl RegistryService {
             if state.position.leader.is_some_and(|it| image.topic(it.topic).is_none()) {
                 return Err(unavailable("it was deleted"));
             }
-            let allows = |right: RegistryRight<'_>| service.node.allows(&image, &call.user, right);
-            let step = state.registry.handle(&call.request, &allows, &lock(&call.findings))?;
+            let step = service.node.with_user(&image, &call.user, |user| {
+                state.registry.handle(&call.request, user, &lock(&call.findings))
+            })?;
             Ok((step, state.position))
         };
         threads.run(decide).await
@@ -299,7 +335,9 @@ impl RegistryService {
         if call.parser_share.get().is_none() {
             // A question can have megabytes, and the rules will ask it again.
             drop(question);
-            let _ = call.parser_share.set(self.parsers.share(RequestOwner::of(&call.user)).await);
+            let _ = call
+                .parser_share
+                .set(self.parsers.share(RequestOwner::of(&call.user.subject)).await);
             return Ok(());
         }
         let call = call.clone();
@@ -319,11 +357,13 @@ impl RegistryService {
         }
         let is_alone = self.node.image()?.brokers.len() == 1;
         let begun = Instant::now();
-        let appended = self.with_topic(move |topic| topic.append(seen, &records)).await?;
+        let author = self.node.author(&call.user);
+        let appended =
+            self.with_topic(move |topic| topic.append(seen, &records, author.as_deref())).await?;
         if appended == AppendOutcome::Committed {
             tracing::info!(
-                principal = ?call.user.principal.to_string(),
-                host = %call.user.host,
+                principal = ?call.user.subject.principal.to_string(),
+                host = %call.user.subject.host,
                 method = %call.method,
                 path = ?call.path,
                 offset = seen.end,

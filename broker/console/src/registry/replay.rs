@@ -4,6 +4,7 @@ use ringlog_config::Config;
 use ringlog_metadata::internal_topics::SCHEMAS_TOPIC as TOPIC;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_registry::Registry;
+use ringlog_tools::log::apply_schema_record;
 use ringlog_wire::batch::{Batch, BatchError, Codecs, Compression, INFLATED_BYTES_MAX};
 
 use super::brokers::SchemasTopicLeader;
@@ -25,9 +26,8 @@ pub(super) struct ReplayedRegistry {
 }
 
 impl ReplayedRegistry {
-    /// An empty state, which may grow to half of the node's `--memory`.
     pub fn new(config: &Config) -> ReplayedRegistry {
-        let registry = Registry::new(config.memory_per_shard as usize * config.shards / 2);
+        let registry = Registry::new(config.registry_bytes_max());
         ReplayedRegistry { registry, position: ReplayPosition::default() }
     }
 
@@ -60,9 +60,8 @@ impl ReplayedRegistry {
         for record in batch.records() {
             let record = record?;
             let offset = batch.header().base_offset + i64::from(record.offset_delta);
-            let key = record.key.unwrap_or_default();
             if offset >= self.position.end
-                && let Err(why) = self.registry.apply(offset, key, record.value)
+                && let Err(why) = apply_schema_record(&mut self.registry, offset, &record)
                 && lines.allow()
             {
                 tracing::warn!(offset, why = why.to_string(), "a record of {TOPIC} was skipped");

@@ -54,8 +54,8 @@ pub(super) struct SchemasTopic {
     outage: Option<ReadOutage>,
     /// Why the last check has found the registry to be read-only.
     read_only: Option<String>,
-    /// The problem or the warning that the log has named last.
-    logged: Option<String>,
+    /// The problem and the warnings that the log has named.
+    logged: Vec<String>,
     lines: LogLimiter,
 }
 
@@ -70,7 +70,7 @@ impl SchemasTopic {
             read_at: None,
             outage: None,
             read_only: None,
-            logged: None,
+            logged: Vec::new(),
             lines,
         }
     }
@@ -92,12 +92,13 @@ impl SchemasTopic {
         &mut self,
         seen: ReplayPosition,
         records: &[RegistryRecord],
+        author: Option<&str>,
     ) -> Result<AppendOutcome, Error> {
         self.check_writable()?;
         let Some(leader) = seen.leader else {
             return self.brokers.create_topic().map(|()| AppendOutcome::Outdated);
         };
-        self.brokers.append(leader, seen.end, records)
+        self.brokers.append(leader, seen.end, records, author)
     }
 
     /// Keeps the state and `/health` up to date while no request does so.
@@ -245,28 +246,28 @@ impl SchemasTopic {
         let state = self.state.read();
         let statistics = state.registry.statistics();
         let now = (self.node.clocks.now)();
-        let problem = self.outage.as_ref().filter(|it| it.error.code == RegistryErrorCode::Store);
-        let warning = match &self.outage {
+        // The topic may be another program's. Its faults fail `/health` only once a client has
+        // come.
+        let is_refused = |it: &&ReadOutage| it.error.code == RegistryErrorCode::Store;
+        let problem = self.outage.as_ref().filter(|it| is_refused(it) && self.node.is_used());
+        let restriction = match &self.outage {
             _ if problem.is_some() => None,
-            Some(it) if now > it.since + OUTAGE_REPORTED => Some(it.error.message.clone()),
+            Some(it) if is_refused(&it) || now > it.since + OUTAGE_REPORTED => {
+                Some(it.error.message.clone())
+            }
             _ if self.read_only.is_some() => self.read_only.clone(),
-            _ if statistics.is_full => Some(FULL.into()),
-            _ => (statistics.unreadable > 0).then(|| {
-                format!(
-                    "The schema registry does not understand {} of the records in {TOPIC}, so \
-                     their subjects cannot be changed. The log has their offsets.",
-                    statistics.unreadable
-                )
-            }),
+            _ => statistics.is_full.then(|| FULL.into()),
         };
+        let warnings = Vec::from_iter(restriction.into_iter().chain(state.registry.limitations()));
         let problem = problem.map(|it| it.error.message.clone());
-        let finding = problem.clone().or(warning.clone());
-        match &finding {
-            _ if finding == self.logged => {}
-            Some(finding) => tracing::warn!(finding, "the schema registry is restricted"),
-            None => tracing::info!("the schema registry is no longer restricted"),
+        let findings = Vec::from_iter(problem.iter().chain(&warnings).cloned());
+        for finding in findings.iter().filter(|it| !self.logged.contains(it)) {
+            tracing::warn!(finding, "the schema registry is restricted");
         }
-        self.logged = finding;
+        if findings.is_empty() && !self.logged.is_empty() {
+            tracing::info!("the schema registry is no longer restricted");
+        }
+        self.logged = findings;
         let status = &mut self.node.status.lock().registry;
         status.subjects = statistics.subjects;
         status.versions = statistics.versions;
@@ -275,7 +276,7 @@ impl SchemasTopic {
         status.offset = state.position.end;
         status.is_read_only = self.read_only.is_some();
         status.problem = problem;
-        status.warning = warning;
+        status.warnings = warnings;
     }
 }
 

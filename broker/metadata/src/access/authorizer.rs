@@ -88,6 +88,11 @@ impl ClientRights<'_> {
         self.operations(resource) & operation.bit() != 0
     }
 
+    /// Whether any ACL names `resource`, so that `allow.everyone.if.no.acl.found` does not apply.
+    pub fn is_protected(&self, resource: Resource<'_>) -> bool {
+        self.acls.find(resource, self.principal, self.host).is_protected
+    }
+
     /// The [`AclOperation::bit`] of all that the client may do on `resource`.
     pub fn operations(&self, resource: Resource<'_>) -> i32 {
         use AclOperation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};

@@ -6,6 +6,9 @@ mod references;
 mod register;
 mod settings;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, refuse};
@@ -14,7 +17,7 @@ use crate::record::RegistryRecord;
 use crate::request::{
     QueryOptions, RegistryCall, RegistryRequest, SettingsCall, SubjectCall, VersionSelector,
 };
-use crate::rights::{RegistryRight, topic_of};
+use crate::rights::{RegistryRight, RegistryUser};
 use crate::schema::{ResolvedSchema, SchemaFormat, SubjectVersion, to_json};
 use crate::settings::RegistryMode;
 use crate::state::{Registry, UnreadableRecord};
@@ -22,8 +25,8 @@ use crate::versions::{SchemaVersion, SchemaVersions, VersionFilter};
 
 /// The most bytes of records in a change. They must fit a batch of Kafka's default size, 1 MiB.
 const WRITE_BYTES_MAX: usize = 1_000_000;
-/// The most bytes that a record takes in a batch beside its key and value.
-const RECORD_FRAME_BYTES: usize = 16;
+/// The most bytes that a record takes in a batch beside its key, its value and its author.
+const RECORD_FRAME_BYTES: usize = 20 + crate::AUTHOR_HEADER.len();
 
 /// What the caller has to do next for a request.
 #[derive(Debug)]
@@ -43,6 +46,8 @@ pub struct RegistryWrite {
     pub records: Vec<RegistryRecord>,
     /// The body to send when the records are committed.
     pub response: String,
+    /// The older versions that a new one was not compared with, because they cannot be parsed.
+    pub unchecked_versions: Vec<i32>,
 }
 
 /// The answer to a check of compatibility.
@@ -50,7 +55,7 @@ pub struct RegistryWrite {
 pub struct CompatibilityVerdict {
     /// Whether the schema meets the subject's compatibility level.
     pub is_compatible: bool,
-    /// The reasons why it does not.
+    /// The reasons why it does not, and the versions that could not be compared.
     #[serde(default)]
     pub messages: Vec<String>,
 }
@@ -79,25 +84,36 @@ struct RequestHandler<'a> {
     registry: &'a Registry,
     versions: &'a SchemaVersions,
     options: &'a QueryOptions,
-    allows: &'a dyn Fn(RegistryRight<'_>) -> bool,
+    user: RegistryUser<'a>,
     findings: &'a ParserResults,
+    /// Whether the user may read each version that has been looked at, so that none is looked at
+    /// twice.
+    readability: RefCell<BTreeMap<&'a SubjectVersion, bool>>,
 }
 
 impl Registry {
-    /// Decides the next step of a request. `allows` says which rights its user has.
+    /// Decides the next step of a request.
     ///
     /// # Errors
     /// The user lacks a right, the call is refused, or `_schemas` does not fit in memory.
     pub fn handle(
         &self,
         request: &RegistryRequest,
-        allows: &dyn Fn(RegistryRight<'_>) -> bool,
+        user: RegistryUser<'_>,
         findings: &ParserResults,
     ) -> Result<RegistryAction, Error> {
         let options = &request.options;
-        let handler =
-            RequestHandler { registry: self, versions: &self.versions, options, allows, findings };
-        if let Some(right) = request.right() {
+        let handler = RequestHandler {
+            registry: self,
+            versions: &self.versions,
+            options,
+            user,
+            findings,
+            readability: RefCell::default(),
+        };
+        if let Some(right) = request.right()
+            && !request.subject_of_version().is_some_and(|it| handler.may_read_some_version(it))
+        {
             handler.require(right)?;
         }
         let step = match handler.dispatch(&request.call) {
@@ -135,7 +151,9 @@ impl<'a> RequestHandler<'a> {
         subject: &str,
         call: &SubjectCall,
     ) -> Result<RegistryAction, EarlyReturn> {
-        let version = |which: &VersionSelector| self.version(subject, *which, self.options.show());
+        let version = |which: &VersionSelector| {
+            self.readable(self.version(subject, *which, self.options.show())?)
+        };
         match call {
             SubjectCall::Versions => self.list_versions(subject),
             SubjectCall::Version(which) => self.get_version(version(which)?),
@@ -167,13 +185,51 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    fn may_read(&self, subject: &str) -> bool {
-        (self.allows)(RegistryRight::Read(topic_of(subject)))
+    fn may_read_subject(&self, subject: &str) -> bool {
+        (self.user.allows)(RegistryRight::Read(subject))
+    }
+
+    fn may_read_some_version(&self, subject: &str) -> bool {
+        self.may_read(self.versions.of(Some(subject), VersionFilter::All))
+    }
+
+    /// Whether the user may read one of the versions. Whoever may read a subject may also read the
+    /// versions that it imports, directly or not.
+    fn may_read(&self, versions: impl IntoIterator<Item = SchemaVersion<'a>>) -> bool {
+        let mut known = self.readability.borrow_mut();
+        let mut versions = versions.into_iter().map(|it| (0, it));
+        // A depth-first search among the referrers. `path` leads from one of `versions` to the
+        // next.
+        let mut pending = Vec::new();
+        let mut path = Vec::new();
+        while let Some((depth, version)) = pending.pop().or_else(|| versions.next()) {
+            let name = version.name;
+            path.truncate(depth);
+            path.push(name);
+            if known.get(name).copied().unwrap_or_else(|| self.may_read_subject(&name.subject)) {
+                known.extend(path.into_iter().map(|it| (it, true)));
+                return true;
+            }
+            if known.insert(name, false).is_none() {
+                pending.extend(self.versions.referrers(name).map(|it| (depth + 1, it)));
+            }
+        }
+        false
+    }
+
+    fn readable(&self, version: SchemaVersion<'a>) -> Result<SchemaVersion<'a>, Error> {
+        if !self.may_read([version]) {
+            self.require(RegistryRight::Read(&version.name.subject))?;
+        }
+        Ok(version)
     }
 
     fn require(&self, right: RegistryRight<'_>) -> Result<(), Error> {
-        if !(self.allows)(right) {
-            refuse!(Forbidden, "The request needs the right {right}.");
+        if !(self.user.allows)(right) {
+            let advice =
+                if matches!(right, RegistryRight::Read(_)) { "" } else { self.user.advice };
+            let message = format!("The request needs the right {right}. {advice}");
+            refuse!(Forbidden, "{}", message.trim_end());
         }
         Ok(())
     }
@@ -188,8 +244,19 @@ impl<'a> RequestHandler<'a> {
     }
 
     fn require_space(&self) -> Result<(), Error> {
-        if self.registry.statistics().is_full {
+        let statistics = self.registry.statistics();
+        if statistics.is_full {
             refuse!(NotPermitted, "{}", crate::FULL);
+        }
+        let free = self.registry.bytes_max - statistics.bytes;
+        if let Some(principal) = self.user.principal
+            && self.registry.ledger.bytes_of(principal) >= free
+        {
+            refuse!(
+                NotPermitted,
+                "The schemas and settings of {principal} take as much of the registry as is still \
+                 free. Delete unused subjects permanently, or raise the broker's --memory."
+            );
         }
         Ok(())
     }
@@ -236,7 +303,8 @@ impl<'a> RequestHandler<'a> {
     ) -> Result<RegistryAction, EarlyReturn> {
         self.require_understood(|it| it.subject.is_none() || it.subject.as_deref() == subject)?;
         let size = |it: &RegistryRecord| it.key.len() + it.value.as_ref().map_or(0, Vec::len);
-        let bytes: usize = records.iter().map(|it| RECORD_FRAME_BYTES + size(it)).sum();
+        let frame = RECORD_FRAME_BYTES + self.user.principal.map_or(0, str::len);
+        let bytes: usize = records.iter().map(|it| frame + size(it)).sum();
         if bytes > WRITE_BYTES_MAX {
             refuse!(
                 TooLarge,
@@ -245,6 +313,11 @@ impl<'a> RequestHandler<'a> {
             );
         }
         records.extend(self.registry.preserve_highest_id());
-        Ok(RegistryAction::Write(RegistryWrite { records, response: to_json(response) }))
+        let response = to_json(response);
+        Ok(RegistryAction::Write(RegistryWrite {
+            records,
+            response,
+            unchecked_versions: Vec::new(),
+        }))
     }
 }

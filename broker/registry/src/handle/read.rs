@@ -5,28 +5,37 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::{EarlyReturn, RegistryAction, RequestHandler, ask, respond};
-use crate::error::refuse;
+use crate::error::{Error, refuse};
 use crate::findings::ParserTask;
 use crate::request::{SchemaIdCall, VersionSelector};
-use crate::schema::{Guid, Schema, SchemaFormat, SchemaId, to_json};
+use crate::schema::{Guid, Schema, SchemaId, to_json};
 use crate::versions::{SchemaEntry, SchemaVersion, VersionFilter};
 
 /// The longest list in bytes: enough for the names of all subjects, or 25,000 schemas of 1 KB.
 const LIST_BYTES_MAX: usize = 32 << 20;
 
-impl RequestHandler<'_> {
+impl<'a> RequestHandler<'a> {
     pub(super) fn get_by_id(
         &self,
         id: SchemaId,
         call: SchemaIdCall,
     ) -> Result<RegistryAction, EarlyReturn> {
+        // Each context has its own ids, so the default context's schema would be another one.
+        if let Some(subject) = &self.options.subject
+            && self.registry.ledger.is_in_context(id, subject)
+            && self.versions.with_id(id).all(|it| it.name.subject != *subject)
+        {
+            let feature = format!("contexts, and the schema {id} of '{subject}' is in one");
+            return Err(Error::unsupported(&feature).into());
+        }
         let Some(entry) = self.versions.schema(id) else {
             refuse!(SchemaNotFound, "Schema {id} not found.");
         };
-        if self.readable_versions(id).next().is_none() {
+        if !self.may_read(self.versions.with_id(id)) {
             refuse!(Forbidden, "The request needs Read or Write on a topic with the schema {id}.");
         }
-        let shown = self.readable_versions(id).filter(|it| self.options.show().includes(it));
+        let shown = self.versions.with_id(id).filter(|it| self.options.show().includes(it));
+        let shown = shown.filter(|it| self.may_read([*it]));
         match call {
             SchemaIdCall::Schema => self.get_schema(entry),
             SchemaIdCall::Text => self.text(entry).map(RegistryAction::Response),
@@ -39,14 +48,10 @@ impl RequestHandler<'_> {
 
     pub(super) fn get_by_guid(&self, guid: Guid) -> Result<RegistryAction, EarlyReturn> {
         let mut entries = self.versions.with_guid(guid);
-        match entries.find(|entry| self.readable_versions(entry.id).next().is_some()) {
+        match entries.find(|entry| self.may_read(self.versions.with_id(entry.id))) {
             Some(entry) => self.get_schema(entry),
             None => refuse!(SchemaNotFound, "No subject that you may read has the schema {guid}."),
         }
-    }
-
-    fn readable_versions(&self, id: SchemaId) -> impl Iterator<Item = SchemaVersion<'_>> {
-        self.versions.with_id(id).filter(move |it| self.may_read(&it.name.subject))
     }
 
     fn get_schema(&self, entry: &SchemaEntry) -> Result<RegistryAction, EarlyReturn> {
@@ -63,9 +68,9 @@ impl RequestHandler<'_> {
 
     pub(super) fn get_version(
         &self,
-        version: SchemaVersion<'_>,
+        version: SchemaVersion<'a>,
     ) -> Result<RegistryAction, EarlyReturn> {
-        let mut registered = version.registered();
+        let mut registered = self.readable(version)?.registered();
         registered.schema.text = self.text(version.entry)?;
         respond(&registered)
     }
@@ -73,8 +78,7 @@ impl RequestHandler<'_> {
     pub(super) fn get_by_metadata(&self, subject: &str) -> Result<RegistryAction, EarlyReturn> {
         let has_properties = |version: &SchemaVersion<'_>| {
             let mut wanted = self.options.keys.iter().zip(&self.options.values);
-            let metadata = version.entry.schema.metadata.as_ref();
-            wanted.all(|(key, value)| metadata.and_then(|it| it.properties.get(key)) == Some(value))
+            wanted.all(|(key, value)| version.entry.schema.property(key) == Some(value))
         };
         match self.versions.of(Some(subject), self.options.show()).rfind(has_properties) {
             Some(version) => self.get_version(version),
@@ -84,17 +88,19 @@ impl RequestHandler<'_> {
 
     /// A schema's text in the form that the request asks for.
     pub(super) fn text(&self, entry: &SchemaEntry) -> Result<String, EarlyReturn> {
-        if !self.options.serialized || entry.schema.format != SchemaFormat::Protobuf {
-            return Ok(entry.schema.text.clone());
-        }
-        match self.findings.serialized.get(&entry.guid) {
-            Some(text) => Ok(text.clone()),
-            None => ask(ParserTask::Serialize(entry.guid), self.resolve_old(entry)?),
+        if let Some(text) = self.findings.converted.get(&entry.guid) {
+            Ok(text.clone())
+        } else if self.options.converted == Some(entry.schema.format)
+            && let Ok(resolved) = self.versions.resolve(&entry.schema)
+        {
+            ask(ParserTask::Convert(entry.guid), resolved)
+        } else {
+            Ok(entry.schema.text.clone())
         }
     }
 
     fn readable_subjects(&self) -> impl Iterator<Item = &str> {
-        self.versions.subjects(&self.options.prefix).filter(move |it| self.may_read(it))
+        self.versions.subjects(&self.options.prefix).filter(move |it| self.may_read_subject(it))
     }
 
     pub(super) fn list_subjects(&self) -> Result<RegistryAction, EarlyReturn> {
@@ -123,7 +129,8 @@ impl RequestHandler<'_> {
             VersionSelector::Latest,
             if show == VersionFilter::Live { show } else { VersionFilter::All },
         )?;
-        self.list(self.versions.of(Some(subject), show).map(|it| it.name.version))
+        let readable = self.versions.of(Some(subject), show).filter(|it| self.may_read([*it]));
+        self.list(readable.map(|it| it.name.version))
     }
 
     pub(super) fn list_referrers(
@@ -132,7 +139,7 @@ impl RequestHandler<'_> {
     ) -> Result<RegistryAction, EarlyReturn> {
         let referrers = self.versions.referrers(version.name);
         let shown = referrers.filter(|it| self.options.show().includes(it));
-        let readable = shown.filter(|it| self.may_read(&it.name.subject));
+        let readable = shown.filter(|it| self.may_read_subject(&it.name.subject));
         self.list(BTreeSet::from_iter(readable.map(|it| it.entry.id)))
     }
 

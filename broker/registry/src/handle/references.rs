@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::RequestHandler;
 use crate::error::{Error, refuse};
-use crate::rights::{RegistryRight, topic_of};
+use crate::rights::RegistryRight;
 use crate::schema::{ResolvedSchema, Schema, SchemaImport};
-use crate::versions::{SchemaEntry, SchemaVersions, VersionFilter};
+use crate::versions::{SchemaVersions, VersionFilter};
 
 /// The most direct and indirect references of a schema.
 const IMPORTS_MAX: usize = 1000;
@@ -26,11 +26,14 @@ impl RequestHandler<'_> {
             refuse!(TooLarge, "A schema can have at most {IMPORTS_MAX} references.");
         }
         for reference in &mut schema.references {
-            self.require(RegistryRight::Read(topic_of(&reference.subject)))?;
             let target = match reference.version {
                 -1 => self.versions.latest(&reference.subject, VersionFilter::Live),
                 _ => self.versions.get(&reference.target()).filter(|it| show.includes(it)),
             };
+            // The parser's findings can quote any import.
+            if !self.may_read(target) {
+                self.require(RegistryRight::Read(&reference.subject))?;
+            }
             match target {
                 Some(target) => reference.version = target.name.version,
                 None => refuse!(InvalidSchema, "The referenced {} is missing.", reference.target()),
@@ -38,26 +41,12 @@ impl RequestHandler<'_> {
         }
         Ok(())
     }
+}
 
-    /// Resolves a schema that is to be validated or compared. The parser's findings can quote any
-    /// import, so the user must be allowed to read all of them.
-    pub(super) fn resolve_readable(&self, schema: &Schema) -> Result<ResolvedSchema, Error> {
+impl SchemaVersions {
+    pub(crate) fn resolve(&self, schema: &Schema) -> Result<ResolvedSchema, Error> {
         let mut walk = ReferenceWalk::default();
-        walk.visit(self.versions, schema, 0)?;
-        for subject in walk.subjects {
-            self.require(RegistryRight::Read(topic_of(subject)))?;
-        }
-        Ok(ResolvedSchema {
-            format: schema.format,
-            text: schema.text.clone(),
-            imports: walk.imports,
-        })
-    }
-
-    pub(super) fn resolve_old(&self, entry: &SchemaEntry) -> Result<ResolvedSchema, Error> {
-        let schema = &entry.schema;
-        let mut walk = ReferenceWalk::default();
-        walk.visit(self.versions, schema, 0)?;
+        walk.visit(self, schema, 0)?;
         Ok(ResolvedSchema {
             format: schema.format,
             text: schema.text.clone(),
@@ -70,7 +59,6 @@ impl RequestHandler<'_> {
 #[derive(Default)]
 struct ReferenceWalk<'a> {
     names: BTreeSet<&'a str>,
-    subjects: BTreeSet<&'a str>,
     imports: Vec<SchemaImport>,
     bytes: usize,
 }
@@ -104,7 +92,6 @@ impl<'a> ReferenceWalk<'a> {
                 );
             }
             self.visit(versions, schema, depth + 1)?;
-            self.subjects.insert(&reference.subject);
             self.imports
                 .push(SchemaImport { name: reference.name.clone(), text: schema.text.clone() });
         }

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use super::{CompatibilityVerdict, EarlyReturn, RegistryAction, RequestHandler, ask, respond};
 use crate::error::{Error, refuse};
-use crate::findings::{ParseResult, ParserTask};
+use crate::findings::{ParseResult, ParserTask, SchemaMeaning};
 use crate::record::{RecordKey, RegistryRecord};
 use crate::request::{ProposedSchema, VersionSelector};
 use crate::rights::RegistryRight;
-use crate::schema::{RegisteredSchema, Schema, SchemaId, SubjectVersion};
+use crate::schema::{
+    RegisteredSchema, Schema, SchemaFormat, SchemaId, SchemaMetadata, SchemaReference,
+    SubjectVersion, is_empty,
+};
 use crate::settings::{CompatibilityDirection, RegistryMode};
-use crate::versions::{SchemaDigests, SchemaEntry, SchemaVersion, VersionFilter};
+use crate::versions::{SchemaEntry, SchemaVersion, VersionFilter};
 
 /// The most reasons that an answer gives for each direction of an incompatibility.
 const PROBLEMS_MAX: usize = 100;
@@ -21,6 +24,15 @@ enum SchemaLookup<'a> {
     Found(SchemaVersion<'a>),
     /// The schema as it would be stored.
     New(Schema),
+}
+
+/// The result of comparing a request's schema with a subject's versions.
+#[derive(Default)]
+struct Comparison {
+    /// What is wrong between it and the newest version that it is incompatible with.
+    problems: Vec<String>,
+    /// The versions that cannot be parsed. Another registry has stored them.
+    unchecked: Vec<i32>,
 }
 
 impl<'a> RequestHandler<'a> {
@@ -43,8 +55,13 @@ impl<'a> RequestHandler<'a> {
         schema: &Schema,
         which: Option<VersionSelector>,
     ) -> Result<RegistryAction, EarlyReturn> {
-        let messages = self.problems(subject, schema, which)?;
-        respond(&CompatibilityVerdict { is_compatible: messages.is_empty(), messages })
+        let schema = self.with_inheritance(subject, schema.clone());
+        let Comparison { problems: mut messages, unchecked } =
+            self.compare_all(subject, &schema, which)?;
+        let is_compatible = messages.is_empty();
+        let describe = |it| format!("Version {it} cannot be parsed, so it was not compared.");
+        messages.extend(unchecked.into_iter().map(describe));
+        respond(&CompatibilityVerdict { is_compatible, messages })
     }
 
     pub(super) fn register(
@@ -64,6 +81,7 @@ impl<'a> RequestHandler<'a> {
             }
             SchemaLookup::New(schema) => schema,
         };
+        self.require(RegistryRight::Write(subject))?;
         self.require_writable(Some(subject))?;
         if is_import {
             refuse!(NotPermitted, "In the mode IMPORT, a new schema needs an id.");
@@ -74,7 +92,8 @@ impl<'a> RequestHandler<'a> {
         };
         let version = self.next_version(subject)?;
         require_as_proposed(proposal, id, version)?;
-        let problems = self.problems(subject, &proposal.schema, None)?;
+        let proposed = Schema { metadata: schema.metadata.clone(), ..proposal.schema.clone() };
+        let Comparison { problems, unchecked } = self.compare_all(subject, &proposed, None)?;
         if !problems.is_empty() {
             let level = self.registry.config(Some(subject)).level.unwrap_or_default();
             refuse!(
@@ -83,7 +102,11 @@ impl<'a> RequestHandler<'a> {
                 problems.join("\n")
             );
         }
-        self.add(subject, version, id, schema)
+        let mut action = self.add(subject, version, id, schema)?;
+        if let RegistryAction::Write(write) = &mut action {
+            write.unchecked_versions = unchecked;
+        }
+        Ok(action)
     }
 
     /// Stores a text exactly as another registry had it, which keeps its GUID.
@@ -93,6 +116,7 @@ impl<'a> RequestHandler<'a> {
         proposal: &ProposedSchema,
         id: SchemaId,
     ) -> Result<RegistryAction, EarlyReturn> {
+        self.require(RegistryRight::Write(subject))?;
         // All subjects share the ids, and one high id would use them up.
         self.require(RegistryRight::ConfigureCluster)?;
         let mut schema = proposal.schema.clone();
@@ -133,12 +157,13 @@ impl<'a> RequestHandler<'a> {
         schema: Schema,
     ) -> Result<RegistryAction, EarlyReturn> {
         self.require_space()?;
-        if schema.rule_set.is_some() {
-            let feature = "data rules, which this schema or the subject's latest version has";
-            return Err(Error::unsupported(feature).into());
+        let latest = self.versions.latest(subject, VersionFilter::Live).map(|it| &it.entry.schema);
+        if schema.has_rules() && latest.is_none_or(|it| it.rule_set != schema.rule_set) {
+            return Err(Error::unsupported("new data rules").into());
         }
-        if schema.metadata.as_ref().is_some_and(|it| !it.sensitive.is_empty()) {
-            return Err(Error::unsupported("sensitive metadata").into());
+        let is_sensitive = schema.metadata.as_ref().is_some_and(|it| !it.sensitive.is_empty());
+        if is_sensitive && latest.is_none_or(|it| it.metadata != schema.metadata) {
+            return Err(Error::unsupported("new sensitive metadata").into());
         }
         let guid = Some(schema.guid());
         let value = RegisteredSchema {
@@ -155,7 +180,7 @@ impl<'a> RequestHandler<'a> {
     }
 
     fn parsed(&self, schema: &Schema) -> Result<&'a ParseResult, EarlyReturn> {
-        let resolved = self.resolve_readable(schema)?;
+        let resolved = self.versions.resolve(schema)?;
         match &self.findings.parsed {
             Some(parsed) if parsed.schema == resolved => Ok(parsed),
             _ => ask(ParserTask::ParseNew, resolved),
@@ -177,7 +202,10 @@ impl<'a> RequestHandler<'a> {
         }
 
         let texts = &self.parsed(&schema)?.texts;
-        schema.text.clone_from(if normalize { &texts.normalized } else { &texts.stored });
+        // A client that has not asked for it expects its Protobuf types at their old positions.
+        let may_change = self.options.normalize || texts.normalized.meaning == texts.stored.meaning;
+        let chosen = if normalize && may_change { &texts.normalized } else { &texts.stored };
+        schema.text.clone_from(&chosen.text);
         if normalize {
             schema.references.sort();
             schema.references.dedup();
@@ -186,45 +214,46 @@ impl<'a> RequestHandler<'a> {
             return Ok(SchemaLookup::Found(version));
         }
 
-        // Another registry or release may have spelled the same schema differently.
-        let pick = |it: SchemaDigests| if normalize { it.normalized } else { it.stored };
-        let digest = pick(texts.digests());
+        // Another client, registry or release may have spelled the same schema differently.
         for version in self.versions.of(Some(subject), show).rev() {
             if matches_apart_from_text(&schema, &version.entry.schema)
-                && self.digests(version.entry)?.map(pick) == Some(digest)
+                && self.meaning(version.entry)? == Some(chosen.meaning)
             {
                 return Ok(SchemaLookup::Found(version));
             }
         }
+        Ok(SchemaLookup::New(self.with_inheritance(subject, schema)))
+    }
 
-        // A new version inherits these. Dropping data rules could switch off encryption.
+    /// A new version has the metadata and the data rules of the latest one, unless it names its
+    /// own. Empty ones are left out, so that the schema shares its id with the same one without.
+    fn with_inheritance(&self, subject: &str, mut schema: Schema) -> Schema {
         if let Some(latest) = self.versions.latest(subject, VersionFilter::Live) {
             schema.metadata = schema.metadata.or_else(|| latest.entry.schema.metadata.clone());
-            schema.rule_set = schema.rule_set.or_else(|| latest.entry.schema.rule_set.clone());
+            // Dropping data rules could switch off encryption, so even empty ones do not do that.
+            if !schema.has_rules() {
+                schema.rule_set.clone_from(&latest.entry.schema.rule_set);
+            }
         }
-        Ok(SchemaLookup::New(schema))
+        schema.metadata.take_if(|it| **it == SchemaMetadata::default());
+        schema.rule_set.take_if(|it| is_empty(it));
+        schema
     }
 
-    /// The digests of a registered schema, or `None` if it cannot be parsed.
-    fn digests(&self, entry: &Arc<SchemaEntry>) -> Result<Option<SchemaDigests>, EarlyReturn> {
-        if let Some(digests) = entry.digests.get() {
-            return Ok(*digests);
-        }
-        match self.resolve_old(entry) {
-            Ok(resolved) => ask(ParserTask::ParseOld(Arc::clone(entry)), resolved),
-            Err(_) => Ok(None),
-        }
+    /// The meaning of a registered schema, or `None` if it cannot be parsed.
+    fn meaning(&self, entry: &Arc<SchemaEntry>) -> Result<Option<SchemaMeaning>, EarlyReturn> {
+        self.findings.meaning(self.versions, entry).map_err(EarlyReturn::Ask)
     }
 
-    /// What is wrong between a schema and the newest version that it is incompatible with.
-    fn problems(
+    /// Validates a schema, and compares it with the versions that count.
+    fn compare_all(
         &self,
         subject: &str,
         proposed: &Schema,
         which: Option<VersionSelector>,
-    ) -> Result<Vec<String>, EarlyReturn> {
+    ) -> Result<Comparison, EarlyReturn> {
         let config = self.registry.config(Some(subject));
-        if let Some(name) = config.unsupported() {
+        if let Some(name) = config.essential_unsupported() {
             let feature = format!("the setting '{name}', which applies to '{subject}'");
             return Err(Error::unsupported(&feature).into());
         }
@@ -232,7 +261,17 @@ impl<'a> RequestHandler<'a> {
         let mut schema = proposed.clone();
         self.pin_references(&mut schema, VersionFilter::Live)?;
         let new = self.parsed(&schema)?;
+        if let Some(flaw) = new.texts.flaw.as_ref().filter(|_| config.validates != Some(false)) {
+            refuse!(InvalidSchema, "The schema is invalid: {flaw}.");
+        }
+        let is_in_group = |old: &SchemaVersion<'_>| {
+            config
+                .group
+                .as_ref()
+                .is_none_or(|it| old.entry.schema.property(it) == schema.property(it))
+        };
         let newest_first = self.versions.of(Some(subject), VersionFilter::Live).rev();
+        let newest_first = newest_first.filter(is_in_group);
         let versions = match which {
             Some(which @ VersionSelector::Number(_)) => {
                 vec![self.version(subject, which, VersionFilter::Live)?]
@@ -240,16 +279,20 @@ impl<'a> RequestHandler<'a> {
             None if level.is_transitive() => newest_first.collect(),
             None | Some(VersionSelector::Latest) => newest_first.take(1).collect(),
         };
-        let mut problems = Vec::new();
-        for old in versions {
-            for &reader in level.readers() {
-                problems.extend(self.compare(new, old, reader)?);
+        let mut comparison = Comparison::default();
+        for old in versions.into_iter().filter(|_| !level.readers().is_empty()) {
+            if self.meaning(old.entry)?.is_none() {
+                comparison.unchecked.push(old.name.version);
+                continue;
             }
-            if !problems.is_empty() {
+            for &reader in level.readers() {
+                comparison.problems.extend(self.compare(new, old, reader)?);
+            }
+            if !comparison.problems.is_empty() {
                 break;
             }
         }
-        Ok(problems)
+        Ok(comparison)
     }
 
     fn compare(
@@ -276,7 +319,7 @@ impl<'a> RequestHandler<'a> {
             Some(problems) => Ok(problems.iter().take(PROBLEMS_MAX).map(describe).collect()),
             None => ask(
                 ParserTask::Check(old.entry.guid, reader),
-                self.resolve_readable(&old.entry.schema)?,
+                self.versions.resolve(&old.entry.schema)?,
             ),
         }
     }
@@ -289,10 +332,13 @@ fn require_as_proposed(proposal: &ProposedSchema, id: SchemaId, version: i32) ->
     Ok(())
 }
 
-/// Serializers know only their schema, so a request without metadata or data rules matches any.
+/// Serializers know only their schema, so a request without metadata or data rules matches any. An
+/// Avro schema without references matches any too, because Java writes the imported types out.
 fn matches_apart_from_text(new: &Schema, old: &Schema) -> bool {
+    let references = |it| BTreeSet::<&SchemaReference>::from_iter(it);
     new.format == old.format
-        && BTreeSet::from_iter(&new.references) == BTreeSet::from_iter(&old.references)
-        && (new.metadata.is_none() || new.metadata == old.metadata)
-        && (new.rule_set.is_none() || new.rule_set == old.rule_set)
+        && (new.format == SchemaFormat::Avro && new.references.is_empty()
+            || references(&new.references) == references(&old.references))
+        && new.metadata.as_ref().is_none_or(|it| *it == old.metadata.clone().unwrap_or_default())
+        && (!new.has_rules() || new.rule_set == old.rule_set)
 }

@@ -1,6 +1,6 @@
 //! `/config` and `/mode`. Without a subject, they concern the global settings.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{EarlyReturn, RegistryAction, RequestHandler};
 use crate::error::{Error, refuse};
@@ -27,21 +27,21 @@ impl RequestHandler<'_> {
         let mut config = self.registry.own_config(subject).cloned().unwrap_or_default();
         config.subject = subject.map(str::to_owned);
         // An unsupported setting in a request can only be switched off.
-        config.other.retain(|name, _| update.other.get(name) != Some(&Value::Bool(false)));
-        let mut changed = Map::new();
+        config.other.retain(|name, _| update.other.get(name).is_none_or(Value::is_null));
+        config.level = update.level.or(config.level);
+        config.normalize = update.normalize.or(config.normalize);
+        config.validates = update.validates.or(config.validates);
+        config.group = update.group.clone().or(config.group).filter(|it| !it.is_empty());
+        let mut changed = json!(CompatibilityConfig { level: None, ..update.clone() });
         if let Some(level) = update.level {
-            config.level = Some(level);
-            changed.insert("compatibility".to_owned(), json!(level));
+            changed["compatibility"] = json!(level);
         }
-        if let Some(normalize) = update.normalize {
-            config.normalize = Some(normalize);
-            changed.insert("normalize".to_owned(), json!(normalize));
-        }
-        self.write(
-            subject,
-            vec![RegistryRecord::new(&RecordKey::config(subject), &config)],
-            &changed,
-        )
+        // The new record replaces those whose key another registry has spelled differently.
+        let key = RecordKey::config(subject);
+        let mut records = self.registry.tombstones(&key);
+        records.retain(|it| it.key != key.to_bytes());
+        records.push(RegistryRecord::new(&key, &config));
+        self.write(subject, records, &changed)
     }
 
     pub(super) fn delete_config(

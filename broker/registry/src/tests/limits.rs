@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{Log, Node};
-use crate::{Registry, RegistryErrorCode};
+use super::{ANYBODY, Log, Node};
+use crate::{Registry, RegistryErrorCode, RegistryUser};
 
 fn register(subject: usize, bytes: usize) -> String {
     format!(r#"POST /subjects/{subject}/versions {{"schema":"{subject}{}"}}"#, "x".repeat(bytes))
@@ -54,5 +54,32 @@ fn a_topic_that_does_not_fit_serves_only_the_ids_that_were_read() {
     node.call(log, "GET /schemas/ids/2").unwrap();
     for line in ["GET /schemas/ids/3", "GET /subjects", "DELETE /subjects/0"] {
         assert_eq!(node.call(log, line).unwrap_err().code, RegistryErrorCode::Store, "{line}");
+    }
+}
+
+#[test]
+fn one_user_cannot_fill_the_registry() {
+    let [greedy, honest] =
+        ["User:a", "User:b"].map(|it| RegistryUser { principal: Some(it), ..ANYBODY });
+    let configure = |subject: usize, _| format!(r#"PUT /config/{subject} {{"normalize":true}}"#);
+    for change in [register, configure] {
+        let log = &mut Log::default();
+        let mut node = Node { registry: Registry::new(100_000), end: 0 };
+        let refusal = (1..).find_map(|it| node.call_as(log, &change(it, 1000), greedy).err());
+        assert!(refusal.unwrap().message.contains("User:a"));
+        assert!((45_000..55_000).contains(&node.registry.statistics().bytes));
+
+        // Another node knows who has written what.
+        log.compact(log.end);
+        let mut node = Node { registry: Registry::new(100_000), end: 0 };
+        node.call_as(log, &change(0, 1), greedy).unwrap_err();
+        node.call_as(log, &change(0, 1), honest).unwrap();
+        for subject in 1..10 {
+            for line in ["subjects/N", "subjects/N?permanent=true", "config/N"] {
+                let line = format!("DELETE /{}", line.replace('N', &subject.to_string()));
+                _ = node.call_as(log, &line, greedy);
+            }
+        }
+        node.call_as(log, &change(1, 1), greedy).unwrap();
     }
 }

@@ -10,23 +10,38 @@ use serde_json::Value;
 
 use crate::{
     Error, ParserResults, Registry, RegistryAction, RegistryErrorCode, RegistryRecord,
-    RegistryRequest, RegistryRight, ResolvedSchema, SchemaParser, SchemaTexts,
+    RegistryRequest, RegistryUser, ResolvedSchema, SchemaMeaning, SchemaParser, SchemaText,
+    SchemaTexts,
 };
 
+const ANYBODY: RegistryUser<'_> = RegistryUser { principal: None, allows: &|_| true, advice: "" };
+
 /// A format whose schemas are lists of words. A reader needs all its words from the writer, and
-/// the word `@name` needs an import.
+/// the word `@name` stands for the words of an import. The word `flaw` is one, and `bomb` ends the
+/// parser.
 struct Words;
 
 impl SchemaParser for Words {
     fn parse(&mut self, schema: &ResolvedSchema) -> Result<SchemaTexts, Error> {
         let mut words: Vec<&str> = schema.text.split_whitespace().collect();
-        let mut needed = words.iter().filter_map(|word| word.strip_prefix('@'));
-        if !needed.all(|name| schema.imports.iter().any(|import| import.name == name)) {
-            return Err(Error::new(RegistryErrorCode::InvalidSchema, "An import is missing."));
+        if words.contains(&"bomb") {
+            return Err(Error::new(RegistryErrorCode::TooLarge, "The parser has ended."));
         }
-        let stored = words.join(" ");
+        let mut meant = Vec::new();
+        for &word in &words {
+            let import = |name| schema.imports.iter().find(|it| it.name == name);
+            let text = word.strip_prefix('@').map_or(Some(word), |it| Some(&import(it)?.text));
+            let missing = Error::new(RegistryErrorCode::InvalidSchema, "An import is missing.");
+            meant.push(text.ok_or(missing)?);
+        }
+        let meaning = SchemaMeaning::of(&meant.join(" "));
+        let stored = SchemaText { text: words.join(" "), meaning };
         words.sort_unstable();
-        Ok(SchemaTexts { stored, normalized: words.join(" ") })
+        // As in Protobuf, the order has a meaning, which `normalize` changes.
+        meant.sort_unstable();
+        let meaning = SchemaMeaning::of(&meant.join(" "));
+        let flaw = words.contains(&"flaw").then(|| "it has a flaw".into());
+        Ok(SchemaTexts { stored, normalized: SchemaText { text: words.join(" "), meaning }, flaw })
     }
 
     fn check(
@@ -39,7 +54,8 @@ impl SchemaParser for Words {
         Ok(missing.map(|word| format!("no {word}")).collect())
     }
 
-    fn serialize(&mut self, schema: &ResolvedSchema) -> Result<String, Error> {
+    fn convert(&mut self, schema: &ResolvedSchema) -> Result<String, Error> {
+        self.parse(schema)?;
         let texts = schema.imports.iter().map(|import| &import.text).chain([&schema.text]);
         Ok(texts.map(|text| format!("<{text}>")).collect::<Vec<_>>().concat())
     }
@@ -57,6 +73,7 @@ fn request(line: &str) -> Result<RegistryRequest, Error> {
 #[derive(Default)]
 struct Log {
     records: BTreeMap<i64, RegistryRecord>,
+    authors: BTreeMap<i64, String>,
     end: i64,
 }
 
@@ -89,30 +106,34 @@ struct Node {
 impl Node {
     fn read(&mut self, log: &Log, end: i64) {
         for (offset, record) in log.records.range(self.end..end) {
-            _ = self.registry.apply(*offset, &record.key, record.value.as_deref());
+            let author = log.authors.get(offset).map(String::as_bytes);
+            _ = self.registry.apply(*offset, &record.key, record.value.as_deref(), author);
         }
         self.end = end;
     }
 
     fn call(&mut self, log: &mut Log, line: &str) -> Result<Value, Error> {
-        self.call_as(log, line, &|_| true)
+        self.call_as(log, line, ANYBODY)
     }
 
     fn call_as(
         &mut self,
         log: &mut Log,
         line: &str,
-        allows: &dyn Fn(RegistryRight<'_>) -> bool,
+        user: RegistryUser<'_>,
     ) -> Result<Value, Error> {
         self.read(log, log.end);
         let request = request(line)?;
         let mut findings = ParserResults::default();
         let response = loop {
-            match self.registry.handle(&request, allows, &findings)? {
+            match self.registry.handle(&request, user, &findings)? {
                 RegistryAction::Response(response) => break response,
                 RegistryAction::Ask(question) => findings.learn(question, &mut Words)?,
                 RegistryAction::Write(write) => {
+                    let begin = log.end;
                     log.append(write.records);
+                    let authored = |offset| Some((offset, user.principal?.to_owned()));
+                    log.authors.extend((begin..log.end).filter_map(authored));
                     break write.response;
                 }
             }

@@ -75,7 +75,7 @@ impl World {
             *findings = ParserResults::default();
             random_request(rng)
         });
-        match node.registry.handle(current, &|_| true, findings) {
+        match node.registry.handle(current, super::ANYBODY, findings) {
             Ok(RegistryAction::Ask(question)) => findings.learn(question, &mut Words).unwrap(),
             Ok(RegistryAction::Write(write)) => {
                 self.in_flight.push(Append { proposer: index, expected_end: node.end, write });

@@ -1,6 +1,7 @@
 //! Whether one schema can read all data of another. The verdicts are those of Java's
-//! `SchemaCompatibility`, so logical types do not matter. One case follows the specification
-//! instead: the alias `.Name` matches a type without a namespace, which Java 1.12.1 misses.
+//! `SchemaCompatibility`, so logical types do not matter. Two cases differ. The alias `.Name`
+//! matches a type without a namespace, which Java 1.12.1 misses. And an alias that the writer's
+//! field of the same name has too is not followed, so that each schema can read itself.
 
 use std::collections::{HashMap, HashSet};
 
@@ -90,7 +91,11 @@ impl<'a> CompatibilityCheck<'a> {
         let mut found = Vec::new();
         for field in &reader.fields {
             let path = format!("{path}.{}", field.name);
-            let names = [&*field.name].into_iter().chain(aliases(&field.custom_attributes));
+            let namesake = written.get(&*field.name);
+            let shared: HashSet<_> =
+                namesake.into_iter().flat_map(|it| aliases(&it.custom_attributes)).collect();
+            let aliases = aliases(&field.custom_attributes).filter(|it| !shared.contains(it));
+            let names = [&*field.name].into_iter().chain(aliases);
             let sources: Vec<_> = names.filter_map(|name| written.get(name).copied()).collect();
             found.extend(match sources[..] {
                 [] if default_of(field).is_some() => Vec::new(),

@@ -9,7 +9,7 @@ use std::mem;
 
 use indexmap::IndexSet;
 use regex::Regex;
-use ringlog_registry::ResolvedSchema;
+use ringlog_registry::{ResolvedSchema, SchemaMeaning};
 use serde_json::Value;
 
 use crate::format::{InvalidInput, invalid};
@@ -79,13 +79,32 @@ impl AvroDocument {
 
     /// The schema on one line, without the definitions of the imported types.
     pub fn text(&self, order: PropertyOrder) -> Result<String, InvalidInput> {
-        let mut root = self.root.clone();
-        self.definitions.insert(&mut root, &mut self.imported.clone())?;
-        arrange(&mut root, "", order)?;
-        let text = serde_json::to_string(&root)?;
+        let text = serde_json::to_string(&self.arranged(self.imported.clone(), order)?)?;
         // Definitions have moved to their first use, which may have made the text too deep.
         Json::parse(&text)?;
         Ok(text)
+    }
+
+    /// The schema on one line, with the definitions of the imported types.
+    pub fn resolved_text(&self) -> Result<String, InvalidInput> {
+        Ok(serde_json::to_string(&self.arranged(HashSet::new(), PropertyOrder::AsWritten)?)?)
+    }
+
+    /// All that the schema says, with its documentation, and wherever its types are defined.
+    pub fn meaning(&self) -> Result<SchemaMeaning, InvalidInput> {
+        self.arranged(HashSet::new(), PropertyOrder::Sorted)?.meaning()
+    }
+
+    /// The schema as Java prints it if it need not define the `known` types.
+    fn arranged(
+        &self,
+        mut known: HashSet<String>,
+        order: PropertyOrder,
+    ) -> Result<Json, InvalidInput> {
+        let mut root = self.root.clone();
+        self.definitions.insert(&mut root, &mut known)?;
+        arrange(&mut root, "", order)?;
+        Ok(root)
     }
 }
 
@@ -201,6 +220,16 @@ fn arrange_field(field: &mut Object, order: PropertyOrder) -> Result<(), Invalid
         } else if sorting != "ascending" {
             return Err(invalid!("a field's order must be ascending, descending or ignore"));
         }
+    }
+    // Java turns the default "1.5" of a float into a number.
+    let kind = field.get("type").and_then(|it| match it {
+        Json::Object(object) => text(object, "type"),
+        other => other.as_text(),
+    });
+    if matches!(kind, Some("float" | "double"))
+        && let Some(Ok(number @ Json::Literal(_))) = text(field, "default").map(str::parse)
+    {
+        field.insert("default".into(), number);
     }
     change_aliases(field, order, str::to_owned)?;
     arrange_keys(field, &FIELD_KEYS, order);

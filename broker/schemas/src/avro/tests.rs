@@ -57,10 +57,41 @@ fn schemas_are_read_and_stored_as_java_does() {
          {'type':'fixed','name':'F','namespace':'','size':1}},{'name':'b','type':'F'}]}",
     ];
     for (text, stored) in changed.iter().copied().chain(kept.map(|it| (it, it))) {
-        assert_eq!(parse(text).and_then(|it| it.texts()).map(|it| it.stored), Ok(json(stored)));
+        assert_eq!(
+            parse(text).and_then(|it| it.texts()).map(|it| it.stored.text),
+            Ok(json(stored))
+        );
     }
     let texts = parse("{'type':'int','z':1,'a':2}").unwrap().texts().unwrap();
-    assert_eq!(texts.normalized, json("{'type':'int','a':2,'z':1}"));
+    assert_eq!(texts.normalized.text, json("{'type':'int','a':2,'z':1}"));
+}
+
+#[test]
+fn equal_schemas_have_one_meaning() {
+    let meaning = |field: &str| parse(&record(field)).unwrap().texts().unwrap().stored.meaning;
+    let typed = |kind: &str| format!("{{'name':'a','type':{kind}}}");
+    let double = |rest: &str| format!("{{'name':'a','type':'double',{rest}}}");
+    for (one, other) in [
+        (
+            typed("{'type':'bytes','logicalType':'decimal','precision':4,'scale':2}"),
+            typed("{'scale':2,'precision':4,'logicalType':'decimal','type':'bytes'}"),
+        ),
+        (double("'default':1e3"), double("'default':1000.0")),
+        (double("'default':'1.50'"), double("'default':1.5")),
+        (double("'p':{'a':1,'b':2}"), double("'p':{'b':2,'a':1}")),
+    ] {
+        assert_eq!(meaning(&one), meaning(&other), "{one}");
+    }
+    for other in ["'default':2", "'default':1,'doc':'a'", "'default':1,'aliases':['b']", "'p':1"] {
+        assert_ne!(meaning(&double("'default':1")), meaning(&double(other)), "{other}");
+    }
+
+    let with_reference = parse(&record(&typed("'shop.Paid'"))).unwrap();
+    let written_out = with_reference.resolved().unwrap();
+    assert!(written_out.contains(r#""name":"Paid","namespace":"shop""#), "{written_out}");
+    let written_out = AvroSchema::parse(&resolved(SchemaFormat::Avro, &written_out, &[])).unwrap();
+    let [one, other] = [with_reference, written_out].map(|it| it.texts().unwrap().stored.meaning);
+    assert_eq!(one, other);
 }
 
 #[test]
@@ -82,7 +113,8 @@ fn invalid_schemas_are_refused() {
         ("{'name':'a-b','type':'int'}", "the name \"a-b\""),
         ("{'name':'a','type':'int','default':null}", "R.a cannot have the default null"),
     ] {
-        refuses(parse(&record(field)).expect("a stored schema may have it").texts(), words);
+        let flaw = parse(&record(field)).unwrap().texts().unwrap().flaw.expect(field);
+        assert!(flaw.contains(words), "{flaw}");
     }
 }
 

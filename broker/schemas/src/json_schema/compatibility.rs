@@ -109,9 +109,9 @@ impl CompatibilityCheck<'_> {
         };
         match (read, written) {
             (SchemaNode::Anything, _) | (_, SchemaNode::Nothing) => Vec::new(),
-            (SchemaNode::Nothing, _) => problem(IncompatibilityReason::Forbidden),
-            (SchemaNode::OneOf(_), SchemaNode::AnyOf(branches)) if branches.len() > 1 => {
-                problem(IncompatibilityReason::Stricter("oneOf"))
+            // The writer's alternatives may overlap, so one of the reader's must take them all.
+            (SchemaNode::OneOf(choices), SchemaNode::AnyOf(branches)) if branches.len() > 1 => {
+                stricter_if(choices.iter().all(|&it| !self.compare(it, writer).is_empty()), "oneOf")
             }
             (_, SchemaNode::AnyOf(branches) | SchemaNode::OneOf(branches)) => {
                 branches.iter().flat_map(|&it| self.compare(reader, it)).collect()
@@ -131,6 +131,7 @@ impl CompatibilityCheck<'_> {
             (_, SchemaNode::AllOf(parts)) => {
                 self.best(parts.iter().map(|&it| [reader, it]).collect()).unwrap_or_else(other_kind)
             }
+            (SchemaNode::Nothing, _) => problem(IncompatibilityReason::Forbidden),
             (SchemaNode::Typed(wide, read), SchemaNode::Typed(kind, written))
                 if wide == kind || (*wide == JsonType::Number && *kind == JsonType::Integer) =>
             {

@@ -17,7 +17,9 @@ use ringlog_registry::{ResolvedSchema, SchemaTexts};
 use serde_json::Value;
 
 use self::graph::{MAIN_URL, SchemaGraph};
-use crate::format::{Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid};
+use crate::format::{
+    Incompatibility, InvalidInput, ParsedSchema, SchemaCodec, invalid, texts_with_one_meaning,
+};
 use crate::json;
 use crate::tree::Json;
 
@@ -37,8 +39,9 @@ impl ParsedSchema for JsonSchema {
     fn texts(&self) -> Result<SchemaTexts, InvalidInput> {
         let mut json: Json = self.text.parse()?;
         let stored = serde_json::to_string(&json)?;
-        sort_keys(&mut json);
-        Ok(SchemaTexts { stored, normalized: serde_json::to_string(&json)? })
+        json.sort_keys();
+        let normalized = serde_json::to_string(&json)?;
+        Ok(texts_with_one_meaning([stored, normalized], json.meaning()?, None))
     }
 
     fn check(&self, writer: &Self) -> Vec<Incompatibility> {
@@ -87,15 +90,4 @@ impl JsonValidator {
 
 fn on_one_line(reason: &str) -> InvalidInput {
     invalid!("{}", reason.lines().map(str::trim).collect::<Vec<_>>().join(" "))
-}
-
-fn sort_keys(json: &mut Json) {
-    match json {
-        Json::Object(object) => {
-            object.sort_keys();
-            object.values_mut().for_each(sort_keys);
-        }
-        Json::Array(items) => items.iter_mut().for_each(sort_keys),
-        Json::Text(_) | Json::Literal(_) => {}
-    }
 }

@@ -75,8 +75,10 @@ fn references_are_compared_and_validate_data() {
 fn texts_lose_only_their_formatting() {
     let texts =
         schema(r#" { "title": "\u0061", "enum": [ {"b": 1.50, "a": 1} ] } "#).texts().unwrap();
-    assert_eq!(texts.stored, r#"{"title":"a","enum":[{"b":1.50,"a":1}]}"#);
-    assert_eq!(texts.normalized, r#"{"enum":[{"a":1,"b":1.50}],"title":"a"}"#);
+    assert_eq!(texts.stored.text, r#"{"title":"a","enum":[{"b":1.50,"a":1}]}"#);
+    assert_eq!(texts.normalized.text, r#"{"enum":[{"a":1,"b":1.50}],"title":"a"}"#);
+    let equal = schema(r#"{"enum": [{"a": 1.0, "b": 1.5}], "title": "a"}"#).texts().unwrap();
+    assert_eq!(equal.stored.meaning, texts.stored.meaning);
 }
 
 #[test]

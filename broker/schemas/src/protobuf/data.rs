@@ -10,7 +10,6 @@ use prost_reflect::{
 };
 use serde::{Serialize, Serializer};
 
-use super::compatibility::local_name;
 use super::{ProtobufSchema, decimals};
 use crate::format::{InvalidInput, SchemaCodec, invalid};
 use crate::json;
@@ -18,7 +17,7 @@ use crate::tree::Json;
 
 impl SchemaCodec for ProtobufSchema {
     fn decode(&self, mut data: &[u8]) -> Result<String, InvalidInput> {
-        let kind = read_path(&self.declaring_file(), &mut data)
+        let kind = read_path(&self.linked_file()?, &mut data)
             .ok_or_else(|| invalid!("it names a message type that the schema lacks"))?;
         let message = DynamicMessage::decode(kind.clone(), data).map_err(|error| {
             // The text begins with the path of every enclosing field, and ends with the cause.
@@ -37,7 +36,7 @@ impl SchemaCodec for ProtobufSchema {
     }
 
     fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, InvalidInput> {
-        let file = self.declaring_file();
+        let file = self.linked_file()?;
         let mut kinds = file.parent_pool().all_messages().filter(|it| it.parent_file() == file);
         let kind = match message {
             Some(name) => kinds
@@ -56,6 +55,18 @@ impl SchemaCodec for ProtobufSchema {
     }
 }
 
+impl ProtobufSchema {
+    fn linked_file(&self) -> Result<FileDescriptor, InvalidInput> {
+        let file = self.pool()?.get_file_by_name(self.declaring_file().name());
+        Ok(file.expect("all files are linked"))
+    }
+}
+
+/// A type's name without its package.
+fn local_name(kind: &MessageDescriptor) -> &str {
+    kind.full_name()[kind.package_name().len()..].trim_start_matches('.')
+}
+
 fn read_path(file: &FileDescriptor, data: &mut &[u8]) -> Option<MessageDescriptor> {
     let mut number = || {
         let zigzag = decode_varint(data).ok().filter(|it| it % 2 == 0)?;
@@ -66,9 +77,11 @@ fn read_path(file: &FileDescriptor, data: &mut &[u8]) -> Option<MessageDescripto
     for _ in 1..count {
         let index = number()?;
         let mut child = kind.child_messages().nth(index)?;
-        // The clients for Python and Go count the entry types of maps. JavaScript's does not.
+        // No payload is a map's entry, so its client has counted the entry types in another way.
+        // JavaScript leaves out those that a schema declares, and Go counts those of `map<>`.
         if child.is_map_entry() {
-            child = kind.child_messages().filter(|it| !it.is_map_entry()).nth(index)?;
+            let declared = Vec::from_iter(kind.child_messages().filter(|it| !it.is_map_entry()));
+            child = declared.get(if declared.len() == 1 { 0 } else { index })?.clone();
         }
         kind = child;
     }

@@ -1,118 +1,133 @@
 //! Protobuf. Confluent's clients for Java and Go exchange a schema as text, and those for Python
-//! and JavaScript as a descriptor in Base64. Both forms are compiled, and the stored text is
-//! printed from the result, so one schema has one text.
+//! and JavaScript as a descriptor in Base64.
+//!
+//! Like Confluent's registry, this one parses a schema and resolves its type names, but does not
+//! compile it. Only data and the values of custom options need the library's stricter linker.
+//!
+//! Invariant: message types keep their positions, because payloads name them by index. In a text,
+//! only the declared types count, and not the entries of `map<>`. Not all clients count so.
+//! Therefore a text in which that matters is stored as it was sent, and only the others are printed
+//! anew.
 
 mod built_in;
 mod compatibility;
 mod data;
 mod decimals;
+mod file;
+mod link;
+mod options;
 mod print;
 #[cfg(test)]
 mod tests;
+mod types;
 
-use std::collections::HashMap;
+use std::cell::OnceCell;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use prost_reflect::DescriptorPool;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
-use prost_reflect::{DynamicMessage, FileDescriptor, ReflectMessage};
-use protox::Compiler;
-use protox::file::{File, FileResolver, GoogleFileResolver};
-use ringlog_registry::{ResolvedSchema, SchemaTexts};
+use ringlog_registry::{ResolvedSchema, SchemaMeaning, SchemaText, SchemaTexts};
 
-use self::print::PrintOrder;
+use self::file::{MAIN_FILE, ProtoFile};
+use self::options::FileOptionTable;
+use self::print::PrintStyle;
 use crate::format::{Incompatibility, InvalidInput, ParsedSchema, invalid};
 
-/// The name of the schema's own file, as in Confluent's descriptors.
-const MAIN_FILE: &str = "default";
-
-/// A compiled file with its imports.
-pub(crate) struct ProtobufSchema(FileDescriptor);
+/// A parsed file with its imports.
+pub(crate) struct ProtobufSchema {
+    /// Each file comes after those that it imports, so the last one is the schema's own.
+    files: Vec<ProtoFile>,
+    /// The first type name that leads nowhere.
+    undefined: Option<String>,
+    pool: OnceCell<Result<DescriptorPool, InvalidInput>>,
+}
 
 impl ParsedSchema for ProtobufSchema {
     fn parse(schema: &ResolvedSchema) -> Result<Self, InvalidInput> {
-        let imports = schema.imports.iter().map(|it| (it.name.clone(), it.text.clone()));
-        let files = imports.chain([(MAIN_FILE.to_string(), schema.text.clone())]);
-        let mut compiler = Compiler::with_file_resolver(ProtoFiles(files.collect()));
-        compiler.open_file(MAIN_FILE).map_err(|error| match error.file() {
-            // This form begins with the file, the line and the column.
-            Some(_) => invalid!("{error:?}"),
-            None => InvalidInput::new(error),
-        })?;
-        let pool = compiler.descriptor_pool();
-        Ok(ProtobufSchema(pool.get_file_by_name(MAIN_FILE).expect("the file has been compiled")))
+        let mut files = file::load(schema)?;
+        let undefined = types::resolve(&mut files);
+        Ok(ProtobufSchema { files, undefined, pool: OnceCell::new() })
     }
 
     fn texts(&self) -> Result<SchemaTexts, InvalidInput> {
-        let stored = print::file(&self.0, PrintOrder::Declared)?;
+        let main = self.main();
+        let options = self.options()?;
+        let print = |style| print::file(&main.proto, &options, style);
+        let sorted = print(PrintStyle::Sorted);
+        let meaning = SchemaMeaning::of(&sorted);
+        let printed = print(PrintStyle::Declared);
         // A descriptor can hold what the language forbids, such as a name with a space.
-        File::from_source(MAIN_FILE, &stored)
-            .map_err(|error| invalid!("the descriptor has no valid text: {error}"))?;
-        Ok(SchemaTexts { stored, normalized: print::file(&self.0, PrintOrder::Sorted)? })
+        let keeps_positions = ProtoFile::read(MAIN_FILE, &printed)
+            .map(|it| types::positions(&it.proto) == types::positions(&main.proto));
+        let text = match (&main.text, keeps_positions) {
+            (Some(text), _) if types::nests_types_beside_maps(&main.proto) => text,
+            (_, Ok(true)) => &printed,
+            (Some(text), _) => text,
+            (None, Ok(false)) => {
+                return Err(invalid!("no text has the descriptor's order of groups"));
+            }
+            (None, Err(error)) => {
+                return Err(invalid!("the descriptor has no valid text: {error}"));
+            }
+        };
+        let stored = SchemaText { text: text.clone(), meaning };
+        // Python's client sends a descriptor, and counts its entry types even with `normalize`.
+        let text = if main.text.is_some() { print(PrintStyle::Normalized) } else { sorted };
+        let normalized = SchemaText { meaning: SchemaMeaning::of(&text), text };
+        Ok(SchemaTexts { stored, normalized, flaw: self.undefined.clone() })
     }
 
     fn check(&self, writer: &Self) -> Vec<Incompatibility> {
-        compatibility::check(&self.declaring_file(), &writer.declaring_file())
+        compatibility::check(self, writer)
     }
 }
 
 impl ProtobufSchema {
-    /// The descriptor in Base64, for `format=serialized`.
-    pub(crate) fn serialized(&self) -> String {
-        // Unlike a `FileDescriptorProto`, a dynamic message keeps custom options.
-        let kind = FileDescriptorProto::default().descriptor();
-        let file = DynamicMessage::decode(kind, &*self.0.encode_to_vec());
-        let mut file = file.expect("a compiled descriptor is valid");
-        file.clear_field_by_name("source_code_info");
-        STANDARD.encode(file.encode_to_vec())
+    /// The descriptor in Base64, for `format=serialized`. It lacks the imports that no reference
+    /// provides, and their options, because a client could not load them.
+    pub(crate) fn serialized(&self) -> Result<String, InvalidInput> {
+        let main = &self.main().proto;
+        let mut proto = main.clone();
+        proto.dependency.retain(|name| self.file(name).is_some());
+        for indexes in [&mut proto.public_dependency, &mut proto.weak_dependency] {
+            let moved = |&index: &i32| {
+                let name = main.dependency.get(index as usize)?;
+                proto.dependency.iter().position(|it| it == name).map(|it| it as i32)
+            };
+            *indexes = indexes.iter().filter_map(moved).collect();
+        }
+        Ok(STANDARD.encode(self.options()?.apply_to(&proto)?.encode_to_vec()))
+    }
+
+    fn main(&self) -> &ProtoFile {
+        self.files.last().expect("the schema's own file is loaded")
+    }
+
+    fn file(&self, name: &str) -> Option<&FileDescriptorProto> {
+        self.files.iter().map(|it| &it.proto).find(|it| it.name() == name)
     }
 
     /// The file with the message types. A file with only an `import public` stands for that import.
-    fn declaring_file(&self) -> FileDescriptor {
-        let mut file = self.0.clone();
-        loop {
-            match &file.public_dependencies().collect::<Vec<_>>()[..] {
-                [import] if file.messages().len() == 0 => file = import.clone(),
-                _ => return file,
+    fn declaring_file(&self) -> &FileDescriptorProto {
+        let mut file = &self.main().proto;
+        for import in self.files.iter().rev().map(|it| &it.proto) {
+            if let ([], &[index]) = (&file.message_type[..], &file.public_dependency[..])
+                && file.dependency.get(index as usize) == import.name.as_ref()
+            {
+                file = import;
             }
         }
+        file
     }
-}
 
-/// The texts of a schema and its references, by name. The compiler sees no file system.
-struct ProtoFiles(HashMap<String, String>);
-
-impl FileResolver for ProtoFiles {
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        // The library relies on the fields of the well-known types, so no reference replaces them.
-        if let Ok(file) = GoogleFileResolver::new().open_file(name) {
-            return Ok(file);
-        }
-        let text = self.0.get(name).cloned().or_else(|| built_in::text(name));
-        let text = text.ok_or_else(|| protox::Error::file_not_found(name))?;
-        // Every statement of the language has a character that Base64 lacks.
-        match STANDARD.decode(text.trim()) {
-            Ok(descriptor) => from_descriptor(name, descriptor),
-            Err(_) => from_text(name, &text),
-        }
+    fn pool(&self) -> Result<&DescriptorPool, InvalidInput> {
+        self.pool.get_or_init(|| link::link(&self.files)).as_ref().map_err(InvalidInput::clone)
     }
-}
 
-fn from_descriptor(name: &str, mut descriptor: Vec<u8>) -> Result<File, protox::Error> {
-    FileDescriptorProto::decode(&*descriptor).map_err(protox::Error::new)?;
-    // The last value of a field wins, so this renames the file.
-    let renaming = FileDescriptorProto { name: Some(name.into()), ..Default::default() };
-    descriptor.extend(renaming.encode_to_vec());
-    File::decode_file_descriptor_proto(&*descriptor).map_err(protox::Error::new)
-}
-
-fn from_text(name: &str, text: &str) -> Result<File, protox::Error> {
-    let file = File::from_source(name, text)?;
-    // Confluent's registry knows its own options without an import.
-    let imports = &file.file_descriptor_proto().dependency;
-    if text.contains("(confluent.") && !imports.iter().any(|it| it == built_in::META) {
-        return File::from_source(name, &format!("{text}\nimport \"{}\";", built_in::META));
+    fn options(&self) -> Result<FileOptionTable, InvalidInput> {
+        let pool = self.pool().map_or_else(|_| DescriptorPool::global(), DescriptorPool::clone);
+        FileOptionTable::read(self.main(), pool)
     }
-    Ok(file)
 }

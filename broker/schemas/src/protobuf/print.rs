@@ -1,316 +1,308 @@
-//! Prints a compiled file, with full names and without comments or options of extension ranges.
+//! Prints a file, with full type names and without comments.
 //!
-//! Invariant: message types keep their positions, because payloads name them by index. The types
-//! that maps and groups declare have positions too.
+//! Nested types come before the fields. Their positions are then the same for `protoc`, which
+//! counts the entry type of each `map<>`, and for Confluent's parser, which does not.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
-use prost_reflect::prost_types::FieldDescriptorProto;
-use prost_reflect::prost_types::field_descriptor_proto::Label;
-use prost_reflect::{
-    DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, FileDescriptor, Kind,
-    MessageDescriptor, OneofDescriptor, ReflectMessage, ServiceDescriptor, Syntax, Value,
+use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    ServiceDescriptorProto,
 };
 
-use crate::format::{InvalidInput, invalid};
+use super::options::{FileOptionTable, quoted};
+use super::types::{camel_case, is_map_entry, label, real_oneof, scope_of, type_name};
 
-/// The order of imports, fields, enum values and reservations.
-#[derive(Clone, Copy)]
-pub(super) enum PrintOrder {
+// The numbers of the lists in `descriptor.proto`, which make up an element's path.
+const FILE_MESSAGES: i32 = 4;
+const FILE_ENUMS: i32 = 5;
+const FILE_SERVICES: i32 = 6;
+const FILE_EXTENSIONS: i32 = 7;
+const FIELDS: i32 = 2;
+const NESTED_MESSAGES: i32 = 3;
+const NESTED_ENUMS: i32 = 4;
+const EXTENSION_RANGES: i32 = 5;
+const NESTED_EXTENSIONS: i32 = 6;
+const ONEOFS: i32 = 8;
+const ENUM_VALUES: i32 = 2;
+const METHODS: i32 = 2;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PrintStyle {
+    /// Fields and enum values keep their order. The entry type of a map is written out if a
+    /// declared type follows it.
     Declared,
+    /// The same, but fields and enum values are sorted.
     Sorted,
+    /// Like `Sorted`, but each map is a `map<>`. Java's serializer expects this with `normalize`,
+    /// and then leaves the entry types out of its positions.
+    Normalized,
 }
 
-impl PrintOrder {
-    fn arrange<T, K: Ord>(self, items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<T> {
-        let mut items: Vec<T> = items.collect();
-        match self {
-            PrintOrder::Declared => {}
-            PrintOrder::Sorted => items.sort_by_key(key),
-        }
-        items
-    }
+/// An element with its path in the descriptor.
+struct Element<'a, T> {
+    proto: &'a T,
+    path: Vec<i32>,
 }
 
-pub(super) fn file(file: &FileDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
-    let proto = file.file_descriptor_proto();
-    let version = if file.syntax() == Syntax::Proto3 { 3 } else { 2 };
+fn elements<'a, T>(outer: &[i32], list: i32, items: &'a [T]) -> Vec<Element<'a, T>> {
+    let element = |(index, proto)| Element { proto, path: [outer, &[list, index]].concat() };
+    (0..).zip(items).map(element).collect()
+}
+
+pub(super) fn file(
+    file: &FileDescriptorProto,
+    options: &FileOptionTable,
+    style: PrintStyle,
+) -> String {
+    let printer = FilePrinter { file, options, style };
+    let version = if file.syntax() == "proto3" { 3 } else { 2 };
     let mut head = format!("syntax = \"proto{version}\";\n");
-    if !file.package_name().is_empty() {
-        head += &format!("package {};\n", file.package_name());
+    if !file.package().is_empty() {
+        head += &format!("package {};\n", file.package());
     }
-    let mut imports = String::new();
-    for (name, index) in order.arrange(proto.dependency.iter().zip(0..), |it| it.0) {
-        let public = if proto.public_dependency.contains(&index) { "public " } else { "" };
-        let weak = if proto.weak_dependency.contains(&index) { "weak " } else { "" };
-        imports += &format!("import {public}{weak}{};\n", quoted(name));
+    let mut imports = Vec::new();
+    for (name, index) in file.dependency.iter().zip(0..) {
+        let public = if file.public_dependency.contains(&index) { "public " } else { "" };
+        let weak = if file.weak_dependency.contains(&index) { "weak " } else { "" };
+        imports.push(format!("import {public}{weak}{};\n", quoted(name)));
     }
-    let mut parts = vec![Ok(head), Ok(imports), option_lines(&file.options())];
-    parts.extend(file.messages().map(|it| message(&it, order)));
-    parts.extend(file.enums().map(|it| enumeration(&it, order)));
-    parts.extend(file.extensions().map(|it| extension(&it)));
-    parts.extend(file.services().map(|it| service(&it)));
-    let mut parts = parts.into_iter().collect::<Result<Vec<_>, _>>()?;
+    imports.sort();
+    let scope = scope_of(file);
+    let mut parts = vec![head, imports.concat(), printer.option_lines(&[])];
+    let messages = elements(&[], FILE_MESSAGES, &file.message_type);
+    parts.extend(messages.iter().map(|it| printer.message(it, &scope)));
+    parts.extend(
+        elements(&[], FILE_ENUMS, &file.enum_type).iter().map(|it| printer.enumeration(it)),
+    );
+    parts.extend(
+        elements(&[], FILE_EXTENSIONS, &file.extension).iter().map(|it| printer.extension(it)),
+    );
+    parts.extend(elements(&[], FILE_SERVICES, &file.service).iter().map(|it| printer.service(it)));
     parts.retain(|it| !it.is_empty());
-    Ok(parts.join("\n"))
+    parts.join("\n")
 }
 
-fn message(kind: &MessageDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
-    Ok(block(&format!("message {}", kind.name()), &message_body(kind, order)?))
+struct FilePrinter<'a> {
+    file: &'a FileDescriptorProto,
+    options: &'a FileOptionTable,
+    style: PrintStyle,
 }
 
-fn message_body(kind: &MessageDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
-    let mut body = option_lines(&kind.options())?;
-    let ranges = kind.reserved_ranges().map(|it| i64::from(it.start)..=i64::from(it.end) - 1);
-    body += &reservations(ranges, kind.reserved_names(), order);
-    for range in order.arrange(kind.extension_ranges(), |it| it.start) {
-        body += &format!("extensions {} to {};\n", range.start, i64::from(range.end) - 1);
+type MessageElement<'a> = Element<'a, DescriptorProto>;
+type FieldElement<'a> = Element<'a, FieldDescriptorProto>;
+
+impl FilePrinter<'_> {
+    fn message(&self, message: &MessageElement<'_>, scope: &str) -> String {
+        block(&format!("message {}", message.proto.name()), &self.message_body(message, scope))
     }
 
-    let declared = kind.descriptor_proto().field.iter();
-    let declared = declared.filter_map(|it| kind.get_field_by_name(it.name()));
-    let fields = order.arrange(declared, FieldDescriptor::number);
-    let implied: Vec<_> = fields.iter().filter_map(implied_type).collect();
-    let mut children = kind.child_messages();
-    let mut printed_oneofs = Vec::new();
-    for first in &fields {
-        let oneof = real_oneof(first);
-        let members = match &oneof {
-            Some(oneof) if printed_oneofs.contains(oneof) => continue,
-            Some(oneof) => order.arrange(oneof.fields(), FieldDescriptor::number),
-            None => vec![first.clone()],
+    fn message_body(&self, message: &MessageElement<'_>, outer: &str) -> String {
+        let Element { proto, path } = message;
+        let scope = &format!("{outer}.{}", proto.name());
+        let mut body = self.option_lines(path);
+        let ranges = proto.reserved_range.iter();
+        let ranges = ranges.map(|it| i64::from(it.start())..=i64::from(it.end()) - 1);
+        body += &reservations(ranges, &proto.reserved_name);
+        for Element { proto: range, path } in
+            elements(path, EXTENSION_RANGES, &proto.extension_range)
+        {
+            let options = bracketed(&self.options.of(&path));
+            body += &format!(
+                "extensions {} to {}{options};\n",
+                range.start(),
+                i64::from(range.end()) - 1
+            );
+        }
+        body += &self.types_and_fields(message, scope);
+        for child in elements(path, NESTED_ENUMS, &proto.enum_type) {
+            body += &self.enumeration(&child);
+        }
+        for child in elements(path, NESTED_EXTENSIONS, &proto.extension) {
+            body += &self.extension(&child);
+        }
+        body
+    }
+
+    fn types_and_fields(&self, message: &MessageElement<'_>, scope: &str) -> String {
+        let Element { proto, path } = message;
+        let children = elements(path, NESTED_MESSAGES, &proto.nested_type);
+        let full_name = |child: &MessageElement<'_>| format!("{scope}.{}", child.proto.name());
+        let users: HashMap<_, _> = proto.field.iter().map(|it| (it.type_name(), it)).collect();
+        let user_of = |child: &MessageElement<'_>| users.get(&*full_name(child)).copied();
+        let is_group = |child: &MessageElement<'_>| {
+            user_of(child).is_some_and(|it| it.r#type() == Type::Group)
         };
-        let mut lines = String::new();
-        for member in &members {
-            if implied_type(member).is_some() {
-                for child in children.by_ref().take_while(|it| !implied.contains(it)) {
-                    body += &message(&child, order)?;
+        let is_map =
+            |child: &MessageElement<'_>| user_of(child).is_some_and(|it| is_map(it, child.proto));
+
+        // The types that a field declares, by their full names, and those that are written out.
+        let mut implied = HashMap::new();
+        let mut declared = Vec::new();
+        for child in children.iter().rev() {
+            let may_move = declared.is_empty() || self.style == PrintStyle::Normalized;
+            if is_map(child) && may_move {
+                implied.insert(full_name(child), child);
+            } else {
+                implied.extend(is_group(child).then(|| (full_name(child), child)));
+                declared.push(child);
+            }
+        }
+        // A group has the position of its field, so the types after it have to wait for that field.
+        let has_groups = children.iter().any(is_group);
+        let mut declared = declared.into_iter().rev().peekable();
+        let mut types_after = |groups: usize| {
+            let mut text = String::new();
+            for passed in 0..=groups {
+                if passed > 0 {
+                    declared.next();
+                }
+                while let Some(child) = declared.next_if(|it| !is_group(it)) {
+                    text += &self.message(child, scope);
                 }
             }
-            lines += &field(member, order)?;
+            text
+        };
+
+        let mut fields = elements(path, FIELDS, &proto.field);
+        if self.style != PrintStyle::Declared && !has_groups {
+            fields.sort_by_key(|it| it.proto.number());
         }
-        if let Some(oneof) = oneof {
-            let options = option_lines(&oneof.options())?;
-            lines = block(&format!("oneof {}", oneof.name()), &(options + &lines));
-            printed_oneofs.push(oneof);
+        let mut runs: Vec<Vec<&FieldElement<'_>>> = Vec::new();
+        let mut oneof_runs = HashMap::new();
+        for field in &fields {
+            let next = runs.len();
+            let run =
+                real_oneof(field.proto).map_or(next, |it| *oneof_runs.entry(it).or_insert(next));
+            runs.resize_with(next.max(run + 1), Vec::new);
+            runs[run].push(field);
         }
-        body += &lines;
+        let mut text = types_after(0);
+        for run in runs {
+            let print = |it: &&FieldElement<'_>| {
+                self.field(it, implied.get(it.proto.type_name()).copied(), scope)
+            };
+            let lines: String = run.iter().map(print).collect();
+            text += &match real_oneof(run[0].proto) {
+                Some(index) => {
+                    let name = proto.oneof_decl.get(index as usize).map_or("", |it| it.name());
+                    let options = self.option_lines(&[path, &[ONEOFS, index][..]].concat());
+                    block(&format!("oneof {name}"), &(options + &lines))
+                }
+                None => lines,
+            };
+            text += &types_after(run.iter().filter(|it| it.proto.r#type() == Type::Group).count());
+        }
+        text
     }
 
-    for child in children {
-        body += &message(&child, order)?;
+    /// `implied` is the type that the field declares as a map or a group.
+    fn field(
+        &self,
+        field: &FieldElement<'_>,
+        implied: Option<&MessageElement<'_>>,
+        scope: &str,
+    ) -> String {
+        let Element { proto, path } = field;
+        let name = proto.name();
+        let mut options = self.options.of(path);
+        options.extend(default_value(proto).map(|it| format!("default = {it}")));
+        if proto.json_name() != camel_case(name) {
+            options.push(format!("json_name = {}", quoted(proto.json_name())));
+        }
+        let label = label(proto, self.file);
+        let end = format!("= {}{}", proto.number(), bracketed(&options));
+        match implied {
+            Some(group) if proto.r#type() == Type::Group => block(
+                &format!("{label}group {} {end}", group.proto.name()),
+                &self.message_body(group, scope),
+            ),
+            Some(entry) if is_map(proto, entry.proto) => {
+                let types: Vec<_> = entry.proto.field.iter().map(type_name).collect();
+                format!("map<{}> {name} {end};\n", types.join(", "))
+            }
+            _ => format!("{label}{} {name} {end};\n", type_name(proto)),
+        }
     }
-    for child in kind.child_enums() {
-        body += &enumeration(&child, order)?;
+
+    fn extension(&self, field: &FieldElement<'_>) -> String {
+        block(&format!("extend {}", field.proto.extendee()), &self.field(field, None, ""))
     }
-    for child in kind.child_extensions() {
-        body += &extension(&child)?;
+
+    fn enumeration(&self, kind: &Element<'_, EnumDescriptorProto>) -> String {
+        let Element { proto, path } = kind;
+        let mut body = self.option_lines(path);
+        let ranges =
+            proto.reserved_range.iter().map(|it| i64::from(it.start())..=i64::from(it.end()));
+        body += &reservations(ranges, &proto.reserved_name);
+        let mut values = elements(path, ENUM_VALUES, &proto.value);
+        // The first value is the default, so it stays first.
+        if self.style != PrintStyle::Declared
+            && let [_, others @ ..] = &mut values[..]
+        {
+            others.sort_by_key(|it| it.proto.number());
+        }
+        for Element { proto: value, path } in values {
+            let options = bracketed(&self.options.of(&path));
+            body += &format!("{} = {}{options};\n", value.name(), value.number());
+        }
+        block(&format!("enum {}", proto.name()), &body)
     }
-    Ok(body)
+
+    fn service(&self, service: &Element<'_, ServiceDescriptorProto>) -> String {
+        let argument =
+            |name, is_stream| format!("({}{name})", if is_stream { "stream " } else { "" });
+        let mut body = self.option_lines(&service.path);
+        for Element { proto: method, path } in
+            elements(&service.path, METHODS, &service.proto.method)
+        {
+            let input = argument(method.input_type(), method.client_streaming());
+            let output = argument(method.output_type(), method.server_streaming());
+            let head = format!("rpc {}{input} returns {output}", method.name());
+            body += &block(&head, &self.option_lines(&path));
+        }
+        block(&format!("service {}", service.proto.name()), &body)
+    }
+
+    fn option_lines(&self, path: &[i32]) -> String {
+        self.options.of(path).iter().map(|it| format!("option {it};\n")).collect()
+    }
 }
 
-/// The nested type that a map or a group declares.
-fn implied_type(field: &FieldDescriptor) -> Option<MessageDescriptor> {
-    let kind = field.kind().as_message()?.clone();
-    let is_nested = kind.parent_message().as_ref() == Some(field.parent_message());
-    (is_nested && (field.is_map() || field.is_group())).then_some(kind)
+/// Whether a field and its type are exactly what a `map<>` stands for.
+fn is_map(field: &FieldDescriptorProto, entry: &DescriptorProto) -> bool {
+    let [key, value] = &entry.field[..] else { return false };
+    is_map_entry(entry)
+        && field.label() == Label::Repeated
+        && entry.name() == camel_case(&format!("_{}", field.name())) + "Entry"
+        && [key.number(), value.number()] == [1, 2]
+        && key.type_name().is_empty()
+        && !matches!(key.r#type(), Type::Float | Type::Double | Type::Bytes)
 }
 
-/// A field's oneof, unless the compiler has made it up for an `optional` field.
-pub(super) fn real_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
-    field.containing_oneof().filter(|it| !it.is_synthetic())
-}
-
-/// A field's label as it is written, with a space, or nothing.
-pub(super) fn label(field: &FieldDescriptorProto, file: &FileDescriptor) -> &'static str {
-    let needs_label = file.syntax() == Syntax::Proto2 && field.oneof_index.is_none();
-    match field.label() {
-        Label::Required => "required ",
-        Label::Repeated => "repeated ",
-        Label::Optional if needs_label || field.proto3_optional() => "optional ",
-        Label::Optional => "",
-    }
-}
-
-fn field(field: &FieldDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
-    let proto = field.field_descriptor_proto();
-    let name = field.name();
-    let mut options = options(&field.options())?;
-    if proto.default_value.is_some() {
-        options.push(format!("default = {}", literal(&field.default_value(), &field.kind())?));
-    }
-    if field.json_name() != camel_case(name) {
-        options.push(format!("json_name = {}", quoted(field.json_name())));
-    }
-    let label = label(proto, &field.parent_file());
-    let end = format!("= {}{}", field.number(), bracketed(&options));
-    Ok(match implied_type(field) {
-        Some(group) if field.is_group() => {
-            block(&format!("{label}group {} {end}", group.name()), &message_body(&group, order)?)
-        }
-        Some(entry) => {
-            let types: Vec<_> = entry.fields().map(|it| type_name(&it.kind())).collect();
-            format!("map<{}> {name} {end};\n", types.join(", "))
-        }
-        None => format!("{label}{} {name} {end};\n", type_name(&field.kind())),
+fn default_value(field: &FieldDescriptorProto) -> Option<String> {
+    let text = field.default_value.as_ref()?;
+    Some(match (field.r#type(), text.parse::<f64>()) {
+        (Type::String, _) => quoted(text),
+        // A descriptor has these with their escapes.
+        (Type::Bytes, _) => format!("\"{text}\""),
+        (Type::Float | Type::Double, Ok(number)) => format!("{number:?}").to_lowercase(),
+        _ => text.clone(),
     })
 }
 
-fn extension(field: &ExtensionDescriptor) -> Result<String, InvalidInput> {
-    let proto = field.field_descriptor_proto();
-    let name = field.name();
-    if field.is_group() {
-        return Err(invalid!("the extension {name} is a group, which is not supported"));
-    }
-    let mut options = options(&field.options())?;
-    if proto.default_value.is_some() {
-        options.push(format!("default = {}", literal(&field.default_value(), &field.kind())?));
-    }
-    let label = label(proto, &field.parent_file());
-    let kind = type_name(&field.kind());
-    let line = format!("{label}{kind} {name} = {}{};", field.number(), bracketed(&options));
-    Ok(block(&format!("extend .{}", field.containing_message().full_name()), &line))
-}
-
-fn enumeration(kind: &EnumDescriptor, order: PrintOrder) -> Result<String, InvalidInput> {
-    let mut body = option_lines(&kind.options())?;
-    let ranges = kind.reserved_ranges().map(|it| i64::from(*it.start())..=i64::from(*it.end()));
-    body += &reservations(ranges, kind.reserved_names(), order);
-    let declared = kind.enum_descriptor_proto().value.iter();
-    let declared = declared.filter_map(|it| kind.get_value_by_name(it.name()));
-    // The first value is the default, so it stays first.
-    for value in order.arrange(declared, |it| (*it != kind.default_value(), it.number())) {
-        let options = bracketed(&options(&value.options())?);
-        body += &format!("{} = {}{options};\n", value.name(), value.number());
-    }
-    Ok(block(&format!("enum {}", kind.name()), &body))
-}
-
-fn service(service: &ServiceDescriptor) -> Result<String, InvalidInput> {
-    let argument = |kind: MessageDescriptor, is_stream| {
-        format!("({}.{})", if is_stream { "stream " } else { "" }, kind.full_name())
-    };
-    let mut body = option_lines(&service.options())?;
-    for method in service.methods() {
-        let input = argument(method.input(), method.is_client_streaming());
-        let output = argument(method.output(), method.is_server_streaming());
-        let head = format!("rpc {}{input} returns {output}", method.name());
-        body += &block(&head, &option_lines(&method.options())?);
-    }
-    Ok(block(&format!("service {}", service.name()), &body))
-}
-
-fn reservations<'a>(
-    ranges: impl Iterator<Item = RangeInclusive<i64>>,
-    names: impl Iterator<Item = &'a str>,
-    order: PrintOrder,
-) -> String {
-    let ranges = order.arrange(ranges, |it| *it.start()).into_iter();
-    let ranges = ranges.map(|range| match range.into_inner() {
+fn reservations(ranges: impl Iterator<Item = RangeInclusive<i64>>, names: &[String]) -> String {
+    let mut ranges = Vec::from_iter(ranges.map(RangeInclusive::into_inner));
+    ranges.sort_unstable();
+    let ranges = ranges.into_iter().map(|range| match range {
         (first, last) if first == last => first.to_string(),
         (first, last) => format!("{first} to {last}"),
     });
-    let names = order.arrange(names, |it| *it).into_iter().map(quoted);
+    let mut names = Vec::from_iter(names.iter().map(|it| quoted(it)));
+    names.sort();
     ranges.chain(names).map(|it| format!("reserved {it};\n")).collect()
-}
-
-/// Each option as `name = value`. A repeated option occurs once for each value.
-fn options(set: &DynamicMessage) -> Result<Vec<String>, InvalidInput> {
-    let mut options = Vec::new();
-    for (name, values) in assignments(set, |name| format!("(.{name})"))? {
-        options.extend(values.iter().map(|value| format!("{name} = {value}")));
-    }
-    Ok(options)
-}
-
-fn option_lines(set: &DynamicMessage) -> Result<String, InvalidInput> {
-    Ok(options(set)?.iter().map(|it| format!("option {it};\n")).collect())
-}
-
-/// The names of the fields that are set in `message`, with their values.
-fn assignments(
-    message: &DynamicMessage,
-    extension_name: fn(&str) -> String,
-) -> Result<BTreeMap<String, Vec<String>>, InvalidInput> {
-    if let Some(field) = message.unknown_fields().next() {
-        let kind = message.descriptor();
-        return Err(invalid!("no import declares option {} of {}", field.number(), kind.name()));
-    }
-    let mut all = BTreeMap::new();
-    for (field, value) in message.fields() {
-        all.insert(field.name().to_string(), literals(value, &field.kind())?);
-    }
-    for (field, value) in message.extensions() {
-        all.insert(extension_name(field.full_name()), literals(value, &field.kind())?);
-    }
-    Ok(all)
-}
-
-/// The elements of a list or a map, or else the one value.
-fn literals(value: &Value, kind: &Kind) -> Result<Vec<String>, InvalidInput> {
-    match (value, kind) {
-        (Value::List(items), _) => items.iter().map(|it| literal(it, kind)).collect(),
-        (Value::Map(map), Kind::Message(entry)) => {
-            let mut entries = Vec::new();
-            for (key, value) in BTreeMap::from_iter(map) {
-                let key = literal(&key.clone().into(), &entry.map_entry_key_field().kind())?;
-                let value = literal(value, &entry.map_entry_value_field().kind())?;
-                entries.push(format!("{{key: {key}, value: {value}}}"));
-            }
-            Ok(entries)
-        }
-        _ => Ok(vec![literal(value, kind)?]),
-    }
-}
-
-/// The library's own text would list a map's entries in random order.
-fn literal(value: &Value, kind: &Kind) -> Result<String, InvalidInput> {
-    Ok(match value {
-        Value::Message(message) => {
-            let fields = assignments(message, |name| format!("[{name}]"))?;
-            let fields = fields.iter().map(|(name, values)| match &values[..] {
-                [value] => format!("{name}: {value}"),
-                values => format!("{name}: [{}]", values.join(", ")),
-            });
-            format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
-        }
-        Value::EnumNumber(number) => {
-            let named = kind.as_enum().and_then(|it| it.get_value(*number));
-            named.ok_or_else(|| invalid!("{kind:?} has no value {number}"))?.name().to_string()
-        }
-        Value::String(text) => quoted(text),
-        // The language spells NaN in lower case.
-        Value::F32(number) => format!("{number:?}").to_lowercase(),
-        Value::F64(number) => format!("{number:?}").to_lowercase(),
-        _ => value.to_string(),
-    })
-}
-
-fn type_name(kind: &Kind) -> String {
-    match kind {
-        Kind::Message(_) | Kind::Enum(_) => format!(".{kind:?}"),
-        _ => format!("{kind:?}"),
-    }
-}
-
-/// The name that a field has in JSON by default.
-fn camel_case(name: &str) -> String {
-    let mut words = name.split('_');
-    let mut result = words.next().unwrap_or_default().to_string();
-    for mut letters in words.map(str::chars) {
-        result.extend(letters.next().map(|it| it.to_ascii_uppercase()));
-        result.extend(letters);
-    }
-    result
-}
-
-fn quoted(text: &str) -> String {
-    let escaped = text.chars().map(|it| match u8::try_from(it) {
-        Ok(byte) if byte.is_ascii() => byte.escape_ascii().to_string(),
-        _ => it.to_string(),
-    });
-    format!("\"{}\"", escaped.collect::<String>())
 }
 
 fn bracketed(options: &[String]) -> String {

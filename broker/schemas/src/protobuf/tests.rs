@@ -1,10 +1,13 @@
 //! The acceptance suite `schema-formats` also compares generated data with Google's library.
 
+use std::collections::BTreeMap;
+
 use ringlog_registry::SchemaFormat;
+use ringlog_simulation::seeds;
 
 use super::*;
 use crate::format::SchemaCodec;
-use crate::{resolved, rule_table};
+use crate::{generated, resolved, rule_table};
 
 fn parse(text: &str, imports: &[(&str, &str)]) -> Result<ProtobufSchema, InvalidInput> {
     ProtobufSchema::parse(&resolved(SchemaFormat::Protobuf, text, imports))
@@ -32,7 +35,7 @@ fn imported_types_are_compared() {
     for main in ["import 'p'; message M { optional Price p = 1; }", "import public 'p';"] {
         let [int32, int64, string] = ["int32", "int64", "string"].map(|kind| {
             let price = schema(&format!("message Price {{ {kind} cents = 1; }}"));
-            parse(main, &[("p", &price.serialized())]).unwrap()
+            parse(main, &[("p", &price.serialized().unwrap())]).unwrap()
         });
         assert_eq!(int64.check(&int32), []);
         assert_eq!(string.check(&int32)[0].path, "Price.cents");
@@ -42,43 +45,157 @@ fn imported_types_are_compared() {
 #[test]
 fn the_whole_language_survives_as_text_and_as_descriptor() {
     let text = include_str!("printed.proto");
-    let descriptor = parse(text, &[]).unwrap().serialized();
+    let descriptor = parse(text, &[]).unwrap().serialized().unwrap();
     let texts = parse(&descriptor, &[]).unwrap().texts().unwrap();
-    assert_eq!(texts.stored, text);
-    let normalized = parse(&texts.normalized, &[]).unwrap();
-    assert_eq!(normalized.texts().unwrap().stored, texts.normalized);
-    assert_eq!(normalized.0.enums().next().unwrap().default_value().name(), "LARGE");
+    assert_eq!(texts.stored.text, text);
+    let normalized = parse(&texts.normalized.text, &[]).unwrap();
+    assert_eq!(normalized.texts().unwrap().normalized, texts.normalized);
+    assert_eq!(normalized.main().proto.enum_type[0].value[0].name(), "LARGE");
+}
+
+fn meaning(body: &str) -> SchemaMeaning {
+    schema(body).texts().unwrap().stored.meaning
 }
 
 #[test]
-fn equal_schemas_have_one_text() {
-    let [plain, spelled_out, reordered] = [
-        "message M { optional M a = 1; map<string, bool> b = 2; }",
-        "message M{ /* As Confluent stores a descriptor. */ optional .M a=0x1 [json_name='a'];
-            repeated BEntry b = 2;
-            message BEntry { option map_entry = true; string key = 1; bool value = 2; } }",
-        "message M { map<string, bool> b = 2; optional M a = 1; }",
-    ]
-    .map(|it| schema(it).texts().unwrap());
-    assert_eq!(plain.stored, spelled_out.stored);
-    assert_ne!(plain.stored, reordered.stored);
-    assert_eq!(plain.normalized, reordered.normalized);
+fn equal_schemas_have_one_meaning() {
+    let plain = meaning(
+        "message M { optional M a = 1 [(confluent.field_meta).doc = 'd'];
+            map<string, bool> b = 2; }",
+    );
+    let [equal, other] = ["d", "e"].map(|doc| {
+        meaning(&format!(
+            "message M{{ /* As Confluent stores a descriptor. */ repeated BEntry b = 2;
+            optional .M a=0x1 [json_name='a', (confluent.field_meta) = {{ doc: '{doc}' }}];
+            message BEntry {{ option map_entry = true; string key = 1; bool value = 2; }} }}"
+        ))
+    });
+    assert_eq!(plain, equal);
+    assert_ne!(plain, other);
+    let [one, other] =
+        ["message M { M a = 1; }", "message M{.M a=1;} // b"].map(|it| schema(it).texts());
+    assert_eq!(one, other);
+    let with_rule = |min| meaning(&format!("message M {{ int32 a = 1 [(rule).min = {min}]; }}"));
+    assert_ne!(with_rule(1), with_rule(2));
+}
+
+#[test]
+fn an_entry_type_that_is_written_out_has_a_position() {
+    let types = "message Paid { int32 paid = 1; } message Refunded { int32 refunded = 1; }";
+    let from_java = format!(
+        "message Event {{ repeated .Event.TagsEntry tags = 1; message TagsEntry {{
+            option map_entry = true; string key = 1; string value = 2; }} {types} }}"
+    );
+    let from_file = format!("message Event {{ map<string, string> tags = 1; {types} }}");
+    let payload = b"\x04\0\x02\x08\x07";
+    let stored = schema(&from_java).texts().unwrap().stored;
+    assert_eq!(parse(&stored.text, &[]).unwrap().decode(payload).unwrap(), r#"{"paid":7}"#);
+    assert_eq!(schema(&from_file).decode(payload).unwrap(), r#"{"refunded":7}"#);
+    assert_ne!(stored.meaning, meaning(&from_file));
+    assert_eq!(schema(&from_java).texts().unwrap().normalized.meaning, meaning(&from_file));
+}
+
+/// The paths in a text as Java's deserializer counts them: each `message` has a position.
+fn declared_paths(text: &str) -> BTreeMap<Vec<usize>, String> {
+    let spaced = text.replace('{', " { ").replace('}', " } ");
+    let words = Vec::from_iter(spaced.split_whitespace());
+    // Each open block, with its name, its path and the number of its types.
+    let mut open = vec![(String::new(), Vec::new(), 0)];
+    let mut paths = BTreeMap::new();
+    for window in words.windows(3) {
+        let (scope, path, count) = open.last_mut().unwrap();
+        match window {
+            ["message", name, "{"] => {
+                let (name, path) = (format!("{scope}.{name}"), [&path[..], &[*count]].concat());
+                *count += 1;
+                paths.insert(path.clone(), name.clone());
+                open.push((name, path, 0));
+            }
+            [_, _, "{"] => open.push(Default::default()),
+            [_, _, "}"] => _ = open.pop(),
+            _ => {}
+        }
+    }
+    paths.retain(|_, name| !name.ends_with("Entry"));
+    paths
+}
+
+#[test]
+fn over_many_seeds_each_path_names_the_same_type_in_all_that_is_served() {
+    seeds::run(seeds::chosen(200), |seed| {
+        let sent = generated::protobuf(&mut fastrand::Rng::with_seed(seed));
+        let [expected, normalized] = [0, 1].map(|it| {
+            BTreeMap::from_iter(
+                sent.types.iter().map(|(name, paths)| (paths[it].clone(), name.clone())),
+            )
+        });
+        let descriptor = parse(&sent.text, &[]).unwrap().serialized().unwrap();
+        let decoded = FileDescriptorProto::decode(&*STANDARD.decode(&descriptor).unwrap()).unwrap();
+        assert_eq!(types::positions(&decoded), expected, "{}", sent.text);
+        for (form, normalized) in [(&sent.text, &normalized), (&descriptor, &expected)] {
+            let texts = parse(form, &[]).unwrap().texts().unwrap();
+            assert_eq!(declared_paths(&texts.stored.text), expected, "{}", texts.stored.text);
+            assert_eq!(
+                declared_paths(&texts.normalized.text),
+                *normalized,
+                "{}",
+                texts.normalized.text
+            );
+        }
+    });
+}
+
+#[test]
+fn what_only_a_compiler_refuses_is_accepted_served_and_compared() {
+    for body in [
+        "message M { int32 id = 1; int32 _id = 2; bool __deleted = 3; bool deleted = 4; }",
+        "package my-db.public; message M { int32 id = 1; .my-db.public.M next = 2; }",
+        "package db.2024; message M { int32 id = 1; string first-name = 2 [json_name = 'a-b']; }",
+        "option (owner) = 'a'; option unknown = -1.5; message M { int32 id = 1 [(pii) = true]; }",
+        "import 'validate/validate.proto'; import public 'google/protobuf/empty.proto';
+            message M { int32 id = 1 [(validate.rules).int32 = { gt: 0, in: [7] }]; }",
+        "import 'Cargo.toml'; import 'default'; message M { int32 id = 1; }",
+        "message M { int32 id = 1; reserved 1; enum E { A = 1; B = 1; } }",
+        "message M { int32 id = 1; } service S { rpc Get(Unknown) returns (M); }",
+    ] {
+        let sent = schema(body);
+        let texts = sent.texts().unwrap();
+        assert_eq!(texts.flaw, None, "{body}");
+        assert_eq!(parse(&texts.stored.text, &[]).unwrap().texts().unwrap(), texts, "{body}");
+        for word in ["(pii) = true", "validate/validate.proto", "gt", "unknown = -1.5"] {
+            assert_eq!(texts.stored.text.contains(word), body.contains(word), "{body}");
+        }
+        let descriptor = parse(&sent.serialized().unwrap(), &[]).unwrap();
+        assert!(descriptor.main().proto.dependency.iter().all(|it| !it.contains("validate")));
+        assert_eq!(descriptor.check(&sent), [], "{body}");
+        assert!(descriptor.decode(b"\0\x08\x07").unwrap().contains(r#""id":7"#), "{body}");
+        let changed = schema(&body.replace("int32 id", "string id"));
+        assert!(changed.check(&sent)[0].path.ends_with("M.id"), "{body}");
+    }
+    let clashing = schema("message M { enum A { NONE = 0; } enum B { NONE = 0; } }");
+    assert_eq!(clashing.texts().unwrap().flaw, None);
+}
+
+#[test]
+fn an_undefined_type_is_a_flaw_that_does_not_block_the_next_version() {
+    let inherited = schema("import 'gone.proto'; message M { gone.N n = 1; }");
+    assert_eq!(inherited.texts().unwrap().flaw.unwrap(), "the type 'gone.N' of M.n is not defined");
+    inherited.serialized().unwrap();
+    assert_eq!(schema("message M { N n = 1; } message N {}").check(&inherited), []);
 }
 
 #[test]
 fn invalid_schemas_are_refused() {
     let odd = FileDescriptorProto { package: Some("a b".into()), ..Default::default() };
     for (text, words) in [
-        ("message M {\n optional N n = 1; }", ":2:11: name 'N' is not defined"),
+        ("message M {\n optional int32 n; }", ":2:18: expected '='"),
         ("message M {", "end of file"),
         ("edition = '2023';", "edition"),
-        ("import 'Cargo.toml';", "not found"),
-        ("import 'circle';", "cycle"),
         ("nonsense", "failed to decode"),
         (&STANDARD.encode(odd.encode_to_vec()), "no valid text"),
-        (&("message M {".repeat(33) + &"}".repeat(33)), "recursion limit"),
+        (&("message M {".repeat(200) + &"}".repeat(200)), "recursion limit"),
     ] {
-        refuses(parse(text, &[("circle", "import 'circle';")]).and_then(|it| it.texts()), words);
+        refuses(parse(text, &[]).and_then(|it| it.texts()), words);
     }
 }
 
@@ -105,12 +222,12 @@ fn data_is_decoded_and_encoded() {
         ),
         (
             Some("Prices.Day"),
-            b"\x04\x02\x02\x0a\x04\x10\x05\x18\x11",
+            b"\x04\x02\0\x0a\x04\x10\x05\x18\x11",
             r#"{"date":{"year":0,"month":5,"day":17}}"#,
         ),
         (
             Some("Prices.List"),
-            b"\x04\x02\x04\x0a\x07\x0a\x01\x07\x10\x01\x18\x64",
+            b"\x04\x02\x02\x0a\x07\x0a\x01\x07\x10\x01\x18\x64",
             r#"{"all":["7E-100"]}"#,
         ),
     ];
@@ -118,7 +235,17 @@ fn data_is_decoded_and_encoded() {
         assert_eq!(schema.decode(data).unwrap(), json);
         assert_eq!(schema.encode(json, message).unwrap(), data, "{json}");
     }
-    assert_eq!(schema.decode(b"\x04\x02\0").unwrap(), "{}", "JavaScript's path to Day");
+}
+
+#[test]
+fn a_path_to_an_entry_type_was_counted_in_another_way() {
+    let inner = "message N { int32 n = 1; }";
+    let from_go = schema(&format!("message M {{ map<bool, bool> a = 1; {inner} }}"));
+    assert_eq!(from_go.decode(b"\x04\0\x02").unwrap(), r#"{"n":0}"#);
+    let from_javascript = schema(&format!(
+        "message M {{ message AEntry {{ option map_entry = true; }} {inner} message O {{}} }}"
+    ));
+    assert_eq!(from_javascript.decode(b"\x04\0\0").unwrap(), r#"{"n":0}"#);
 }
 
 #[test]

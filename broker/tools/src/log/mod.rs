@@ -11,6 +11,7 @@ mod indexes;
 mod journals;
 mod output;
 mod records;
+mod schemas;
 mod segment;
 mod verify;
 
@@ -23,6 +24,7 @@ use clap::{Args, Subcommand};
 
 use self::output::ReportWriter;
 use self::records::RecordDecoder;
+pub use self::schemas::{apply_schema_record, schema_limitations};
 
 /// The arguments of `ringlog log`.
 #[derive(Args)]

@@ -123,9 +123,11 @@ pub trait RegistryReader: Send + Sync {
 pub struct RegistrySchemas<R>(pub R);
 
 impl<R: RegistryReader> SchemaSource for RegistrySchemas<R> {
-    fn schema(&self, name: SchemaName) -> std::result::Result<Schema, SourceError> {
+    fn schema(&self, name: SchemaName, subject: &str) -> std::result::Result<Schema, SourceError> {
         let path = match name {
-            SchemaName::Id(id) => format!("/schemas/ids/{id}"),
+            SchemaName::Id(id) => {
+                format!("/schemas/ids/{id}?subject={}", utf8_percent_encode(subject, ESCAPED))
+            }
             SchemaName::Guid(guid) => format!("/schemas/guids/{guid}"),
         };
         self.0.get(&path).map_err(source_error)

@@ -16,6 +16,7 @@ public final class Main {
         int pairs = Integer.parseInt(arguments[4]);
         Map<String, Part> parts = new TreeMap<>();
         parts.put("avro-verdicts", (ringlog, random) -> AvroVerdicts.run(ringlog, random, pairs));
+        parts.put("avro-ids", AvroIds::run);
         parts.put("avro-data", AvroData::run);
         parts.put("json-data", JsonData::run);
         parts.put("protobuf-data", ProtobufData::run);
