@@ -20,7 +20,8 @@ impl Limitation {
     fn describe(self) -> &'static str {
         match self {
             Self::Unreadable => {
-                "does not understand some records of _schemas, so their subjects cannot be changed"
+                "does not understand some records of _schemas. It refuses changes to their \
+                 subjects, and all changes if one of them is global or hides its id"
             }
             Self::Context => {
                 "skips the contexts in _schemas, so clients that use them need the old registry"
@@ -45,7 +46,7 @@ pub(crate) struct LedgerEntry {
     pub bytes: usize,
     pub author: Option<NameDigest>,
     pub limitation: Option<Limitation>,
-    /// The id and the subject of a schema in a context, without the context's name.
+    /// The id of a schema in a context, and the topic of its subject.
     pub in_context: Option<Box<(SchemaId, String)>>,
 }
 
@@ -79,9 +80,9 @@ impl RecordLedger {
         self.bytes_by_author.get(&NameDigest::of(author.as_bytes())).copied().unwrap_or(0)
     }
 
-    /// Whether some context has a subject of this name with this id.
-    pub fn is_in_context(&self, id: SchemaId, subject: &str) -> bool {
-        let name = (id, subject.to_owned());
+    /// Whether some context has this id in a subject of this topic.
+    pub fn is_in_context(&self, id: SchemaId, topic: &str) -> bool {
+        let name = (id, topic.to_owned());
         self.in_contexts.range((name.clone(), i64::MIN)..=(name, i64::MAX)).next().is_some()
     }
 

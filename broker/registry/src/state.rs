@@ -14,6 +14,7 @@ use crate::record::{
     RecordKey, RecordSkipReason, RegistryRecord, RetiredSchemaId, SalvagedFields, StoredKey,
     StoredVersion, has_context, name_in_context,
 };
+use crate::rights::topic_of;
 use crate::schema::{Guid, SchemaId, SubjectVersion, to_json};
 use crate::settings::{CompatibilityConfig, ModeRecordValue, RegistryMode};
 use crate::versions::{SchemaVersions, VersionFilter};
@@ -260,7 +261,7 @@ impl Registry {
             (RecordSkipReason::Misplaced(_), _) => None,
             (RecordSkipReason::Context, _) => {
                 let name = subject.as_deref().and_then(name_in_context);
-                entry.in_context = id.zip(name.map(str::to_owned)).map(Box::new);
+                entry.in_context = id.zip(name.map(|it| topic_of(it).to_owned())).map(Box::new);
                 Some(Limitation::Context)
             }
             (

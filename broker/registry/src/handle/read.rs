@@ -8,6 +8,7 @@ use super::{EarlyReturn, RegistryAction, RequestHandler, ask, respond};
 use crate::error::{Error, refuse};
 use crate::findings::ParserTask;
 use crate::request::{SchemaIdCall, VersionSelector};
+use crate::rights::topic_of;
 use crate::schema::{Guid, Schema, SchemaId, to_json};
 use crate::versions::{SchemaEntry, SchemaVersion, VersionFilter};
 
@@ -22,7 +23,7 @@ impl<'a> RequestHandler<'a> {
     ) -> Result<RegistryAction, EarlyReturn> {
         // Each context has its own ids, so the default context's schema would be another one.
         if let Some(subject) = &self.options.subject
-            && self.registry.ledger.is_in_context(id, subject)
+            && self.registry.ledger.is_in_context(id, topic_of(subject))
             && self.versions.with_id(id).all(|it| it.name.subject != *subject)
         {
             let feature = format!("contexts, and the schema {id} of '{subject}' is in one");

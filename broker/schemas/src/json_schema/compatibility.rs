@@ -58,8 +58,13 @@ fn stricter_if(is_stricter: bool, keyword: &'static str) -> Vec<CompatibilityPro
 }
 
 pub(super) fn check(reader: &SchemaGraph, writer: &SchemaGraph) -> Vec<Incompatibility> {
-    let mut check =
-        CompatibilityCheck { reader, writer, verdicts: HashMap::new(), trusted: Vec::new() };
+    let mut check = CompatibilityCheck {
+        reader,
+        writer,
+        verdicts: HashMap::new(),
+        trusted: Vec::new(),
+        last_matches: HashMap::new(),
+    };
     let problems = within("$", check.compare(reader.main, writer.main)).into_iter();
     let mut found: Vec<_> = problems
         .map(|it| Incompatibility { path: it.path, reason: it.reason.to_string() })
@@ -76,6 +81,8 @@ struct CompatibilityCheck<'a> {
     verdicts: HashMap<Pair, Vec<CompatibilityProblem>>,
     /// The pairs that count as compatible, in the order in which their comparisons began.
     trusted: Vec<Pair>,
+    /// The branch of each of the reader's alternatives that has fitted last.
+    last_matches: HashMap<*const SchemaNode, usize>,
 }
 
 impl CompatibilityCheck<'_> {
@@ -120,6 +127,16 @@ impl CompatibilityCheck<'_> {
                 parts.iter().flat_map(|&it| self.compare(it, writer)).collect()
             }
             (SchemaNode::AnyOf(branches) | SchemaNode::OneOf(branches), _) => {
+                // Versions mostly keep the order, so thousands of branches need not be tried in
+                // pairs.
+                let start = self.last_matches.get(&ptr::from_ref(read)).copied().unwrap_or(0);
+                let mut indexes = (start..branches.len()).chain(0..start);
+                if let Some(found) =
+                    indexes.find(|&it| self.compare(branches[it], writer).is_empty())
+                {
+                    self.last_matches.insert(read, found);
+                    return Vec::new();
+                }
                 let mut pairs: Vec<_> = branches.iter().map(|&it| [it, writer]).collect();
                 if let SchemaNode::AllOf(parts) = written {
                     pairs.extend(parts.iter().map(|&it| [reader, it]));

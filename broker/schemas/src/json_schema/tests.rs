@@ -52,6 +52,16 @@ fn shared_definitions_are_compared_once() {
     assert_eq!(integer.check(&number)[0].path, format!("${}", ".a".repeat(60)));
 }
 
+/// Trying all pairs would take gigabytes.
+#[test]
+fn long_lists_of_alternatives_are_compared_in_order() {
+    let [older, newer] = [10_000, 10_001].map(|count| {
+        let branches = Value::from_iter((0..count).map(|it| json!({ "const": it })));
+        schema(&json!({ "oneOf": branches }).to_string())
+    });
+    assert_eq!(newer.check(&older), []);
+}
+
 #[test]
 fn references_are_compared_and_validate_data() {
     for (id, name) in [

@@ -16,7 +16,7 @@ use crate::format::{InvalidInput, invalid};
 
 /// The name of the schema's own file, as in Confluent's descriptors.
 pub(super) const MAIN_FILE: &str = "default";
-/// While the library parses, these stand for a dash in a name, and precede a digit after a dot.
+/// While the library parses, these stand for a dash in a name, and precede a digit that begins one.
 const DASH: &str = "_0x2d_";
 const BEFORE_DIGIT: &str = "_0x00_";
 
@@ -110,7 +110,7 @@ fn from_text(name: &str, text: &str) -> Result<FileDescriptorProto, InvalidInput
 /// Parses a text with names such as `my-db.2024`, which Kafka Connect takes from topics and tables.
 fn with_odd_names(name: &str, text: &str) -> Option<FileDescriptorProto> {
     let skipped = r#""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|//.*|/\*(?s:.)*?\*/"#;
-    let tokens = Regex::new(&format!(r"{skipped}|(\b[A-Za-z_][0-9A-Za-z_.-]*)"));
+    let tokens = Regex::new(&format!(r"{skipped}|(\b[A-Za-z_][0-9A-Za-z_.-]*|\b[0-9]\w*\s*=)"));
     let escape = |token: &Captures<'_>| {
         let Some(name) = token.get(1) else { return token[0].to_owned() };
         let parts = name.as_str().split('.').map(|part| {

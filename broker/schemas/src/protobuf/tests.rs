@@ -151,6 +151,7 @@ fn what_only_a_compiler_refuses_is_accepted_served_and_compared() {
         "message M { int32 id = 1; int32 _id = 2; bool __deleted = 3; bool deleted = 4; }",
         "package my-db.public; message M { int32 id = 1; .my-db.public.M next = 2; }",
         "package db.2024; message M { int32 id = 1; string first-name = 2 [json_name = 'a-b']; }",
+        "package db.1st; message M { int32 id = 1; bool 2fa = 2; enum E { 1A = 0; } }",
         "option (owner) = 'a'; option unknown = -1.5; message M { int32 id = 1 [(pii) = true]; }",
         "import 'validate/validate.proto'; import public 'google/protobuf/empty.proto';
             message M { int32 id = 1 [(validate.rules).int32 = { gt: 0, in: [7] }]; }",
