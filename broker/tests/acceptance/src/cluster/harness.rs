@@ -170,6 +170,8 @@ pub struct Options {
     pub has_metadata_dir: bool,
     /// Each broker has a network namespace and a file system of its own.
     pub is_sandboxed: bool,
+    /// Whether clients without a login may change the schema registry from other addresses.
+    pub is_registry_open: bool,
     /// The combined Ringlog nodes of a sandbox reach each other by [`sandbox::name`]. Clients
     /// keep using fixed addresses.
     pub uses_names: bool,
@@ -362,6 +364,9 @@ impl<'a> Cluster<'a> {
             None => Resources { memory_mib: 512, shards: 2 - id % 2 },
         };
         let mut flags = format!("--node-id {id} --http-listen {}", self.http_address(id));
+        if self.options.is_registry_open {
+            flags += " --registry open";
+        }
         if self.controller_ids.contains(&id) {
             let mut listen = self.controller_address(id);
             if self.options.uses_names {

@@ -66,7 +66,12 @@ pub fn run(
     Kafka::fetch(workspace)?;
     sandbox::enter(Vec::new())?;
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
-    let options = Options { settings: SETTINGS.into(), is_sandboxed: true, ..Options::default() };
+    let options = Options {
+        settings: SETTINGS.into(),
+        is_sandboxed: true,
+        is_registry_open: true,
+        ..Options::default()
+    };
     let mut cluster = Cluster::start(workspace, &topology, options)?;
     let nodes = NODES.map(|id| cluster.http_address(id)).into();
     let clients = Clients { nodes, ..Clients::default() };
