@@ -386,8 +386,7 @@ impl Config {
         self.controller.as_ref().is_some_and(ControllerConfig::is_own_quorum)
     }
 
-    /// The memory that the schema registry may take in addition to `--memory`, which is half of
-    /// that.
+    /// The schema registry's limit in bytes. It is half of `--memory`, and comes on top of it.
     pub fn registry_bytes_max(&self) -> usize {
         self.memory_per_shard as usize * self.shards / 2
     }

@@ -40,7 +40,7 @@ use crate::lock::lock;
 /// works for this much longer.
 const TRUSTED: Duration = Duration::from_secs(10);
 /// For this long, repeating the same wrong password does not count as another guess. Otherwise one
-/// misconfigured application would lock out the others of its user.
+/// misconfigured application would lock out all others that log in as the same user.
 const REFUSAL_KEPT: Duration = Duration::from_secs(60);
 /// The most checks that are remembered. Each takes about 300 bytes.
 const CHECKED_MAX: usize = 16 << 10;

@@ -202,7 +202,7 @@ impl<'a> RequestHandler<'a> {
         }
 
         let texts = &self.parsed(&schema)?.texts;
-        // A client that has not asked for it expects its Protobuf types at their old positions.
+        // Normalizing can move Protobuf's nested types. Only a client that has asked expects that.
         let may_change = self.options.normalize || texts.normalized.meaning == texts.stored.meaning;
         let chosen = if normalize && may_change { &texts.normalized } else { &texts.stored };
         schema.text.clone_from(&chosen.text);
@@ -226,7 +226,7 @@ impl<'a> RequestHandler<'a> {
     }
 
     /// A new version has the metadata and the data rules of the latest one, unless it names its
-    /// own. Empty ones are left out, so that the schema shares its id with the same one without.
+    /// own. Empty metadata and empty rules are dropped, so that they do not lead to a new id.
     fn with_inheritance(&self, subject: &str, mut schema: Schema) -> Schema {
         if let Some(latest) = self.versions.latest(subject, VersionFilter::Live) {
             schema.metadata = schema.metadata.or_else(|| latest.entry.schema.metadata.clone());
