@@ -197,10 +197,12 @@ impl BufferPool {
         }
     }
 
-    /// Whether the pool can hand out `bytes` without touching memory for the first time. A pool
-    /// that does not pre-fault always says yes.
+    /// Whether the pool can hand out `bytes` in chunks of any size without touching memory for the
+    /// first time. A pool that does not pre-fault always says yes.
     pub fn has_touched_capacity(&mut self, bytes: usize) -> bool {
-        self.prefaulter.is_none() || self.resident_bytes() - self.used_bytes() >= bytes
+        self.collect_touched();
+        self.reclaim();
+        self.prefaulter.is_none() || self.empty.len() * CHUNK_BYTES_MAX >= bytes
     }
 
     /// A logical clock for comparing ages: the [`AppendChunk::serial`] of the latest piece.

@@ -76,6 +76,17 @@ fn memory_counts_as_touched_room_only_after_its_first_use() {
 }
 
 #[test]
+fn gaps_between_small_chunks_are_no_touched_room() {
+    let mut pool = BufferPool::new("test", 2 << 20).unwrap();
+    pool.touch_ahead(|| ()).unwrap();
+    let mut small: Vec<_> = std::iter::from_fn(|| pool.take(16 << 10)).collect();
+    small.drain(1..small.len() - 1);
+    assert!(!pool.has_touched_capacity(1 << 20));
+    small.pop();
+    assert!(pool.has_touched_capacity(1 << 20));
+}
+
+#[test]
 fn the_thread_touches_memory_that_nobody_has_taken() {
     let mut pool = BufferPool::new("test", 2 << 20).unwrap();
     pool.touch_ahead(|| ()).unwrap();
