@@ -1,4 +1,5 @@
-//! Process statistics for monitoring, read from `/proc` on demand and never on a shard's thread.
+//! Figures of the process and of its machine, read from `/proc` on demand and never on a shard's
+//! thread.
 
 use std::fs;
 
@@ -43,6 +44,15 @@ pub fn stats() -> ProcessStats {
         disk_read_bytes: number_after(&io, "read_bytes:"),
         disk_written_bytes: number_after(&io, "write_bytes:"),
     }
+}
+
+/// How many bytes of the machine's page cache may be dirty before Linux begins to write them back.
+/// By default, that is a tenth of the memory that no process uses now.
+pub fn dirty_background_bytes() -> Option<u64> {
+    simulated!(None);
+    let vmstat = fs::read_to_string("/proc/vmstat").ok()?;
+    let pages = number_after(&vmstat, "nr_dirty_background_threshold ")?;
+    Some(pages * rustix::param::page_size() as u64)
 }
 
 /// A thread of this process.

@@ -5,7 +5,7 @@
 //! Elsewhere, a variable `dir` of type `usize` is a position in [`LogDirs::open`].
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlog_ids::{DirIndex, ShardId};
@@ -74,6 +74,8 @@ pub struct DiskCondition {
     /// How many shards have gone on with the metadata, although they could not yet create or remove
     /// a log here. A new log could get the name of one that is still to be removed.
     lagging_shards: AtomicUsize,
+    /// The directory's part of the page cache that Linux leaves unwritten, as last measured.
+    dirty_bytes_max: AtomicU64,
     /// Each clone is a [`CrossDiskPermit`].
     visits: Arc<()>,
 }
@@ -92,6 +94,18 @@ impl LogDir {
     pub fn available(&self, free_share: f64) -> u64 {
         let space = self.space.metrics();
         space.free_bytes.saturating_sub((free_share * space.total_bytes as f64) as u64)
+    }
+
+    /// How many bytes its journals may have in the page cache before Linux writes them back.
+    #[inline]
+    pub fn dirty_bytes_max(&self) -> u64 {
+        self.condition.dirty_bytes_max.load(Relaxed)
+    }
+
+    /// Measures that for one of `dirs` log directories. This blocks.
+    pub fn measure_page_cache(&self, dirs: usize) {
+        let bytes = ringlog_shard::process::dirty_background_bytes().unwrap_or(u64::MAX);
+        self.condition.dirty_bytes_max.store(bytes / dirs as u64, Relaxed);
     }
 
     /// Its files, for the storage crate.

@@ -275,7 +275,9 @@ impl<T: LogTable> JournalPolicy<T> {
             JournalKind::Cached => conditions.backlog_bytes_max(),
             JournalKind::Flushed => u64::MAX,
         };
-        self.space.limit_unstored(logs, backlog_bytes_max);
+        let size = conditions.journal_bytes_max(self.space.sizes);
+        self.rotation.size = size;
+        self.space.limit(logs, size, backlog_bytes_max);
         self.admit_throttled(logs);
         // A stranded log has no pin, so a frame would declare its records to be stored.
         self.wants_frame &= !conditions.has_stranded_logs && !conditions.is_stopping;

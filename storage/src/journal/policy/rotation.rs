@@ -25,6 +25,9 @@ const SMALL_FILE_SHARE: u64 = 64;
 const LARGE_FILE_SHARE: u64 = 12;
 /// A file that has grown beyond this part of the journal is not kept for reuse.
 const OVERSIZED_SHARE: u64 = 4;
+/// A journal has a backlog if it needs over 5/8 of its size. Many busy logs need about half of it
+/// even if the disk keeps up.
+const BACKLOG_EIGHTHS: u64 = 5;
 
 /// Blocking work on one of a journal's files, for a helper thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,8 +71,8 @@ impl FileState {
 /// The files of one journal.
 pub struct FileRotation {
     kind: JournalKind,
-    /// The journal's largest size, in bytes.
-    size: u64,
+    /// How large the journal may grow now, in bytes.
+    pub size: u64,
     files: [FileState; FILES],
     active: usize,
     /// The sequence number at the start of the active file.
@@ -217,18 +220,18 @@ impl FileRotation {
             let mut free = all.filter(|it| *it != self.active && is_free(&self.files[*it]));
             free.find(|index| suits(*index)).map(|index| FileJob { index, action })
         };
+        let is_cached = self.kind == JournalKind::Cached;
+        // Beside a backlog, spare files would bring the dirty pages above Linux's limit.
+        let has_backlog = is_cached && used > self.size / 8 * BACKLOG_EIGHTHS;
+        let spare_bytes_max = if has_backlog { 0 } else { self.size / OVERSIZED_SHARE };
         let is_spent = |index: usize| {
-            self.is_expired(now, index)
-                || self.files[index].frame_bytes > self.size / OVERSIZED_SHARE
+            self.is_expired(now, index) || self.files[index].frame_bytes > spare_bytes_max
         };
         if !wants_next {
-            // Beside a backlog, spare files would bring the dirty pages above Linux's limit. After
-            // a backlog, its files are much larger than necessary, and a `sync` would write them.
-            let spare_bytes_max =
-                if used > self.size / 2 { 0 } else { 2 * self.wanted_file_bytes(used) };
+            // After a backlog, its files are much larger than necessary. A `sync` would write them.
             let is_surplus = |index: usize| {
-                self.kind == JournalKind::Cached
-                    && self.files[index].frame_bytes > spare_bytes_max
+                is_cached
+                    && self.files[index].frame_bytes > 2 * self.wanted_file_bytes(used)
                     && self.next != Some(index)
             };
             return find(JournalFileAction::Empty, &|index| is_spent(index) || is_surplus(index));
@@ -317,9 +320,20 @@ mod tests {
     }
 
     #[test]
+    fn the_files_of_a_backlog_have_little_more_than_the_backlog() {
+        let backlog = SIZE / 16 * 13;
+        for rate in [20 << 20, 50 << 20, 100 << 20] {
+            let (_, largest, _) = run(rate, backlog);
+            assert!(largest <= SIZE + SIZE / 16, "{largest} bytes at {rate}");
+        }
+    }
+
+    #[test]
     fn a_busy_journal_whose_disk_keeps_up_overwrites_a_few_pages() {
         let (_, largest, grown) = run(100 << 20, 8 << 20);
         assert!(largest < SIZE / 8, "{largest}");
         assert!(grown < 200 << 20, "{grown} of 10,000 MiB");
+        let (_, _, grown) = run(100 << 20, SIZE / 2 + (8 << 20));
+        assert!(grown < 2000 << 20, "{grown} of 10,000 MiB, with many busy logs");
     }
 }

@@ -1,6 +1,6 @@
 //! The two ways that a log's new records can take, and every reason for bypassing the journal.
 
-use crate::journal::JournalKind;
+use crate::journal::{JournalKind, JournalSizes};
 
 /// A journal takes as many records as the disk can store in this many seconds. So its files are
 /// empty before Linux writes them back, and a stop or a replay takes about twice that time.
@@ -72,6 +72,8 @@ pub struct JournalConditions {
     pub has_stranded_logs: bool,
     /// The bytes by which the disk can fill up before segments are no longer preallocated.
     pub spare_disk_bytes: u64,
+    /// The bytes that the directory may have in the page cache before Linux writes them back.
+    pub dirty_bytes_max: u64,
     /// How fast the disk has lately stored this shard's records, while some were due.
     pub stored_bytes_per_second: u64,
     /// How many shards have their journals on the disk.
@@ -101,6 +103,13 @@ impl UnwrittenMemoryUsage {
 }
 
 impl JournalConditions {
+    /// How large a journal may grow now. Linux would write a larger one to the disk, which then has
+    /// less time for the backlog.
+    #[inline]
+    pub(super) fn journal_bytes_max(&self, sizes: JournalSizes) -> u64 {
+        (self.dirty_bytes_max / self.shards).clamp(sizes.usual, sizes.burst)
+    }
+
     /// The most bytes that should depend on the cached journal.
     #[inline]
     pub(super) fn backlog_bytes_max(&self) -> u64 {

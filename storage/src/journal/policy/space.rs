@@ -41,6 +41,8 @@ pub struct JournalSpace<T: LogTable> {
     dir: T::Dir,
     kind: JournalKind,
     pub sizes: JournalSizes,
+    /// The most bytes that the needed entries may span before busy logs wait.
+    span_max: u64,
     /// The most bytes that may depend on the journal before busy logs wait.
     unstored_max: u64,
     /// The bytes that depended on it when that limit was set.
@@ -64,6 +66,7 @@ impl<T: LogTable> JournalSpace<T> {
             dir,
             kind,
             sizes,
+            span_max: 0,
             unstored_max: 0,
             last_unstored: 0,
             head: 0,
@@ -74,15 +77,18 @@ impl<T: LogTable> JournalSpace<T> {
         }
     }
 
-    /// Sets how many unstored bytes the disk allows. If more are there already, the limit falls by
-    /// half of what the disk stores, so that producers keep the other half.
+    /// Sets the `size` to which busy logs may fill the journal, and how many unstored `bytes` the
+    /// disk allows. If more are there already, the limits fall by half of what the disk stores, so
+    /// that producers keep the other half.
     #[inline]
-    pub fn limit_unstored(&mut self, logs: &T, bytes: u64) {
+    pub fn limit(&mut self, logs: &T, size: u64, bytes: u64) {
         let unstored = self.unstored(logs);
         let before = std::mem::replace(&mut self.last_unstored, unstored);
         let stored = before.saturating_sub(unstored);
         let floor = self.unstored_max.min(before.max(unstored)).saturating_sub(stored / 2);
-        self.unstored_max = bytes.max(floor).min(self.sizes.burst / 16 * UNSTORED_SIXTEENTHS_MAX);
+        self.unstored_max = bytes.min(size / 16 * UNSTORED_SIXTEENTHS_MAX).max(floor);
+        self.span_max =
+            (size / 16).max(self.unstored_max / UNSTORED_SIXTEENTHS_MAX) * SPAN_SIXTEENTHS_MAX;
     }
 
     #[inline]
@@ -227,7 +233,7 @@ impl<T: LogTable> JournalSpace<T> {
     /// How many more bytes busy logs may add now.
     #[inline]
     pub fn allowance(&self, logs: &T) -> u64 {
-        let by_span = (self.sizes.burst / 16 * SPAN_SIXTEENTHS_MAX).saturating_sub(self.used());
+        let by_span = self.span_max.saturating_sub(self.used());
         by_span.min(self.unstored_max.saturating_sub(self.unstored(logs)))
     }
 

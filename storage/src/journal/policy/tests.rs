@@ -17,6 +17,7 @@ const TOLERABLE: JournalConditions = JournalConditions {
     is_stopping: false,
     has_stranded_logs: false,
     spare_disk_bytes: 6 * SIZE + 1,
+    dirty_bytes_max: 0,
     stored_bytes_per_second: SIZE,
     shards: 3,
     is_short_of_memory: false,
@@ -96,6 +97,16 @@ impl Bench {
             bench.store(key);
         }
         bench.turn(Duration::ZERO);
+        bench
+    }
+
+    /// One log, and a journal that may grow to 8 times its usual size.
+    fn for_bursts(dirty_bytes_max: u64) -> Bench {
+        let mut bench = Bench::new(JournalKind::Cached, 1);
+        let sizes = JournalSizes { usual: SIZE, burst: 8 * SIZE };
+        bench.policy = JournalPolicy::new((), JournalKind::Cached, bench.policy.mode(), sizes);
+        bench.conditions =
+            JournalConditions { spare_disk_bytes: u64::MAX, dirty_bytes_max, ..TOLERABLE };
         bench
     }
 
@@ -491,6 +502,18 @@ fn beyond_the_backlog_busy_logs_go_on_in_order_as_the_disk_stores_and_quiet_ones
 }
 
 #[test]
+fn a_backlog_may_grow_only_as_far_as_linux_leaves_the_journal_unwritten() {
+    // Each of the three shards has a third of the dirty pages.
+    for (dirty, backlog, is_taken) in [(12, 2, true), (6, 2, false), (99, 5, true), (99, 6, false)]
+    {
+        let mut bench = Bench::for_bursts(dirty * SIZE);
+        bench.logs[0].usage.dependent_bytes = backlog * SIZE;
+        bench.turn(Duration::ZERO);
+        assert_eq!(bench.produce(0, 1) == WriteRoute::Journal, is_taken, "{dirty}, {backlog}");
+    }
+}
+
+#[test]
 fn a_log_with_a_backlog_returns_to_the_journal_by_itself_after_a_shortage() {
     let mut bench = Bench::new(JournalKind::Cached, 1);
     bench.logs[0].usage.dependent_bytes = SIZE / 3;
@@ -510,6 +533,21 @@ fn producers_keep_half_of_a_disk_that_has_become_slower() {
     bench.logs[0].usage.dependent_bytes = SIZE / 2;
     bench.turn(Duration::ZERO);
     bench.conditions.stored_bytes_per_second = 1000;
+    for stored in [0, 2000] {
+        bench.logs[0].usage.dependent_bytes -= stored;
+        bench.turn(Duration::ZERO);
+        assert_eq!(bench.policy.space.allowance(&bench.logs), stored / 2);
+    }
+}
+
+#[test]
+fn producers_keep_half_of_the_disk_when_another_program_takes_the_page_cache() {
+    let mut bench = Bench::for_bursts(u64::MAX);
+    bench.turn(Duration::ZERO);
+    bench.journal(0, 4 * SIZE);
+    bench.logs[0].usage.dependent_bytes = 4 * SIZE;
+    bench.turn(Duration::ZERO);
+    bench.conditions.dirty_bytes_max = 0;
     for stored in [0, 2000] {
         bench.logs[0].usage.dependent_bytes -= stored;
         bench.turn(Duration::ZERO);

@@ -59,6 +59,7 @@ impl Journals {
                 is_stopping: cx.metadata.stopping,
                 has_stranded_logs: !cx.disk.dirs[dir].fences.stranded.is_empty(),
                 spare_disk_bytes: available.saturating_sub(PREALLOCATION_KEEP_BYTES),
+                dirty_bytes_max: cx.shared.dirs.open[dir].dirty_bytes_max(),
                 stored_bytes_per_second: cx.disk.dirs[dir].scheduler.stored_bytes_per_second(),
                 shards: cx.shared.config.shards as u64,
                 is_short_of_memory,
