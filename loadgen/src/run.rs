@@ -160,14 +160,16 @@ fn prepare_and_measure(
 }
 
 /// Refuses a run that is known to write more than the `volumes` can take. The watchers stop the
-/// other runs in time: those at full load, and those whose retention may delete something.
+/// other runs in time: those at full load, those of a search, which end as soon as they miss their
+/// goal, and those whose retention may delete something.
 fn check_space(
     options: &RunOptions,
     replicas: usize,
     message_bytes: f64,
     volumes: &[LogDirectory],
 ) -> Result<(), Error> {
-    let may_end_earlier = options.producing.rate == 0 && options.seconds().is_some();
+    let is_open_ended = options.producing.rate == 0 || options.search.p99_goal.is_some();
+    let may_end_earlier = is_open_ended && options.seconds().is_some();
     let messages = if may_end_earlier { 0 } else { options.messages_max().unwrap_or(0) };
     let may_delete = |key: &String| key.contains("retention") || key == "cleanup.policy";
     let topics = &options.topics;

@@ -87,6 +87,14 @@ fn a_disk_is_not_filled() {
 }
 
 #[test]
+fn a_run_of_a_search_begins_although_only_its_first_part_fits_the_disk() {
+    let broker = Broker::start(1);
+    broker.state().free_bytes = 2_000_100_000;
+    let report = try_run(&broker, "--rate 1k --duration 600 --p99-goal 100000ms").unwrap();
+    assert_has(&report.counts.failure.unwrap(), "stopped before the disk fills");
+}
+
+#[test]
 fn a_bootstrap_address_that_hangs_is_tried_only_once() {
     let broker = Broker::start(1);
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

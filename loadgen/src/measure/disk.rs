@@ -13,7 +13,12 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{major, minor, syncfs};
 
-/// A disk still writes a backlog if it is busy for 9/10 of this time.
+/// A disk at its limit is busy for at least this fraction of the time. It is not all the time,
+/// because a throttled volume makes up for the moments in which its queue is empty.
+const BUSY_AT_LIMIT: f64 = 0.9;
+/// For the same reason, such a volume can move this many seconds' worth of bytes at once.
+const CREDIT_SECONDS: f64 = 0.1;
+/// A disk still writes a backlog if it is at its limit for this time.
 const BACKLOG_SAMPLE: Duration = Duration::from_millis(500);
 /// The wait for a backlog ends after a minute, because another program may keep the disk busy.
 const BACKLOG_SAMPLES_MAX: usize = 120;
@@ -101,7 +106,8 @@ impl BlockDevice {
         for busy_samples in 0..BACKLOG_SAMPLES_MAX {
             sleep(BACKLOG_SAMPLE);
             let before = std::mem::replace(&mut last, self.counters()?);
-            if last.busy_seconds - before.busy_seconds < 0.9 * BACKLOG_SAMPLE.as_secs_f64() {
+            let busy_seconds = last.busy_seconds - before.busy_seconds;
+            if busy_seconds < BUSY_AT_LIMIT * BACKLOG_SAMPLE.as_secs_f64() {
                 if busy_samples > 0 {
                     sleep(DISCARD_TIME);
                 }
@@ -117,13 +123,13 @@ impl DiskCost {
     /// is too high after a stream of small writes, and the second after a short flush.
     fn of([start, end]: [DiskCounters; 2], [settled, flushed]: [DiskCounters; 2]) -> DiskCost {
         let speed = |from: DiskCounters, to: DiskCounters| {
-            (to.bytes - from.bytes) / (to.read_at - from.read_at).as_secs_f64()
+            (to.bytes - from.bytes) / ((to.read_at - from.read_at).as_secs_f64() + CREDIT_SECONDS)
         };
         let best_speed = speed(start, end).max(speed(end, settled)).max(speed(settled, flushed));
         let at_best_speed = (flushed.bytes - start.bytes) / best_speed;
         DiskCost {
             written_bytes: flushed.written_bytes - start.written_bytes,
-            seconds: at_best_speed.min(flushed.busy_seconds - start.busy_seconds),
+            seconds: at_best_speed.min((flushed.busy_seconds - start.busy_seconds) / BUSY_AT_LIMIT),
         }
     }
 
@@ -156,15 +162,17 @@ mod tests {
         for (story, end, flushed, expected) in [
             ("a cache holds half the capacity", [40.0, 500.0, 5.0], [55.0, 2000.0, 20.0], 20.0),
             ("a cache hides an overload", [40.0, 2500.0, 25.0], [75.0, 6000.0, 60.0], 60.0),
-            ("small writes keep it busy", [40.0, 800.0, 40.0], [44.0, 1200.0, 44.0], 12.0),
+            ("small writes keep it busy", [40.0, 800.0, 40.0], [44.0, 1210.0, 44.0], 12.0),
             ("a slow flush of little data", [40.0, 40.0, 1.0], [42.0, 42.0, 3.0], 3.0),
+            ("its queue is empty at times", [40.0, 4000.0, 37.0], [44.0, 4400.0, 41.0], 44.0),
+            ("a short flush uses credit", [40.0, 4000.0, 40.0], [42.0, 4210.0, 42.0], 42.0),
             ("nothing is written", [40.0, 0.0, 0.0], [40.0, 0.0, 0.0], 0.0),
         ] {
             let run = [[0.0; 3], end].map(counters);
             let cost = DiskCost::of(run, [end, flushed].map(counters));
-            assert_eq!(cost.seconds, expected, "{story}");
+            assert_eq!(cost.seconds.round(), expected, "{story}");
             let cost = DiskCost::of(run, [flushed, flushed].map(counters));
-            assert_eq!(cost.seconds, expected, "{story}, and the broker writes the rest itself");
+            assert_eq!(cost.seconds.round(), expected, "{story}, and the broker writes the rest");
         }
     }
 }
