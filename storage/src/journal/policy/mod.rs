@@ -285,7 +285,7 @@ impl<T: LogTable> JournalPolicy<T> {
             match self.kind {
                 // On a full disk, the frame needs the space that it would release. If it fails
                 // again, a crash leads only to a false alarm in the log.
-                JournalKind::Cached => self.rotation.released = self.space.tail(),
+                JournalKind::Cached => self.rotation.release(self.space.tail()),
                 // The failed write has left a gap, which no frame may declare to be needed.
                 JournalKind::Flushed => self.wants_frame = self.space.used() == 0,
             }
@@ -656,7 +656,7 @@ impl<T: LogTable> JournalPolicy<T> {
     /// Tells the group's logs that the journal has their records.
     fn confirm_group(&mut self, logs: &mut T) {
         if self.group.bytes > 0 {
-            self.rotation.released = self.group.needed_from;
+            self.rotation.release(self.group.needed_from);
             self.has_failed &= self.kind == JournalKind::Flushed;
         }
         for (key, extent) in self.group.extents.drain(..) {

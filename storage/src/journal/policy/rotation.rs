@@ -82,12 +82,12 @@ pub struct FileRotation {
     /// The file that is open, or being opened, to follow the active one.
     next: Option<usize>,
     /// A frame says that all before this sequence number is not needed.
-    pub released: u64,
+    released: u64,
     /// Whether the last job has failed.
     pub has_failed: bool,
     /// The search for a file begins here, so that one bad file does not stop the others.
     search_from: usize,
-    /// Whether a tick has asked for a look at all files.
+    /// Whether a tick or a release has asked for a look at all files.
     is_review_due: bool,
 }
 
@@ -188,6 +188,13 @@ impl FileRotation {
         self.files.iter().any(|file| self.released < file.end && file.end <= tail)
     }
 
+    /// Notes that all before the sequence number `tail` is not needed.
+    #[inline]
+    pub fn release(&mut self, tail: u64) {
+        self.is_review_due |= !self.has_failed && self.awaits_release(tail);
+        self.released = tail;
+    }
+
     /// Once a second: lets [`FileRotation::next_job`] empty old files, and try again after a
     /// failure.
     pub fn tick(&mut self) {
@@ -221,7 +228,8 @@ impl FileRotation {
             free.find(|index| suits(*index)).map(|index| FileJob { index, action })
         };
         let is_cached = self.kind == JournalKind::Cached;
-        // Beside a backlog, spare files would bring the dirty pages above Linux's limit.
+        // Beside a backlog, spare files would bring the dirty pages above Linux's limit. Even if
+        // that lasts only a moment, the kernel goes on to write all files that were dirty then.
         let has_backlog = is_cached && used > self.size / 8 * BACKLOG_EIGHTHS;
         let spare_bytes_max = if has_backlog { 0 } else { self.size / OVERSIZED_SHARE };
         let is_spent = |index: usize| {
@@ -277,7 +285,7 @@ mod tests {
             grown += rotation.position(head).saturating_sub(rotation.active_size());
             rotation.note_records(now);
             rotation.note_write(rotation.position(head));
-            rotation.released = head - used;
+            rotation.release(head - used);
             rotation.rotate(now, head, used);
             if step % 100 == 0 {
                 rotation.tick();
@@ -313,8 +321,7 @@ mod tests {
         assert!(rotation.rotate(now, head, head));
         rotation.tick();
         assert_eq!(rotation.next_job(now, head, 0), None, "no frame has released it");
-        rotation.released = head;
-        rotation.tick();
+        rotation.release(head);
         let emptying = FileJob { index: 0, action: JournalFileAction::Empty };
         assert_eq!(rotation.next_job(now, head, 0), Some(emptying));
     }
@@ -324,7 +331,7 @@ mod tests {
         let backlog = SIZE / 16 * 13;
         for rate in [20 << 20, 50 << 20, 100 << 20] {
             let (_, largest, _) = run(rate, backlog);
-            assert!(largest <= SIZE + SIZE / 16, "{largest} bytes at {rate}");
+            assert!(largest < SIZE - SIZE / 16, "{largest} bytes at {rate}");
         }
     }
 
