@@ -3,7 +3,7 @@
 use ringlog_wire::ErrorCode;
 
 use crate::broker::Failure;
-use crate::{Broker, CONSUME, assert_has, failure, run, try_run};
+use crate::{Broker, CONSUME, assert_has, failure, run, try_run, words};
 
 #[test]
 fn the_load_is_even_and_follows_the_leaders_when_a_node_dies_or_hangs() {
@@ -90,7 +90,10 @@ fn a_disk_is_not_filled() {
 fn a_run_of_a_search_begins_although_only_its_first_part_fits_the_disk() {
     let broker = Broker::start(1);
     broker.state().free_bytes = 2_000_100_000;
-    let report = try_run(&broker, "--rate 1k --duration 600 --p99-goal 100000ms").unwrap();
+    let line = format!("--bootstrap-server={} --duration 600 --p99-goal 1m", broker.addresses[0]);
+    let mut options = ringlog_loadgen::workload::resolve(&["--json"], &words(&line)).unwrap();
+    options.producing.rate = 1000;
+    let report = ringlog_loadgen::run::run(&options).unwrap();
     assert_has(&report.counts.failure.unwrap(), "stopped before the disk fills");
 }
 
