@@ -265,22 +265,22 @@ fn the_page_of_metrics_is_current() {
     check_page("metrics.md", &format!("{intro}{table}"));
 }
 
-fn api_row(row: &ApiSpec) -> [String; 5] {
-    let versions = match (row.api.min, row.api.max) {
+fn api_row(spec: &ApiSpec) -> [String; 5] {
+    let versions = match (spec.api.min, spec.api.max) {
         (min, max) if min == max => min.to_string(),
         (min, max) => format!("{min} to {max}"),
     };
-    let forwarded = match row.forwarding {
+    let forwarded = match spec.forwarding {
         ForwardingMode::Never => "no",
         ForwardingMode::Always => "yes",
         ForwardingMode::AfterChecks => "yes, after the broker has checked it",
     };
     [
-        row.api.key.to_string(),
-        row.api.name.into(),
+        spec.api.key.to_string(),
+        spec.api.name.into(),
         versions,
         forwarded.into(),
-        row.right.to_string(),
+        spec.right.to_string(),
     ]
 }
 
@@ -292,15 +292,15 @@ fn the_page_of_apis_is_current() {
                  forwards some requests to the active controller. On a single node, that \
                  controller runs in the same process.\n\nThe column \"Right\" says what a client \
                  needs if the node [enforces ACLs](../operating/acls.md).\n";
-    let served = TABLE.iter().filter(|row| row.is_served_by(ListenerKind::Broker));
+    let served = TABLE.iter().filter(|spec| spec.is_served_by(ListenerKind::Broker));
     let table = table(["Key", "API", "Versions", "Forwarded", "Right"], served.map(api_row));
     let controllers = "\n## The controller listener\n\nA controller of a cluster answers these \
                        requests from brokers, from other controllers, and from tools that are run \
                        with `--bootstrap-controller`.\n";
-    let served = TABLE.iter().filter(|row| row.is_served_by(ListenerKind::Controller));
-    let rows = served.map(|row| {
-        let [key, name, versions, ..] = api_row(row);
-        [key, name, versions, row.controller_right.to_string()]
+    let served = TABLE.iter().filter(|spec| spec.is_served_by(ListenerKind::Controller));
+    let rows = served.map(|spec| {
+        let [key, name, versions, ..] = api_row(spec);
+        [key, name, versions, spec.controller_right.to_string()]
     });
     let own = self::table(["Key", "API", "Versions", "Right"], rows);
     check_page("apis.md", &format!("{intro}{table}{controllers}{own}"));

@@ -12,7 +12,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use crate::core::ShardLimits;
+use crate::reactor::ShardLimits;
 use crate::service::Service;
 use crate::turn::Shard;
 use crate::uring::SubmitWait;
@@ -56,7 +56,7 @@ pub(crate) fn wait_for_work<S: Service>(
     shard: &mut Shard<S>,
     polls: &mut PollHistory,
 ) -> io::Result<()> {
-    let ShardLimits { spin, coalesce, .. } = shard.core.limits;
+    let ShardLimits { spin, coalesce, .. } = shard.reactor.limits;
     if !spin.is_zero() && polls.is_due() {
         let found = poll(shard, spin)?;
         polls.note(found);
@@ -89,7 +89,7 @@ fn poll<S: Service>(shard: &mut Shard<S>, limit: Duration) -> io::Result<bool> {
         if begun.elapsed() >= limit {
             return Ok(false);
         }
-        shard.core.ring.refresh()?;
+        shard.reactor.ring.refresh()?;
     }
 }
 
@@ -98,7 +98,7 @@ fn sleep<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
         return Ok(());
     }
     let wait = shard.until_next_deadline().map_or(SubmitWait::Forever, SubmitWait::AtMost);
-    let slept = shard.core.ring.wait(wait);
+    let slept = shard.reactor.ring.wait(wait);
     shard.wake_up();
     slept
 }

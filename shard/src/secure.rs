@@ -4,7 +4,7 @@
 //! Invariant: a service gets no byte of a TLS connection before [`Service::secured`].
 
 use crate::conn::ConnPhase;
-use crate::core::Reactor;
+use crate::reactor::Reactor;
 use crate::service::{CloseReason, ConnId, Service};
 use crate::tls::channel::{self, TlsChannel, TlsStage};
 use crate::tls::handshakes::{CLOSED_EARLY, CompletedHandshake, HandshakeJob, HandshakeStepResult};
@@ -110,27 +110,27 @@ pub(crate) trait PlaintextSink<S: Service> {
 
 /// Handles bytes that have arrived on a TLS connection.
 pub(crate) fn received<S: Service>(shard: &mut impl PlaintextSink<S>, conn: ConnId, bytes: &[u8]) {
-    let core = shard.parts().1;
-    core.change_channel(conn, |channel| channel.note_received(bytes));
-    let Some(channel) = core.channel(conn) else { return };
+    let reactor = shard.parts().1;
+    reactor.change_channel(conn, |channel| channel.note_received(bytes));
+    let Some(channel) = reactor.channel(conn) else { return };
     let mut session = channel.session.take().expect("nothing is received during a step");
     if channel.is_handshaking() {
         channel.stage = TlsStage::Computing;
-        return core.handshakes.push(HandshakeJob { conn, session, bytes: bytes.to_vec() });
+        return reactor.handshakes.push(HandshakeJob { conn, session, bytes: bytes.to_vec() });
     }
     let opened = channel::open(&mut session, bytes, |plaintext| shard.bytes(conn, plaintext));
-    let core = shard.parts().1;
+    let reactor = shard.parts().1;
     if session.wants_write() {
-        core.mark_dirty(conn);
+        reactor.mark_dirty(conn);
     }
     // The service may have closed the connection, whose last output still needs the session.
-    if let Some(channel) = core.conns.get_mut(conn).and_then(|found| found.tls.as_mut()) {
+    if let Some(channel) = reactor.conns.get_mut(conn).and_then(|found| found.tls.as_mut()) {
         channel.session = Some(session);
     }
     match opened {
         Ok(false) => {}
         Ok(true) => shard.input_ended(conn),
-        Err(why) => core.end(conn, CloseReason::Tls(why)),
+        Err(why) => reactor.end(conn, CloseReason::Tls(why)),
     }
 }
 
@@ -141,22 +141,22 @@ pub(crate) fn finish_steps<S: Service>(shard: &mut impl PlaintextSink<S>) -> boo
         shard.parts().1.handshakes.take_done()
     {
         busy = true;
-        let core = shard.parts().1;
-        let bytes_max = core.handshakes.bytes_max();
-        let Some(channel) = core.channel(conn) else { continue };
+        let reactor = shard.parts().1;
+        let bytes_max = reactor.handshakes.bytes_max();
+        let Some(channel) = reactor.channel(conn) else { continue };
         channel.session = Some(session);
         channel.stage = TlsStage::Handshaking;
         match outcome {
             Ok(None) if channel.handshake_bytes > bytes_max => {
-                core.fail_handshake(conn, "the peer's handshake is too large");
+                reactor.fail_handshake(conn, "the peer's handshake is too large");
             }
             Ok(None) => {}
             Ok(Some(completed)) => establish(shard, conn, completed),
-            Err(why) => core.fail_handshake(conn, why),
+            Err(why) => reactor.fail_handshake(conn, why),
         }
-        let core = shard.parts().1;
-        core.mark_dirty(conn);
-        core.arm(conn);
+        let reactor = shard.parts().1;
+        reactor.mark_dirty(conn);
+        reactor.arm(conn);
     }
     busy
 }
@@ -166,12 +166,12 @@ fn establish<S: Service>(
     conn: ConnId,
     completed: CompletedHandshake,
 ) {
-    let (service, core) = shard.parts();
-    core.change_channel(conn, |channel| {
+    let (service, reactor) = shard.parts();
+    reactor.change_channel(conn, |channel| {
         channel.handshake_bytes = 0;
         channel.end_handshake(TlsStage::Established);
     });
-    service.secured(core, conn, completed.subject.as_deref());
+    service.secured(reactor, conn, completed.subject.as_deref());
     shard.bytes(conn, &completed.plaintext);
     if completed.has_peer_closed {
         shard.input_ended(conn);

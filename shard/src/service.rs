@@ -6,7 +6,7 @@ use std::{fmt, io};
 pub use ringlog_ids::ShardId;
 
 use crate::buf::{ReadBuf, ReceiveChunk};
-use crate::core::Reactor;
+use crate::reactor::Reactor;
 
 /// Identifies one connection of one shard. A reused slot gets a new generation, so a stale id never
 /// refers to another connection. Calls with a stale id do nothing.
@@ -73,13 +73,13 @@ pub trait Service: Sized + 'static {
     type Message: Send + 'static;
 
     /// Called once, before the first turn.
-    fn start(&mut self, core: &mut Reactor<Self::Message>);
+    fn start(&mut self, reactor: &mut Reactor<Self::Message>);
 
     /// A peer has connected. `listener` is an index into the configured listeners. Returning
     /// `false` closes the connection without any further callback.
     fn accepted(
         &mut self,
-        core: &mut Reactor<Self::Message>,
+        reactor: &mut Reactor<Self::Message>,
         conn: ConnId,
         listener: usize,
         peer: SocketAddr,
@@ -101,7 +101,7 @@ pub trait Service: Sized + 'static {
     }
 
     /// Bytes have arrived on a connection, in order. The service must copy any that it keeps.
-    fn received(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId, bytes: &[u8]);
+    fn received(&mut self, reactor: &mut Reactor<Self::Message>, conn: ConnId, bytes: &[u8]);
 
     /// Bytes have arrived in the buffer given to [`Reactor::receive_into`]. If the buffer is not
     /// full yet, call `receive_into` again.
@@ -114,17 +114,17 @@ pub trait Service: Sized + 'static {
     }
 
     /// All output queued so far has been handed to the kernel.
-    fn drained(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId);
+    fn drained(&mut self, reactor: &mut Reactor<Self::Message>, conn: ConnId);
 
     /// The connection is gone, and its id dead. Called exactly once for each connection that was
     /// accepted with `true` or made by [`Reactor::connect`], also when this side closed it.
-    fn closed(&mut self, core: &mut Reactor<Self::Message>, conn: ConnId, why: CloseReason);
+    fn closed(&mut self, reactor: &mut Reactor<Self::Message>, conn: ConnId, why: CloseReason);
 
     /// A write, read, sync or allocation has ended. For a read, `result` is the number of bytes
     /// now in `read`, less than asked for only at the end of the file.
     fn disk_done(
         &mut self,
-        core: &mut Reactor<Self::Message>,
+        reactor: &mut Reactor<Self::Message>,
         token: u64,
         result: io::Result<u32>,
         read: Option<ReadBuf>,
@@ -132,12 +132,17 @@ pub trait Service: Sized + 'static {
 
     /// A message has arrived. `from` is this shard itself if the message came from outside the
     /// shards ([`crate::ShardsHandle::post`]) or from one of this shard's blocking jobs.
-    fn message(&mut self, core: &mut Reactor<Self::Message>, from: ShardId, message: Self::Message);
+    fn message(
+        &mut self,
+        reactor: &mut Reactor<Self::Message>,
+        from: ShardId,
+        message: Self::Message,
+    );
 
     /// The deadline set by [`Reactor::wake_at`] has passed (and is cleared).
-    fn timer(&mut self, core: &mut Reactor<Self::Message>);
+    fn timer(&mut self, reactor: &mut Reactor<Self::Message>);
 
     /// Called once per turn, after the turn's other callbacks and before the submission to the
     /// kernel.
-    fn turn_end(&mut self, core: &mut Reactor<Self::Message>);
+    fn turn_end(&mut self, reactor: &mut Reactor<Self::Message>);
 }

@@ -15,11 +15,11 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::buf::BufferPool;
 use crate::bus::{self, Bus};
 use crate::config::{EventLoopHost, ReactorBackend, SHARDS_MAX, ShardConfig, ZeroCopy};
-use crate::core::{ListeningSocket, Reactor, ReactorComponents, ShardLimits};
 use crate::epoll::{self, FileThreads};
 use crate::helper::{JobRunner, JobRunners, ThreadPool};
 use crate::mailbox::Mailbox;
 use crate::probe::{self, EPOLL_COST, HostFinding};
+use crate::reactor::{ListeningSocket, Reactor, ReactorComponents, ShardLimits};
 use crate::seam::{self, simulated};
 use crate::service::{Service, ShardId};
 use crate::turn::Shard;
@@ -376,8 +376,8 @@ fn shard_thread<S: Service>(
     let id = setup.id;
     let host = setup.config.host;
     pin(&setup.config, id);
-    let core = match furnish(setup) {
-        Ok(core) => core,
+    let reactor = match furnish(setup) {
+        Ok(reactor) => reactor,
         Err(error) => {
             let _ = told.send(Err(error));
             return Ok(());
@@ -392,7 +392,7 @@ fn shard_thread<S: Service>(
         EventLoopHost::Bare => None,
         EventLoopHost::Glommio => host_glommio::make().inspect_err(note_plain_thread).ok(),
     };
-    let mut shard = Shard::new(make(id), core);
+    let mut shard = Shard::new(make(id), reactor);
     shard.start();
     let ended = match &executor {
         Some(executor) => host_glommio::run(executor, &mut || host_bare::run(&mut shard)),

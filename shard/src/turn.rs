@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use crate::buf::ReceiveChunk;
 use crate::conn::{Conn, ConnPhase, Conns, ReceiveState};
-use crate::core::Reactor;
 use crate::load::LoadMeter;
+use crate::reactor::Reactor;
 use crate::seam::{self, Ring, RingBuffer, Socket};
 use crate::secure::{self, PlaintextSink};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
@@ -42,10 +42,10 @@ pub(crate) enum TurnOutcome {
     Stop,
 }
 
-/// A shard: a service and its core, and the turn that drives them.
+/// A shard: a service and its reactor, and the turn that drives them.
 pub(crate) struct Shard<S: Service> {
     service: S,
-    pub(crate) core: Reactor<S::Message>,
+    pub(crate) reactor: Reactor<S::Message>,
     raw: Vec<RawCompletion>,
     messages: Vec<(ShardId, S::Message)>,
     /// Listeners that stopped accepting for lack of resources, until `resume_accept_at`.
@@ -59,11 +59,11 @@ pub(crate) struct Shard<S: Service> {
 }
 
 impl<S: Service> Shard<S> {
-    pub(crate) fn new(service: S, core: Reactor<S::Message>) -> Shard<S> {
+    pub(crate) fn new(service: S, reactor: Reactor<S::Message>) -> Shard<S> {
         Shard {
             meter: LoadMeter::new(seam::now()),
             service,
-            core,
+            reactor,
             raw: Vec::new(),
             messages: Vec::new(),
             paused_listeners: Vec::new(),
@@ -76,11 +76,11 @@ impl<S: Service> Shard<S> {
 
     /// Starts the service and begins to accept connections. Call it before the first turn.
     pub(crate) fn start(&mut self) {
-        self.core.clock.tick();
-        self.service.start(&mut self.core);
-        for listening in &self.core.listening {
+        self.reactor.clock.tick();
+        self.service.start(&mut self.reactor);
+        for listening in &self.reactor.listening {
             for _ in 0..ACCEPTS_ARMED {
-                self.core.ring.accept(listening.index, listening.socket.descriptor());
+                self.reactor.ring.accept(listening.index, listening.socket.descriptor());
             }
         }
     }
@@ -88,18 +88,18 @@ impl<S: Service> Shard<S> {
     /// Arms the ring to wake the shard when another thread posts to its mailbox. An epoll ring
     /// does that from its start.
     pub(crate) fn watch_mailbox(&mut self) {
-        if let Ring::Uring(ring) = &mut self.core.ring {
-            ring.poll(self.core.mailbox.bell.as_raw_fd());
+        if let Ring::Uring(ring) = &mut self.reactor.ring {
+            ring.poll(self.reactor.mailbox.bell.as_raw_fd());
         }
     }
 
     /// One turn.
     pub(crate) fn turn(&mut self) -> io::Result<TurnOutcome> {
-        self.core.clock.tick();
-        let Reactor { bus, conns, clock, .. } = &self.core;
+        self.reactor.clock.tick();
+        let Reactor { bus, conns, clock, .. } = &self.reactor;
         self.meter.begin_turn(clock.now, bus.load_of(bus.me()), conns.len());
         let mut busy = self.deliver_messages();
-        for (listener, socket) in self.core.bus.take_arrivals() {
+        for (listener, socket) in self.reactor.bus.take_arrivals() {
             self.admit(listener, socket);
             busy = true;
         }
@@ -108,13 +108,13 @@ impl<S: Service> Shard<S> {
         busy |= self.timers();
         busy |= self.deliver_replays();
         busy |= self.deliver_closed();
-        self.service.turn_end(&mut self.core);
-        self.core.run_handshakes();
-        self.core.stop_paused();
-        self.core.flush_output(std::mem::take(&mut self.received_bytes));
-        self.core.rearm_starved();
-        self.core.start_chunk_receives();
-        let Reactor { bus, ring, counts, sockets_to_close, .. } = &mut self.core;
+        self.service.turn_end(&mut self.reactor);
+        self.reactor.run_handshakes();
+        self.reactor.stop_paused();
+        self.reactor.flush_output(std::mem::take(&mut self.received_bytes));
+        self.reactor.rearm_starved();
+        self.reactor.start_chunk_receives();
+        let Reactor { bus, ring, counts, sockets_to_close, .. } = &mut self.reactor;
         bus.wake_receivers(|descriptor| {
             counts.wakeups += 1;
             ring.ring_doorbell(descriptor);
@@ -123,32 +123,32 @@ impl<S: Service> Shard<S> {
         while let Some(socket) = sockets_to_close.pop() {
             ring.close(socket);
         }
-        if self.core.stopping || self.core.mailbox.is_stopped() {
+        if self.reactor.stopping || self.reactor.mailbox.is_stopped() {
             return Ok(TurnOutcome::Stop);
         }
-        self.core.counts.turns += 1;
-        self.core.counts.turns_busy += u64::from(busy);
-        self.meter.busy_since = busy.then(|| self.core.now());
+        self.reactor.counts.turns += 1;
+        self.reactor.counts.turns_busy += u64::from(busy);
+        self.meter.busy_since = busy.then(|| self.reactor.now());
         Ok(if busy { TurnOutcome::Busy } else { TurnOutcome::Idle })
     }
 
     /// Whether the next turn would find something; no system call.
     pub(crate) fn has_work(&mut self) -> bool {
-        let core = &mut self.core;
-        core.ring.has_completions()
-            || !core.bus.is_empty()
-            || core.mailbox.is_waiting()
-            || !core.deferred.closed.is_empty()
-            || !core.deferred.replay.is_empty()
-            || !core.starved.is_empty()
-            || !core.deferred.chunk_receives.is_empty()
-            || !core.deferred.dirty.is_empty()
+        let reactor = &mut self.reactor;
+        reactor.ring.has_completions()
+            || !reactor.bus.is_empty()
+            || reactor.mailbox.is_waiting()
+            || !reactor.deferred.closed.is_empty()
+            || !reactor.deferred.replay.is_empty()
+            || !reactor.starved.is_empty()
+            || !reactor.deferred.chunk_receives.is_empty()
+            || !reactor.deferred.dirty.is_empty()
     }
 
     /// How long the shard may sleep. `None` means that there is no deadline.
     pub(crate) fn until_next_deadline(&self) -> Option<Duration> {
         let deadlines =
-            [self.core.wake_at, self.resume_accept_at, self.core.handshakes.next_deadline()];
+            [self.reactor.wake_at, self.resume_accept_at, self.reactor.handshakes.next_deadline()];
         let next = deadlines.into_iter().flatten().min()?;
         Some(next.saturating_duration_since(seam::now()))
     }
@@ -156,27 +156,27 @@ impl<S: Service> Shard<S> {
     /// Sets the shard's sleep flag. Returns `false`, and clears the flag, if there is work after
     /// all.
     pub(crate) fn fall_asleep(&mut self) -> bool {
-        self.core.bus.set_sleeping(true);
-        let sleeps = !self.has_work() && !self.core.mailbox.is_stopped();
+        self.reactor.bus.set_sleeping(true);
+        let sleeps = !self.has_work() && !self.reactor.mailbox.is_stopped();
         if !sleeps {
-            self.core.bus.set_sleeping(false);
+            self.reactor.bus.set_sleeping(false);
         }
         sleeps
     }
 
     pub(crate) fn wake_up(&mut self) {
-        self.core.bus.set_sleeping(false);
+        self.reactor.bus.set_sleeping(false);
     }
 
     /// Cleans up after the last turn, without calling the service.
     pub(crate) fn finish(mut self) {
-        for conn in self.core.conns.ids() {
-            self.core.forget(conn);
+        for conn in self.reactor.conns.ids() {
+            self.reactor.forget(conn);
         }
     }
 
     fn completions(&mut self) -> bool {
-        match &mut self.core.ring {
+        match &mut self.reactor.ring {
             Ring::Uring(ring) => ring.reap(&mut self.raw),
             Ring::Epoll(ring) => {
                 let completions = ring.reap();
@@ -191,7 +191,7 @@ impl<S: Service> Shard<S> {
         let mut raw = std::mem::take(&mut self.raw);
         let busy = !raw.is_empty();
         for entry in raw.drain(..) {
-            if let Some(completion) = self.core.ring.uring().interpret(entry) {
+            if let Some(completion) = self.reactor.ring.uring().interpret(entry) {
                 self.complete(completion);
             }
         }
@@ -215,33 +215,34 @@ impl<S: Service> Shard<S> {
     fn complete(&mut self, completion: RingCompletion<impl Into<Socket>, impl RingBuffer>) {
         match completion {
             RingCompletion::Received { conn, result, more } => {
-                let conn = self.core.conns.by_key(conn);
+                let conn = self.reactor.conns.by_key(conn);
                 self.received(conn, result, more);
             }
             RingCompletion::ChunkReceived { conn, result, receive_chunk } => {
-                let conn = self.core.conns.by_key(conn);
+                let conn = self.reactor.conns.by_key(conn);
                 self.chunk_received(conn, result, receive_chunk);
             }
             RingCompletion::Sent { conn, result, batch } => {
-                let conn = self.core.conns.by_key(conn);
+                let conn = self.reactor.conns.by_key(conn);
                 if let (Ok(bytes), Some(_)) = (&result, &batch) {
-                    self.core.counts.sent.copy += *bytes as u64;
-                    self.core.conns.get_mut(conn).expect("it was just found").sent += *bytes as u64;
+                    self.reactor.counts.sent.copy += *bytes as u64;
+                    self.reactor.conns.get_mut(conn).expect("it was just found").sent +=
+                        *bytes as u64;
                 }
                 self.sent(conn, result, batch);
             }
             RingCompletion::Released { conn, released } => {
-                let conn = self.core.conns.by_key(conn);
+                let conn = self.reactor.conns.by_key(conn);
                 self.released(conn, released);
             }
             RingCompletion::Disk { token, result, read } => {
-                self.service.disk_done(&mut self.core, token, result, read);
+                self.service.disk_done(&mut self.reactor, token, result, read);
             }
             RingCompletion::Accepted { listener, result } => {
                 self.accepted(listener, result.map(Into::into));
             }
             RingCompletion::Connected { conn, result } => {
-                let conn = self.core.conns.by_key(conn);
+                let conn = self.reactor.conns.by_key(conn);
                 self.connected(conn, result);
             }
             RingCompletion::Readable { more } => {
@@ -254,7 +255,7 @@ impl<S: Service> Shard<S> {
     }
 
     fn received(&mut self, conn: ConnId, result: io::Result<Option<impl RingBuffer>>, more: bool) {
-        let found = self.core.conns.get_mut(conn).expect("kept until the ring is done");
+        let found = self.reactor.conns.get_mut(conn).expect("kept until the ring is done");
         if !more {
             found.receiving = ReceiveState::Off;
         }
@@ -269,17 +270,17 @@ impl<S: Service> Shard<S> {
                     self.bytes(conn, &buffer);
                 }
                 self.fit_group(conn, &buffer);
-                buffer.recycle(&mut self.core.ring);
+                buffer.recycle(&mut self.reactor.ring);
             }
             Ok(None) => {
-                self.core.hung_up(conn);
+                self.reactor.hung_up(conn);
                 self.input_ended(conn);
             }
             Err(error) => self.receive_failed(conn, &error),
         }
         if !more {
-            self.core.arm(conn);
-            self.core.free_if_done(conn);
+            self.reactor.arm(conn);
+            self.reactor.free_if_done(conn);
         }
     }
 
@@ -289,40 +290,40 @@ impl<S: Service> Shard<S> {
         result: io::Result<usize>,
         receive_chunk: ReceiveChunk,
     ) {
-        let found = self.core.conns.get_mut(conn).expect("kept until the ring is done");
+        let found = self.reactor.conns.get_mut(conn).expect("kept until the ring is done");
         found.receiving = ReceiveState::Off;
         match result {
             _ if found.phase != ConnPhase::Open => {}
-            Ok(0) => self.core.end(conn, CloseReason::Peer),
+            Ok(0) => self.reactor.end(conn, CloseReason::Peer),
             Ok(bytes) => {
                 self.received_bytes += bytes;
                 found.partial_receive_bytes = (receive_chunk.missing() > 0).then_some(bytes);
-                self.service.chunk_received(&mut self.core, conn, receive_chunk);
+                self.service.chunk_received(&mut self.reactor, conn, receive_chunk);
             }
             Err(error) => {
                 found.receive_chunk = Some(receive_chunk);
                 self.receive_failed(conn, &error);
             }
         }
-        self.core.arm(conn);
-        self.core.free_if_done(conn);
+        self.reactor.arm(conn);
+        self.reactor.free_if_done(conn);
     }
 
     /// Copies into a receive chunk the bytes that arrived before its own receive began; returns the
     /// rest.
     fn fill_receive_chunk<'a>(&mut self, conn: ConnId, mut bytes: &'a [u8]) -> &'a [u8] {
-        while let Some(found) = self.core.conns.get_mut(conn)
+        while let Some(found) = self.reactor.conns.get_mut(conn)
             && found.phase == ConnPhase::Open
             && let Some(receive_chunk) = found.receive_chunk.as_mut()
         {
             let copied = receive_chunk.fill(bytes);
-            self.core.counts.copied += copied as u64;
+            self.reactor.counts.copied += copied as u64;
             bytes = &bytes[copied..];
             if receive_chunk.missing() > 0 {
                 break;
             }
             if let Some(receive_chunk) = found.receive_chunk.take() {
-                self.service.chunk_received(&mut self.core, conn, receive_chunk);
+                self.service.chunk_received(&mut self.reactor, conn, receive_chunk);
             }
         }
         bytes
@@ -331,38 +332,38 @@ impl<S: Service> Shard<S> {
     fn receive_failed(&mut self, conn: ConnId, error: &io::Error) {
         match error.raw_os_error() {
             Some(libc::ENOBUFS) => {
-                let Some(found) = self.core.conns.get_mut(conn) else { return };
+                let Some(found) = self.reactor.conns.get_mut(conn) else { return };
                 if found.phase == ConnPhase::Open {
                     found.receiving = ReceiveState::Starved;
                     // A connection that finds no buffer again keeps its place in the queue.
-                    let since = *found.starved_since.get_or_insert(self.core.counts.turns);
-                    let place = self.core.starved.partition_point(|(other, _)| *other <= since);
-                    self.core.starved.insert(place, (since, conn));
+                    let since = *found.starved_since.get_or_insert(self.reactor.counts.turns);
+                    let place = self.reactor.starved.partition_point(|(other, _)| *other <= since);
+                    self.reactor.starved.insert(place, (since, conn));
                 }
             }
             Some(libc::ECANCELED | libc::EINTR | libc::EAGAIN) => {}
             code => {
-                self.core.hung_up(conn);
-                self.core.end(conn, CloseReason::Error(code.unwrap_or(libc::EIO)));
+                self.reactor.hung_up(conn);
+                self.reactor.end(conn, CloseReason::Error(code.unwrap_or(libc::EIO)));
             }
         }
     }
 
     /// Moves a connection between the large and small receive buffers, based on its receive sizes.
     fn fit_group(&mut self, conn: ConnId, buffer: &impl RingBuffer) {
-        let small = self.core.limits.small_buffer_bytes;
-        let Some(found) = self.core.conns.get_mut(conn) else { return };
+        let small = self.reactor.limits.small_buffer_bytes;
+        let Some(found) = self.reactor.conns.get_mut(conn) else { return };
         if found.phase != ConnPhase::Open || found.group != buffer.group() {
             return;
         }
         match found.group {
             BufferGroupId::Small if buffer.len() == small => {
-                self.core.move_to(conn, BufferGroupId::Large)
+                self.reactor.move_to(conn, BufferGroupId::Large)
             }
             BufferGroupId::Large if buffer.len() <= small / 2 => {
                 found.misfits += 1;
                 if found.misfits >= SMALL_RECEIVES_TO_MOVE {
-                    self.core.move_to(conn, BufferGroupId::Small);
+                    self.reactor.move_to(conn, BufferGroupId::Small);
                 }
             }
             _ => found.misfits = 0,
@@ -370,28 +371,28 @@ impl<S: Service> Shard<S> {
     }
 
     fn sent(&mut self, conn: ConnId, result: io::Result<usize>, batch: Option<Box<SendBatch>>) {
-        let core = &mut self.core;
-        let found = core.conns.get_mut(conn).expect("kept until the ring is done");
+        let reactor = &mut self.reactor;
+        let found = reactor.conns.get_mut(conn).expect("kept until the ring is done");
         let dead = found.phase == ConnPhase::Dead;
         if let (Ok(bytes), Some(mut rest)) = (&result, batch) {
             rest.advance(*bytes);
             if rest.bytes() > 0 && !dead {
                 found.sending = rest.bytes();
-                core.ring.send(Conns::key(conn), found.descriptor(), rest, false);
+                reactor.ring.send(Conns::key(conn), found.descriptor(), rest, false);
                 return;
             }
-            core.spares.put_back(rest);
+            reactor.spares.put_back(rest);
         }
         found.sending = 0;
         match result {
-            _ if dead => core.free_if_done(conn),
+            _ if dead => reactor.free_if_done(conn),
             Err(error) => {
                 let code = error.raw_os_error().unwrap_or(libc::EIO);
-                core.end(conn, CloseReason::Error(code));
+                reactor.end(conn, CloseReason::Error(code));
             }
-            Ok(_) if found.has_output() => core.mark_dirty(conn),
-            Ok(_) if found.phase != ConnPhase::Flushing => self.service.drained(core, conn),
-            Ok(_) if found.is_flushed() => core.end(conn, CloseReason::Local),
+            Ok(_) if found.has_output() => reactor.mark_dirty(conn),
+            Ok(_) if found.phase != ConnPhase::Flushing => self.service.drained(reactor, conn),
+            Ok(_) if found.is_flushed() => reactor.end(conn, CloseReason::Local),
             // The connection is closed when the kernel has released the lent memory.
             Ok(_) => {}
         }
@@ -400,8 +401,8 @@ impl<S: Service> Shard<S> {
     /// The kernel has finished with the memory of a zero-copy send.
     fn released(&mut self, conn: ConnId, released: ZeroCopyNotification) {
         let ZeroCopyNotification { batch, result, was_copied, is_reported } = released;
-        let core = &mut self.core;
-        let found = core.conns.get_mut(conn).expect("kept until the ring is done");
+        let reactor = &mut self.reactor;
+        let found = reactor.conns.get_mut(conn).expect("kept until the ring is done");
         // A lack of lockable memory passes, so the next send tries again.
         if result.as_ref().map_or_else(|it| !out_of_resources(it), |_| was_copied) {
             found.pause_zero_copy();
@@ -410,39 +411,39 @@ impl<S: Service> Shard<S> {
         found.lent -= batch.bytes();
         found.sent += bytes as u64;
         if was_copied {
-            core.counts.sent.zero_copy_copied += bytes as u64;
+            reactor.counts.sent.zero_copy_copied += bytes as u64;
         } else {
-            core.counts.sent.zero_copy += bytes as u64;
+            reactor.counts.sent.zero_copy += bytes as u64;
         }
         if !is_reported {
             // An ordinary send takes the rest. It fails too if the connection is broken.
             return self.sent(conn, Ok(bytes), Some(batch));
         }
-        core.spares.put_back(batch);
+        reactor.spares.put_back(batch);
         if found.phase == ConnPhase::Flushing && found.is_flushed() {
-            core.end(conn, CloseReason::Local);
+            reactor.end(conn, CloseReason::Local);
         }
-        core.free_if_done(conn);
+        reactor.free_if_done(conn);
     }
 
     fn connected(&mut self, conn: ConnId, result: io::Result<()>) {
-        let core = &mut self.core;
-        let found = core.conns.get_mut(conn).expect("kept until the ring is done");
+        let reactor = &mut self.reactor;
+        let found = reactor.conns.get_mut(conn).expect("kept until the ring is done");
         found.connecting = false;
         if found.phase == ConnPhase::Dead {
-            return core.free_if_done(conn);
+            return reactor.free_if_done(conn);
         }
         if let Err(error) = result {
             let code = error.raw_os_error().unwrap_or(libc::EIO);
-            return core.end(conn, CloseReason::ConnectFailed(code));
+            return reactor.end(conn, CloseReason::ConnectFailed(code));
         }
         found.phase = ConnPhase::Open;
         if found.tls.is_some() {
-            core.handshakes.begin(core.clock.now, conn);
+            reactor.handshakes.begin(reactor.clock.now, conn);
         }
-        core.mark_dirty(conn);
+        reactor.mark_dirty(conn);
         self.start_receiving(conn);
-        self.service.connected(&mut self.core, conn);
+        self.service.connected(&mut self.reactor, conn);
     }
 
     fn accepted(&mut self, listener: usize, result: io::Result<Socket>) {
@@ -451,13 +452,13 @@ impl<S: Service> Shard<S> {
         }
         match result {
             Ok(socket) => {
-                if let Some((listener, socket)) = self.core.bus.pass_on((listener, socket)) {
+                if let Some((listener, socket)) = self.reactor.bus.pass_on((listener, socket)) {
                     self.admit(listener, socket);
                 }
             }
             Err(error) if out_of_resources(&error) => {
                 self.paused_listeners.push(listener);
-                self.resume_accept_at = Some(self.core.now() + ACCEPT_BACKOFF);
+                self.resume_accept_at = Some(self.reactor.now() + ACCEPT_BACKOFF);
                 self.refuse("the process is out of file descriptors or memory");
             }
             // The peer went away before it was accepted.
@@ -466,65 +467,65 @@ impl<S: Service> Shard<S> {
     }
 
     fn accept_again(&mut self, listener: usize) {
-        let found = self.core.listening.iter().find(|listening| listening.index == listener);
+        let found = self.reactor.listening.iter().find(|listening| listening.index == listener);
         let found = found.expect("a listener of this shard");
-        self.core.ring.accept(listener, found.socket.descriptor());
+        self.reactor.ring.accept(listener, found.socket.descriptor());
     }
 
     fn admit(&mut self, listener: usize, socket: Socket) {
-        if self.core.conns.len() >= self.core.limits.connections_max {
+        if self.reactor.conns.len() >= self.reactor.limits.connections_max {
             return self.refuse("connections_max is reached");
         }
         let Some(peer) = socket.peer() else { return };
-        let conn = self.core.conns.insert(Conn::new(socket, ConnPhase::Open));
-        if self.service.accepted(&mut self.core, conn, listener, peer) {
+        let conn = self.reactor.conns.insert(Conn::new(socket, ConnPhase::Open));
+        if self.service.accepted(&mut self.reactor, conn, listener, peer) {
             self.start_receiving(conn);
         } else {
-            self.core.forget(conn);
+            self.reactor.forget(conn);
         }
     }
 
     /// Starts receiving. While the shard has few connections, new ones start with the large
     /// buffers.
     fn start_receiving(&mut self, conn: ConnId) {
-        let few = self.core.conns.len() <= self.core.limits.large_buffers;
-        if let Some(found) = self.core.conns.get_mut(conn) {
+        let few = self.reactor.conns.len() <= self.reactor.limits.large_buffers;
+        if let Some(found) = self.reactor.conns.get_mut(conn) {
             found.group = if few { BufferGroupId::Large } else { BufferGroupId::Small };
         }
-        self.core.arm(conn);
+        self.reactor.arm(conn);
     }
 
     fn refuse(&mut self, why: &str) {
         self.refused += 1;
-        self.core.counts.connections_refused += 1;
-        let now = self.core.now();
+        self.reactor.counts.connections_refused += 1;
+        let now = self.reactor.now();
         if self.refusal_logged.is_none_or(|last| now - last >= REFUSAL_LOG_EVERY) {
             self.refusal_logged = Some(now);
-            let shard = self.core.shard();
+            let shard = self.reactor.shard();
             tracing::warn!(%shard, refused = self.refused, "connections are refused: {why}");
         }
     }
 
     fn deliver_messages(&mut self) -> bool {
         let mut messages = std::mem::take(&mut self.messages);
-        if self.core.mailbox.is_waiting() {
-            let me = self.core.shard();
-            let posted = self.core.mailbox.take();
+        if self.reactor.mailbox.is_waiting() {
+            let me = self.reactor.shard();
+            let posted = self.reactor.mailbox.take();
             messages.extend(posted.into_iter().map(|message| (me, message)));
         }
-        self.core.bus.take(&mut messages);
+        self.reactor.bus.take(&mut messages);
         let busy = !messages.is_empty();
-        self.core.counts.messages += messages.len() as u64;
+        self.reactor.counts.messages += messages.len() as u64;
         for (from, message) in messages.drain(..) {
-            self.service.message(&mut self.core, from, message);
+            self.service.message(&mut self.reactor, from, message);
         }
         self.messages = messages;
         busy
     }
 
     fn timers(&mut self) -> bool {
-        let now = self.core.now();
-        let mut busy = self.core.expire_handshakes();
+        let now = self.reactor.now();
+        let mut busy = self.reactor.expire_handshakes();
         if self.resume_accept_at.is_some_and(|at| at <= now) {
             self.resume_accept_at = None;
             for listener in std::mem::take(&mut self.paused_listeners) {
@@ -532,9 +533,9 @@ impl<S: Service> Shard<S> {
             }
             busy = true;
         }
-        if self.core.wake_at.is_some_and(|at| at <= now) {
-            self.core.wake_at = None;
-            self.service.timer(&mut self.core);
+        if self.reactor.wake_at.is_some_and(|at| at <= now) {
+            self.reactor.wake_at = None;
+            self.service.timer(&mut self.reactor);
             busy = true;
         }
         busy
@@ -542,38 +543,38 @@ impl<S: Service> Shard<S> {
 
     /// Gives resumed connections what arrived while they were paused.
     fn deliver_replays(&mut self) -> bool {
-        let replay = std::mem::take(&mut self.core.deferred.replay);
+        let replay = std::mem::take(&mut self.reactor.deferred.replay);
         let busy = !replay.is_empty();
         for conn in replay {
-            let Some(found) = self.core.conns.get_mut(conn) else { continue };
+            let Some(found) = self.reactor.conns.get_mut(conn) else { continue };
             if found.paused || found.phase != ConnPhase::Open {
                 continue;
             }
             let stash = std::mem::take(&mut found.stash);
-            self.core.stashed -= stash.len();
+            self.reactor.stashed -= stash.len();
             let rest = self.fill_receive_chunk(conn, &stash);
             if !rest.is_empty() {
-                self.service.received(&mut self.core, conn, rest);
+                self.service.received(&mut self.reactor, conn, rest);
             }
-            let Some(found) = self.core.conns.get_mut(conn) else { continue };
+            let Some(found) = self.reactor.conns.get_mut(conn) else { continue };
             if found.paused {
                 continue;
             }
             if found.ended {
-                self.core.end(conn, CloseReason::Peer);
+                self.reactor.end(conn, CloseReason::Peer);
             } else {
-                self.core.arm(conn);
+                self.reactor.arm(conn);
             }
         }
         busy
     }
 
     fn deliver_closed(&mut self) -> bool {
-        if self.core.deferred.closed.is_empty() {
+        if self.reactor.deferred.closed.is_empty() {
             return false;
         }
-        for (conn, why) in std::mem::take(&mut self.core.deferred.closed) {
-            self.service.closed(&mut self.core, conn, why);
+        for (conn, why) in std::mem::take(&mut self.reactor.deferred.closed) {
+            self.service.closed(&mut self.reactor, conn, why);
         }
         true
     }
@@ -581,7 +582,7 @@ impl<S: Service> Shard<S> {
 
 impl<S: Service> PlaintextSink<S> for Shard<S> {
     fn parts(&mut self) -> (&mut S, &mut Reactor<S::Message>) {
-        (&mut self.service, &mut self.core)
+        (&mut self.service, &mut self.reactor)
     }
 
     fn bytes(&mut self, conn: ConnId, bytes: &[u8]) {
@@ -589,25 +590,25 @@ impl<S: Service> PlaintextSink<S> for Shard<S> {
         if bytes.is_empty() {
             return;
         }
-        let Some(found) = self.core.conns.get_mut(conn) else { return };
+        let Some(found) = self.reactor.conns.get_mut(conn) else { return };
         if found.phase != ConnPhase::Open {
             return;
         }
         if found.paused || !found.stash.is_empty() {
             found.stash.extend_from_slice(bytes);
-            self.core.stashed += bytes.len();
-            self.core.counts.copied += bytes.len() as u64;
+            self.reactor.stashed += bytes.len();
+            self.reactor.counts.copied += bytes.len() as u64;
         } else {
-            self.service.received(&mut self.core, conn, bytes);
+            self.service.received(&mut self.reactor, conn, bytes);
         }
     }
 
     fn input_ended(&mut self, conn: ConnId) {
-        let Some(found) = self.core.conns.get_mut(conn) else { return };
+        let Some(found) = self.reactor.conns.get_mut(conn) else { return };
         if found.paused || !found.stash.is_empty() {
             found.ended = true;
         } else {
-            self.core.end(conn, CloseReason::Peer);
+            self.reactor.end(conn, CloseReason::Peer);
         }
     }
 }

@@ -39,21 +39,21 @@ struct Writer {
 }
 
 impl Writer {
-    fn write_all(&mut self, core: &mut Reactor<()>) {
+    fn write_all(&mut self, reactor: &mut Reactor<()>) {
         let file = self.file.clone().unwrap();
         for number in 0..WRITES {
-            let mut chunk = core.pool().take(CHUNK_BYTES).expect("within the budget");
+            let mut chunk = reactor.pool().take(CHUNK_BYTES).expect("within the budget");
             chunk.append(&fill(number));
-            core.write(&file, number * CHUNK_BYTES as u64, chunk.write(0..CHUNK_BYTES), number);
+            reactor.write(&file, number * CHUNK_BYTES as u64, chunk.write(0..CHUNK_BYTES), number);
         }
         self.left = WRITES;
     }
 
-    fn read_all(&mut self, core: &mut Reactor<()>) {
+    fn read_all(&mut self, reactor: &mut Reactor<()>) {
         let file = self.file.clone().unwrap();
         for number in 0..=WRITES {
-            let buf = core.pool().read_buf(CHUNK_BYTES).expect("within the budget");
-            core.read(&file, number * CHUNK_BYTES as u64, buf, CHUNK_BYTES, READ + number);
+            let buf = reactor.pool().read_buf(CHUNK_BYTES).expect("within the budget");
+            reactor.read(&file, number * CHUNK_BYTES as u64, buf, CHUNK_BYTES, READ + number);
         }
         self.left = WRITES + 1;
     }
@@ -62,9 +62,9 @@ impl Writer {
 impl Service for Writer {
     type Message = ();
 
-    fn start(&mut self, core: &mut Reactor<()>) {
+    fn start(&mut self, reactor: &mut Reactor<()>) {
         let file = File::open_direct(&self.path, FileOpenMode::CreateNew).unwrap();
-        core.allocate(&file, 0, WRITES * CHUNK_BYTES as u64, ALLOCATE);
+        reactor.allocate(&file, 0, WRITES * CHUNK_BYTES as u64, ALLOCATE);
         self.read_only = Some(File::open_direct(&self.path, FileOpenMode::Read).unwrap());
         self.file = Some(file);
     }
@@ -81,7 +81,7 @@ impl Service for Writer {
 
     fn disk_done(
         &mut self,
-        core: &mut Reactor<()>,
+        reactor: &mut Reactor<()>,
         token: u64,
         result: io::Result<u32>,
         read: Option<ReadBuf>,
@@ -89,27 +89,27 @@ impl Service for Writer {
         match token {
             ALLOCATE => {
                 assert_eq!(result.unwrap(), 0);
-                self.write_all(core);
+                self.write_all(reactor);
             }
             SYNC => {
                 assert_eq!(result.unwrap(), 0);
-                assert_eq!(core.pool().used_bytes(), 0, "written chunks are back");
+                assert_eq!(reactor.pool().used_bytes(), 0, "written chunks are back");
                 // The reads get new pages. A registration that was left over would miss them.
-                let resident = core.pool().resident_bytes();
-                core.release_memory(resident);
-                self.read_all(core);
+                let resident = reactor.pool().resident_bytes();
+                reactor.release_memory(resident);
+                self.read_all(reactor);
             }
             BAD => {
                 assert_eq!(result.unwrap_err().raw_os_error(), Some(libc::EBADF));
-                let mut chunk = core.pool().take(CHUNK_BYTES).unwrap();
+                let mut chunk = reactor.pool().take(CHUNK_BYTES).unwrap();
                 chunk.append(b"tail");
                 let file = self.file.clone().unwrap();
-                core.write(&file, 0, chunk.write(0..4096), TAIL);
+                reactor.write(&file, 0, chunk.write(0..4096), TAIL);
             }
             TAIL => {
                 assert_eq!(result.unwrap(), 4096);
                 self.done.send(()).unwrap();
-                core.stop();
+                reactor.stop();
             }
             READ.. => {
                 let number = token - READ;
@@ -120,17 +120,17 @@ impl Service for Writer {
                 assert!(*read.freeze() == expected[..]);
                 self.left -= 1;
                 if self.left == 0 {
-                    let mut chunk = core.pool().take(CHUNK_BYTES).unwrap();
+                    let mut chunk = reactor.pool().take(CHUNK_BYTES).unwrap();
                     chunk.append(b"refused");
                     let file = self.read_only.clone().unwrap();
-                    core.write(&file, 0, chunk.write(0..4096), BAD);
+                    reactor.write(&file, 0, chunk.write(0..4096), BAD);
                 }
             }
             _ => {
                 assert_eq!(result.unwrap() as usize, CHUNK_BYTES);
                 self.left -= 1;
                 if self.left == 0 {
-                    core.sync(&self.file.clone().unwrap(), SYNC);
+                    reactor.sync(&self.file.clone().unwrap(), SYNC);
                 }
             }
         }

@@ -44,20 +44,20 @@ struct Player {
 }
 
 impl Player {
-    fn ping(&mut self, core: &mut Reactor<Message>) {
-        let other = ShardId(1 - core.shard().0);
+    fn ping(&mut self, reactor: &mut Reactor<Message>) {
+        let other = ShardId(1 - reactor.shard().0);
         self.sent_at = Some(Instant::now());
-        assert!(core.post(other, Message::Ping).is_ok());
+        assert!(reactor.post(other, Message::Ping).is_ok());
     }
 }
 
 impl Service for Player {
     type Message = Message;
 
-    fn start(&mut self, core: &mut Reactor<Message>) {
-        if core.shards() == 1 {
-            self.timer_from = Some(core.now());
-            core.wake_at(Some(core.now() + Duration::from_millis(20)));
+    fn start(&mut self, reactor: &mut Reactor<Message>) {
+        if reactor.shards() == 1 {
+            self.timer_from = Some(reactor.now());
+            reactor.wake_at(Some(reactor.now() + Duration::from_millis(20)));
         }
     }
 
@@ -80,30 +80,30 @@ impl Service for Player {
     ) {
     }
 
-    fn message(&mut self, core: &mut Reactor<Message>, from: ShardId, message: Message) {
+    fn message(&mut self, reactor: &mut Reactor<Message>, from: ShardId, message: Message) {
         match message {
             Message::Play { rounds, pause } => {
-                assert_eq!(from, core.shard());
+                assert_eq!(from, reactor.shard());
                 self.left = rounds;
                 self.pause = pause;
-                self.ping(core);
+                self.ping(reactor);
             }
-            Message::Ping => assert!(core.post(from, Message::Pong).is_ok()),
+            Message::Ping => assert!(reactor.post(from, Message::Pong).is_ok()),
             Message::Pong => {
                 self.times.push(self.sent_at.unwrap().elapsed());
                 self.left -= 1;
                 if self.left == 0 {
                     self.report.send(Report::Rounds(std::mem::take(&mut self.times))).unwrap();
                 } else if self.pause.is_zero() {
-                    self.ping(core);
+                    self.ping(reactor);
                 } else {
-                    core.wake_at(Some(core.now() + self.pause));
+                    reactor.wake_at(Some(reactor.now() + self.pause));
                 }
             }
             Message::Flood(0) => {
-                let other = ShardId(1 - core.shard().0);
+                let other = ShardId(1 - reactor.shard().0);
                 let mut sent = 0;
-                while core.post(other, Message::Flood(sent + 1)).is_ok() {
+                while reactor.post(other, Message::Flood(sent + 1)).is_ok() {
                     sent += 1;
                 }
                 self.report.send(Report::Flooded { sent, taken: 0 }).unwrap();
@@ -115,7 +115,7 @@ impl Service for Player {
             }
             Message::Job => {
                 for number in 0..3 {
-                    core.blocking(Box::new(move || {
+                    reactor.blocking(Box::new(move || {
                         std::thread::sleep(Duration::from_millis(5 - number));
                         Message::JobDone(number as u32)
                     }));
@@ -125,24 +125,24 @@ impl Service for Player {
                 let together = Arc::new(Barrier::new(3));
                 for _ in 0..3 {
                     let together = together.clone();
-                    core.blocking_unordered(Box::new(move || {
+                    reactor.blocking_unordered(Box::new(move || {
                         together.wait();
                         Message::JobDone(0)
                     }));
                 }
             }
             Message::JobDone(number) => {
-                assert_eq!(from, core.shard());
+                assert_eq!(from, reactor.shard());
                 self.report.send(Report::JobDone(number)).unwrap();
             }
         }
     }
 
-    fn timer(&mut self, core: &mut Reactor<Message>) {
+    fn timer(&mut self, reactor: &mut Reactor<Message>) {
         if let Some(from) = self.timer_from.take() {
-            self.report.send(Report::Timer(core.now() - from)).unwrap();
+            self.report.send(Report::Timer(reactor.now() - from)).unwrap();
         } else {
-            self.ping(core);
+            self.ping(reactor);
         }
     }
 

@@ -56,8 +56,8 @@ struct Echo {
 impl Service for Echo {
     type Message = ();
 
-    fn start(&mut self, core: &mut Reactor<()>) {
-        let mut chunk = core.pool().take(BULK_SLICE_BYTES).unwrap();
+    fn start(&mut self, reactor: &mut Reactor<()>) {
+        let mut chunk = reactor.pool().take(BULK_SLICE_BYTES).unwrap();
         let bytes: Vec<u8> = (0..BULK_SLICE_BYTES).map(|at| at as u8).collect();
         chunk.append(&bytes);
         self.bulk = Some(chunk.slice(0..BULK_SLICE_BYTES));
@@ -72,86 +72,86 @@ impl Service for Echo {
         true
     }
 
-    fn received(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
+    fn received(&mut self, reactor: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
         assert!(self.live.contains(&conn), "bytes of a live connection");
         assert!(!self.paused.iter().any(|(paused, _)| *paused == conn), "nothing while paused");
         self.counts.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         match bytes[0] {
             COMMAND_CLOSE => {
-                core.send(conn, b"bye");
-                core.close(conn);
-                core.send(conn, b"never");
+                reactor.send(conn, b"bye");
+                reactor.close(conn);
+                reactor.send(conn, b"never");
             }
             COMMAND_ABORT => {
                 for _ in 0..BULK_SLICES {
-                    core.send_slice(conn, self.bulk.clone().unwrap());
+                    reactor.send_slice(conn, self.bulk.clone().unwrap());
                 }
-                core.abort(conn);
+                reactor.abort(conn);
             }
             COMMAND_BULK => {
                 for number in 0..BULK_SLICES {
-                    core.send(conn, &(number as u32).to_be_bytes());
-                    core.send_slice(conn, self.bulk.clone().unwrap());
+                    reactor.send(conn, &(number as u32).to_be_bytes());
+                    reactor.send_slice(conn, self.bulk.clone().unwrap());
                 }
-                assert_eq!(core.queued_bytes(conn), BULK_SLICES * (BULK_SLICE_BYTES + 4));
+                assert_eq!(reactor.queued_bytes(conn), BULK_SLICES * (BULK_SLICE_BYTES + 4));
             }
             COMMAND_LEND => {
-                let mut chunk = core.pool().take(1 << 20).unwrap();
+                let mut chunk = reactor.pool().take(1 << 20).unwrap();
                 chunk.append(&vec![bytes[1]; LENT_BYTES]);
-                core.send_slice(conn, chunk.slice(0..LENT_BYTES));
+                reactor.send_slice(conn, chunk.slice(0..LENT_BYTES));
             }
-            COMMAND_ABORT_ALL => self.live.iter().for_each(|conn| core.abort(*conn)),
+            COMMAND_ABORT_ALL => self.live.iter().for_each(|conn| reactor.abort(*conn)),
             COMMAND_PAUSE => {
-                core.pause(conn);
-                self.paused.push((conn, core.now() + PAUSE));
-                core.wake_at(Some(core.now() + PAUSE));
-                core.send(conn, b"p");
+                reactor.pause(conn);
+                self.paused.push((conn, reactor.now() + PAUSE));
+                reactor.wake_at(Some(reactor.now() + PAUSE));
+                reactor.send(conn, b"p");
             }
             COMMAND_RECEIVE_INTO => {
                 let (head, begun) = bytes.split_first_chunk::<RECEIVE_HEAD_BYTES>().unwrap();
                 let len = u32::from_be_bytes(head[1..].try_into().unwrap()) as usize;
                 let mut receive_chunk =
-                    core.pool().receive_chunk(RECEIVE_START..RECEIVE_START + len).unwrap();
+                    reactor.pool().receive_chunk(RECEIVE_START..RECEIVE_START + len).unwrap();
                 assert_eq!(
                     receive_chunk.fill(begun),
                     begun.len(),
                     "the client has not sent all of it"
                 );
-                core.receive_into(conn, receive_chunk);
+                reactor.receive_into(conn, receive_chunk);
             }
-            _ => core.send(conn, bytes),
+            _ => reactor.send(conn, bytes),
         }
     }
 
     fn chunk_received(
         &mut self,
-        core: &mut Reactor<()>,
+        reactor: &mut Reactor<()>,
         conn: ConnId,
         receive_chunk: ReceiveChunk,
     ) {
         assert!(self.live.contains(&conn), "bytes of a live connection");
         assert_eq!(receive_chunk.start(), RECEIVE_START);
         if receive_chunk.missing() > 0 {
-            return core.receive_into(conn, receive_chunk);
+            return reactor.receive_into(conn, receive_chunk);
         }
         let first = receive_chunk[0];
         let len = receive_chunk.len();
         let chunk = receive_chunk.into_chunk(&[7; RECEIVE_START], &[first]);
         assert!(chunk.bytes()[..RECEIVE_START] == [7; RECEIVE_START]);
-        core.send_slice(conn, chunk.slice(RECEIVE_START..RECEIVE_START + len));
+        reactor.send_slice(conn, chunk.slice(RECEIVE_START..RECEIVE_START + len));
     }
 
-    fn drained(&mut self, core: &mut Reactor<()>, conn: ConnId) {
-        assert_eq!(core.queued_bytes(conn), 0);
+    fn drained(&mut self, reactor: &mut Reactor<()>, conn: ConnId) {
+        assert_eq!(reactor.queued_bytes(conn), 0);
         self.counts.drained.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn closed(&mut self, core: &mut Reactor<()>, conn: ConnId, _: CloseReason) {
+    fn closed(&mut self, reactor: &mut Reactor<()>, conn: ConnId, _: CloseReason) {
         let at = self.live.iter().position(|live| *live == conn);
         self.live.swap_remove(at.expect("closed once, and only if accepted"));
-        core.send(conn, b"to nobody");
-        core.resume(conn);
-        core.close(conn);
+        reactor.send(conn, b"to nobody");
+        reactor.resume(conn);
+        reactor.close(conn);
         self.counts.closed.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -167,22 +167,22 @@ impl Service for Echo {
 
     fn message(&mut self, _: &mut Reactor<()>, _: ShardId, (): ()) {}
 
-    fn timer(&mut self, core: &mut Reactor<()>) {
-        let now = core.now();
+    fn timer(&mut self, reactor: &mut Reactor<()>) {
+        let now = reactor.now();
         let (over, rest): (Vec<_>, Vec<_>) = self.paused.drain(..).partition(|(_, at)| *at <= now);
         self.paused = rest;
         for (conn, _) in over {
-            core.resume(conn);
+            reactor.resume(conn);
         }
-        core.wake_at(self.paused.iter().map(|(_, at)| *at).min());
+        reactor.wake_at(self.paused.iter().map(|(_, at)| *at).min());
     }
 
-    fn turn_end(&mut self, core: &mut Reactor<()>) {
+    fn turn_end(&mut self, reactor: &mut Reactor<()>) {
         if self.wants_glommio {
             crate::assert_in_glommio();
         }
-        self.counts.pool_bytes.store(core.pool().used_bytes(), Ordering::Relaxed);
-        *self.counts.sent.lock().unwrap() = core.stats().sent;
+        self.counts.pool_bytes.store(reactor.pool().used_bytes(), Ordering::Relaxed);
+        *self.counts.sent.lock().unwrap() = reactor.stats().sent;
     }
 }
 

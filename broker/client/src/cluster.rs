@@ -145,20 +145,20 @@ pub struct UnhealthyPartition {
 
 impl QuorumInfo {
     /// The leader's clock, in milliseconds since 1970.
-    fn now_ms(&self) -> i64 {
+    fn wall_ms(&self) -> i64 {
         self.state.current_voters.iter().map(|it| it.last_fetch_timestamp).max().unwrap_or(0)
     }
 
     /// Whether a replica has fetched recently.
     fn is_heard(&self, replica: &ReplicaState) -> bool {
-        replica.last_fetch_timestamp >= self.now_ms() - SILENT_MS
+        replica.last_fetch_timestamp >= self.wall_ms() - SILENT_MS
     }
 
     /// Reads the quorum until each voter has fetched again or counts as unreachable. Otherwise a
     /// voter that has just died would look healthy.
     fn read_confirmed(client: &mut BrokerClient) -> Result<QuorumInfo> {
         let mut quorum = QuorumInfo::read(client)?;
-        let began_ms = quorum.now_ms();
+        let began_ms = quorum.wall_ms();
         for _ in 0..=SILENT_MS as u128 / POLL.as_millis() {
             let is_unconfirmed =
                 |it: &ReplicaState| quorum.is_heard(it) && it.last_fetch_timestamp < began_ms;
@@ -185,7 +185,7 @@ impl QuorumInfo {
         });
         let is_behind = |it: &&ReplicaState| {
             it.log_end_offset < self.state.high_watermark
-                && it.last_caught_up_timestamp < self.now_ms() - SILENT_MS
+                && it.last_caught_up_timestamp < self.wall_ms() - SILENT_MS
         };
         let behind = self.state.current_voters.iter().filter(|it| self.is_heard(it));
         let behind = behind.filter(is_behind).map(|it| {

@@ -23,7 +23,7 @@ pub struct BatchStamp {
     /// The raft epoch.
     pub epoch: i32,
     /// The wall-clock time, in milliseconds since 1970.
-    pub now_ms: i64,
+    pub timestamp_ms: i64,
 }
 
 /// Metadata version 3.4-IV0, from which a registration says if the broker migrates from ZooKeeper.
@@ -68,7 +68,7 @@ pub fn data_batch_at(
             }
             (record, version) => record.encode_value(version, &mut value),
         }
-        batch.push(stamp.now_ms, None, Some(&value), &[]);
+        batch.push(stamp.timestamp_ms, None, Some(&value), &[]);
     }
     finish(batch)
 }
@@ -80,7 +80,7 @@ pub fn control_batch(stamp: BatchStamp, records: &[ControlRecord]) -> Vec<u8> {
     for record in records {
         value.clear();
         record.encode_value(&mut value);
-        batch.push(stamp.now_ms, Some(&record.key().encode()), Some(&value), &[]);
+        batch.push(stamp.timestamp_ms, Some(&record.key().encode()), Some(&value), &[]);
     }
     finish(batch)
 }

@@ -21,9 +21,9 @@ use crate::image::Voter;
 const EPOCH: i32 = 0;
 
 /// `bootstrap.checkpoint`: the features that the first controller of a cluster writes into its log.
-pub fn bootstrap_checkpoint(now_ms: i64) -> Vec<u8> {
+pub fn bootstrap_checkpoint(wall_ms: i64) -> Vec<u8> {
     let features: Vec<MetadataRecord> = bootstrap::feature_levels().collect();
-    let at = |base_offset| BatchStamp { base_offset, epoch: EPOCH, now_ms };
+    let at = |base_offset| BatchStamp { base_offset, epoch: EPOCH, timestamp_ms: wall_ms };
     let mut bytes = control_batch(at(0), &[header(0)]);
     bytes.extend(data_batch(at(1), &features));
     bytes.extend(control_batch(at(1 + features.len() as i64), &[footer()]));
@@ -31,9 +31,9 @@ pub fn bootstrap_checkpoint(now_ms: i64) -> Vec<u8> {
 }
 
 /// The metadata log's first snapshot, which lists the voters.
-pub fn quorum_checkpoint(now_ms: i64, voters: &[Voter]) -> Vec<u8> {
-    let at = |base_offset| BatchStamp { base_offset, epoch: EPOCH, now_ms };
-    let quorum = [header(now_ms), bootstrap::kraft_version(), bootstrap::voters(voters)];
+pub fn quorum_checkpoint(wall_ms: i64, voters: &[Voter]) -> Vec<u8> {
+    let at = |base_offset| BatchStamp { base_offset, epoch: EPOCH, timestamp_ms: wall_ms };
+    let quorum = [header(wall_ms), bootstrap::kraft_version(), bootstrap::voters(voters)];
     let mut bytes = control_batch(at(0), &quorum);
     bytes.extend(control_batch(at(quorum.len() as i64), &[footer()]));
     bytes

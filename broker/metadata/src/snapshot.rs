@@ -82,7 +82,7 @@ pub fn encode(image: &MetadataImage, last_record_ms: i64) -> Vec<u8> {
         first.push(bootstrap::voters(&image.quorum.voters));
     }
     let mut stamp =
-        BatchStamp { base_offset: 0, epoch: image.applied.epoch, now_ms: last_record_ms };
+        BatchStamp { base_offset: 0, epoch: image.applied.epoch, timestamp_ms: last_record_ms };
     let mut bytes = control_batch(stamp, &first);
     stamp.base_offset += first.len() as i64;
     let mut records = records(image).peekable();

@@ -506,7 +506,7 @@ fn connections(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
         let count = total(shards, |metrics| metrics.connections_refused[at]);
         text.sample(&[("reason", why.name())], count);
     }
-    let count = total(shards, |metrics| metrics.core.connections_refused);
+    let count = total(shards, |metrics| metrics.reactor.connections_refused);
     text.sample(&[("reason", "resources")], count);
 }
 
@@ -606,7 +606,7 @@ fn sends(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let help = "Bytes sent to clients and other brokers: with a copy in the kernel, without one, \
                 or with a copy although the broker asked for none.";
     text.family("ringlog_sent_bytes_total", MetricKind::Counter, help);
-    let sent = || shards.iter().map(|shard| shard.metrics.core.sent);
+    let sent = || shards.iter().map(|shard| shard.metrics.reactor.sent);
     for (path, bytes) in [
         ("copy", sent().map(|it| it.copy).sum::<u64>()),
         ("zerocopy", sent().map(|it| it.zero_copy).sum()),
@@ -623,44 +623,44 @@ fn loops(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
         "Processor time of the shard's thread.",
     );
     for shard in shards {
-        text.sample(&[("shard", &shard.name)], shard.metrics.core.cpu.as_secs_f64());
+        text.sample(&[("shard", &shard.name)], shard.metrics.reactor.cpu.as_secs_f64());
     }
     let each: [Row<ShardMetrics>; 8] = [
         (
             "ringlog_shard_turns_total",
             MetricKind::Counter,
             "Iterations of the shard's event loop.",
-            |f| f.core.turns,
+            |f| f.reactor.turns,
         ),
         (
             "ringlog_shard_turns_busy_total",
             MetricKind::Counter,
             "Iterations of the event loop that found work.",
-            |metrics| metrics.core.turns_busy,
+            |metrics| metrics.reactor.turns_busy,
         ),
         (
             "ringlog_shard_submissions_total",
             MetricKind::Counter,
             "System calls that submitted work to io_uring, or waited in io_uring or in epoll.",
-            |metrics| metrics.core.submissions,
+            |metrics| metrics.reactor.submissions,
         ),
         (
             "ringlog_shard_bus_messages_total",
             MetricKind::Counter,
             "Messages from other shards and from outside.",
-            |metrics| metrics.core.messages,
+            |metrics| metrics.reactor.messages,
         ),
         (
             "ringlog_shard_bus_wakeups_total",
             MetricKind::Counter,
             "Times that the shard woke a sleeping shard to deliver messages.",
-            |metrics| metrics.core.wakeups,
+            |metrics| metrics.reactor.wakeups,
         ),
         (
             "ringlog_shard_bus_waiting",
             MetricKind::Gauge,
             "Messages from other shards that wait to be processed.",
-            |metrics| metrics.core.messages_waiting as u64,
+            |metrics| metrics.reactor.messages_waiting as u64,
         ),
         (
             "ringlog_shard_leaders",
@@ -687,8 +687,8 @@ fn shard_copies(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     let help = "Bytes of requests that were copied in memory, apart from the journal's copies.";
     text.family("ringlog_shard_copied_bytes_total", MetricKind::Counter, help);
     for shard in shards {
-        let ShardMetrics { copied, core, .. } = shard.metrics;
-        let to_buffer = copied.to_buffer + core.copied;
+        let ShardMetrics { copied, reactor, .. } = shard.metrics;
+        let to_buffer = copied.to_buffer + reactor.copied;
         for (to, bytes) in [("buffer", to_buffer), ("bus", copied.for_bus), ("log", copied.to_log)]
         {
             text.sample(&[("shard", &shard.name), ("to", to)], bytes);

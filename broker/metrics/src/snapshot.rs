@@ -130,7 +130,7 @@ pub struct StalledConnections {
 #[derive(Clone, Debug)]
 pub struct ShardMetrics {
     /// The statistics of the shard's loop.
-    pub core: ReactorStats,
+    pub reactor: ReactorStats,
     /// The copies of requests.
     pub copied: crate::counters::CopiedBytes,
     /// The request counters, indexed by API key.

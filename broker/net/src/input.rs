@@ -140,13 +140,13 @@ impl RequestMemory {
     /// Throttles receives from when the budget is exceeded until half of it is free again.
     pub fn throttle<M: Send + 'static>(
         &self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         sessions: &Sessions,
         budget: usize,
     ) {
-        let held = self.held(sessions, core.stashed_bytes());
+        let held = self.held(sessions, reactor.stashed_bytes());
         if held > budget || held <= budget / 2 {
-            core.throttle_receives(held > budget);
+            reactor.throttle_receives(held > budget);
         }
     }
 

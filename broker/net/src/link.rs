@@ -221,25 +221,25 @@ impl OutgoingLink {
     /// answered.
     pub fn set_address<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         address: Option<Address>,
     ) {
         let anyone =
             |address| LinkDestination { address, socket: None, cluster_id: None, node_id: None };
-        self.set_destination(core, address.map(anyone));
+        self.set_destination(reactor, address.map(anyone));
     }
 
     /// Sets or clears the destination. A change closes the current connection.
     pub fn set_destination<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         to: Option<LinkDestination>,
     ) {
         if self.destination != to {
             self.destination = to;
             self.paused_until = None;
             self.resolving_since = None;
-            self.abort(core, None);
+            self.abort(reactor, None);
         }
     }
 
@@ -277,26 +277,28 @@ impl OutgoingLink {
     /// whether there is work and a request can be sent.
     pub fn poll<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         resolver: &AddressResolver,
         has_work: bool,
     ) -> bool {
-        if self.check_at.take_if(|at| *at <= core.now()).is_some() {
-            self.check_place(core, resolver, has_work);
+        if self.check_at.take_if(|at| *at <= reactor.now()).is_some() {
+            self.check_place(reactor, resolver, has_work);
         }
         match self.state {
-            LinkState::Waiting { api, deadline, .. } if deadline <= core.now() => {
-                self.abort(core, Some(format!("no response to {}", api.name)));
+            LinkState::Waiting { api, deadline, .. } if deadline <= reactor.now() => {
+                self.abort(reactor, Some(format!("no response to {}", api.name)));
             }
-            LinkState::Streaming { deadline, timeout } if deadline <= core.now() => {
-                self.abort(core, Some(format!("it has sent nothing for {timeout:?}")));
+            LinkState::Streaming { deadline, timeout } if deadline <= reactor.now() => {
+                self.abort(reactor, Some(format!("it has sent nothing for {timeout:?}")));
             }
             _ if !has_work => self.resolving_since = None,
-            _ if self.paused_until.is_some_and(|until| core.now() < until) => {}
-            LinkState::Down => self.connect(core, resolver),
-            LinkState::Idle if self.is_lapsing(core.now()) => self.log_in(core),
+            _ if self.paused_until.is_some_and(|until| reactor.now() < until) => {}
+            LinkState::Down => self.connect(reactor, resolver),
+            LinkState::Idle if self.is_lapsing(reactor.now()) => self.log_in(reactor),
             // A stream has no room for a login, so its owner starts a new one.
-            LinkState::Streaming { .. } if self.is_lapsing(core.now()) => self.abort(core, None),
+            LinkState::Streaming { .. } if self.is_lapsing(reactor.now()) => {
+                self.abort(reactor, None)
+            }
             LinkState::Idle | LinkState::Streaming { .. } => return true,
             LinkState::Waiting { .. } | LinkState::Closing(_) => {}
         }
@@ -307,7 +309,7 @@ impl OutgoingLink {
     /// moved elsewhere, unless that node is known to answer on it.
     fn check_place<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         resolver: &AddressResolver,
         has_work: bool,
     ) {
@@ -315,49 +317,49 @@ impl OutgoingLink {
         else {
             return;
         };
-        if core.is_connecting(conn) {
-            return self.abort(core, Some(format!("{socket} does not answer")));
+        if reactor.is_connecting(conn) {
+            return self.abort(reactor, Some(format!("{socket} does not answer")));
         } else if to.node_id.is_none() {
             return;
         }
-        self.check_at = Some(core.now() + CHECK_INTERVAL);
+        self.check_at = Some(reactor.now() + CHECK_INTERVAL);
         let is_in_doubt = match self.state {
             LinkState::Waiting { timeout, deadline, .. }
             | LinkState::Streaming { timeout, deadline } => {
-                !self.is_identified || deadline + SILENCE_TRUSTED <= core.now() + timeout
+                !self.is_identified || deadline + SILENCE_TRUSTED <= reactor.now() + timeout
             }
             LinkState::Idle => !self.is_identified && has_work,
             LinkState::Down | LinkState::Closing(_) => false,
         };
-        if is_in_doubt && resolver.has_moved(&to.address, socket, core.now()) {
-            self.abort(core, Some(format!("its name no longer leads to {socket}")));
+        if is_in_doubt && resolver.has_moved(&to.address, socket, reactor.now()) {
+            self.abort(reactor, Some(format!("its name no longer leads to {socket}")));
         }
     }
 
-    fn connect<M: Send + 'static>(&mut self, core: &mut Reactor<M>, resolver: &AddressResolver) {
+    fn connect<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, resolver: &AddressResolver) {
         let Some(LinkDestination { address, socket, cluster_id, .. }) = &self.destination else {
             return;
         };
-        let since = self.resolving_since.take().unwrap_or(core.now());
+        let since = self.resolving_since.take().unwrap_or(reactor.now());
         let dialed = match socket {
-            Some(socket) => ConnectOutcome::to(core, *socket),
-            None => resolver.connect(core, address, since, self.attempt),
+            Some(socket) => ConnectOutcome::to(reactor, *socket),
+            None => resolver.connect(reactor, address, since, self.attempt),
         };
         let (conn, socket) = match dialed {
             ConnectOutcome::Begun(conn, socket) => (conn, socket),
             ConnectOutcome::Resolving => {
                 self.resolving_since = Some(since);
-                return self.pause(core.now() + LOOKUP_POLL);
+                return self.pause(reactor.now() + LOOKUP_POLL);
             }
-            ConnectOutcome::Failed => return self.back_off(core.now()),
+            ConnectOutcome::Failed => return self.back_off(reactor.now()),
         };
         self.conn = Some(conn);
         self.socket = socket;
         self.is_identified = false;
-        self.check_at = Some(core.now() + CHECK_INTERVAL);
+        self.check_at = Some(reactor.now() + CHECK_INTERVAL);
         let ListenerSecurity { tls, credentials } = resolver.protection(self.target, address);
         if let Some(tls) = tls {
-            core.start_tls(conn, tls, &address.host);
+            reactor.start_tls(conn, tls, &address.host);
         }
         self.session = credentials.clone().map_or(LoginPhase::Open, LoginPhase::Due);
         // Every peer answers version 0. Every node of a KRaft cluster answers version 3, which has
@@ -370,21 +372,25 @@ impl OutgoingLink {
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             expected_cluster_id: cluster_id.clone().unwrap_or_default(),
         };
-        self.send(core, &api_versions::API, CONNECT_TIMEOUT, |_| request);
+        self.send(reactor, &api_versions::API, CONNECT_TIMEOUT, |_| request);
     }
 
     /// Takes the response to ApiVersions, which may show that the wrong node has answered.
-    fn greeted<M: Send + 'static>(&mut self, core: &mut Reactor<M>, response: ApiVersionsResponse) {
+    fn greeted<M: Send + 'static>(
+        &mut self,
+        reactor: &mut Reactor<M>,
+        response: ApiVersionsResponse,
+    ) {
         let ApiVersionsResponse { error_code, api_keys, node_id, .. } = response;
         let expected = self.destination.as_ref().and_then(|it| it.node_id);
         self.versions = api_keys;
         self.is_identified = node_id >= 0;
         if error_code == ErrorCode::InconsistentClusterId {
-            self.abort(core, Some("a node of another cluster answers at its address".into()));
+            self.abort(reactor, Some("a node of another cluster answers at its address".into()));
         } else if self.is_identified && expected.is_some_and(|id| id != node_id) {
-            self.abort(core, Some(format!("node {node_id} answers at its address")));
+            self.abort(reactor, Some(format!("node {node_id} answers at its address")));
         } else {
-            self.log_in(core);
+            self.log_in(reactor);
         }
     }
 
@@ -393,7 +399,7 @@ impl OutgoingLink {
     }
 
     /// Begins the first login of the connection, or a further one. It does nothing if none is due.
-    fn log_in<M: Send + 'static>(&mut self, core: &mut Reactor<M>) {
+    fn log_in<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>) {
         let (LoginPhase::Due(credentials) | LoginPhase::Until(credentials, _)) = &self.session
         else {
             return;
@@ -401,12 +407,12 @@ impl OutgoingLink {
         let mut nonce = login::Nonce::default();
         ringlog_shard::fs::random(&mut nonce).expect("the kernel's random source works");
         let (login, step) = ClientLogin::begin(credentials, nonce);
-        self.take_step(core, Arc::clone(credentials), login, step);
+        self.take_step(reactor, Arc::clone(credentials), login, step);
     }
 
     fn take_step<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         credentials: Arc<SaslCredentials>,
         login: ClientLogin,
         step: ClientLoginStep,
@@ -415,13 +421,13 @@ impl OutgoingLink {
             ClientLoginStep::Call(api, body) => {
                 let version = login::VERSION;
                 let timeout = CONNECT_TIMEOUT;
-                self.post_as(core, api, version, |out| out.extend(body));
+                self.post_as(reactor, api, version, |out| out.extend(body));
                 self.state =
-                    LinkState::Waiting { api, version, timeout, deadline: core.now() + timeout };
+                    LinkState::Waiting { api, version, timeout, deadline: reactor.now() + timeout };
                 LoginPhase::LoggingIn(credentials, login)
             }
             ClientLoginStep::Done(lifetime) => {
-                let renewal = lifetime.and_then(|it| core.now().checked_add(it / 4 * 3));
+                let renewal = lifetime.and_then(|it| reactor.now().checked_add(it / 4 * 3));
                 renewal.map_or(LoginPhase::Open, |at| LoginPhase::Until(credentials, at))
             }
         };
@@ -443,34 +449,35 @@ impl OutgoingLink {
     /// [`OutgoingLink::poll`] has allowed it.
     pub fn send<M: Send + 'static, R: Message>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         api: &'static Api,
         timeout: Duration,
         make: impl FnOnce(i16) -> R,
     ) {
         let Some(version) = self.version(api).filter(|_| self.conn.is_some()) else {
-            return self.abort(core, Some(format!("it does not serve {}", api.name)));
+            return self.abort(reactor, Some(format!("it does not serve {}", api.name)));
         };
-        self.post(core, api, |out| make(version).write(version, out));
-        self.state = LinkState::Waiting { api, version, timeout, deadline: core.now() + timeout };
+        self.post(reactor, api, |out| make(version).write(version, out));
+        self.state =
+            LinkState::Waiting { api, version, timeout, deadline: reactor.now() + timeout };
     }
 
     /// Sends a request without waiting for a response, after [`OutgoingLink::poll`] has allowed it.
     /// Nothing is sent unless the peer serves `api`.
     pub fn post<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         api: &Api,
         body: impl FnOnce(&mut Vec<u8>),
     ) {
         if let Some(version) = self.version(api) {
-            self.post_as(core, api, version, body);
+            self.post_as(reactor, api, version, body);
         }
     }
 
     fn post_as<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         api: &Api,
         version: i16,
         body: impl FnOnce(&mut Vec<u8>),
@@ -481,7 +488,7 @@ impl OutgoingLink {
         let request = client::encode_request(api, version, self.correlation_id, client_id, body);
         self.traffic.requests += 1;
         self.traffic.bytes_out += request.len() as u64;
-        core.send(conn, &request);
+        reactor.send(conn, &request);
     }
 
     /// Turns an idle connection into a stream, which fails if the peer is silent for `timeout`. The
@@ -505,26 +512,26 @@ impl OutgoingLink {
     /// Takes bytes of its connection. Returns the response once it is whole.
     pub fn received<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         bytes: &[u8],
     ) -> Option<ResponseFrame> {
-        let response = self.assemble(core.now(), bytes).unwrap_or_else(|why| {
-            self.abort(core, Some(why.to_string()));
+        let response = self.assemble(reactor.now(), bytes).unwrap_or_else(|why| {
+            self.abort(reactor, Some(why.to_string()));
             None
         })?;
         self.state = LinkState::Idle;
         self.traffic.responses += 1;
         self.traffic.bytes_in += response.frame.len() as u64;
         if response.api.key == api_versions::API.key {
-            let response = self.decode(core, &response)?;
-            self.greeted(core, response);
+            let response = self.decode(reactor, &response)?;
+            self.greeted(reactor, response);
             return None;
         }
         match std::mem::replace(&mut self.session, LoginPhase::Open) {
             LoginPhase::LoggingIn(credentials, mut login) => {
                 match login.advance(response.body()) {
-                    Ok(step) => self.take_step(core, credentials, login, step),
-                    Err(why) => self.abort(core, Some(why.to_string())),
+                    Ok(step) => self.take_step(reactor, credentials, login, step),
+                    Err(why) => self.abort(reactor, Some(why.to_string())),
                 }
                 return None;
             }
@@ -568,15 +575,15 @@ impl OutgoingLink {
     /// may lead to several controllers.
     pub fn decode<M: Send + 'static, R: Message>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         response: &ResponseFrame,
     ) -> Option<R> {
         let why = |error| Some(format!("malformed {} response: {error}", response.api.name));
         let decoded = R::read(response.version, response.body())
-            .map_err(|error| self.abort(core, why(error)))
+            .map_err(|error| self.abort(reactor, why(error)))
             .ok()?;
         if decoded.errors().contains(&ErrorCode::NotController) {
-            self.abort(core, Some("it is not the active controller".into()));
+            self.abort(reactor, Some("it is not the active controller".into()));
         }
         Some(decoded)
     }
@@ -588,11 +595,11 @@ impl OutgoingLink {
     }
 
     /// Closes the connection. `fault` says what the peer did wrong, if anything.
-    pub fn abort<M: Send + 'static>(&mut self, core: &mut Reactor<M>, fault: Option<String>) {
+    pub fn abort<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, fault: Option<String>) {
         if let Some(conn) = self.conn {
             // A request must not arrive after its repetition on the next connection. A late marker
             // of transaction version 1 would end its producer's next transaction.
-            core.revoke(conn);
+            reactor.revoke(conn);
             self.state = LinkState::Closing(fault);
         }
     }

@@ -45,8 +45,9 @@ pub enum ConnectOutcome {
 
 impl ConnectOutcome {
     /// Begins a connection without a lookup.
-    pub fn to<M: Send + 'static>(core: &mut Reactor<M>, socket: SocketAddr) -> ConnectOutcome {
-        core.connect(socket)
+    pub fn to<M: Send + 'static>(reactor: &mut Reactor<M>, socket: SocketAddr) -> ConnectOutcome {
+        reactor
+            .connect(socket)
             .map_or(ConnectOutcome::Failed, |conn| ConnectOutcome::Begun(conn, Some(socket)))
     }
 }
@@ -121,7 +122,7 @@ impl AddressResolver {
     /// the addresses of a name.
     pub fn connect<M: Send + 'static>(
         &self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         address: &Address,
         since: Instant,
         attempt: usize,
@@ -129,12 +130,12 @@ impl AddressResolver {
         if let Some(own) = self.own_at(address) {
             let Ok([near, far]) = Pipe::pair() else { return ConnectOutcome::Failed };
             (own.post)(BrokerMessage::Connect(far));
-            return ConnectOutcome::Begun(core.adopt(near), None);
+            return ConnectOutcome::Begun(reactor.adopt(near), None);
         }
-        match self.resolve(address, since, core.now()) {
+        match self.resolve(address, since, reactor.now()) {
             (_, true) => ConnectOutcome::Resolving,
             (found, false) if found.is_empty() => ConnectOutcome::Failed,
-            (found, false) => ConnectOutcome::to(core, found[attempt % found.len()]),
+            (found, false) => ConnectOutcome::to(reactor, found[attempt % found.len()]),
         }
     }
 

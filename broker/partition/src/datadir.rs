@@ -417,7 +417,7 @@ pub fn blank_step() -> FileOperation {
 /// The steps that format an empty directory, as `kafka-storage format --standalone` would. The ids
 /// in `node` and `cluster_id` must be new ([`DataDirIdentity::draw`]), even if an earlier
 /// formatting was interrupted.
-pub fn format_steps(now_ms: i64, node: &NodeIdentity, cluster_id: &str) -> Vec<FileOperation> {
+pub fn format_steps(wall_ms: i64, node: &NodeIdentity, cluster_id: &str) -> Vec<FileOperation> {
     let meta = MetaProperties {
         cluster_id: cluster_id.to_string(),
         node_id: node.id,
@@ -431,8 +431,8 @@ pub fn format_steps(now_ms: i64, node: &NodeIdentity, cluster_id: &str) -> Vec<F
             ringlog_properties(FORMAT_VERSION, "formatting"),
         ),
         FileOperation::CreateDir(METADATA_DIR.into()),
-        FileOperation::Replace(quorum, format::quorum_checkpoint(now_ms, &[node.as_voter()])),
-        FileOperation::Replace(BOOTSTRAP_CHECKPOINT.into(), format::bootstrap_checkpoint(now_ms)),
+        FileOperation::Replace(quorum, format::quorum_checkpoint(wall_ms, &[node.as_voter()])),
+        FileOperation::Replace(BOOTSTRAP_CHECKPOINT.into(), format::bootstrap_checkpoint(wall_ms)),
         FileOperation::Replace(META_PROPERTIES.into(), meta.render().into_bytes()),
         FileOperation::Replace(
             RINGLOG_PROPERTIES.into(),

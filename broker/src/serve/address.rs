@@ -33,8 +33,8 @@ impl HostIdentity {
     }
 
     /// What is left of `wait`. A clock that was set back does not prolong it.
-    fn remaining(self, wait: Duration, now_ms: i64) -> Duration {
-        let passed_ms = now_ms.saturating_sub(self.since_ms).max(0);
+    fn remaining(self, wait: Duration, wall_ms: i64) -> Duration {
+        let passed_ms = wall_ms.saturating_sub(self.since_ms).max(0);
         wait.saturating_sub(Duration::from_millis(passed_ms as u64))
     }
 }
@@ -53,14 +53,14 @@ pub(super) fn record(starting: &StartingBroker) {
         return;
     }
     let Some(ip) = ringlog_shard::net::own_ip() else { return };
-    let now_ms = (clocks.wall_ms)();
+    let wall_ms = (clocks.wall_ms)();
     let saved = read(data, ADDRESS_FILE).ok().flatten().and_then(|it| HostIdentity::parse(&it));
     let residence = match saved {
         Some(saved) if saved.ip == ip => saved,
         _ if starting.was_blank => HostIdentity { ip, since_ms: 0 },
         _ => {
             let elapsed = (clocks.now)() - starting.begun;
-            HostIdentity { ip, since_ms: now_ms - elapsed.as_millis() as i64 }
+            HostIdentity { ip, since_ms: wall_ms - elapsed.as_millis() as i64 }
         }
     };
     if saved != Some(residence)
@@ -68,7 +68,7 @@ pub(super) fn record(starting: &StartingBroker) {
     {
         tracing::warn!(%error, "{ADDRESS_FILE} cannot be written, so the next start waits too");
     }
-    let wait = residence.remaining(config.cluster.new_address_wait, now_ms);
+    let wait = residence.remaining(config.cluster.new_address_wait, wall_ms);
     if !wait.is_zero() {
         tracing::info!(
             %ip,
@@ -95,7 +95,7 @@ mod tests {
     fn a_restart_continues_the_wait_and_no_clock_prolongs_it() {
         let written = HostIdentity { ip: "fd00::7".parse().unwrap(), since_ms: 100_000 };
         let read = HostIdentity::parse(written.to_string().as_bytes()).unwrap();
-        let seconds_left = |now_ms| read.remaining(Duration::from_secs(35), now_ms).as_secs();
+        let seconds_left = |wall_ms| read.remaining(Duration::from_secs(35), wall_ms).as_secs();
         assert_eq!([0, 100_000, 110_000, 200_000].map(seconds_left), [35, 35, 25, 0]);
     }
 }

@@ -46,14 +46,14 @@ struct Case {
 }
 
 /// The cases of an API. Each field is tried in the last version that has it.
-fn cases(row: &ApiSpec) -> Vec<Case> {
+fn cases(spec: &ApiSpec) -> Vec<Case> {
     use Shape::{Aliases, Distinct, LongAround, LongInside, Repeated, Value};
     let mut cases: Vec<Case> = Vec::new();
-    for version in row.api.versions().rev() {
+    for version in spec.api.versions().rev() {
         let mut arrays = Vec::new();
         let mut values = Vec::new();
         let mut ids = Vec::new();
-        frame(row.api, version, &mut |path, field| match field {
+        frame(spec.api, version, &mut |path, field| match field {
             Field::IsPresent(it) => *it = true,
             Field::Length(it) => {
                 *it = 1;
@@ -98,12 +98,12 @@ impl Case {
         }
     }
 
-    fn frame(&self, node: &Node, row: &ApiSpec, length: usize, serial: usize) -> Vec<u8> {
+    fn frame(&self, node: &Node, spec: &ApiSpec, length: usize, serial: usize) -> Vec<u8> {
         let shape = self.shape;
-        let api = row.api.name;
+        let api = spec.api.name;
         let joins = api == "JoinGroup" || api.ends_with("GroupHeartbeat");
         let mut count = 0_u32;
-        frame(row.api, self.version, &mut |path, field| {
+        frame(spec.api, self.version, &mut |path, field| {
             let is_inside = path.starts_with(&self.path);
             let name = last(path);
             let is_long = match shape {
@@ -161,15 +161,16 @@ struct Sweep {
 
 impl Sweep {
     /// Returns the cases that cost too much.
-    fn run(&self, rows: &[&ApiSpec], has_rights: bool) -> Vec<String> {
+    fn run(&self, specs: &[&ApiSpec], has_rights: bool) -> Vec<String> {
         let mut node = Node::start(has_rights);
         let mut failures = Vec::new();
-        let rows = rows.iter().filter(|row| has_rights || row.is_served_by(ListenerKind::Broker));
-        let all = rows.flat_map(|row| cases(row).into_iter().map(move |case| (*row, case)));
-        for (serial, (row, case)) in all.enumerate().step_by(self.step) {
+        let specs =
+            specs.iter().filter(|spec| has_rights || spec.is_served_by(ListenerKind::Broker));
+        let all = specs.flat_map(|spec| cases(spec).into_iter().map(move |case| (*spec, case)));
+        for (serial, (spec, case)) in all.enumerate().step_by(self.step) {
             for length in case.lengths().into_iter().filter(|it| *it <= self.length_max) {
-                let frame = case.frame(&node, row, length, serial);
-                let mut client = if row.is_served_by(ListenerKind::Broker) {
+                let frame = case.frame(&node, spec, length, serial);
+                let mut client = if spec.is_served_by(ListenerKind::Broker) {
                     node.process.client()
                 } else {
                     Client::connect(node.controller)
@@ -179,7 +180,7 @@ impl Sweep {
                 let outcome = response.map(|it| it.len());
                 let Case { version, shape, .. } = &case;
                 let path = case.path.join(".");
-                let api = row.api.name;
+                let api = spec.api.name;
                 let ms = turn.as_millis();
                 let mib = peak >> 20;
                 let line = format!(
@@ -215,12 +216,12 @@ fn a_sample_of_long_requests_stays_within_the_memory_bound() {
 fn no_long_request_takes_too_much_memory() {
     let apis = std::env::var("RINGLOG_SWEEP_APIS");
     let length = std::env::var("RINGLOG_SWEEP_LENGTH");
-    let mut rows = Vec::from_iter(TABLE);
+    let mut specs = Vec::from_iter(TABLE);
     if let Ok(apis) = apis {
-        rows.retain(|row| apis.split(',').any(|name| name == row.api.name));
+        specs.retain(|spec| apis.split(',').any(|name| name == spec.api.name));
     }
     let length_max = length.map_or(usize::MAX, |text| text.parse().expect("a number"));
     let sweep = Sweep { step: 1, length_max };
-    let failures = [true, false].map(|has_rights| sweep.run(&rows, has_rights)).concat();
+    let failures = [true, false].map(|has_rights| sweep.run(&specs, has_rights)).concat();
     assert!(failures.is_empty(), "{failures:#?}");
 }

@@ -121,7 +121,7 @@ impl Connection {
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         loop {
-            self.reclaim_memory()?;
+            self.reserve_frame()?;
             let available = self.incoming.len() - self.filled;
             match self.stream.read(&mut self.incoming[self.filled..]) {
                 Ok(0) => return Err(self.closed()),
@@ -165,7 +165,7 @@ impl Connection {
     }
 
     /// Makes room in the receive buffer, enough for the whole current frame if its size is known.
-    fn reclaim_memory(&mut self) -> Result<(), Error> {
+    fn reserve_frame(&mut self) -> Result<(), Error> {
         let size = self.next_size()?.unwrap_or(frame::SIZE_BYTES);
         if self.start + size > self.incoming.len() || self.filled == self.incoming.len() {
             self.incoming.copy_within(self.start..self.filled, 0);

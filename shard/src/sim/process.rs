@@ -16,8 +16,8 @@ use super::ring::{Completion, FileOp};
 use super::{Machine, Micros, NOW, Ring, Socket, World, after, current, with};
 use crate::buf::BufferPool;
 use crate::bus;
-use crate::core::{ListeningSocket, Reactor, ReactorComponents, ShardLimits};
 use crate::mailbox::Mailbox;
+use crate::reactor::{ListeningSocket, Reactor, ReactorComponents, ShardLimits};
 use crate::turn::{Shard, TurnOutcome};
 use crate::{ReactorBackend, Service, ShardConfig, ShardId, ShardsHandle, helper, seam};
 

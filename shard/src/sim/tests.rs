@@ -76,18 +76,24 @@ struct Relay {
 impl Service for Relay {
     type Message = ();
 
-    fn accepted(&mut self, core: &mut Reactor<()>, conn: ConnId, _: usize, _: SocketAddr) -> bool {
-        self.ends = vec![conn, self.next.map_or(conn, |next| core.connect(next).unwrap())];
+    fn accepted(
+        &mut self,
+        reactor: &mut Reactor<()>,
+        conn: ConnId,
+        _: usize,
+        _: SocketAddr,
+    ) -> bool {
+        self.ends = vec![conn, self.next.map_or(conn, |next| reactor.connect(next).unwrap())];
         true
     }
 
-    fn received(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
-        core.send(self.ends[usize::from(conn == self.ends[0])], bytes);
+    fn received(&mut self, reactor: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
+        reactor.send(self.ends[usize::from(conn == self.ends[0])], bytes);
     }
 
-    fn closed(&mut self, core: &mut Reactor<()>, _: ConnId, _: CloseReason) {
+    fn closed(&mut self, reactor: &mut Reactor<()>, _: ConnId, _: CloseReason) {
         for conn in self.ends.iter() {
-            core.close(*conn);
+            reactor.close(*conn);
         }
     }
 

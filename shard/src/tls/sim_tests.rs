@@ -45,10 +45,10 @@ fn pattern() -> Vec<u8> {
 }
 
 impl Side {
-    fn count_echo(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: usize) {
+    fn count_echo(&mut self, reactor: &mut Reactor<()>, conn: ConnId, bytes: usize) {
         self.echoed += bytes;
         if self.echoed == TOTAL_BYTES {
-            core.close(conn);
+            reactor.close(conn);
         }
     }
 }
@@ -56,20 +56,26 @@ impl Side {
 impl Service for Side {
     type Message = ();
 
-    fn start(&mut self, core: &mut Reactor<()>) {
+    fn start(&mut self, reactor: &mut Reactor<()>) {
         if let Role::Client(tls, to) = &self.role {
-            let conn = core.connect(*to).unwrap();
-            core.start_tls(conn, tls, "node");
+            let conn = reactor.connect(*to).unwrap();
+            reactor.start_tls(conn, tls, "node");
             for bytes in pattern().chunks(30_001) {
-                core.send(conn, bytes);
+                reactor.send(conn, bytes);
             }
-            assert_eq!(core.queued_bytes(conn), TOTAL_BYTES);
+            assert_eq!(reactor.queued_bytes(conn), TOTAL_BYTES);
         }
     }
 
-    fn accepted(&mut self, core: &mut Reactor<()>, conn: ConnId, _: usize, _: SocketAddr) -> bool {
+    fn accepted(
+        &mut self,
+        reactor: &mut Reactor<()>,
+        conn: ConnId,
+        _: usize,
+        _: SocketAddr,
+    ) -> bool {
         let Role::Server(tls) = &self.role else { return false };
-        core.accept_tls(conn, tls);
+        reactor.accept_tls(conn, tls);
         true
     }
 
@@ -77,36 +83,36 @@ impl Service for Side {
         self.seen.lock().unwrap().subject = subject.map(String::from);
     }
 
-    fn received(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
+    fn received(&mut self, reactor: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
         assert!(self.paused.is_none() && self.seen.lock().unwrap().subject.is_some());
         if let Role::Client(..) = self.role {
             return self.seen.lock().unwrap().bytes.extend_from_slice(bytes);
         }
-        core.send(conn, bytes);
-        self.count_echo(core, conn, bytes.len());
+        reactor.send(conn, bytes);
+        self.count_echo(reactor, conn, bytes.len());
         if TOTAL_BYTES - self.echoed > DIRECT_RECEIVE_BYTES && sim::random().percent(30) {
-            let receive_chunk = core.pool().receive_chunk(0..DIRECT_RECEIVE_BYTES).unwrap();
-            core.receive_into(conn, receive_chunk);
+            let receive_chunk = reactor.pool().receive_chunk(0..DIRECT_RECEIVE_BYTES).unwrap();
+            reactor.receive_into(conn, receive_chunk);
         }
         if sim::random().percent(30) {
-            core.pause(conn);
+            reactor.pause(conn);
             self.paused = Some(conn);
-            core.wake_at(Some(core.now() + SECOND / 10));
+            reactor.wake_at(Some(reactor.now() + SECOND / 10));
         }
     }
 
     fn chunk_received(
         &mut self,
-        core: &mut Reactor<()>,
+        reactor: &mut Reactor<()>,
         conn: ConnId,
         receive_chunk: ReceiveChunk,
     ) {
-        core.send_slice(conn, receive_chunk.into_chunk(&[], &[]).slice(0..DIRECT_RECEIVE_BYTES));
-        self.count_echo(core, conn, DIRECT_RECEIVE_BYTES);
+        reactor.send_slice(conn, receive_chunk.into_chunk(&[], &[]).slice(0..DIRECT_RECEIVE_BYTES));
+        self.count_echo(reactor, conn, DIRECT_RECEIVE_BYTES);
     }
 
-    fn drained(&mut self, core: &mut Reactor<()>, conn: ConnId) {
-        assert_eq!(core.queued_bytes(conn), 0);
+    fn drained(&mut self, reactor: &mut Reactor<()>, conn: ConnId) {
+        assert_eq!(reactor.queued_bytes(conn), 0);
         self.seen.lock().unwrap().drained += 1;
     }
 
@@ -114,14 +120,14 @@ impl Service for Side {
         self.seen.lock().unwrap().closed.push(why);
     }
 
-    fn timer(&mut self, core: &mut Reactor<()>) {
+    fn timer(&mut self, reactor: &mut Reactor<()>) {
         if let Some(conn) = self.paused.take() {
-            core.resume(conn);
+            reactor.resume(conn);
         }
     }
 
-    fn turn_end(&mut self, core: &mut Reactor<()>) {
-        self.seen.lock().unwrap().stashed = core.stashed_bytes();
+    fn turn_end(&mut self, reactor: &mut Reactor<()>) {
+        self.seen.lock().unwrap().stashed = reactor.stashed_bytes();
     }
 
     fn disk_done(&mut self, _: &mut Reactor<()>, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}

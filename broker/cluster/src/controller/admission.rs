@@ -44,7 +44,7 @@ pub struct ConnectionAdmission {
 
 /// Whether only brokers and controllers use the API with this key.
 pub fn is_for_nodes(key: i16) -> bool {
-    let right = table::find(ListenerKind::Controller, key).map(|row| row.controller_right);
+    let right = table::find(ListenerKind::Controller, key).map(|spec| spec.controller_right);
     matches!(right, Some(RequiredRight::Cluster([AclOperation::ClusterAction], _)))
 }
 

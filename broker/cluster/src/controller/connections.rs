@@ -36,12 +36,12 @@ impl ConnectionGroup {
     /// Takes a connection that is new, or that comes from the other set.
     pub fn insert<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         mut session: ClientSession<Slice>,
     ) {
         if session.stalled.take().is_some() {
-            core.resume(conn);
+            reactor.resume(conn);
         }
         session.reserved = 0;
         self.input.bytes += session.input_bytes();
@@ -58,7 +58,7 @@ impl ConnectionGroup {
     /// count against the budget.
     pub fn limit<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         stashed: usize,
     ) {
@@ -66,29 +66,29 @@ impl ConnectionGroup {
         let stall = if is_full(session) {
             StallReason::Responses
         } else if self.input.must_wait(&self.sessions, conn, stashed, self.budget) {
-            self.input.queue(core.now(), conn, session, self.budget);
+            self.input.queue(reactor.now(), conn, session, self.budget);
             StallReason::Input
         } else {
             return;
         };
         self.sessions.entry(conn).and_modify(|session| session.stalled = Some(stall));
-        core.pause(conn);
+        reactor.pause(conn);
     }
 
     /// Resumes the connections for which the budget has room again.
-    pub fn resume<M: Send + 'static>(&mut self, core: &mut Reactor<M>, stashed: usize) {
+    pub fn resume<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, stashed: usize) {
         while let Some(conn) =
-            self.input.admit_next(core.now(), &mut self.sessions, stashed, self.budget)
+            self.input.admit_next(reactor.now(), &mut self.sessions, stashed, self.budget)
         {
             self.sessions.entry(conn).and_modify(|session| session.stalled = None);
-            core.resume(conn);
+            reactor.resume(conn);
         }
     }
 
     /// Takes the connection's first frame, which has `size` bytes. Returns it without its size.
     pub fn take_frame<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         size: usize,
     ) -> Option<(Vec<u8>, &mut ClientSession<Slice>)> {
@@ -103,26 +103,31 @@ impl ConnectionGroup {
         if !is_full(session)
             && session.stalled.take_if(|why| *why == StallReason::Responses).is_some()
         {
-            core.resume(conn);
+            reactor.resume(conn);
         }
         Some((frame, session))
     }
 
     /// The bytes of all responses that have not left yet.
-    pub fn unsent_bytes<M: Send + 'static>(&self, core: &Reactor<M>) -> usize {
-        self.sessions.keys().map(|conn| core.queued_bytes(*conn)).sum()
+    pub fn unsent_bytes<M: Send + 'static>(&self, reactor: &Reactor<M>) -> usize {
+        self.sessions.keys().map(|conn| reactor.queued_bytes(*conn)).sum()
     }
 
     /// The connections that hold memory which others need, each with the reason. Call it once a
     /// second.
-    pub fn overdue<M: Send + 'static>(&mut self, core: &Reactor<M>) -> Vec<(ConnId, &'static str)> {
-        let is_short = self.input.has_waiting() || self.unsent_bytes(core) > self.budget;
-        let slow = self.input.slow_writers(core.now(), &mut self.sessions, self.budget);
+    pub fn overdue<M: Send + 'static>(
+        &mut self,
+        reactor: &Reactor<M>,
+    ) -> Vec<(ConnId, &'static str)> {
+        let is_short = self.input.has_waiting() || self.unsent_bytes(reactor) > self.budget;
+        let slow = self.input.slow_writers(reactor.now(), &mut self.sessions, self.budget);
         let why = "the client sends its request too slowly while others wait";
         let mut overdue = Vec::from_iter(slow.into_iter().map(|conn| (conn, why)));
         for (conn, session) in &mut self.sessions {
-            let held = core.queued_bytes(*conn);
-            if session.is_stuck(core.steady_ms(), held, core.output_progress(*conn)) && is_short {
+            let held = reactor.queued_bytes(*conn);
+            if session.is_stuck(reactor.steady_ms(), held, reactor.output_progress(*conn))
+                && is_short
+            {
                 overdue.push((*conn, "the client does not read its responses, and memory is low"));
             }
         }

@@ -98,8 +98,8 @@ impl FoundingThread {
         }
     }
 
-    fn respond_to_requests(&mut self, core: &mut Reactor<()>) {
-        for frame in self.inbound.take_frames(core) {
+    fn respond_to_requests(&mut self, reactor: &mut Reactor<()>) {
+        for frame in self.inbound.take_frames(reactor) {
             let response = match frame.parse(|key| SERVED.into_iter().find(|api| api.key == key)) {
                 Ok(ParsedRequest::Answered(response)) => response,
                 Ok(ParsedRequest::Request(it)) if *it.api == found_quorum::API => {
@@ -107,7 +107,7 @@ impl FoundingThread {
                     if self.authorizer.as_ref().is_some_and(|of| !of.is_super_user(it.principal)) {
                         let who = it.principal.to_string();
                         let why = format!("{who:?} must be in super.users to found a cluster");
-                        self.inbound.refuse(core, frame.conn, &why);
+                        self.inbound.refuse(reactor, frame.conn, &why);
                         continue;
                     }
                     it.response_target().respond(&self.own).bytes
@@ -120,38 +120,38 @@ impl FoundingThread {
                         .bytes
                 }
                 Err(why) => {
-                    self.inbound.refuse(core, frame.conn, &why);
+                    self.inbound.refuse(reactor, frame.conn, &why);
                     continue;
                 }
             };
-            self.inbound.respond(core, frame.conn, &response);
+            self.inbound.respond(reactor, frame.conn, &response);
         }
     }
 
-    fn ask(&mut self, core: &mut Reactor<()>) {
+    fn ask(&mut self, reactor: &mut Reactor<()>) {
         for ((host, port), link) in &mut self.links {
-            link.set_address(core, Some(Address { host: host.clone(), port: *port }));
-            if !link.poll(core, &self.resolver, true) {
+            link.set_address(reactor, Some(Address { host: host.clone(), port: *port }));
+            if !link.poll(reactor, &self.resolver, true) {
                 continue;
             }
             if link.version(&found_quorum::API).is_some() {
                 let node_id = self.own.node_id;
-                link.send(core, &found_quorum::API, TIMEOUT, |_| FoundQuorumRequest { node_id });
+                link.send(reactor, &found_quorum::API, TIMEOUT, |_| FoundQuorumRequest { node_id });
             } else if link.version(&vote::API).is_some() {
                 let request = DescribeClusterRequest {
                     endpoint_type: ENDPOINTS_CONTROLLERS,
                     ..Default::default()
                 };
-                link.send(core, &describe_cluster::API, TIMEOUT, |_| request);
+                link.send(reactor, &describe_cluster::API, TIMEOUT, |_| request);
             } else {
-                link.abort(core, Some("it is not a controller".into()));
+                link.abort(reactor, Some("it is not a controller".into()));
             }
-            link.pause(core.now() + INTERVAL);
+            link.pause(reactor.now() + INTERVAL);
         }
     }
 
-    fn report_wait(&mut self, core: &mut Reactor<()>, why: &str) {
-        let now = core.now();
+    fn report_wait(&mut self, reactor: &mut Reactor<()>, why: &str) {
+        let now = reactor.now();
         let problem = format!("This node belongs to no cluster yet: {why}.");
         if *self.warns_at.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
             self.warns_at = Some(now + WARNING_INTERVAL);
@@ -159,7 +159,7 @@ impl FoundingThread {
             tracing::warn!("{problem}");
             // A name may have led to the wrong node, so look all names up again.
             for link in self.links.values_mut() {
-                link.abort(core, None);
+                link.abort(reactor, None);
             }
         }
         let status = ControllerStatus { problem: Some(problem), ..ControllerStatus::default() };
@@ -174,29 +174,29 @@ impl Service for FoundingThread {
 
     fn accepted(
         &mut self,
-        core: &mut Reactor<()>,
+        reactor: &mut Reactor<()>,
         conn: ConnId,
         _: usize,
         peer: SocketAddr,
     ) -> bool {
-        self.inbound.accept(core, conn, peer);
+        self.inbound.accept(reactor, conn, peer);
         true
     }
 
-    fn secured(&mut self, core: &mut Reactor<()>, conn: ConnId, subject: Option<&str>) {
-        self.inbound.secured(core, conn, subject);
+    fn secured(&mut self, reactor: &mut Reactor<()>, conn: ConnId, subject: Option<&str>) {
+        self.inbound.secured(reactor, conn, subject);
     }
 
-    fn received(&mut self, core: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
-        self.inbound.received(core, conn, bytes);
+    fn received(&mut self, reactor: &mut Reactor<()>, conn: ConnId, bytes: &[u8]) {
+        self.inbound.received(reactor, conn, bytes);
         for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
-            let Some(response) = link.received(core, bytes) else { continue };
+            let Some(response) = link.received(reactor, bytes) else { continue };
             let member = |it: DescribeClusterResponse| {
                 PeerStatus::Member(it.error_code.is_none().then_some(it.cluster_id))
             };
             let outcome = match *response.api {
-                found_quorum::API => link.decode(core, &response).map(PeerStatus::Empty),
-                _ => link.decode(core, &response).map(member),
+                found_quorum::API => link.decode(reactor, &response).map(PeerStatus::Empty),
+                _ => link.decode(reactor, &response).map(member),
             };
             self.responses.extend(outcome.map(|outcome| (address.clone(), outcome)));
         }
@@ -204,11 +204,11 @@ impl Service for FoundingThread {
 
     fn drained(&mut self, _: &mut Reactor<()>, _: ConnId) {}
 
-    fn closed(&mut self, core: &mut Reactor<()>, conn: ConnId, why: CloseReason) {
-        self.inbound.log_tls_failure(core.steady_ms(), conn, why);
+    fn closed(&mut self, reactor: &mut Reactor<()>, conn: ConnId, why: CloseReason) {
+        self.inbound.log_tls_failure(reactor.steady_ms(), conn, why);
         self.inbound.forget(conn);
         for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
-            link.closed(core.now(), why);
+            link.closed(reactor.now(), why);
             self.responses.remove(address);
         }
     }
@@ -219,17 +219,17 @@ impl Service for FoundingThread {
 
     fn timer(&mut self, _: &mut Reactor<()>) {}
 
-    fn turn_end(&mut self, core: &mut Reactor<()>) {
-        self.respond_to_requests(core);
-        self.ask(core);
+    fn turn_end(&mut self, reactor: &mut Reactor<()>) {
+        self.respond_to_requests(reactor);
+        self.ask(reactor);
         match founding::decide(&self.own, &self.listener, &self.voters, &self.responses) {
-            FoundingVerdict::Wait(why) => self.report_wait(core, &why),
+            FoundingVerdict::Wait(why) => self.report_wait(reactor, &why),
             verdict => {
                 // If nobody listens any more, the start has been given up.
                 let _ = self.verdicts.send(verdict);
-                core.stop();
+                reactor.stop();
             }
         }
-        core.wake_at(Some(core.now() + INTERVAL));
+        reactor.wake_at(Some(reactor.now() + INTERVAL));
     }
 }

@@ -159,42 +159,42 @@ impl ControllerListener {
     /// Takes a new connection of the listener.
     pub fn accept<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         peer: SocketAddr,
     ) {
         // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         if let Some(tls) = &self.tls {
-            tls.accept(core, conn);
+            tls.accept(reactor, conn);
         }
         self.logins.accepted(conn, peer.ip());
-        let session = ClientSession::new(peer, ListenerId::default(), core.steady_ms());
-        self.clients.insert(core, conn, session);
-        self.count_client(core, conn, peer.ip());
+        let session = ClientSession::new(peer, ListenerId::default(), reactor.steady_ms());
+        self.clients.insert(reactor, conn, session);
+        self.count_client(reactor, conn, peer.ip());
     }
 
     fn count_client<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         peer: IpAddr,
     ) {
-        if let Some(displaced) = self.admission.enter(core.steady_ms(), conn, peer) {
-            self.refuse_over_limit(core, displaced);
+        if let Some(displaced) = self.admission.enter(reactor.steady_ms(), conn, peer) {
+            self.refuse_over_limit(reactor, displaced);
         }
     }
 
     /// Takes a connection of this process's broker.
-    pub fn accept_own<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId) {
+    pub fn accept_own<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, conn: ConnId) {
         let peer = (Ipv4Addr::LOCALHOST, 0).into();
-        let session = ClientSession::new(peer, ListenerId::default(), core.steady_ms());
-        self.nodes.insert(core, conn, session);
+        let session = ClientSession::new(peer, ListenerId::default(), reactor.steady_ms());
+        self.nodes.insert(reactor, conn, session);
         self.trusted.insert(conn);
     }
 
     /// Applies current metadata. A peer that has lost ClusterAction becomes a client again.
-    pub fn follow<M: Send + 'static>(&mut self, core: &mut Reactor<M>, image: &MetadataImage) {
+    pub fn follow<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, image: &MetadataImage) {
         if !self.admission.follow(image) {
             return;
         }
@@ -204,15 +204,15 @@ impl ControllerListener {
         });
         for (conn, peer) in demoted.map(|(conn, it)| (*conn, it.peer.ip())).collect::<Vec<_>>() {
             let session = self.nodes.remove(conn).expect("it was just listed");
-            self.clients.insert(core, conn, session);
-            self.count_client(core, conn, peer);
+            self.clients.insert(reactor, conn, session);
+            self.count_client(reactor, conn, peer);
         }
     }
 
     /// A TLS handshake has ended. The peer's certificate, if it has one, gives its principal.
     pub fn secured<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         subject: Option<&str>,
     ) {
@@ -223,7 +223,7 @@ impl ControllerListener {
         match tls.principal(subject) {
             Ok(Some(principal)) => connection.principal = Rc::new(principal),
             Ok(None) => {}
-            Err(why) => self.refuse(core, conn, &why.to_string()),
+            Err(why) => self.refuse(reactor, conn, &why.to_string()),
         }
     }
 
@@ -249,27 +249,27 @@ impl ControllerListener {
     /// Buffers bytes. Returns false if `conn` is not one of these connections.
     pub fn received<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         bytes: &[u8],
     ) -> bool {
         let group = if self.is_node(conn) { &mut self.nodes } else { &mut self.clients };
         let Some(session) = group.sessions.get_mut(&conn) else { return false };
         session.keep(bytes);
-        session.active_ms = core.steady_ms();
+        session.active_ms = reactor.steady_ms();
         group.input.bytes += bytes.len();
-        self.recognize(core, conn);
-        let stashed = core.stashed_bytes();
+        self.recognize(reactor, conn);
+        let stashed = reactor.stashed_bytes();
         if self.is_node(conn) {
-            self.nodes.limit(core, conn, 0);
+            self.nodes.limit(reactor, conn, 0);
         } else {
-            self.clients.limit(core, conn, stashed);
+            self.clients.limit(reactor, conn, stashed);
         }
         true
     }
 
     /// Moves a connection to the nodes if the start of its request shows that it belongs there.
-    fn recognize<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId) {
+    fn recognize<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, conn: ConnId) {
         if let Some(session) = self.clients.sessions.get(&conn)
             && let Some(request) = session.input().get(frame::SIZE_BYTES..)
             && header::parse_prefix(request).is_ok_and(|it| is_for_nodes(it.key))
@@ -279,34 +279,37 @@ impl ControllerListener {
             && let Some(session) = self.clients.remove(conn)
         {
             self.admission.leave(conn, session.peer.ip());
-            self.nodes.insert(core, conn, session);
+            self.nodes.insert(reactor, conn, session);
         }
     }
 
     /// The next request of each node, and a turn's share of the clients' requests. Call
     /// [`ControllerListener::respond`] or [`ControllerListener::refuse`] for each.
-    pub fn take_frames<M: Send + 'static>(&mut self, core: &mut Reactor<M>) -> Vec<RequestFrame> {
-        self.logins.poll(core, &mut self.lines);
-        if self.tick_ms <= core.steady_ms() {
-            self.tick(core);
+    pub fn take_frames<M: Send + 'static>(
+        &mut self,
+        reactor: &mut Reactor<M>,
+    ) -> Vec<RequestFrame> {
+        self.logins.poll(reactor, &mut self.lines);
+        if self.tick_ms <= reactor.steady_ms() {
+            self.tick(reactor);
         }
         let mut frames = Vec::new();
-        for (conn, size) in self.find_frames(core) {
+        for (conn, size) in self.find_frames(reactor) {
             if self.is_node(conn) {
-                frames.extend(self.take_frame(core, conn, size))
+                frames.extend(self.take_frame(reactor, conn, size))
             } else {
                 self.rotation.push((conn, size))
             }
         }
         self.rotation.begin();
         while let Some((conn, size)) = self.rotation.next_turn() {
-            frames.extend(self.take_frame(core, conn, size));
+            frames.extend(self.take_frame(reactor, conn, size));
             self.rotation.spend(1, size);
         }
-        let stashed = core.stashed_bytes();
-        self.nodes.resume(core, 0);
-        self.clients.resume(core, stashed);
-        self.clients.input.throttle(core, &self.clients.sessions, self.clients.budget);
+        let stashed = reactor.stashed_bytes();
+        self.nodes.resume(reactor, 0);
+        self.clients.resume(reactor, stashed);
+        self.clients.input.throttle(reactor, &self.clients.sessions, self.clients.budget);
         frames
     }
 
@@ -317,7 +320,7 @@ impl ControllerListener {
 
     /// Marks the connections as busy whose next frame can be handled, and returns them with the
     /// frames' sizes. Closes the connections whose frame is not acceptable.
-    fn find_frames<M: Send + 'static>(&mut self, core: &mut Reactor<M>) -> Vec<(ConnId, usize)> {
+    fn find_frames<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>) -> Vec<(ConnId, usize)> {
         let mut found = Vec::new();
         let mut broken = Vec::new();
         let mut in_the_way = Vec::new();
@@ -331,7 +334,9 @@ impl ControllerListener {
                 ) {
                     Err(error) => broken.push((conn, error.to_string())),
                     Ok(_) if of_login.is_some() && is_in_the_way => in_the_way.push(conn),
-                    Ok(Some(size)) if size <= it.input_bytes() && core.queued_bytes(conn) == 0 => {
+                    Ok(Some(size))
+                        if size <= it.input_bytes() && reactor.queued_bytes(conn) == 0 =>
+                    {
                         if self.busy.insert(conn) {
                             found.push((conn, size));
                         }
@@ -341,10 +346,10 @@ impl ControllerListener {
             }
         }
         for (conn, why) in broken {
-            self.refuse(core, conn, &why);
+            self.refuse(reactor, conn, &why);
         }
         for conn in in_the_way {
-            self.refuse_for_memory(core, conn, "it has not logged in, and memory is low");
+            self.refuse_for_memory(reactor, conn, "it has not logged in, and memory is low");
         }
         found
     }
@@ -352,13 +357,13 @@ impl ControllerListener {
     /// Takes a whole frame. Returns it unless it belongs to the login or is refused.
     fn take_frame<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         size: usize,
     ) -> Option<RequestFrame> {
         let group = if self.is_node(conn) { &mut self.nodes } else { &mut self.clients };
-        let (bytes, session) = group.take_frame(core, conn, size)?;
-        match self.logins.guard(core, conn, &bytes, &mut self.lines) {
+        let (bytes, session) = group.take_frame(reactor, conn, size)?;
+        match self.logins.guard(reactor, conn, &bytes, &mut self.lines) {
             LoginVerdict::Admitted => {}
             LoginVerdict::Refused => return None,
             LoginVerdict::Answered(response, principal) => {
@@ -366,7 +371,7 @@ impl ControllerListener {
                     session.principal = Rc::new(principal);
                 }
                 self.busy.remove(&conn);
-                core.send(conn, &response);
+                reactor.send(conn, &response);
                 return None;
             }
         }
@@ -376,27 +381,27 @@ impl ControllerListener {
             && !header::parse_prefix(&bytes).is_ok_and(|it| it.key == api_versions::API.key)
             && !self.admission.may_be_node(&principal, peer)
         {
-            self.refuse_over_limit(core, conn);
+            self.refuse_over_limit(reactor, conn);
             return None;
         }
         Some(RequestFrame { conn, principal, peer, bytes })
     }
 
     /// Closes the connections that are idle, or that hold what others need.
-    fn tick<M: Send + 'static>(&mut self, core: &mut Reactor<M>) {
-        let now_ms = core.steady_ms();
+    fn tick<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>) {
+        let now_ms = reactor.steady_ms();
         self.tick_ms = now_ms + TICK_MS;
-        let overdue = [self.nodes.overdue(core), self.clients.overdue(core)].concat();
+        let overdue = [self.nodes.overdue(reactor), self.clients.overdue(reactor)].concat();
         for (conn, why) in overdue {
-            self.refuse_for_memory(core, conn, why);
+            self.refuse_for_memory(reactor, conn, why);
         }
         for conn in Vec::from_iter(self.admission.overdue(now_ms)) {
-            self.refuse_over_limit(core, conn);
+            self.refuse_over_limit(reactor, conn);
         }
         for (conn, session) in self.nodes.sessions.iter().chain(&self.clients.sessions) {
             let is_idle = self.idle_ms >= 0 && session.silent_ms(now_ms) > self.idle_ms;
             if is_idle && !self.busy.contains(conn) && !self.trusted.contains(conn) {
-                core.abort(*conn);
+                reactor.abort(*conn);
             }
         }
     }
@@ -414,54 +419,63 @@ impl ControllerListener {
     /// Sends the response to the connection's request in progress.
     pub fn respond<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         frame: &[u8],
     ) {
-        if !self.has_capacity_for(conn, frame.len(), || self.group(conn).unsent_bytes(core)) {
-            self.refuse_for_memory(core, conn, "too many responses of the controller are unread");
+        if !self.has_capacity_for(conn, frame.len(), || self.group(conn).unsent_bytes(reactor)) {
+            self.refuse_for_memory(
+                reactor,
+                conn,
+                "too many responses of the controller are unread",
+            );
         } else if self.busy.remove(&conn) {
-            core.send(conn, frame);
+            reactor.send(conn, frame);
         }
     }
 
     /// Closes a connection because of what its peer has sent.
     pub fn refuse<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         why: &dyn Display,
     ) {
         self.log_close(conn, why);
         self.forget(conn);
-        core.abort(conn);
+        reactor.abort(conn);
     }
 
     /// Closes a connection that needs more memory than it may have.
     pub fn refuse_for_memory<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         why: &str,
     ) {
-        self.refuse_for(core, conn, ExhaustedResource::ControllerMemory, why);
+        self.refuse_for(reactor, conn, ExhaustedResource::ControllerMemory, why);
     }
 
-    fn refuse_over_limit<M: Send + 'static>(&mut self, core: &mut Reactor<M>, conn: ConnId) {
-        self.refuse_for(core, conn, ExhaustedResource::ControllerConnections, "it is not a node");
+    fn refuse_over_limit<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, conn: ConnId) {
+        self.refuse_for(
+            reactor,
+            conn,
+            ExhaustedResource::ControllerConnections,
+            "it is not a node",
+        );
     }
 
     /// Closes a connection, and [reports](ControllerListener::report) what it has lacked.
     pub fn refuse_for<M: Send + 'static>(
         &mut self,
-        core: &mut Reactor<M>,
+        reactor: &mut Reactor<M>,
         conn: ConnId,
         resource: ExhaustedResource,
         why: &str,
     ) {
-        self.report(core.steady_ms(), conn, resource, &why);
+        self.report(reactor.steady_ms(), conn, resource, &why);
         self.forget(conn);
-        core.abort(conn);
+        reactor.abort(conn);
     }
 
     /// Such a refusal is only a warning. Applications do not use this listener, and a node that
@@ -494,11 +508,11 @@ impl ControllerListener {
         }
     }
 
-    pub fn close_all<M: Send + 'static>(&mut self, core: &mut Reactor<M>) {
+    pub fn close_all<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>) {
         let all = self.nodes.sessions.keys().chain(self.clients.sessions.keys());
         for conn in all.copied().collect::<Vec<_>>() {
             self.forget(conn);
-            core.abort(conn);
+            reactor.abort(conn);
         }
     }
 }

@@ -149,7 +149,7 @@ impl ControllerLogins {
     /// Decides about a frame, which is without its size.
     pub fn guard<M: Send + 'static>(
         &mut self,
-        core: &Reactor<M>,
+        reactor: &Reactor<M>,
         conn: ConnId,
         frame: &[u8],
         lines: &mut LogLimiter,
@@ -157,14 +157,14 @@ impl ControllerLogins {
         let Some((login, peer)) = self.by_connection.get_mut(&conn) else {
             return LoginVerdict::Admitted;
         };
-        let now_ms = core.steady_ms();
+        let now_ms = reactor.steady_ms();
         if login.admits(now_ms, frame) {
             login.served(frame);
             return LoginVerdict::Admitted;
         }
         let mut context = LoginContext {
             now_ms,
-            wall_time: core.wall_time(),
+            wall_time: reactor.wall_time(),
             security: &self.security,
             cluster_id: &self.cluster_id,
             token_keys: &mut self.token_keys,
@@ -192,17 +192,17 @@ impl ControllerLogins {
     }
 
     /// Closes the connections whose login has failed or takes too long.
-    pub fn poll<M: Send + 'static>(&mut self, core: &mut Reactor<M>, lines: &mut LogLimiter) {
-        while self.deadline_ms().is_some_and(|due_ms| due_ms <= core.steady_ms())
+    pub fn poll<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, lines: &mut LogLimiter) {
+        while self.deadline_ms().is_some_and(|due_ms| due_ms <= reactor.steady_ms())
             && let Some(DelayedResponse { conn, response, .. }) = self.delayed.pop_front()
         {
-            core.send(conn, &response);
-            core.close(conn);
+            reactor.send(conn, &response);
+            reactor.close(conn);
         }
         for (conn, (login, peer)) in &mut self.by_connection {
-            if let Some(event) = login.check_time(core.steady_ms()) {
+            if let Some(event) = login.check_time(reactor.steady_ms()) {
                 record_login(&event, &login.settings().listener, *peer, &self.status, lines);
-                core.abort(*conn);
+                reactor.abort(*conn);
             }
         }
     }

@@ -125,7 +125,7 @@ pub struct ControllerThread {
     failure: Option<String>,
 }
 
-type ControllerCore = Reactor<ControllerMessage>;
+type ControllerReactor = Reactor<ControllerMessage>;
 
 impl ControllerThread {
     /// A thread that runs `node`. `is_alone` says that the process has no broker.
@@ -172,7 +172,7 @@ impl ControllerThread {
         self
     }
 
-    fn fail(&mut self, core: &mut ControllerCore, why: impl Display) {
+    fn fail(&mut self, reactor: &mut ControllerReactor, why: impl Display) {
         if self.failure.is_none() {
             let text = format!(
                 "This node's controller has stopped: {why}. Repair the cause, and restart the node."
@@ -180,32 +180,32 @@ impl ControllerThread {
             tracing::error!("{text}");
             self.failure = Some(text);
             self.tick_ms = 0;
-            self.node.quorum.stop(core.steady_ms());
-            self.requests.close_all(core);
+            self.node.quorum.stop(reactor.steady_ms());
+            self.requests.close_all(reactor);
             if self.is_alone {
                 self.stop = Some(ControllerStopPhase::HandingOver {
-                    until_ms: core.steady_ms() + FAREWELL_MS,
+                    until_ms: reactor.steady_ms() + FAREWELL_MS,
                 });
             }
         }
     }
 
-    fn advance(&mut self, core: &mut ControllerCore) {
+    fn advance(&mut self, reactor: &mut ControllerReactor) {
         if self.failure.is_none()
-            && let Err(why) = self.node.advance(core.steady_ms())
+            && let Err(why) = self.node.advance(reactor.steady_ms())
         {
-            self.fail(core, why);
+            self.fail(reactor, why);
         }
     }
 
-    fn write(&mut self, core: &mut ControllerCore, is_tick: bool) {
+    fn write(&mut self, reactor: &mut ControllerReactor, is_tick: bool) {
         let work = self.node.quorum.take_disk_work();
         if work.is_none() && !(is_tick && self.interruption.is_some() && !self.is_writing) {
             return;
         }
         let store = Arc::clone(&self.store);
         self.is_writing = true;
-        core.blocking(Box::new(move || {
+        reactor.blocking(Box::new(move || {
             let mut store = store.lock().expect("jobs do not panic");
             ControllerMessage::Written(match work {
                 Some(work) => store.write(work),
@@ -214,11 +214,11 @@ impl ControllerThread {
         }));
     }
 
-    fn written(&mut self, core: &mut ControllerCore, result: io::Result<()>) {
+    fn written(&mut self, reactor: &mut ControllerReactor, result: io::Result<()>) {
         self.is_writing = false;
         let was_interrupted = self.interruption.take().is_some();
         match result {
-            Ok(()) => self.node.quorum.disk_done(core.steady_ms()),
+            Ok(()) => self.node.quorum.disk_done(reactor.steady_ms()),
             Err(error) if is_out_of_descriptors(&error) || store::is_out_of_space(&error) => {
                 if !was_interrupted {
                     tracing::warn!(%error, "the metadata log cannot be written: retrying");
@@ -228,18 +228,20 @@ impl ControllerThread {
                      when you have removed the cause."
                 ));
             }
-            Err(error) => self.fail(core, format!("its metadata log cannot be written: {error}")),
+            Err(error) => {
+                self.fail(reactor, format!("its metadata log cannot be written: {error}"))
+            }
         }
     }
 
-    fn told_by_broker(&mut self, core: &mut ControllerCore, message: BrokerMessage) {
-        let now_ms = core.steady_ms();
+    fn told_by_broker(&mut self, reactor: &mut ControllerReactor, message: BrokerMessage) {
+        let now_ms = reactor.steady_ms();
         match message {
             BrokerMessage::Connect(pipe) => {
-                let conn = core.adopt(pipe);
+                let conn = reactor.adopt(pipe);
                 match self.failure {
-                    Some(_) => core.abort(conn),
-                    None => self.requests.inbound.accept_own(core, conn),
+                    Some(_) => reactor.abort(conn),
+                    None => self.requests.inbound.accept_own(reactor, conn),
                 }
             }
             BrokerMessage::ChangePartition(change) => {
@@ -253,16 +255,16 @@ impl ControllerThread {
         }
     }
 
-    fn consider_snapshot(&mut self, core: &mut ControllerCore) {
+    fn consider_snapshot(&mut self, reactor: &mut ControllerReactor) {
         let image = self.node.image();
         if self.is_snapshotting || image.metadata_version().is_none() || image.applied.offset < 0 {
             return;
         }
         let store = Arc::clone(&self.store);
         let image = image.clone();
-        let wall_time = core.wall_time();
+        let wall_time = reactor.wall_time();
         self.is_snapshotting = true;
-        core.blocking(Box::new(move || {
+        reactor.blocking(Box::new(move || {
             let mut store = store.lock().expect("jobs do not panic");
             store.flush_mark();
             ControllerMessage::Snapshotted(store.snapshot_if_due(wall_time, &image))
@@ -421,8 +423,8 @@ impl ControllerThread {
     }
 
     /// Advances a stop. Returns when it has to be called again.
-    fn continue_stop(&mut self, core: &mut ControllerCore) -> Option<i64> {
-        let now_ms = core.steady_ms();
+    fn continue_stop(&mut self, reactor: &mut ControllerReactor) -> Option<i64> {
+        let now_ms = reactor.steady_ms();
         // The broker of this process has left before the stop begins.
         let own_id = self.node.quorum.config().me.id;
         let is_leaving =
@@ -445,7 +447,7 @@ impl ControllerThread {
             ControllerStopPhase::HandingOver { until_ms } => {
                 let is_told = now_ms >= until_ms || !self.node.quorum.is_handing_over();
                 if is_told && !self.is_writing && !self.is_snapshotting {
-                    core.stop();
+                    reactor.stop();
                 }
                 Some(until_ms)
             }
@@ -456,81 +458,81 @@ impl ControllerThread {
 impl Service for ControllerThread {
     type Message = ControllerMessage;
 
-    fn start(&mut self, core: &mut ControllerCore) {
-        self.led_ms = core.steady_ms();
+    fn start(&mut self, reactor: &mut ControllerReactor) {
+        self.led_ms = reactor.steady_ms();
     }
 
     fn accepted(
         &mut self,
-        core: &mut ControllerCore,
+        reactor: &mut ControllerReactor,
         conn: ConnId,
         _: usize,
         peer: SocketAddr,
     ) -> bool {
         if self.failure.is_none() {
-            self.requests.inbound.accept(core, conn, peer);
+            self.requests.inbound.accept(reactor, conn, peer);
         }
         self.failure.is_none()
     }
 
-    fn secured(&mut self, core: &mut ControllerCore, conn: ConnId, subject: Option<&str>) {
-        self.requests.inbound.secured(core, conn, subject);
+    fn secured(&mut self, reactor: &mut ControllerReactor, conn: ConnId, subject: Option<&str>) {
+        self.requests.inbound.secured(reactor, conn, subject);
     }
 
-    fn connected(&mut self, core: &mut ControllerCore, conn: ConnId) {
-        self.probes.connected(core, conn);
+    fn connected(&mut self, reactor: &mut ControllerReactor, conn: ConnId) {
+        self.probes.connected(reactor, conn);
     }
 
-    fn received(&mut self, core: &mut ControllerCore, conn: ConnId, bytes: &[u8]) {
-        if !self.requests.inbound.received(core, conn, bytes)
-            && let Err(why) = self.peers.received(core, &mut self.node.quorum, conn, bytes)
+    fn received(&mut self, reactor: &mut ControllerReactor, conn: ConnId, bytes: &[u8]) {
+        if !self.requests.inbound.received(reactor, conn, bytes)
+            && let Err(why) = self.peers.received(reactor, &mut self.node.quorum, conn, bytes)
         {
-            self.fail(core, why);
+            self.fail(reactor, why);
         }
     }
 
-    fn drained(&mut self, _: &mut ControllerCore, _: ConnId) {}
+    fn drained(&mut self, _: &mut ControllerReactor, _: ConnId) {}
 
-    fn closed(&mut self, core: &mut ControllerCore, conn: ConnId, why: CloseReason) {
-        self.requests.inbound.log_tls_failure(core.steady_ms(), conn, why);
+    fn closed(&mut self, reactor: &mut ControllerReactor, conn: ConnId, why: CloseReason) {
+        self.requests.inbound.log_tls_failure(reactor.steady_ms(), conn, why);
         let is_refused =
             why.error().is_some_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
         let leader = self.peers.leader_at(conn, &self.node.quorum);
-        self.probes.note_end(core.steady_ms(), conn, leader, why);
-        self.probes.closed(core.steady_ms(), &mut self.node, conn, is_refused);
-        self.peers.closed(core, &mut self.node.quorum, conn, why, is_refused);
+        self.probes.note_end(reactor.steady_ms(), conn, leader, why);
+        self.probes.closed(reactor.steady_ms(), &mut self.node, conn, is_refused);
+        self.peers.closed(reactor, &mut self.node.quorum, conn, why, is_refused);
         self.probes.suspect(&self.node, self.requests.closed(conn), ProbeReason::Disconnected);
     }
 
     fn disk_done(
         &mut self,
-        _: &mut ControllerCore,
+        _: &mut ControllerReactor,
         _: u64,
         _: io::Result<u32>,
         _: Option<ReadBuf>,
     ) {
     }
 
-    fn message(&mut self, core: &mut ControllerCore, _: ShardId, message: ControllerMessage) {
+    fn message(&mut self, reactor: &mut ControllerReactor, _: ShardId, message: ControllerMessage) {
         match message {
-            ControllerMessage::Written(result) => self.written(core, result),
+            ControllerMessage::Written(result) => self.written(reactor, result),
             ControllerMessage::Snapshotted(written) => {
                 self.is_snapshotting = false;
                 if let Some((id, it)) = written {
                     self.node.quorum.snapshot_written(id, it);
                 }
             }
-            ControllerMessage::Broker(message) => self.told_by_broker(core, message),
+            ControllerMessage::Broker(message) => self.told_by_broker(reactor, message),
         }
     }
 
-    fn timer(&mut self, _: &mut ControllerCore) {}
+    fn timer(&mut self, _: &mut ControllerReactor) {}
 
-    fn turn_end(&mut self, core: &mut ControllerCore) {
-        let now_ms = core.steady_ms();
+    fn turn_end(&mut self, reactor: &mut ControllerReactor) {
+        let now_ms = reactor.steady_ms();
         // Requests come before timers: a heartbeat that has arrived must prevent the fencing.
-        self.requests.serve(core, &mut self.node, &mut self.probes);
-        self.advance(core);
+        self.requests.serve(reactor, &mut self.node, &mut self.probes);
+        self.advance(reactor);
         let is_working = self.failure.is_none();
         let is_tick = now_ms >= self.tick_ms;
         if is_tick {
@@ -542,12 +544,12 @@ impl Service for ControllerThread {
             }
         }
         if is_working {
-            self.write(core, is_tick);
+            self.write(reactor, is_tick);
         }
         if is_working && is_tick && self.stop.is_none() {
-            let wall_time = core.wall_time();
+            let wall_time = reactor.wall_time();
             self.node.decide(now_ms, |it, out| it.remove_expired_tokens(now_ms, wall_time, out));
-            self.consider_snapshot(core);
+            self.consider_snapshot(reactor);
         }
         if self.node.quorum.has_live_leader() {
             self.led_ms = now_ms;
@@ -556,18 +558,19 @@ impl Service for ControllerThread {
         if self.log_changes() || is_tick || self.published != self.node.image().applied {
             self.publish_status(now_ms, is_tick);
             if self.node.is_loaded() {
-                self.requests.inbound.follow(core, self.node.image());
+                self.requests.inbound.follow(reactor, self.node.image());
             }
         }
         // The status is ahead of the responses, so a client finds its change in the metrics.
-        self.requests.release(core, &self.node);
-        self.peers.poll(core, &self.resolver, &mut self.node, is_working);
-        self.probes.poll(core, &self.resolver, &self.node);
-        let own = [Some(self.tick_ms), self.continue_stop(core), self.probes.deadline_ms(now_ms)];
+        self.requests.release(reactor, &self.node);
+        self.peers.poll(reactor, &self.resolver, &mut self.node, is_working);
+        self.probes.poll(reactor, &self.resolver, &self.node);
+        let own =
+            [Some(self.tick_ms), self.continue_stop(reactor), self.probes.deadline_ms(now_ms)];
         let times_ms = own.into_iter().flatten().chain(self.node.deadlines_ms());
         let times_ms = times_ms.chain(self.requests.deadlines_ms(now_ms)).filter(|at| *at > now_ms);
         let next =
-            times_ms.min().map(|at| core.now() + Duration::from_millis((at - now_ms) as u64));
-        core.wake_at(self.peers.deadlines().filter(|at| *at > core.now()).chain(next).min());
+            times_ms.min().map(|at| reactor.now() + Duration::from_millis((at - now_ms) as u64));
+        reactor.wake_at(self.peers.deadlines().filter(|at| *at > reactor.now()).chain(next).min());
     }
 }

@@ -20,7 +20,7 @@ use ringlog_wire::api::{
 };
 use ringlog_wire::{Address, ErrorCode};
 
-use super::ControllerCore;
+use super::ControllerReactor;
 
 /// The pause between two requests in which a controller tells the active one about itself.
 const OWN_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
@@ -78,46 +78,49 @@ impl VoterLinks {
     /// resignation.
     pub fn poll(
         &mut self,
-        core: &mut ControllerCore,
+        reactor: &mut ControllerReactor,
         resolver: &AddressResolver,
         node: &mut ControllerNode,
         is_working: bool,
     ) {
         let timeout = Duration::from_millis(node.quorum.config().fetch_timeout_ms as u64);
-        self.poll_voters(core, resolver, &mut node.quorum, timeout);
+        self.poll_voters(reactor, resolver, &mut node.quorum, timeout);
         if !is_working {
-            return self.fetches.set_address(core, None);
+            return self.fetches.set_address(reactor, None);
         }
-        self.poll_fetches(core, resolver, &mut node.quorum, timeout);
+        self.poll_fetches(reactor, resolver, &mut node.quorum, timeout);
         let link = &mut self.own;
         let request = node.own_request().filter(|_| !node.quorum.is_leader());
         if request.is_none() && node.quorum.has_live_leader() {
             self.refusal = None;
         }
-        link.set_destination(core, self.leader.clone().filter(|_| node.quorum.has_live_leader()));
-        let is_ready = link.poll(core, resolver, request.is_some());
+        link.set_destination(
+            reactor,
+            self.leader.clone().filter(|_| node.quorum.has_live_leader()),
+        );
+        let is_ready = link.poll(reactor, resolver, request.is_some());
         if !is_ready {
             return;
         }
         let Some(request) = request else { return };
         match request {
             OwnRequest::Register(it) => {
-                link.send(core, &controller_registration::API, timeout, |_| it)
+                link.send(reactor, &controller_registration::API, timeout, |_| it)
             }
-            OwnRequest::Join(it) => link.send(core, &add_raft_voter::API, timeout, |_| it),
-            OwnRequest::Update(it) => link.send(core, &update_raft_voter::API, timeout, |_| it),
+            OwnRequest::Join(it) => link.send(reactor, &add_raft_voter::API, timeout, |_| it),
+            OwnRequest::Update(it) => link.send(reactor, &update_raft_voter::API, timeout, |_| it),
         }
-        link.pause(core.now() + OWN_REQUEST_INTERVAL);
+        link.pause(reactor.now() + OWN_REQUEST_INTERVAL);
     }
 
     fn poll_voters(
         &mut self,
-        core: &mut ControllerCore,
+        reactor: &mut ControllerReactor,
         resolver: &AddressResolver,
         quorum: &mut Quorum,
         timeout: Duration,
     ) {
-        let now_ms = core.steady_ms();
+        let now_ms = reactor.steady_ms();
         let node_id = self.node_id;
         for voter in quorum.voters().iter().filter(|voter| voter.id != node_id) {
             self.voters
@@ -126,8 +129,8 @@ impl VoterLinks {
         }
         for (&id, (link, in_flight)) in &mut self.voters {
             let voter = |at| LinkDestination::node(at, &quorum.config().cluster_id, id);
-            link.set_destination(core, address(quorum.address_of(id)).map(voter));
-            if !link.poll(core, resolver, quorum.is_due(now_ms, id)) {
+            link.set_destination(reactor, address(quorum.address_of(id)).map(voter));
+            if !link.poll(reactor, resolver, quorum.is_due(now_ms, id)) {
                 continue;
             }
             *in_flight = quorum.peer_request(now_ms, id);
@@ -139,12 +142,12 @@ impl VoterLinks {
                 {
                     quorum.assume_pre_vote(now_ms, id);
                 }
-                Some(PeerRequest::Vote(it)) => link.send(core, &vote::API, timeout, |_| it),
+                Some(PeerRequest::Vote(it)) => link.send(reactor, &vote::API, timeout, |_| it),
                 Some(PeerRequest::Begin(it)) => {
-                    link.send(core, &begin_quorum_epoch::API, timeout, |_| it)
+                    link.send(reactor, &begin_quorum_epoch::API, timeout, |_| it)
                 }
                 Some(PeerRequest::End(it)) => {
-                    link.send(core, &end_quorum_epoch::API, timeout, |_| it)
+                    link.send(reactor, &end_quorum_epoch::API, timeout, |_| it)
                 }
                 None => {}
             }
@@ -154,19 +157,21 @@ impl VoterLinks {
 
     fn poll_fetches(
         &mut self,
-        core: &mut ControllerCore,
+        reactor: &mut ControllerReactor,
         resolver: &AddressResolver,
         quorum: &mut Quorum,
         timeout: Duration,
     ) {
         let link = &mut self.fetches;
-        let now_ms = core.steady_ms();
-        link.set_address(core, address(quorum.fetch_target()));
+        let now_ms = reactor.steady_ms();
+        link.set_address(reactor, address(quorum.fetch_target()));
         let failures = link.failures();
-        if link.poll(core, resolver, quorum.fetch_due_ms().is_some_and(|at| at <= now_ms)) {
+        if link.poll(reactor, resolver, quorum.fetch_due_ms().is_some_and(|at| at <= now_ms)) {
             match quorum.log_request(now_ms, link.version(&fetch::API).unwrap_or_default()) {
-                LogRequest::Fetch(it) => link.send(core, &fetch::API, timeout, |_| it),
-                LogRequest::Snapshot(it) => link.send(core, &fetch_snapshot::API, timeout, |_| it),
+                LogRequest::Fetch(it) => link.send(reactor, &fetch::API, timeout, |_| it),
+                LogRequest::Snapshot(it) => {
+                    link.send(reactor, &fetch_snapshot::API, timeout, |_| it)
+                }
             }
         } else if link.failures() > failures {
             // The host name is not resolved.
@@ -180,29 +185,29 @@ impl VoterLinks {
     /// Why this controller must not go on.
     pub fn received(
         &mut self,
-        core: &mut ControllerCore,
+        reactor: &mut ControllerReactor,
         quorum: &mut Quorum,
         conn: ConnId,
         bytes: &[u8],
     ) -> Result<(), FollowerError> {
         if self.fetches.owns(conn) {
-            return self.fetched(core, quorum, bytes).unwrap_or(Ok(()));
+            return self.fetched(reactor, quorum, bytes).unwrap_or(Ok(()));
         }
         if self.own.owns(conn) {
-            self.own_answered(core, bytes);
+            self.own_answered(reactor, bytes);
         }
-        let now_ms = core.steady_ms();
+        let now_ms = reactor.steady_ms();
         for (&id, (link, in_flight)) in self.voters.iter_mut().filter(|(_, it)| it.0.owns(conn)) {
-            let Some(response) = link.received(core, bytes) else { continue };
+            let Some(response) = link.received(reactor, bytes) else { continue };
             match in_flight.take() {
                 Some(PeerRequest::Vote(request)) => {
-                    let response: Option<VoteResponse> = link.decode(core, &response);
+                    let response: Option<VoteResponse> = link.decode(reactor, &response);
                     if let Some(it) = &response {
                         quorum.vote_answered(now_ms, &request, it);
                     }
                 }
                 Some(request) => {
-                    let response = link.decode(core, &response);
+                    let response = link.decode(reactor, &response);
                     if let Some(it) = &response {
                         quorum.epoch_answered(now_ms, &request, id, it);
                     }
@@ -215,16 +220,18 @@ impl VoterLinks {
 
     fn fetched(
         &mut self,
-        core: &mut ControllerCore,
+        reactor: &mut ControllerReactor,
         quorum: &mut Quorum,
         bytes: &[u8],
     ) -> Option<Result<(), FollowerError>> {
-        let response = self.fetches.received(core, bytes)?;
-        let now_ms = core.steady_ms();
+        let response = self.fetches.received(reactor, bytes)?;
+        let now_ms = reactor.steady_ms();
         if *response.api == fetch_snapshot::API {
-            return Some(quorum.snapshot_fetched(now_ms, &self.fetches.decode(core, &response)?));
+            return Some(
+                quorum.snapshot_fetched(now_ms, &self.fetches.decode(reactor, &response)?),
+            );
         }
-        let response: FetchResponse = self.fetches.decode(core, &response)?;
+        let response: FetchResponse = self.fetches.decode(reactor, &response)?;
         if response.error_code == ErrorCode::InconsistentClusterId {
             self.note_refusal(format!(
                 "The controller at {} belongs to another cluster than this node's data directory. \
@@ -239,15 +246,15 @@ impl VoterLinks {
             self.leader_ip = self.fetches.socket().map(|it| it.ip());
         } else if quorum.epoch() == epoch && !quorum.has_live_leader() {
             // The leader's name may have led to another node, which refers to that name again.
-            self.fetches.abort(core, None);
+            self.fetches.abort(reactor, None);
         }
         Some(result)
     }
 
-    fn own_answered(&mut self, core: &mut ControllerCore, bytes: &[u8]) -> Option<()> {
+    fn own_answered(&mut self, reactor: &mut ControllerReactor, bytes: &[u8]) -> Option<()> {
         let response =
-            self.own.received(core, bytes).filter(|it| *it.api == add_raft_voter::API)?;
-        let response: StatusResponse = self.own.decode(core, &response)?;
+            self.own.received(reactor, bytes).filter(|it| *it.api == add_raft_voter::API)?;
+        let response: StatusResponse = self.own.decode(reactor, &response)?;
         if response.error_code == ErrorCode::DuplicateVoter {
             self.note_refusal(format!(
                 "Node id {} belongs to a voter with another data directory, so this controller \
@@ -276,18 +283,18 @@ impl VoterLinks {
     /// A connection has ended, possibly because the peer's machine has refused it.
     pub fn closed(
         &mut self,
-        core: &mut ControllerCore,
+        reactor: &mut ControllerReactor,
         quorum: &mut Quorum,
         conn: ConnId,
         why: CloseReason,
         is_refused: bool,
     ) {
-        if self.fetches.owns(conn) && self.fetches.closed(core.now(), why).is_some() {
-            quorum.fetch_failed(core.steady_ms(), is_refused);
+        if self.fetches.owns(conn) && self.fetches.closed(reactor.now(), why).is_some() {
+            quorum.fetch_failed(reactor.steady_ms(), is_refused);
         }
         let links = self.voters.values_mut().map(|(link, _)| link).chain([&mut self.own]);
         for link in links.filter(|link| link.owns(conn)) {
-            link.closed(core.now(), why);
+            link.closed(reactor.now(), why);
         }
     }
 }

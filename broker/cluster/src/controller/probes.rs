@@ -21,7 +21,7 @@ use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::Address;
 use rustc_hash::FxHashMap;
 
-use super::ControllerCore;
+use super::ControllerReactor;
 
 /// The pause between two attempts. The kernel may keep the port of a killed process open for a
 /// moment after it has closed the process's connections.
@@ -128,34 +128,34 @@ impl LivenessProbes {
     /// Ends the probes that are no longer needed, and starts the attempts that are due.
     pub fn poll(
         &mut self,
-        core: &mut ControllerCore,
+        reactor: &mut ControllerReactor,
         resolver: &AddressResolver,
         node: &ControllerNode,
     ) {
         self.by_broker.retain(|id, probe| {
-            let began = *probe.began.get_or_insert(core.now());
-            let is_needed = probe.is_needed(node, *id) && core.now() < began + SPAN_MAX;
+            let began = *probe.began.get_or_insert(reactor.now());
+            let is_needed = probe.is_needed(node, *id) && reactor.now() < began + SPAN_MAX;
             let Some(address) = probe.addresses.get(probe.refused).filter(|_| is_needed) else {
                 if let Some(conn) = probe.conn {
-                    core.abort(conn);
+                    reactor.abort(conn);
                 }
                 return false;
             };
-            if probe.conn.is_none() && probe.due_ms <= core.steady_ms() {
-                match resolver.connect(core, address, began, 0) {
+            if probe.conn.is_none() && probe.due_ms <= reactor.steady_ms() {
+                match resolver.connect(reactor, address, began, 0) {
                     ConnectOutcome::Begun(conn, socket) => {
                         probe.conn = Some(conn);
                         probe.is_address_certain |= address.host.parse::<IpAddr>().is_ok()
                             || socket.is_some_and(|it| self.heard_from.get(id) == Some(&it.ip()));
                     }
                     ConnectOutcome::Resolving => {
-                        probe.due_ms = core.steady_ms() + LOOKUP_POLL.as_millis() as i64;
+                        probe.due_ms = reactor.steady_ms() + LOOKUP_POLL.as_millis() as i64;
                         return true;
                     }
                     ConnectOutcome::Failed => {}
                 }
                 probe.attempts += usize::from(probe.refused == 0);
-                probe.due_ms = core.steady_ms() + RETRY_MS;
+                probe.due_ms = reactor.steady_ms() + RETRY_MS;
             }
             true
         });
@@ -166,9 +166,9 @@ impl LivenessProbes {
     }
 
     /// A connection was established. If it is a probe, it has done its job.
-    pub fn connected(&mut self, core: &mut ControllerCore, conn: ConnId) {
+    pub fn connected(&mut self, reactor: &mut ControllerReactor, conn: ConnId) {
         if self.owner(conn).is_some() {
-            core.abort(conn);
+            reactor.abort(conn);
         }
     }
 

@@ -23,7 +23,7 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
 use rustc_hash::FxHashMap;
 
-use super::ControllerCore;
+use super::ControllerReactor;
 use super::inbound::{ControllerListener, HeaderError, ParsedRequest, RequestFrame};
 use super::probes::{LivenessProbes, ProbeReason};
 
@@ -81,7 +81,7 @@ pub struct ControllerRequests {
     pub audit: AuthorizationAudit,
 }
 
-fn row_of(key: i16) -> Option<&'static ApiSpec> {
+fn spec_of(key: i16) -> Option<&'static ApiSpec> {
     table::find(ListenerKind::Controller, key)
 }
 
@@ -113,21 +113,21 @@ impl ControllerRequests {
     /// Runs the requests that have arrived.
     pub fn serve(
         &mut self,
-        core: &mut ControllerCore,
+        reactor: &mut ControllerReactor,
         node: &mut ControllerNode,
         probes: &mut LivenessProbes,
     ) {
-        let now_ms = core.steady_ms();
+        let now_ms = reactor.steady_ms();
         self.inbound.logins.follow(node.image());
         if node.is_loaded() {
             // Peers log in again at once, so this is no fault.
             for conn in self.inbound.logins.take_outdated() {
                 self.inbound.forget(conn);
-                core.abort(conn);
+                reactor.abort(conn);
             }
         }
-        for frame in self.inbound.take_frames(core) {
-            let parsed = frame.parse(|key| row_of(key).map(|row| row.api));
+        for frame in self.inbound.take_frames(reactor) {
+            let parsed = frame.parse(|key| spec_of(key).map(|spec| spec.api));
             let waiting = parsed.map_err(RequestError::from).and_then(|parsed| {
                 let request = match parsed {
                     ParsedRequest::Request(request) => request,
@@ -144,7 +144,7 @@ impl ControllerRequests {
                     policy,
                     &users,
                     now_ms,
-                    core.wall_time(),
+                    reactor.wall_time(),
                     random_uuid,
                 );
                 let outcome = if self.inbound.trusted.contains(&frame.conn) {
@@ -182,18 +182,18 @@ impl ControllerRequests {
             match waiting {
                 Ok(it) if !self.may_hold(frame.conn, &it) => {
                     let why = "too many responses wait for the disk";
-                    self.inbound.refuse_for_memory(core, frame.conn, why);
+                    self.inbound.refuse_for_memory(reactor, frame.conn, why);
                 }
                 Ok(waiting) => drop(self.waiting.insert(frame.conn, waiting)),
                 Err(RequestError::Body(why)) if why.is_too_large() => {
                     self.inbound.refuse_for(
-                        core,
+                        reactor,
                         frame.conn,
                         ExhaustedResource::FixedLimit,
                         &why.to_string(),
                     );
                 }
-                Err(why) => self.inbound.refuse(core, frame.conn, &why),
+                Err(why) => self.inbound.refuse(reactor, frame.conn, &why),
             }
         }
     }
@@ -207,27 +207,27 @@ impl ControllerRequests {
     }
 
     /// Sends the responses that may be sent now.
-    pub fn release(&mut self, core: &mut ControllerCore, node: &ControllerNode) {
+    pub fn release(&mut self, reactor: &mut ControllerReactor, node: &ControllerNode) {
         if !node.quorum.may_send() {
             return;
         }
         self.waiting.retain(|conn, waiting| {
             match waiting {
-                DelayedRequest::Ready(response) => self.inbound.respond(core, *conn, response),
+                DelayedRequest::Ready(response) => self.inbound.respond(reactor, *conn, response),
                 DelayedRequest::Commit(last, response) => match node.is_committed(*last) {
-                    Some(true) => self.inbound.respond(core, *conn, response),
+                    Some(true) => self.inbound.respond(reactor, *conn, response),
                     Some(false) => return true,
                     // The outcome is unknown. The sender repeats its request at the next leader.
-                    None => core.abort(*conn),
+                    None => reactor.abort(*conn),
                 },
                 DelayedRequest::Fetch(to, request, until_ms) => {
-                    let may_wait = core.steady_ms() < *until_ms;
+                    let may_wait = reactor.steady_ms() < *until_ms;
                     let Some(response) =
-                        node.quorum.respond_to_fetch(core.steady_ms(), request, may_wait)
+                        node.quorum.respond_to_fetch(reactor.steady_ms(), request, may_wait)
                     else {
                         return true;
                     };
-                    self.inbound.respond(core, *conn, &to.respond(&response).bytes);
+                    self.inbound.respond(reactor, *conn, &to.respond(&response).bytes);
                 }
             }
             false
@@ -251,8 +251,8 @@ impl ControllerRequests {
         self.heartbeats.remove(&conn)
     }
 
-    pub fn close_all(&mut self, core: &mut ControllerCore) {
-        self.inbound.close_all(core);
+    pub fn close_all(&mut self, reactor: &mut ControllerReactor) {
+        self.inbound.close_all(reactor);
         self.waiting.clear();
     }
 }
@@ -262,12 +262,12 @@ fn run_if_allowed(
     call: &mut ControllerCall<'_>,
     request: &Request<'_>,
 ) -> Result<ControllerOutcome, RequestError> {
-    let row = row_of(request.api.key).expect("the request's header was checked");
-    if row.forwarding != ForwardingMode::Never && call.policy.authorizer.is_some() {
+    let spec = spec_of(request.api.key).expect("the request's header was checked");
+    if spec.forwarding != ForwardingMode::Never && call.policy.authorizer.is_some() {
         // The check of the rights decodes such a request.
-        row.limit.check(request)?;
+        spec.limit.check(request)?;
     }
-    let right = row.controller_right;
+    let right = spec.controller_right;
     let is_ordinary = |it: &Arc<Authorizer>| !it.is_super_user(request.principal);
     if !call.node.is_loaded()
         && !matches!(right, RequiredRight::Nothing)
@@ -305,14 +305,14 @@ fn run(
     request: &Request<'_>,
 ) -> Result<ControllerOutcome, RequestError> {
     let malformed = |error| BadRequest::Malformed { api: request.api.name, error };
-    let row = row_of(request.api.key).expect("the request's header was checked");
-    row.limit.check(request)?;
-    if row.forwarding != ForwardingMode::Never {
+    let spec = spec_of(request.api.key).expect("the request's header was checked");
+    spec.limit.check(request)?;
+    if spec.forwarding != ForwardingMode::Never {
         forward::check_size(request)?;
     } else if *request.api == fetch::API && request.body.len() > FETCH_BYTES_MAX {
         return Err(RequestError::FetchTooLong);
     }
-    match row.controller.expect("a controller serves this row") {
+    match spec.controller.expect("a controller serves this API") {
         ControllerHandler::Plain(handle) => Ok(handle(call, request).map_err(malformed)?),
         ControllerHandler::Envelope => {
             let envelope =
@@ -353,7 +353,8 @@ fn unwrap(
         return refuse(ErrorCode::InvalidRequest);
     };
     let inner = RequestFrame { conn: outer.conn, principal, peer, bytes: envelope.request_data };
-    let forwardable = |key| row_of(key).filter(|row| row.may_be_forwarded()).map(|row| row.api);
+    let forwardable =
+        |key| spec_of(key).filter(|spec| spec.may_be_forwarded()).map(|spec| spec.api);
     let Ok(ParsedRequest::Request(request)) = inner.parse(forwardable) else {
         return refuse(ErrorCode::UnsupportedVersion);
     };

@@ -22,7 +22,7 @@ use ringlog_wire::message::Message as _;
 use ringlog_wire::{ErrorCode, frame};
 
 use super::requests::RETRY_PAUSE;
-use crate::membership::handle::{ClusterNotice, ForwardedRequest, MembershipCore};
+use crate::membership::handle::{ClusterNotice, ForwardedRequest, MembershipReactor};
 
 /// How long the connection may be silent before it is closed. Each request's own deadline is
 /// earlier.
@@ -121,12 +121,12 @@ impl ForwardingManager {
     /// controller, if there is none.
     pub fn expire(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         shards: &ShardSender<ClusterNotice>,
         outage: Option<ForwardFailure>,
     ) {
         // A search after each response would make a long queue take quadratic time.
-        if outage.is_none() && self.search_at.is_none_or(|at| core.now() < at) {
+        if outage.is_none() && self.search_at.is_none_or(|at| reactor.now() < at) {
             return;
         }
         let count = self.queue.iter().len();
@@ -139,7 +139,7 @@ impl ForwardingManager {
             let failure = match &outage {
                 Some(ForwardFailure::ControllerFailed) => ForwardFailure::ControllerFailed,
                 Some(failure) if request.wrapped.is_optional => failure.clone(),
-                _ if deadline > core.now() => continue,
+                _ if deadline > reactor.now() => continue,
                 _ if was_sent => ForwardFailure::NoResponse,
                 None if index > 0 => ForwardFailure::Backlog,
                 _ => ForwardFailure::NoController,
@@ -147,7 +147,7 @@ impl ForwardingManager {
             if was_sent {
                 // Close the connection, or a late response would be mistaken for the next
                 // request's.
-                self.link.abort(core, None);
+                self.link.abort(reactor, None);
             }
             self.fail(shards, index, failure);
         }
@@ -173,7 +173,7 @@ impl ForwardingManager {
     /// Sends the next request, if there is one and the connection is free.
     pub fn poll(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         resolver: &AddressResolver,
         has_controller: bool,
     ) {
@@ -181,15 +181,15 @@ impl ForwardingManager {
         // The link stays connected when idle, because the process may run out of descriptors.
         let has_capacity =
             self.held.iter().map(|it| it.response.len()).sum::<usize>() < HELD_BYTES_MAX;
-        if self.link.poll(core, resolver, has_controller)
+        if self.link.poll(reactor, resolver, has_controller)
             && has_capacity
             && let Some(next) = self.queue.get_mut(0)
         {
             next.was_sent = true;
             let EnvelopedRequest { envelope, own, .. } = &next.request.wrapped;
             match own {
-                Some(own) => self.link.send(core, &create_topics::API, TIMEOUT, |_| own.clone()),
-                None => self.link.send(core, &envelope::API, TIMEOUT, |_| envelope.clone()),
+                Some(own) => self.link.send(reactor, &create_topics::API, TIMEOUT, |_| own.clone()),
+                None => self.link.send(reactor, &envelope::API, TIMEOUT, |_| envelope.clone()),
             }
         }
     }
@@ -197,19 +197,19 @@ impl ForwardingManager {
     /// Takes bytes from the controller.
     pub fn received(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         shards: &ShardSender<ClusterNotice>,
         bytes: &[u8],
     ) {
-        let response = self.link.received(core, bytes).and_then(|it| match *it.api {
-            create_topics::API => self.link.decode(core, &it).map(as_if_wrapped),
-            _ => self.link.decode(core, &it),
+        let response = self.link.received(reactor, bytes).and_then(|it| match *it.api {
+            create_topics::API => self.link.decode(reactor, &it).map(as_if_wrapped),
+            _ => self.link.decode(reactor, &it),
         });
         let Some(EnvelopeResponse { response_data, error_code, metadata_offset }) = response else {
             return;
         };
         match (error_code, response_data) {
-            (ErrorCode::NotController, _) => self.link.pause(core.now() + RETRY_PAUSE),
+            (ErrorCode::NotController, _) => self.link.pause(reactor.now() + RETRY_PAUSE),
             (ErrorCode::None, Some(response)) => {
                 let Some(queued) = self.queue.remove(0) else { return };
                 self.queue.grow(&queued.request.wrapped.principal, response.len());

@@ -28,7 +28,7 @@ use ringlog_wire::api::envelope::EnvelopeRequest;
 pub(super) const TICK: Duration = Duration::from_secs(1);
 
 /// The membership thread's ring and clocks.
-pub type MembershipCore = ringlog_shard::Reactor<MembershipMessage>;
+pub type MembershipReactor = ringlog_shard::Reactor<MembershipMessage>;
 
 /// A client's request on its way to the controller.
 pub struct ForwardedRequest {

@@ -50,7 +50,7 @@ use self::requests::ControllerChannel;
 use self::retention_checker::RetentionChecker;
 use self::watchdog::WriteHealthWatchdog;
 use crate::membership::handle::{
-    ClusterHandle, ClusterNotice, MembershipCore, MembershipMessage, TICK,
+    ClusterHandle, ClusterNotice, MembershipMessage, MembershipReactor, TICK,
 };
 
 /// How long a shutdown waits for the controller. If heartbeats do not get through, the broker is
@@ -244,13 +244,13 @@ impl MembershipThread {
 
     fn metadata_received(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         bytes: &[u8],
     ) -> Result<(), MembershipError> {
-        let delta = self.quorum.received(core, bytes)?;
+        let delta = self.quorum.received(reactor, bytes)?;
         let active = self.quorum.reached.clone();
         for link in self.links() {
-            link.set_destination(core, active.clone());
+            link.set_destination(reactor, active.clone());
         }
         let Some(delta) = delta else { return Ok(()) };
         self.image = Arc::clone(&delta.new);
@@ -286,17 +286,17 @@ impl MembershipThread {
 
     fn heartbeat_received(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         bytes: &[u8],
     ) -> Result<(), MembershipError> {
-        let Some(response) = self.heartbeats.received(core, bytes) else { return Ok(()) };
+        let Some(response) = self.heartbeats.received(reactor, bytes) else { return Ok(()) };
         if *response.api == broker_heartbeat::API {
-            if let Some(response) = self.heartbeats.decode(core, &response) {
+            if let Some(response) = self.heartbeats.decode(reactor, &response) {
                 self.membership.heartbeat_answered(response);
             }
             return Ok(());
         }
-        let response = self.heartbeats.decode::<_, BrokerRegistrationResponse>(core, &response);
+        let response = self.heartbeats.decode::<_, BrokerRegistrationResponse>(reactor, &response);
         let Some(response) = response else { return Ok(()) };
         if let Some(last_broker_epoch) = self.membership.unvouched_epoch(&self.image)
             && response.error_code.is_none()
@@ -308,7 +308,7 @@ impl MembershipThread {
                  replaced: its replicas have to catch up before they may lead"
             );
         }
-        self.membership.registered(core.steady_ms(), &self.image, &response)?;
+        self.membership.registered(reactor.steady_ms(), &self.image, &response)?;
         match (std::mem::replace(&mut self.last_refusal, response.error_code), response.error_code)
         {
             (_, ErrorCode::None) => {
@@ -326,8 +326,8 @@ impl MembershipThread {
     }
 
     /// Sends the registration or heartbeat that is due. Returns when the next one is.
-    fn poll_membership(&mut self, core: &mut MembershipCore) -> Instant {
-        let now_ms = core.steady_ms();
+    fn poll_membership(&mut self, reactor: &mut MembershipReactor) -> Instant {
+        let now_ms = reactor.steady_ms();
         let applied = self.applied_offset();
         let wait_ms = (self.membership.due_ms(&self.image, applied) - now_ms).max(0);
         // Registering needs current metadata, so wait until the metadata log is caught up.
@@ -339,21 +339,21 @@ impl MembershipThread {
             && self.membership.epoch().is_none()
             && self.start.status.lock().controller.as_ref().is_some_and(doubts)
         {
-            return core.now() + OWN_CONTROLLER_POLL;
+            return reactor.now() + OWN_CONTROLLER_POLL;
         }
         let link = &mut self.heartbeats;
         let timeout = self.membership.timeout(&self.image);
-        if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
+        if link.poll(reactor, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
             match self.membership.request(now_ms, &self.image, applied) {
                 LifecycleRequest::Register(it) => {
-                    link.send(core, &broker_registration::API, timeout, |_| it)
+                    link.send(reactor, &broker_registration::API, timeout, |_| it)
                 }
                 LifecycleRequest::Heartbeat(it) => {
-                    link.send(core, &broker_heartbeat::API, timeout, |_| it)
+                    link.send(reactor, &broker_heartbeat::API, timeout, |_| it)
                 }
             }
         }
-        core.now() + Duration::from_millis(wait_ms as u64)
+        reactor.now() + Duration::from_millis(wait_ms as u64)
     }
 
     /// Ends the wait of a broker with a new address when the time is up, or when clients would fail
@@ -375,7 +375,7 @@ impl MembershipThread {
     }
 
     /// Finds the replicas that this broker has to give up or may take back.
-    fn poll_replicas(&mut self, core: &mut MembershipCore, is_tick: bool) {
+    fn poll_replicas(&mut self, reactor: &mut MembershipReactor, is_tick: bool) {
         let Some(shards) = &self.shards else { return };
         let image = &self.image;
         let start = &self.start;
@@ -389,7 +389,7 @@ impl MembershipThread {
             let full = full
                 .filter_map(|(topic_partition, _)| shards.dirs.dir_of(*topic_partition))
                 .collect();
-            watchdog.tick(core, &shards.dirs, image, &full);
+            watchdog.tick(reactor, &shards.dirs, image, &full);
             shards.offline.set_write_health(watchdog.write_health());
             start.status.lock().write_health = watchdog.write_health();
         }
@@ -406,14 +406,19 @@ impl MembershipThread {
             && (self.membership.stands_aside || !fit_brokers.is_empty())
             && (write_health == WriteHealth::Failed
                 || !partitions.any(|it| it.isr.contains(&start.node_id)));
-        self.directories.set_write_health(core.steady_ms(), image, watchdog.of_dirs(), fit_brokers);
+        self.directories.set_write_health(
+            reactor.steady_ms(),
+            image,
+            watchdog.of_dirs(),
+            fit_brokers,
+        );
         for topic_partition in offline.keys() {
             self.directories.watch(*topic_partition);
         }
         let is_offline = |topic_partition| offline.contains_key(&topic_partition);
         let dir_of = |topic_partition| shards.dirs.dir_of(topic_partition);
         self.requests.directories =
-            self.directories.missing(core.steady_ms(), sources, is_offline, dir_of);
+            self.directories.missing(reactor.steady_ms(), sources, is_offline, dir_of);
     }
 
     /// Takes a shard's part of the report for a controller that balances the cluster.
@@ -426,7 +431,7 @@ impl MembershipThread {
     }
 
     /// The part of a turn that needs the shards.
-    fn poll_serving(&mut self, core: &mut MembershipCore, is_tick: bool) {
+    fn poll_serving(&mut self, reactor: &mut MembershipReactor, is_tick: bool) {
         let applied_offset = self.applied_offset();
         let outage = self.outage();
         let (Some(shards), cluster) = (&mut self.shards, &self.start.cluster) else { return };
@@ -442,21 +447,21 @@ impl MembershipThread {
         {
             shards.broadcast(|| ClusterNotice::Delta(Arc::clone(&delta)));
         }
-        if let Some(holds) = self.retention_checker.poll(core, cluster, &self.image, is_tick) {
+        if let Some(holds) = self.retention_checker.poll(reactor, cluster, &self.image, is_tick) {
             shards.broadcast(|| ClusterNotice::Holds(Arc::clone(&holds)));
         }
         // A client that finds a broker which awaits the DNS must learn of the other brokers.
         let may_serve = self.membership.is_unfenced(&self.image) || self.membership.awaits_dns;
         shards.begin_serving(&self.image, may_serve, applied_offset);
         if let Some(epoch) = self.membership.epoch() {
-            self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
+            self.requests.poll(reactor, &cluster.resolver, self.start.node_id, epoch);
         }
-        self.forwarding.expire(core, &shards.remote, outage.clone());
+        self.forwarding.expire(reactor, &shards.remote, outage.clone());
         // A cordon takes effect only when a heartbeat has told the controller its directories.
         let awaits_cordon = self.membership.changed_cordons(&self.image).is_some();
         let effective_offset = if awaits_cordon { -1 } else { applied_offset };
-        self.forwarding.release(core.now(), &shards.remote, effective_offset);
-        self.forwarding.poll(core, &cluster.resolver, outage.is_none());
+        self.forwarding.release(reactor.now(), &shards.remote, effective_offset);
+        self.forwarding.poll(reactor, &cluster.resolver, outage.is_none());
     }
 
     /// Why the broker has no active controller, if it has none.
@@ -508,60 +513,63 @@ impl MembershipThread {
 impl Service for MembershipThread {
     type Message = MembershipMessage;
 
-    fn start(&mut self, _: &mut MembershipCore) {}
+    fn start(&mut self, _: &mut MembershipReactor) {}
 
-    fn accepted(&mut self, _: &mut MembershipCore, _: ConnId, _: usize, _: SocketAddr) -> bool {
+    fn accepted(&mut self, _: &mut MembershipReactor, _: ConnId, _: usize, _: SocketAddr) -> bool {
         false
     }
 
-    fn received(&mut self, core: &mut MembershipCore, conn: ConnId, bytes: &[u8]) {
+    fn received(&mut self, reactor: &mut MembershipReactor, conn: ConnId, bytes: &[u8]) {
         match &self.shards {
             _ if self.failure.is_some() => {}
             _ if self.quorum.link.owns(conn) => {
-                self.failure = self.metadata_received(core, bytes).err()
+                self.failure = self.metadata_received(reactor, bytes).err()
             }
             _ if self.heartbeats.owns(conn) => {
-                self.failure = self.heartbeat_received(core, bytes).err()
+                self.failure = self.heartbeat_received(reactor, bytes).err()
             }
             _ if self.retention_checker.link.owns(conn) => {
-                self.retention_checker.received(core, bytes)
+                self.retention_checker.received(reactor, bytes)
             }
-            _ if self.watchdog.owns(conn) => self.watchdog.received(core, conn, bytes),
-            Some(shards) if self.requests.link.owns(conn) => {
-                self.requests.received(core, &shards.remote, &self.start.cluster.placement, bytes)
-            }
-            Some(shards) => self.forwarding.received(core, &shards.remote, bytes),
+            _ if self.watchdog.owns(conn) => self.watchdog.received(reactor, conn, bytes),
+            Some(shards) if self.requests.link.owns(conn) => self.requests.received(
+                reactor,
+                &shards.remote,
+                &self.start.cluster.placement,
+                bytes,
+            ),
+            Some(shards) => self.forwarding.received(reactor, &shards.remote, bytes),
             None => {}
         }
     }
 
-    fn drained(&mut self, _: &mut MembershipCore, _: ConnId) {}
+    fn drained(&mut self, _: &mut MembershipReactor, _: ConnId) {}
 
-    fn closed(&mut self, core: &mut MembershipCore, conn: ConnId, why: CloseReason) {
+    fn closed(&mut self, reactor: &mut MembershipReactor, conn: ConnId, why: CloseReason) {
         if self.retention_checker.link.owns(conn) {
-            return drop(self.retention_checker.link.closed(core.now(), why));
+            return drop(self.retention_checker.link.closed(reactor.now(), why));
         }
         if self.watchdog.owns(conn) {
-            return self.watchdog.closed(core, conn, why);
+            return self.watchdog.closed(reactor, conn, why);
         }
         // What was in flight on the other links is still queued, and is sent again.
         let link = self.links().into_iter().find(|link| link.owns(conn));
         match link {
-            Some(link) => drop(link.closed(core.now(), why)),
-            None => self.quorum.closed(core, why),
+            Some(link) => drop(link.closed(reactor.now(), why)),
+            None => self.quorum.closed(reactor, why),
         }
     }
 
     fn disk_done(
         &mut self,
-        _: &mut MembershipCore,
+        _: &mut MembershipReactor,
         _: u64,
         _: io::Result<u32>,
         _: Option<ReadBuf>,
     ) {
     }
 
-    fn message(&mut self, core: &mut MembershipCore, _: ShardId, message: MembershipMessage) {
+    fn message(&mut self, reactor: &mut MembershipReactor, _: ShardId, message: MembershipMessage) {
         match (message, &self.shards) {
             (
                 MembershipMessage::Serve { shards: remote, offline, dirs, is_intact, on_ready },
@@ -587,10 +595,10 @@ impl Service for MembershipThread {
                         "records are missing from this broker's logs: its replicas have to catch \
                          up before they may lead"
                     );
-                    self.heartbeats.abort(core, None);
+                    self.heartbeats.abort(reactor, None);
                 }
                 for it in std::mem::take(&mut self.early) {
-                    self.message(core, core.shard(), it);
+                    self.message(reactor, reactor.shard(), it);
                 }
             }
             (message, None) => self.early.push(message),
@@ -617,7 +625,7 @@ impl Service for MembershipThread {
             }
             (MembershipMessage::Forward(request), Some(shards)) => {
                 let is_remote = self.quorum.active != self.quorum.own;
-                self.forwarding.push(core.now(), &shards.remote, request, is_remote)
+                self.forwarding.push(reactor.now(), &shards.remote, request, is_remote)
             }
             (MembershipMessage::RetentionReportsSaved(result), _) => {
                 self.retention_checker.saved(result)
@@ -625,14 +633,14 @@ impl Service for MembershipThread {
             (MembershipMessage::Fail(why), _) => {
                 self.failure.get_or_insert(MembershipError::Shard(why));
             }
-            (MembershipMessage::Stop, _) => self.shut_down(core.now()),
+            (MembershipMessage::Stop, _) => self.shut_down(reactor.now()),
         }
     }
 
-    fn timer(&mut self, _: &mut MembershipCore) {}
+    fn timer(&mut self, _: &mut MembershipReactor) {}
 
-    fn turn_end(&mut self, core: &mut MembershipCore) {
-        let now = core.now();
+    fn turn_end(&mut self, reactor: &mut MembershipReactor) {
+        let now = reactor.now();
         if self.failure.is_none() {
             let admitted = self.check_own_controller().and_then(|()| self.check_admission());
             self.failure = admitted.and_then(|()| Ok(self.membership.observe(&self.image)?)).err();
@@ -645,7 +653,7 @@ impl Service for MembershipThread {
                 }
                 self.shards.iter_mut().for_each(RunningShards::stop);
                 self.start.cluster.tell_own_controller(BrokerMessage::Stop);
-                core.stop();
+                reactor.stop();
             }
             return;
         }
@@ -658,16 +666,16 @@ impl Service for MembershipThread {
             self.next_tick = Some(now + TICK);
             self.check_new_address(now);
         }
-        self.quorum.poll(core, &self.start.cluster.resolver);
-        self.poll_replicas(core, is_tick);
-        self.watchdog.poll(core, &self.start.cluster, &self.image);
-        self.poll_serving(core, is_tick);
-        let own = [Some(self.poll_membership(core)), self.quorum.deadline(), self.next_tick];
+        self.quorum.poll(reactor, &self.start.cluster.resolver);
+        self.poll_replicas(reactor, is_tick);
+        self.watchdog.poll(reactor, &self.start.cluster, &self.image);
+        self.poll_serving(reactor, is_tick);
+        let own = [Some(self.poll_membership(reactor)), self.quorum.deadline(), self.next_tick];
         let own = own
             .into_iter()
             .chain([self.retention_checker.link.deadline(), self.forwarding.deadline()]);
         let deadlines = self.links().map(|link| link.deadline()).into_iter().chain(own);
         let deadlines = deadlines.chain(self.watchdog.links().map(OutgoingLink::deadline));
-        core.wake_at(deadlines.flatten().filter(|at| *at > now).min());
+        reactor.wake_at(deadlines.flatten().filter(|at| *at > now).min());
     }
 }

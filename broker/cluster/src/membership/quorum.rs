@@ -15,7 +15,7 @@ use ringlog_wire::api::describe_cluster::{
 use ringlog_wire::api::{broker_heartbeat, describe_quorum, fetch, fetch_snapshot};
 use ringlog_wire::{Address, ErrorCode, Uuid};
 
-use crate::membership::handle::MembershipCore;
+use crate::membership::handle::MembershipReactor;
 
 /// If a controller does not respond for this long, the next controller is tried. The value is
 /// Kafka's `controller.quorum.fetch.timeout.ms`.
@@ -108,31 +108,31 @@ impl MetadataFetcher {
     }
 
     /// Sends the next request, if it is time for one.
-    pub fn poll(&mut self, core: &mut MembershipCore, resolver: &AddressResolver) {
-        self.next_try.take_if(|at| *at <= core.now());
+    pub fn poll(&mut self, reactor: &mut MembershipReactor, resolver: &AddressResolver) {
+        self.next_try.take_if(|at| *at <= reactor.now());
         if self.own.is_some() && self.status.lock().controller.is_none() {
-            self.next_try = Some(core.now() + OWN_CONTROLLER_POLL);
+            self.next_try = Some(reactor.now() + OWN_CONTROLLER_POLL);
         }
         if self.next_try.is_some() {
             return;
         }
-        self.silent.take_if(|(_, until)| *until <= core.now());
+        self.silent.take_if(|(_, until)| *until <= reactor.now());
         if self.link.address().is_none() {
             let count = self.controllers.len();
             self.misses += usize::from(self.is_silent(&self.controllers[self.misses % count]));
             let next = &self.controllers[self.misses % count];
-            self.link.set_address(core, Some(next.clone()));
+            self.link.set_address(reactor, Some(next.clone()));
             self.link.attempt = self.misses / self.controllers.len();
         }
-        if !self.link.poll(core, resolver, true) {
+        if !self.link.poll(reactor, resolver, true) {
             if self.link.is_down() {
-                self.miss(core, "its name cannot be resolved, or no socket can be opened", None);
+                self.miss(reactor, "its name cannot be resolved, or no socket can be opened", None);
             }
             return;
         }
         if self.link.version(&broker_heartbeat::API).is_none() {
             return self.miss(
-                core,
+                reactor,
                 "it is a broker: --join takes the controllers' listeners",
                 None,
             );
@@ -142,10 +142,10 @@ impl MetadataFetcher {
                 endpoint_type: ENDPOINTS_CONTROLLERS,
                 ..Default::default()
             };
-            return self.link.send(core, &describe_cluster::API, TIMEOUT, |_| request);
+            return self.link.send(reactor, &describe_cluster::API, TIMEOUT, |_| request);
         };
         if let Some(request) = observer.voters_request() {
-            return self.link.send(core, &describe_quorum::API, TIMEOUT, |_| request);
+            return self.link.send(reactor, &describe_quorum::API, TIMEOUT, |_| request);
         }
         // A starting broker knows no committed record yet, but its own controller does.
         let known = self.status.lock().controller.as_ref().map(|it| it.shared_commit.clone());
@@ -157,8 +157,8 @@ impl MetadataFetcher {
             request
         };
         match observer.snapshot_request() {
-            Some(request) => self.link.send(core, &fetch_snapshot::API, TIMEOUT, |_| request),
-            None => self.link.send(core, &fetch::API, TIMEOUT, fetch),
+            Some(request) => self.link.send(reactor, &fetch_snapshot::API, TIMEOUT, |_| request),
+            None => self.link.send(reactor, &fetch::API, TIMEOUT, fetch),
         }
     }
 
@@ -167,8 +167,8 @@ impl MetadataFetcher {
     }
 
     /// Abandons the current controller and tries `next`, or else the next controller in the list.
-    fn miss(&mut self, core: &mut MembershipCore, why: &str, next: Option<Address>) {
-        let now = core.now();
+    fn miss(&mut self, reactor: &mut MembershipReactor, why: &str, next: Option<Address>) {
+        let now = reactor.now();
         let rounds = self.misses / self.controllers.len();
         if *self.next_warning.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
             self.next_warning = Some(now + WARNING_INTERVAL);
@@ -179,7 +179,7 @@ impl MetadataFetcher {
         }
         self.misses += usize::from(next.is_none());
         self.next_try = Some(now + backoff(rounds as u32) / self.controllers.len() as u32);
-        self.link.set_address(core, next);
+        self.link.set_address(reactor, next);
     }
 
     /// Takes bytes from a controller. Returns what they have added to the metadata.
@@ -188,11 +188,11 @@ impl MetadataFetcher {
     /// Why this broker cannot be a member of the cluster.
     pub fn received(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         bytes: &[u8],
     ) -> Result<Option<MetadataDelta>, ObserverError> {
-        let Some(response) = self.link.received(core, bytes) else { return Ok(None) };
-        match self.observe(core, &response).transpose()? {
+        let Some(response) = self.link.received(reactor, bytes) else { return Ok(None) };
+        match self.observe(reactor, &response).transpose()? {
             Some(ObserverOutcome::Leader(delta)) => {
                 self.reached =
                     self.observer.as_ref().and_then(|it| self.link.reached(&it.cluster_id()));
@@ -213,12 +213,12 @@ impl MetadataFetcher {
             Some(ObserverOutcome::Redirect(host, port)) => {
                 let named = Some(Address { host, port })
                     .filter(|it| Some(it) != self.link.address() && !self.is_silent(it));
-                self.miss(core, "it is not the leader", named);
+                self.miss(reactor, "it is not the leader", named);
             }
             Some(ObserverOutcome::Refused(ErrorCode::UnknownLeaderEpoch)) => {
-                self.miss(core, "it reports an older epoch than another controller did", None);
+                self.miss(reactor, "it reports an older epoch than another controller did", None);
             }
-            Some(ObserverOutcome::Refused(code)) => self.miss(core, code.name(), None),
+            Some(ObserverOutcome::Refused(code)) => self.miss(reactor, code.name(), None),
             Some(ObserverOutcome::Again) | None => {}
         }
         Ok(None)
@@ -226,19 +226,19 @@ impl MetadataFetcher {
 
     fn observe(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         response: &ResponseFrame,
     ) -> Option<Result<ObserverOutcome, ObserverError>> {
         Some(match &mut self.observer {
             Some(it) if response.api.key == fetch::API.key => {
-                it.fetched(&self.link.decode(core, response)?)
+                it.fetched(&self.link.decode(reactor, response)?)
             }
             Some(it) if response.api.key == describe_quorum::API.key => {
-                it.voters_described(&self.link.decode(core, response)?)
+                it.voters_described(&self.link.decode(reactor, response)?)
             }
-            Some(it) => it.snapshot_fetched(&self.link.decode(core, response)?),
+            Some(it) => it.snapshot_fetched(&self.link.decode(reactor, response)?),
             None => {
-                let cluster: DescribeClusterResponse = self.link.decode(core, response)?;
+                let cluster: DescribeClusterResponse = self.link.decode(reactor, response)?;
                 if cluster.error_code.is_none() {
                     self.observer = Some(observer(
                         &cluster.cluster_id,
@@ -249,7 +249,7 @@ impl MetadataFetcher {
                 } else {
                     let why = "it does not report the cluster id; below metadata.version 3.7, give \
                         --cluster-id";
-                    self.miss(core, why, None);
+                    self.miss(reactor, why, None);
                 }
                 Ok(ObserverOutcome::Again)
             }
@@ -257,13 +257,14 @@ impl MetadataFetcher {
     }
 
     /// The connection has ended.
-    pub fn closed(&mut self, core: &mut MembershipCore, why: CloseReason) {
+    pub fn closed(&mut self, reactor: &mut MembershipReactor, why: CloseReason) {
         let has_timed_out = matches!(why, CloseReason::Local);
-        if let Some(why) = self.link.closed(core.now(), why) {
+        if let Some(why) = self.link.closed(reactor.now(), why) {
             if has_timed_out && self.controllers.len() > 1 {
-                self.silent = self.link.address().map(|it| (it.clone(), core.now() + AVOIDED_FOR));
+                self.silent =
+                    self.link.address().map(|it| (it.clone(), reactor.now() + AVOIDED_FOR));
             }
-            self.miss(core, &why, None);
+            self.miss(reactor, &why, None);
         }
     }
 }

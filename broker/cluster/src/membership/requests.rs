@@ -16,7 +16,7 @@ use ringlog_wire::api::allocate_producer_ids::{
 use ringlog_wire::api::alter_partition;
 use ringlog_wire::api::assign_replicas_to_dirs::{self, AssignReplicasToDirsRequest, Directory};
 
-use crate::membership::handle::{ClusterNotice, MembershipCore};
+use crate::membership::handle::{ClusterNotice, MembershipReactor};
 
 /// How long a response may take. Every request here may be repeated.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ impl ControllerChannel {
     /// Sends the next request, if there is one.
     pub fn poll(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         resolver: &AddressResolver,
         broker_id: i32,
         broker_epoch: i64,
@@ -62,23 +62,23 @@ impl ControllerChannel {
         let waiting = kinds.into_iter().filter(|(_, is_empty)| !is_empty).map(|(api, _)| api);
         let next = waiting.min_by_key(|api| (api.key <= self.last_api, api.key));
         // The link stays connected when idle, because the process may run out of descriptors.
-        let is_ready = self.link.poll(core, resolver, true);
+        let is_ready = self.link.poll(reactor, resolver, true);
         if !is_ready {
             return;
         }
         let Some(api) = next else { return };
         self.last_api = api.key;
         match *api {
-            alter_partition::API => self.link.send(core, api, TIMEOUT, |version| {
+            alter_partition::API => self.link.send(reactor, api, TIMEOUT, |version| {
                 self.isr_changes.request(version, broker_id, broker_epoch)
             }),
             allocate_producer_ids::API => {
-                self.link.send(core, api, TIMEOUT, |_| AllocateProducerIdsRequest {
+                self.link.send(reactor, api, TIMEOUT, |_| AllocateProducerIdsRequest {
                     broker_id,
                     broker_epoch,
                 });
             }
-            _ => self.link.send(core, api, TIMEOUT, |_| {
+            _ => self.link.send(reactor, api, TIMEOUT, |_| {
                 let directories = std::mem::take(&mut self.directories);
                 AssignReplicasToDirsRequest { broker_id, broker_epoch, directories }
             }),
@@ -88,15 +88,15 @@ impl ControllerChannel {
     /// Takes bytes from the controller.
     pub fn received(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         shards: &ShardSender<ClusterNotice>,
         placement: &ShardPlacement,
         bytes: &[u8],
     ) {
-        if let Some(response) = self.link.received(core, bytes)
-            && self.apply(core, shards, placement, &response).is_none()
+        if let Some(response) = self.link.received(reactor, bytes)
+            && self.apply(reactor, shards, placement, &response).is_none()
         {
-            self.link.pause(core.now() + RETRY_PAUSE);
+            self.link.pause(reactor.now() + RETRY_PAUSE);
         }
     }
 
@@ -104,14 +104,14 @@ impl ControllerChannel {
     /// retried.
     fn apply(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         shards: &ShardSender<ClusterNotice>,
         placement: &ShardPlacement,
         response: &ResponseFrame,
     ) -> Option<()> {
         match *response.api {
             alter_partition::API => {
-                let refused = self.isr_changes.answered(&self.link.decode(core, response)?);
+                let refused = self.isr_changes.answered(&self.link.decode(reactor, response)?);
                 let is_done = refused.is_empty() && !self.isr_changes.has_unanswered();
                 for (of, change) in refused {
                     let Some(shard) = placement.shard_of(of.topic, of.index) else { continue };
@@ -120,7 +120,7 @@ impl ControllerChannel {
                 return is_done.then_some(());
             }
             allocate_producer_ids::API => {
-                let block: AllocateProducerIdsResponse = self.link.decode(core, response)?;
+                let block: AllocateProducerIdsResponse = self.link.decode(reactor, response)?;
                 let first = block.producer_id_start;
                 let count = i64::from(block.producer_id_len);
                 let end = first
@@ -132,7 +132,7 @@ impl ControllerChannel {
             // Directories are reported until the metadata shows them.
             _ => {
                 drop(self.link.decode::<_, assign_replicas_to_dirs::AssignReplicasToDirsResponse>(
-                    core, response,
+                    reactor, response,
                 )?)
             }
         }

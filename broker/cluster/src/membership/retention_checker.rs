@@ -15,7 +15,7 @@ use ringlog_shard::fs::DataDir;
 use ringlog_wire::Address;
 use ringlog_wire::api::describe_configs;
 
-use crate::membership::handle::{ClusterHandle, MembershipCore, MembershipMessage, TICK};
+use crate::membership::handle::{ClusterHandle, MembershipMessage, MembershipReactor, TICK};
 
 /// How long the retention check waits for one broker before it asks the next one.
 const TURN: Duration = Duration::from_secs(5);
@@ -64,57 +64,63 @@ impl RetentionChecker {
     /// Goes on with the retention check. Returns the holds for the shards if they have changed.
     pub fn poll(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         cluster: &ClusterHandle,
         image: &MetadataImage,
         is_tick: bool,
     ) -> Option<Arc<RetentionHolds>> {
         let is_due = std::mem::take(&mut self.has_news) || is_tick;
-        if is_due && self.turn.is_none_or(|turn| turn.ends_at <= core.now()) {
-            self.begin_turn(core, &cluster.settings.listener, image);
+        if is_due && self.turn.is_none_or(|turn| turn.ends_at <= reactor.now()) {
+            self.begin_turn(reactor, &cluster.settings.listener, image);
         }
-        let is_ready = self.link.poll(core, &cluster.resolver, self.turn.is_some());
+        let is_ready = self.link.poll(reactor, &cluster.resolver, self.turn.is_some());
         if is_ready && let Some(turn) = self.turn {
-            self.link
-                .send(core, &describe_configs::API, TURN, |_| RetentionCheck::request(turn.broker));
+            self.link.send(reactor, &describe_configs::API, TURN, |_| {
+                RetentionCheck::request(turn.broker)
+            });
         }
         if !is_due {
             return None;
         }
-        self.save(core);
-        let holds = self.retention_check.holds(core.steady_ms(), image);
+        self.save(reactor);
+        let holds = self.retention_check.holds(reactor.steady_ms(), image);
         (holds != *self.published).then(|| {
             self.published = Arc::new(holds);
             Arc::clone(&self.published)
         })
     }
 
-    fn begin_turn(&mut self, core: &mut MembershipCore, listener: &str, image: &MetadataImage) {
-        let chosen = self.retention_check.choose(core.steady_ms(), image);
+    fn begin_turn(
+        &mut self,
+        reactor: &mut MembershipReactor,
+        listener: &str,
+        image: &MetadataImage,
+    ) {
+        let chosen = self.retention_check.choose(reactor.steady_ms(), image);
         let endpoint = chosen.and_then(|broker| broker.endpoint(listener));
         let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
-        let ends_at = core.now() + TURN;
+        let ends_at = reactor.now() + TURN;
         self.turn = chosen.map(|it| PeerQuery { broker: it.id, epoch: it.epoch, ends_at });
         let to =
             address.zip(chosen).map(|(at, it)| LinkDestination::node(at, &image.cluster_id, it.id));
-        self.link.set_destination(core, to);
+        self.link.set_destination(reactor, to);
     }
 
     /// Takes bytes from the broker that is being asked.
-    pub fn received(&mut self, core: &mut MembershipCore, bytes: &[u8]) {
-        let Some(response) = self.link.received(core, bytes) else { return };
-        let outcome = self.turn.zip(self.link.decode(core, &response));
+    pub fn received(&mut self, reactor: &mut MembershipReactor, bytes: &[u8]) {
+        let Some(response) = self.link.received(reactor, bytes) else { return };
+        let outcome = self.turn.zip(self.link.decode(reactor, &response));
         if outcome
             .is_some_and(|(turn, it)| self.retention_check.answered(turn.broker, turn.epoch, &it))
         {
             self.turn = None;
             self.has_news = true;
         } else {
-            self.link.pause(core.now() + TICK);
+            self.link.pause(reactor.now() + TICK);
         }
     }
 
-    fn save(&mut self, core: &mut MembershipCore) {
+    fn save(&mut self, reactor: &mut MembershipReactor) {
         let responses = self.retention_check.responses();
         if self.is_saving || self.saved.as_ref() == Some(responses) {
             return;
@@ -123,7 +129,7 @@ impl RetentionChecker {
         self.is_saving = true;
         let data = self.data.clone();
         let text = responses.render();
-        core.blocking(Box::new(move || {
+        reactor.blocking(Box::new(move || {
             MembershipMessage::RetentionReportsSaved(
                 data.replace(RETENTION_REPORTS_FILE, text.as_bytes()),
             )

@@ -25,7 +25,7 @@ use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_wire::{Address, Uuid};
 
-use crate::membership::handle::{ClusterHandle, MembershipCore, MembershipMessage, TICK};
+use crate::membership::handle::{ClusterHandle, MembershipMessage, MembershipReactor, TICK};
 
 /// A broker that takes longer to answer does not count as fit.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -142,7 +142,7 @@ impl WriteHealthWatchdog {
     /// failed for lack of space. Call it once a second.
     pub fn tick(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         dirs: &Arc<LogDirs>,
         image: &MetadataImage,
         full: &BTreeSet<DirIndex>,
@@ -165,7 +165,7 @@ impl WriteHealthWatchdog {
                     Ok(()) if writes => MembershipMessage::Probed(dir, WriteProgress::Completed),
                     _ => MembershipMessage::Probed(dir, WriteProgress::Idle),
                 });
-                core.blocking_on_disk(log_dir.disk, JobQueue::Unordered, job);
+                reactor.blocking_on_disk(log_dir.disk, JobQueue::Unordered, job);
             }
         }
         let write_health = self.write_health();
@@ -192,7 +192,7 @@ impl WriteHealthWatchdog {
     /// Asks each other broker once a second, for as long as this one cannot write.
     pub fn poll(
         &mut self,
-        core: &mut MembershipCore,
+        reactor: &mut MembershipReactor,
         cluster: &ClusterHandle,
         image: &MetadataImage,
     ) {
@@ -212,12 +212,12 @@ impl WriteHealthWatchdog {
             let endpoint = broker.and_then(|it| it.endpoint(&cluster.settings.listener));
             let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
             link.set_destination(
-                core,
+                reactor,
                 address.map(|at| LinkDestination::node(at, &image.cluster_id, *id)),
             );
             *is_fit &= endpoint.is_some();
-            if link.poll(core, &cluster.resolver, endpoint.is_some()) {
-                link.send(core, &describe_log_dirs::API, TIMEOUT, |_| {
+            if link.poll(reactor, &cluster.resolver, endpoint.is_some()) {
+                link.send(reactor, &describe_log_dirs::API, TIMEOUT, |_| {
                     DescribeLogDirsRequest::default()
                 });
             }
@@ -242,22 +242,22 @@ impl WriteHealthWatchdog {
     }
 
     /// Takes bytes from another broker.
-    pub fn received(&mut self, core: &mut MembershipCore, conn: ConnId, bytes: &[u8]) {
+    pub fn received(&mut self, reactor: &mut MembershipReactor, conn: ConnId, bytes: &[u8]) {
         let Some(peer) = self.peers.values_mut().find(|it| it.link.owns(conn)) else { return };
-        let Some(response) = peer.link.received(core, bytes) else { return };
-        let outcome = peer.link.decode::<_, DescribeLogDirsResponse>(core, &response);
+        let Some(response) = peer.link.received(reactor, bytes) else { return };
+        let outcome = peer.link.decode::<_, DescribeLogDirsResponse>(reactor, &response);
         let is_fit = outcome
             .as_ref()
             .is_some_and(|it| WriteHealth::of_code(it.write_health) == WriteHealth::Fit);
         self.has_news |= is_fit != std::mem::replace(&mut peer.is_fit, is_fit);
         peer.unfit_dirs = outcome.unwrap_or_default().unfit_dirs;
-        peer.link.pause(core.now() + TICK);
+        peer.link.pause(reactor.now() + TICK);
     }
 
     /// The connection to another broker has ended.
-    pub fn closed(&mut self, core: &mut MembershipCore, conn: ConnId, why: CloseReason) {
+    pub fn closed(&mut self, reactor: &mut MembershipReactor, conn: ConnId, why: CloseReason) {
         if let Some(peer) = self.peers.values_mut().find(|it| it.link.owns(conn)) {
-            peer.link.closed(core.now(), why);
+            peer.link.closed(reactor.now(), why);
             peer.is_fit = false;
         }
     }

@@ -189,7 +189,7 @@ fn overview(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     }
     let node = call.node;
     let minutes = call.parameter::<u8>("minutes")?;
-    let now_ms = (node.clocks.wall_ms)();
+    let wall_ms = (node.clocks.wall_ms)();
     let disk = |path: &PathBuf| {
         let volume = rustix::fs::statvfs(path).ok()?;
         let [total, free] =
@@ -197,9 +197,9 @@ fn overview(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
         Some(json!({ "path": path.display().to_string(), "total": total, "free": free }))
     };
     let disks: Vec<_> = node.log_dirs.iter().filter_map(disk).collect();
-    let history = lock(&node.history).since(now_ms - i64::from(minutes) * 60_000);
+    let history = lock(&node.history).since(wall_ms - i64::from(minutes) * 60_000);
     json(json!({
-        "now_ms": now_ms,
+        "now_ms": wall_ms,
         "started_ms": node.started_ms,
         "health": call.health,
         "disks": disks,

@@ -244,10 +244,10 @@ impl BrokerConnections {
     ) -> Result<AppendOutcome, Error> {
         let condition = AppendCondition { end_offset, leader_epoch: leader.epoch };
         let mut batch = BatchBuilder::new(condition.batch_options());
-        let now_ms = (self.node.clocks.wall_ms)();
+        let wall_ms = (self.node.clocks.wall_ms)();
         let header = author.map(|it| (AUTHOR_HEADER, Some(it.as_bytes())));
         for RegistryRecord { key, value } in records {
-            batch.push(now_ms, Some(key.as_slice()), value.as_deref(), header.as_slice());
+            batch.push(wall_ms, Some(key.as_slice()), value.as_deref(), header.as_slice());
         }
         let mut request = requests::produce(TOPIC, [(0, batch.finish())], -1, WORK_MS);
         request.topic_data[0].topic_id = leader.topic;

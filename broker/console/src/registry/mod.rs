@@ -98,7 +98,7 @@ impl PendingRequest {
     }
 }
 
-/// The turn to write. A node's requests take it in order, so they do not outdate each other.
+/// The permission to write. A node's requests take it in order, so they do not outdate each other.
 #[derive(Default)]
 struct WritePermit {
     writes: u64,
@@ -111,7 +111,7 @@ pub(crate) struct RegistryService {
     logins: RegistryLogins,
     state: Arc<SharedRegistryState>,
     topic: Mutex<SchemasTopic>,
-    turn: tokio::sync::Mutex<WritePermit>,
+    permit: tokio::sync::Mutex<WritePermit>,
     workers: SchemaWorkers,
     /// Decides the requests for an id.
     lookups: ThreadPool,
@@ -150,7 +150,7 @@ impl RegistryService {
             topic: Mutex::new(SchemasTopic::new(node.clone(), state.clone())),
             node,
             state,
-            turn: Default::default(),
+            permit: Default::default(),
             workers: SchemaWorkers::default(),
             lookups: ThreadPool::new("registry-lookup", 1)?,
             queries: ThreadPool::new("registry-query", 4)?,
@@ -262,23 +262,23 @@ impl RegistryService {
         call: &Arc<PendingRequest>,
         until: Instant,
     ) -> Result<String, Error> {
-        let mut turn: Option<MutexGuard<'_, WritePermit>> = None;
+        let mut permit: Option<MutexGuard<'_, WritePermit>> = None;
         loop {
             let (step, seen) = self.decide(call).await?;
             match step {
                 RegistryAction::Response(response) => return Ok(response),
                 RegistryAction::Ask(question) => {
-                    turn = None;
+                    permit = None;
                     self.learn(call, question).await?;
                 }
                 RegistryAction::Write(write) => {
-                    let Some(turn) = turn.as_mut() else {
+                    let Some(permit) = permit.as_mut() else {
                         // The writers ahead will have outdated this decision.
                         drop(write);
-                        turn = Some(self.turn.lock().await);
+                        permit = Some(self.permit.lock().await);
                         continue;
                     };
-                    if self.write(turn, call, seen, write.records).await?
+                    if self.write(permit, call, seen, write.records).await?
                         == AppendOutcome::Committed
                     {
                         if !write.unchecked_versions.is_empty() {
@@ -347,12 +347,12 @@ impl RegistryService {
 
     async fn write(
         self: &Arc<Self>,
-        turn: &mut WritePermit,
+        permit: &mut WritePermit,
         call: &PendingRequest,
         seen: ReplayPosition,
         records: Vec<RegistryRecord>,
     ) -> Result<AppendOutcome, Error> {
-        if let Some(until) = turn.paused_until.take() {
+        if let Some(until) = permit.paused_until.take() {
             sleep_until(until).await;
         }
         let is_alone = self.node.image()?.brokers.len() == 1;
@@ -371,9 +371,9 @@ impl RegistryService {
             );
             // This is for the next requests. The change is stored, even if reading it fails.
             let _ = self.catch_up().await;
-            turn.writes += 1;
-            if !is_alone && turn.writes.is_multiple_of(WRITES_IN_A_ROW) {
-                turn.paused_until = Some(Instant::now() + 2 * (begun.elapsed() + CONFLICT_PAUSE));
+            permit.writes += 1;
+            if !is_alone && permit.writes.is_multiple_of(WRITES_IN_A_ROW) {
+                permit.paused_until = Some(Instant::now() + 2 * (begun.elapsed() + CONFLICT_PAUSE));
             }
         }
         Ok(appended)

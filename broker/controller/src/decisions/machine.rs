@@ -222,7 +222,7 @@ impl Controller {
     }
 
     fn stamp(&self, now_ms: i64) -> BatchStamp {
-        BatchStamp { base_offset: self.next_offset(), epoch: self.epoch, now_ms }
+        BatchStamp { base_offset: self.next_offset(), epoch: self.epoch, timestamp_ms: now_ms }
     }
 
     fn next_position(&self) -> MetadataPosition {

@@ -27,12 +27,12 @@ pub enum ForceError {
 }
 
 /// The writes after which `survivor` is the only voter of the `stored` log. `start` is the image
-/// that this log continues, and `now_ms` is the wall-clock time.
+/// that this log continues, and `wall_ms` is the wall-clock time.
 ///
 /// # Errors
 /// The log cannot be replayed, or it does not even have the cluster's first records.
 pub fn sole_voter(
-    now_ms: i64,
+    wall_ms: i64,
     stored: &StoredRaftState,
     start: MetadataImage,
     survivor: Voter,
@@ -56,7 +56,11 @@ pub fn sole_voter(
             records.push(MetadataRecord::Partition(it));
         }
     }
-    let stamp = |at: usize| BatchStamp { base_offset: last.offset + 1 + at as i64, epoch, now_ms };
+    let stamp = |at: usize| BatchStamp {
+        base_offset: last.offset + 1 + at as i64,
+        epoch,
+        timestamp_ms: wall_ms,
+    };
     let changes = records.chunks(RECORDS_PER_BATCH).enumerate();
     let changes = changes.map(|(at, it)| data_batch_at(level, stamp(at * RECORDS_PER_BATCH), it));
     // The voters come last. If the write is interrupted, the command can simply be repeated.

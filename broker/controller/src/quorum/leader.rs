@@ -83,7 +83,11 @@ impl Quorum {
         if self.voters.is_unwritten() {
             records.extend([bootstrap::kraft_version(), bootstrap::voters(self.voters())]);
         }
-        let stamp = BatchStamp { base_offset: epoch_start, epoch: self.election.epoch, now_ms };
+        let stamp = BatchStamp {
+            base_offset: epoch_start,
+            epoch: self.election.epoch,
+            timestamp_ms: now_ms,
+        };
         self.append(now_ms, &batches::control_batch(stamp, &records));
     }
 

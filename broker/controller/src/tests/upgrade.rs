@@ -99,7 +99,11 @@ fn refusals() {
 fn the_metadata_version_is_lowered_unless_a_level_in_between_has_changed_the_records() {
     for (from, lowest) in [(29, 23), (22, 17), (16, 15), (12, 11), (10, 8)] {
         let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: from };
-        let at = ringlog_metadata::batches::BatchStamp { base_offset: 0, epoch: 1, now_ms: NOW_MS };
+        let at = ringlog_metadata::batches::BatchStamp {
+            base_offset: 0,
+            epoch: 1,
+            timestamp_ms: NOW_MS,
+        };
         let mut fold = ImageBuilder::new(MetadataImage::new("cluster"));
         fold.apply_batches(&ringlog_metadata::batches::data_batch(at, &[level.into()])).unwrap();
         for direction in [SAFE, UNSAFE] {
@@ -166,7 +170,7 @@ fn eligible_leaders_need_their_metadata_version_and_a_setting() {
     let at = ringlog_metadata::batches::BatchStamp {
         base_offset: controller.next_offset(),
         epoch: 1,
-        now_ms: NOW_MS,
+        timestamp_ms: NOW_MS,
     };
     bytes.extend(ringlog_metadata::batches::data_batch(at, &records));
     let (mut controller, _) = start(&bytes, 2);

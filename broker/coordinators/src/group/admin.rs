@@ -51,13 +51,13 @@ impl GroupCoordinator {
     /// Handles one group of a DeleteGroups.
     pub(super) fn delete_any(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         to: RequestTicket,
         id: String,
         out: &mut GroupOutput,
     ) {
         if let Some(Group::Share(_)) = self.groups.get(id.as_str()) {
-            return self.delete_share_group(now, to, &id, out);
+            return self.delete_share_group(context, to, &id, out);
         }
         let response = self.delete(id, out);
         out.respond(to, GroupResponse::DeleteGroup(response));

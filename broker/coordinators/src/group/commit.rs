@@ -265,8 +265,9 @@ impl GroupCoordinator {
         }
         let GroupCoordinator { config, timers, groups, .. } = self;
         if let Some(Group::Classic(group)) = groups.get(context.group_id) {
-            let mut turn = classic::ClassicContext { now_ms: context.now_ms, config, timers, out };
-            group.committed(&mut turn, context.who.member_id);
+            let mut classic_context =
+                classic::ClassicContext { now_ms: context.now_ms, config, timers, out };
+            group.committed(&mut classic_context, context.who.member_id);
         }
     }
 

@@ -65,8 +65,8 @@ impl GroupCoordinator {
     }
 
     /// Runs the next step of the sweep.
-    pub(super) fn sweep(&mut self, now: EventContext<'_>, out: &mut GroupOutput) {
-        let now_ms = now.now_ms;
+    pub(super) fn sweep(&mut self, context: EventContext<'_>, out: &mut GroupOutput) {
+        let now_ms = context.now_ms;
         if !self.sweep.in_progress {
             self.sweep.in_progress = true;
             self.sweep.topics.clear();
@@ -92,7 +92,7 @@ impl GroupCoordinator {
             let mut full = false;
             let expired = match self.groups.get(&id) {
                 // A share group never expires.
-                Some(Group::Share(group)) => group.forget_deleted_topics(now.topics),
+                Some(Group::Share(group)) => group.forget_deleted_topics(context.topics),
                 _ => self.expired_records(now_ms, &id),
             };
             for record in expired {

@@ -93,7 +93,9 @@ impl GroupCoordinator {
             self.position += 1;
             self.insert(group.id.clone(), Group::Classic(Box::new(group)));
         }
-        self.on_classic(at.now_ms, &group_id, out, |group, turn| group.join(turn, joining, ids));
+        self.on_classic(at.now_ms, &group_id, out, |group, context| {
+            group.join(context, joining, ids)
+        });
     }
 
     /// Whether the join fits into the memory.
@@ -144,8 +146,8 @@ impl GroupCoordinator {
             _ => return out.respond(to, refuse(ErrorCode::UnknownMemberId)),
         };
         let has_capacity = self.admit(&group_id, growth);
-        self.on_classic(at.now_ms, &group_id, out, |group, turn| {
-            group.sync(turn, to, request, has_capacity)
+        self.on_classic(at.now_ms, &group_id, out, |group, context| {
+            group.sync(context, to, request, has_capacity)
         });
     }
 
@@ -193,8 +195,8 @@ impl GroupCoordinator {
         let mut response = LeaveGroupResponse::default();
         match self.groups.get(group_id.as_str()) {
             Some(Group::Classic(_)) => {
-                let leave = |group: &mut ClassicGroup, turn: &mut ClassicContext| {
-                    response = group.leave(turn, members);
+                let leave = |group: &mut ClassicGroup, context: &mut ClassicContext| {
+                    response = group.leave(context, members);
                 };
                 self.on_classic(at.now_ms, &group_id, out, leave);
             }

@@ -176,31 +176,33 @@ impl GroupCoordinator {
         ids: &mut dyn FnMut() -> Uuid,
     ) -> GroupOutput {
         let mut out = GroupOutput::default();
-        let now = EventContext { now_ms, topics };
+        let context = EventContext { now_ms, topics };
         match event {
             GroupEvent::JoinGroup(to, JoinGroup { client, version, request }) => {
-                self.join(now, JoiningMember::new(to, client, version, request), ids, &mut out);
+                self.join(context, JoiningMember::new(to, client, version, request), ids, &mut out);
             }
-            GroupEvent::Sync(to, SyncGroup { request }) => self.sync(now, to, request, &mut out),
+            GroupEvent::Sync(to, SyncGroup { request }) => {
+                self.sync(context, to, request, &mut out)
+            }
             GroupEvent::ClassicHeartbeat(to, ClassicHeartbeat { request }) => {
-                let error_code = self.heartbeat(now, &request, &mut out);
+                let error_code = self.heartbeat(context, &request, &mut out);
                 let response = HeartbeatResponse { error_code, ..Default::default() };
                 out.respond(to, GroupResponse::ClassicHeartbeat(response));
             }
             GroupEvent::LeaveGroup(to, LeaveGroup { version, request }) => {
-                let response = self.leave(now, version, request, &mut out);
+                let response = self.leave(context, version, request, &mut out);
                 out.respond(to, GroupResponse::LeaveGroup(response));
             }
             GroupEvent::ConsumerHeartbeat(to, call) => {
-                let response = self.consumer_heartbeat(now, &call, ids, &mut out);
+                let response = self.consumer_heartbeat(context, &call, ids, &mut out);
                 let response = response.unwrap_or_else(consumer::refused);
                 out.respond(to, GroupResponse::ConsumerHeartbeat(response));
             }
             GroupEvent::ConsumerDescribe(to, ConsumerDescribe { group_id }) => {
-                let response = self.describe_consumers(now, group_id);
+                let response = self.describe_consumers(context, group_id);
                 out.respond(to, GroupResponse::ConsumerDescribe(response));
             }
-            GroupEvent::Streams(event) => self.streams_step(now, event, &mut out),
+            GroupEvent::Streams(event) => self.streams_step(context, event, &mut out),
             GroupEvent::CommitOffsets(to, CommitOffsets { version, request }) => {
                 self.commit(now_ms, to, version, request, topics, &mut out);
             }
@@ -221,7 +223,7 @@ impl GroupCoordinator {
                 out.respond(to, GroupResponse::DescribeGroup(self.describe(version, group_id)));
             }
             GroupEvent::DeleteGroup(to, DeleteGroup { group_id }) => {
-                self.delete_any(now, to, group_id, &mut out)
+                self.delete_any(context, to, group_id, &mut out)
             }
             GroupEvent::DeleteOffsets(to, DeleteOffsets { request }) => {
                 let response = self.delete_offsets(request, topics, &mut out);
@@ -233,7 +235,7 @@ impl GroupCoordinator {
             }
             GroupEvent::TopicsDeleted(deleted) => self.topics_deleted(now_ms, deleted),
             GroupEvent::ConfirmLeadership => self.decide(vec![records::no_op()], &mut out),
-            GroupEvent::Share(event) => self.share_step(now, event, &mut out),
+            GroupEvent::Share(event) => self.share_step(context, event, &mut out),
         }
         out
     }
@@ -264,8 +266,8 @@ impl GroupCoordinator {
                     self.on_classic(now_ms, &id, &mut out, ClassicGroup::sync_due)
                 }
                 GroupTimer::Member(id, member) => {
-                    let due = |group: &mut ClassicGroup, turn: &mut ClassicContext| {
-                        group.member_due(turn, &member);
+                    let due = |group: &mut ClassicGroup, context: &mut ClassicContext| {
+                        group.member_due(context, &member);
                     };
                     self.on_classic(now_ms, &id, &mut out, due);
                 }
@@ -285,15 +287,15 @@ impl GroupCoordinator {
     }
 
     /// Handles [`GroupTimer::Group`]. Returns true if the step may have been slow.
-    fn group_due(&mut self, now: EventContext<'_>, id: &str, out: &mut GroupOutput) -> bool {
+    fn group_due(&mut self, context: EventContext<'_>, id: &str, out: &mut GroupOutput) -> bool {
         let group = self.groups.get(id);
         let is_slow = matches!(group, Some(Group::Consumer(group)) if group.is_resolving());
         match group {
             Some(Group::Consumer(_)) => {
-                _ = self.on_consumer(now, id, out, |it, at| Ok(it.timer(at)))
+                _ = self.on_consumer(context, id, out, |it, at| Ok(it.timer(at)))
             }
-            Some(Group::Streams(_)) => self.streams_due(now, id, out),
-            Some(Group::Share(_)) => self.share_due(now, id, out),
+            Some(Group::Streams(_)) => self.streams_due(context, id, out),
+            Some(Group::Share(_)) => self.share_due(context, id, out),
             Some(Group::Classic(_)) | None => {}
         }
         is_slow

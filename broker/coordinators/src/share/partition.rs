@@ -338,7 +338,7 @@ impl SharePartition {
     /// [`SharePartition::next_offset`].
     pub fn acquire(
         &mut self,
-        turn: &mut SharePartitionContext<'_>,
+        context: &mut SharePartitionContext<'_>,
         holder: &AcquisitionLockHolder,
         demand: &mut FetchDemand,
         from: i64,
@@ -355,11 +355,11 @@ impl SharePartition {
             while next < offsets.end {
                 let (mut offsets, at_once, count) = match self.acquirable(next..offsets.end) {
                     Some((offsets, run)) => {
-                        let at_once = run.suspects_at_once(turn.settings.delivery_count_limit);
+                        let at_once = run.suspects_at_once(context.settings.delivery_count_limit);
                         (offsets, at_once, run.delivery_count)
                     }
                     None if offsets.end <= self.end => break,
-                    None => match self.available(turn.settings) {
+                    None => match self.available(context.settings) {
                         ..=0 => break 'batches,
                         available => {
                             let most = available + if demand.is_exact { 0 } else { OVERSHOOT_MAX };
@@ -381,7 +381,7 @@ impl SharePartition {
                 }
                 demand.records -= offsets.end - offsets.start;
                 next = offsets.end;
-                let delivery_count = self.lock(turn, holder, offsets.clone());
+                let delivery_count = self.lock(context, holder, offsets.clone());
                 let goes_on = |last: &Range<i64>| {
                     last.end == offsets.start
                         && (last.end > records_from || last.end - last.start < demand.range_records)
@@ -416,7 +416,7 @@ impl SharePartition {
     /// INVALID_REQUEST for offsets beyond those in flight.
     pub fn acknowledge(
         &mut self,
-        turn: &mut SharePartitionContext<'_>,
+        context: &mut SharePartitionContext<'_>,
         member: &str,
         acknowledgements: &[Acknowledgement],
     ) -> Result<u64, Refusal> {
@@ -434,14 +434,15 @@ impl SharePartition {
                 return invalid(
                     "The member does not hold these records. Its lock may have run out.",
                 );
-            } else if *verdict == AcknowledgeType::Renew && !turn.settings.renew_acknowledge_enable
+            } else if *verdict == AcknowledgeType::Renew
+                && !context.settings.renew_acknowledge_enable
             {
                 return invalid("The group's setting share.renew.acknowledge.enable is false.");
             }
             checked_to = offsets.end;
         }
         for (offsets, verdict) in acknowledgements {
-            self.apply(turn, offsets.start.max(self.start)..offsets.end, *verdict);
+            self.apply(context, offsets.start.max(self.start)..offsets.end, *verdict);
         }
         self.advance_start();
         let only_renews = acknowledgements.iter().all(|it| it.1 == AcknowledgeType::Renew);
@@ -451,13 +452,13 @@ impl SharePartition {
     /// Releases the records that a member has acquired in this session or in an earlier one.
     pub fn release_session(
         &mut self,
-        turn: &mut SharePartitionContext<'_>,
+        context: &mut SharePartitionContext<'_>,
         ended: &AcquisitionLockHolder,
     ) {
-        let released = self.release_where(turn, |holder, _| {
+        let released = self.release_where(context, |holder, _| {
             holder.member == ended.member && holder.session <= ended.session
         });
-        turn.tally.released += released;
+        context.tally.released += released;
     }
 
     /// No lock runs out before this time on the steady clock, in milliseconds.
@@ -466,10 +467,10 @@ impl SharePartition {
     }
 
     /// Releases the records whose locks have run out.
-    pub fn expire(&mut self, turn: &mut SharePartitionContext<'_>) {
-        let now_ms = turn.now_ms;
-        let expired = self.release_where(turn, |_, until_ms| until_ms <= now_ms);
-        turn.tally.expired += expired;
+    pub fn expire(&mut self, context: &mut SharePartitionContext<'_>) {
+        let now_ms = context.now_ms;
+        let expired = self.release_where(context, |_, until_ms| until_ms <= now_ms);
+        context.tally.expired += expired;
         let ends = self.runs.values().filter_map(|run| match run.status {
             RecordState::Acquired { until_ms, .. } => Some(until_ms),
             _ => None,
@@ -627,15 +628,15 @@ impl SharePartition {
     /// count.
     fn lock(
         &mut self,
-        turn: &mut SharePartitionContext<'_>,
+        context: &mut SharePartitionContext<'_>,
         holder: &AcquisitionLockHolder,
         offsets: Range<i64>,
     ) -> i16 {
-        let until_ms = turn.lock_end_ms();
+        let until_ms = context.lock_end_ms();
         let count = offsets.end - offsets.start;
         let status = RecordState::Acquired { holder: holder.clone(), until_ms };
         self.expiry_ms = Some(self.expiry_ms.map_or(until_ms, |at| at.min(until_ms)));
-        turn.tally.acquired += count as u64;
+        context.tally.acquired += count as u64;
         match self.runs.values_mut().next_back() {
             Some(last)
                 if last.end == offsets.start
@@ -693,7 +694,7 @@ impl SharePartition {
     /// Applies a verdict to offsets that are all locked.
     fn apply(
         &mut self,
-        turn: &mut SharePartitionContext<'_>,
+        context: &mut SharePartitionContext<'_>,
         offsets: Range<i64>,
         verdict: AcknowledgeType,
     ) {
@@ -702,7 +703,7 @@ impl SharePartition {
         }
         self.split_at(offsets.start);
         self.split_at(offsets.end);
-        let lock_end_ms = turn.lock_end_ms();
+        let lock_end_ms = context.lock_end_ms();
         for (first, run) in self.runs.range_mut(offsets.clone()) {
             let count = (run.end - first) as u64;
             run.status = match (verdict, &mut run.status) {
@@ -714,8 +715,8 @@ impl SharePartition {
                 (AcknowledgeType::Renew, _) => unreachable!("the offsets are locked"),
                 (AcknowledgeType::Accept, _) => RecordState::Acknowledged,
                 (AcknowledgeType::Gap, _) => RecordState::Archived,
-                (AcknowledgeType::Reject, _) => turn.given_up(DeadLetterCause::Rejected),
-                (AcknowledgeType::Release, _) => released(turn, run.delivery_count, count),
+                (AcknowledgeType::Reject, _) => context.given_up(DeadLetterCause::Rejected),
+                (AcknowledgeType::Release, _) => released(context, run.delivery_count, count),
             };
             run.write = self.writes.change();
             self.may_have_letters |= matches!(run.status, RecordState::Archiving(_));
@@ -723,10 +724,10 @@ impl SharePartition {
         let count = (offsets.end - offsets.start) as u64;
         match verdict {
             AcknowledgeType::Gap => {}
-            AcknowledgeType::Accept => turn.tally.accepted += count,
-            AcknowledgeType::Release => turn.tally.released += count,
-            AcknowledgeType::Reject => turn.tally.rejected += count,
-            AcknowledgeType::Renew => turn.tally.renewed += count,
+            AcknowledgeType::Accept => context.tally.accepted += count,
+            AcknowledgeType::Release => context.tally.released += count,
+            AcknowledgeType::Reject => context.tally.rejected += count,
+            AcknowledgeType::Renew => context.tally.renewed += count,
         }
         self.available_from = self.available_from.min(offsets.start);
         self.merge_done(offsets);
@@ -736,7 +737,7 @@ impl SharePartition {
     /// these are.
     fn release_where(
         &mut self,
-        turn: &mut SharePartitionContext<'_>,
+        context: &mut SharePartitionContext<'_>,
         is_over: impl Fn(&AcquisitionLockHolder, i64) -> bool,
     ) -> u64 {
         let mut total = 0;
@@ -745,7 +746,7 @@ impl SharePartition {
                 && is_over(holder, *until_ms)
             {
                 let count = (run.end - first) as u64;
-                run.status = released(turn, run.delivery_count, count);
+                run.status = released(context, run.delivery_count, count);
                 run.write = self.writes.change();
                 self.may_have_letters |= matches!(run.status, RecordState::Archiving(_));
                 self.available_from = self.available_from.min(*first);
@@ -789,10 +790,14 @@ impl SharePartition {
 }
 
 /// The status of `count` records that were released after their delivery number `delivery_count`.
-fn released(turn: &mut SharePartitionContext<'_>, delivery_count: i16, count: u64) -> RecordState {
-    if delivery_count < turn.settings.delivery_count_limit {
+fn released(
+    context: &mut SharePartitionContext<'_>,
+    delivery_count: i16,
+    count: u64,
+) -> RecordState {
+    if delivery_count < context.settings.delivery_count_limit {
         return RecordState::Available;
     }
-    turn.tally.exhausted += count;
-    turn.given_up(DeadLetterCause::Exhausted)
+    context.tally.exhausted += count;
+    context.given_up(DeadLetterCause::Exhausted)
 }

@@ -66,7 +66,7 @@ impl ClientConnections {
         let bytes = plan.part_bytes;
         session.pooled = Some(PooledRequestPart { is_body, bytes, receive_chunk: None });
         self.input.receive_chunks += 1;
-        cx.core.receive_into(conn, receive_chunk);
+        cx.reactor.receive_into(conn, receive_chunk);
         true
     }
 
@@ -138,13 +138,13 @@ impl ClientConnections {
         // A log caches its chunks whole, so one that is mostly empty would be a waste.
         let fits = (end >= size / 2 || plan.log_key.is_none())
             && plan.head.len().max(plan.after_bytes) <= AROUND_BYTES_MAX;
-        let budget = cx.core.pool().budget_bytes();
+        let budget = cx.reactor.pool().budget_bytes();
         let has_capacity = (self.input.receive_chunks + 1) * CHUNK_BYTES_MAX <= budget / 16
             && cx.reclaim_memory(2 * MEMORY_RESERVE);
         if !fits || !has_capacity {
             return None;
         }
-        let mut receive_chunk = cx.core.pool().receive_chunk(start..end)?;
+        let mut receive_chunk = cx.reactor.pool().receive_chunk(start..end)?;
         receive_chunk.fill(plan.begun);
         Some(receive_chunk)
     }
@@ -163,8 +163,8 @@ impl ClientConnections {
             return;
         };
         if receive_chunk.missing() > 0 {
-            session.active_ms = cx.core.steady_ms();
-            return cx.core.receive_into(conn, receive_chunk);
+            session.active_ms = cx.reactor.steady_ms();
+            return cx.reactor.receive_into(conn, receive_chunk);
         }
         let after = receive_chunk[part.bytes..].to_vec();
         receive_chunk.truncate(part.bytes);

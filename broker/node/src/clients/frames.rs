@@ -49,7 +49,7 @@ impl ClientConnections {
     ) {
         let frame_max = self.frame_bytes_max(cx, conn);
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        session.active_ms = cx.core.steady_ms();
+        session.active_ms = cx.reactor.steady_ms();
         if session.closing || cx.metadata.stopping {
             return;
         }
@@ -155,16 +155,16 @@ impl ClientConnections {
         if self.sessions.get(&conn).is_none_or(|session| session.closing) {
             return FrameOutcome::Closed;
         }
-        let row = table::find(ListenerKind::Broker, prefix.key);
-        if let Err(why) = self.try_admit(cx, components, conn, row, frame) {
+        let spec = table::find(ListenerKind::Broker, prefix.key);
+        if let Err(why) = self.try_admit(cx, components, conn, spec, frame) {
             return FrameOutcome::Held(why);
         }
-        let Some(row @ &ApiSpec { api, .. }) = row else {
+        let Some(spec @ &ApiSpec { api, .. }) = spec else {
             let why = format!("unknown API key {}", prefix.key);
             return self.reject_frame(cx, conn, &why);
         };
         if !api.serves(prefix.version) {
-            return self.unserved_version(cx, conn, prefix, row);
+            return self.unserved_version(cx, conn, prefix, spec);
         }
         let (header, body) = match RequestHeader::parse(api, frame) {
             Ok(parsed) => parsed,
@@ -174,8 +174,12 @@ impl ClientConnections {
             }
         };
         let Some(session) = self.sessions.get_mut(&conn) else { return FrameOutcome::Closed };
-        let sequence =
-            session.begin(session.started(api.key, frame, cx.core.now(), cx.core.steady_ms()));
+        let sequence = session.begin(session.started(
+            api.key,
+            frame,
+            cx.reactor.now(),
+            cx.reactor.steady_ms(),
+        ));
         cx.counters.request(api.key, header.version);
         if api.key == ringlog_wire::api::api_versions::API.key {
             session.software = super::census::software_in(header.version, body);
@@ -193,10 +197,10 @@ impl ClientConnections {
             client_id: header.client_id,
             body,
         };
-        if row.has_large_response || row.long_list(&request).is_some() {
+        if spec.has_large_response || spec.long_list(&request).is_some() {
             session.hold_behind(sequence);
         }
-        self.begin_request(cx, components, row, &request, frame.len())
+        self.begin_request(cx, components, spec, &request, frame.len())
     }
 
     /// Runs a request, unless it costs more than its API allows.
@@ -205,13 +209,13 @@ impl ClientConnections {
         &mut self,
         cx: &mut Context<'_>,
         components: &mut Components,
-        row: &ApiSpec,
+        spec: &ApiSpec,
         request: &Request<'_>,
         frame_bytes: usize,
     ) -> FrameOutcome {
         let conn = request.conn;
-        if pacing::applies(row, frame_bytes) {
-            match pacing::charge(cx.turn, row, request) {
+        if pacing::applies(spec, frame_bytes) {
+            match pacing::charge(cx.turn, spec, request) {
                 Ok(false) => {}
                 Ok(true) => self.heavy.begin(self.sessions[&conn].client(), request),
                 Err(why) => {
@@ -233,12 +237,12 @@ impl ClientConnections {
         let bytes = SIZE_BYTES + frame_bytes + pooled_bytes.unwrap_or(0);
         let measured = self.throttles.begin(cx, request, bytes);
         let grant = match measured.map_or(FetchQuotaGrant::ALL, |measured| measured.grant) {
-            FetchQuotaGrant::Bytes(bytes) if row.reads_records() => {
+            FetchQuotaGrant::Bytes(bytes) if spec.reads_records() => {
                 FetchQuotaGrant::Bytes(bytes.min(self.begin_reading(cx, conn)))
             }
             grant => grant,
         };
-        let decompressed = components.request(cx, row, request, pooled, grant);
+        let decompressed = components.request(cx, spec, request, pooled, grant);
         if let Some(measured) = measured {
             let is_throttled = self.throttles.end(cx, request, measured);
             if is_throttled {
@@ -261,15 +265,19 @@ impl ClientConnections {
         cx: &mut Context<'_>,
         conn: ConnId,
         prefix: RequestPrefix,
-        row: &ApiSpec,
+        spec: &ApiSpec,
     ) -> FrameOutcome {
-        let Some(make_response) = row.unsupported_version else {
-            let why = format!("{} v{} is not served", row.api.name, prefix.version);
+        let Some(make_response) = spec.unsupported_version else {
+            let why = format!("{} v{} is not served", spec.api.name, prefix.version);
             return self.reject_frame(cx, conn, &why);
         };
         let Some(session) = self.sessions.get_mut(&conn) else { return FrameOutcome::Closed };
-        let sequence =
-            session.begin(session.started(prefix.key, &[], cx.core.now(), cx.core.steady_ms()));
+        let sequence = session.begin(session.started(
+            prefix.key,
+            &[],
+            cx.reactor.now(),
+            cx.reactor.steady_ms(),
+        ));
         cx.counters.request(prefix.key, prefix.version);
         let response = make_response(prefix.correlation_id);
         self.respond(cx, conn, sequence, Some(response.into()));
@@ -283,7 +291,7 @@ impl ClientConnections {
         cx: &mut Context<'_>,
         components: &mut Components,
         conn: ConnId,
-        row: Option<&ApiSpec>,
+        spec: Option<&ApiSpec>,
         frame: &[u8],
     ) -> Result<(), StallReason> {
         if self.throttles.is_throttled(conn) {
@@ -292,27 +300,27 @@ impl ClientConnections {
         let Some(session) = self.sessions.get_mut(&conn) else { return Ok(()) };
         let bytes = frame.len() + session.pooled_bytes();
         // A follower's confirmations must not wait for the pushes that are queued for it.
-        let pushes_max = if row.is_some_and(ApiSpec::is_link) { windows_bytes_max(cx) } else { 0 };
+        let pushes_max = if spec.is_some_and(ApiSpec::is_link) { windows_bytes_max(cx) } else { 0 };
         if session.is_saturated()
             || session.is_held()
-            || cx.core.queued_bytes(conn) + session.ready_bytes()
+            || cx.reactor.queued_bytes(conn) + session.ready_bytes()
                 >= OUTPUT_PER_CONNECTION_MAX + pushes_max
             // A consumer gets more records only when the kernel has taken its earlier ones.
-            || (row.is_some_and(ApiSpec::reads_records)
-                && cx.core.queued_bytes(conn) > OUTPUT_SMALL)
+            || (spec.is_some_and(ApiSpec::reads_records)
+                && cx.reactor.queued_bytes(conn) > OUTPUT_SMALL)
         {
             return Err(StallReason::Responses);
         }
         if !session.share.take(self.turn, bytes) {
             return Err(StallReason::Turn);
         }
-        let Some(row) = row else { return Ok(()) };
-        if let Some(need) = waiting::need_of(cx, session, row, frame)
+        let Some(spec) = spec else { return Ok(()) };
+        if let Some(need) = waiting::need_of(cx, session, spec, frame)
             && self.lines.must_wait(cx, components, conn, need)
         {
             return Err(need);
         }
-        if pacing::applies(row, bytes) {
+        if pacing::applies(spec, bytes) {
             if self.heavy.hold(conn, session, bytes) {
                 return Err(StallReason::HeavyRequest);
             }
@@ -327,7 +335,7 @@ impl ClientConnections {
     pub fn stall(&mut self, cx: &mut Context<'_>, conn: ConnId, why: StallReason) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if session.stalled.replace(why).is_none() {
-            cx.core.pause(conn);
+            cx.reactor.pause(conn);
             match why {
                 StallReason::Responses
                 | StallReason::HeavyRequest
@@ -336,11 +344,11 @@ impl ClientConnections {
                 | StallReason::Start => {}
                 StallReason::Resource(_) | StallReason::Topic(_) | StallReason::TurnBudget => {
                     let line = self.lines.by_cause.entry(why).or_default();
-                    line.push(cx.core.now(), session.client(), conn);
+                    line.push(cx.reactor.now(), session.client(), conn);
                 }
                 StallReason::Turn => self.rotation.push(conn),
                 StallReason::Input => {
-                    self.input.queue(cx.core.now(), conn, session, input::budget(cx))
+                    self.input.queue(cx.reactor.now(), conn, session, input::budget(cx))
                 }
             }
         }
@@ -357,7 +365,7 @@ impl ClientConnections {
         }
         let before = self.input_of(conn);
         if self.handle_input(cx, components, conn) {
-            cx.core.resume(conn);
+            cx.reactor.resume(conn);
         }
         self.input_changed(cx, conn, before);
     }
@@ -391,7 +399,7 @@ impl ClientConnections {
                     break;
                 }
                 let line = self.lines.by_cause.get_mut(&need).expect("the need is listed");
-                let conn = line.pop(cx.core.now()).expect("the line is not empty");
+                let conn = line.pop(cx.reactor.now()).expect("the line is not empty");
                 self.lines.resumed = Some((conn, need));
                 self.unstall(cx, components, conn);
                 // Otherwise the whole line would pass before the topic is congested again.
@@ -467,11 +475,11 @@ impl ClientConnections {
         let has_few_in_flight = session.inflight() < INFLIGHT_PER_CONNECTION_MAX / 2;
         let is_all_answered = session.inflight() == 0;
         if session.closing && is_all_answered {
-            cx.core.close(conn);
+            cx.reactor.close(conn);
         } else if session.stalled == Some(StallReason::Responses)
             && has_few_in_flight
             && !session.is_held()
-            && cx.core.queued_bytes(conn) + session.ready_bytes() < OUTPUT_PER_CONNECTION_MAX
+            && cx.reactor.queued_bytes(conn) + session.ready_bytes() < OUTPUT_PER_CONNECTION_MAX
         {
             // Resume later, because this may be called while another frame is being handled.
             session.stalled = Some(StallReason::Turn);
@@ -506,7 +514,7 @@ impl ClientConnections {
         if cx.log_limiter.allow() {
             tracing::warn!(peer = %session.peer, why, "connection refused");
         }
-        cx.core.abort(conn);
+        cx.reactor.abort(conn);
     }
 
     /// Closes a connection whose client holds memory that others need. `why` says what it does.
@@ -525,7 +533,7 @@ impl ClientConnections {
                 ResponsibleParty::Client,
                 &format_args!("{}, which {why}", session.client()),
             );
-            cx.core.abort(conn);
+            cx.reactor.abort(conn);
         }
     }
 
@@ -541,7 +549,7 @@ impl ClientConnections {
         if idle_ms < 0 {
             return;
         }
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let is_idle = |session: &ClientSession<Slice>| {
             session.silent_ms(now_ms) > idle_ms && session.inflight() == 0
         };
@@ -549,27 +557,27 @@ impl ClientConnections {
             self.sessions.iter().filter(|(_, s)| is_idle(s)).map(|(conn, _)| *conn).collect();
         cx.counters.connections_closed.idle += idle.len() as u64;
         for conn in idle {
-            cx.core.abort(conn);
+            cx.reactor.abort(conn);
         }
     }
 }
 
 fn send(cx: &mut Context<'_>, conn: ConnId, response: EncodedResponse<Slice>) {
     if response.splices.is_empty() {
-        return cx.core.send_owned(conn, response.bytes);
+        return cx.reactor.send_owned(conn, response.bytes);
     }
     let is_copied = cx.readers.is_copied(conn);
     let mut sent = 0;
     for (at, slice) in response.splices {
-        cx.core.send(conn, &response.bytes[sent..at]);
+        cx.reactor.send(conn, &response.bytes[sent..at]);
         if is_copied {
-            cx.core.send(conn, &slice);
+            cx.reactor.send(conn, &slice);
         } else {
-            cx.core.send_slice(conn, slice);
+            cx.reactor.send_slice(conn, slice);
         }
         sent = at;
     }
-    cx.core.send(conn, &response.bytes[sent..]);
+    cx.reactor.send(conn, &response.bytes[sent..]);
 }
 
 /// Tells the operator of a response with an error that a fixed limit may have caused.

@@ -19,7 +19,7 @@ pub fn budget(cx: &Context<'_>) -> usize {
 impl ClientConnections {
     /// The bytes of input that all connections hold, including bytes that arrived after a pause.
     pub fn input_held(&self, cx: &Context<'_>) -> usize {
-        self.input.bytes + cx.core.stashed_bytes()
+        self.input.bytes + cx.reactor.stashed_bytes()
     }
 
     /// Bytes that `conn` holds.
@@ -35,7 +35,7 @@ impl ClientConnections {
         let now = session.input_bytes();
         self.input.bytes = self.input.bytes + now - before;
         if now > before
-            && self.input.must_wait(&self.sessions, conn, cx.core.stashed_bytes(), budget(cx))
+            && self.input.must_wait(&self.sessions, conn, cx.reactor.stashed_bytes(), budget(cx))
         {
             self.close_unauthenticated_with_input(cx);
             self.stall(cx, conn, StallReason::Input);
@@ -63,7 +63,7 @@ impl ClientConnections {
     /// See [`ringlog_net::input::RequestMemory::throttle`].
     pub fn throttle_inputs(&self, cx: &mut Context<'_>) {
         let budget = budget(cx);
-        self.input.throttle(cx.core, &self.sessions, budget);
+        self.input.throttle(cx.reactor, &self.sessions, budget);
     }
 
     /// Resumes connections that were paused by the input budget.
@@ -71,9 +71,9 @@ impl ClientConnections {
         let budget = budget(cx);
         while !cx.metadata.stopping
             && let Some(conn) = self.input.admit_next(
-                cx.core.now(),
+                cx.reactor.now(),
                 &mut self.sessions,
-                cx.core.stashed_bytes(),
+                cx.reactor.stashed_bytes(),
                 budget,
             )
         {
@@ -83,7 +83,7 @@ impl ClientConnections {
 
     /// Closes the [`ringlog_net::input::RequestMemory::slow_writers`]. To be called every second.
     pub fn close_slow_writers(&mut self, cx: &mut Context<'_>) {
-        for conn in self.input.slow_writers(cx.core.now(), &mut self.sessions, budget(cx)) {
+        for conn in self.input.slow_writers(cx.reactor.now(), &mut self.sessions, budget(cx)) {
             self.evict(cx, conn, ExhaustedResource::RequestMemory, "sends its request too slowly");
         }
     }

@@ -100,7 +100,7 @@ impl ClientConnections {
         frame: &[u8],
     ) -> FrameOutcome {
         let login = self.logins.by_connection.get(&conn).map(|(login, _)| login);
-        if login.is_some_and(|login| !login.admits(cx.core.steady_ms(), frame)) {
+        if login.is_some_and(|login| !login.admits(cx.reactor.steady_ms(), frame)) {
             return match self.try_admit(cx, components, conn, None, frame) {
                 Err(why) => FrameOutcome::Held(why),
                 Ok(()) => self.advance_login(cx, conn, frame),
@@ -124,8 +124,8 @@ impl ClientConnections {
             return FrameOutcome::Closed;
         };
         let mut context = LoginContext {
-            now_ms: cx.core.steady_ms(),
-            wall_time: cx.core.wall_time(),
+            now_ms: cx.reactor.steady_ms(),
+            wall_time: cx.reactor.wall_time(),
             security: &cx.metadata.image.security,
             cluster_id: &cx.metadata.image.cluster_id,
             token_keys: &mut self.logins.token_keys,
@@ -140,7 +140,7 @@ impl ClientConnections {
             prefix.map_or((sasl_authenticate::API.key, 0), |it| (it.key, it.version));
         cx.counters.request(key, version);
         let sequence =
-            session.begin(session.started(key, frame, cx.core.now(), cx.core.steady_ms()));
+            session.begin(session.started(key, frame, cx.reactor.now(), cx.reactor.steady_ms()));
         if let Some(event) = &event {
             record(cx, login, *peer, event);
         }
@@ -153,7 +153,7 @@ impl ClientConnections {
         }
         session.closing = true;
         let delay = Duration::from_millis(login.settings().failure_delay_ms as u64);
-        let due = cx.core.now() + delay;
+        let due = cx.reactor.now() + delay;
         self.logins.delayed.push_back(DelayedLoginFailure { due, delay, conn, sequence, response });
         FrameOutcome::Closed
     }
@@ -161,15 +161,15 @@ impl ClientConnections {
     /// Sends the delayed replies that are due, and closes their connections after the same delay
     /// again. kafka-python drops a reply that it reads together with the end of the connection.
     pub fn end_failed_logins(&mut self, cx: &mut Context<'_>) {
-        while self.logins.deadline().is_some_and(|due| due <= cx.core.now())
+        while self.logins.deadline().is_some_and(|due| due <= cx.reactor.now())
             && let Some(mut delayed) = self.logins.delayed.pop_front()
         {
             let conn = delayed.conn;
             let response = std::mem::take(&mut delayed.response);
             let is_next = self.sessions.get(&conn).is_some_and(|it| it.inflight() == 1);
             if is_next && !response.is_empty() {
-                cx.core.send(conn, &response);
-                delayed.due = cx.core.now() + delayed.delay;
+                cx.reactor.send(conn, &response);
+                delayed.due = cx.reactor.now() + delayed.delay;
                 self.logins.delayed.push_back(delayed);
             } else {
                 self.respond(
@@ -187,9 +187,9 @@ impl ClientConnections {
         // A broker that is not ready reads no requests, so its clients cannot log in.
         for (conn, (login, peer)) in self.logins.by_connection.iter_mut().filter(|_| self.is_ready)
         {
-            if let Some(event) = login.check_time(cx.core.steady_ms()) {
+            if let Some(event) = login.check_time(cx.reactor.steady_ms()) {
                 record(cx, login, *peer, &event);
-                cx.core.abort(*conn);
+                cx.reactor.abort(*conn);
             }
         }
     }

@@ -94,7 +94,7 @@ impl ClientConnections {
             return false;
         }
         self.census.of(listener).opened += 1;
-        self.sessions.insert(conn, ClientSession::new(peer, listener, cx.core.steady_ms()));
+        self.sessions.insert(conn, ClientSession::new(peer, listener, cx.reactor.steady_ms()));
         if self.throttles.is_throttled(conn) {
             self.stall(cx, conn, StallReason::Admission);
         } else {
@@ -111,10 +111,10 @@ impl ClientConnections {
         }
         let listener = ListenerId(0);
         let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let mut session = ClientSession::new(peer, listener, cx.core.steady_ms());
+        let mut session = ClientSession::new(peer, listener, cx.reactor.steady_ms());
         session.principal = Rc::new(Principal::OWN_NODE);
         self.census.of(listener).opened += 1;
-        self.sessions.insert(cx.core.adopt(pipe), session);
+        self.sessions.insert(cx.reactor.adopt(pipe), session);
     }
 
     /// Begins to serve a connection that the rate of new connections has admitted.
@@ -122,14 +122,14 @@ impl ClientConnections {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         let config = &cx.shared.config;
         if let Some(tls) = config.tls.of(&config.listener(session.listener).name) {
-            tls.accept(cx.core, conn);
+            tls.accept(cx.reactor, conn);
         }
         self.logins.accepted(cx, conn, session.listener, session.peer);
         let has_waited = session.stalled.take().is_some();
         if !self.is_ready {
             self.stall(cx, conn, StallReason::Start);
         } else if has_waited && !cx.metadata.stopping {
-            cx.core.resume(conn);
+            cx.reactor.resume(conn);
         }
     }
 
@@ -155,7 +155,7 @@ impl ClientConnections {
 
     /// Lets the connections go on whose throttle time is over.
     pub fn end_throttles(&mut self, cx: &mut Context<'_>, components: &mut Components) {
-        while let Some(conn) = self.throttles.pop_ended(cx.core.now()) {
+        while let Some(conn) = self.throttles.pop_ended(cx.reactor.now()) {
             match self.sessions.get(&conn).and_then(|session| session.stalled) {
                 Some(StallReason::Throttle) => self.unstall(cx, components, conn),
                 Some(StallReason::Admission) => self.open(cx, conn),
@@ -246,7 +246,7 @@ impl ClientConnections {
         self.close_idle_connections(cx);
         self.close_slow_writers(cx);
         if cx.metadata.shard == ShardId::FIRST {
-            cx.shared.buckets().sweep(cx.core.steady_ms());
+            cx.shared.buckets().sweep(cx.reactor.steady_ms());
         }
     }
 
@@ -257,7 +257,7 @@ impl ClientConnections {
 
     /// What the connections wait for.
     pub fn waits(&self, cx: &Context<'_>) -> Vec<WaitingRequests> {
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         self.lines.waits(now).chain(self.input.waits(now)).chain(cx.readers.waits(now)).collect()
     }
 

@@ -32,7 +32,7 @@ impl RequestObserver {
         if self.leaving.is_empty() {
             return;
         }
-        let now = cx.core.read_clock();
+        let now = cx.reactor.read_clock();
         for started in self.leaving.drain(..) {
             cx.counters.answered(started.key, started.latency(now));
         }
@@ -46,7 +46,7 @@ impl RequestObserver {
         unanswered: impl Iterator<Item = InFlightRequest>,
         fetch_deadline: Option<Instant>,
     ) {
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         let late = unanswered.filter(|it| now >= it.at + LATE);
         let late = late.filter_map(|it| WatchedApi::find(it.key)).filter(|it| it.is_prompt);
         let mut late = BTreeSet::from_iter(late.map(|it| it.api.name));
@@ -64,7 +64,7 @@ impl RequestObserver {
         for failing in late.chain(self.new_errors(cx)) {
             cx.shared.outcomes().note(now, failing);
         }
-        let failed_accepts = cx.core.stats().connections_refused;
+        let failed_accepts = cx.reactor.stats().connections_refused;
         for _ in std::mem::replace(&mut self.failed_accepts, failed_accepts)..failed_accepts {
             cx.refused(
                 ExhaustedResource::Descriptors,

@@ -48,7 +48,7 @@ fn set_counted(is_counted: &mut bool, should_be: bool, count: &AtomicUsize) {
 
 /// The bytes of a connection's replies that are not sent yet, with their records.
 pub(super) fn unsent(cx: &Context<'_>, conn: ConnId, session: &ClientSession<Slice>) -> usize {
-    cx.core.queued_bytes(conn) + cx.core.lent_bytes(conn) + session.ready_bytes()
+    cx.reactor.queued_bytes(conn) + cx.reactor.lent_bytes(conn) + session.ready_bytes()
 }
 
 fn held(cx: &Context<'_>, conn: ConnId, session: &ClientSession<Slice>) -> usize {
@@ -101,7 +101,7 @@ impl ClientConnections {
         let has_begun_reads = std::mem::take(&mut cx.disk.has_begun_reads);
         // If unwritten records fill the pool, the readers are not to blame.
         let is_pinned = !cx.reclaim_memory(MEMORY_RESERVE + (1 << 20))
-            && (cx.logs.held_bytes as usize) < cx.core.pool().budget_bytes() / 2;
+            && (cx.logs.held_bytes as usize) < cx.reactor.pool().budget_bytes() / 2;
         let is_short = is_pinned || has_delayed_reads;
         let is_starved = is_pinned || (has_delayed_reads && !has_begun_reads);
         let pressure = &cx.shared.pressure;
@@ -113,9 +113,10 @@ impl ClientConnections {
             cx.readers.settle(conn, unsent(cx, conn, session));
             // A few small replies behind a slow write hold too little memory to matter.
             let ready = Some(session.ready_bytes()).filter(|bytes| *bytes > OUTPUT_SMALL);
-            let held = cx.core.queued_bytes(conn) + cx.core.lent_bytes(conn) + ready.unwrap_or(0);
-            let sent = cx.core.output_progress(conn);
-            if session.is_stuck(cx.core.steady_ms(), held, sent) && others_wait {
+            let held =
+                cx.reactor.queued_bytes(conn) + cx.reactor.lent_bytes(conn) + ready.unwrap_or(0);
+            let sent = cx.reactor.output_progress(conn);
+            if session.is_stuck(cx.reactor.steady_ms(), held, sent) && others_wait {
                 stuck.push(conn);
             }
         }

@@ -28,8 +28,8 @@ const FETCH_BYTES: usize = 64 << 10;
 
 /// Whether a request whose frame has `bytes` is checked and paced.
 #[inline]
-pub fn applies(row: &ApiSpec, bytes: usize) -> bool {
-    !row.waits_for_memory() && !row.is_link() && (!row.reads_records() || bytes > FETCH_BYTES)
+pub fn applies(spec: &ApiSpec, bytes: usize) -> bool {
+    !spec.waits_for_memory() && !spec.is_link() && (!spec.reads_records() || bytes > FETCH_BYTES)
 }
 
 /// Checks an admitted request, and charges it to the turn. Returns whether it is heavy.
@@ -38,19 +38,19 @@ pub fn applies(row: &ApiSpec, bytes: usize) -> bool {
 /// The request exceeds a limit of its API, so its connection has to be closed.
 pub fn charge(
     turn: &mut TurnBudget,
-    row: &ApiSpec,
+    spec: &ApiSpec,
     request: &Request<'_>,
 ) -> Result<bool, BadRequest> {
-    if row.long_list(request).is_some() {
+    if spec.long_list(request).is_some() {
         // This turn only copies the request. Its pieces have their own checks and turns.
         turn.spend(TurnTask::Requests, request.body.len());
         return Ok(false);
     }
     let cost =
-        row.limit.check(request).inspect_err(|_| turn.spend(TurnTask::Requests, HEAVY_COST))?;
-    let least = if row.has_large_response { LARGE_RESPONSE_COST } else { 0 };
+        spec.limit.check(request).inspect_err(|_| turn.spend(TurnTask::Requests, HEAVY_COST))?;
+    let least = if spec.has_large_response { LARGE_RESPONSE_COST } else { 0 };
     turn.spend(TurnTask::Requests, cost.max(least));
-    Ok(cost >= HEAVY_COST && !row.reads_records())
+    Ok(cost >= HEAVY_COST && !spec.reads_records())
 }
 
 struct HeavyRequest {

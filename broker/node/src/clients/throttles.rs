@@ -118,7 +118,7 @@ impl QuotaThrottles {
                 for pending in &mut metered.pending {
                     pending.throttle = None;
                 }
-                self.set_deadline(conn, cx.core.now());
+                self.set_deadline(conn, cx.reactor.now());
             }
         }
         if self.quotas.is_none() {
@@ -138,7 +138,7 @@ impl QuotaThrottles {
         listener: ListenerId,
         address: IpAddr,
     ) -> Result<(), DisconnectReason> {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let record = |limit, wait_ms_max| {
             cx.shared.buckets().get(limit).record_within(now_ms, 1, wait_ms_max)
         };
@@ -178,7 +178,7 @@ impl QuotaThrottles {
         });
         metered.update(cx, quotas, user, client_id);
         let meter = &mut metered.meter;
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let is_limited = !meter.is_unlimited() || is_forwarded(request.api);
         if !is_limited || is_exempt(cx.metadata, request) {
             return None;
@@ -195,7 +195,7 @@ impl QuotaThrottles {
             _ => (None, FetchQuotaGrant::ALL),
         };
         let is_timed = meter.limits_time() && !is_unacknowledged(request);
-        let begun = is_timed.then(|| cx.core.read_clock());
+        let begun = is_timed.then(|| cx.reactor.read_clock());
         Some(QuotaMeasurement { grant, throttle, begun })
     }
 
@@ -208,10 +208,10 @@ impl QuotaThrottles {
     ) -> bool {
         let &Request { conn, sequence, api, version, .. } = request;
         let Some(metered) = self.connections.get_mut(&conn) else { return false };
-        let took = measured.begun.map(|begun| cx.core.read_clock().duration_since(begun));
+        let took = measured.begun.map(|begun| cx.reactor.read_clock().duration_since(begun));
         let mut throttle = measured.throttle;
         if let Some(took) = took {
-            let for_time = metered.meter.worked(cx.core.steady_ms(), took.as_nanos() as u64);
+            let for_time = metered.meter.worked(cx.reactor.steady_ms(), took.as_nanos() as u64);
             // A fetch was judged before it read, so its time counts only for later requests.
             if !is_fetch(api) {
                 throttle = throttle.max(for_time);
@@ -243,7 +243,7 @@ impl QuotaThrottles {
         let MeteredRequest { api, version, mut throttle, .. } = metered.pending.swap_remove(at);
         if let Some(response) = response {
             if is_fetch(api) && throttle.is_none() {
-                return metered.meter.fetched(cx.core.steady_ms(), response.size());
+                return metered.meter.fetched(cx.reactor.steady_ms(), response.size());
             }
             if let Some(field) = throttle::field(api, version, &mut response.bytes) {
                 // Only a controller's response has a throttle time already.
@@ -269,7 +269,7 @@ impl QuotaThrottles {
 
     /// Throttles `conn` from now on, unless it is already throttled for longer.
     fn hold(&mut self, cx: &Context<'_>, conn: ConnId, throttle: ThrottleTime) {
-        let until = cx.core.now() + Duration::from_millis(throttle.ms.unsigned_abs().into());
+        let until = cx.reactor.now() + Duration::from_millis(throttle.ms.unsigned_abs().into());
         if self.until.get(&conn).is_none_or(|before| *before < until) {
             self.set_deadline(conn, until);
         }

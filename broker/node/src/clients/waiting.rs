@@ -34,38 +34,38 @@ pub struct WaitQueues {
 }
 
 /// Whether a request holds little memory while it is being answered.
-fn is_modest(row: &ApiSpec, frame: &[u8]) -> bool {
+fn is_modest(spec: &ApiSpec, frame: &[u8]) -> bool {
     // These two responses are not gathered from parts, however large they are.
-    let is_sent_at_once = [metadata::API.key, join_group::API.key].contains(&row.api.key);
-    frame.len() <= CALL_BYTES_SMALL && (!row.has_large_response || is_sent_at_once)
+    let is_sent_at_once = [metadata::API.key, join_group::API.key].contains(&spec.api.key);
+    frame.len() <= CALL_BYTES_SMALL && (!spec.has_large_response || is_sent_at_once)
 }
 
 /// Whether other calls wait for requests of this API, so that it must not wait for them.
-fn completes_calls(row: &ApiSpec) -> bool {
-    [add_partitions_to_txn::API.key, write_txn_markers::API.key].contains(&row.api.key)
+fn completes_calls(spec: &ApiSpec) -> bool {
+    [add_partitions_to_txn::API.key, write_txn_markers::API.key].contains(&spec.api.key)
 }
 
 /// The memory that the request in `frame` needs, or the congested topic that it has to wait for.
 pub fn need_of(
     cx: &mut Context<'_>,
     session: &ClientSession<Slice>,
-    row: &ApiSpec,
+    spec: &ApiSpec,
     frame: &[u8],
 ) -> Option<StallReason> {
-    let resource = if row.waits_for_memory() {
+    let resource = if spec.waits_for_memory() {
         if cx.shared.pressure.congestion.exists()
             && let Some(id) = congested_topic(cx, frame, session.pooled_body())
         {
             return Some(StallReason::Topic(id));
         }
         ExhaustedResource::RecordMemory
-    } else if row.reads_records()
-        || row.is_link()
-        || completes_calls(row)
-        || (is_modest(row, frame) && session.inflight() == 0)
+    } else if spec.reads_records()
+        || spec.is_link()
+        || completes_calls(spec)
+        || (is_modest(spec, frame) && session.inflight() == 0)
     {
         return None;
-    } else if row.is_long_at(frame.len()) {
+    } else if spec.is_long_at(frame.len()) {
         ExhaustedResource::OversizedRequest
     } else {
         ExhaustedResource::CallMemory

@@ -140,20 +140,20 @@ impl Components {
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
-        row: &ApiSpec,
+        spec: &ApiSpec,
         request: &Request<'_>,
         pooled: Option<PooledProduceData>,
         grant: FetchQuotaGrant,
     ) -> usize {
-        if let Some(list) = row.long_list(request) {
+        if let Some(list) = spec.long_list(request) {
             self.long_requests.begin(cx, list, request);
             return 0;
         }
         let to = request.response_target();
         let mut decompressed = 0;
         let admitted =
-            row.right.admit(&cx.metadata.policy().guard(request), &cx.metadata.image, request);
-        match (admitted, row.handler()) {
+            spec.right.admit(&cx.metadata.policy().guard(request), &cx.metadata.image, request);
+        match (admitted, spec.handler()) {
             (Err(refusal), _) => self.carry_out(cx, to, refusal),
             (Ok(Some(AuthorizedPart { body, complete })), ApiHandler::Function(handler)) => {
                 let outcome = handler.run(cx.metadata, &Request { body: &body, ..*request });
@@ -243,9 +243,9 @@ impl Components {
     pub fn continue_long_request(&mut self, cx: &mut Context<'_>) {
         let Some(piece) = self.long_requests.step(cx) else { return };
         let request = piece.request();
-        let row = table::find(ListenerKind::Broker, request.api.key).expect("it was found before");
-        match row.limit.check(&request) {
-            Ok(_) => _ = self.request(cx, row, &request, None, FetchQuotaGrant::ALL),
+        let spec = table::find(ListenerKind::Broker, request.api.key).expect("it was found before");
+        match spec.limit.check(&request) {
+            Ok(_) => _ = self.request(cx, spec, &request, None, FetchQuotaGrant::ALL),
             Err(why) => self.carry_out(cx, request.response_target(), why.into()),
         }
     }
@@ -281,7 +281,7 @@ impl Components {
                 // Run fetches after all logs, so that one pass covers all partitions that have
                 // changed.
                 self.fetches.run_woken(cx);
-            } else if let Some((dir, next)) = cx.disk.pop_queued(cx.core.now()) {
+            } else if let Some((dir, next)) = cx.disk.pop_queued(cx.reactor.now()) {
                 self.start_queued(cx, dir, next);
             } else {
                 break;
@@ -292,9 +292,9 @@ impl Components {
     /// When [`Components::commit`] has new work, or a delayed write or read to start.
     pub fn commit_deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         if !cx.outbox.events.is_empty() || !cx.logs.dirty().is_empty() || self.fetches.has_woken() {
-            return Some(cx.core.now());
+            return Some(cx.reactor.now());
         }
-        let deadlines = [cx.disk.deadline(cx.core.now()), self.disk.journals.deadline(cx)];
+        let deadlines = [cx.disk.deadline(cx.reactor.now()), self.disk.journals.deadline(cx)];
         deadlines.into_iter().flatten().min()
     }
 
@@ -308,7 +308,7 @@ impl Components {
             QueuedIo::Read(_) => {}
             QueuedIo::Background(bytes, job) => {
                 let ticket =
-                    cx.disk.dirs[dir].scheduler.begin(cx.core.now(), IoClass::Background, 1);
+                    cx.disk.dirs[dir].scheduler.begin(cx.reactor.now(), IoClass::Background, 1);
                 cx.spawn(dir, JobQueue::Background, move || JobCompletion::Background {
                     ticket,
                     bytes,

@@ -94,7 +94,7 @@ impl MetadataPublisher {
                 tracing::warn!("{line}");
             }
             self.change_log.write(delta, cx.metadata.config_sources());
-            record_elections(delta, cx.core.wall_time().millis(), &cx.shared.status);
+            record_elections(delta, cx.reactor.wall_time().millis(), &cx.shared.status);
             cx.shared.status.lock().image = Some(Arc::clone(&delta.new));
         }
         self.is_applying = true;

@@ -35,7 +35,7 @@ const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
 /// At the start: gives the pool its budget, and begins to pre-fault all of it if
 /// the operator has set `--memory`.
 pub fn claim_granted_memory(cx: &mut Context<'_>) {
-    let pool = cx.core.pool();
+    let pool = cx.reactor.pool();
     pool.set_budget(cx.account.total());
     if cx.shared.config.is_memory_granted && pool.budget_bytes() > SMALL_POOL_BYTES {
         pool.touch_all();
@@ -49,8 +49,8 @@ pub fn claim_granted_memory(cx: &mut Context<'_>) {
 /// Pre-faulted memory runs out only if the core has no idle time. A shard that then takes the page
 /// faults itself writes at 0.4 of its rate on a virtual machine (`perf/DECISIONS.md`).
 pub fn avoid_page_faults(cx: &mut Context<'_>, bytes: usize) {
-    let has_missed = cx.disk.read_at.is_some_and(|at| cx.core.now() < at + MISS_COUNTS_FOR);
-    let pool = cx.core.pool();
+    let has_missed = cx.disk.read_at.is_some_and(|at| cx.reactor.now() < at + MISS_COUNTS_FOR);
+    let pool = cx.reactor.pool();
     let wanted = if has_missed { pool.budget_bytes() / BUSY_SHARE } else { 0 };
     let kept = SMALL_POOL_BYTES.max(wanted) + cx.logs.held_bytes as usize;
     while !pool.has_touched_capacity(bytes)
@@ -62,8 +62,8 @@ pub fn avoid_page_faults(cx: &mut Context<'_>, bytes: usize) {
 /// Makes room for a read of `bytes`, and says whether it may begin. A large read needs no more free
 /// memory than one read buffer, and overdraws the budget with the rest.
 pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
-    let now_ms = cx.core.steady_ms();
-    let pool = cx.core.pool();
+    let now_ms = cx.reactor.steady_ms();
+    let pool = cx.reactor.pool();
     let budget = pool.budget_bytes();
     let share = budget / READING_SHARE;
     while pool.reading_bytes() + bytes > share
@@ -71,7 +71,7 @@ pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
     {}
     let needed = bytes.min(READ_BYTES_MAX);
     let may_begin = pool.reading_bytes() + needed <= share
-        && (cx.reclaim_memory(bytes) || cx.core.pool().free_bytes() >= needed);
+        && (cx.reclaim_memory(bytes) || cx.reactor.pool().free_bytes() >= needed);
     cx.disk.has_begun_reads |= may_begin;
     cx.disk.has_delayed_reads |= !may_begin;
     may_begin

@@ -115,10 +115,10 @@ impl ContextState {
         }
     }
 
-    /// Borrows this state as a context, together with the shard's core.
-    pub fn context<'a>(&'a mut self, core: &'a mut ShardReactor) -> Context<'a> {
+    /// Borrows this state as a context, together with the shard's reactor.
+    pub fn context<'a>(&'a mut self, reactor: &'a mut ShardReactor) -> Context<'a> {
         Context {
-            core,
+            reactor,
             shared: &self.shared,
             account: &self.account,
             turn: &mut self.turn,
@@ -137,7 +137,7 @@ impl ContextState {
 /// The shared state that a component of a shard may use during one call.
 pub struct Context<'a> {
     /// The ring, the clocks and the memory pool.
-    pub core: &'a mut ShardReactor,
+    pub reactor: &'a mut ShardReactor,
     /// The state of the process.
     pub shared: &'a ProcessState,
     /// The account of this shard's memory.
@@ -170,7 +170,7 @@ impl<'a> Context<'a> {
 
     /// Sends a message to a shard, which may be this one.
     pub fn post(&mut self, to: ShardId, message: BusMessage) {
-        self.outbox.post(self.core, to, message);
+        self.outbox.post(self.reactor, to, message);
     }
 
     /// Queues an event for another component of this shard.
@@ -212,7 +212,7 @@ impl<'a> Context<'a> {
         fault: ResponsibleParty,
         whom: &dyn std::fmt::Display,
     ) {
-        self.counters.refusals.note(self.core.steady_ms(), resource, fault, whom);
+        self.counters.refusals.note(self.reactor.steady_ms(), resource, fault, whom);
     }
 
     /// Reports that a request exceeds a fixed limit. The line about its closed connection names the
@@ -227,7 +227,7 @@ impl<'a> Context<'a> {
 
     /// Whether this shard is the one that logs a problem of the whole node.
     pub fn reports(&self, problem: CommonProblem) -> bool {
-        self.shared.common_lines.allow(self.core.steady_ms(), self.metadata.shard, problem)
+        self.shared.common_lines.allow(self.reactor.steady_ms(), self.metadata.shard, problem)
     }
 
     /// Reserves the file descriptors that this many open logs need.
@@ -243,12 +243,12 @@ impl<'a> Context<'a> {
         job: impl FnOnce() -> JobCompletion + Send + 'static,
     ) {
         let job = Box::new(|| ShardMessage::Completed(Box::new(job())));
-        self.core.blocking_on_disk(self.shared.dirs.open[dir].disk, queue, job);
+        self.reactor.blocking_on_disk(self.shared.dirs.open[dir].disk, queue, job);
     }
 
     /// Runs a `job` that needs no log directory on any of the process's helper threads.
     pub fn spawn_unordered(&mut self, job: impl FnOnce() -> JobCompletion + Send + 'static) {
-        self.core.blocking_unordered(Box::new(|| ShardMessage::Completed(Box::new(job()))));
+        self.reactor.blocking_unordered(Box::new(|| ShardMessage::Completed(Box::new(job()))));
     }
 
     /// Runs a short blocking `job` with the lowest disk and CPU priority. `bytes` estimates how
@@ -261,12 +261,12 @@ impl<'a> Context<'a> {
         job: impl FnOnce() -> JobCompletion + Send + 'static,
     ) {
         let job = QueuedIo::Background(bytes, Box::new(job));
-        self.disk.dirs[dir].scheduler.push(self.core.now(), IoClass::Background, job);
+        self.disk.dirs[dir].scheduler.push(self.reactor.now(), IoClass::Background, job);
     }
 
     /// Tells a directory's scheduler that a request has ended after it has moved `bytes`.
     pub fn end_ticket(&mut self, ticket: IoTicket, bytes: u64) {
-        self.disk.dirs[ticket.dir].scheduler.end(self.core.now(), ticket, bytes);
+        self.disk.dirs[ticket.dir].scheduler.end(self.reactor.now(), ticket, bytes);
     }
 
     /// Sends a request to the bucket, which the broker must have. `then` runs on another thread,
@@ -277,7 +277,7 @@ impl<'a> Context<'a> {
         then: impl FnOnce(BucketResult) -> JobCompletion + Send + 'static,
     ) {
         let store = self.shared.config.tier.store.as_ref().expect("the broker has a bucket");
-        let post = self.core.return_address();
+        let post = self.reactor.return_address();
         let traffic = Arc::clone(&self.shared.tier.traffic);
         let asked = BucketRequestInfo::of(&request);
         let done = move |response: BucketResult| {
@@ -342,10 +342,10 @@ impl<'a> Context<'a> {
     /// now. The caches fill the budget, so this must be called before every allocation. Work that
     /// must not wait, such as a transaction marker, ignores the result and overdraws the budget.
     pub fn reclaim_memory(&mut self, bytes: usize) -> bool {
-        while !self.core.pool().has_capacity(bytes) {
+        while !self.reactor.pool().has_capacity(bytes) {
             if !self.evict() {
                 self.disk.is_short_of_memory = true;
-                return self.core.pool().free_bytes() >= bytes;
+                return self.reactor.pool().free_bytes() >= bytes;
             }
         }
         true
@@ -353,12 +353,12 @@ impl<'a> Context<'a> {
 
     /// Evicts one chunk from the caches of written and of read records. Says whether they had one.
     pub fn evict(&mut self) -> bool {
-        let budget = self.core.pool().budget_bytes();
+        let budget = self.reactor.pool().budget_bytes();
         let reads = &mut self.disk.read_cache;
         reads.evict(budget, self.logs.oldest_serial())
             || self.logs.evict_oldest()
             || reads.evict(budget, None)
-            || self.downloads.evict(self.core.steady_ms())
+            || self.downloads.evict(self.reactor.steady_ms())
     }
 
     /// Frees memory for a request with `bytes` of records. Returns whether the request may begin.
@@ -369,7 +369,7 @@ impl<'a> Context<'a> {
         let wanted = bytes + MEMORY_RESERVE;
         caches::avoid_page_faults(self, wanted);
         let has_capacity = self.reclaim_memory(wanted) || {
-            let pool = self.core.pool();
+            let pool = self.reactor.pool();
             pool.free_bytes() >= (CHUNK_BYTES_MAX + MEMORY_RESERVE).min(pool.budget_bytes() / 2)
         };
         has_capacity && !self.has_backlogged_dir()
@@ -379,14 +379,14 @@ impl<'a> Context<'a> {
     /// may have records of any shard, so they pin nothing new while any shard is short of memory.
     pub fn pinnable_bytes(&mut self) -> usize {
         match self.shared.pressure.short_shards.load(Relaxed) {
-            0 => self.core.pool().budget_bytes() / PINNED_SHARE,
+            0 => self.reactor.pool().budget_bytes() / PINNED_SHARE,
             _ => 0,
         }
     }
 
     /// The part of the pool that the unwritten records of one log directory may take, in bytes.
     pub fn memory_per_dir(&mut self) -> u64 {
-        (self.core.pool().budget_bytes() / self.shared.dirs.open.len()) as u64
+        (self.reactor.pool().budget_bytes() / self.shared.dirs.open.len()) as u64
     }
 
     /// Whether producers have to wait for one of several disks. Otherwise a disk that hangs would

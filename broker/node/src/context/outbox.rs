@@ -109,60 +109,65 @@ impl Outbox {
     }
 
     /// Sends `message` to shard `to`, in order: at once, or as soon as its lane has room.
-    pub fn post(&mut self, core: &mut ShardReactor, to: ShardId, message: BusMessage) {
-        if to == core.shard() {
+    pub fn post(&mut self, reactor: &mut ShardReactor, to: ShardId, message: BusMessage) {
+        if to == reactor.shard() {
             self.local.push_back(message);
         } else {
-            self.post_to_other(core, to, ShardMessage::Part(message));
+            self.post_to_other(reactor, to, ShardMessage::Part(message));
         }
     }
 
     /// Like [`Outbox::post`], for any kind of message. `to` must be another shard.
-    pub fn post_to_other(&mut self, core: &mut ShardReactor, to: ShardId, message: ShardMessage) {
-        self.send_forwarded(core, to);
-        self.send(core, to, message);
+    pub fn post_to_other(
+        &mut self,
+        reactor: &mut ShardReactor,
+        to: ShardId,
+        message: ShardMessage,
+    ) {
+        self.send_forwarded(reactor, to);
+        self.send(reactor, to, message);
     }
 
     /// Sends records to another shard, together with those of other requests. They leave by the
     /// end of the turn, and no later message overtakes them.
-    pub fn forward(&mut self, core: &mut ShardReactor, to: ShardId, part: ProducePart) {
+    pub fn forward(&mut self, reactor: &mut ShardReactor, to: ShardId, part: ProducePart) {
         let batch = &self.forwarded.by_shard[to];
         if batch.len() >= BATCH_ENTRIES && !batch[batch.len() - 1].is_continued_by(&part) {
-            self.send_forwarded(core, to);
+            self.send_forwarded(reactor, to);
         }
         self.forwarded.push(to, part);
     }
 
-    fn send_forwarded(&mut self, core: &mut ShardReactor, to: ShardId) {
+    fn send_forwarded(&mut self, reactor: &mut ShardReactor, to: ShardId) {
         if let Some(parts) = self.forwarded.take(to) {
-            self.send(core, to, ShardMessage::Part(BusMessage::Produce(parts)));
+            self.send(reactor, to, ShardMessage::Part(BusMessage::Produce(parts)));
         }
     }
 
-    fn send(&mut self, core: &mut ShardReactor, to: ShardId, message: ShardMessage) {
+    fn send(&mut self, reactor: &mut ShardReactor, to: ShardId, message: ShardMessage) {
         if let Some(queue) = self.overflow.get_mut(&to) {
             queue.push_back(message);
-        } else if let Err(message) = core.post(to, message) {
+        } else if let Err(message) = reactor.post(to, message) {
             self.overflow.insert(to, [message].into());
         }
     }
 
     /// At the end of a turn: sends what was collected for each shard as one message, and moves
     /// waiting messages into the lanes that have room again.
-    pub fn flush(&mut self, core: &mut ShardReactor) {
+    pub fn flush(&mut self, reactor: &mut ShardReactor) {
         while let Some(to) = self.forwarded.pending.pop() {
-            self.send_forwarded(core, to);
+            self.send_forwarded(reactor, to);
         }
         // Consumers are woken first, so that an acknowledged record can be read on any connection.
         while let Some((to, locations)) = self.moved.pop() {
-            self.post(core, to, BusMessage::Moved(locations));
+            self.post(reactor, to, BusMessage::Moved(locations));
         }
         while let Some((to, results)) = self.produced.pop() {
-            self.post(core, to, BusMessage::Produced(results));
+            self.post(reactor, to, BusMessage::Produced(results));
         }
         self.overflow.retain(|to, queue| {
             while let Some(message) = queue.pop_front() {
-                if let Err(message) = core.post(*to, message) {
+                if let Err(message) = reactor.post(*to, message) {
                     queue.push_front(message);
                     break;
                 }

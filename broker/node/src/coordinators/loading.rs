@@ -142,7 +142,7 @@ impl Coordinators {
                 Ok(plan) => {
                     reader.reading = true;
                     let incarnation = coordinator.incarnation;
-                    self.reads.insert(incarnation, cx.core.steady_ms());
+                    self.reads.insert(incarnation, cx.reactor.steady_ms());
                     let purpose = ReadPurpose::Load { incarnation, from, upto, bytes_max };
                     let plan = within_a_read(plan);
                     return cx.emit(ShardEvent::Read(ColdRead { log_key, purpose, plan }));
@@ -171,7 +171,7 @@ impl Coordinators {
         let Some(reader) = &mut coordinator.reader else { return };
         reader.next = from;
         reader.reading = false;
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let since_ms = reader.failing_since_ms.take().unwrap_or(now_ms);
         match slices {
             Ok(slices) if slices.is_empty() => {}
@@ -254,7 +254,7 @@ impl Coordinators {
     /// Retries loads that failed or lacked memory, and looks for logs that are stalled.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.log_pressure(cx);
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         self.reads.retain(|_, began_ms| now_ms - *began_ms < READ_COUNTS_MS);
         let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
         let due: Vec<_> = due.map(|(_, log_key)| log_key).collect();
@@ -281,7 +281,7 @@ impl Coordinators {
         let dir = cx.logs.get(log_key).map(|replica| replica.partition.log.dir().to_path_buf());
         tracing::error!(partition = ?dir, why, "a coordinator's log cannot be read");
         self.unload(cx, log_key);
-        self.unread.push((cx.core.steady_ms() + RELOAD_MS, log_key));
+        self.unread.push((cx.reactor.steady_ms() + RELOAD_MS, log_key));
     }
 
     /// Unloads a coordinator, and answers its pending requests with NOT_COORDINATOR.

@@ -251,7 +251,7 @@ fn may_append(cx: &mut Context<'_>, log_key: LogKey) -> bool {
 }
 
 fn clock(cx: &Context<'_>) -> ClockReadings {
-    ClockReadings { now_ms: cx.core.steady_ms(), wall_time: cx.core.wall_time() }
+    ClockReadings { now_ms: cx.reactor.steady_ms(), wall_time: cx.reactor.wall_time() }
 }
 
 impl Coordinators {
@@ -437,7 +437,7 @@ impl Coordinators {
             Err(why) => return self.panicked(cx, log_key, cause, &why),
         };
         // An overdue timer runs again in a later turn, not in this one.
-        let deadline = deadline.map(|at| at.max(cx.core.steady_ms() + 1));
+        let deadline = deadline.map(|at| at.max(cx.reactor.steady_ms() + 1));
         self.set_deadline(log_key, deadline);
         self.weigh(log_key);
         self.report_refusal(cx);
@@ -471,7 +471,7 @@ impl Coordinators {
         records: &[(Vec<u8>, Option<Vec<u8>>)],
         transactional: Option<(i64, i16)>,
     ) -> Option<i64> {
-        let wall_time = cx.core.wall_time();
+        let wall_time = cx.reactor.wall_time();
         // Use sequence 0, as Kafka does: its cleaner cannot rewrite a producer's batch without a
         // sequence.
         let options = transactional
@@ -488,7 +488,7 @@ impl Coordinators {
         cx.reclaim_memory(bytes.len() + HEADROOM_BYTES);
         let (batch, _) = Batch::parse(&bytes).expect("it was just built");
         let partition = &mut cx.logs.get_mut(log_key)?.partition;
-        let mut memory = PoolMemory(cx.core.pool());
+        let mut memory = PoolMemory(cx.reactor.pool());
         match partition.append_as_coordinator(wall_time, &mut memory, &batch) {
             Ok(appended) => {
                 cx.logs.touch(log_key);
@@ -604,7 +604,7 @@ impl Coordinators {
 
     /// Runs the timers of the coordinators whose deadlines have passed.
     pub fn timer(&mut self, cx: &mut Context<'_>) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         while let Some(&(due_ms, log_key)) = self.deadlines.first()
             && due_ms <= now_ms
             && cx.turn.try_spend(TurnTask::CoordinatorTimers)
@@ -620,8 +620,8 @@ impl Coordinators {
     /// The earliest deadline of any coordinator.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let (at, _) = self.deadlines.first()?;
-        let wait = u64::try_from(at - cx.core.steady_ms()).unwrap_or(0);
-        Some(cx.core.now() + Duration::from_millis(wait))
+        let wait = u64::try_from(at - cx.reactor.steady_ms()).unwrap_or(0);
+        Some(cx.reactor.now() + Duration::from_millis(wait))
     }
 
     /// Tells the coordinators that topics were deleted.

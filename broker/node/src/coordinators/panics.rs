@@ -18,7 +18,7 @@ const AFTER_REQUEST_MS: i64 = 1000;
 
 /// Logs and counts a panic in the coordinator of a log.
 pub(super) fn report(cx: &mut Context<'_>, log_key: LogKey, panic: &CaughtPanic) {
-    cx.counters.internal_errors.add(cx.core.steady_ms());
+    cx.counters.internal_errors.add(cx.reactor.steady_ms());
     let dir = cx.logs.get(log_key).map(|it| it.partition.log.dir().display().to_string());
     let why = &panic.message;
     tracing::error!(partition = dir, why, "internal error in a coordinator. Please report this");
@@ -41,6 +41,6 @@ impl Coordinators {
         self.unload(cx, log_key);
         // A load or a timer will probably panic again.
         let pause_ms = if cause.is_some() { AFTER_REQUEST_MS } else { RELOAD_MS };
-        self.unread.push((cx.core.steady_ms() + pause_ms, log_key));
+        self.unread.push((cx.reactor.steady_ms() + pause_ms, log_key));
     }
 }

@@ -43,21 +43,21 @@ impl ProducerIdPool {
     pub fn awaits_block(&self, cx: &Context<'_>) -> bool {
         self.block.is_empty()
             && self.next_block.is_empty()
-            && self.requested_ms.is_some_and(|at_ms| cx.core.steady_ms() < at_ms + WAIT_MS_MAX)
+            && self.requested_ms.is_some_and(|at_ms| cx.reactor.steady_ms() < at_ms + WAIT_MS_MAX)
     }
 
     /// Answers a client with an id, at once or when the next block has come.
     pub fn serve(&mut self, cx: &mut Context<'_>, client: Waiting) {
         match self.take() {
             Some(id) => cx.build_and_respond(client, Ok(id)),
-            None => self.waiting.push((cx.core.steady_ms(), client)),
+            None => self.waiting.push((cx.reactor.steady_ms(), client)),
         }
         self.refill(cx);
     }
 
     /// Answers the clients that have waited too long.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let before_ms = cx.core.steady_ms() - WAIT_MS_MAX;
+        let before_ms = cx.reactor.steady_ms() - WAIT_MS_MAX;
         for (_, client) in self.waiting.extract_if(.., |(since_ms, _)| *since_ms <= before_ms) {
             cx.build_and_respond(client, Err(ErrorCode::CoordinatorLoadInProgress));
         }
@@ -67,7 +67,7 @@ impl ProducerIdPool {
     pub fn refill(&mut self, cx: &mut Context<'_>) {
         let is_low = self.next_block.is_empty() && self.block.end - self.block.start < IDS_LEFT_MIN;
         if is_low && self.requested_ms.is_none() {
-            self.requested_ms = Some(cx.core.steady_ms());
+            self.requested_ms = Some(cx.reactor.steady_ms());
             cx.shared.cluster.post(MembershipMessage::WantProducerIds(cx.metadata.shard));
         }
     }

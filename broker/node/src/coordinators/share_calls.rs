@@ -88,7 +88,7 @@ impl ShareStateCalls {
         request: StateRequest,
     ) {
         let ordered = is_ordered(&request).then(|| key.clone());
-        let expires_at = cx.core.now() + RETRY_SPAN;
+        let expires_at = cx.reactor.now() + RETRY_SPAN;
         let call =
             self.calls.insert(PendingStateCall { caller, key, request, expires_at, failures: 0 });
         match ordered.map(|key| self.ordered.entry(key)) {
@@ -113,7 +113,7 @@ impl ShareStateCalls {
         match topic_partition.ok().and_then(|it| cx.metadata.remote_leader(it)) {
             Some(broker) => {
                 let expires_at = if is_ordered(&request) {
-                    expires_at.min(cx.core.now() + ORDERED_WAIT)
+                    expires_at.min(cx.reactor.now() + ORDERED_WAIT)
                 } else {
                     expires_at
                 };
@@ -138,7 +138,7 @@ impl ShareStateCalls {
             && is_retriable(cx, &pending.key, *code)
             && !cx.metadata.stopping
         {
-            let again_at = cx.core.now() + backoff(pending.failures);
+            let again_at = cx.reactor.now() + backoff(pending.failures);
             if again_at < pending.expires_at {
                 pending.failures += 1;
                 cx.counters.share_state.retries += 1;
@@ -163,7 +163,7 @@ impl ShareStateCalls {
         cx.emit(ShardEvent::ShareStateAnswered(caller, result));
         if is_ordered(&request) {
             match self.ordered.get_mut(&key).and_then(VecDeque::pop_front) {
-                Some(next) => _ = self.retries.insert((cx.core.now(), next)),
+                Some(next) => _ = self.retries.insert((cx.reactor.now(), next)),
                 None => drop(self.ordered.remove(&key)),
             }
         }
@@ -180,7 +180,7 @@ impl ShareStateCalls {
         cx: &mut Context<'_>,
         has_abandoned: impl Fn(ShareStateCaller) -> bool,
     ) {
-        while self.deadline().is_some_and(|at| at <= cx.core.now())
+        while self.deadline().is_some_and(|at| at <= cx.reactor.now())
             && let Some((_, call)) = self.retries.pop_first()
         {
             if self.calls.get(call).is_some_and(|it| has_abandoned(it.caller)) {
@@ -196,7 +196,7 @@ impl ShareStateCalls {
     fn create_topic(&mut self, cx: &mut Context<'_>) {
         match self.creation {
             StateTopicCreation::InFlight => return,
-            StateTopicCreation::PausedUntil(until) if cx.core.now() < until => return,
+            StateTopicCreation::PausedUntil(until) if cx.reactor.now() < until => return,
             _ => self.creation = StateTopicCreation::InFlight,
         }
         let wrapped = forward::for_broker(topic_of(&cx.metadata.config, CoordinatorKind::Shares));
@@ -209,7 +209,7 @@ impl ShareStateCalls {
         cx: &mut Context<'_>,
         result: Result<Vec<u8>, ForwardFailure>,
     ) {
-        self.creation = StateTopicCreation::PausedUntil(cx.core.now() + CREATION_PAUSE);
+        self.creation = StateTopicCreation::PausedUntil(cx.reactor.now() + CREATION_PAUSE);
         let failure =
             forward::not_created(vec![CoordinatorKind::Shares.topic().into()], result).pop();
         if let Some((_, why)) = failure

@@ -47,8 +47,9 @@ impl Coordinators {
             return false;
         };
         let committed = replica.partition.high_watermark();
-        let is_late =
-            |it: UnreplicatedRecords| committed < it.end && it.deadline_ms <= cx.core.steady_ms();
+        let is_late = |it: UnreplicatedRecords| {
+            committed < it.end && it.deadline_ms <= cx.reactor.steady_ms()
+        };
         committed < replica.partition.log.end_offset()
             && (replica.partition.is_under_min_isr()
                 || coordinator.unreplicated.is_some_and(is_late))
@@ -71,7 +72,7 @@ impl Coordinators {
                 CoordinatorKind::Transactions => TRANSACTIONS_WAIT_MS,
                 CoordinatorKind::Shares => defaults.number("share.coordinator.write.timeout.ms"),
             };
-            let deadline_ms = cx.core.steady_ms() + wait_ms;
+            let deadline_ms = cx.reactor.steady_ms() + wait_ms;
             coordinator.unreplicated = Some(UnreplicatedRecords { end, deadline_ms });
         }
     }

@@ -54,7 +54,7 @@ impl Coordinators {
             let Some(groups) = coordinator.machine.groups() else { continue };
             let after = after.filter(|(at, _)| at == log_key).map(|(_, id)| &**id);
             let topics = self.topics(cx);
-            let now_ms = cx.core.steady_ms();
+            let now_ms = cx.reactor.steady_ms();
             let copied = contain(|| {
                 for group in groups.summaries(now_ms, after, &topics) {
                     let offsets: usize = group.topics.iter().map(|topic| topic.offsets.len()).sum();

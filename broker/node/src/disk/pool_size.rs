@@ -79,17 +79,17 @@ impl PoolSize {
         self.indexes.set(cx.logs.index_bytes);
         self.bucket.set(levels.uploads + cx.downloads.heap_bytes());
 
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         let left = cx.account.left_for_records();
-        let budget = cx.core.pool().budget_bytes();
+        let budget = cx.reactor.pool().budget_bytes();
         if left < self.least_left {
             self.least_left = left;
-            cx.core.pool().set_budget(left.min(budget));
+            cx.reactor.pool().set_budget(left.min(budget));
         }
         if self.grows_at.is_none_or(|at| at <= now) {
             self.grows_at = Some(now + GROWTH_PAUSE);
             let unused = std::mem::replace(&mut self.least_left, left);
-            cx.core.pool().set_budget(unused);
+            cx.reactor.pool().set_budget(unused);
             if unused > budget + cx.account.total() / 16 {
                 cx.spawn_unordered(|| {
                     trim_heap();
@@ -105,16 +105,16 @@ impl PoolSize {
 
 /// Returns some pages to the system, if the pool has too many. Says whether it had.
 fn shrink(cx: &mut Context<'_>) -> bool {
-    let resident = cx.core.pool().resident_bytes();
-    let excess = resident.saturating_sub(cx.core.pool().budget_bytes());
+    let resident = cx.reactor.pool().resident_bytes();
+    let excess = resident.saturating_sub(cx.reactor.pool().budget_bytes());
     if excess <= SLACK_BYTES {
         return false;
     }
     let step = excess.min(STEP_BYTES);
-    cx.core.release_memory(step);
-    if cx.core.pool().resident_bytes() >= resident {
-        let kept = cx.core.pool().used_bytes().saturating_sub(step);
-        while cx.core.pool().used_bytes() > kept && cx.evict() {}
+    cx.reactor.release_memory(step);
+    if cx.reactor.pool().resident_bytes() >= resident {
+        let kept = cx.reactor.pool().used_bytes().saturating_sub(step);
+        while cx.reactor.pool().used_bytes() > kept && cx.evict() {}
     }
     true
 }

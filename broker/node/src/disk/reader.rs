@@ -50,13 +50,13 @@ impl DiskReader {
         if !caches::may_read(cx, bytes) {
             return None;
         }
-        cx.core.pool().read_buf(bytes)
+        cx.reactor.pool().read_buf(bytes)
     }
 
     /// Takes the next step of a read.
     pub fn start_read(&mut self, cx: &mut Context<'_>, read: ColdRead) {
         let Some(read) = self.share(cx, read) else { return };
-        cx.disk.read_at = Some(cx.core.now());
+        cx.disk.read_at = Some(cx.reactor.now());
         if let Some(replica) = cx.logs.get_mut(read.log_key) {
             replica.read_at = cx.disk.read_at;
         }
@@ -69,7 +69,7 @@ impl DiskReader {
                 let is_free = class_of(&read) == IoClass::Read
                     && cx.disk.dirs[cx.logs.dir_of(read.log_key)]
                         .scheduler
-                        .is_free(cx.core.now(), IoClass::Read);
+                        .is_free(cx.reactor.now(), IoClass::Read);
                 self.read_on_ring(cx, read, is_free);
             }
             ReadPlan::Index(plan) => {
@@ -100,7 +100,7 @@ impl DiskReader {
         };
         if !has_turn {
             return cx.disk.dirs[replica.dir].scheduler.push(
-                cx.core.now(),
+                cx.reactor.now(),
                 class_of(&read),
                 QueuedIo::Read(read),
             );
@@ -126,11 +126,11 @@ impl DiskReader {
         plan: &DiskReadPlan,
         buffer: ReadBuf,
     ) {
-        let begun = cx.counters.disk_begun(DiskOpCategory::Read, cx.core.read_clock());
+        let begun = cx.counters.disk_begun(DiskOpCategory::Read, cx.reactor.read_clock());
         let class =
             if let ReadRecipient::Request(read) = &by { class_of(read) } else { IoClass::Read };
         let ticket = cx.disk.dirs[cx.logs.dir_of(by.log_key())].scheduler.begin(
-            cx.core.now(),
+            cx.reactor.now(),
             class,
             plan.bytes,
         );
@@ -139,7 +139,7 @@ impl DiskReader {
             assert!(earlier.is_none(), "reads from the same offset share one disk read");
         }
         let token = cx.disk.in_flight.insert(DiskWork::Read { by, ticket, begun }).to_u64();
-        cx.core.read(file, plan.at, buffer, plan.bytes, token);
+        cx.reactor.read(file, plan.at, buffer, plan.bytes, token);
     }
 
     fn read_index(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: IndexLoadPlan) {
@@ -212,7 +212,7 @@ impl DiskReader {
             }
             BlockingRead::File(id, Ok(file)) => {
                 cx.disk.handles.keep_reader(
-                    cx.core.now(),
+                    cx.reactor.now(),
                     SegmentKey { log_key: read.log_key, file: id },
                     file,
                 );
@@ -310,7 +310,7 @@ impl DiskReader {
             return Ok(slices);
         }
         for piece in bytes.chunks(READ_BYTES_MAX) {
-            let Some(mut chunk) = cx.core.pool().take_for_reading(READ_BYTES_MAX) else {
+            let Some(mut chunk) = cx.reactor.pool().take_for_reading(READ_BYTES_MAX) else {
                 return Ok(Vec::new());
             };
             chunk.append(piece);

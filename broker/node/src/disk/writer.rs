@@ -74,11 +74,11 @@ impl DiskWriter {
         replica.is_queued_ahead |= moves_ahead;
         if !std::mem::replace(&mut replica.waits_to_write[class as usize], true) || moves_ahead {
             let age = if class == IoClass::Behind {
-                age_of(replica, cx.core.wall_time())
+                age_of(replica, cx.reactor.wall_time())
             } else {
                 Duration::ZERO
             };
-            let since = cx.core.now().checked_sub(age).unwrap_or(cx.core.now());
+            let since = cx.reactor.now().checked_sub(age).unwrap_or(cx.reactor.now());
             cx.disk.dirs[replica.dir].scheduler.push(
                 since,
                 class,
@@ -157,7 +157,7 @@ impl DiskWriter {
                 _ => {}
             }
         }
-        let now = cx.core.read_clock();
+        let now = cx.reactor.read_clock();
         let begun = cx.counters.disk_begun(kind_of(&op.kind), now);
         // Only writes count in the scheduler. Its `begin` explains the units.
         let charge = match (&op.kind, queue) {
@@ -194,10 +194,10 @@ impl DiskWriter {
         let log_dir = &cx.shared.dirs.open[replica.dir];
         match (op.kind, replica.file(op.file)) {
             (DiskOpKind::Write { at, data }, Some(file)) => {
-                cx.core.write(file, at, data.0, token);
-                cx.disk.dirs[dir_index].scheduler.note_write(cx.core.now());
+                cx.reactor.write(file, at, data.0, token);
+                cx.disk.dirs[dir_index].scheduler.note_write(cx.reactor.now());
             }
-            (DiskOpKind::Sync { entry: false }, Some(file)) => cx.core.sync(file, token),
+            (DiskOpKind::Sync { entry: false }, Some(file)) => cx.reactor.sync(file, token),
             (DiskOpKind::Sync { entry: true }, Some(file)) => {
                 let file = file.clone();
                 let data = log_dir.data.clone();
@@ -208,7 +208,7 @@ impl DiskWriter {
             (DiskOpKind::Allocate { from, to }, Some(file))
                 if log_dir.growth == FileGrowth::Allocated =>
             {
-                cx.core.allocate(file, from, to, token);
+                cx.reactor.allocate(file, from, to, token);
             }
             (DiskOpKind::Allocate { from, to }, Some(file)) => {
                 // A file system without fallocate gets its sizes set instead.
@@ -307,7 +307,7 @@ impl DiskWriter {
                 "internal error: an unknown blocking operation completed"
             );
         };
-        cx.counters.disk_ended(begun, cx.core.now(), result.as_ref().ok().map(|_| 0));
+        cx.counters.disk_ended(begun, cx.reactor.now(), result.as_ref().ok().map(|_| 0));
         cx.disk.dirs[dir].has_written |= result.is_ok() && begun.kind == DiskOpCategory::Flush;
         let result = result.map(|file| {
             if let (Some(file), Some(replica)) = (file, cx.logs.get_mut(log_key)) {
@@ -386,7 +386,7 @@ impl DiskWriter {
             }
         }
         cx.reserve_descriptors(cx.logs.len());
-        cx.disk.handles.expire_readers(cx.core.now(), !self.retries.is_empty());
+        cx.disk.handles.expire_readers(cx.reactor.now(), !self.retries.is_empty());
         for (dir, token, job) in self.retries.drain(..) {
             spawn_job(cx, dir, token, job);
         }
@@ -452,7 +452,7 @@ pub fn note_end(
     ticket: Option<IoTicket>,
     result: &io::Result<u32>,
 ) {
-    let now = cx.core.now();
+    let now = cx.reactor.now();
     let bytes = result.as_ref().ok().copied().map(u64::from);
     cx.counters.disk_ended(begun, now, bytes);
     if let Some(ticket) = ticket {

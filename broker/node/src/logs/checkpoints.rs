@@ -286,7 +286,7 @@ impl CheckpointFiles {
     }
 
     fn failed(&mut self, cx: &Context<'_>, error: &io::Error) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let dir = &cx.shared.dirs.open[self.dir];
         if self.failing_since_ms.is_none() {
             let what = "the checkpoint files cannot be written: retrying";

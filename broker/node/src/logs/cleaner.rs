@@ -82,7 +82,7 @@ impl LogCleaner {
         self.uncleanable.retain(|log_key| is_compacted(cx, *log_key));
         cx.counters.cleanup.uncleanable = self.uncleanable.len() as u64;
         self.check_pace(cx);
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let idle_ms = now_ms - *self.idle_since_ms.get_or_insert(now_ms);
 
         self.postponed.retain(|log_key, _| is_compacted(cx, *log_key));
@@ -118,7 +118,7 @@ impl LogCleaner {
 
     fn backlog(&self, cx: &Context<'_>) -> CleanerBacklog {
         let bytes = self.cleanable_logs(cx).map(|it| it.partition.log.dirty_bytes()).sum();
-        CleanerBacklog { at_ms: cx.core.steady_ms(), bytes }
+        CleanerBacklog { at_ms: cx.reactor.steady_ms(), bytes }
     }
 
     fn check_pace(&mut self, cx: &mut Context<'_>) {
@@ -150,14 +150,14 @@ impl LogCleaner {
     /// When [`LogCleaner::resume`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let round = self.round.as_ref().filter(|round| round.paused.is_some())?;
-        Some(if is_compacted(cx, round.log_key) { round.resumes_at } else { cx.core.now() })
+        Some(if is_compacted(cx, round.log_key) { round.resumes_at } else { cx.reactor.now() })
     }
 
     fn begin_round(&mut self, cx: &mut Context<'_>, may_retry: bool, pace: Option<CleanerPace>) {
-        self.idle_since_ms = Some(cx.core.steady_ms());
-        let wall_time = cx.core.wall_time();
+        self.idle_since_ms = Some(cx.reactor.steady_ms());
+        let wall_time = cx.reactor.wall_time();
         let retried_ms =
-            if may_retry { cx.core.steady_ms() - settings(cx).backoff_ms } else { i64::MIN };
+            if may_retry { cx.reactor.steady_ms() - settings(cx).backoff_ms } else { i64::MIN };
         let is_skipped = |log_key| {
             self.uncleanable.contains(&log_key)
                 || self.postponed.get(&log_key).is_some_and(|failed_ms| *failed_ms > retried_ms)
@@ -196,7 +196,7 @@ impl LogCleaner {
         limits.map_bytes = limits.map_bytes.min(cx.account.limit(MemoryCategory::Background) / 2);
         let cleaner = Cleaner::new(plan, limits, &random_uuid().0);
         self.report_smaller_map(cx, limits.map_bytes);
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         let paused = Some((Box::new(cleaner), None));
         let traffic = CleanerTraffic::default();
         let memory = cx.account.charge(MemoryCategory::Background, 0);
@@ -231,7 +231,7 @@ impl LogCleaner {
     /// Starts the round's next job, if it is due.
     pub fn resume(&mut self, cx: &mut Context<'_>) {
         let Some(round) = &mut self.round else { return };
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         let is_cancelled = !is_compacted(cx, round.log_key);
         let is_due = is_cancelled || round.resumes_at <= now;
         let Some((mut cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
@@ -287,7 +287,7 @@ impl LogCleaner {
                     total.written += written;
                 }
                 round.pace.note_traffic(read + written);
-                let now = cx.core.now();
+                let now = cx.reactor.now();
                 let pause = if round.pace.is_urgent() {
                     Duration::ZERO
                 } else {
@@ -300,7 +300,7 @@ impl LogCleaner {
             }
             CleanerJob::NoSpace(cleaner) => {
                 cx.disk.dirs[dir].deleted_files.hurry();
-                round.resumes_at = cx.core.now() + SPACE_POLL;
+                round.resumes_at = cx.reactor.now() + SPACE_POLL;
                 round.paused = Some((cleaner, None));
             }
             CleanerJob::Swapped(cleaner, swap, deleted) => {
@@ -333,13 +333,13 @@ impl LogCleaner {
             Ok(Some(offset)) => {
                 cx.counters.cleanup.rounds += 1;
                 let CleanerTraffic { read, written } = traffic;
-                let took = cx.core.now() - began;
+                let took = cx.reactor.now() - began;
                 tracing::debug!(%partition, offset, read, written, ?took, "compacted");
                 let offsets = replica.report_offsets();
                 cx.post(ShardId::FIRST, BusMessage::RecoveryPoints(vec![offsets]));
             }
             Err(CleanError::Disk(error)) => {
-                self.postponed.insert(log_key, cx.core.steady_ms());
+                self.postponed.insert(log_key, cx.reactor.steady_ms());
                 if cx.log_limiter.allow() {
                     tracing::warn!(%partition, %error, "compaction failed and will be retried");
                 }

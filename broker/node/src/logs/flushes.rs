@@ -18,7 +18,7 @@ impl FlushTimers {
     pub fn after_commit(&mut self, cx: &Context<'_>, log_key: LogKey) {
         let Some(log) = cx.logs.get(log_key).map(|replica| &replica.partition.log) else { return };
         let Some(ms) = log.config().flush.ms else { return };
-        let due_ms = cx.core.steady_ms().saturating_add(ms);
+        let due_ms = cx.reactor.steady_ms().saturating_add(ms);
         if log.unflushed_messages() > 0 && self.by_log.get(&log_key).is_none_or(|at| due_ms < *at) {
             if let Some(later) = self.by_log.insert(log_key, due_ms) {
                 self.by_time.remove(&(later, log_key));
@@ -34,7 +34,7 @@ impl FlushTimers {
 
     /// Requests the flushes that are due.
     pub fn step(&mut self, cx: &mut Context<'_>) {
-        while self.next_due_ms().is_some_and(|due_ms| due_ms <= cx.core.steady_ms())
+        while self.next_due_ms().is_some_and(|due_ms| due_ms <= cx.reactor.steady_ms())
             && let Some((_, log_key)) = self.by_time.pop_first()
         {
             self.by_log.remove(&log_key);

@@ -171,9 +171,14 @@ impl LogManager {
         partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
         if let Some(leader) = self.closed[dir].leader(topic_partition) {
             cx.reclaim_for_records(leader.unwritten_bytes());
-            let wall_time = cx.core.wall_time();
+            let wall_time = cx.reactor.wall_time();
             let epoch = cx.metadata.leader_epoch(topic_partition.topic, topic_partition.index);
-            partition.restore_pushed(wall_time, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
+            partition.restore_pushed(
+                wall_time,
+                &mut PoolMemory(cx.reactor.pool()),
+                leader,
+                epoch,
+            )?;
         }
         if let Some(leader) = self.closed[dir].forget(topic_partition) {
             partition.resume(leader);
@@ -205,7 +210,7 @@ impl LogManager {
             return drop(self.closed[dir].forget(topic_partition));
         };
         let name = Arc::clone(&topic.name);
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let retry_ms = match opened {
             Ok((log, report)) => {
                 let partition = partition_dir(&name.name, topic_partition.index);
@@ -320,7 +325,7 @@ impl LogManager {
 
     /// After a commit, reports a failed log or removes a deleted one.
     pub fn after_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
         if replica.partition.log.ops_in_flight() == 0 && replica.partition.log.is_failed() {
             replica.files.clear();
@@ -400,7 +405,7 @@ impl LogManager {
         topic_partition: TopicPartition,
         is_saved: bool,
     ) {
-        self.closed[dir].checkpoints_saved(cx.core.steady_ms(), topic_partition, is_saved);
+        self.closed[dir].checkpoints_saved(cx.reactor.steady_ms(), topic_partition, is_saved);
         self.open_next(cx, dir);
     }
 
@@ -419,7 +424,7 @@ impl LogManager {
     /// Reopens logs that failed at least `REOPEN_AFTER_MS` ago and have no operation in flight.
     /// The records that such a log has only in a journal are written first.
     fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
-        let before = cx.core.steady_ms() - REOPEN_AFTER_MS;
+        let before = cx.reactor.steady_ms() - REOPEN_AFTER_MS;
         let due = |replica: &LocalReplica| {
             replica.failed_ms.is_some_and(|at| at <= before)
                 && replica.partition.may_reopen()
@@ -442,7 +447,7 @@ impl LogManager {
             let exists = |topic_partition: TopicPartition| {
                 cx.metadata.topics.with_id(topic_partition.topic).is_some()
             };
-            self.closed[dir].retry(cx.core.steady_ms(), exists);
+            self.closed[dir].retry(cx.reactor.steady_ms(), exists);
             self.open_next(cx, dir);
         }
     }

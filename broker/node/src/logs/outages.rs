@@ -64,8 +64,8 @@ impl DiskOutages {
         error: &dyn Display,
     ) {
         let Some(partition) = self.dir_of(cx, topic_partition) else { return };
-        self.partitions.insert(topic_partition, cx.core.now());
-        let is_news = self.is_news(cause, cx.core.now());
+        self.partitions.insert(topic_partition, cx.reactor.now());
+        let is_news = self.is_news(cause, cx.reactor.now());
         if cx.metadata.offline.cause(topic_partition.topic, topic_partition.index) == Some(cause) {
             return;
         }
@@ -116,7 +116,8 @@ impl DiskOutages {
                         );
                         continue;
                     }
-                    self.has_space(cx, topic_partition) && cx.core.now() >= failed_at + QUIET_PERIOD
+                    self.has_space(cx, topic_partition)
+                        && cx.reactor.now() >= failed_at + QUIET_PERIOD
                 }
                 Some(PartitionLocation::Opening | PartitionLocation::Failed) => false,
                 Some(PartitionLocation::OtherShard(_) | PartitionLocation::NoReplica) | None => {

@@ -65,7 +65,7 @@ impl ProducerStateMaintenance {
         if evicted > 0 {
             cx.counters.producers_evicted += evicted;
             let whom = format_args!("the idle producers of {}", log.dir().display());
-            let now_ms = cx.core.steady_ms();
+            let now_ms = cx.reactor.steady_ms();
             cx.counters.refusals.note(
                 now_ms,
                 ExhaustedResource::ProducerMemory,
@@ -132,14 +132,14 @@ impl ProducerStateMaintenance {
 
     /// Once a tick: begins a round of checkpoints when it is due.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let interval_ms = cx.shared.config.defaults.log_flush_offset_checkpoint_interval_ms;
         if now_ms - self.round_ms >= interval_ms {
             self.round_ms = now_ms;
             self.begin_checkpoints(cx);
             let span = Duration::from_millis(interval_ms.max(0) as u64 / 2);
             self.spacing = TICK.min(span / self.due.len().max(1) as u32);
-            self.next_at = Some(cx.core.now());
+            self.next_at = Some(cx.reactor.now());
         }
         let left = self.unreported.len().saturating_sub(REPORTS_PER_TICK);
         OffsetCheckpoints::report_high_watermarks(cx, self.unreported.split_off(left));
@@ -156,9 +156,9 @@ impl ProducerStateMaintenance {
         for at in 0..self.encoding.len() {
             cx.logs.touch(self.encoding[at]);
         }
-        let wall_time = cx.core.wall_time();
+        let wall_time = cx.reactor.wall_time();
         while cx.turn.has_time(TurnTask::ProducerExpiry)
-            && let Some(at) = self.next_at.filter(|at| *at <= cx.core.now())
+            && let Some(at) = self.next_at.filter(|at| *at <= cx.reactor.now())
             && self.encoding.len() < SNAPSHOTS_MAX
             && let Some(log_key) = self.due.pop_front()
         {

@@ -50,7 +50,7 @@ impl RetentionChecks {
 
     fn schedule_check(&mut self, cx: &Context<'_>, delay_setting: &str) {
         let delay_ms = cx.shared.config.defaults.number(delay_setting);
-        self.next_check_ms = cx.core.steady_ms().saturating_add(delay_ms);
+        self.next_check_ms = cx.reactor.steady_ms().saturating_add(delay_ms);
     }
 
     /// When [`RetentionChecks::step`] has something to do.
@@ -63,7 +63,7 @@ impl RetentionChecks {
 
     /// Once a turn: goes on with the check and with the removals.
     pub fn step(&mut self, cx: &mut Context<'_>) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let mut hurries = cx.disk.dirs.iter_mut().map(|it| it.deleted_files.take_hurry());
         if self.unchecked.is_empty() && (hurries.any(|it| it) || self.next_check_ms <= now_ms) {
             self.unchecked = cx.logs.keys().collect();
@@ -93,7 +93,7 @@ impl RetentionChecks {
         let late_ms = cx.disk.dirs[dir]
             .deleted_files
             .next_due_ms()
-            .map(|due_ms| cx.core.steady_ms() - due_ms);
+            .map(|due_ms| cx.reactor.steady_ms() - due_ms);
         let is_urgent = late_ms > Some(interval_ms.max(OVERDUE_MS_MIN))
             || cx.shared.dirs.open[dir].space.is_full();
         let data = cx.shared.dirs.open[dir].data.clone();
@@ -127,7 +127,7 @@ impl RetentionChecks {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
         let log = &mut replica.partition.log;
         let due_ms =
-            cx.core.steady_ms().saturating_add(log.config().retention.file_delete_delay_ms);
+            cx.reactor.steady_ms().saturating_add(log.config().retention.file_delete_delay_ms);
         let paths = log.take_deleted_files();
         cx.disk.dirs[replica.dir].deleted_files.schedule(paths, due_ms);
     }
@@ -149,7 +149,7 @@ impl RetentionChecks {
         if cx.log_limiter.allow() {
             tracing::warn!(?paths, %error, "deleted files cannot be removed: retrying");
         }
-        cx.disk.dirs[dir].deleted_files.schedule(paths, cx.core.steady_ms() + RETRY_MS);
+        cx.disk.dirs[dir].deleted_files.schedule(paths, cx.reactor.steady_ms() + RETRY_MS);
     }
 }
 
@@ -159,7 +159,7 @@ fn check_log(cx: &mut Context<'_>, log_key: LogKey) -> u64 {
         return 0;
     };
     let mut advanced = PartitionProgress::default();
-    let expired = replica.partition.apply_retention(cx.core.wall_time(), &mut advanced);
+    let expired = replica.partition.apply_retention(cx.reactor.wall_time(), &mut advanced);
     let Some(ExpiredSegments { by_size, by_time, bytes }) = expired else { return 0 };
     let log = &replica.partition.log;
     let partition = log.dir().display();

@@ -34,7 +34,7 @@ impl UsageMeter {
             return;
         }
         redirect_copy(cx);
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         match self.began_ms.map(|at| now_ms - at) {
             Some(..SPAN_MS) => return,
             Some(span_ms) => self.report(cx, span_ms as u64),

@@ -60,7 +60,7 @@ use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
 use crate::message::share::ShareMessage;
 
-/// A shard's core with our messages.
+/// A shard's reactor with our messages.
 pub type ShardReactor = ringlog_shard::Reactor<ShardMessage>;
 
 /// Anything that reaches a shard from another thread.

@@ -70,7 +70,7 @@ impl PeerBroker {
             &mut self.letters.link,
         ];
         for link in links.into_iter().chain(self.share_state.links_mut()) {
-            link.set_destination(cx.core, LinkDestination::broker(cx.metadata, id));
+            link.set_destination(cx.reactor, LinkDestination::broker(cx.metadata, id));
         }
     }
 }
@@ -105,7 +105,7 @@ impl PeerBrokers {
     /// Brokers have registered, moved or been fenced.
     pub fn brokers_changed(&mut self, cx: &mut Context<'_>) {
         for (id, follower) in &mut self.followers {
-            follower.link.set_destination(cx.core, LinkDestination::broker(cx.metadata, *id));
+            follower.link.set_destination(cx.reactor, LinkDestination::broker(cx.metadata, *id));
         }
         for (id, peer) in &mut self.by_id {
             peer.locate(cx, *id);
@@ -117,7 +117,7 @@ impl PeerBrokers {
     pub fn follow(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, leader: i32) {
         let follower = self.followers.entry(leader).or_insert_with(|| {
             let mut link = OutgoingLink::to_broker("fetcher", cx.shared.config.node_id);
-            link.set_destination(cx.core, LinkDestination::broker(cx.metadata, leader));
+            link.set_destination(cx.reactor, LinkDestination::broker(cx.metadata, leader));
             FollowerSession::new(link, leader)
         });
         follower.add(topic_partition);
@@ -146,22 +146,22 @@ impl PeerBrokers {
 
     /// Has `leader` write a transaction marker.
     pub fn write_marker(&mut self, cx: &mut Context<'_>, leader: i32, marker: RemoteMarker) {
-        self.peer(cx, leader).markers.push(cx.core.now(), marker);
+        self.peer(cx, leader).markers.push(cx.reactor.now(), marker);
     }
 
     /// Has the transaction coordinator on broker `id` verify or add partitions.
     pub fn verify(&mut self, cx: &mut Context<'_>, id: i32, verification: TxnVerification) {
-        self.peer(cx, id).verifications.push(cx.core.now(), verification);
+        self.peer(cx, id).verifications.push(cx.reactor.now(), verification);
     }
 
     /// Asks the transaction coordinators of another broker about open transactions.
     pub fn inquire(&mut self, cx: &mut Context<'_>, inquiry: TxnInquiry) {
-        self.peer(cx, inquiry.broker).inquiries.push(cx.core.now(), inquiry);
+        self.peer(cx, inquiry.broker).inquiries.push(cx.reactor.now(), inquiry);
     }
 
     /// Continues an inquiry at an Apache broker.
     pub fn describe_listed(&mut self, cx: &mut Context<'_>, listed: ListedInquiry) {
-        self.peer(cx, listed.inquiry.broker).descriptions.push(cx.core.now(), listed);
+        self.peer(cx, listed.inquiry.broker).descriptions.push(cx.reactor.now(), listed);
     }
 
     /// Sends a request to a share coordinator on broker `id`.
@@ -171,12 +171,12 @@ impl PeerBrokers {
 
     /// Asks broker `id` for the high watermarks of partitions that it leads.
     pub fn find_ends(&mut self, cx: &mut Context<'_>, id: i32, lookup: EndOffsetLookup) {
-        self.peer(cx, id).ends.push(cx.core.now(), lookup);
+        self.peer(cx, id).ends.push(cx.reactor.now(), lookup);
     }
 
     /// Has `leader` append dead letters.
     pub fn send_letters(&mut self, cx: &mut Context<'_>, leader: i32, letters: DeadLetters) {
-        self.peer(cx, leader).letters.push(cx.core.now(), letters);
+        self.peer(cx, leader).letters.push(cx.reactor.now(), letters);
     }
 
     /// Sends what can be sent, at the end of a turn.

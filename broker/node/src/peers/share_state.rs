@@ -94,7 +94,7 @@ impl ShareStateSender {
     /// Handles bytes that have arrived, if `conn` is one of these connections.
     pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
         if let Some(channel) = self.channels_mut().find(|it| it.link.owns(conn))
-            && let Some(response) = channel.link.received(cx.core, bytes)
+            && let Some(response) = channel.link.received(cx.reactor, bytes)
         {
             match response.api.key {
                 key if key == Write::API.key => channel.take::<Write>(cx, &response),
@@ -110,7 +110,7 @@ impl ShareStateSender {
     /// Handles the end of a connection, if `conn` is one of these.
     pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
         let Some(channel) = self.channels_mut().find(|it| it.link.owns(conn)) else { return };
-        if let Some(why) = channel.link.closed(cx.core.now(), why) {
+        if let Some(why) = channel.link.closed(cx.reactor.now(), why) {
             tracing::debug!(why, "a connection to a share coordinator has failed");
         }
         channel.fail_sent(cx);
@@ -121,7 +121,7 @@ impl ShareStatePool {
     fn poll(&mut self, cx: &mut Context<'_>, id: i32, links_max: usize) {
         let mut is_needed = true;
         for at in 0..links_max {
-            while self.queued.front().is_some_and(|it| it.expires_at <= cx.core.now())
+            while self.queued.front().is_some_and(|it| it.expires_at <= cx.reactor.now())
                 && let Some(expired) = self.queued.pop_front()
             {
                 fail(cx, expired.call);
@@ -129,11 +129,11 @@ impl ShareStatePool {
             let has_work = is_needed && !self.queued.is_empty();
             if has_work && at == self.channels.len() {
                 let mut link = OutgoingLink::to_broker("share-state", cx.shared.config.node_id);
-                link.set_destination(cx.core, LinkDestination::broker(cx.metadata, id));
+                link.set_destination(cx.reactor, LinkDestination::broker(cx.metadata, id));
                 self.channels.push(ShareStateChannel { link, sent: BTreeMap::new() });
             }
             let Some(channel) = self.channels.get_mut(at) else { break };
-            if channel.link.poll(cx.core, &cx.shared.cluster.resolver, has_work) {
+            if channel.link.poll(cx.reactor, &cx.shared.cluster.resolver, has_work) {
                 channel.send_next(cx, &mut self.queued);
             }
             is_needed &= !channel.sent.is_empty();
@@ -162,7 +162,7 @@ impl ShareStateChannel {
             let belongs = next.key.group == group && discriminant(&next.request) == api;
             if belongs
                 && ranges < RANGES_MAX
-                && cx.core.now() < next.expires_at
+                && cx.reactor.now() < next.expires_at
                 && !self.sent.contains_key(&(topic, index))
             {
                 if let StateRequest::Write(state) = &next.request {
@@ -193,12 +193,12 @@ impl ShareStateChannel {
         group: &str,
         entries: Vec<Entry<StateRequest>>,
     ) {
-        self.link.send(cx.core, A::API, TIMEOUT, |_| A::of(group, entries));
+        self.link.send(cx.reactor, A::API, TIMEOUT, |_| A::of(group, entries));
     }
 
     /// Answers the calls in flight. A partition that the response omits gets a retriable error.
     fn take<A: ShareStateApi>(&mut self, cx: &mut Context<'_>, response: &ResponseFrame) {
-        let decoded = self.link.decode::<_, A::Response>(cx.core, response);
+        let decoded = self.link.decode::<_, A::Response>(cx.reactor, response);
         for (topic, index, result) in decoded.map(A::results).unwrap_or_default() {
             if let Some(call) = self.sent.remove(&(topic, index)) {
                 respond(cx, call, Ok(result));

@@ -97,15 +97,15 @@ impl<C: PeerCall> CallSender<C> {
     }
 
     pub fn poll(&mut self, cx: &mut Context<'_>, resolver: &AddressResolver) {
-        if self.link.poll(cx.core, resolver, !self.queued.is_empty()) {
+        if self.link.poll(cx.reactor, resolver, !self.queued.is_empty()) {
             let mut keys = BTreeSet::new();
-            let now = cx.core.now();
+            let now = cx.reactor.now();
             let due =
                 self.queued.extract_if(.., |it| keys.insert(it.call.key()) && it.due_at <= now);
             self.sent = due.take(CALLS_MAX).collect();
             let calls: Vec<_> = self.sent.iter().map(|it| &it.call).collect();
             if !calls.is_empty() {
-                self.link.send(cx.core, C::API, TIMEOUT, |_| C::request(&calls));
+                self.link.send(cx.reactor, C::API, TIMEOUT, |_| C::request(&calls));
             }
         } else if self.link.is_down() {
             for it in self.queued.drain(..) {
@@ -115,10 +115,10 @@ impl<C: PeerCall> CallSender<C> {
     }
 
     pub fn received(&mut self, cx: &mut Context<'_>, bytes: &[u8]) {
-        if let Some(response) = self.link.received(cx.core, bytes)
-            && let Some(response) = self.link.decode(cx.core, &response)
+        if let Some(response) = self.link.received(cx.reactor, bytes)
+            && let Some(response) = self.link.decode(cx.reactor, &response)
         {
-            let now = cx.core.now();
+            let now = cx.reactor.now();
             let early = self
                 .sent
                 .extract_if(.., |it| now < it.retries_until && it.call.is_early(&response));
@@ -131,7 +131,7 @@ impl<C: PeerCall> CallSender<C> {
     }
 
     pub fn closed(&mut self, cx: &mut Context<'_>, why: CloseReason) {
-        if let Some(why) = self.link.closed(cx.core.now(), why) {
+        if let Some(why) = self.link.closed(cx.reactor.now(), why) {
             tracing::debug!(api = C::API.name, why, "a connection to a broker has failed");
         }
         for it in self.sent.drain(..) {

@@ -71,7 +71,9 @@ impl ReplicaFetcher {
             followed.replica(cx, *topic_partition).is_none_or(|(_, it)| it.next_fetch().is_some())
         };
         while self.writing.pop_if(is_written).is_some() {}
-        if self.writing.is_empty() || self.writes_until.is_none_or(|until| until <= cx.core.now()) {
+        if self.writing.is_empty()
+            || self.writes_until.is_none_or(|until| until <= cx.reactor.now())
+        {
             self.send_fetch(cx, link, followed, broker_epoch);
         }
     }
@@ -96,7 +98,7 @@ impl ReplicaFetcher {
             changes.push((topic_partition, position));
         }
         let settings = &cx.shared.cluster.settings;
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         let resumes_in = followed.schedule.resume_at().map_or(Duration::MAX, |at| at - now);
         let version = link.version(&fetch::API).unwrap_or_default();
         let request = FetchRequest {
@@ -116,7 +118,7 @@ impl ReplicaFetcher {
             return;
         }
         self.arriving = ArrivingResponse::default();
-        link.send(cx.core, &fetch::API, settings.socket_timeout, |_| request);
+        link.send(cx.reactor, &fetch::API, settings.socket_timeout, |_| request);
     }
 
     /// Gives the session up, and makes its partitions due.
@@ -135,12 +137,12 @@ impl ReplicaFetcher {
         followed: &mut FollowedPartitions,
         bytes: &[u8],
     ) {
-        let Some(response) = link.received(cx.core, bytes) else {
+        let Some(response) = link.received(cx.reactor, bytes) else {
             self.receive_chunk_for = self.receive_into(cx, link, followed);
             return;
         };
         if response.api.key == list_offsets::API.key {
-            let found = link.decode(cx.core, &response).unwrap_or_default();
+            let found = link.decode(cx.reactor, &response).unwrap_or_default();
             return self.looked_up(cx, followed, &found);
         }
         match ResponseView::parse(response.version, response.body()) {
@@ -153,13 +155,13 @@ impl ReplicaFetcher {
                         self.fetched(cx, followed, topic_partition, &data);
                     }
                 }
-                self.writes_until = Some(cx.core.now() + WRITE_WAIT_MAX);
+                self.writes_until = Some(cx.reactor.now() + WRITE_WAIT_MAX);
             }
             Ok(_) => {
                 self.reset(followed);
-                link.pause(cx.core.now() + backoff(0));
+                link.pause(cx.reactor.now() + backoff(0));
             }
-            Err(error) => link.abort(cx.core, Some(format!("malformed response: {error}"))),
+            Err(error) => link.abort(cx.reactor, Some(format!("malformed response: {error}"))),
         }
         link.recycle(response);
     }
@@ -182,7 +184,7 @@ impl ReplicaFetcher {
             &arrived[records.range.start..],
         )?;
         self.arriving.cut(arrived, &records);
-        cx.core.receive_into(conn, receive_chunk);
+        cx.reactor.receive_into(conn, receive_chunk);
         Some(topic_partition)
     }
 
@@ -272,7 +274,7 @@ impl ReplicaFetcher {
         let replica_id = cx.shared.config.node_id;
         let request = ListOffsetsRequest { replica_id, topics, ..ListOffsetsRequest::default() };
         let timeout = cx.shared.cluster.settings.socket_timeout;
-        link.send(cx.core, &list_offsets::API, timeout, |_| request);
+        link.send(cx.reactor, &list_offsets::API, timeout, |_| request);
     }
 
     /// Handles the leader's ListOffsets response. The leader's log start offset is looked up first,

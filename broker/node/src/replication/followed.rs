@@ -169,7 +169,7 @@ impl FollowedPartitions {
         }
         let throttle = &cx.shared.cluster.follower_throttle;
         let is_throttled = throttled_rate(cx, topic_partition)
-            .is_some_and(|rate| throttle.is_exceeded(cx.core.steady_ms(), rate));
+            .is_some_and(|rate| throttle.is_exceeded(cx.reactor.steady_ms(), rate));
         let Some(end) = partition.next_fetch().filter(|_| !is_throttled) else {
             self.delay(cx, topic_partition, backoff(2));
             return None;
@@ -177,7 +177,7 @@ impl FollowedPartitions {
         // The leader has to learn of a new position, such as a new log start offset.
         if let Some(refusal) = self.refusals.get(&topic_partition)
             && refusal.position == end
-            && (cx.core.now() < refusal.retry_at || charge_disk(cx, log_key, 0).is_err())
+            && (cx.reactor.now() < refusal.retry_at || charge_disk(cx, log_key, 0).is_err())
         {
             return Some(FollowerRequest::LogStart(end));
         }
@@ -219,7 +219,7 @@ impl FollowedPartitions {
     }
 
     fn delay(&mut self, cx: &Context<'_>, topic_partition: TopicPartition, pause: Duration) {
-        self.schedule.delay(topic_partition, cx.core.now() + pause);
+        self.schedule.delay(topic_partition, cx.reactor.now() + pause);
     }
 
     /// Leaves a partition out for a while, and logs `why` if its failures last.
@@ -295,7 +295,7 @@ impl FollowedPartitions {
         {
             return None;
         }
-        let mut receive_chunk = cx.core.pool().receive_chunk(start..end)?;
+        let mut receive_chunk = cx.reactor.pool().receive_chunk(start..end)?;
         receive_chunk.fill(arrived);
         Some(receive_chunk)
     }
@@ -314,7 +314,7 @@ impl FollowedPartitions {
             self.refuse(
                 cx,
                 topic_partition,
-                RefusedAppend { position, why, retry_at: cx.core.now() },
+                RefusedAppend { position, why, retry_at: cx.reactor.now() },
             );
             return None;
         }
@@ -333,7 +333,7 @@ impl FollowedPartitions {
             _ if self.update(cx, topic_partition, |it| it.truncate_for(&error)) == Some(true) => {}
             FollowerError::Append(AppendError::NoMemory) if exceeds_memory => {
                 let why = "a batch is too large for this shard's memory: raise --memory";
-                let retry_at = cx.core.now() + OVERSIZED_PAUSE;
+                let retry_at = cx.reactor.now() + OVERSIZED_PAUSE;
                 self.refuse(cx, topic_partition, RefusedAppend { position, why, retry_at });
             }
             FollowerError::Append(AppendError::NoMemory) => {
@@ -373,7 +373,7 @@ fn append(
     records: ReplicatedRecords<'_>,
 ) -> Result<FetchPosition, FollowerError> {
     let bytes = records.bytes().len();
-    let wall_time = cx.core.wall_time();
+    let wall_time = cx.reactor.wall_time();
     cx.reclaim_for_records(bytes);
     cx.logs.touch(log_key);
     let replica = cx.logs.get_mut(log_key).ok_or(FollowerError::Stale)?;
@@ -393,14 +393,14 @@ fn append(
             });
         }
         (records, _) => {
-            let memory = &mut PoolMemory(cx.core.pool());
+            let memory = &mut PoolMemory(cx.reactor.pool());
             partition.append_as_follower(wall_time, memory, position, records.bytes())?;
         }
     }
     let end = partition.position();
     cx.counters.replication.bytes_in += bytes as u64;
     if let Some(rate) = throttled_rate(cx, topic_partition) {
-        cx.shared.cluster.follower_throttle.record(cx.core.steady_ms(), bytes, rate);
+        cx.shared.cluster.follower_throttle.record(cx.reactor.steady_ms(), bytes, rate);
     }
     Ok(end)
 }

@@ -67,11 +67,11 @@ impl FollowerSession {
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
         let broker_epoch = cluster.broker_epoch().filter(|_| !cx.metadata.stopping);
-        let has_work = self.has_work(cx.core.now());
+        let has_work = self.has_work(cx.reactor.now());
         // An open link sends keepalives even if it has no stream.
         let has_work = (has_work || self.receiving.is_some()) && broker_epoch.is_some();
         let failures = self.link.failures();
-        let is_ready = self.link.poll(cx.core, &cluster.resolver, has_work);
+        let is_ready = self.link.poll(cx.reactor, &cluster.resolver, has_work);
         if self.link.failures() > failures {
             self.note_failure(cx, "its name cannot be resolved, or no socket can be opened");
         }
@@ -85,7 +85,7 @@ impl FollowerSession {
             && cluster.settings.pushes
             && let Some(version) = link.version(&link::API)
         {
-            link.begin_streaming(cx.core.now(), cluster.settings.socket_timeout);
+            link.begin_streaming(cx.reactor.now(), cluster.settings.socket_timeout);
             self.receiving = Some(PushConnection::new(version));
             cx.counters.replication.links += 1;
         }
@@ -103,8 +103,8 @@ impl FollowerSession {
             return self.fetching.received(cx, link, followed, bytes);
         };
         match receiving.received(cx, followed, conn, bytes) {
-            Ok(pushes) => link.heard(cx.core.now(), pushes > 0),
-            Err(fault) => link.abort(cx.core, Some(fault.to_string())),
+            Ok(pushes) => link.heard(cx.reactor.now(), pushes > 0),
+            Err(fault) => link.abort(cx.reactor, Some(fault.to_string())),
         }
     }
 
@@ -115,9 +115,9 @@ impl FollowerSession {
         conn: ConnId,
         receive_chunk: ReceiveChunk,
     ) {
-        self.link.heard(cx.core.now(), false);
+        self.link.heard(cx.reactor.now(), false);
         match &mut self.receiving {
-            _ if receive_chunk.missing() > 0 => cx.core.receive_into(conn, receive_chunk),
+            _ if receive_chunk.missing() > 0 => cx.reactor.receive_into(conn, receive_chunk),
             Some(receiving) => receiving.chunk_received(cx, &mut self.followed, receive_chunk),
             None => self.fetching.chunk_received(cx, &mut self.followed, receive_chunk),
         }
@@ -138,8 +138,8 @@ impl FollowerSession {
 
     /// The connection has ended. Its partitions start again on the next one.
     pub fn closed(&mut self, cx: &mut Context<'_>, why: CloseReason) {
-        if let Some(why) = self.link.closed(cx.core.now(), why)
-            && self.has_work(cx.core.now())
+        if let Some(why) = self.link.closed(cx.reactor.now(), why)
+            && self.has_work(cx.reactor.now())
         {
             self.note_failure(cx, &why);
         }

@@ -50,12 +50,12 @@ impl OpenLink {
     fn send(&mut self, cx: &mut Context<'_>, push: LeaderPush, records: Vec<Slice>) {
         self.header.clear();
         push.encode(&mut self.header);
-        cx.core.send(self.conn, &self.header);
+        cx.reactor.send(self.conn, &self.header);
         for slice in records {
             if slice.len() <= COPIED_BYTES_MAX {
-                cx.core.send(self.conn, &slice);
+                cx.reactor.send(self.conn, &slice);
             } else {
-                cx.core.send_slice(self.conn, slice);
+                cx.reactor.send_slice(self.conn, slice);
             }
         }
     }
@@ -81,7 +81,7 @@ impl ReplicationLinks {
                 Err(error) => return cx.close(conn, error.to_string()),
             };
         let link = self.0.entry(conn.as_u64()).or_insert_with(|| {
-            cx.core.lift_unsent_limit(conn);
+            cx.reactor.lift_unsent_limit(conn);
             OpenLink {
                 conn,
                 subject: cx.metadata.policy().guard(request).subject(),
@@ -94,7 +94,7 @@ impl ReplicationLinks {
         if Arc::strong_count(&link.shared) > REPORTS_WAITING_MAX {
             return cx.close(conn, "the peer link sends reports too fast".into());
         }
-        link.heard_ms = cx.core.steady_ms();
+        link.heard_ms = cx.reactor.steady_ms();
         cx.outbox.to_clients.push_back((conn, ConnectionAction::Respond(request.sequence, None)));
         let mut by_owner = BTreeMap::<ShardId, Vec<ReportEntry>>::new();
         for entry in entries {
@@ -177,7 +177,7 @@ impl ReplicationLinks {
     /// Closes the links whose followers have stopped reporting. Call it once a second.
     pub fn tick(&self, cx: &mut Context<'_>) {
         let timeout_ms = cx.shared.cluster.settings.socket_timeout.as_millis() as i64;
-        let before_ms = cx.core.steady_ms() - timeout_ms.max(SILENCE_MS_MIN);
+        let before_ms = cx.reactor.steady_ms() - timeout_ms.max(SILENCE_MS_MIN);
         for link in self.0.values().filter(|link| link.heard_ms < before_ms) {
             cx.close(link.conn, "the follower on this peer link has stopped reporting".into());
         }

@@ -145,7 +145,8 @@ impl PushSender {
             });
             let broker = cx.metadata.image.brokers.get(&report.terms.node_id);
             let entry = ReportEntry { stream, action };
-            if let Some(push) = self.pusher.apply(cx.core.steady_ms(), link, entry, replica, broker)
+            if let Some(push) =
+                self.pusher.apply(cx.reactor.steady_ms(), link, entry, replica, broker)
             {
                 if let (
                     LeaderPush::Diverged { .. },
@@ -191,10 +192,10 @@ impl PushSender {
 
     /// Gives a turn to the streams that have waited long enough.
     pub fn timer(&mut self, cx: &Context<'_>) {
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         if self.poll_at.is_some_and(|at| at <= now) {
             self.poll_at =
-                self.pusher.wake_admitted(cx.core.steady_ms()).then(|| now + CATCH_UP_POLL);
+                self.pusher.wake_admitted(cx.reactor.steady_ms()).then(|| now + CATCH_UP_POLL);
         }
         if self.news_at.take_if(|at| *at <= now).is_some() {
             self.pusher.send_quiet_news();
@@ -222,13 +223,13 @@ impl PushSender {
                 continue;
             }
             let partition = cx.logs.get(log_key).filter(|it| !it.deleted).map(|it| &it.partition);
-            let now_ms = cx.core.steady_ms();
+            let now_ms = cx.reactor.steady_ms();
             let step = self.pusher.step(now_ms, link, stream, partition, is_urgent);
             match step {
                 PushAction::Send(push) => self.queue(link, push, Vec::new()),
                 PushAction::Poll => {
                     cx.counters.replication.catch_up_waits += 1;
-                    self.poll_at.get_or_insert(cx.core.now() + CATCH_UP_POLL);
+                    self.poll_at.get_or_insert(cx.reactor.now() + CATCH_UP_POLL);
                 }
                 PushAction::Wait | PushAction::Read { .. } => {}
             }
@@ -268,8 +269,8 @@ impl PushSender {
         if self.news_at.is_none() && self.pusher.has_quiet_news() {
             // All shards choose the same times, so a follower wakes only once for their news.
             let interval_ms = keepalive_interval(cx).as_millis() as u64;
-            let wait_ms = interval_ms - cx.core.steady_ms() as u64 % interval_ms;
-            self.news_at = Some(cx.core.now() + Duration::from_millis(wait_ms));
+            let wait_ms = interval_ms - cx.reactor.steady_ms() as u64 % interval_ms;
+            self.news_at = Some(cx.reactor.now() + Duration::from_millis(wait_ms));
         }
         for (link, push, records) in self.unsent.drain(..) {
             if link.shard == cx.metadata.shard {
@@ -306,7 +307,7 @@ impl PushSender {
         let read = read.map(|slices| BatchRun::of(slices.iter().map(|slice| &slice[..])));
         let partition =
             cx.logs.get_mut(log_key).filter(|it| !it.deleted).map(|it| &mut it.partition);
-        match self.pusher.read_done(cx.core.steady_ms(), link, stream, partition, read) {
+        match self.pusher.read_done(cx.reactor.steady_ms(), link, stream, partition, read) {
             Some(push @ LeaderPush::Records { bytes, .. }) => {
                 cx.counters.replication.bytes_out += u64::from(bytes);
                 cx.counters.replication.bytes_pushed += u64::from(bytes);
@@ -315,7 +316,7 @@ impl PushSender {
             Some(refusal) => self.queue(link, refusal, Vec::new()),
             None => {
                 self.paused.insert((stream.into(), link));
-                self.retry_at.get_or_insert(cx.core.now() + RETRY_PAUSE);
+                self.retry_at.get_or_insert(cx.reactor.now() + RETRY_PAUSE);
             }
         }
     }

@@ -89,10 +89,15 @@ impl PushConnection {
         topic_partition: TopicPartition,
     ) {
         let replica = followed.replica(cx, topic_partition);
-        self.receiver.confirm(cx.core.now(), &mut followed.schedule, topic_partition, |position| {
-            let (_, replica) = replica.filter(|(_, it)| it.is_at(position))?;
-            Some((replica.log.durable_offset(), replica.saved_log_start))
-        });
+        self.receiver.confirm(
+            cx.reactor.now(),
+            &mut followed.schedule,
+            topic_partition,
+            |position| {
+                let (_, replica) = replica.filter(|(_, it)| it.is_at(position))?;
+                Some((replica.log.durable_offset(), replica.saved_log_start))
+            },
+        );
     }
 
     /// Starts the streams that are due, and sends the reports.
@@ -103,7 +108,7 @@ impl PushConnection {
         followed: &mut FollowedPartitions,
         broker_epoch: i64,
     ) {
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         let is_keepalive = self.keepalive_at.is_none_or(|at| at <= now);
         if is_keepalive {
             self.keepalive_at = Some(now + keepalive_interval(cx));
@@ -138,7 +143,7 @@ impl PushConnection {
         let entries = self.receiver.take_entries();
         let reports = entries.chunks(ENTRIES_MAX).map(|entries| (false, entries.to_vec()));
         for (is_keepalive, entries) in reports.chain(is_keepalive.then_some((true, Vec::new()))) {
-            link.post(cx.core, &link::API, |out| {
+            link.post(cx.reactor, &link::API, |out| {
                 FollowerReport { terms, is_keepalive, entries }.encode(out)
             });
         }
@@ -206,7 +211,7 @@ impl PushConnection {
             && self.receiver.position(stream).is_some()
             && let Some(receive_chunk) = followed.receive_chunk(cx, stream.into(), bytes, arrived)
         {
-            cx.core.receive_into(conn, receive_chunk);
+            cx.reactor.receive_into(conn, receive_chunk);
             return false;
         }
         self.buffer.extend_from_slice(arrived);
@@ -249,7 +254,7 @@ impl PushConnection {
             return self.receiver.stop(topic_partition);
         };
         let is_throttled = throttled_rate(cx, topic_partition).is_some();
-        self.receiver.appended(cx.core.now(), topic_partition, end, is_throttled);
+        self.receiver.appended(cx.reactor.now(), topic_partition, end, is_throttled);
         if wants_receipt {
             self.receiver.send_receipt(stream, end.offset);
         }

@@ -124,11 +124,11 @@ impl LogRepairs {
             self.begin(cx, log_key, Some(offset), true);
             self.verify(cx, log_key);
         }
-        cx.core.steady_ms() - self.note(cx, log_key, offset).since_ms < READERS_WAIT_MS
+        cx.reactor.steady_ms() - self.note(cx, log_key, offset).since_ms < READERS_WAIT_MS
     }
 
     fn note(&mut self, cx: &Context<'_>, log_key: LogKey, offset: i64) -> &mut LogDamage {
-        let since_ms = cx.core.steady_ms();
+        let since_ms = cx.reactor.steady_ms();
         let retry_ms = Some(since_ms + RETRY_MS);
         let new = LogDamage {
             offset,
@@ -190,7 +190,7 @@ impl LogRepairs {
             return;
         }
         let Some(damage) = self.damaged.get_mut(&task.log_key) else { return };
-        damage.retry_ms = Some(cx.core.steady_ms() + RETRY_MS);
+        damage.retry_ms = Some(cx.reactor.steady_ms() + RETRY_MS);
         if task.patched.is_some() && !damage.has_failed {
             self.damaged.remove(&task.log_key);
         }
@@ -198,7 +198,7 @@ impl LogRepairs {
 
     /// Retries failed repairs, and forgets damage that is gone. Call it once a second.
     pub fn tick(&mut self, cx: &Context<'_>) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let mut due = Vec::new();
         self.damaged.retain(|log_key, damage| {
             if damage.retry_ms.take_if(|at_ms| *at_ms <= now_ms).is_none() {
@@ -240,7 +240,7 @@ impl LogRepairs {
         let Some((task, stage)) = next else { return };
         if repairable(cx, task.log_key).is_none_or(|log| log.is_check_stale(&task.check)) {
             if let Some(link) = &mut self.link {
-                link.set_address(cx.core, None);
+                link.set_address(cx.reactor, None);
             }
             let offset = task.wanted.unwrap_or(task.check.offset());
             return self.continue_at(cx, task, offset);
@@ -272,7 +272,7 @@ impl LogRepairs {
             .get_or_insert_with(|| OutgoingLink::to_broker("repair", cx.shared.config.node_id));
         while brokers.pop_if(|id| cx.metadata.address_of(*id).is_none()).is_some() {}
         link.set_destination(
-            cx.core,
+            cx.reactor,
             brokers.last().and_then(|id| LinkDestination::broker(cx.metadata, *id)),
         );
         if brokers.is_empty() {
@@ -282,7 +282,7 @@ impl LogRepairs {
             return RepairStage::Sealing { copies };
         };
         let failures = link.failures();
-        if link.poll(cx.core, &cx.shared.cluster.resolver, true) {
+        if link.poll(cx.reactor, &cx.shared.cluster.resolver, true) {
             self.lookups = 0;
             let TopicPartition { topic: topic_id, index } = replica.topic_partition;
             if task.warns_others && link.version(&link::API).is_some() {
@@ -291,7 +291,7 @@ impl LogRepairs {
                     action: StreamAction::Verify,
                 }];
                 let report = FollowerReport { entries, ..FollowerReport::default() };
-                link.post(cx.core, &link::API, |out| report.encode(out));
+                link.post(cx.reactor, &link::API, |out| report.encode(out));
                 self.damaged.entry(task.log_key).and_modify(|damage| damage.must_warn = false);
             }
             let partitions = vec![FetchPartition {
@@ -316,7 +316,7 @@ impl LogRepairs {
                 min_bytes,
                 ..Default::default()
             };
-            link.send(cx.core, &fetch::API, FETCH_TIMEOUT, |_| request);
+            link.send(cx.reactor, &fetch::API, FETCH_TIMEOUT, |_| request);
         } else if link.failures() > failures {
             // The broker's host name is not resolved yet.
             self.lookups += 1;
@@ -334,7 +334,8 @@ impl LogRepairs {
 
     /// Takes bytes from the replica that is being asked.
     pub fn received(&mut self, cx: &mut Context<'_>, bytes: &[u8]) {
-        let Some(response) = self.link.as_mut().and_then(|it| it.received(cx.core, bytes)) else {
+        let Some(response) = self.link.as_mut().and_then(|it| it.received(cx.reactor, bytes))
+        else {
             return;
         };
         let Some((task, RepairStage::Fetching { brokers, copies })) = &mut self.running else {
@@ -407,7 +408,7 @@ impl LogRepairs {
     fn continue_in_gap(&mut self, cx: &Context<'_>, task: RepairTask, offset: i64) {
         if let Some(damage) = self.damaged.get_mut(&task.log_key) {
             damage.has_failed = false;
-            damage.since_ms = cx.core.steady_ms();
+            damage.since_ms = cx.reactor.steady_ms();
         }
         let wanted = task.wanted.map(|_| task.check.end_offset() - 1);
         let patched = Some(task.check.offset());

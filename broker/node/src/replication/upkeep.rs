@@ -76,7 +76,7 @@ pub struct LagChecks {
 impl LagChecks {
     /// Call this once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         for log_key in cx.logs.in_set(LogSet::AwaitingFollowers) {
             let Some(replica) = cx.logs.get_mut(log_key).filter(|it| !it.deleted) else { continue };
             replica.partition.note_skipped_check(self.checked_ms);
@@ -90,7 +90,7 @@ impl LagChecks {
 
 /// Once a second: reports the high watermarks that have moved, if their checkpoint is due.
 pub fn report_high_watermarks(cx: &mut Context<'_>) {
-    if cx.core.steady_ms() / 1000 % CHECKPOINT_SECONDS == 0 {
+    if cx.reactor.steady_ms() / 1000 % CHECKPOINT_SECONDS == 0 {
         let moved = cx.logs.in_set(LogSet::UnreportedHighWatermark);
         OffsetCheckpoints::report_high_watermarks(cx, moved);
     }

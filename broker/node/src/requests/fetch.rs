@@ -167,7 +167,7 @@ impl PendingFetch {
             reading: BTreeMap::new(),
             pass: 0,
             bytes_min: 0,
-            machine: FetchMachine::new(cx.core.now(), BACKOFF, false),
+            machine: FetchMachine::new(cx.reactor.now(), BACKOFF, false),
         }
     }
 }
@@ -201,7 +201,7 @@ fn plan(
         bytes_min: at_least_0(view.min_bytes()).min(bytes_max),
         bytes_max,
         isolation,
-        machine: FetchMachine::new(cx.core.now(), wait, is_consumer),
+        machine: FetchMachine::new(cx.reactor.now(), wait, is_consumer),
     };
     // With a session, each pass takes its partitions from the session.
     if !matches!(session_mode, FetchSessionMode::Session(_)) {
@@ -311,7 +311,7 @@ impl PendingFetches {
                 if let FetchSessionMode::Session(_) = session_mode { view.session_id() } else { 0 };
             return respond_empty(cx, to, ErrorCode::None, session);
         };
-        let is_new_leader = self.is_new_leader_until > Some(cx.core.now());
+        let is_new_leader = self.is_new_leader_until > Some(cx.reactor.now());
         let follower_wait_max = if is_new_leader { NEW_LEADER_WAIT_MAX } else { FETCH_WAIT_MAX };
         let mut pending = plan(cx, to, view, session_mode, principal, follower_wait_max);
         pending.bytes_max = pending.bytes_max.min(bytes_granted);
@@ -350,14 +350,14 @@ impl PendingFetches {
     /// Begins the passes that are due, and ends those that are overdue.
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         while let Some(&(at, key)) = self.queues.timers.first()
-            && at <= cx.core.now()
+            && at <= cx.reactor.now()
         {
             match self.pending[key].machine.pass() {
                 Some(_) => self.cut_short(cx, key),
                 None => self.fetch_pass(cx, key),
             }
         }
-        for key in self.parked.overdue(cx.core.now()) {
+        for key in self.parked.overdue(cx.reactor.now()) {
             self.unpark(cx, key);
         }
     }
@@ -400,7 +400,7 @@ impl PendingFetches {
     /// This broker has gained a leadership, on any shard. Answers the followers' waiting fetches,
     /// so that they can ask for the new partition; see [`NEW_LEADER_WAIT_MAX`].
     pub fn expect_new_partitions(&mut self, cx: &mut Context<'_>) {
-        self.is_new_leader_until = Some(cx.core.now() + NEW_LEADER_PERIOD);
+        self.is_new_leader_until = Some(cx.reactor.now() + NEW_LEADER_PERIOD);
         for key in self.keys_where(|pending| pending.isolation == IsolationLevel::Replica) {
             self.hurry_fetch(cx, key);
         }
@@ -468,7 +468,7 @@ impl PendingFetches {
         let FetchPassResults { results, colds, remote } =
             self.read_fetches(cx, &fetches, bytes_max, whole, requester, isolation);
         let Some(pending) = self.pending.get_mut(key) else { return };
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         let is_complete = colds.is_empty() && remote.shards() == 0;
         let timeout_at = match pending.origin {
             _ if is_complete => None,
@@ -628,7 +628,8 @@ impl PendingFetches {
             FetchRequester::Follower(id, _) => leader_throttle(cx, &replica.partition, id),
             _ => None,
         };
-        if throttle.is_some_and(|(throttle, rate)| throttle.is_exceeded(cx.core.steady_ms(), rate))
+        if throttle
+            .is_some_and(|(throttle, rate)| throttle.is_exceeded(cx.reactor.steady_ms(), rate))
         {
             return (result, None);
         }
@@ -661,7 +662,7 @@ impl PendingFetches {
             Err(code) => return error(code),
         };
         if let Some((throttle, rate)) = throttle {
-            throttle.record(cx.core.steady_ms(), bytes, rate);
+            throttle.record(cx.reactor.steady_ms(), bytes, rate);
         }
         (result, cold)
     }
@@ -726,7 +727,7 @@ impl PendingFetches {
         if cx.metadata.stopping {
             return self.respond(cx, key);
         }
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         let summary = self.summarize(cx, key);
         let pending = &mut self.pending[key];
         match self.queues.apply(key, &mut pending.machine, |it| it.after_pass(now, summary)) {
@@ -781,7 +782,7 @@ impl PendingFetches {
     /// A watched partition has more. The fetch reads it in [`PendingFetches::run_woken`].
     pub fn wake_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         if let Some(pending) = self.pending.get_mut(key) {
-            self.queues.apply(key, &mut pending.machine, |it| it.wake(cx.core.now()));
+            self.queues.apply(key, &mut pending.machine, |it| it.wake(cx.reactor.now()));
         }
     }
 
@@ -807,7 +808,7 @@ impl PendingFetches {
     /// Answers a waiting fetch early, with what there is.
     fn hurry_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        pending.machine.hurry(cx.core.now());
+        pending.machine.hurry(cx.reactor.now());
         self.resume_fetch(cx, key);
     }
 
@@ -825,7 +826,7 @@ impl PendingFetches {
     /// Answers a client's fetch, unless its records have to wait for room.
     fn respond_to_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey, to: ResponseTarget) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         if let Err(bytes) = pending.fit(cx, to.conn)
             && !cx.metadata.stopping
         {
@@ -844,7 +845,7 @@ impl PendingFetches {
             self.slow.remove(&to.conn);
         };
         if results.iter().any(|it| !matches!(it.tiered, RecordTier::Local(_))) {
-            self.bucket_readers.insert(to.conn, cx.core.now());
+            self.bucket_readers.insert(to.conn, cx.reactor.now());
         }
         count_fetched(cx, pending.requester, &pending.fetches, &results);
         let (topics, results, session) = match pending.session_mode {

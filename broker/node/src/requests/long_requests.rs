@@ -134,7 +134,7 @@ impl LongRequests {
         self.all.first()?;
         let has_capacity = has_capacity(cx);
         let is_modest = |it: &LongRequest| has_capacity && it.response.bytes() <= SMALL_BYTES_MAX;
-        let awaits_reader = self.reading_until.is_some_and(|until| cx.core.now() < until)
+        let awaits_reader = self.reading_until.is_some_and(|until| cx.reactor.now() < until)
             && !cx.account.has_capacity(MemoryCategory::Responses, 0);
         let oldest_waiting = || self.all.iter().position(|it| !awaits_reader && !is_modest(it));
         let first = self.all.iter().position(|it| it.has_priority).or_else(oldest_waiting);
@@ -191,7 +191,7 @@ impl LongRequests {
             cx.close(conn, why);
         } else if let Some(whole) = long.response.add(*to, &long.request, response) {
             if whole.bytes.len() > SMALL_BYTES_MAX {
-                self.reading_until = Some(cx.core.now() + READING_WAIT);
+                self.reading_until = Some(cx.reactor.now() + READING_WAIT);
             }
             cx.respond(*to, whole);
         } else {

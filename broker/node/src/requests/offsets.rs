@@ -141,7 +141,7 @@ impl OffsetLookups {
 
     /// Answers the requests whose time is up. Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        for key in self.pending.overdue(cx.core.now()) {
+        for key in self.pending.overdue(cx.reactor.now()) {
             self.respond(cx, key);
         }
         self.postponed_count = 0;
@@ -164,7 +164,7 @@ impl OffsetLookups {
         lookups: Vec<OffsetLookup>,
         locations: Vec<Result<PartitionLocation, ErrorCode>>,
     ) {
-        let until = cx.core.now() + opening::READ_WAIT_MAX;
+        let until = cx.reactor.now() + opening::READ_WAIT_MAX;
         self.begin_or_postpone(cx, PostponedLookup { origin, lookups, locations, until });
     }
 
@@ -173,7 +173,7 @@ impl OffsetLookups {
         if entries.any(|(it, location)| {
             *location == Ok(PartitionLocation::Opening)
                 && opening::will_lead(cx, it.topic_partition)
-        }) && cx.core.now() < request.until
+        }) && cx.reactor.now() < request.until
             && self.postponed_count < POSTPONED_MAX
         {
             self.postponed_count += request.lookups.len();
@@ -222,7 +222,7 @@ impl OffsetLookups {
             return self.respond(cx, key);
         }
         self.pending.add_parts(key, remote.shards() + searches.len());
-        self.pending.set_deadline(key, cx.core.now() + wait);
+        self.pending.set_deadline(key, cx.reactor.now() + wait);
         for (shard, lookups) in remote.into_groups() {
             let wanted = Weak::clone(&wanted);
             cx.post(shard, BusMessage::Offsets { request: key, lookups, wanted });

@@ -99,7 +99,7 @@ impl DelayedDeleteRecords {
         if replica.partition.confirm_deletion(self.log_start, is_awaited) {
             Some(Ok(()))
         } else {
-            (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
+            (self.deadline_ms <= cx.reactor.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
         }
     }
 }
@@ -130,7 +130,7 @@ impl PartitionCalls {
         let key = self.begin_call(cx, coordinators, origin, call.subrequests);
         if has_markers {
             // The sender repeats a marker that has timed out.
-            self.pending.set_deadline(key, cx.core.now() + PARTS_WAIT_MAX);
+            self.pending.set_deadline(key, cx.reactor.now() + PARTS_WAIT_MAX);
         }
         self.answered(cx, coordinators, key, []);
     }
@@ -317,7 +317,7 @@ impl PartitionCalls {
                     let deleted = delete_records(cx, location, wanted.before);
                     if let (Ok(log_start), PartitionLocation::Leader(log_key)) = (deleted, location)
                     {
-                        let deadline_ms = cx.core.steady_ms() + i64::from(wanted.timeout_ms);
+                        let deadline_ms = cx.reactor.steady_ms() + i64::from(wanted.timeout_ms);
                         self.await_followers(
                             log_key,
                             DelayedDeleteRecords { call_key: key, entry, log_start, deadline_ms },
@@ -399,7 +399,7 @@ impl PartitionCalls {
     /// Times deletions and markers out, once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
         self.settlements.tick(cx, coordinators);
-        for key in self.pending.overdue(cx.core.now()) {
+        for key in self.pending.overdue(cx.reactor.now()) {
             self.respond(cx, coordinators, key);
         }
         for log_key in self.deletions.keys().copied().collect::<Vec<_>>() {

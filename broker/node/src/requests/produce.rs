@@ -280,7 +280,7 @@ fn transient_wait(
     bytes: usize,
 ) -> Option<ExhaustedResource> {
     // Each partition of a request may begin a chunk, however small its batch is.
-    let has_memory = cx.reclaim_for_records(bytes) || cx.core.pool().free_bytes() > 0;
+    let has_memory = cx.reclaim_for_records(bytes) || cx.reactor.pool().free_bytes() > 0;
     let replica = cx.logs.get(log_key)?;
     let is_moving = match stage {
         // A verification holds only for this opening of the log.
@@ -566,7 +566,7 @@ impl PendingProduces {
             let inserted = self.pending.insert(pending);
             assert!(inserted == key, "nothing was parked while the request was taken apart");
             self.pending.add_parts(key, waiting);
-            self.pending.set_deadline(key, cx.core.now() + timeout);
+            self.pending.set_deadline(key, cx.reactor.now() + timeout);
         }
     }
 
@@ -613,7 +613,7 @@ impl PendingProduces {
                 RequestedTopic { name: view.name, id: view.topic_id, principal: request.principal };
             let records = state.params.records(partition.records).unwrap_or_default();
             if location.is_none() {
-                self.unknown.refused(named, index, records, cx.core.steady_ms());
+                self.unknown.refused(named, index, records, cx.reactor.steady_ms());
             }
             state.params.is_overtaking =
                 location.is_some() && self.unknown.is_overtaking(named, index, records);
@@ -660,7 +660,7 @@ impl PendingProduces {
             let transactional_id = state.params.transactional_id.clone();
             let request = ForwardedProduce { on_behalf, version, transactional_id };
             let part = ProducePart { request, entry, to, records, is_overtaking };
-            cx.outbox.forward(cx.core, shard, part);
+            cx.outbox.forward(cx.reactor, shard, part);
         } else {
             let incoming = IncomingBatch::received(to, cx.metadata.shard, state.key, entry);
             if let Err(refusal) =
@@ -706,8 +706,8 @@ impl PendingProduces {
         code: ErrorCode,
     ) {
         if let Ok(header) = BatchHeader::parse(records) {
-            self.refused_sequences.refused(to, &header, cx.core.steady_ms());
-            self.gaps.refused(to, &header, code, cx.core.steady_ms());
+            self.refused_sequences.refused(to, &header, cx.reactor.steady_ms());
+            self.gaps.refused(to, &header, code, cx.reactor.steady_ms());
         }
     }
 
@@ -728,7 +728,7 @@ impl PendingProduces {
         } else if is_retried_by_producer(refusal.code)
             || refusal.code == ErrorCode::NotLeaderOrFollower
         {
-            self.gaps.refused(to, &header, refusal.code, cx.core.steady_ms());
+            self.gaps.refused(to, &header, refusal.code, cx.reactor.steady_ms());
         }
     }
 
@@ -821,7 +821,7 @@ impl PendingProduces {
             || ProduceError::new(ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
         let replica =
             cx.logs.get_mut(log_key).filter(|replica| !replica.deleted).ok_or_else(gone)?;
-        let wall_time = cx.core.wall_time();
+        let wall_time = cx.reactor.wall_time();
         let context = params.context(&replica.partition.rules, wall_time);
         let batch = match stage {
             BatchStage::Received => {
@@ -844,20 +844,20 @@ impl PendingProduces {
         if reserved.is_err() && log_dir.space.is_full() {
             let whom = format_args!("the producers of {}", replica.partition.topic.name);
             cx.counters.refusals.note(
-                cx.core.steady_ms(),
+                cx.reactor.steady_ms(),
                 ExhaustedResource::DiskSpace,
                 ResponsibleParty::Broker,
                 &whom,
             );
         }
         let sequences = &mut self.refused_sequences;
-        let steady_ms = cx.core.steady_ms();
+        let steady_ms = cx.reactor.steady_ms();
         admit_in_order(sequences, replica, &header, params.is_overtaking, reserved, steady_ms)?;
 
         let partition = &mut replica.partition;
         let origin = origin_of(params.version);
         let claim = cx.metadata.claim(params.transactional_id.as_deref().unwrap_or_default());
-        let memory = &mut PoolMemory(cx.core.pool());
+        let memory = &mut PoolMemory(cx.reactor.pool());
         let mut copied = header.size();
         let appended = if params.acks == Acks::All && partition.is_under_min_isr() {
             Err(ErrorCode::NotEnoughReplicas)
@@ -888,7 +888,7 @@ impl PendingProduces {
                 self.refused_sequences.refused(
                     replica.topic_partition,
                     &header,
-                    cx.core.steady_ms(),
+                    cx.reactor.steady_ms(),
                 );
             }
             ProduceError::new(error, "The log did not take the batch.")
@@ -1054,7 +1054,7 @@ impl PendingProduces {
             return;
         };
         let producers = partition.log.producers();
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         self.refused_sequences.log_failed(
             *topic_partition,
             producers,
@@ -1065,7 +1065,7 @@ impl PendingProduces {
 
     /// Forgets old refusals, and reports who has made their tables overflow.
     fn expire_refusals(&mut self, cx: &mut Context<'_>) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let topics = [self.refused_sequences.expire(now_ms), self.gaps.expire(now_ms)];
         for id in topics.into_iter().flatten() {
             let name = cx.metadata.topics.with_id(id).map_or("a deleted topic", |it| &it.name.name);
@@ -1083,14 +1083,14 @@ impl PendingProduces {
     /// Answers requests whose timeout has passed. Their unacknowledged records may still become
     /// durable.
     pub fn expire(&mut self, cx: &mut Context<'_>) {
-        if self.queues.has_client_caused_wait(cx.core.now()) {
-            cx.shared.outcomes().excuse_producers(cx.core.now());
+        if self.queues.has_client_caused_wait(cx.reactor.now()) {
+            cx.shared.outcomes().excuse_producers(cx.reactor.now());
         }
         self.expire_refusals(cx);
-        for key in self.pending.overdue(cx.core.now()) {
+        for key in self.pending.overdue(cx.reactor.now()) {
             let Some(pending) = self.pending.get_mut(key) else { continue };
             if waits_only_for_working_disks(cx, pending) {
-                self.pending.set_deadline(key, cx.core.now());
+                self.pending.set_deadline(key, cx.reactor.now());
                 continue;
             }
             for entry in pending.entries.iter_mut().filter(|entry| !entry.done) {

@@ -21,7 +21,7 @@ const PARTITIONS_NAMED: usize = 3;
 
 /// Whether a shard has too little time left to take further partitions.
 pub fn is_saturated(cx: &Context<'_>, shard: ShardId) -> bool {
-    cx.core.busy_percent(shard) >= SATURATED_PERCENT
+    cx.reactor.busy_percent(shard) >= SATURATED_PERCENT
 }
 
 /// The imbalance of one shard. It costs nothing while there is none.
@@ -36,8 +36,8 @@ pub struct ShardSaturation {
 impl ShardSaturation {
     /// Once a second.
     pub fn tick(&mut self, cx: &Context<'_>) {
-        let is_idle = |shard| cx.core.busy_percent(shard) < IDLE_PERCENT;
-        if !is_saturated(cx, cx.metadata.shard) || !ShardId::all(cx.core.shards()).any(is_idle) {
+        let is_idle = |shard| cx.reactor.busy_percent(shard) < IDLE_PERCENT;
+        if !is_saturated(cx, cx.metadata.shard) || !ShardId::all(cx.reactor.shards()).any(is_idle) {
             *self = ShardSaturation::default();
             return;
         }

@@ -61,9 +61,9 @@ pub fn append_marker(
     callers: &[MarkerCaller],
 ) -> Result<(), ErrorCode> {
     cx.reclaim_for_records(0);
-    let wall_time = cx.core.wall_time();
+    let wall_time = cx.reactor.wall_time();
     let partition = &mut cx.logs.get_mut(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
-    let memory = &mut PoolMemory(cx.core.pool());
+    let memory = &mut PoolMemory(cx.reactor.pool());
     let mut advanced = PartitionProgress::default();
     let appended = partition.append_marker(wall_time, memory, marker, version, &mut advanced)?;
     for caller in callers {
@@ -161,12 +161,12 @@ pub struct HangingTxnResolver {
 impl HangingTxnResolver {
     /// Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
-        if let Some(round) = self.round.as_mut().filter(|it| it.deadline <= cx.core.now()) {
+        if let Some(round) = self.round.as_mut().filter(|it| it.deadline <= cx.reactor.now()) {
             round.outstanding = 1;
             self.answered(cx, coordinators, self.rounds, Err(ErrorCode::RequestTimedOut));
         }
-        if self.next_look_ms <= cx.core.steady_ms() {
-            self.next_look_ms = cx.core.steady_ms() + LOOK_INTERVAL_MS;
+        if self.next_look_ms <= cx.reactor.steady_ms() {
+            self.next_look_ms = cx.reactor.steady_ms() + LOOK_INTERVAL_MS;
             let log_keys = cx.logs.in_set(LogSet::InTransaction);
             let open = log_keys.into_iter().flat_map(|log_key| open_in(cx, log_key));
             for subject in Vec::from_iter(self.watched.keys().copied().chain(open)) {
@@ -193,7 +193,7 @@ impl HangingTxnResolver {
             }
             let Partition { log, leader_epoch, .. } = led(cx, subject.log_key)?;
             let case = HangingTxnCandidate::open(
-                cx.core.steady_ms(),
+                cx.reactor.steady_ms(),
                 log.producers(),
                 subject.producer_id,
             )?;
@@ -210,7 +210,7 @@ impl HangingTxnResolver {
     ) -> Option<&mut WatchedTransaction> {
         self.has_work = true;
         let watched = self.watch(cx, subject)?;
-        watched.case.due_ms = watched.case.due_ms.min(cx.core.steady_ms());
+        watched.case.due_ms = watched.case.due_ms.min(cx.reactor.steady_ms());
         Some(watched)
     }
 
@@ -261,7 +261,7 @@ impl HangingTxnResolver {
             return;
         }
         let all = self.watched.iter().map(|(subject, it)| (it.case.due_ms, *subject));
-        let mut due = Vec::from_iter(all.filter(|(due_ms, _)| *due_ms <= cx.core.steady_ms()));
+        let mut due = Vec::from_iter(all.filter(|(due_ms, _)| *due_ms <= cx.reactor.steady_ms()));
         due.sort_unstable();
         let asked = due.into_iter().filter_map(|(_, subject)| {
             let case = &mut self.watch(cx, subject)?.case;
@@ -271,7 +271,7 @@ impl HangingTxnResolver {
         if !questions.is_empty() {
             self.rounds += 1;
             let outstanding = send(cx, CoordinatorCaller::Inquiry(self.rounds), &questions);
-            let deadline = cx.core.now() + PARTS_WAIT_MAX;
+            let deadline = cx.reactor.now() + PARTS_WAIT_MAX;
             self.round = Some(InquiryRound { findings, outstanding, deadline });
         }
     }
@@ -308,7 +308,7 @@ impl HangingTxnResolver {
         subject: ProducerInLog,
         mut finding: OpenTxnFinding,
     ) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let Some(watched) = self.watch(cx, subject) else { return };
         let Some(partition) = led(cx, subject.log_key) else { return };
         if partition.is_under_min_isr() {
@@ -361,7 +361,8 @@ impl HangingTxnResolver {
     pub fn is_hanging(&self, cx: &Context<'_>, log_key: LogKey, producer_id: i64) -> bool {
         let watched = self.watched.get(&ProducerInLog { log_key, producer_id });
         watched.filter(|it| it.partition(cx, log_key).is_some()).is_some_and(|it| {
-            it.case.is_hanging(cx.core.steady_ms(), &transaction_config(&cx.shared.config.defaults))
+            it.case
+                .is_hanging(cx.reactor.steady_ms(), &transaction_config(&cx.shared.config.defaults))
         })
     }
 
@@ -388,7 +389,7 @@ impl HangingTxnResolver {
 }
 
 fn if_recent(cx: &Context<'_>, (at_ms, partition): &(i64, String)) -> Option<String> {
-    (cx.core.steady_ms() - at_ms < MENTION_MS).then(|| partition.clone())
+    (cx.reactor.steady_ms() - at_ms < MENTION_MS).then(|| partition.clone())
 }
 
 fn open_in<'a>(

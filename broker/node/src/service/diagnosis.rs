@@ -34,10 +34,10 @@ impl PendingDiagnosis {
         let own = cx.metadata.shard;
         for shard in ShardId::all(cx.shared.config.shards).filter(|shard| *shard != own) {
             let query = ShardQuery::Snapshot { detail: MetricsDetail::Health, to: to.clone() };
-            cx.outbox.post_to_other(cx.core, shard, ShardMessage::Query(query));
+            cx.outbox.post_to_other(cx.reactor, shard, ShardMessage::Query(query));
         }
         let snapshots = vec![snapshot(cx, clients, components, MetricsDetail::Health)];
-        PendingDiagnosis { responses, snapshots, deadline: cx.core.now() + SNAPSHOT_TIMEOUT }
+        PendingDiagnosis { responses, snapshots, deadline: cx.reactor.now() + SNAPSHOT_TIMEOUT }
     }
 }
 
@@ -60,7 +60,7 @@ impl HealthDiagnosis {
         if cx.outbox.undiagnosed.is_empty() {
             return;
         }
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         if self.fresh_until.is_none_or(|until| now >= until) {
             let shards = cx.shared.config.shards;
             let mut pending = self
@@ -75,7 +75,7 @@ impl HealthDiagnosis {
             pending.snapshots.sort_by_key(|it| it.shard);
             let status = cx.shared.status.lock().clone();
             self.findings = (cx.shared.diagnose)(shards, pending.snapshots, status);
-            self.fresh_until = Some(cx.core.read_clock() + CACHE_TIME);
+            self.fresh_until = Some(cx.reactor.read_clock() + CACHE_TIME);
         }
         for request in std::mem::take(&mut cx.outbox.undiagnosed) {
             cx.build_and_respond(request, self.findings.clone());

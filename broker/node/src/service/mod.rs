@@ -102,11 +102,11 @@ impl NodeShard {
     /// Runs `step`, then delivers the events and replies that it has caused.
     fn run(
         &mut self,
-        core: &mut ShardReactor,
+        reactor: &mut ShardReactor,
         step: impl FnOnce(&mut Context<'_>, &mut ClientConnections, &mut Components),
     ) {
         self.is_at_rest = false;
-        let cx = &mut self.common.context(core);
+        let cx = &mut self.common.context(reactor);
         step(cx, &mut self.state.clients, &mut self.state.components);
         self.state.deliver(cx);
     }
@@ -115,13 +115,13 @@ impl NodeShard {
 impl Service for NodeShard {
     type Message = ShardMessage;
 
-    fn start(&mut self, core: &mut ShardReactor) {
+    fn start(&mut self, reactor: &mut ShardReactor) {
         let ShardStartup { logs, journals, ends } = std::mem::take(&mut self.startup);
-        self.run(core, |cx, clients, components| {
+        self.run(reactor, |cx, clients, components| {
             clients.throttles.follow_metadata(cx);
             caches::claim_granted_memory(cx);
             cx.reserve_descriptors(logs.len());
-            components.producers.round_ms = cx.core.steady_ms();
+            components.producers.round_ms = cx.reactor.steady_ms();
             components.retention.start(cx);
             components.tier.upkeep.poll(cx);
             for (dir, name, file) in journals {
@@ -141,22 +141,22 @@ impl Service for NodeShard {
 
     fn accepted(
         &mut self,
-        core: &mut ShardReactor,
+        reactor: &mut ShardReactor,
         conn: ConnId,
         listener: usize,
         peer: SocketAddr,
     ) -> bool {
         let listener = ListenerId(u8::try_from(listener).expect("listeners are few"));
         self.is_at_rest = false;
-        self.state.clients.accepted(&mut self.common.context(core), conn, listener, peer)
+        self.state.clients.accepted(&mut self.common.context(reactor), conn, listener, peer)
     }
 
-    fn secured(&mut self, core: &mut ShardReactor, conn: ConnId, subject: Option<&str>) {
-        self.run(core, |cx, clients, _| clients.secured(cx, conn, subject));
+    fn secured(&mut self, reactor: &mut ShardReactor, conn: ConnId, subject: Option<&str>) {
+        self.run(reactor, |cx, clients, _| clients.secured(cx, conn, subject));
     }
 
-    fn received(&mut self, core: &mut ShardReactor, conn: ConnId, bytes: &[u8]) {
-        self.run(core, |cx, clients, components| {
+    fn received(&mut self, reactor: &mut ShardReactor, conn: ConnId, bytes: &[u8]) {
+        self.run(reactor, |cx, clients, components| {
             if components.peers.owns(conn) {
                 components.peers.received(cx, conn, bytes);
             } else if components.replication.repairs.owns(conn) {
@@ -169,11 +169,11 @@ impl Service for NodeShard {
 
     fn chunk_received(
         &mut self,
-        core: &mut ShardReactor,
+        reactor: &mut ShardReactor,
         conn: ConnId,
         receive_chunk: ReceiveChunk,
     ) {
-        self.run(core, |cx, clients, components| {
+        self.run(reactor, |cx, clients, components| {
             if components.peers.owns(conn) {
                 components.peers.chunk_received(cx, conn, receive_chunk)
             } else {
@@ -182,19 +182,19 @@ impl Service for NodeShard {
         });
     }
 
-    fn drained(&mut self, core: &mut ShardReactor, conn: ConnId) {
-        if self.state.clients.drained(&mut self.common.context(core), conn) {
-            self.run(core, |cx, clients, components| clients.unstall(cx, components, conn));
+    fn drained(&mut self, reactor: &mut ShardReactor, conn: ConnId) {
+        if self.state.clients.drained(&mut self.common.context(reactor), conn) {
+            self.run(reactor, |cx, clients, components| clients.unstall(cx, components, conn));
         }
     }
 
-    fn closed(&mut self, core: &mut ShardReactor, conn: ConnId, why: CloseReason) {
-        self.run(core, |cx, clients, components| {
+    fn closed(&mut self, reactor: &mut ShardReactor, conn: ConnId, why: CloseReason) {
+        self.run(reactor, |cx, clients, components| {
             if components.peers.owns(conn) {
                 return components.peers.closed(cx, conn, why);
             }
             if components.replication.repairs.owns(conn) {
-                return components.replication.repairs.closed(cx.core.now(), why);
+                return components.replication.repairs.closed(cx.reactor.now(), why);
             }
             clients.closed(cx, conn, why);
             components.replication.links.disconnected(cx, conn);
@@ -207,16 +207,16 @@ impl Service for NodeShard {
 
     fn disk_done(
         &mut self,
-        core: &mut ShardReactor,
+        reactor: &mut ShardReactor,
         token: u64,
         result: io::Result<u32>,
         buffer: Option<ReadBuf>,
     ) {
-        self.run(core, |cx, _, components| components.disk_done(cx, token, result, buffer));
+        self.run(reactor, |cx, _, components| components.disk_done(cx, token, result, buffer));
     }
 
-    fn message(&mut self, core: &mut ShardReactor, from: ShardId, message: ShardMessage) {
-        self.run(core, |cx, clients, components| match message {
+    fn message(&mut self, reactor: &mut ShardReactor, from: ShardId, message: ShardMessage) {
+        self.run(reactor, |cx, clients, components| match message {
             ShardMessage::Part(message) => components.message(cx, from, message),
             ShardMessage::Completed(completion) => components.completed(cx, *completion),
             ShardMessage::Cluster(notice) => apply_notice(cx, clients, components, notice),
@@ -224,31 +224,31 @@ impl Service for NodeShard {
         });
     }
 
-    fn timer(&mut self, core: &mut ShardReactor) {
+    fn timer(&mut self, reactor: &mut ShardReactor) {
         self.is_at_rest = false;
-        let cx = &mut self.common.context(core);
+        let cx = &mut self.common.context(reactor);
         self.state.run(cx, WorkTrigger::Timer);
         self.state.deliver(cx);
-        if self.next_tick.take_if(|at| *at <= cx.core.now()).is_some() {
+        if self.next_tick.take_if(|at| *at <= cx.reactor.now()).is_some() {
             self.state.run(cx, WorkTrigger::Tick);
             self.state.deliver(cx);
         }
     }
 
-    fn turn_end(&mut self, core: &mut ShardReactor) {
+    fn turn_end(&mut self, reactor: &mut ShardReactor) {
         // The budget for input counts stashed bytes, which come and go without a callback.
-        let has_stash = core.stashed_bytes() > 0;
+        let has_stash = reactor.stashed_bytes() > 0;
         if self.is_at_rest && !has_stash {
             return;
         }
-        let cx = &mut self.common.context(core);
+        let cx = &mut self.common.context(reactor);
         self.state.run(cx, WorkTrigger::TurnEnd);
-        let next_tick = *self.next_tick.get_or_insert(cx.core.now() + TICK);
+        let next_tick = *self.next_tick.get_or_insert(cx.reactor.now() + TICK);
         let wake_at = self.state.next_due(cx).map_or(next_tick, |due| due.min(next_tick));
-        cx.core.wake_at(Some(wake_at));
+        cx.reactor.wake_at(Some(wake_at));
         // A completed send may free what a row polls for, and a shutdown waits for such sends.
         self.is_at_rest =
-            wake_at > cx.core.now() + POLL_INTERVAL && !cx.metadata.stopping && !has_stash;
+            wake_at > cx.reactor.now() + POLL_INTERVAL && !cx.metadata.stopping && !has_stash;
     }
 }
 

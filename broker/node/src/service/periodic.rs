@@ -102,7 +102,7 @@ const WORK: &[PeriodicWork] = &[
         now_if(cx, !cx.metadata.stopping && shard.components.coordinators.has_work())
     }),
     each_turn(|cx, shard| shard.components.producers.step(cx)).due(|cx, shard| {
-        shard.components.producers.deadline(cx.core.now()).filter(|_| !cx.metadata.stopping)
+        shard.components.producers.deadline(cx.reactor.now()).filter(|_| !cx.metadata.stopping)
     }),
     each_turn(|cx, shard| shard.components.retention.step(cx))
         .due(|cx, shard| at_steady_ms(cx, shard.components.retention.next_due_ms(cx)))
@@ -114,7 +114,7 @@ const WORK: &[PeriodicWork] = &[
         .due(|cx, shard| now_if(cx, shard.components.tier.replicas.has_work()))
         .until_shutdown(),
     each_turn(|cx, shard| shard.components.replication.repairs.poll(cx))
-        .due(|cx, shard| shard.components.replication.repairs.deadline(cx.core.now())),
+        .due(|cx, shard| shard.components.replication.repairs.deadline(cx.reactor.now())),
     // The group commit writes what this turn has appended.
     each_turn(|cx, shard| shard.components.commit(cx))
         .due(|cx, shard| shard.components.commit_deadline(cx)),
@@ -131,7 +131,7 @@ const WORK: &[PeriodicWork] = &[
     each_turn(|cx, shard| shard.components.commit(cx)),
     each_turn(|cx, _| downloads::start(cx)).due(|cx, _| downloads::deadline(cx)),
     each_turn(|cx, shard| shard.components.peers.poll(cx))
-        .due(|cx, shard| shard.components.peers.deadline(cx.core.now())),
+        .due(|cx, shard| shard.components.peers.deadline(cx.reactor.now())),
     each_turn(|cx, shard| shard.components.producers.evict_producers(cx)),
     each_turn(|cx, shard| {
         for space in &mut shard.components.disk.spaces {
@@ -143,7 +143,7 @@ const WORK: &[PeriodicWork] = &[
     each_turn(|cx, shard| shard.diagnosis.poll(cx, &mut shard.clients, &mut shard.components))
         .due(|cx, _| soon_if(cx, !cx.outbox.undiagnosed.is_empty())),
     each_turn(|cx, shard| shard.clients.observer.end_turn(cx)),
-    each_turn(|cx, _| cx.outbox.flush(cx.core))
+    each_turn(|cx, _| cx.outbox.flush(cx.reactor))
         .due(|cx, _| soon_if(cx, cx.outbox.messages_held() > 0)),
     each_turn(|cx, _| cx.logs.review_backlog()),
     each_turn(adjust_pool).due(|_, shard| shard.pool_size.deadline()),
@@ -271,16 +271,16 @@ const fn each_turn(run: Run) -> PeriodicWork {
 }
 
 fn now_if(cx: &Context<'_>, has_work: bool) -> Option<Instant> {
-    has_work.then(|| cx.core.now())
+    has_work.then(|| cx.reactor.now())
 }
 
 fn soon_if(cx: &Context<'_>, is_waiting: bool) -> Option<Instant> {
-    is_waiting.then(|| cx.core.now() + POLL_INTERVAL)
+    is_waiting.then(|| cx.reactor.now() + POLL_INTERVAL)
 }
 
 /// The instant at which the steady clock shows `due_ms`.
 fn at_steady_ms(cx: &Context<'_>, due_ms: i64) -> Option<Instant> {
     // Settings may be as large as `i64::MAX`, which no clock can add.
-    let wait_ms = u32::try_from((due_ms - cx.core.steady_ms()).max(0)).ok()?;
-    Some(cx.core.now() + Duration::from_millis(wait_ms.into()))
+    let wait_ms = u32::try_from((due_ms - cx.reactor.steady_ms()).max(0)).ok()?;
+    Some(cx.reactor.now() + Duration::from_millis(wait_ms.into()))
 }

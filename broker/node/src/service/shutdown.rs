@@ -38,7 +38,7 @@ impl Shutdown {
         components.shares.requests.end_fetches(cx);
         components.coordinators.unload_all(cx);
         for conn in clients.connections() {
-            cx.core.pause(conn);
+            cx.reactor.pause(conn);
         }
         for log_key in cx.logs.keys().collect::<Vec<_>>() {
             cx.logs.touch(log_key);
@@ -55,7 +55,11 @@ impl Shutdown {
         if cx.shared.answering.fetch_sub(1, Ordering::AcqRel) == 1 {
             let shard = cx.metadata.shard;
             for other in ShardId::all(cx.shared.config.shards).filter(|&it| it != shard) {
-                cx.outbox.post_to_other(cx.core, other, ShardMessage::Cluster(ClusterNotice::Stop));
+                cx.outbox.post_to_other(
+                    cx.reactor,
+                    other,
+                    ShardMessage::Cluster(ClusterNotice::Stop),
+                );
             }
         }
     }
@@ -82,14 +86,14 @@ impl Shutdown {
         // Send pending responses first, because a lost acknowledgement costs the client a retry.
         // The deadline keeps a client that does not read, or a checkpoint that cannot be written,
         // from delaying the shutdown.
-        let deadline = *self.waits_until.get_or_insert(cx.core.now() + STOP_WAIT_MAX);
+        let deadline = *self.waits_until.get_or_insert(cx.reactor.now() + STOP_WAIT_MAX);
         let unsent = cx.shared.answering.load(Ordering::Acquire) > 0
             || components.publisher.is_applying()
             || cx.outbox.messages_held() > 0
             || clients
                 .connections()
-                .any(|it| cx.core.queued_bytes(it) + cx.core.lent_bytes(it) > 0);
-        let unsent = unsent && cx.core.now() < deadline;
+                .any(|it| cx.reactor.queued_bytes(it) + cx.reactor.lent_bytes(it) > 0);
+        let unsent = unsent && cx.reactor.now() < deadline;
         if !idle || unsent || self.is_done {
             return;
         }
@@ -102,6 +106,6 @@ impl Shutdown {
         let open = log_keys.into_iter().filter_map(|log_key| cx.logs.remove(log_key)).collect();
         let stopped = StoppedShard { open, unopened };
         cx.shared.stopped.lock().expect("no shard panics while it holds this").push(stopped);
-        cx.core.stop();
+        cx.reactor.stop();
     }
 }

@@ -97,18 +97,18 @@ pub fn snapshot(
         stalled_tiers,
         stalled_shares: components.shares.partitions.stalled(),
         stuck_letters: components.shares.partitions.stuck_letters(),
-        has_internal_error: cx.counters.internal_errors.is_recent(cx.core.steady_ms()),
+        has_internal_error: cx.counters.internal_errors.is_recent(cx.reactor.steady_ms()),
         lacks_journal: cx.shared.config.journal_sizes.usual > 0
             && !components.disk.journals.is_sound(),
-        busy_percent: cx.core.busy_percent(cx.core.shard()),
+        busy_percent: cx.reactor.busy_percent(cx.reactor.shard()),
         saturated_by: components.produces.saturation.busiest_partitions(),
         waits: [clients.waits(cx), components.produces.waits(cx)].concat(),
         unavailable,
         configuration_problems: cx.metadata.configuration_problems(),
         log_dirs: cx.shared.dirs.metrics(),
         damaged_objects: damaged_objects(cx),
-        shortages: cx.counters.refusals.metrics(cx.core.steady_ms()),
-        failing: if is_first { cx.shared.outcomes().lasting(cx.core.now()) } else { Vec::new() },
+        shortages: cx.counters.refusals.metrics(cx.reactor.steady_ms()),
+        failing: if is_first { cx.shared.outcomes().lasting(cx.reactor.now()) } else { Vec::new() },
         connection_warnings: if is_first { cx.shared.connections.warnings() } else { Vec::new() },
         hanging_transactions: components.partition_calls.settlements.hanging(cx),
         recently_settled: components.partition_calls.settlements.recently_settled(cx),
@@ -121,7 +121,7 @@ pub fn snapshot(
 /// The sums of this shard. This visits no partition.
 pub fn totals(cx: &mut Context<'_>) -> ShardTotals {
     let counters = &cx.counters;
-    let core = cx.core.stats();
+    let reactor = cx.reactor.stats();
     let of_api = |key: i16| counters.apis[key as usize].latency.clone();
     let mut writes = counters.disk[DiskOpCategory::Write as usize].latency.clone();
     writes.add(&counters.disk[DiskOpCategory::Journal as usize].latency);
@@ -129,9 +129,9 @@ pub fn totals(cx: &mut Context<'_>) -> ShardTotals {
         shard: cx.metadata.shard.index(),
         traffic: counters.traffic,
         latencies: [of_api(produce::API.key), of_api(fetch::API.key), writes],
-        cpu: core.cpu,
-        connections: core.connections,
-        memory_used: (cx.core.pool().used_bytes() + cx.account.charged()) as u64,
+        cpu: reactor.cpu,
+        connections: reactor.connections,
+        memory_used: (cx.reactor.pool().used_bytes() + cx.account.charged()) as u64,
         memory_budget: cx.account.total() as u64,
     }
 }
@@ -202,7 +202,7 @@ fn metrics(
 ) -> ShardMetrics {
     let counters = &cx.counters;
     let mut metrics = ShardMetrics {
-        core: cx.core.stats(),
+        reactor: cx.reactor.stats(),
         copied: counters.copied,
         apis: counters.apis.clone(),
         errors: counters.errors.clone(),
@@ -290,9 +290,9 @@ fn walk_logs(
 /// The uses of the account, followed by the pool and its parts.
 fn memory(cx: &mut Context<'_>, components: &Components, cached: u64) -> Vec<MemoryUse> {
     let share = |name, used, budget| MemoryUse { name, used, budget };
-    let used = cx.core.pool().used_bytes() as u64;
-    let budget = cx.core.pool().budget_bytes() as u64;
-    let reading = cx.core.pool().reading_bytes() as u64;
+    let used = cx.reactor.pool().used_bytes() as u64;
+    let budget = cx.reactor.pool().budget_bytes() as u64;
+    let reading = cx.reactor.pool().reading_bytes() as u64;
     let reading_budget = budget / READING_SHARE as u64;
     let (downloads, downloads_budget) = cx.downloads.memory();
     let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_sizes.burst).max();

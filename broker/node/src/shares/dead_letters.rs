@@ -126,7 +126,7 @@ impl DeadLetterWriter {
             topic: topic.name.name.to_string(),
             partition,
             all,
-            wall_time: cx.core.wall_time(),
+            wall_time: cx.reactor.wall_time(),
             batch_bytes_max: destination.batch_bytes_max,
         };
         let key = share_partition.key;

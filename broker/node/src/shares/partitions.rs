@@ -139,7 +139,7 @@ impl SharePartitions {
             unconfirmed: VecDeque::new(),
             disk_read: DiskRead::None,
             is_stalled: false,
-            visited_ms: cx.core.steady_ms(),
+            visited_ms: cx.reactor.steady_ms(),
             dead_letter_state: DeadLetterState::Idle,
             dead_letter_error: None,
             oversized_letters: Vec::new(),
@@ -316,7 +316,7 @@ impl SharePartitions {
                 Ok(key) => {
                     let share_partition = self.all.get_mut(key).expect("it was just found");
                     share_partition.settings = settings;
-                    share_partition.visited_ms = cx.core.steady_ms();
+                    share_partition.visited_ms = cx.reactor.steady_ms();
                     if share_partition.stage.error().is_none()
                         && share_partition.queue.front().is_none_or(|first| *first == entry_id)
                     {
@@ -508,13 +508,13 @@ impl SharePartitions {
 
     /// When the next lock may run out.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
-        let wait_ms = u64::try_from(self.expiry_ms? - cx.core.steady_ms()).unwrap_or(0);
-        Some(cx.core.now() + Duration::from_millis(wait_ms))
+        let wait_ms = u64::try_from(self.expiry_ms? - cx.reactor.steady_ms()).unwrap_or(0);
+        Some(cx.reactor.now() + Duration::from_millis(wait_ms))
     }
 
     /// Releases the records whose locks have run out.
     pub fn expire_locks(&mut self, cx: &mut Context<'_>) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         if self.expiry_ms.take_if(|at| *at <= now_ms).is_none() {
             return;
         }
@@ -532,7 +532,7 @@ impl SharePartitions {
 
     /// Repeats what has failed, and frees what nobody uses. Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         for key in self.all.keys().collect::<Vec<_>>() {
             let Some(share_partition) = self.all.get_mut(key) else { continue };
             if let DiskRead::Done { is_used, .. } = &mut share_partition.disk_read
@@ -610,7 +610,9 @@ fn seek(
         timestamp: match share_partition.settings.auto_offset_reset {
             OffsetReset::Earliest => EARLIEST,
             OffsetReset::Latest => LATEST,
-            OffsetReset::ByDuration(ms) => cx.core.wall_time().millis().saturating_sub(ms).max(0),
+            OffsetReset::ByDuration(ms) => {
+                cx.reactor.wall_time().millis().saturating_sub(ms).max(0)
+            }
         },
         isolation: IsolationLevel::Uncommitted,
         is_for_any_replica: false,

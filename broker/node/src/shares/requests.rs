@@ -118,7 +118,7 @@ impl ShareRequests {
             entries: Vec::new(),
             open_acknowledgements: 0,
             fetch: None,
-            deadline: cx.core.now() + wait,
+            deadline: cx.reactor.now() + wait,
             refusal: None,
             memory: None,
         };
@@ -137,7 +137,7 @@ impl ShareRequests {
                     // Without room to wait, the fetch takes only the records that are ready.
                     if !memory.try_set(pending.entries.len() * ENTRY_BYTES) {
                         wait = Duration::ZERO;
-                        pending.deadline = cx.core.now();
+                        pending.deadline = cx.reactor.now();
                     }
                 }
                 if is_last {
@@ -152,7 +152,7 @@ impl ShareRequests {
         }
         if pending.fetch.as_ref().is_some_and(|it| it.budget.is_satisfied()) {
             // This fetch waits only for the backlog, and needs the time to read it.
-            pending.deadline = cx.core.now() + wait.max(PASS_WAIT_MIN);
+            pending.deadline = cx.reactor.now() + wait.max(PASS_WAIT_MIN);
         }
         let deadline = pending.deadline;
         let key = self.pending.insert(pending);
@@ -221,14 +221,14 @@ impl ShareRequests {
     /// Sends the next visit, ends the fetch or answers the request, whichever is due.
     fn proceed(&mut self, cx: &mut Context<'_>, key: ShareRequestKey) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        let is_late = pending.deadline <= cx.core.now() || cx.metadata.stopping;
+        let is_late = pending.deadline <= cx.reactor.now() || cx.metadata.stopping;
         if let Some(fetch) = &mut pending.fetch {
             if fetch.is_visiting {
                 return;
             }
             let is_woken = |entry: &u32| pending.entries[*entry as usize].queue.is_some();
             fetch.budget.awaits_disk &= !fetch.to_visit.front().is_some_and(is_woken);
-            if fetch.budget.is_slow && (is_late || fetch.slow_wait_end <= cx.core.now()) {
+            if fetch.budget.is_slow && (is_late || fetch.slow_wait_end <= cx.reactor.now()) {
                 fetch.budget.is_slow = false;
                 fetch.budget.awaits_disk = false;
             } else if fetch.budget.is_slow && fetch.budget.awaits_disk {
@@ -334,7 +334,7 @@ impl ShareRequests {
     /// Ends the waits whose time is up.
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         while let Some(&(at, key)) = self.deadlines.first()
-            && at <= cx.core.now()
+            && at <= cx.reactor.now()
         {
             self.deadlines.pop_first();
             self.proceed(cx, key);
@@ -347,7 +347,7 @@ impl ShareRequests {
         for key in self.pending.keys().collect::<Vec<_>>() {
             let Some(pending) = self.pending.get_mut(key) else { continue };
             self.deadlines.remove(&(pending.deadline, key));
-            pending.deadline = cx.core.now();
+            pending.deadline = cx.reactor.now();
             if let Some(fetch) = &mut pending.fetch {
                 fetch.to_visit.clear();
             }
@@ -458,8 +458,8 @@ impl FetchProgress {
         mut budget: FetchBudget,
         mut to_visit: VecDeque<u32>,
     ) -> FetchProgress {
-        let now_ms = cx.core.steady_ms();
-        let slow_wait_end = cx.core.now() + PASS_WAIT_MIN;
+        let now_ms = cx.reactor.steady_ms();
+        let slow_wait_end = cx.reactor.now() + PASS_WAIT_MIN;
         let earlier = session.note_fetch(now_ms);
         budget.is_slow = earlier.last_ms.is_none_or(|at| at + EXPECTED_MS <= now_ms);
         // Each session and each fetch begins with another partition, so that a full one starves no

@@ -204,7 +204,7 @@ impl LocalSharePartition {
         tally: &mut DeliveryCounts,
         change: impl FnOnce(&mut SharePartition, &mut SharePartitionContext<'_>) -> T,
     ) -> Option<T> {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         self.call(cx, |machine, settings| {
             change(machine, &mut SharePartitionContext { now_ms, settings, tally })
         })
@@ -231,7 +231,7 @@ impl LocalSharePartition {
 
     /// Discards the state machine, and fails the requests that wait for it.
     fn panicked(&mut self, cx: &mut Context<'_>, panic: &CaughtPanic) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         cx.counters.internal_errors.add(now_ms);
         let topic = cx.metadata.topics.with_id(self.name.topic).map_or("", |it| &it.name.name);
         let group: String = self.name.group.chars().take(200).collect();

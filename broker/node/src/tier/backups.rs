@@ -49,7 +49,7 @@ impl StateBackups {
         if !cx.shared.config.has_bucket() {
             return;
         }
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let mut before = std::mem::take(&mut self.writers);
         let metadata = (cx.metadata.shard == ShardId::FIRST)
             .then(|| (BackupSubject::Metadata, backup::METADATA_KEY.into()));
@@ -65,7 +65,7 @@ impl StateBackups {
     }
 
     fn report(&mut self, cx: &Context<'_>) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let problem = self.writers.values().find_map(|writer| writer.report(now_ms));
         match (&problem, std::mem::replace(&mut self.has_warned, problem.is_some())) {
             (Some(problem), false) => tracing::warn!("{problem}"),
@@ -92,7 +92,7 @@ impl StateBackups {
             return;
         }
         let Some(generation) = cx.shared.tier.generation() else { return };
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         // The backup of the metadata notes the other brokers' retention, unless they stay silent.
         let is_surveyed = !cx.metadata.holds.is_incomplete || !cx.metadata.holds.overdue.is_empty();
         let due = self.writers.iter_mut().filter(|(subject, writer)| {
@@ -117,9 +117,9 @@ impl StateBackups {
             return;
         };
         let next = match job {
-            BackupJob::Answered(response) => writer.answered(cx.core.steady_ms(), response),
+            BackupJob::Answered(response) => writer.answered(cx.reactor.steady_ms(), response),
             BackupJob::Sealed(sealed) => writer.sealed(*sealed),
-            BackupJob::TooLarge => writer.too_large(cx.core.steady_ms()),
+            BackupJob::TooLarge => writer.too_large(cx.reactor.steady_ms()),
             BackupJob::Paged { draft, body, after } => {
                 return self.encode(cx, coordinators, draft, body, Some(after));
             }
@@ -186,7 +186,7 @@ fn head_of(
     generation: u32,
 ) -> Option<BackupHeader> {
     let image = &cx.metadata.image;
-    let wall_time = cx.core.wall_time();
+    let wall_time = cx.reactor.wall_time();
     let BackupSubject::Offsets(incarnation) = subject else {
         return Some(BackupHeader::of_metadata(image, generation, wall_time));
     };

@@ -22,7 +22,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// When [`start`] may have something to do even if nothing arrives.
 pub fn deadline(cx: &Context<'_>) -> Option<Instant> {
-    (cx.downloads.has_queue() && !cx.metadata.stopping).then(|| cx.core.now() + RETRY_PAUSE)
+    (cx.downloads.has_queue() && !cx.metadata.stopping).then(|| cx.reactor.now() + RETRY_PAUSE)
 }
 
 /// At the end of a turn, begins the queued downloads as far as memory and the throttle allow.
@@ -32,7 +32,7 @@ pub fn start(cx: &mut Context<'_>) {
     }
     let rate = TierSettings::of(cx.metadata.config_sources()).download_rate;
     let throttle = &cx.shared.tier.download_throttle;
-    let now_ms = cx.core.steady_ms();
+    let now_ms = cx.reactor.steady_ms();
     while rate.is_none_or(|rate| !throttle.is_exceeded(now_ms, rate))
         && let Some(bytes) = cx.downloads.reclaim_memory(now_ms)
     {
@@ -64,7 +64,7 @@ fn allocate(cx: &mut Context<'_>, bytes: usize) -> Option<Vec<AppendChunk>> {
     if total > 0 && !caches::may_read(cx, total) {
         return None;
     }
-    piece_sizes(bytes).map(|size| cx.core.pool().take_for_reading(size)).collect()
+    piece_sizes(bytes).map(|size| cx.reactor.pool().take_for_reading(size)).collect()
 }
 
 fn fill(pieces: Vec<AppendChunk>, mut bytes: &[u8]) -> Vec<Slice> {
@@ -94,7 +94,7 @@ fn ended(cx: &mut Context<'_>, download: Box<RemoteDownload>, result: Downloaded
         Err(DownloadFault::Expired) => {}
         Err(DownloadFault::Unavailable(error)) => {
             cx.counters.tier_reads.errors += 1;
-            if cx.downloads.should_report_failure(cx.core.steady_ms()) {
+            if cx.downloads.should_report_failure(cx.reactor.steady_ms()) {
                 tracing::warn!(object, %error, "a read from the bucket has failed; readers wait");
             }
         }
@@ -109,14 +109,14 @@ fn ended(cx: &mut Context<'_>, download: Box<RemoteDownload>, result: Downloaded
             }
         }
     }
-    if cx.downloads.ended(cx.core.steady_ms(), &download, result) {
+    if cx.downloads.ended(cx.reactor.steady_ms(), &download, result) {
         wake(cx, download.id.topic_partition);
     }
 }
 
 /// Once a second, frees what the cache no longer needs, and lets readers repeat failed downloads.
 pub fn tick(cx: &mut Context<'_>) {
-    for topic_partition in cx.downloads.expire(cx.core.steady_ms()) {
+    for topic_partition in cx.downloads.expire(cx.reactor.steady_ms()) {
         wake(cx, topic_partition);
     }
     let metadata = &*cx.metadata;

@@ -59,7 +59,7 @@ fn with_source<T>(
     let local_start = replica.partition.log.local_start_offset();
     let tier = replica.partition.tier.as_deref_mut().ok_or(RemoteReadObstacle::Unavailable)?;
     let keys = tier.keys();
-    let now_ms = cx.core.steady_ms();
+    let now_ms = cx.reactor.steady_ms();
     let source = tier.manifest().map(|manifest| ReadingReplica {
         topic_partition,
         keys,

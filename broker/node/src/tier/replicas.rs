@@ -76,7 +76,7 @@ pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a TierP
     cx.logs.reviewed_in(LogSet::Tiered).filter_map(|replica| {
         let partition = &replica.partition;
         let (problem, since_ms) = partition.tier.as_ref()?.problem()?;
-        let has_lasted = cx.core.steady_ms().saturating_sub(since_ms) >= STALLED_AFTER_MS;
+        let has_lasted = cx.reactor.steady_ms().saturating_sub(since_ms) >= STALLED_AFTER_MS;
         has_lasted.then(|| (problem, partition.log.dir()))
     })
 }
@@ -98,8 +98,8 @@ fn tier_in<'a>(cx: &'a mut Context<'_>, log_key: LogKey) -> Option<&'a mut Tieri
 fn tier_context(cx: &Context<'_>) -> Option<TierContext> {
     Some(TierContext {
         generation: cx.shared.tier.generation()?,
-        now_ms: cx.core.steady_ms(),
-        wall_time: cx.core.wall_time(),
+        now_ms: cx.reactor.steady_ms(),
+        wall_time: cx.reactor.wall_time(),
         metadata_offset: cx.metadata.image.applied.offset,
         interval_ms: TierSettings::of(cx.metadata.config_sources()).interval_ms,
         page_segments: cx.shared.config.tier.page_segments,
@@ -116,7 +116,7 @@ impl TieredReplicas {
         if self.due.is_empty() {
             self.due = cx.logs.in_set(LogSet::Tiered).into();
         }
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         self.follow_check_of_owner(cx);
         self.best_effort.retain(|&log_key, since_ms| {
             let is_waiting = tier_in(cx, log_key)
@@ -140,13 +140,13 @@ impl TieredReplicas {
         let goes_well = cx.shared.status.lock().bucket.iter().all(|it| it.problem.is_none());
         let answers_before = std::mem::replace(&mut self.early_responses, responses);
         if answers_before < responses && goes_well {
-            self.last_response_ms = cx.core.steady_ms();
+            self.last_response_ms = cx.reactor.steady_ms();
         }
     }
 
     fn log_stalls(&mut self, cx: &Context<'_>) {
         let mut stalled = stalled_tiers(cx);
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         match stalled.next() {
             Some(_) if self.warned_ms.is_some_and(|at_ms| now_ms - at_ms < REMINDER_MS) => {}
             Some(_) if !cx.reports(CommonProblem::StalledTier) => {}
@@ -163,7 +163,7 @@ impl TieredReplicas {
 
     /// A replica has got a role in the metadata. Clients may be waiting for its claim.
     pub fn role_applied(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let Some(tier) = tier_in(cx, log_key).filter(|tier| tier.is_new()) else { return };
         match tier.reconciliation() {
             ManifestReconciliation::Done => return self.due.push_back(log_key),
@@ -302,7 +302,7 @@ impl TieredReplicas {
             }
             let rate = TierSettings::of(cx.metadata.config_sources()).upload_rate;
             let throttle = &cx.shared.tier.upload_throttle;
-            let now_ms = cx.core.steady_ms();
+            let now_ms = cx.reactor.steady_ms();
             if rate.is_some_and(|rate| throttle.is_exceeded(now_ms, rate)) {
                 return;
             }
@@ -330,7 +330,7 @@ impl TieredReplicas {
                 if self.best_effort.contains_key(&log_key)
                     && !matches!(response, Err(BucketError::Failed(_)))
                 {
-                    self.last_response_ms = cx.core.steady_ms();
+                    self.last_response_ms = cx.reactor.steady_ms();
                 }
                 self.parts -= usize::from(*part_bytes > 0);
                 match response {
@@ -374,9 +374,13 @@ impl TieredReplicas {
 /// again.
 fn finish_reconciliation(cx: &mut Context<'_>, log_key: LogKey) {
     cx.reclaim_for_records(0);
-    let wall_time = cx.core.wall_time();
+    let wall_time = cx.reactor.wall_time();
     let Some(replica) = cx.logs.get_mut(log_key) else { return };
-    if replica.partition.finish_reconciliation(wall_time, &mut PoolMemory(cx.core.pool())).is_ok() {
+    if replica
+        .partition
+        .finish_reconciliation(wall_time, &mut PoolMemory(cx.reactor.pool()))
+        .is_ok()
+    {
         let topic_partition = replica.topic_partition;
         cx.emit(ShardEvent::Reconciled(topic_partition));
     }

@@ -21,7 +21,7 @@ pub struct BucketMaintenance(Option<Box<(BucketOwnership, BucketJanitor)>>);
 
 fn view<'a>(cx: &'a Context<'_>) -> BrokerView<'a> {
     BrokerView {
-        now_ms: cx.core.steady_ms(),
+        now_ms: cx.reactor.steady_ms(),
         interval_ms: TierSettings::of(cx.metadata.config_sources()).interval_ms,
         node_id: cx.shared.config.node_id,
         image: &cx.metadata.image,
@@ -60,7 +60,7 @@ impl BucketMaintenance {
     /// Tells the janitor of a change of the metadata.
     pub fn follow(&mut self, cx: &mut Context<'_>, delta: &MetadataDelta) {
         if let Some((_, janitor)) = self.0.as_deref_mut() {
-            janitor.follow(cx.core.steady_ms(), delta);
+            janitor.follow(cx.reactor.steady_ms(), delta);
         }
     }
 

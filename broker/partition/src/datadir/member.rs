@@ -37,7 +37,7 @@ pub fn member_format_steps(node_id: i32, identity: DataDirIdentity) -> [FileOper
 /// The steps that format an empty directory for a controller. Only the founder of a cluster knows
 /// its `voters`; the others learn them from the log.
 pub fn controller_format_steps(
-    now_ms: i64,
+    wall_ms: i64,
     node_id: i32,
     identity: DataDirIdentity,
     voters: &[Voter],
@@ -48,7 +48,7 @@ pub fn controller_format_steps(
     let quorum = match voters {
         // An interrupted attempt may have left the file.
         [] => FileOperation::Remove(path),
-        _ => FileOperation::Replace(path, format::quorum_checkpoint(now_ms, voters)),
+        _ => FileOperation::Replace(path, format::quorum_checkpoint(wall_ms, voters)),
     };
     let [directory, mark, ready] = become_controller();
     [formatting, directory, mark, quorum, meta, ready]

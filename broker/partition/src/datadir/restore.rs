@@ -31,7 +31,7 @@ pub fn is_left_by_restore(entry: &DataDirEntry) -> bool {
 /// The steps that give the `founder` its metadata and the first `segments` of `__consumer_offsets`,
 /// by partition. The result is a single node's directory, which a controller accepts too.
 pub fn restore_steps(
-    now_ms: i64,
+    wall_ms: i64,
     founder: &Voter,
     seed: &MetadataImage,
     segments: Vec<(i32, Vec<u8>)>,
@@ -41,7 +41,7 @@ pub fn restore_steps(
         super::blank_step(),
         FileOperation::Remove(BOOTSTRAP_CHECKPOINT.into()),
         FileOperation::CreateDir(METADATA_DIR.into()),
-        FileOperation::Replace(snapshot_path, snapshot::encode(seed, now_ms)),
+        FileOperation::Replace(snapshot_path, snapshot::encode(seed, wall_ms)),
     ];
     if let Some(topic) = seed.topic_named(OFFSETS_TOPIC) {
         let mark = PartitionMetadata { topic_id: topic.id.to_string() }.render().into_bytes();

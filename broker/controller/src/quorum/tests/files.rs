@@ -59,8 +59,9 @@ fn voters_that_disagree_found_nothing() {
 
 fn segment(epochs: &[i32]) -> Vec<u8> {
     let record = [MetadataRecord::NoOp(NoOpRecord::default())];
-    let batch =
-        |(base_offset, &epoch)| data_batch(BatchStamp { base_offset, epoch, now_ms: 0 }, &record);
+    let batch = |(base_offset, &epoch)| {
+        data_batch(BatchStamp { base_offset, epoch, timestamp_ms: 0 }, &record)
+    };
     (0..).zip(epochs).flat_map(batch).collect()
 }
 

@@ -128,8 +128,11 @@ impl World {
     pub fn append(&mut self, id: i32) -> Option<MetadataPosition> {
         let now_ms = self.now_ms;
         let quorum = &mut self.node(id).process.as_mut().filter(|it| it.quorum.is_leader())?.quorum;
-        let stamp =
-            BatchStamp { base_offset: quorum.log().end_offset(), epoch: quorum.epoch(), now_ms };
+        let stamp = BatchStamp {
+            base_offset: quorum.log().end_offset(),
+            epoch: quorum.epoch(),
+            timestamp_ms: now_ms,
+        };
         quorum.append(now_ms, &data_batch(stamp, &[MetadataRecord::NoOp(NoOpRecord::default())]));
         Some(quorum.log().last())
     }
@@ -139,8 +142,11 @@ impl World {
         let now_ms = self.now_ms;
         let quorum = &mut self.node(id).process.as_mut().expect("the node runs").quorum;
         let voters = quorum.plan_voters(now_ms, change).map_err(|error| error.code)?;
-        let stamp =
-            BatchStamp { base_offset: quorum.log().end_offset(), epoch: quorum.epoch(), now_ms };
+        let stamp = BatchStamp {
+            base_offset: quorum.log().end_offset(),
+            epoch: quorum.epoch(),
+            timestamp_ms: now_ms,
+        };
         quorum.append(now_ms, &control_batch(stamp, &[bootstrap::voters(&voters)]));
         Ok(())
     }

@@ -100,37 +100,37 @@ impl ClassicGroup {
     /// Handles a JoinGroup from a new or returning member.
     pub fn join(
         &mut self,
-        turn: &mut ClassicContext,
+        context: &mut ClassicContext,
         join: JoiningMember,
         ids: &mut dyn FnMut() -> Uuid,
     ) {
         let id = join.request.member_id.clone();
-        if !self.has_capacity_for(&id, turn.config) {
-            self.remove(turn, &id, ErrorCode::GroupMaxSizeReached);
-            return turn.join_error(join.to, "", ErrorCode::GroupMaxSizeReached);
+        if !self.has_capacity_for(&id, context.config) {
+            self.remove(context, &id, ErrorCode::GroupMaxSizeReached);
+            return context.join_error(join.to, "", ErrorCode::GroupMaxSizeReached);
         }
         if !self.supports(&join.request.protocol_type, &join.request.protocols) {
-            return turn.join_error(join.to, &id, ErrorCode::InconsistentGroupProtocol);
+            return context.join_error(join.to, &id, ErrorCode::InconsistentGroupProtocol);
         }
         if !id.is_empty() {
-            return self.join_known(turn, join);
+            return self.join_known(context, join);
         }
         match join.request.group_instance_id.clone() {
             Some(instance_id) => {
                 let new_id = member_id(&instance_id, ids());
                 match self.instances.get(&instance_id).cloned() {
-                    Some(old_id) => self.replace_static(turn, join, old_id, new_id),
-                    None => self.add_and_rebalance(turn, join, new_id),
+                    Some(old_id) => self.replace_static(context, join, old_id, new_id),
+                    None => self.add_and_rebalance(context, join, new_id),
                 }
             }
             None => {
                 let new_id = member_id(&join.client.id, ids());
                 if join.version < VERSION_MEMBER_ID_REQUIRED {
-                    return self.add_and_rebalance(turn, join, new_id);
+                    return self.add_and_rebalance(context, join, new_id);
                 }
-                let due_ms = turn.now_ms + i64::from(join.request.session_timeout_ms.max(1));
-                turn.timers.set(GroupTimer::Member(self.id.clone(), new_id.clone()), due_ms);
-                turn.join_error(join.to, &new_id, ErrorCode::MemberIdRequired);
+                let due_ms = context.now_ms + i64::from(join.request.session_timeout_ms.max(1));
+                context.timers.set(GroupTimer::Member(self.id.clone(), new_id.clone()), due_ms);
+                context.join_error(join.to, &new_id, ErrorCode::MemberIdRequired);
                 self.pending_joins.insert(new_id);
             }
         }
@@ -164,15 +164,15 @@ impl ClassicGroup {
     }
 
     /// Handles a JoinGroup that carries a member id.
-    fn join_known(&mut self, turn: &mut ClassicContext, join: JoiningMember) {
+    fn join_known(&mut self, context: &mut ClassicContext, join: JoiningMember) {
         let request = &join.request;
         if let Some(id) = self.pending_joins.get(&*request.member_id).cloned() {
             if request.group_instance_id.is_some() {
                 // Only dynamic members are given an id before they join.
                 let error = ErrorCode::UnknownServerError;
-                return turn.join_error(join.to, &request.member_id, error);
+                return context.join_error(join.to, &request.member_id, error);
             }
-            return self.add_and_rebalance(turn, join, id);
+            return self.add_and_rebalance(context, join, id);
         }
         let instance_id = request.group_instance_id.as_deref();
         if let Err(error_code) = self.check_member(&request.member_id, instance_id) {
@@ -183,26 +183,26 @@ impl ClassicGroup {
                 protocol_name: None,
                 ..Default::default()
             };
-            return turn.join_response(join.to, error);
+            return context.join_response(join.to, error);
         }
         let same = self.members[&*request.member_id].protocols == request.protocols;
         match self.state {
-            ClassicGroupState::PreparingRebalance => self.update_and_rebalance(turn, join),
+            ClassicGroupState::PreparingRebalance => self.update_and_rebalance(context, join),
             ClassicGroupState::CompletingRebalance if same => {
                 // The member is retrying because its response was lost.
                 let response = self.generation_for(&request.member_id);
-                turn.join_response(join.to, response);
+                context.join_response(join.to, response);
             }
             ClassicGroupState::Stable if same && !self.is_leader(&request.member_id) => {
                 let response = self.generation_for(&request.member_id);
-                turn.join_response(join.to, response);
+                context.join_response(join.to, response);
             }
             // A leader rejoins to request a rebalance, because the input of its assignment changed.
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-                self.update_and_rebalance(turn, join)
+                self.update_and_rebalance(context, join)
             }
             ClassicGroupState::Empty => {
-                turn.join_error(join.to, &request.member_id, ErrorCode::UnknownMemberId);
+                context.join_error(join.to, &request.member_id, ErrorCode::UnknownMemberId);
             }
         }
     }
@@ -231,7 +231,12 @@ impl ClassicGroup {
     }
 
     /// Adds a member and starts a rebalance.
-    fn add_and_rebalance(&mut self, turn: &mut ClassicContext, join: JoiningMember, id: Arc<str>) {
+    fn add_and_rebalance(
+        &mut self,
+        context: &mut ClassicContext,
+        join: JoiningMember,
+        id: Arc<str>,
+    ) {
         let JoiningMember { to, client, request, .. } = join;
         if self.state == ClassicGroupState::PreparingRebalance && self.from_empty {
             self.newcomers = true;
@@ -252,16 +257,16 @@ impl ClassicGroup {
         self.add(member, &request.protocol_type);
         // A new member cannot send heartbeats yet, so only this timeout detects its failure. A
         // member that is alive will retry.
-        let due_ms = turn.now_ms + GroupConfig::NEW_MEMBER_TIMEOUT_MS;
-        turn.timers.set(GroupTimer::Member(self.id.clone(), id), due_ms);
-        self.rebalance_or_complete(turn);
+        let due_ms = context.now_ms + GroupConfig::NEW_MEMBER_TIMEOUT_MS;
+        context.timers.set(GroupTimer::Member(self.id.clone(), id), due_ms);
+        self.rebalance_or_complete(context);
     }
 
-    fn update_and_rebalance(&mut self, turn: &mut ClassicContext, join: JoiningMember) {
+    fn update_and_rebalance(&mut self, context: &mut ClassicContext, join: JoiningMember) {
         let JoiningMember { to, request, .. } = join;
         let id = request.member_id.clone();
-        self.update(turn, &id, request, to);
-        self.rebalance_or_complete(turn);
+        self.update(context, &id, request, to);
+        self.rebalance_or_complete(context);
     }
 
     /// Adds a member to the group and its indexes, without starting a rebalance.
@@ -286,7 +291,7 @@ impl ClassicGroup {
     /// Kafka drops it, but here every request is answered.
     pub(super) fn update(
         &mut self,
-        turn: &mut ClassicContext,
+        context: &mut ClassicContext,
         id: &str,
         request: JoinGroupRequest,
         to: RequestTicket,
@@ -299,19 +304,19 @@ impl ClassicGroup {
         remove_support(&mut self.supported, &old_protocols);
         add_support(&mut self.supported, &member.protocols);
         match old_ticket {
-            Some(ticket) => turn.join_error(ticket, id, ErrorCode::RebalanceInProgress),
+            Some(ticket) => context.join_error(ticket, id, ErrorCode::RebalanceInProgress),
             None => self.joining += 1,
         }
     }
 
     /// Removes a member or a pending member id, and fails its pending requests with `error`.
-    pub(super) fn remove(&mut self, turn: &mut ClassicContext, id: &str, error: ErrorCode) {
+    pub(super) fn remove(&mut self, context: &mut ClassicContext, id: &str, error: ErrorCode) {
         if let Some(pending) = self.pending_joins.take(id) {
-            turn.timers.cancel(GroupTimer::Member(self.id.clone(), pending));
+            context.timers.cancel(GroupTimer::Member(self.id.clone(), pending));
         }
         self.pending_syncs.remove(id);
         let Some(member) = self.members.remove(id) else { return };
-        turn.timers.cancel(GroupTimer::Member(self.id.clone(), member.id));
+        context.timers.cancel(GroupTimer::Member(self.id.clone(), member.id));
         remove_support(&mut self.supported, &member.protocols);
         if let Some(instance_id) = &member.instance_id {
             self.instances.remove(instance_id);
@@ -321,10 +326,10 @@ impl ClassicGroup {
         }
         if let Some(ticket) = member.join {
             self.joining -= 1;
-            turn.join_error(ticket, "", error);
+            context.join_error(ticket, "", error);
         }
         if let Some(ticket) = member.sync {
-            turn.sync_error(ticket, error);
+            context.sync_error(ticket, error);
         }
     }
 }

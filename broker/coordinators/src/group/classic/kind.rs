@@ -33,16 +33,16 @@ impl ClassicGroup {
 
     /// Prepares for replacement by another group: cancels timers and tells waiting members to
     /// rejoin.
-    pub fn retire(&self, turn: &mut ClassicContext) {
+    pub fn retire(&self, context: &mut ClassicContext) {
         for member in self.members() {
             if let Some(ticket) = member.join {
-                turn.join_error(ticket, &member.id, ErrorCode::RebalanceInProgress);
+                context.join_error(ticket, &member.id, ErrorCode::RebalanceInProgress);
             }
             if let Some(ticket) = member.sync {
-                turn.sync_error(ticket, ErrorCode::RebalanceInProgress);
+                context.sync_error(ticket, ErrorCode::RebalanceInProgress);
             }
         }
-        self.end(turn.timers);
+        self.end(context.timers);
     }
 
     /// Builds the stable classic group that replaces a downgraded consumer group.
@@ -75,13 +75,13 @@ impl ClassicGroup {
     }
 
     /// Starts the group after a downgrade: restarts sessions, and rebalances if necessary.
-    pub fn start_after_downgrade(&mut self, turn: &mut ClassicContext, rebalance: bool) {
+    pub fn start_after_downgrade(&mut self, context: &mut ClassicContext, rebalance: bool) {
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in &ids {
-            self.restart_session(turn, id);
+            self.restart_session(context, id);
         }
         if rebalance {
-            self.prepare_rebalance(turn);
+            self.prepare_rebalance(context);
         }
     }
 }

@@ -10,7 +10,7 @@ impl ClassicGroup {
     /// Handles a Heartbeat.
     pub fn heartbeat(
         &mut self,
-        turn: &mut ClassicContext,
+        context: &mut ClassicContext,
         request: &HeartbeatRequest,
     ) -> ErrorCode {
         let instance_id = request.group_instance_id.as_deref();
@@ -20,7 +20,7 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return ErrorCode::IllegalGeneration;
         }
-        self.restart_session(turn, &request.member_id);
+        self.restart_session(context, &request.member_id);
         match self.state {
             ClassicGroupState::Empty => ErrorCode::UnknownMemberId,
             ClassicGroupState::PreparingRebalance => ErrorCode::RebalanceInProgress,
@@ -31,7 +31,7 @@ impl ClassicGroup {
     /// Handles a LeaveGroup, which names members by member id or instance id.
     pub fn leave(
         &mut self,
-        turn: &mut ClassicContext,
+        context: &mut ClassicContext,
         who: Vec<MemberIdentity>,
     ) -> LeaveGroupResponse {
         let mut members = Vec::with_capacity(who.len());
@@ -40,7 +40,7 @@ impl ClassicGroup {
             let found = self.who_leaves(&member_id, instance_id);
             let error_code = match found {
                 Ok(id) => {
-                    self.remove(turn, &id, ErrorCode::UnknownMemberId);
+                    self.remove(context, &id, ErrorCode::UnknownMemberId);
                     ErrorCode::None
                 }
                 Err(error) => error,
@@ -50,9 +50,9 @@ impl ClassicGroup {
         if members.iter().any(|member| member.error_code.is_none()) {
             match self.state {
                 ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                    self.prepare_rebalance(turn)
+                    self.prepare_rebalance(context)
                 }
-                ClassicGroupState::PreparingRebalance => self.complete_if_all_joined(turn),
+                ClassicGroupState::PreparingRebalance => self.complete_if_all_joined(context),
                 ClassicGroupState::Empty => {}
             }
         }

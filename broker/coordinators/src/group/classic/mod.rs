@@ -276,17 +276,17 @@ impl ClassicGroup {
     }
 
     /// Counts a commit as a heartbeat, except while members wait for their assignment.
-    pub fn committed(&self, turn: &mut ClassicContext, id: &str) {
+    pub fn committed(&self, context: &mut ClassicContext, id: &str) {
         if matches!(self.state, ClassicGroupState::Stable | ClassicGroupState::PreparingRebalance) {
-            self.restart_session(turn, id);
+            self.restart_session(context, id);
         }
     }
 
     /// Restarts a member's session timer.
-    fn restart_session(&self, turn: &mut ClassicContext, id: &str) {
+    fn restart_session(&self, context: &mut ClassicContext, id: &str) {
         let Some(member) = self.members.get(id) else { return };
-        let due_ms = turn.now_ms.saturating_add(i64::from(member.session_timeout_ms.max(1)));
-        turn.timers.set(GroupTimer::Member(self.id.clone(), member.id.clone()), due_ms);
+        let due_ms = context.now_ms.saturating_add(i64::from(member.session_timeout_ms.max(1)));
+        context.timers.set(GroupTimer::Member(self.id.clone(), member.id.clone()), due_ms);
     }
 
     /// The approximate memory use of the group, in bytes.

@@ -15,25 +15,25 @@ const SUBSCRIBED_BYTES_MAX: usize = 3 << 20;
 
 impl ClassicGroup {
     /// Starts a rebalance, or completes the join phase of the current rebalance if all have joined.
-    pub(super) fn rebalance_or_complete(&mut self, turn: &mut ClassicContext) {
+    pub(super) fn rebalance_or_complete(&mut self, context: &mut ClassicContext) {
         if self.state == ClassicGroupState::PreparingRebalance {
-            self.complete_if_all_joined(turn);
+            self.complete_if_all_joined(context);
         } else {
-            self.prepare_rebalance(turn);
+            self.prepare_rebalance(context);
         }
     }
 
     /// Completes the join phase if all members have joined. A group that was empty always waits for
     /// the whole initial delay instead.
-    pub(super) fn complete_if_all_joined(&mut self, turn: &mut ClassicContext) {
+    pub(super) fn complete_if_all_joined(&mut self, context: &mut ClassicContext) {
         let may = self.state == ClassicGroupState::PreparingRebalance && !self.from_empty;
         if may && self.all_joined() {
-            self.complete_join(turn);
+            self.complete_join(context);
         }
     }
 
     /// Starts a rebalance, in which all members must rejoin.
-    pub(super) fn prepare_rebalance(&mut self, turn: &mut ClassicContext) {
+    pub(super) fn prepare_rebalance(&mut self, context: &mut ClassicContext) {
         assert!(
             self.state != ClassicGroupState::PreparingRebalance,
             "a rebalance is prepared once"
@@ -42,32 +42,32 @@ impl ClassicGroup {
             for member in self.members.values_mut() {
                 member.assignment = Vec::new();
             }
-            self.respond_to_syncs(turn, ErrorCode::RebalanceInProgress);
+            self.respond_to_syncs(context, ErrorCode::RebalanceInProgress);
         }
         self.pending_syncs.clear();
-        turn.timers.cancel(GroupTimer::Sync(self.id.clone()));
+        context.timers.cancel(GroupTimer::Sync(self.id.clone()));
         self.from_empty = self.state == ClassicGroupState::Empty;
-        self.enter(ClassicGroupState::PreparingRebalance, turn.now_ms);
+        self.enter(ClassicGroupState::PreparingRebalance, context.now_ms);
         if self.from_empty {
-            let delay_ms = i64::from(turn.config.initial_rebalance_delay_ms.max(0));
+            let delay_ms = i64::from(context.config.initial_rebalance_delay_ms.max(0));
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
             self.initial_wait = Some(InitialRebalanceDelay { delay_ms, remaining_ms });
-            turn.timers.set(GroupTimer::Join(self.id.clone()), turn.now_ms + delay_ms);
+            context.timers.set(GroupTimer::Join(self.id.clone()), context.now_ms + delay_ms);
         } else if self.all_joined() {
-            self.complete_join(turn);
+            self.complete_join(context);
         } else {
-            self.wait_for_joins(turn);
+            self.wait_for_joins(context);
         }
     }
 
-    fn wait_for_joins(&mut self, turn: &mut ClassicContext) {
+    fn wait_for_joins(&mut self, context: &mut ClassicContext) {
         self.initial_wait = None;
-        let due_ms = turn.now_ms + self.rebalance_timeout_ms().max(1);
-        turn.timers.set(GroupTimer::Join(self.id.clone()), due_ms);
+        let due_ms = context.now_ms + self.rebalance_timeout_ms().max(1);
+        context.timers.set(GroupTimer::Join(self.id.clone()), due_ms);
     }
 
     /// Handles [`GroupTimer::Join`]: extends the initial delay, or ends the join phase.
-    pub fn join_due(&mut self, turn: &mut ClassicContext) {
+    pub fn join_due(&mut self, context: &mut ClassicContext) {
         if self.state != ClassicGroupState::PreparingRebalance {
             return;
         }
@@ -75,36 +75,36 @@ impl ClassicGroup {
             Some(wait) if self.newcomers && wait.remaining_ms != 0 => {
                 // A member joined during the delay, so wait for more.
                 self.newcomers = false;
-                let initial_ms = i64::from(turn.config.initial_rebalance_delay_ms.max(0));
+                let initial_ms = i64::from(context.config.initial_rebalance_delay_ms.max(0));
                 let delay_ms = initial_ms.min(wait.remaining_ms);
                 let remaining_ms = (wait.remaining_ms - wait.delay_ms).max(0);
                 self.initial_wait = Some(InitialRebalanceDelay { delay_ms, remaining_ms });
-                turn.timers.set(GroupTimer::Join(self.id.clone()), turn.now_ms + delay_ms);
+                context.timers.set(GroupTimer::Join(self.id.clone()), context.now_ms + delay_ms);
             }
-            _ => self.complete_join(turn),
+            _ => self.complete_join(context),
         }
     }
 
     /// Starts the next generation, removing dynamic members that did not rejoin.
-    pub(super) fn complete_join(&mut self, turn: &mut ClassicContext) {
+    pub(super) fn complete_join(&mut self, context: &mut ClassicContext) {
         assert!(
             self.state == ClassicGroupState::PreparingRebalance,
             "members join while a rebalance prepares"
         );
-        turn.timers.cancel(GroupTimer::Join(self.id.clone()));
+        context.timers.cancel(GroupTimer::Join(self.id.clone()));
         self.initial_wait = None;
         let late = self.members().filter(|m| m.join.is_none() && m.instance_id.is_none());
         let late: Vec<_> = late.map(|member| member.id.clone()).collect();
         for id in late {
-            self.remove(turn, &id, ErrorCode::UnknownMemberId);
+            self.remove(context, &id, ErrorCode::UnknownMemberId);
         }
         if !self.elect_leader_among_joined() && !self.members.is_empty() {
             // Only absent static members remain; wait until they rejoin or their sessions expire.
-            return self.wait_for_joins(turn);
+            return self.wait_for_joins(context);
         }
-        self.next_generation(turn.now_ms);
+        self.next_generation(context.now_ms);
         if self.state == ClassicGroupState::Empty {
-            turn.out.records.push(records::group(&self.id, Some(self.written())));
+            context.out.records.push(records::group(&self.id, Some(self.written())));
             return;
         }
         let ids: Vec<_> = self.members.keys().cloned().collect();
@@ -114,13 +114,13 @@ impl ClassicGroup {
             member.is_new = false;
             if let Some(ticket) = member.join.take() {
                 self.joining -= 1;
-                turn.join_response(ticket, response);
+                context.join_response(ticket, response);
             }
-            self.restart_session(turn, &id);
+            self.restart_session(context, &id);
             self.pending_syncs.insert(id);
         }
-        let due_ms = turn.now_ms + self.rebalance_timeout_ms().max(1);
-        turn.timers.set(GroupTimer::Sync(self.id.clone()), due_ms);
+        let due_ms = context.now_ms + self.rebalance_timeout_ms().max(1);
+        context.timers.set(GroupTimer::Sync(self.id.clone()), due_ms);
     }
 
     /// Replaces a leader that has not rejoined with a member that has. Returns false if no member
@@ -192,7 +192,7 @@ impl ClassicGroup {
     }
 
     /// Handles [`GroupTimer::Sync`]: removes members that did not send SyncGroup.
-    pub fn sync_due(&mut self, turn: &mut ClassicContext) {
+    pub fn sync_due(&mut self, context: &mut ClassicContext) {
         let waits = matches!(
             self.state,
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable
@@ -201,18 +201,18 @@ impl ClassicGroup {
             return;
         }
         for id in std::mem::take(&mut self.pending_syncs) {
-            self.remove(turn, &id, ErrorCode::UnknownMemberId);
+            self.remove(context, &id, ErrorCode::UnknownMemberId);
         }
-        self.prepare_rebalance(turn);
+        self.prepare_rebalance(context);
     }
 
     /// Handles a session timeout ([`GroupTimer::Member`]). A member with a pending request counts
     /// as alive, unless it has never been part of a generation.
-    pub fn member_due(&mut self, turn: &mut ClassicContext, id: &str) {
+    pub fn member_due(&mut self, context: &mut ClassicContext, id: &str) {
         if self.pending_joins.contains(id) {
-            self.remove(turn, id, ErrorCode::UnknownMemberId);
+            self.remove(context, id, ErrorCode::UnknownMemberId);
             if self.state == ClassicGroupState::PreparingRebalance && self.all_joined() {
-                self.complete_join(turn);
+                self.complete_join(context);
             }
             return;
         }
@@ -220,24 +220,26 @@ impl ClassicGroup {
         if !member.is_new && (member.join.is_some() || member.sync.is_some()) {
             return;
         }
-        self.remove(turn, id, ErrorCode::UnknownMemberId);
+        self.remove(context, id, ErrorCode::UnknownMemberId);
         match self.state {
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                self.prepare_rebalance(turn)
+                self.prepare_rebalance(context)
             }
-            ClassicGroupState::PreparingRebalance if self.all_joined() => self.complete_join(turn),
+            ClassicGroupState::PreparingRebalance if self.all_joined() => {
+                self.complete_join(context)
+            }
             ClassicGroupState::PreparingRebalance | ClassicGroupState::Empty => {}
         }
     }
 
     /// Restarts sessions after the replay, and rebalances if the group is too large.
-    pub fn loaded(&mut self, turn: &mut ClassicContext) {
+    pub fn loaded(&mut self, context: &mut ClassicContext) {
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in &ids {
-            self.restart_session(turn, id);
+            self.restart_session(context, id);
         }
-        if ids.len() > turn.config.members_max {
-            self.prepare_rebalance(turn);
+        if ids.len() > context.config.members_max {
+            self.prepare_rebalance(context);
         }
     }
 }

@@ -18,37 +18,37 @@ impl ClassicGroup {
     /// the selected protocol would change.
     pub(super) fn replace_static(
         &mut self,
-        turn: &mut ClassicContext,
+        context: &mut ClassicContext,
         join: JoiningMember,
         old_id: Arc<str>,
         new_id: Arc<str>,
     ) {
         let leader_before = self.leader.clone();
         if self.state == ClassicGroupState::Stable
-            && !self.replacement_fits(turn, &join, &old_id, &new_id)
+            && !self.replacement_fits(context, &join, &old_id, &new_id)
         {
-            return turn.join_error(join.to, "", ErrorCode::UnknownServerError);
+            return context.join_error(join.to, "", ErrorCode::UnknownServerError);
         }
-        self.rename(turn, &old_id, &new_id);
+        self.rename(context, &old_id, &new_id);
         let JoiningMember { to, version, request, .. } = join;
-        self.update(turn, &new_id, request, to);
+        self.update(context, &new_id, request, to);
         // Kafka uses the previous instance's session timeout here, which may be shorter.
-        self.restart_session(turn, &new_id);
+        self.restart_session(context, &new_id);
         match self.state {
             ClassicGroupState::Stable if self.protocol_name == Some(self.select_protocol()) => {
-                turn.out.records.push(records::group(&self.id, Some(self.written())));
+                context.out.records.push(records::group(&self.id, Some(self.written())));
                 let response = self.same_generation(&new_id, leader_before, version);
                 let Some(member) = self.members.get_mut(&new_id) else { unreachable!("renamed") };
                 member.join = None;
                 self.joining -= 1;
-                turn.join_response(to, response);
+                context.join_response(to, response);
             }
             // A leader that is still assigning knows only the old id, so the new id would get no
             // assignment.
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                self.prepare_rebalance(turn)
+                self.prepare_rebalance(context)
             }
-            ClassicGroupState::PreparingRebalance => self.complete_if_all_joined(turn),
+            ClassicGroupState::PreparingRebalance => self.complete_if_all_joined(context),
             ClassicGroupState::Empty => unreachable!("an empty group has no static members"),
         }
     }
@@ -56,7 +56,7 @@ impl ClassicGroup {
     /// Whether the group's record still fits into a batch with the member's new id and metadata.
     fn replacement_fits(
         &self,
-        turn: &ClassicContext,
+        context: &ClassicContext,
         join: &JoiningMember,
         old: &str,
         new: &str,
@@ -68,15 +68,15 @@ impl ClassicGroup {
         let growth = offered.map_or(0, |known| known.metadata.len()) + 2 * new.len();
         let shrink = self.member(old).map_or(0, |member| member.metadata(chosen).len());
         let bytes = (records::bytes(&record) + growth).saturating_sub(shrink);
-        bytes + records::BATCH_OVERHEAD <= turn.config.batch_bytes_max
+        bytes + records::BATCH_OVERHEAD <= context.config.batch_bytes_max
     }
 
     /// Gives a member a new id. Requests pending under the old id get FENCED_INSTANCE_ID.
-    fn rename(&mut self, turn: &mut ClassicContext, old_id: &str, new_id: &Arc<str>) {
+    fn rename(&mut self, context: &mut ClassicContext, old_id: &str, new_id: &Arc<str>) {
         let Some(mut member) = self.members.remove(old_id) else {
             unreachable!("a static name belongs to a member")
         };
-        turn.timers.cancel(GroupTimer::Member(self.id.clone(), member.id.clone()));
+        context.timers.cancel(GroupTimer::Member(self.id.clone(), member.id.clone()));
         if let Some(ticket) = member.join.take() {
             self.joining -= 1;
             let fenced = JoinGroupResponse {
@@ -85,10 +85,10 @@ impl ClassicGroup {
                 protocol_name: None,
                 ..Default::default()
             };
-            turn.join_response(ticket, fenced);
+            context.join_response(ticket, fenced);
         }
         if let Some(ticket) = member.sync.take() {
-            turn.sync_error(ticket, ErrorCode::FencedInstanceId);
+            context.sync_error(ticket, ErrorCode::FencedInstanceId);
         }
         if self.is_leader(old_id) {
             self.leader = Some(new_id.clone());

@@ -26,33 +26,33 @@ impl ClassicGroup {
     /// the memory `has_capacity` for them.
     pub fn sync(
         &mut self,
-        turn: &mut ClassicContext,
+        context: &mut ClassicContext,
         to: RequestTicket,
         request: SyncGroupRequest,
         has_capacity: bool,
     ) {
         if let Err(error) = self.check_sync(&request) {
-            return turn.sync_error(to, error);
+            return context.sync_error(to, error);
         }
         let id = request.member_id.as_str();
         match self.state {
-            ClassicGroupState::Empty => turn.sync_error(to, ErrorCode::UnknownMemberId),
+            ClassicGroupState::Empty => context.sync_error(to, ErrorCode::UnknownMemberId),
             ClassicGroupState::PreparingRebalance => {
-                turn.sync_error(to, ErrorCode::RebalanceInProgress)
+                context.sync_error(to, ErrorCode::RebalanceInProgress)
             }
             ClassicGroupState::CompletingRebalance => {
                 let Some(member) = self.members.get_mut(id) else { unreachable!("checked") };
                 if let Some(ticket) = member.sync.replace(to) {
-                    turn.sync_error(ticket, ErrorCode::RebalanceInProgress);
+                    context.sync_error(ticket, ErrorCode::RebalanceInProgress);
                 }
-                self.synced(turn, id);
+                self.synced(context, id);
                 if self.is_leader(id) {
-                    self.assign(turn, request, has_capacity);
+                    self.assign(context, request, has_capacity);
                 }
             }
             ClassicGroupState::Stable => {
-                self.synced(turn, id);
-                turn.sync_response(to, self.part_of(id));
+                self.synced(context, id);
+                context.sync_response(to, self.part_of(id));
             }
         }
     }
@@ -72,10 +72,10 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn synced(&mut self, turn: &mut ClassicContext, id: &str) {
+    fn synced(&mut self, context: &mut ClassicContext, id: &str) {
         self.pending_syncs.remove(id);
         if self.pending_syncs.is_empty() {
-            turn.timers.cancel(GroupTimer::Sync(self.id.clone()));
+            context.timers.cancel(GroupTimer::Sync(self.id.clone()));
         }
     }
 
@@ -89,7 +89,12 @@ impl ClassicGroup {
     }
 
     /// Stores the leader's assignment, writes the group to the log and makes the group stable.
-    fn assign(&mut self, turn: &mut ClassicContext, request: SyncGroupRequest, has_capacity: bool) {
+    fn assign(
+        &mut self,
+        context: &mut ClassicContext,
+        request: SyncGroupRequest,
+        has_capacity: bool,
+    ) {
         let parts = request.assignments.into_iter();
         let mut parts: HashMap<String, Vec<u8>> =
             parts.map(|part| (part.member_id, part.assignment)).collect();
@@ -98,12 +103,12 @@ impl ClassicGroup {
         }
         let before = self.state;
         let before_ms = self.state_since_ms;
-        self.enter(ClassicGroupState::Stable, turn.now_ms);
+        self.enter(ClassicGroupState::Stable, context.now_ms);
         let record = records::group(&self.id, Some(self.written()));
-        let fits = records::fit(std::slice::from_ref(&record), turn.config.batch_bytes_max);
+        let fits = records::fit(std::slice::from_ref(&record), context.config.batch_bytes_max);
         if fits && has_capacity {
-            turn.out.records.push(record);
-            return self.respond_to_syncs(turn, ErrorCode::None);
+            context.out.records.push(record);
+            return self.respond_to_syncs(context, ErrorCode::None);
         }
         // As after a failed write in Kafka, all members get an error and rejoin.
         self.state = before;
@@ -113,22 +118,22 @@ impl ClassicGroup {
         }
         let error =
             if fits { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::UnknownServerError };
-        self.respond_to_syncs(turn, error);
-        self.prepare_rebalance(turn);
+        self.respond_to_syncs(context, error);
+        self.prepare_rebalance(context);
     }
 
     /// Answers every pending SyncGroup with the member's assignment or with `error`, and restarts
     /// those members' session timers.
-    pub(super) fn respond_to_syncs(&mut self, turn: &mut ClassicContext, error: ErrorCode) {
+    pub(super) fn respond_to_syncs(&mut self, context: &mut ClassicContext, error: ErrorCode) {
         let waiting = self.members.values_mut();
         let waiting = waiting.filter_map(|m| m.sync.take().map(|ticket| (m.id.clone(), ticket)));
         let waiting: Vec<_> = waiting.collect();
         for (id, ticket) in waiting {
             match error {
-                ErrorCode::None => turn.sync_response(ticket, self.part_of(&id)),
-                error => turn.sync_error(ticket, error),
+                ErrorCode::None => context.sync_response(ticket, self.part_of(&id)),
+                error => context.sync_error(ticket, error),
             }
-            self.restart_session(turn, &id);
+            self.restart_session(context, &id);
         }
     }
 }

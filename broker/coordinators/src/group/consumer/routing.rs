@@ -61,7 +61,7 @@ pub(in crate::group) fn refused(error: GroupError) -> ConsumerGroupHeartbeatResp
 impl GroupCoordinator {
     pub(in crate::group) fn consumer_heartbeat(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         call: &ConsumerHeartbeat,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut GroupOutput,
@@ -74,9 +74,12 @@ impl GroupCoordinator {
         }
         let joins = request.member_epoch == EPOCH_JOIN;
         match self.groups.get(id.as_str()) {
-            Some(Group::Consumer(_)) => self
-                .on_consumer(now, id, out, |group, at| group.heartbeat(at, client, request, ids)),
-            Some(Group::Classic(_)) | None if joins => self.begin_consumers(now, call, ids, out),
+            Some(Group::Consumer(_)) => self.on_consumer(context, id, out, |group, at| {
+                group.heartbeat(at, client, request, ids)
+            }),
+            Some(Group::Classic(_)) | None if joins => {
+                self.begin_consumers(context, call, ids, out)
+            }
             _ => Err(self.no_group_for_heartbeat(
                 ModernGroupKind::Consumer,
                 id,
@@ -112,15 +115,15 @@ impl GroupCoordinator {
     /// group, or upgrades a classic group that has members.
     fn begin_consumers(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         call: &ConsumerHeartbeat,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut GroupOutput,
     ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
         let ConsumerHeartbeat { client, request, .. } = call;
         let id = request.group_id.as_str();
-        let config = &self.config.consumer.for_group(id, now.topics);
-        let at = ConsumerGroupContext { now_ms: now.now_ms, topics: now.topics, config };
+        let config = &self.config.consumer.for_group(id, context.topics);
+        let at = ConsumerGroupContext { now_ms: context.now_ms, topics: context.topics, config };
         let (mut group, mut records) = match self.groups.get(id) {
             Some(Group::Classic(classic)) if !AnyGroup::is_empty(&**classic) => {
                 let rights = client.rights.as_deref();
@@ -144,7 +147,7 @@ impl GroupCoordinator {
         {
             return Err(rules::no_memory());
         }
-        self.install(now.now_ms, group.id.clone(), Group::Consumer(Box::new(group)), out);
+        self.install(context.now_ms, group.id.clone(), Group::Consumer(Box::new(group)), out);
         self.append(records, out);
         Ok(response.response)
     }
@@ -153,7 +156,7 @@ impl GroupCoordinator {
     /// count.
     pub(in crate::group) fn on_consumer<R>(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         id: &str,
         out: &mut GroupOutput,
         what: impl FnOnce(
@@ -165,8 +168,8 @@ impl GroupCoordinator {
         let Some(Group::Consumer(group)) = groups.get_mut(id) else {
             unreachable!("it was looked up")
         };
-        let config = &config.consumer.for_group(id, now.topics);
-        let at = ConsumerGroupContext { now_ms: now.now_ms, topics: now.topics, config };
+        let config = &config.consumer.for_group(id, context.topics);
+        let at = ConsumerGroupContext { now_ms: context.now_ms, topics: context.topics, config };
         let bytes = group.bytes();
         let response = what(group, &at);
         self.meter.resize(id, bytes, group.bytes());
@@ -175,7 +178,7 @@ impl GroupCoordinator {
         let GroupOutcome { records, response, downgrade } = response?;
         self.append(records, out);
         if let Some(downgrade) = downgrade {
-            self.downgrade(now.now_ms, id.into(), downgrade, out);
+            self.downgrade(context.now_ms, id.into(), downgrade, out);
         }
         Ok(response)
     }
@@ -195,21 +198,21 @@ impl GroupCoordinator {
         out.records.push(records::group(&id, Some(group.written())));
         self.position += 1;
         self.insert(id.clone(), Group::Classic(Box::new(group)));
-        self.on_classic(now_ms, &id, out, |group, turn| {
-            group.start_after_downgrade(turn, rebalance)
+        self.on_classic(now_ms, &id, out, |group, context| {
+            group.start_after_downgrade(context, rebalance)
         });
     }
 
     /// Describes one group for ConsumerGroupDescribe.
     pub(in crate::group) fn describe_consumers(
         &self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         group_id: String,
     ) -> DescribedGroup {
         if let Some(Group::Consumer(group)) = self.groups.get(group_id.as_str())
             && !group_id.is_empty()
         {
-            let EventContext { now_ms, topics } = now;
+            let EventContext { now_ms, topics } = context;
             return group.describe(&ConsumerGroupContext {
                 now_ms,
                 topics,

@@ -62,7 +62,7 @@ impl ShareGroup {
     /// Decides the heartbeat of a member that joins or stays.
     pub(super) fn stay(
         &self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         settings: &ShareSettings,
         client: &ClientInfo,
         request: &ShareGroupHeartbeatRequest,
@@ -88,17 +88,17 @@ impl ShareGroup {
             change.records.push(records::metadata(&self.id, id, Some(&metadata)));
         }
         let (epoch, missing) =
-            self.update_epoch(now, &before.metadata.topics, &metadata.topics, &mut change);
-        let is_fresh = self.is_target_fresh(now.now_ms, settings.assignment_interval_ms);
+            self.update_epoch(context, &before.metadata.topics, &metadata.topics, &mut change);
+        let is_fresh = self.is_target_fresh(context.now_ms, settings.assignment_interval_ms);
         let computed = (self.target_epoch < epoch && !is_fresh)
-            .then(|| self.update_target(now, epoch, id, &metadata.topics, &mut change));
+            .then(|| self.update_target(context, epoch, id, &metadata.topics, &mut change));
         let (target_epoch, target) = match &computed {
             Some(target) => (epoch, Some(target)),
             None => (self.target_epoch, self.target.get(id)),
         };
         let mut current = before.current.clone();
         if current.epoch != target_epoch || epoch != self.epoch {
-            current = current.reconciled(target_epoch, target, &metadata.topics, now.topics);
+            current = current.reconciled(target_epoch, target, &metadata.topics, context.topics);
         }
         if current != before.current {
             change.records.push(records::current(&self.id, id, Some(&current)));
@@ -108,7 +108,7 @@ impl ShareGroup {
             let start =
                 |topic| if self.own.states.has_started(topic) { 0 } else { NO_START_OFFSET };
             let offsets = missing.into_iter().map(|partition| (partition, start(partition.topic)));
-            self.initialize(now.topics, epoch, offsets, &mut change)?;
+            self.initialize(context.topics, epoch, offsets, &mut change)?;
         }
 
         // A member that sends its previous epoch has missed a response.
@@ -136,27 +136,27 @@ impl ShareGroup {
     /// one. Returns the group epoch, and the partitions to initialize now.
     fn update_epoch(
         &self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         before: &BTreeSet<String>,
         after: &BTreeSet<String>,
         change: &mut ShareGroupChange,
     ) -> (i32, Vec<TopicPartition>) {
-        let is_retry_due = self.own.retry_ms.is_some_and(|at_ms| at_ms <= now.now_ms);
-        if before == after && self.is_compared(now.topics) && !is_retry_due {
+        let is_retry_due = self.own.retry_ms.is_some_and(|at_ms| at_ms <= context.now_ms);
+        if before == after && self.is_compared(context.topics) && !is_retry_due {
             return (self.epoch, Vec::new());
         }
         let mut names = self.topics_without(&[before]);
         names.extend(after.iter().map(String::as_str));
-        let hash = self.hash(&names, now.topics);
+        let hash = self.hash(&names, context.topics);
         let mut missing = Vec::new();
         if self.own.in_flight.is_none() && (self.own.retry_ms.is_none() || is_retry_due) {
-            missing.extend(names.iter().flat_map(|name| partitions_of(name, now.topics)));
+            missing.extend(names.iter().flat_map(|name| partitions_of(name, context.topics)));
             missing.retain(|partition| !self.own.states.is_initialized(*partition));
         }
         let bumps = before != after
             || hash != self.metadata_hash
             || self.is_unfinished(&missing)
-            || (self.target_epoch >= self.epoch && self.has_unassigned(&names, now.topics));
+            || (self.target_epoch >= self.epoch && self.has_unassigned(&names, context.topics));
         if !bumps {
             return (self.epoch, missing);
         }
@@ -201,7 +201,7 @@ impl ShareGroup {
     /// Returns that member's target.
     fn update_target(
         &self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         epoch: i32,
         id: &str,
         topics: &BTreeSet<String>,
@@ -213,7 +213,7 @@ impl ShareGroup {
             .map(|(id, topics)| (id, Subscriber { topics, previous: self.target.get(id) }))
             .unzip();
         let names = self.own.subscribers.names().chain(topics.iter().map(String::as_str)).collect();
-        let mut targets = assignor::assign(&self.assignable(&names, now.topics), &members);
+        let mut targets = assignor::assign(&self.assignable(&names, context.topics), &members);
         for ((id, member), target) in ids.into_iter().zip(members).zip(&targets) {
             if member.previous != Some(target) {
                 change
@@ -221,7 +221,7 @@ impl ShareGroup {
                 change.records.push(records::target(&self.id, id, Some(target)));
             }
         }
-        change.records.push(records::target_epoch(&self.id, Some((epoch, now.now_ms))));
+        change.records.push(records::target_epoch(&self.id, Some((epoch, context.now_ms))));
         targets.pop().expect("the member comes last")
     }
 

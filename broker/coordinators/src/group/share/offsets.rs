@@ -128,7 +128,7 @@ impl ShareGroup {
     /// Ends the call in flight. Returns its purpose and the records that note its results.
     pub(super) fn end_call(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         results: &StateResults,
     ) -> Option<(StateCallPurpose, Vec<GroupRecord>)> {
         let purpose = self.own.in_flight.take()?;
@@ -157,9 +157,9 @@ impl ShareGroup {
         }
         self.compared_version = None;
         if purpose == StateCallPurpose::Subscription && !failed.is_empty() {
-            let most_ms = now.topics.share_settings(&self.id).initialize_retry_interval_ms;
+            let most_ms = context.topics.share_settings(&self.id).initialize_retry_interval_ms;
             let pause_ms = (RETRY_MS << self.own.failures.min(32)).min(most_ms.into());
-            self.own.retry_ms = Some(now.now_ms + pause_ms);
+            self.own.retry_ms = Some(context.now_ms + pause_ms);
             self.own.failures = self.own.failures.saturating_add(1);
         } else {
             self.own.retry_ms = None;

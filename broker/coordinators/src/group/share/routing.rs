@@ -28,7 +28,7 @@ impl GroupCoordinator {
     /// Handles an event for a share group.
     pub(in crate::group) fn share_step(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         event: ShareGroupEvent,
         out: &mut GroupOutput,
     ) {
@@ -39,30 +39,32 @@ impl GroupCoordinator {
                     error_message: Some(error.message),
                     ..Default::default()
                 };
-                let response = self.share_heartbeat(now, &client, &request, out);
+                let response = self.share_heartbeat(context, &client, &request, out);
                 (to, ShareGroupResponse::Heartbeat(response.unwrap_or_else(refused)))
             }
             ShareGroupEvent::Describe(to, DescribeShareGroup { group_id }) => {
-                (to, ShareGroupResponse::Describe(self.describe_share_group(now, group_id)))
+                (to, ShareGroupResponse::Describe(self.describe_share_group(context, group_id)))
             }
             ShareGroupEvent::Initialized(to, ListInitializedPartitions { group_id }) => {
-                let partitions = self.share_group(&group_id).map(|it| it.partitions(now.topics));
+                let partitions =
+                    self.share_group(&group_id).map(|it| it.partitions(context.topics));
                 (to, ShareGroupResponse::Initialized(partitions.unwrap_or_default()))
             }
             ShareGroupEvent::AlterOffsets(to, AlterOffsets { group_id, offsets }) => {
                 let new = ShareGroup::new(&group_id);
                 let change = (self.share_group_or(&new))
-                    .and_then(|group| group.alter_offsets(now.topics, offsets));
+                    .and_then(|group| group.alter_offsets(context.topics, offsets));
                 return self.operate(&group_id, StateCallPurpose::AlterOffsets(to), change, out);
             }
             ShareGroupEvent::DeleteOffsets(to, DeleteOffsets { group_id, topics }) => {
-                let change = (self.share_group(&group_id))
-                    .and_then(|group| group.delete_states(now.topics, BTreeSet::from_iter(topics)));
+                let change = (self.share_group(&group_id)).and_then(|group| {
+                    group.delete_states(context.topics, BTreeSet::from_iter(topics))
+                });
                 return self.operate(&group_id, StateCallPurpose::DeleteOffsets(to), change, out);
             }
             ShareGroupEvent::StateAnswered { group_id, results } => {
                 let Some(Group::Share(group)) = self.groups.get_mut(&group_id) else { return };
-                let Some((purpose, records)) = group.end_call(now, &results) else { return };
+                let Some((purpose, records)) = group.end_call(context, &results) else { return };
                 self.decide(records, out);
                 return self.respond_to_operator(&group_id, purpose, Ok(results), out);
             }
@@ -84,7 +86,7 @@ impl GroupCoordinator {
 
     fn share_heartbeat(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         client: &ClientInfo,
         request: &ShareGroupHeartbeatRequest,
         out: &mut GroupOutput,
@@ -94,7 +96,7 @@ impl GroupCoordinator {
         let member = request.member_id.as_str();
         if request.member_epoch == EPOCH_LEAVE {
             self.share_group(id)?.member(member)?;
-            self.remove_share_members(now, id, &[member], out);
+            self.remove_share_members(context, id, &[member], out);
             let member_id = Some(member.to_owned());
             let member_epoch = EPOCH_LEAVE;
             return Ok(ShareGroupHeartbeatResponse {
@@ -111,16 +113,16 @@ impl GroupCoordinator {
             ));
         }
         let new = ShareGroup::new(id);
-        let settings = now.topics.share_settings(id);
+        let settings = context.topics.share_settings(id);
         let group = self.share_group_or(&new)?;
-        let (change, response) = group.stay(now, &settings, client, request)?;
+        let (change, response) = group.stay(context, &settings, client, request)?;
         self.change_share_group(id, StateCallPurpose::Subscription, change, out)?;
         let Some(Group::Share(group)) = self.groups.get_mut(id) else {
             unreachable!("a group with a member has records")
         };
-        group.compared_version = Some(now.topics.version());
-        group.own.retry_ms.take_if(|at_ms| *at_ms <= now.now_ms);
-        group.renew_session(now.now_ms, member, settings.session_timeout_ms);
+        group.compared_version = Some(context.topics.version());
+        group.own.retry_ms.take_if(|at_ms| *at_ms <= context.now_ms);
+        group.renew_session(context.now_ms, member, settings.session_timeout_ms);
         self.timers.follow(&group.id, group.deadlines.next_ms());
         Ok(response)
     }
@@ -162,13 +164,13 @@ impl GroupCoordinator {
 
     fn remove_share_members(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         id: &str,
         ids: &[&str],
         out: &mut GroupOutput,
     ) {
         if let Some(group) = self.share_group(id).ok().filter(|_| !ids.is_empty()) {
-            self.decide(group.remove(ids, now.topics), out);
+            self.decide(group.remove(ids, context.topics), out);
         }
         if let Some(Group::Share(group)) = self.groups.get(id) {
             self.timers.follow(&group.id, group.deadlines.next_ms());
@@ -178,21 +180,21 @@ impl GroupCoordinator {
     /// Removes the members of a share group whose sessions have expired.
     pub(in crate::group) fn share_due(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         id: &str,
         out: &mut GroupOutput,
     ) {
         let Some(Group::Share(group)) = self.groups.get_mut(id) else { return };
-        let due = group.expired(now.now_ms, self.config.batch_bytes_max);
+        let due = group.expired(context.now_ms, self.config.batch_bytes_max);
         let ids: Vec<&str> = due.keys().map(String::as_str).collect();
-        self.remove_share_members(now, id, &ids, out);
+        self.remove_share_members(context, id, &ids, out);
     }
 
-    fn describe_share_group(&self, now: EventContext<'_>, group_id: String) -> DescribedGroup {
+    fn describe_share_group(&self, context: EventContext<'_>, group_id: String) -> DescribedGroup {
         if let Some(Group::Share(group)) = self.groups.get(group_id.as_str())
             && !group_id.is_empty()
         {
-            return group.describe(now.topics);
+            return group.describe(context.topics);
         }
         let (error_code, error_message) = self.no_description(ModernGroupKind::Share, &group_id);
         DescribedGroup { group_id, error_code, error_message, ..Default::default() }
@@ -201,14 +203,14 @@ impl GroupCoordinator {
     /// Handles DeleteGroups for a share group. Its states are deleted first.
     pub(in crate::group) fn delete_share_group(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         to: RequestTicket,
         id: &str,
         out: &mut GroupOutput,
     ) {
         let group = self.share_group(id);
         let change =
-            group.and_then(|it| it.delete_states(now.topics, it.own.states.topics().collect()));
+            group.and_then(|it| it.delete_states(context.topics, it.own.states.topics().collect()));
         self.operate(id, StateCallPurpose::DeleteGroup(to), change, out);
     }
 

@@ -19,14 +19,14 @@ use crate::group::{
 };
 use crate::memory::{AllocationPurpose, MemoryMeter};
 
-fn context<'a>(
-    now: EventContext<'a>,
+fn group_context<'a>(
+    context: EventContext<'a>,
     id: &str,
     config: &GroupConfig,
     meter: &'a MemoryMeter,
     claim: AllocationPurpose,
 ) -> StreamsGroupContext<'a> {
-    let EventContext { now_ms, topics } = now;
+    let EventContext { now_ms, topics } = context;
     let settings = topics.streams_settings(id);
     StreamsGroupContext {
         now_ms,
@@ -41,13 +41,13 @@ fn context<'a>(
 impl GroupCoordinator {
     pub(in crate::group) fn streams_step(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         event: StreamsGroupEvent,
         out: &mut GroupOutput,
     ) {
         match event {
             StreamsGroupEvent::Heartbeat(to, call) => {
-                let response = self.streams_heartbeat(now, &call, out);
+                let response = self.streams_heartbeat(context, &call, out);
                 out.respond(to, GroupResponse::StreamsHeartbeat(response));
             }
             StreamsGroupEvent::Describe(to, DescribeStreamsGroup { group_id }) => {
@@ -55,8 +55,9 @@ impl GroupCoordinator {
             }
             StreamsGroupEvent::TopicsCreated { group_id, failures } => {
                 if let Some(Group::Streams(group)) = self.groups.get_mut(group_id.as_str()) {
-                    let interval_ms = now.topics.streams_settings(&group_id).heartbeat_interval_ms;
-                    group.own.creation.ended(now.now_ms, interval_ms, &failures);
+                    let interval_ms =
+                        context.topics.streams_settings(&group_id).heartbeat_interval_ms;
+                    group.own.creation.ended(context.now_ms, interval_ms, &failures);
                 }
             }
         }
@@ -64,21 +65,22 @@ impl GroupCoordinator {
 
     fn streams_heartbeat(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         call: &StreamsHeartbeat,
         out: &mut GroupOutput,
     ) -> StreamsGroupHeartbeatResponse {
         let id = call.request.group_id.as_str();
         let epoch = call.request.member_epoch;
         let response = check::request(&call.request).and_then(|()| match self.groups.get(id) {
-            Some(Group::Streams(_)) => self
-                .on_streams(now, id, out, |group, at, effects| group.heartbeat(at, call, effects)),
+            Some(Group::Streams(_)) => self.on_streams(context, id, out, |group, at, effects| {
+                group.heartbeat(at, call, effects)
+            }),
             Some(old @ Group::Classic(_)) if epoch == EPOCH_JOIN && old.any().is_empty() => {
                 let records = old.any().tombstones();
-                self.begin_streams(now, call, StreamsEffects { records, creation: None }, out)
+                self.begin_streams(context, call, StreamsEffects { records, creation: None }, out)
             }
             None if epoch == EPOCH_JOIN => {
-                self.begin_streams(now, call, StreamsEffects::default(), out)
+                self.begin_streams(context, call, StreamsEffects::default(), out)
             }
             _ => Err(self.no_group_for_heartbeat(ModernGroupKind::Streams, id, epoch)),
         });
@@ -94,16 +96,16 @@ impl GroupCoordinator {
     /// tombstone of the classic group that it replaces, if there is one.
     fn begin_streams(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         call: &StreamsHeartbeat,
         mut effects: StreamsEffects,
         out: &mut GroupOutput,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         let id = &call.request.group_id;
         let mut group = StreamsGroup::new(id);
-        let at = context(now, id, &self.config, &self.meter, self.claim(id));
+        let at = group_context(context, id, &self.config, &self.meter, self.claim(id));
         let response = group.heartbeat(&at, call, &mut effects)?;
-        self.install(now.now_ms, group.id.clone(), Group::Streams(Box::new(group)), out);
+        self.install(context.now_ms, group.id.clone(), Group::Streams(Box::new(group)), out);
         self.emit(effects, out);
         Ok(response)
     }
@@ -111,12 +113,12 @@ impl GroupCoordinator {
     /// Runs a step on an existing streams group, and updates its timer and the memory count.
     fn on_streams<R>(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         id: &str,
         out: &mut GroupOutput,
         what: impl FnOnce(&mut StreamsGroup, &StreamsGroupContext<'_>, &mut StreamsEffects) -> R,
     ) -> R {
-        let at = context(now, id, &self.config, &self.meter, self.claim(id));
+        let at = group_context(context, id, &self.config, &self.meter, self.claim(id));
         let mut effects = StreamsEffects::default();
         let Some(Group::Streams(group)) = self.groups.get_mut(id) else {
             unreachable!("it was looked up")
@@ -141,11 +143,11 @@ impl GroupCoordinator {
     /// Handles the timer of an existing streams group.
     pub(in crate::group) fn streams_due(
         &mut self,
-        now: EventContext<'_>,
+        context: EventContext<'_>,
         id: &str,
         out: &mut GroupOutput,
     ) {
-        self.on_streams(now, id, out, |group, at, effects| effects.records = group.timer(at));
+        self.on_streams(context, id, out, |group, at, effects| effects.records = group.timer(at));
     }
 
     /// Describes one group for StreamsGroupDescribe.

@@ -34,21 +34,21 @@ impl Queue {
         let size = self.batch_offsets;
         let batch = |at| LogBatch { offsets: at * size..(at + 1) * size, is_deliverable: true };
         let batches = (from / size..self.log_end / size).map(batch);
-        let mut turn =
+        let mut context =
             SharePartitionContext { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
         let holder = AcquisitionLockHolder { member: "m".into(), session: 1 };
         let mut acquired = Vec::new();
         let demand = &mut FetchDemand { records, is_exact, range_records: i64::MAX };
-        self.machine.acquire(&mut turn, &holder, demand, from, batches, &mut acquired);
+        self.machine.acquire(&mut context, &holder, demand, from, batches, &mut acquired);
         assert!(acquired.is_sorted_by(|a, b| a.offsets.end == b.offsets.start), "{acquired:?}");
         Some(acquired.first()?.offsets.start..acquired.last()?.offsets.end)
     }
 
     /// Returns the write that follows, if there is one.
     fn acknowledge(&mut self, all: &[Acknowledgement]) -> Result<Option<StoredState>, ErrorCode> {
-        let mut turn =
+        let mut context =
             SharePartitionContext { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
-        self.machine.acknowledge(&mut turn, "m", all).map_err(|(code, _)| code)?;
+        self.machine.acknowledge(&mut context, "m", all).map_err(|(code, _)| code)?;
         let write = self.machine.begin_write(0);
         if write.is_some() {
             self.machine.end_write(true);

@@ -101,12 +101,12 @@ impl World {
         &mut self,
         change: impl FnOnce(&mut SharePartition, &mut SharePartitionContext) -> T,
     ) -> Option<T> {
-        let mut turn = SharePartitionContext {
+        let mut context = SharePartitionContext {
             now_ms: self.now_ms,
             settings: &self.settings,
             tally: &mut self.tally,
         };
-        Some(change(&mut self.leader.as_mut()?.machine, &mut turn))
+        Some(change(&mut self.leader.as_mut()?.machine, &mut context))
     }
 
     /// Checks what must hold after each step, and begins a write if one is needed.
@@ -181,9 +181,9 @@ impl World {
         self.now_ms += ms;
         self.store.wait(ms);
         let now_ms = self.now_ms;
-        let expire = |machine: &mut SharePartition, turn: &mut SharePartitionContext| {
+        let expire = |machine: &mut SharePartition, context: &mut SharePartitionContext| {
             if machine.expiry_ms().is_some_and(|at_ms| at_ms <= now_ms) {
-                machine.expire(turn);
+                machine.expire(context);
             }
             assert!(machine.expiry_ms().is_none_or(|at_ms| at_ms > now_ms), "the timer spins");
         };
@@ -221,10 +221,10 @@ impl World {
         };
         let holder = self.members[member].holder.clone();
         let mut acquired = Vec::new();
-        let flights = self.run(|machine, turn| {
+        let flights = self.run(|machine, context| {
             let before = machine.in_flight();
             let read = batches.iter().cloned();
-            machine.acquire(turn, &holder, &mut { asked }, from, read, &mut acquired);
+            machine.acquire(context, &holder, &mut { asked }, from, read, &mut acquired);
             (before.end, machine.in_flight())
         });
         let (new_from, in_flight) = flights.expect("there is a leader");
@@ -288,7 +288,7 @@ impl World {
 
     fn acknowledge(&mut self, member: usize, all: Vec<Acknowledgement>) {
         let id = self.members[member].holder.member.clone();
-        let result = self.run(|machine, turn| machine.acknowledge(turn, &id, &all));
+        let result = self.run(|machine, context| machine.acknowledge(context, &id, &all));
         let (Some(result), Some(leader)) = (result, &mut self.leader) else { return };
         let is_allowed = self.model.allows(&id, &all, &self.settings);
         assert_eq!(result.is_ok(), is_allowed, "S1: {all:?} of {id} get {result:?}");
@@ -310,7 +310,9 @@ impl World {
         let mut ended = self.members[member].holder.clone();
         self.members[member].holder.session += 1;
         ended.session = ended.session.saturating_sub(self.pick(&[0, 0, 1]));
-        if self.random.bool() && self.run(|it, turn| it.release_session(turn, &ended)).is_some() {
+        if self.random.bool()
+            && self.run(|it, context| it.release_session(context, &ended)).is_some()
+        {
             let released = self.model.release(&self.settings, |(holder, _)| {
                 holder.member == ended.member && holder.session <= ended.session
             });

@@ -20,7 +20,7 @@ fn feature(name: &str, feature_level: i16) -> MetadataRecord {
 }
 
 fn batch(base_offset: i64, epoch: i32, records: &[MetadataRecord]) -> Vec<u8> {
-    data_batch(BatchStamp { base_offset, epoch, now_ms: 0 }, records)
+    data_batch(BatchStamp { base_offset, epoch, timestamp_ms: 0 }, records)
 }
 
 /// Returns the image of a cluster at metadata version 27 after applying `records`.

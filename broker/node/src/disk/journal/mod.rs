@@ -51,7 +51,7 @@ impl Journals {
         let is_short_of_memory = std::mem::take(&mut cx.disk.is_short_of_memory);
         let shard_memory = UnwrittenMemoryUsage {
             held_bytes: cx.logs.held_bytes,
-            budget_bytes: cx.core.pool().budget_bytes() as u64,
+            budget_bytes: cx.reactor.pool().budget_bytes() as u64,
         };
         for (dir, journals) in DirIndex::enumerate(&mut self.0) {
             let available = cx.shared.dirs.open[dir].space.available();
@@ -70,7 +70,7 @@ impl Journals {
                 },
             };
             for journal in journals.iter_mut().flatten() {
-                journal.policy.begin_turn(cx.core.now(), cx.logs, &conditions);
+                journal.policy.begin_turn(cx.reactor.now(), cx.logs, &conditions);
                 if !cx.metadata.stopping {
                     journal.rotate(cx);
                 }
@@ -139,13 +139,13 @@ impl Journals {
 
     /// When [`Journals::write`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
-        self.all().any(|journal| journal.policy.is_group_due()).then(|| cx.core.now())
+        self.all().any(|journal| journal.policy.is_group_due()).then(|| cx.reactor.now())
     }
 
     /// Once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         for journal in self.all_mut() {
-            journal.policy.tick(cx.core.now(), cx.logs);
+            journal.policy.tick(cx.reactor.now(), cx.logs);
         }
     }
 

@@ -59,7 +59,7 @@ impl Journal {
 
     /// Writes the next group, if one is due. Returns whether it did.
     pub fn write(&mut self, cx: &mut Context<'_>) -> bool {
-        let now = cx.core.now();
+        let now = cx.reactor.now();
         if !self.policy.begin_group(now) {
             return false;
         }
@@ -75,7 +75,7 @@ impl Journal {
         self.extents = extents;
         self.end_frame(cx);
         cx.disk.dirs[self.dir].scheduler.note_write(now);
-        self.policy.seal_group(cx.core.now(), cx.logs);
+        self.policy.seal_group(cx.reactor.now(), cx.logs);
         true
     }
 
@@ -121,29 +121,31 @@ impl Journal {
         let bytes = self.frame.finish(self.name.salt, header, padding);
         match self.policy.mode() {
             JournalWriteMode::Blocking => {
-                let begun = cx.counters.disk_begun(DiskOpCategory::Journal, cx.core.read_clock());
+                let begun =
+                    cx.counters.disk_begun(DiskOpCategory::Journal, cx.reactor.read_clock());
                 let result = self.file.write_at(at, bytes);
                 let written = result.is_ok().then_some(size as u64);
-                cx.counters.disk_ended(begun, cx.core.read_clock(), written);
+                cx.counters.disk_ended(begun, cx.reactor.read_clock(), written);
                 if let Err(error) = result {
                     return self.failed(cx, &error);
                 }
             }
             JournalWriteMode::Submitted => {
                 cx.reclaim_memory(bytes.len());
-                let chunk = piece_sizes(bytes.len()).next().and_then(|it| cx.core.pool().take(it));
+                let chunk =
+                    piece_sizes(bytes.len()).next().and_then(|it| cx.reactor.pool().take(it));
                 let Some(mut chunk) = chunk else { return self.policy.frame_lacks_memory() };
                 chunk.append(bytes);
                 let token = self.begin_operation(cx, DiskOpCategory::Journal);
-                cx.core.write(&self.file, at, chunk.into(), token);
+                cx.reactor.write(&self.file, at, chunk.into(), token);
             }
         }
         self.policy.frame_issued(size);
     }
 
     fn begin_operation(&self, cx: &mut Context<'_>, kind: DiskOpCategory) -> u64 {
-        let begun = cx.counters.disk_begun(kind, cx.core.read_clock());
-        let ticket = cx.disk.dirs[self.dir].scheduler.begin(cx.core.now(), IoClass::Commit, 0);
+        let begun = cx.counters.disk_begun(kind, cx.reactor.read_clock());
+        let ticket = cx.disk.dirs[self.dir].scheduler.begin(cx.reactor.now(), IoClass::Commit, 0);
         cx.disk.in_flight.insert(DiskWork::Journal(self.name.kind, begun, ticket)).to_u64()
     }
 
@@ -152,10 +154,10 @@ impl Journal {
         if let Err(error) = result {
             self.failed(cx, &error);
         }
-        match self.policy.operation_done(cx.core.now(), cx.logs) {
+        match self.policy.operation_done(cx.reactor.now(), cx.logs) {
             JournalGroupProgress::Flush => {
                 let token = self.begin_operation(cx, DiskOpCategory::Flush);
-                cx.core.sync(&self.file, token);
+                cx.reactor.sync(&self.file, token);
             }
             JournalGroupProgress::Wait | JournalGroupProgress::Ended => {}
         }
@@ -163,10 +165,10 @@ impl Journal {
 
     /// Changes to the next file if that is due, and has helper threads open and empty the others.
     pub fn rotate(&mut self, cx: &mut Context<'_>) {
-        if self.policy.rotate(cx.core.now()) {
+        if self.policy.rotate(cx.reactor.now()) {
             std::mem::swap(&mut self.file, self.other_file.as_mut().expect("a job has opened it"));
         }
-        while let Some(job) = self.policy.next_file_job(cx.core.now()) {
+        while let Some(job) = self.policy.next_file_job(cx.reactor.now()) {
             let Journal { dir, name, .. } = *self;
             let data = cx.shared.dirs.open[dir].data.clone();
             let is_buffered = !self.file.is_direct();

@@ -75,7 +75,7 @@ impl DiskReader {
         };
         let is_idle = cx.disk.dirs[cx.logs.dir_of(read.log_key)]
             .scheduler
-            .is_free(cx.core.now(), IoClass::Read);
+            .is_free(cx.reactor.now(), IoClass::Read);
         if !is_idle || !may_read_ahead(cx) || cx.metadata.stopping {
             return;
         }
@@ -147,7 +147,7 @@ pub fn sequential_plan(
 }
 
 fn may_read_ahead(cx: &mut Context<'_>) -> bool {
-    cx.disk.read_cache.may_read_ahead(cx.core.pool().budget_bytes())
+    cx.disk.read_cache.may_read_ahead(cx.reactor.pool().budget_bytes())
 }
 
 /// Ends `read` if the cache has its records. Returns the offset from which to read ahead.
@@ -160,7 +160,7 @@ fn serve_from_cache(cx: &mut Context<'_>, read: &ColdRead) -> Option<i64> {
     }
     // A fetch that wants more than one buffer asks again.
     let bytes_max = bytes_max.min(READ_BYTES_MAX);
-    let mut hit = cx.disk.read_cache.read(start, upto, bytes_max, cx.core.pool().clock())?;
+    let mut hit = cx.disk.read_cache.read(start, upto, bytes_max, cx.reactor.pool().clock())?;
     if let Some(replica) = cx.logs.get(read.log_key).filter(|_| hit.next == hit.ahead) {
         let left = bytes_max.saturating_sub(hit.slices.iter().map(|slice| slice.len()).sum());
         hit.slices.extend(replica.partition.log.read_rest(
@@ -189,6 +189,6 @@ fn keep(
         CachedBatchesEnd { offset: found.next_offset, position: plan.at + found.range.end as u64 };
     let memory_bytes = buffer.capacity();
     let batches = buffer.freeze().slice(found.range);
-    cx.disk.read_cache.insert(start, batches, end, memory_bytes, cx.core.pool().clock());
+    cx.disk.read_cache.insert(start, batches, end, memory_bytes, cx.reactor.pool().clock());
     Ok(())
 }

@@ -144,8 +144,8 @@ impl LogDirMoves {
         let LogMoveStage::Settling(until) = it.stage else { return };
         let replica = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
         let is_busy = replica.partition.has_waiters() || replica.partition.is_verifying();
-        if is_busy && cx.core.now() < until {
-            self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
+        if is_busy && cx.reactor.now() < until {
+            self.throttled_until = Some(cx.reactor.now() + THROTTLE_POLL);
             return;
         }
         it.stage = LogMoveStage::Draining;
@@ -227,7 +227,7 @@ impl LogDirMoves {
     /// Takes the next step of an idle move. Returns whether it has.
     fn advance(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) -> bool {
         let dirs = &cx.shared.dirs;
-        let now_ms = cx.core.steady_ms();
+        let now_ms = cx.reactor.steady_ms();
         let is_ready =
             |it: &&mut LogDirMove| it.stage == LogMoveStage::Idle && it.route.is_up(dirs);
         let Some(it) = self.running.get_mut(&topic_partition).filter(is_ready) else {
@@ -235,7 +235,7 @@ impl LogDirMoves {
         };
         let rate = move_rate(cx.metadata.config_sources());
         if rate.is_some_and(|rate| dirs.move_throttle.is_exceeded(now_ms, rate)) {
-            self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
+            self.throttled_until = Some(cx.reactor.now() + THROTTLE_POLL);
             return false;
         }
         let replica = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
@@ -251,14 +251,14 @@ impl LogDirMoves {
         let is_last = it.copy.is_nearly_complete(&segments, step_bytes);
         it.visit = dirs.open[if is_last { it.route.target } else { it.route.source }].visit();
         if it.visit.is_none() {
-            self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
+            self.throttled_until = Some(cx.reactor.now() + THROTTLE_POLL);
             return false;
         }
         if let Some(rate) = rate {
             dirs.move_throttle.record(now_ms, missing.min(step_bytes) as usize, rate);
         }
         if is_last {
-            it.stage = LogMoveStage::Settling(cx.core.now() + SETTLING_MAX);
+            it.stage = LogMoveStage::Settling(cx.reactor.now() + SETTLING_MAX);
             replica.move_step = Some(LogMoveStep::Settling);
             return true;
         }
@@ -395,7 +395,7 @@ impl LogDirMoves {
         );
         self.abandon(cx, topic_partition);
         // The next move may begin at once.
-        self.throttled_until = Some(cx.core.now());
+        self.throttled_until = Some(cx.reactor.now());
     }
 }
 
@@ -412,7 +412,7 @@ impl LogManager {
 
     /// Goes on with the moves that the throttle has held back.
     pub fn resume_moves(&mut self, cx: &mut Context<'_>) {
-        if self.moves.throttled_until.is_some_and(|until| until <= cx.core.now()) {
+        if self.moves.throttled_until.is_some_and(|until| until <= cx.reactor.now()) {
             self.moves.poll(cx);
         }
     }
@@ -530,7 +530,7 @@ impl LogManager {
                     OfflineCause::of_error(error),
                     &error,
                 );
-                let retry_ms = cx.core.steady_ms() + REOPEN_AFTER_MS;
+                let retry_ms = cx.reactor.steady_ms() + REOPEN_AFTER_MS;
                 self.closed[source].fail(topic_partition, Default::default(), Some(retry_ms));
                 cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
             }

@@ -61,7 +61,7 @@ impl PendingFetches {
         }
         let key = self.parked.insert(ParkedFetch { client, body: body.to_vec() });
         self.parked.add_parts(key, shards - 1);
-        self.parked.set_deadline(key, cx.core.now() + PASS_WAIT_MIN);
+        self.parked.set_deadline(key, cx.reactor.now() + PASS_WAIT_MIN);
     }
 
     /// Handles a message from shard `from` about a session that moves.
@@ -82,7 +82,7 @@ impl PendingFetches {
             }
             FetchSessionHandover::Response { request, session: Some(session) } => {
                 self.count_sessions(cx);
-                self.sessions.adopt(cx.core.steady_ms(), *session);
+                self.sessions.adopt(cx.reactor.steady_ms(), *session);
                 self.unpark(cx, request);
             }
             FetchSessionHandover::Response { request, session: None } => {

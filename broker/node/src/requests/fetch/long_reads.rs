@@ -71,7 +71,7 @@ impl LongRead {
             return LongReadProgress::Done(if is_first { result } else { Ok(self.slices) });
         };
         self.slices.extend(result.unwrap_or_default());
-        match self.next(cx, &last).filter(|_| cx.core.now() < deadline) {
+        match self.next(cx, &last).filter(|_| cx.reactor.now() < deadline) {
             Some(next) => LongReadProgress::Read(self, Box::new(next)),
             None => LongReadProgress::Done(Ok(self.slices)),
         }

@@ -37,7 +37,7 @@ pub(super) fn admit(
             let position = FetchPosition { leader_epoch, offset, last_epoch, log_start };
             let broker = image.brokers.get(&replica_id);
             let fetch = FollowerFetch { replica_id, broker_epoch, broker, position };
-            result.diverging = partition.follower_fetched(cx.core.steady_ms(), &fetch)?;
+            result.diverging = partition.follower_fetched(cx.reactor.steady_ms(), &fetch)?;
             result.is_catching_up = offset < result.durable || !partition.is_in_sync(replica_id);
             if result.diverging.is_some() {
                 upkeep::check_divergence(cx, log_key, replica_id, last_epoch);

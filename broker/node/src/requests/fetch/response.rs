@@ -72,7 +72,7 @@ impl PendingFetch {
         let records = RecordsSize::of(self.results.iter().flat_map(|result| &result.slices));
         // Producers wait for followers, so slow consumers must not hold those up.
         let is_follower = matches!(self.requester, FetchRequester::Follower(..));
-        if is_follower || cx.readers.admit(cx.core.now(), conn, records, pinnable) {
+        if is_follower || cx.readers.admit(cx.reactor.now(), conn, records, pinnable) {
             return Ok(());
         }
         self.results.iter_mut().for_each(FetchedPartition::clear);

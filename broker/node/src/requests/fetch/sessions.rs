@@ -121,7 +121,7 @@ impl PendingFetches {
             let named = named(by_id, topic.name, topic.topic_id);
             forgotten.extend(topic.partitions().map(|index| (named.clone(), index)));
         }
-        let goes_on = self.sessions.update(key, cx.core.steady_ms(), &asked, &forgotten);
+        let goes_on = self.sessions.update(key, cx.reactor.steady_ms(), &asked, &forgotten);
         Ok(goes_on.then_some(key))
     }
 
@@ -304,7 +304,7 @@ impl PendingFetches {
         let owner = SessionOwner { by_id, is_follower };
         self.count_sessions(cx);
         let created =
-            self.sessions.create(cx.core.steady_ms(), &mut draw, shard, shards, owner, asked);
+            self.sessions.create(cx.reactor.steady_ms(), &mut draw, shard, shards, owner, asked);
         let Some(session) = created.and_then(|key| self.sessions.get_mut(key)) else {
             return 0;
         };

@@ -46,7 +46,7 @@ impl PooledProduceData {
 
 /// Makes received bytes shareable, if they lie in a receive buffer that can be lent.
 pub fn lend(cx: &mut Context<'_>, bytes: &[u8]) -> Option<Bytes> {
-    cx.core.lend(bytes).map(|lent| count(cx, lent, bytes.len()))
+    cx.reactor.lend(bytes).map(|lent| count(cx, lent, bytes.len()))
 }
 
 /// Makes a shareable copy of bytes that cannot be lent.

@@ -162,7 +162,7 @@ impl AppendQueues {
         self.unchecked.pop_front();
         let first = &self.by_partition[&topic_partition].others[0];
         let records = first.records.clone();
-        let wall_time = cx.core.wall_time();
+        let wall_time = cx.reactor.wall_time();
         let AppendParams { version: produce_version, problems_left: problems_max, .. } =
             first.params;
         cx.spawn_unordered(move || {
@@ -220,7 +220,7 @@ impl PendingProduces {
             let why = "Too many batches are waiting to be decompressed or compressed.";
             return Err(ProduceError::new(ErrorCode::RequestTimedOut, why));
         }
-        let since = cx.core.now();
+        let since = cx.reactor.now();
         if self.queues.reason(topic_partition).is_none() {
             let queue =
                 AppendQueue { reason, moved_at: since, verified: [].into(), others: [].into() };
@@ -295,7 +295,7 @@ impl PendingProduces {
                 Err(NotAppended::Wait(reason)) => {
                     queue.reason = reason;
                     queue.queue_for(held.incoming.stage).push_front(held);
-                    return if cx.core.now() < queue.moved_at + STANDSTILL_MAX {
+                    return if cx.reactor.now() < queue.moved_at + STANDSTILL_MAX {
                         self.queues.insert(topic_partition, queue)
                     } else {
                         self.give_up(cx, topic_partition, queue)
@@ -303,7 +303,7 @@ impl PendingProduces {
                 }
             };
             cx.turn.spend(TurnTask::QueuedBatches, held.memory.bytes());
-            queue.moved_at = cx.core.now();
+            queue.moved_at = cx.reactor.now();
             self.finish(cx, held, result);
         }
     }
@@ -348,7 +348,7 @@ impl PendingProduces {
         self.queues.blocked.push_front(topic_partition);
         let queue =
             self.queues.by_partition.get_mut(&topic_partition).expect("the batch has waited");
-        queue.moved_at = cx.core.now();
+        queue.moved_at = cx.reactor.now();
         let mut held = queue.others.pop_front().expect("the batch has waited");
         match stored {
             Ok(stored) => {
@@ -372,7 +372,7 @@ impl PendingProduces {
         let mut list = Vec::new();
         for (topic_partition, queue) in &self.queues.by_partition {
             if let Some(first) = queue.verified.front().or(queue.others.front()) {
-                let waited = cx.core.now() - first.since;
+                let waited = cx.reactor.now() - first.since;
                 waits::tally(&mut list, queue.reason, waited, || name_of(cx, *topic_partition));
             }
         }
