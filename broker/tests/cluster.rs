@@ -22,7 +22,7 @@ use crate::common::cli::{Cli, outputs, printed};
 use crate::common::client::Topic;
 use crate::common::cluster::Cluster;
 use crate::common::exposition::Page;
-use crate::common::process::spawn;
+use crate::common::process::{Program, Signal};
 use crate::common::records::{batch, values};
 use crate::common::tls::Authority;
 use crate::common::{Client, TIMEOUT, eventually, free_ports, wait_until};
@@ -366,9 +366,9 @@ fn a_plan_outlives_its_command_and_does_not_throttle_a_restarted_broker() {
     write();
     cluster.start_broker(3);
     let words = "cluster balance --replication-factor 3 --throttle 1 --yes";
-    let balance = spawn(&mut cli.command(words), &cluster.dir.path().join("log"));
+    let mut balance = Program::spawn(&mut cli.command(words), &cluster.dir.path().join("log"));
     cluster.await_status("the move", |it| it["plan"]["moving_partitions"] == 1);
-    balance.kill().unwrap();
+    balance.stop(Signal::KILL);
     assert!(cluster.tool("status").1.contains("moves 1 partition"));
 
     for id in 2..=3 {

@@ -6,14 +6,13 @@ use std::io::Read;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use ringlog_client::requests;
-use ringlog_testkit::process::Subprocess;
 use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
 use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 
 use crate::common::cli::ringlog;
-use crate::common::process::{await_logged, spawn};
+use crate::common::process::Program;
 use crate::common::records::batch;
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
 use crate::configs::{BROKER, alter};
@@ -57,7 +56,7 @@ impl ConfigFixture {
     }
 
     /// Runs `ringlog` with a `server.properties` (if not empty), variables and arguments.
-    fn run(&self, file: &str, variables: &str, arguments: &[&str]) -> Subprocess {
+    fn run(&self, file: &str, variables: &str, arguments: &[&str]) -> Program {
         let ports = [("$ONE", self.one), ("$TWO", self.two), ("$CONTROLLER", self.controller)];
         let fill = |text: &str| {
             ports
@@ -72,21 +71,19 @@ impl ConfigFixture {
             command.args(["--config", "server.properties"]);
         }
         command.envs(fill(variables).split_whitespace().map(|it| it.split_once('=').unwrap()));
-        spawn(&mut command, &self.dir.path().join("log"))
+        Program::spawn(&mut command, &self.dir.path().join("log"))
     }
 
     /// Like [`ConfigFixture::run`], and waits until the broker serves.
-    fn serve(&self, file: &str, variables: &str, arguments: &[&str]) -> Subprocess {
+    fn serve(&self, file: &str, variables: &str, arguments: &[&str]) -> Program {
         let mut running = self.run(file, variables, arguments);
-        await_logged(&mut running, "serving");
+        running.await_logged("serving");
         running
     }
 
     /// Like [`ConfigFixture::run`], and returns what the program prints before it fails.
     fn refusal(&self, file: &str, variables: &str, arguments: &[&str]) -> String {
-        let mut running = self.run(file, variables, arguments);
-        assert_eq!(running.await_exit(TIMEOUT).unwrap().code(), Some(1));
-        self.log()
+        self.run(file, variables, arguments).refusal()
     }
 
     fn log(&self) -> String {

@@ -4,10 +4,8 @@ use std::io::Read;
 use std::net::TcpListener;
 use std::process::Command;
 
-use ringlog_testkit::process::Subprocess;
-
 use crate::common::cli::{Cli, outputs, ringlog};
-use crate::common::process::{Signal, await_logged};
+use crate::common::process::{Program, Signal};
 use crate::common::{Broker, Dir, Options, free_ports};
 
 /// Runs `ringlog topic …` against a broker. Returns the exit code, stdout and stderr.
@@ -88,15 +86,14 @@ fn a_broker_that_is_not_there_is_told_with_what_to_do() {
 }
 
 /// Runs a broker on a new directory, calls `meanwhile`, and stops the broker cleanly.
-/// Returns what it has written to stderr.
-fn log_of(command: &mut Command, meanwhile: impl FnOnce(&mut Subprocess)) -> String {
+/// Returns what it has logged.
+fn log_of(command: &mut Command, meanwhile: impl FnOnce(&mut Program)) -> String {
     let dir = Dir::empty();
-    let [data, output, log] = ["data", "output", "log"].map(|name| dir.path().join(name));
-    command.args(["--cpus", "none", "--memory", "64M", "--data-dir"]).arg(data);
-    let mut broker = Subprocess::spawn("ringlog", command, &output, &log).unwrap();
-    await_logged(&mut broker, "serving");
+    command.args(["--cpus", "none", "--memory", "64M", "--data-dir"]).arg(dir.path().join("data"));
+    let mut broker = Program::spawn(command, &dir.path().join("log"));
+    broker.await_logged("serving");
     meanwhile(&mut broker);
-    assert!(broker.terminate().unwrap().success());
+    assert!(broker.stop(Signal::TERM).success());
     broker.log_text()
 }
 
@@ -221,7 +218,7 @@ fn an_unwritable_data_directory_gets_the_advice_of_check() {
 fn sighup_is_logged_and_does_not_count_as_a_request_to_stop() {
     let log = log_of(ringlog(SMALL).args(["--http-listen", "none"]), |broker| {
         broker.signal(Signal::HUP).unwrap();
-        await_logged(broker, "SIGHUP is ignored");
+        broker.await_logged("SIGHUP is ignored");
     });
     assert!(log.contains("stopped cleanly"));
 }

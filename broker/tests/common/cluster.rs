@@ -6,11 +6,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 
-use ringlog_testkit::process::{Signal, Subprocess};
 use serde_json::Value;
 
 use super::cli::{Cli, Printed, printed, ringlog};
-use super::process::spawn;
+use super::process::{Program, Signal};
 use super::{Client, Dir, TIMEOUT, eventually, free_ports, wait_until};
 
 /// The highest node id.
@@ -20,7 +19,7 @@ const PORTS: usize = 3 * NODES_MAX as usize;
 
 /// The nodes of a cluster, which are killed when this is dropped.
 pub struct Cluster {
-    pub running: BTreeMap<u16, Subprocess>,
+    pub running: BTreeMap<u16, Program>,
     pub dir: Dir,
     first_port: u16,
     /// The session of brokers. It is long, so that a slow machine gets no healthy node fenced.
@@ -120,7 +119,7 @@ impl Cluster {
     /// Starts a node with further flags.
     pub fn spawn(&mut self, words: &str, id: u16, voters: &[u16]) {
         let log = self.data(id).with_extension("log");
-        self.running.insert(id, spawn(&mut self.command(words, id, voters), &log));
+        self.running.insert(id, Program::spawn(&mut self.command(words, id, voters), &log));
     }
 
     /// Starts a node that is only a broker, and waits until the cluster has `id` brokers.
@@ -134,7 +133,7 @@ impl Cluster {
     }
 
     pub fn kill(&mut self, id: u16) {
-        self.running.remove(&id).expect("the node runs").kill().unwrap();
+        self.running.remove(&id).expect("the node runs").stop(Signal::KILL);
         // The kernel closes an io_uring's sockets some time after its process has ended.
         for address in [self.address(id), self.controller_address(id)] {
             wait_until("the end", || TcpStream::connect(address).is_err());

@@ -1,32 +1,95 @@
 //! Runs the broker as a separate process, for tests of limits, clocks, kills and log lines.
+//!
+//! Every such process is a [`Program`]. [`Launch`] makes the command line of a single node, and
+//! [`Cluster`](super::cluster::Cluster) those of several.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::http;
 use ringlog_testkit::metrics::Page;
 pub use ringlog_testkit::process::Signal;
 use ringlog_testkit::process::Subprocess;
-use ringlog_testkit::procfs::Task;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 use super::{Client, Dir, TIMEOUT, cli, eventually, free_ports, wait_until};
 
-/// Starts a command of `ringlog`. Its output replaces the file `log`.
-pub fn spawn(command: &mut Command, log: &Path) -> Subprocess {
-    fs::write(log, "").expect("a file");
-    Subprocess::spawn("ringlog", command, log, log).unwrap()
+/// A `ringlog` that runs in the background, and is killed when this is dropped.
+///
+/// The test fails if the process has logged a panic. If the test fails for any reason, it shows the
+/// end of the process's log, and what its threads were doing.
+pub struct Program(Subprocess);
+
+impl Program {
+    /// Starts a command of `ringlog`. Its output replaces the file `log`.
+    pub fn spawn(command: &mut Command, log: &Path) -> Program {
+        fs::write(log, "").expect("a file");
+        Program(Subprocess::spawn("ringlog", command, log, log).unwrap())
+    }
+
+    /// Waits until the process has logged `text`. Fails at once if the process exits.
+    pub fn await_logged(&mut self, text: &str) {
+        wait_until(text, || {
+            assert_eq!(self.exit_status().unwrap(), None);
+            self.log_text().contains(text)
+        });
+    }
+
+    /// Waits until the process has refused to run, and returns its log.
+    pub fn refusal(&mut self) -> String {
+        assert_eq!(self.await_exit(TIMEOUT).unwrap().code(), Some(1));
+        self.log_text()
+    }
+
+    /// Sends `signal` to the process and waits for it to exit.
+    pub fn stop(&mut self, signal: Signal) -> ExitStatus {
+        self.signal(signal).unwrap();
+        self.await_exit(TIMEOUT).unwrap()
+    }
+
+    /// The logged lines that contain `text`.
+    pub fn lines_with(&self, text: &str) -> Vec<String> {
+        self.log_text().lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
+    }
+
+    /// Fails if the process has panicked, even if it has survived that.
+    pub fn assert_no_panic(&self) {
+        self.check_no_panic().unwrap_or_else(|why| panic!("{why}"));
+    }
+
+    /// What each thread is doing now.
+    pub fn stacks(&self) -> String {
+        ringlog_testkit::stacks::describe(self.id())
+    }
 }
 
-/// Waits until a process has logged `text`. Fails at once if the process exits.
-pub fn await_logged(process: &mut Subprocess, text: &str) {
-    wait_until(text, || {
-        assert_eq!(process.exit_status().unwrap(), None);
-        process.log_text().contains(text)
-    });
+impl Deref for Program {
+    type Target = Subprocess;
+
+    fn deref(&self) -> &Subprocess {
+        &self.0
+    }
+}
+
+impl DerefMut for Program {
+    fn deref_mut(&mut self) -> &mut Subprocess {
+        &mut self.0
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.assert_no_panic();
+        } else if let Ok(None) = self.exit_status() {
+            // A hang may never happen again, so the evidence is taken before the process is killed.
+            println!("{}", self.stacks());
+        }
+    }
 }
 
 /// How a [`Process`] is started.
@@ -43,9 +106,9 @@ pub struct Launch {
     pub data: Option<PathBuf>,
 }
 
-/// A running `ringlog`, killed when dropped.
+/// A single node, with its ports and its directory.
 pub struct Process {
-    child: Subprocess,
+    child: Program,
     launch: Launch,
     scratch: Dir,
     pub address: SocketAddr,
@@ -71,9 +134,7 @@ impl Launch {
 
     /// Starts a broker that must refuse to run, and returns its log.
     pub fn refusal(self) -> String {
-        let mut process = self.begin();
-        assert!(!process.child.await_exit(TIMEOUT).unwrap().success());
-        process.child.log_text()
+        self.begin().refusal()
     }
 
     fn begin(self) -> Process {
@@ -82,7 +143,7 @@ impl Launch {
         Process { child: self.spawn(&scratch, address), launch: self, scratch, address }
     }
 
-    fn spawn(&self, scratch: &Dir, address: SocketAddr) -> Subprocess {
+    fn spawn(&self, scratch: &Dir, address: SocketAddr) -> Program {
         let limit = self.descriptors.map_or(String::new(), |count| format!("ulimit -n {count} &&"));
         let mut command = cli::clean_command("sh");
         command
@@ -94,7 +155,7 @@ impl Launch {
             .args(["--set", super::NO_RETENTION_CHECK])
             .args(self.flags.split_whitespace())
             .envs(self.environment.clone());
-        spawn(&mut command, &scratch.path().join("log"))
+        Program::spawn(&mut command, &scratch.path().join("log"))
     }
 }
 
@@ -103,15 +164,6 @@ impl Process {
     pub fn await_ready(&self) {
         eventually("the start", || TcpStream::connect(self.address).ok());
         eventually("readiness", || (self.get("/ready").0 == 200).then_some(()));
-    }
-
-    pub fn task(&self) -> Task {
-        self.child.task()
-    }
-
-    /// What each thread is doing now.
-    pub fn stacks(&self) -> String {
-        ringlog_testkit::stacks::describe(self.child.id())
     }
 
     pub fn http(&self) -> SocketAddr {
@@ -128,13 +180,7 @@ impl Process {
         self.start_again()
     }
 
-    /// Sends `signal` to the process and waits for it to exit.
-    pub fn stop(&mut self, signal: Signal) {
-        self.child.signal(signal).unwrap();
-        self.child.await_exit(TIMEOUT).unwrap();
-    }
-
-    /// Starts the process again after [`Process::stop`]. Returns how long the start took.
+    /// Starts the process again after [`Program::stop`]. Returns how long the start took.
     pub fn start_again(&mut self) -> Duration {
         self.assert_no_panic();
         // Use new ports: the kernel releases an io_uring's sockets some time after the exit.
@@ -152,17 +198,6 @@ impl Process {
         prlimit(Pid::from_raw(self.child.id() as i32), Resource::Nofile, limit).unwrap();
     }
 
-    /// The lines logged since the last start that contain `text`.
-    pub fn lines_with(&self, text: &str) -> Vec<String> {
-        let log = self.child.log_text();
-        log.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
-    }
-
-    /// Fails if the broker has panicked since its last start, even if it has survived that.
-    pub fn assert_no_panic(&self) {
-        self.child.check_no_panic().unwrap_or_else(|why| panic!("{why}"));
-    }
-
     /// Sends an HTTP GET request, and returns the status code and the body.
     pub fn get(&self, path: &str) -> (u16, String) {
         http::get(self.http(), path).expect("an answer")
@@ -173,13 +208,16 @@ impl Process {
     }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        if !std::thread::panicking() {
-            self.assert_no_panic();
-        } else if let Ok(None) = self.child.exit_status() {
-            // A hang may never happen again, so the evidence is taken before the process is killed.
-            println!("{}", self.stacks());
-        }
+impl Deref for Process {
+    type Target = Program;
+
+    fn deref(&self) -> &Program {
+        &self.child
+    }
+}
+
+impl DerefMut for Process {
+    fn deref_mut(&mut self) -> &mut Program {
+        &mut self.child
     }
 }
