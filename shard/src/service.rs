@@ -145,4 +145,8 @@ pub trait Service: Sized + 'static {
     /// Called once per turn, after the turn's other callbacks and before the submission to the
     /// kernel.
     fn turn_end(&mut self, reactor: &mut Reactor<Self::Message>);
+
+    /// Asserts the invariants that cost too much for a real loop. The simulation calls this after
+    /// every turn.
+    fn check_invariants(&self) {}
 }

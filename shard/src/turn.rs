@@ -44,7 +44,7 @@ pub(crate) enum TurnOutcome {
 
 /// A shard: a service and its reactor, and the turn that drives them.
 pub(crate) struct Shard<S: Service> {
-    service: S,
+    pub(crate) service: S,
     pub(crate) reactor: Reactor<S::Message>,
     raw: Vec<RawCompletion>,
     messages: Vec<(ShardId, S::Message)>,

@@ -14,7 +14,7 @@
 //! Invariants: there is always a last segment, the active one, and only it is appended to. Each
 //! segment ends where the next begins, although a compacted log may have gaps. The segments with a
 //! [`SegmentWriter`] are the newest ones. All of these except the active one are
-//! being sealed (flushed, indexed and closed).
+//! being sealed (flushed, indexed and closed). [`Log::check_invariants`] asserts this, and more.
 
 mod append;
 mod behind;
@@ -25,6 +25,7 @@ mod failure;
 mod flush;
 mod follow;
 mod gaps;
+mod invariants;
 mod look_back;
 mod memory;
 mod open;

@@ -67,6 +67,15 @@ impl RequestMemory {
         self.reserved.total() > 0 || self.oversized.is_some()
     }
 
+    /// Asserts that the sums are those of the sessions. This visits every session, so it is for
+    /// the simulators.
+    pub fn check_invariants(&self, sessions: &Sessions) {
+        let sum = |part: fn(&_) -> usize| sessions.values().map(part).sum::<usize>();
+        assert_eq!(self.bytes, sum(ClientSession::input_bytes), "all input is counted");
+        assert_eq!(self.receive_chunks, sum(|it| it.pooled.iter().len()), "so are its chunks");
+        assert_eq!(self.reserved.total(), sum(|it| it.reserved), "and its reservations");
+    }
+
     /// The bytes that count against the budget.
     fn held(&self, sessions: &Sessions, stashed: usize) -> usize {
         let oversized = self.oversized.and_then(|conn| sessions.get(&conn));

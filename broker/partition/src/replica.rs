@@ -668,6 +668,37 @@ impl<M: ChunkAllocator> Partition<M> {
         if let RoleState::Follower(follower) = &self.state {
             self.log.advance_log_start(follower.leader_log_start.min(high_watermark));
         }
+        self.check_high_watermark();
+    }
+
+    /// Asserts the invariant that is cheap enough for every commit.
+    #[inline]
+    fn check_high_watermark(&self) {
+        assert!(self.high_watermark <= self.log.end_offset(), "only records that exist commit");
+    }
+
+    /// Asserts all invariants of the replica and of its log. This visits every segment and every
+    /// waiting write, so it is for the simulators.
+    ///
+    /// # Panics
+    /// If an invariant is broken, which is a bug.
+    pub fn check_invariants(&self) {
+        self.log.check_invariants();
+        self.check_high_watermark();
+        assert!(self.last_stable_offset() <= self.high_watermark, "only commits are stable");
+        for queue in [&self.leader_waiters, &self.all_waiters] {
+            let mut previous_end = 0;
+            for &(end, waiter) in queue {
+                assert!(previous_end <= end, "writes are acknowledged in order");
+                assert!(waiter.base_offset < end, "a write waits for its own records");
+                assert!(end <= self.log.end_offset(), "a write waits for records that exist");
+                previous_end = end;
+            }
+        }
+        match &self.state {
+            RoleState::Leader(leader) => leader.check_invariants(self.leader_epoch, &self.log),
+            RoleState::Follower(_) => assert!(!self.has_waiters(), "only a leader takes writes"),
+        }
     }
 
     /// Fails every waiting write with `code`, and wakes every waiting fetch.

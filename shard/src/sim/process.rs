@@ -33,7 +33,9 @@ pub(super) trait AnyShard {
 
 impl<S: Service> AnyShard for Shard<S> {
     fn turn(&mut self) -> TurnOutcome {
-        Shard::turn(self).expect("a simulated ring does not fail")
+        let outcome = Shard::turn(self).expect("a simulated ring does not fail");
+        self.service.check_invariants();
+        outcome
     }
 
     fn has_work(&mut self) -> bool {

@@ -155,10 +155,9 @@ impl<M: ChunkAllocator> Log<M> {
         let flushed = self.contiguous(|writer| writer.synced_mark.offset);
         assert!(written >= self.written, "the written offset does not go back");
         assert!(flushed >= self.flushed, "the flushed offset does not go back");
-        assert!(flushed <= written, "only what is written is flushed");
-        assert!(written <= self.end, "only what is appended is written");
         self.written = written;
         self.flushed = flushed;
+        self.check_offsets();
     }
 
     pub(super) fn contiguous(&self, reached: impl Fn(&SegmentWriter) -> i64) -> i64 {

@@ -533,6 +533,7 @@ impl Service for ControllerThread {
         // Requests come before timers: a heartbeat that has arrived must prevent the fencing.
         self.requests.serve(reactor, &mut self.node, &mut self.probes);
         self.advance(reactor);
+        self.node.quorum.check_invariants();
         let is_working = self.failure.is_none();
         let is_tick = now_ms >= self.tick_ms;
         if is_tick {

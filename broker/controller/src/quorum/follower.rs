@@ -75,6 +75,11 @@ impl FollowerState {
         self.has_contact
     }
 
+    /// The last record that the request in flight confirms to the leader.
+    pub fn acknowledged(&self) -> Option<MetadataPosition> {
+        self.in_flight.map(|(_, position)| position)
+    }
+
     pub fn confirmed_address(&self) -> Option<HostPort> {
         self.target.clone().filter(|_| self.has_contact)
     }
@@ -270,7 +275,7 @@ impl Quorum {
         if has_records && self.log.last() == before {
             self.following.not_before_ms = now_ms + RETRY_MS;
         }
-        let committed = data.high_watermark.min(self.log.end_offset());
+        let committed = self.log.last_below(data.high_watermark).offset + 1;
         self.high_watermark = self.high_watermark.max(committed);
         self.was_caught_up |= committed > 0 && committed == data.high_watermark;
         Ok(())
@@ -312,6 +317,7 @@ impl Quorum {
         now_ms: i64,
         response: &FetchSnapshotResponse,
     ) -> Result<(), FollowerError> {
+        self.following.in_flight = None;
         let (Some(download), Some(leader)) = (self.following.download.take(), self.leader()) else {
             return Ok(());
         };

@@ -40,6 +40,8 @@ struct ReplicaProgress {
 pub(super) struct LeaderState {
     /// The offset of the epoch's first record.
     pub epoch_start: i64,
+    /// The high watermark at the election.
+    pub inherited_high_watermark: i64,
     began_ms: i64,
     replicas: BTreeMap<ReplicaKey, ReplicaProgress>,
 }
@@ -76,7 +78,12 @@ impl Quorum {
         let me = self.config.me.id;
         let epoch_start = self.log.end_offset();
         self.store(ElectionState { leader: Some(me), ..self.election });
-        let leader = LeaderState { epoch_start, began_ms: now_ms, replicas: BTreeMap::new() };
+        let leader = LeaderState {
+            epoch_start,
+            inherited_high_watermark: self.high_watermark,
+            began_ms: now_ms,
+            replicas: BTreeMap::new(),
+        };
         self.set_role(now_ms, RaftRole::Leader(leader));
         let ids: Vec<i32> = self.voters().iter().map(|voter| voter.id).collect();
         let mut records = vec![bootstrap::leader_change(me, &ids, granted.iter().copied())];

@@ -31,6 +31,7 @@ mod follower;
 pub mod force;
 pub mod founding;
 mod ids;
+mod invariants;
 mod leader;
 mod log;
 pub mod recovery;
@@ -126,7 +127,7 @@ pub struct Quorum {
     snapshot: Option<(SnapshotId, Arc<[u8]>)>,
     /// The image of a snapshot that came from the leader, until the caller takes it.
     installed: Option<MetadataImage>,
-    /// All records below this offset are committed.
+    /// All records below this offset are committed. It never lies inside a batch.
     high_watermark: i64,
     /// The last record that this node knew to be committed when it started.
     committed_at_start: MetadataPosition,

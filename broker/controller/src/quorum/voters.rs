@@ -98,6 +98,11 @@ impl VoterHistory {
         }
     }
 
+    /// The offset of the record that has named the current set, or -1 if the log has none.
+    pub fn named_at(&self) -> i64 {
+        self.sets.last().map_or(-1, |(offset, _)| *offset)
+    }
+
     /// Whether the log names the voters (`kraft.version` 1).
     pub fn is_dynamic(&self) -> bool {
         !self.sets.is_empty()

@@ -22,6 +22,11 @@ impl ClientConnections {
         self.input.bytes + cx.reactor.stashed_bytes()
     }
 
+    /// Asserts that the account is charged for the input that the connections hold.
+    pub fn check_invariants(&self) {
+        self.input.check_invariants(&self.sessions);
+    }
+
     /// Bytes that `conn` holds.
     pub fn input_of(&self, conn: ConnId) -> usize {
         self.sessions.get(&conn).map_or(0, ClientSession::input_bytes)

@@ -36,7 +36,7 @@ pub struct CheckpointedOffsets {
 }
 
 /// What [`OpenLogs::review`] has last found in a log.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct CachedLogSummary {
     is_in_set: [bool; LogSet::ALL.len()],
     index_bytes: usize,
@@ -192,13 +192,27 @@ impl LocalReplica {
         self.partition.is_catching_up() && self.partition.follower_lag() > 0
     }
 
+    /// Asserts the replica's invariants, and that the table has missed none of its changes.
+    fn check_invariants(&self) {
+        let log = &self.partition.log;
+        self.partition.check_invariants();
+        if !self.is_changed {
+            assert_eq!(self.reviewed, CachedLogSummary::of(self), "every change is reviewed");
+        }
+        if !self.is_dirty {
+            assert_eq!(self.shard_held_bytes, log.held_bytes(), "unwritten chunks are counted");
+            let is_queued = self.eviction_key.is_some();
+            assert!(is_queued || log.clean_bytes() == 0, "written chunks can be evicted");
+        }
+    }
+
     pub fn file(&self, id: FileId) -> Option<&File> {
         self.files.iter().find(|(other, _)| *other == id).map(|(_, file)| &file.handle)
     }
 }
 
 /// Sums over the logs of one directory that have not failed.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogDirTotals {
     /// The bytes of chunks that cannot be evicted until they are written.
     pub held_bytes: u64,
@@ -233,6 +247,31 @@ impl OpenLogs {
     /// An empty table for this many log directories.
     pub fn new(dirs: usize) -> OpenLogs {
         OpenLogs { by_dir: vec![LogDirTotals::default(); dirs], ..OpenLogs::default() }
+    }
+
+    /// Asserts the invariants of every replica, and that the sums are those of the logs. This
+    /// visits every log, so it is for the simulators.
+    pub fn check_invariants(&self) {
+        let mut by_dir = vec![LogDirTotals::default(); self.by_dir.len()];
+        let mut held_bytes = 0;
+        let mut index_bytes = 0;
+        let mut producers_count = 0;
+        for replica in self.replicas.values() {
+            replica.check_invariants();
+            held_bytes += replica.shard_held_bytes;
+            index_bytes += replica.reviewed.index_bytes;
+            producers_count += replica.producers_counted;
+            let sums = &mut by_dir[replica.dir];
+            sums.held_bytes += replica.dir_held_bytes;
+            sums.unwritten_bytes += replica.reviewed.unwritten_bytes;
+            for (sum, usage) in sums.dependent_bytes.iter_mut().zip(&replica.journals) {
+                *sum += usage.dependent_bytes;
+            }
+        }
+        assert_eq!(self.held_bytes, held_bytes);
+        assert_eq!(self.index_bytes, index_bytes);
+        assert_eq!(self.producers_count, producers_count);
+        assert_eq!(self.by_dir, by_dir);
     }
 
     /// The directory of the log `log_key`. For a log that has left, any directory will do.

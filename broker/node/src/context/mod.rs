@@ -65,7 +65,7 @@ pub struct ContextState {
     account: MemoryAccount,
     turn: TurnBudget,
     metadata: MetadataCache,
-    logs: OpenLogs,
+    pub logs: OpenLogs,
     disk: DiskState,
     downloads: RemoteReadCache<Slice>,
     readers: UnreadRecords,

@@ -78,6 +78,7 @@ impl PoolSize {
         self.partitions.set(cx.logs.len() * PARTITION_BYTES);
         self.indexes.set(cx.logs.index_bytes);
         self.bucket.set(levels.uploads + cx.downloads.heap_bytes());
+        cx.account.check_invariants();
 
         let now = cx.reactor.now();
         let left = cx.account.left_for_records();

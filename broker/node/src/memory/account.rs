@@ -167,6 +167,15 @@ impl MemoryAccount {
         self.total().saturating_sub(charged).max(self.total() / 4)
     }
 
+    /// Asserts that no holder has given back more than it took. Such a holder's sum wraps around,
+    /// and would leave the shard at its smallest limits for ever. This is cheap enough for every
+    /// turn.
+    pub fn check_invariants(&self) {
+        for purpose in MemoryCategory::ALL {
+            assert!(self.used(purpose) <= isize::MAX as usize, "{purpose:?} holds a negative sum");
+        }
+    }
+
     /// Counts `bytes` for `purpose` until the charge is dropped.
     pub fn charge(&self, purpose: MemoryCategory, bytes: usize) -> MemoryCharge {
         let mut charge = MemoryCharge { account: self.clone(), purpose, bytes: 0 };

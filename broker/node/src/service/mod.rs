@@ -250,6 +250,12 @@ impl Service for NodeShard {
         self.is_at_rest =
             wake_at > cx.reactor.now() + POLL_INTERVAL && !cx.metadata.stopping && !has_stash;
     }
+
+    fn check_invariants(&self) {
+        self.common.logs.check_invariants();
+        self.state.components.disk.journals.check_invariants(&self.common.logs);
+        self.state.clients.check_invariants();
+    }
 }
 
 fn apply_notice(

@@ -250,6 +250,28 @@ impl LeaderState {
         follower.is_in_sync || follower.is_joining || self.is_proposed(follower.id)
     }
 
+    /// The leader's part of [`Partition::check_invariants`].
+    pub(super) fn check_invariants<M: ChunkAllocator>(&self, leader_epoch: i32, log: &Log<M>) {
+        let end = log.end_offset();
+        assert_eq!(self.epoch, leader_epoch, "a leader's state lasts for one epoch");
+        assert!(self.start_offset <= end, "a leader keeps what it had at its election");
+        assert!(self.pushed_offset <= end, "a leader keeps what it has pushed");
+        if self.start_offset.max(log.log_start_offset()) < end {
+            let epoch = log.epochs().epoch_for_offset(end - 1);
+            assert_eq!(epoch, Some(self.epoch), "a leader's records have its epoch");
+        }
+        for follower in &self.followers {
+            assert!(
+                follower.durable_offset <= end,
+                "a follower confirms only the leader's records"
+            );
+        }
+        for (member, _) in self.proposed.iter().flatten() {
+            let is_replica = self.followers.iter().any(|follower| follower.id == *member);
+            assert!(is_replica, "the high watermark can wait for every proposed member");
+        }
+    }
+
     /// Proposes the followers that satisfy `is_member` as the ISR, if that is a change.
     fn propose(&mut self, is_member: impl Fn(&RemoteReplica) -> bool) {
         if self.proposed.is_none() && self.followers.iter().any(|it| is_member(it) != it.is_in_sync)

@@ -246,6 +246,31 @@ impl<T: LogTable> JournalPolicy<T> {
         self.has_failed || self.rotation.has_failed
     }
 
+    /// Asserts all invariants of the journal, between two turns. This visits every log, so it is
+    /// for the simulators.
+    ///
+    /// # Panics
+    /// If an invariant is broken, which is a bug.
+    pub fn check_invariants(&self, logs: &T) {
+        self.space.check_invariants();
+        self.rotation.check_invariants(self.space.tail());
+        let is_writing = self.phase == GroupCommitPhase::Writing;
+        assert_eq!(is_writing, self.group.writes_in_flight > 0, "a group waits for its writes");
+        if self.phase == GroupCommitPhase::Idle {
+            assert!(self.group.extents.is_empty(), "the logs of a group learn how it has ended");
+        }
+        let mut waiting = 0;
+        let mut throttled = 0;
+        for (log, usage) in logs.keys_in(self.dir).filter_map(|key| logs.log(key, self.kind)) {
+            self.space.check_pinned(log, usage);
+            waiting += usize::from(usage.is_waiting);
+            throttled += usize::from(usage.is_throttled);
+        }
+        let is_open = |key: &&T::Key| logs.log(**key, self.kind).is_some();
+        assert_eq!(waiting, self.waiting.iter().filter(is_open).count(), "no log waits in vain");
+        assert_eq!(throttled, self.throttled.iter().filter(is_open).count(), "none loses its turn");
+    }
+
     /// Frees room, has logs store their overdue records, and decides whether the journal takes
     /// records in this turn.
     #[inline]

@@ -252,6 +252,18 @@ impl FileRotation {
         .or_else(|| find(JournalFileAction::Renew, &|_| true))
     }
 
+    /// Asserts that no file is given up while it has frames from the sequence number `tail` on.
+    pub fn check_invariants(&self, tail: u64) {
+        assert!(self.released <= tail, "only frames without a pin are released");
+        assert_ne!(self.next, Some(self.active), "the next file is another one");
+        assert!(!self.files[self.active].has_job, "no job touches the active file");
+        for (index, file) in self.files.iter().enumerate() {
+            if file.has_job || self.next == Some(index) {
+                assert!(file.end <= self.released, "only a released file is reused or emptied");
+            }
+        }
+    }
+
     /// A job has ended.
     pub fn job_done(&mut self, FileJob { index, action }: FileJob, has_succeeded: bool) {
         self.files[index].has_job = false;

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use super::logs::{JournalUsage, LogMut, LogTable};
 use crate::journal::{JournalKind, JournalSizes};
-use crate::{FileId, SegmentExtent};
+use crate::{FileId, Log, SegmentExtent};
 
 /// New records leave 1/16 of the journal free. A failed log cannot store its records, so its pin
 /// moves only if there is room for a new copy of them.
@@ -175,7 +175,28 @@ impl<T: LogTable> JournalSpace<T> {
             self.first += 1;
         }
         self.demanded = self.demanded.max(self.first);
+        self.check_bounds();
+    }
+
+    /// Asserts the invariants that are cheap enough for every turn.
+    #[inline]
+    fn check_bounds(&self) {
+        assert!(self.tail() <= self.head, "only frames that exist are pinned");
+        assert!(self.used() <= self.sizes.burst, "the needed frames fit into the journal");
         assert!(self.demanded <= self.next_pin(), "only pins that exist are demanded");
+    }
+
+    /// Asserts the invariants of the pins.
+    pub fn check_invariants(&self) {
+        self.check_bounds();
+        assert!(self.pins.iter().is_sorted_by_key(|pin| pin.sequence), "the oldest pin is first");
+    }
+
+    /// Asserts that the journal keeps the records that a log has not stored.
+    pub fn check_pinned(&self, log: &Log<T::Memory>, usage: &JournalUsage) {
+        if log.dependent_bytes(self.kind) > 0 {
+            assert!(usage.last_pin >= Some(self.first), "unstored records have a pin");
+        }
     }
 
     /// Has the log of the next needed pin before `sequence` store its records. Returns how many

@@ -130,6 +130,7 @@ impl Bench {
     fn turn(&mut self, later: Duration) {
         self.now += later;
         self.policy.begin_turn(self.now, &mut self.logs, &self.conditions);
+        self.policy.check_invariants(&self.logs);
     }
 
     fn append(&mut self, key: usize, value_bytes: u64) {

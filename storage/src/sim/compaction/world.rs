@@ -196,6 +196,7 @@ impl World {
             for op in ops {
                 self.disk.submit(op);
             }
+            self.log.check_invariants();
             assert_eq!(self.disk.broken_rule(), None);
             let Some(done) = self.disk.step() else { return };
             self.log.done(done);
@@ -277,6 +278,7 @@ impl World {
     }
 
     fn check(&mut self) {
+        self.log.check_invariants();
         let consumed = consume(&mut self.log, &self.disk);
         self.model.check(&self.log, &consumed, self.now_ms);
         for id in 0..PRODUCERS {

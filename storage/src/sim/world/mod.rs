@@ -353,15 +353,13 @@ impl World {
             bail!("broken_rule: {rule}");
         }
         let Some(log) = self.log.as_ref() else { return Ok(()) };
+        log.check_invariants();
         let written = log.written_offset();
         let flushed = log.flushed_offset();
         let end = self.model.end();
         let all = format!("start {} flushed {flushed} written {written}", log.log_start_offset());
         if log.end_offset() != end {
             bail!("ends at {}, not at {end}", log.end_offset());
-        }
-        if !(flushed <= written && written <= end) {
-            bail!("offsets out of order: {all} end {end}");
         }
         let durable = match self.config.durability {
             Durability::Written => written,

@@ -251,6 +251,7 @@ impl World {
         let Some(process) = &mut node.process else { return };
         let quorum = &process.quorum;
         let epoch = process.quorum.epoch();
+        quorum.check_invariants();
         assert!(!quorum.has_diverged(), "{:?} takes its log for an old copy", node.key);
         if quorum.is_leader() && quorum.may_send() {
             let leader = (node.key, self.starts[&node.key.id]);

@@ -20,6 +20,7 @@ use ringlog_storage::journal::{
 
 use self::writing::Journal;
 use crate::context::Context;
+use crate::context::logs::OpenLogs;
 use crate::disk::space_monitor::PREALLOCATION_KEEP_BYTES;
 
 /// The journals of a shard, by their log directory and their [`JournalKind`].
@@ -146,6 +147,13 @@ impl Journals {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         for journal in self.all_mut() {
             journal.policy.tick(cx.reactor.now(), cx.logs);
+        }
+    }
+
+    /// Asserts the invariants of every journal.
+    pub fn check_invariants(&self, logs: &OpenLogs) {
+        for journal in self.all() {
+            journal.policy.check_invariants(logs);
         }
     }
 

@@ -44,6 +44,9 @@ impl Cluster {
     fn write(&mut self, node: usize) {
         self.nodes[node].settle();
         self.nodes[node].partition.advance(&mut self.out);
+        for node in &self.nodes {
+            node.partition.check_invariants();
+        }
     }
 
     /// Appends one record on the leader. The record's value and its waiter use the next number.
