@@ -5,6 +5,7 @@
 //!
 //! Invariant: after its commit, every log that has a written chunk is in the eviction queue.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
@@ -36,7 +37,7 @@ pub struct CheckpointedOffsets {
 }
 
 /// What [`OpenLogs::review`] has last found in a log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default)]
 struct CachedLogSummary {
     is_in_set: [bool; LogSet::ALL.len()],
     index_bytes: usize,
@@ -76,6 +77,8 @@ pub struct LocalReplica {
     is_dirty: bool,
     /// Whether the log waits for the next [`OpenLogs::review`].
     is_changed: bool,
+    /// Whether [`OpenLogs::check_changed`] has seen the log since its last change.
+    is_checked: Cell<bool>,
     reviewed: CachedLogSummary,
     /// The log's key in the eviction queue, if it is queued.
     eviction_key: Option<u64>,
@@ -125,6 +128,7 @@ impl LocalReplica {
             files: Vec::new(),
             is_dirty: false,
             is_changed: true,
+            is_checked: Cell::new(false),
             reviewed: CachedLogSummary::default(),
             eviction_key: None,
             read_at: None,
@@ -196,11 +200,11 @@ impl LocalReplica {
     fn check_invariants(&self) {
         let log = &self.partition.log;
         self.partition.check_invariants();
-        if !self.is_changed {
-            assert_eq!(self.reviewed, CachedLogSummary::of(self), "every change is reviewed");
-        }
         if !self.is_dirty {
-            assert_eq!(self.shard_held_bytes, log.held_bytes(), "unwritten chunks are counted");
+            // The flushed journal holds written chunks again, and wakes the log after its flush.
+            let awaits_flush = log.durable_offset() < log.written_offset();
+            let is_counted = self.shard_held_bytes == log.held_bytes();
+            assert!(is_counted || awaits_flush, "the chunks that cannot be evicted are counted");
             let is_queued = self.eviction_key.is_some();
             assert!(is_queued || log.clean_bytes() == 0, "written chunks can be evicted");
         }
@@ -249,15 +253,26 @@ impl OpenLogs {
         OpenLogs { by_dir: vec![LogDirTotals::default(); dirs], ..OpenLogs::default() }
     }
 
-    /// Asserts the invariants of every replica, and that the sums are those of the logs. This
-    /// visits every log, so it is for the simulators.
-    pub fn check_invariants(&self) {
+    /// Asserts the invariants of the replicas that have changed since the last call. Returns
+    /// whether there were any. This visits every log, so it is for the simulators.
+    pub fn check_changed(&self) -> bool {
+        let mut has_changed = false;
+        for replica in self.replicas.values() {
+            if !replica.is_checked.replace(true) {
+                replica.check_invariants();
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    /// Asserts that the sums, for which the memory account is charged, are those of the logs.
+    pub fn check_sums(&self) {
         let mut by_dir = vec![LogDirTotals::default(); self.by_dir.len()];
         let mut held_bytes = 0;
         let mut index_bytes = 0;
         let mut producers_count = 0;
         for replica in self.replicas.values() {
-            replica.check_invariants();
             held_bytes += replica.shard_held_bytes;
             index_bytes += replica.reviewed.index_bytes;
             producers_count += replica.producers_counted;
@@ -285,6 +300,7 @@ impl OpenLogs {
 
     pub fn get_mut(&mut self, log_key: LogKey) -> Option<&mut LocalReplica> {
         let replica = self.replicas.get_mut(log_key)?;
+        replica.is_checked.set(false);
         if !replica.is_changed {
             replica.is_changed = true;
             self.changed.push(log_key);

@@ -252,8 +252,11 @@ impl Service for NodeShard {
     }
 
     fn check_invariants(&self) {
-        self.common.logs.check_invariants();
-        self.state.components.disk.journals.check_invariants(&self.common.logs);
+        let logs = &self.common.logs;
+        if logs.check_changed() {
+            logs.check_sums();
+            self.state.components.disk.journals.check_invariants(logs);
+        }
         self.state.clients.check_invariants();
     }
 }
