@@ -11,7 +11,7 @@ use ringlog_storage::{DiskError, DiskErrorKind, LogFailure, OpenError};
 use ringlog_wire::Uuid;
 
 /// Why a partition takes no writes, by what the operator has to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OfflineCause {
     /// The volume is full, or a quota is reached.
     DiskFull,

@@ -1,7 +1,7 @@
 //! The outgoing queues of a shard: replies to clients, messages to shards, and events between its
 //! components. The number of requests in flight bounds each queue.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use ringlog_api::outcome::Respond;
 use ringlog_api::{EncodedResponse, ResponseTarget};
@@ -10,6 +10,7 @@ use ringlog_metrics::status::HealthFindings;
 use ringlog_partition::slab::{ProduceKey, SessionKey};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, ShardId};
+use rustc_hash::FxHashMap;
 
 use super::prefetch::APPENDS_MAX;
 use crate::message::event::ShardEvent;
@@ -90,7 +91,7 @@ pub struct Outbox {
     /// The requests that wait for the broker's health.
     pub undiagnosed: Vec<Responder<HealthFindings>>,
     /// Messages that found their lane of the bus full, by shard. No queue is empty.
-    overflow: BTreeMap<ShardId, VecDeque<ShardMessage>>,
+    overflow: FxHashMap<ShardId, VecDeque<ShardMessage>>,
 }
 
 impl Outbox {
@@ -104,7 +105,7 @@ impl Outbox {
             moved: MessageBatches::new(shards),
             produced: MessageBatches::new(shards),
             undiagnosed: Vec::new(),
-            overflow: BTreeMap::new(),
+            overflow: FxHashMap::default(),
         }
     }
 

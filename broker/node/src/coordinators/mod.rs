@@ -47,6 +47,7 @@ use ringlog_shard::panics::contain;
 use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 use ringlog_wire::error::ErrorCode;
+use rustc_hash::FxHashMap;
 
 use self::producer_ids::ProducerIdPool;
 use crate::context::Context;
@@ -158,7 +159,7 @@ pub struct Coordinators {
     /// Logs whose loads wait for the next turn, or for the reads of other loads.
     paused: BTreeSet<LogKey>,
     /// When each disk read of a load began, in steady-clock milliseconds.
-    reads: BTreeMap<CoordinatorIncarnation, i64>,
+    reads: FxHashMap<CoordinatorIncarnation, i64>,
     /// The bytes that loads have replayed in this turn.
     replayed_bytes: usize,
     /// Logs that could not be read or whose coordinators have panicked, and when they are loaded

@@ -1,9 +1,8 @@
 //! Logs where a read has found a damaged segment: once for each place, however often it is read.
 
-use std::collections::BTreeSet;
-
 use ringlog_partition::slab::LogKey;
 use ringlog_storage::ReadError;
+use rustc_hash::FxHashSet;
 
 use crate::context::Context;
 
@@ -13,7 +12,7 @@ const PLACES_MAX: usize = 1024;
 
 /// The places that were logged: log, base offset of the segment, position.
 #[derive(Debug, Default)]
-pub struct LoggedCorruptions(BTreeSet<(LogKey, i64, u64)>);
+pub struct LoggedCorruptions(FxHashSet<(LogKey, i64, u64)>);
 
 impl LoggedCorruptions {
     /// A read of the log `log_key` has failed with `error`, which need not mean damage.

@@ -33,7 +33,7 @@ pub struct FetchEntry {
 
 /// A coordinator, from the start of its load until it is unloaded. A late result for an earlier
 /// coordinator of the same log does not match it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CoordinatorIncarnation {
     /// The coordinator's log.
     pub log_key: LogKey,

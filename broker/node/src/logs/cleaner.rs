@@ -28,6 +28,7 @@ use ringlog_shard::JobQueue;
 use ringlog_storage::cleaner::{CleanError, Cleaner, CleanerBacklog, CleanerPace, CleanerProgress};
 use ringlog_storage::cleaner::{CleanerTraffic, STEP_READ_BYTES_MAX, SegmentSwap};
 use ringlog_storage::{DiskError, DiskErrorKind};
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
@@ -55,7 +56,7 @@ pub struct LogCleaner {
     /// Logs whose last round failed with a disk error, with the time of the failure in steady-clock
     /// milliseconds. Such a log is skipped for `log.cleaner.backoff.ms`. It is also never retried
     /// directly after a failed round, because failing logs could otherwise starve the healthy ones.
-    postponed: BTreeMap<LogKey, i64>,
+    postponed: FxHashMap<LogKey, i64>,
     /// The sizes of the compacted logs at the last tick, less what swaps have removed since, bytes.
     sizes: BTreeMap<LogKey, u64>,
     /// The value of `log.cleaner.dedupe.buffer.size` about which the shard has warned.

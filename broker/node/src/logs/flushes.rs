@@ -1,8 +1,9 @@
 //! Implements `flush.ms`: a log is flushed that long after its first unflushed append.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ringlog_partition::slab::LogKey;
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 
@@ -10,7 +11,7 @@ use crate::context::Context;
 #[derive(Debug, Default)]
 pub struct FlushTimers {
     by_time: BTreeSet<(i64, LogKey)>,
-    by_log: BTreeMap<LogKey, i64>,
+    by_log: FxHashMap<LogKey, i64>,
 }
 
 impl FlushTimers {

@@ -11,6 +11,7 @@ use ringlog_metadata::TopicPartition;
 use ringlog_metrics::limiter::CommonProblem;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::topics::PartitionLocation;
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 
@@ -28,7 +29,7 @@ pub struct DiskOutages {
     /// When each offline partition last failed.
     partitions: BTreeMap<TopicPartition, Instant>,
     /// When each cause was last seen.
-    causes: BTreeMap<OfflineCause, Instant>,
+    causes: FxHashMap<OfflineCause, Instant>,
 }
 
 impl DiskOutages {

@@ -1,7 +1,7 @@
 //! A shard's part in handing over the partitions of a
 //! [stalled](ringlog_metadata::cluster::write_health) broker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::DirIndex;
@@ -11,6 +11,7 @@ use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::process::ThreadInfo;
 use ringlog_wire::ErrorCode;
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
@@ -20,7 +21,7 @@ use crate::message::event::ShardEvent;
 #[derive(Default)]
 pub struct WriteProgressMonitor {
     /// The durable offsets of the logs that had further records at the last tick.
-    waiting: BTreeMap<LogKey, i64>,
+    waiting: FxHashMap<LogKey, i64>,
 }
 
 impl WriteProgressMonitor {

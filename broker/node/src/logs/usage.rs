@@ -1,8 +1,6 @@
 //! Measures the partitions that a shard leads or copies for a move, while the controller has a
 //! [plan](balance). Keeps those copies from filling one of the broker's disks.
 
-use std::collections::BTreeMap;
-
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
@@ -11,6 +9,7 @@ use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::api::broker_heartbeat::PartitionUsage;
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 
@@ -23,7 +22,7 @@ pub struct UsageMeter {
     /// When it began, in steady-clock milliseconds.
     began_ms: Option<i64>,
     /// What producers had written to each log by then.
-    bytes_in: BTreeMap<LogKey, u64>,
+    bytes_in: FxHashMap<LogKey, u64>,
 }
 
 impl UsageMeter {

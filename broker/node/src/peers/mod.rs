@@ -12,7 +12,6 @@ mod inquiries;
 mod share_state;
 mod transactions;
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
@@ -20,6 +19,7 @@ use ringlog_net::link::{LinkDestination, OutgoingLink};
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::ReceiveChunk;
 use ringlog_shard::{CloseReason, ConnId};
+use rustc_hash::FxHashMap;
 
 use self::share_state::ShareStateSender;
 use self::transactions::CallSender;
@@ -79,9 +79,9 @@ impl PeerBroker {
 #[derive(Default)]
 pub struct PeerBrokers {
     /// The brokers that this shard has followed.
-    followers: BTreeMap<i32, FollowerSession>,
+    followers: FxHashMap<i32, FollowerSession>,
     /// The brokers that it has called. Without transactions and share groups, there are none.
-    by_id: BTreeMap<i32, PeerBroker>,
+    by_id: FxHashMap<i32, PeerBroker>,
 }
 
 impl PeerBrokers {

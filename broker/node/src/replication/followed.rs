@@ -1,7 +1,6 @@
 //! The replicas that follow one leader. Both transports apply the leader's answers through this
 //! file (`broker/KRAFT.md` D1, D2).
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
@@ -17,6 +16,7 @@ use ringlog_shard::buf::{CHUNK_BYTES_MAX, ReceiveChunk};
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::{AppendError, BLOCK_BYTES};
 use ringlog_wire::batch::BatchHeader;
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
@@ -55,7 +55,7 @@ pub struct FollowedPartitions {
     /// The leader's node id.
     pub leader: i32,
     pub schedule: FollowerFetchSchedule,
-    refusals: BTreeMap<TopicPartition, RefusedAppend>,
+    refusals: FxHashMap<TopicPartition, RefusedAppend>,
 }
 
 /// The leader has records after `position`, which this broker could not store.
@@ -111,7 +111,7 @@ impl FollowedPartitions {
         FollowedPartitions {
             leader,
             schedule: FollowerFetchSchedule::default(),
-            refusals: BTreeMap::new(),
+            refusals: FxHashMap::default(),
         }
     }
 

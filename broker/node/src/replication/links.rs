@@ -2,7 +2,7 @@
 //! connection. This is where the bus continues over TCP: the entries of a report go to the shards
 //! that own their partitions, and the pushes of those shards go to the socket.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlog_api::Request;
@@ -14,6 +14,7 @@ use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::link::{API, FollowerReport, LeaderPush, LinkTerms, ReportEntry, StreamAction};
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::context::Context;
 use crate::context::outbox::ConnectionAction;
@@ -36,7 +37,7 @@ struct OpenLink {
     /// The follower, if the broker has an authorizer.
     subject: Option<AclSubject>,
     /// The shards that have got entries of this link.
-    owners: BTreeSet<ShardId>,
+    owners: FxHashSet<ShardId>,
     /// Every owner, and every report on the bus, holds a clone of this.
     shared: Arc<SharedLink>,
     /// When the last report arrived, in steady-clock milliseconds.
@@ -63,7 +64,7 @@ impl OpenLink {
 
 /// The peer links that followers have opened to this shard, by the number of the connection.
 #[derive(Default)]
-pub struct ReplicationLinks(BTreeMap<u64, OpenLink>);
+pub struct ReplicationLinks(FxHashMap<u64, OpenLink>);
 
 /// The most bytes that the two windows of a link can put into the connection's output queue. The
 /// owners' guaranteed parts can double a window.
@@ -85,7 +86,7 @@ impl ReplicationLinks {
             OpenLink {
                 conn,
                 subject: cx.metadata.policy().guard(request).subject(),
-                owners: BTreeSet::new(),
+                owners: FxHashSet::default(),
                 shared: Arc::new(SharedLink::new(cx.shared.catch_up.of(terms.node_id))),
                 heard_ms: 0,
                 header: Vec::new(),

@@ -1,7 +1,7 @@
 //! Runs the [`ReplicaPusher`] of a shard: it applies followers' reports to the partitions that this
 //! shard leads, reads the records to push, and hands them to the shards that have the connections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use ringlog_storage::{LogCursor, ReadPlan};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchRun;
 use ringlog_wire::link::{LeaderPush, ReportEntry, StreamAction, StreamId};
+use rustc_hash::FxHashMap;
 
 use super::links::ReplicationLinks;
 use super::receiving::keepalive_interval;
@@ -47,7 +48,7 @@ pub struct PushSender {
     /// The pushes that [`PushSender::push`] has yet to pass on.
     unsent: Vec<(LinkId, LeaderPush, Vec<Slice>)>,
     /// The pushes for the links of other shards, each of which gets them in one message.
-    for_bus: BTreeMap<LinkId, Vec<(LeaderPush, Vec<Slice>)>>,
+    for_bus: FxHashMap<LinkId, Vec<(LeaderPush, Vec<Slice>)>>,
     /// The streams that get another turn at `retry_at`.
     paused: BTreeSet<(TopicPartition, LinkId)>,
     retry_at: Option<Instant>,

@@ -20,7 +20,6 @@ mod sessions;
 mod shares;
 mod state;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -134,7 +133,7 @@ pub struct PendingFetch {
     fetches: Vec<(PartitionFetch, Result<PartitionLocation, ErrorCode>)>,
     results: Vec<FetchedPartition>,
     /// The entries whose disk reads are still open in this pass.
-    reading: BTreeMap<usize, Option<LongRead>>,
+    reading: FxHashMap<usize, Option<LongRead>>,
     pass: u32,
     bytes_min: usize,
     bytes_max: usize,
@@ -164,7 +163,7 @@ impl PendingFetch {
             isolation,
             fetches,
             results: Vec::new(),
-            reading: BTreeMap::new(),
+            reading: FxHashMap::default(),
             pass: 0,
             bytes_min: 0,
             machine: FetchMachine::new(cx.reactor.now(), BACKOFF, false),
@@ -196,7 +195,7 @@ fn plan(
         topics: Vec::new(),
         fetches: Vec::new(),
         results: Vec::new(),
-        reading: BTreeMap::new(),
+        reading: FxHashMap::default(),
         pass: 0,
         bytes_min: at_least_0(view.min_bytes()).min(bytes_max),
         bytes_max,

@@ -1,7 +1,6 @@
 //! Runs ListOffsets requests. Searches by time go to the cache of the bucket and to the disk
 //! reader. They end early if their client's connection closes or their request times out.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -17,6 +16,7 @@ use ringlog_shard::ConnId;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::api::list_offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, MAX_TIMESTAMP};
 use ringlog_wire::error::ErrorCode;
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 use crate::context::outbox::Responder;
@@ -64,7 +64,7 @@ const POSTPONED_MAX: usize = 100_000;
 pub struct OffsetLookups {
     pending: FanOutRequests<OffsetLookupKey, PendingOffsets>,
     /// The searches that wait for the bucket, by the key of their log.
-    waiting: BTreeMap<LogKey, Vec<ColdRead>>,
+    waiting: FxHashMap<LogKey, Vec<ColdRead>>,
     postponed: Vec<PostponedLookup>,
     /// The number of lookups in `postponed`.
     postponed_count: usize,

@@ -29,6 +29,7 @@ use ringlog_storage::producer::ProducerEntry;
 use ringlog_storage::transaction::TxnMarker;
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 use crate::context::outbox::Responder;
@@ -58,12 +59,12 @@ struct PendingCall {
     responses: PartitionResponses,
     origin: PartitionCallOrigin,
     /// The transactions that the request's markers end on this shard, by entry.
-    fingerprints: BTreeMap<u32, Fingerprint>,
+    fingerprints: FxHashMap<u32, Fingerprint>,
 }
 
 impl PendingCall {
     fn new(responses: PartitionResponses, origin: PartitionCallOrigin) -> PendingCall {
-        PendingCall { responses, origin, fingerprints: BTreeMap::new() }
+        PendingCall { responses, origin, fingerprints: FxHashMap::default() }
     }
 }
 
@@ -109,7 +110,7 @@ impl DelayedDeleteRecords {
 pub struct PartitionCalls {
     pending: FanOutRequests<PartitionCallKey, PendingCall>,
     /// The deletions that wait for followers, by the key of their partition.
-    deletions: BTreeMap<LogKey, Vec<DelayedDeleteRecords>>,
+    deletions: FxHashMap<LogKey, Vec<DelayedDeleteRecords>>,
     /// The markers that wait for a later turn. Each is an open part of its request.
     postponed: VecDeque<MarkerWrite>,
     /// Ends the transactions that no coordinator will end.

@@ -2,11 +2,11 @@
 //! Partitions do not move between shards, so only the operator can help.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use ringlog_dirs::blocking::partition_dir;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::ShardId;
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 
@@ -29,7 +29,7 @@ pub fn is_saturated(cx: &Context<'_>, shard: ShardId) -> bool {
 pub struct ShardSaturation {
     ticks: u32,
     /// The end offset of each log at the last tick.
-    ends: BTreeMap<LogKey, i64>,
+    ends: FxHashMap<LogKey, i64>,
     busiest: Vec<(String, i64)>,
 }
 

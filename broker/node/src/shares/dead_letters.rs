@@ -19,6 +19,7 @@ use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::batch::end_offset;
+use rustc_hash::FxHashMap;
 
 use super::partitions::SharePartitions;
 use super::share_partition::{DeadLetterError, DeadLetterState, LocalSharePartition};
@@ -44,7 +45,7 @@ struct PendingDeadLetterBatch {
 #[derive(Default)]
 pub struct DeadLetterWriter {
     /// The batches under way, by the key of their share partition.
-    parcels: BTreeMap<SharePartitionKey, PendingDeadLetterBatch>,
+    parcels: FxHashMap<SharePartitionKey, PendingDeadLetterBatch>,
     /// The topics that the controller was asked for, each with the reason if it has refused.
     creations: BTreeMap<String, TopicCreation>,
 }

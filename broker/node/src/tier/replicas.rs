@@ -4,7 +4,7 @@
 //! Invariant: the requests in flight and the parts in memory are bounded, however many partitions
 //! the shard has. No client's write waits for any of them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::Path;
 
 use ringlog_config::random_uuid;
@@ -18,6 +18,7 @@ use ringlog_partition::tier::replica::{
 };
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_storage::{UploadError, UploadPiece};
+use rustc_hash::FxHashMap;
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
@@ -55,7 +56,7 @@ pub struct TieredReplicas {
     /// The leaders that upload a segment, in the order in which they began.
     uploading: VecDeque<LogKey>,
     /// When each best-effort reconciliation began, in steady milliseconds.
-    best_effort: BTreeMap<LogKey, i64>,
+    best_effort: FxHashMap<LogKey, i64>,
     /// When the bucket last answered one of those leaders. The others may only be queued behind it.
     last_response_ms: i64,
     /// How many requests the bucket had answered at the last tick, until its owner is known.
