@@ -186,10 +186,15 @@ fn a_token_logs_its_owner_in_until_it_is_expired_and_leads_to_no_other_token() {
     assert_eq!(change(&mut alice, RENEW, &token.hmac, 1).0, DelegationTokenNotFound);
     assert!(log_in(&node, &token).is_none());
 
-    let brief = create(&mut alice, "", 1);
-    let is_expired = |it: (ErrorCode, i64)| (it.0 == DelegationTokenExpired).then_some(());
-    eventually("the expiry", || is_expired(change(&mut alice, RENEW, &brief.hmac, 1000)));
-    assert!(log_in(&node, &brief).is_none() && describe(&mut alice).tokens.len() == 1);
+    // The controller's first check may remove an expired token. The next check is an hour later.
+    let mut stays_after_expiry = || {
+        let brief = create(&mut alice, "", 1);
+        let mut renew = || change(&mut alice, RENEW, &brief.hmac, 1000).0;
+        let refusal = eventually("the expiry", || Some(renew()).filter(|code| *code != None));
+        assert!(log_in(&node, &brief).is_none());
+        refusal == DelegationTokenExpired && describe(&mut alice).tokens.len() == 1
+    };
+    assert!(stays_after_expiry() || stays_after_expiry());
 }
 
 #[test]
