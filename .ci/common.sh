@@ -2,8 +2,6 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CARGO_TERM_COLOR=never
-# These scripts build everything once. That is quicker without incremental compilation.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 # Each story of the simulator also runs with the model of Kafka's controllers.
 export RINGLOG_BOTH_CONTROLLERS=1
 # Tools that Debian does not have are installed here.
@@ -17,6 +15,14 @@ step() {
     "$@" || return
     echo "=== $((SECONDS - began)) s: $*"
 }
+
+# The names of the tests whose reason to be ignored begins with the pattern $1.
+tests_ignored_as() {
+    grep -rhE --include='*.rs' -A1 "#\[ignore = \"($1)" broker loadgen shard storage wire |
+        sed -n 's/^ *fn \([a-z0-9_]*\)(.*/\1/p'
+}
+# `cargo test` leaves these tests out, because each takes over a second of CPU time.
+mapfile -t longer_tests < <(tests_ignored_as 'takes seconds')
 
 missing=()
 

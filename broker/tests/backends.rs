@@ -55,6 +55,7 @@ fn assert_has_records(client: &mut Client, topic: &Topic, partition: i32, count:
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn acknowledged_records_survive_a_kill_on_epoll() {
     for flags in [
         "--io-backend epoll --shards 2 --memory 128M --set log.segment.bytes=1048576",

@@ -52,6 +52,7 @@ fn restart(broker: Broker) -> (Broker, Client) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn with_the_default_memory_even_a_busy_shard_keeps_its_recent_records() {
     let (broker, mut client) = start(Options { memory: "", ..Options::default() });
     let topic = client.create("t", 4);
@@ -196,6 +197,7 @@ fn a_full_cache_gives_way_to_chunks_of_other_sizes() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn indexes_beyond_their_budget_are_given_up_and_loaded_again() {
     // With an entry for each batch, both indexes grow to 3 MiB here; the budget is 2 MiB.
     const BATCHES: i64 = 66_000;

@@ -102,6 +102,7 @@ fn two_brokers_of_two_shards_lead_on_all_four_shards() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_single_node_grows_to_three_and_is_then_replaced_by_a_fourth() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[]);
@@ -144,6 +145,7 @@ fn a_single_node_grows_to_three_and_is_then_replaced_by_a_fourth() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
     let mut cluster = Cluster::of_three();
     let topic = cluster.client(3).create("orders", PARTITIONS);
@@ -180,6 +182,7 @@ fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_forced_election_chooses_the_replica_with_the_most_records() {
     let mut cluster = Cluster::of_three();
     let topic = cluster.client(1).create("orders", PARTITIONS);
@@ -203,6 +206,7 @@ fn a_forced_election_chooses_the_replica_with_the_most_records() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_damaged_last_leader_costs_no_records_after_a_crash_of_all_nodes() {
     let mut cluster = Cluster::of_three();
     let topic = cluster.client(1).create("orders", PARTITIONS);
@@ -246,6 +250,7 @@ fn a_damaged_last_leader_costs_no_records_after_a_crash_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_cluster_starts_after_all_of_its_addresses_have_changed() {
     let mut cluster = Cluster::of_three();
     let topic = cluster.client(1).create("orders", PARTITIONS);
@@ -264,6 +269,7 @@ fn a_cluster_starts_after_all_of_its_addresses_have_changed() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_cluster_is_healthy_again_only_when_a_new_disk_has_its_vote() {
     let mut cluster = Cluster::of_three();
     let topic = cluster.client(1).create("orders", PARTITIONS);
@@ -278,6 +284,7 @@ fn a_cluster_is_healthy_again_only_when_a_new_disk_has_its_vote() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn disks_are_replaced_in_turn_with_kafkas_list_of_voters() {
     let mut cluster = Cluster::new();
     let voters = [1, 2, 3].map(|id| format!("{id}@{}", cluster.controller_address(id))).join(",");
@@ -332,6 +339,7 @@ fn a_broker_without_a_bucket_gets_no_replica_of_a_tiered_topic() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_voter_restarts_as_a_broker_only_after_it_was_removed() {
     let mut cluster = Cluster::of_three();
     let topic = cluster.client(1).create("orders", PARTITIONS);
@@ -393,6 +401,7 @@ fn a_plan_outlives_its_command_and_does_not_throttle_a_restarted_broker() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn cancel_ends_the_moves_and_the_throttle_of_the_controller() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[1]);
@@ -427,6 +436,7 @@ pub fn on_broker_2(name: &str) -> CreatableTopic {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_node_has_caught_up_only_when_its_replicas_are_in_sync() {
     let mut cluster = Cluster::of_three();
     cluster.cli(1).out("topic create t --partitions 3");
@@ -498,6 +508,7 @@ fn empty_nodes_found_a_quorum_with_a_static_voter_and_say_what_they_wait_for() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn static_voters_start_on_disks_that_kafka_4_4_has_formatted() {
     use ringlog_partition::datadir::{DataDirIdentity, METADATA_DIR, QUORUM_CHECKPOINT};
     let format_and_start = |cluster: &mut Cluster, id: u16, disk: u8| {
@@ -555,6 +566,7 @@ fn garbage_on_the_controller_listener_harms_nobody() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_stays_out() {
     let mut cluster = Cluster::new();
     let authority = Authority::new("ca");
@@ -611,6 +623,7 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn the_commands_follow_leaders_and_coordinators_and_say_what_is_wrong() {
     let mut cluster = Cluster::of_three();
     let cli = Cli(format!("{},{}", cluster.address(1), cluster.address(2)));

@@ -414,6 +414,7 @@ fn an_open_log_takes_other_settings() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_small_request_gets_no_huge_answer() {
     let broker = Broker::start();
     let mut client = broker.client();

@@ -144,6 +144,7 @@ fn settle(one: &mut Member, two: &mut Member, count_each: usize) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn rule_75_two_members_share_a_topic_in_every_mode() {
     for shards in [1, 2] {
         let broker = broker(shards);

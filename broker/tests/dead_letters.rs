@@ -154,6 +154,7 @@ fn letters_wait_over_a_restart_for_a_topic_that_accepts_them() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_reset_of_the_group_ends_letters_that_are_stuck() {
     let (broker, mut client, topic) = start(1, &[TOPIC]);
     client.append(&topic, 0, batch_at(now_ms(), &[b"bad"]));
@@ -195,6 +196,7 @@ fn offsets_beyond_the_end_of_the_log_get_no_letters() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_topic_needs_the_prefix_and_is_created_only_if_the_cluster_allows_it() {
     let (broker, mut client, topic) = start(1, &["errors.deadletterqueue.topic.name=jobs"]);
     let cli = Cli::of(&broker);

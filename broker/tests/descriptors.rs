@@ -39,6 +39,7 @@ fn a_moment_without_descriptors_stops_nothing() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_consumer_of_many_segments_leaves_descriptors_to_others() {
     const PARTITIONS: i32 = 20;
     const SEGMENTS: i64 = 9;
@@ -62,6 +63,7 @@ fn a_consumer_of_many_segments_leaves_descriptors_to_others() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn more_partitions_than_descriptors_take_records() {
     const PARTITIONS: i32 = 150;
     for flags in ["--shards 1 --memory 64M", "--shards 2 --memory 128M --io buffered"] {

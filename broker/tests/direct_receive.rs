@@ -48,6 +48,7 @@ fn check(client: &mut Client, topic: &Topic, index: i32, sent: &[Vec<u8>]) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn large_batches_come_in_any_pieces() {
     for has_journal in [true, false] {
         let broker = Broker::start_with(Options { has_journal, ..Options::default() });

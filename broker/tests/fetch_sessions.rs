@@ -107,6 +107,7 @@ fn rule_49_only_what_has_changed_is_told() {
 /// A fetch that does not wait sees every acknowledged record, even if the record was produced on
 /// another connection and to another shard.
 #[test]
+#[ignore = "takes seconds"]
 fn what_was_acknowledged_is_found_at_once() {
     for broker in brokers() {
         let mut writer = broker.client();

@@ -284,6 +284,7 @@ fn read_all(client: &mut Client, topic: &Topic, index: i32, bytes_max: i32) -> V
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn cold_records_are_those_that_were_produced() {
     let options =
         Options { memory: "32M", set: vec!["log.segment.bytes=1048576"], ..Options::default() };
@@ -376,6 +377,7 @@ fn a_sequential_reader_is_read_ahead_and_nothing_is_read_twice() {
 /// The lazy clients keep asking. So they use up the read memory, however many replies the kernel's
 /// socket buffers take first.
 #[test]
+#[ignore = "takes seconds"]
 fn readers_who_read_nothing_leave_the_disk_to_others() {
     let broker = Broker::start_with(Options { http: "127.0.0.1:0", ..Options::default() });
     let topic = broker.client().create("t", 60);
@@ -485,6 +487,7 @@ fn cold_offsets_are_found_by_time() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_search_by_time_ends_though_batches_lie() {
     let options = Options { set: vec!["log.segment.bytes=1048576"], ..Options::default() };
     let broker = Broker::start_with(options);

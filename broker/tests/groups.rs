@@ -289,6 +289,7 @@ fn commit_much(client: &mut Client, offset: i64) {
 
 /// All 50 coordinators share one memory limit, which is the same for all names.
 #[test]
+#[ignore = "takes seconds"]
 fn leftover_groups_keep_a_new_one_out_only_at_the_limit_and_then_health_fails() {
     const LIMIT_BYTES: usize = 32 << 20;
     let flags = format!("--shards 1 --memory 64M --set {AT_ONCE}").leak();

@@ -15,6 +15,7 @@ fn launch(flags: &'static str, dir: &Dir) -> Launch {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn other_shards_replay_many_laps_and_leave_deleted_topics_out() {
     const PARTITIONS: i32 = 20;
     for flags in [

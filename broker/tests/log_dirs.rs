@@ -227,6 +227,7 @@ fn start_third(cluster: &mut Cluster, voters: &[u16], paths: &[String]) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_node_of_a_cluster_can_do_without_its_first_directory() {
     for voters in [&[1][..], &[1, 2, 3]] {
         let root = Dir::empty();
@@ -389,6 +390,7 @@ fn a_single_node_follows_its_metadata_log_to_another_directory() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_node_of_a_cluster_fetches_its_metadata_into_another_directory() {
     for (voters, dirs) in [(&[1][..], &[1, 2, 0][..]), (&[1, 2, 3], &[1])] {
         let root = Dir::empty();

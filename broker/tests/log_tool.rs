@@ -206,6 +206,7 @@ fn what_a_crash_leaves_is_no_damage_but_a_flipped_bit_in_it_is() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn hostile_files_cause_no_panic() {
     let dir = copy_of_kafka();
     let mut random = Random::new(24);

@@ -2,7 +2,7 @@
 //! asked, and an error in one does not affect the others.
 //!
 //! `RINGLOG_PARTITIONS` sets the number of partitions in the largest test (default: 10,000). Use
-//! `--nocapture` to see the timings.
+//! `--ignored --nocapture` to see the timings.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 #![allow(clippy::disallowed_methods, reason = "these tests measure how long an answer takes")]
@@ -358,6 +358,7 @@ fn resident_bytes() -> u64 {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn every_partition_is_answered_once_in_the_order_asked() {
     for shards in [1, 2, 4] {
         let options = Options { shards, memory: "256M", ..Options::default() };
@@ -393,6 +394,7 @@ fn wakes_though_it_rests(reader: &mut Client, bench: &mut Bench) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn ten_thousand_partitions_in_one_request() {
     let count = std::env::var("RINGLOG_PARTITIONS").map_or(10_000, |text| text.parse().unwrap());
     let options = Options { memory: "256M", ..Options::two_shards() };

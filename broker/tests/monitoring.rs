@@ -69,6 +69,7 @@ fn the_metrics_follow_a_group_until_its_topic_is_deleted() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn groups_that_need_several_pages_are_each_counted_once() {
     const PARTITIONS: i32 = 50;
     const GROUPS: usize = 300;

@@ -27,6 +27,7 @@ fn a_clean_restart_knows_five_batches_without_reading_the_log() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn beyond_the_budget_the_longest_silent_are_forgotten_and_counted() {
     const PARTITIONS: i32 = 50;
     const PRODUCERS: i64 = 1000;

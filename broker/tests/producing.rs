@@ -382,6 +382,7 @@ fn idempotent_batches() -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn rule_28_no_idempotent_batch_is_answered_with_an_unknown_error() {
     let mut seen = Vec::new();
     let options = Options::two_shards();

@@ -672,6 +672,7 @@ fn rule_20_recompression() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn rule_20_bombs() {
     let target = Target::start();
     let topic = target.topic(&[]);

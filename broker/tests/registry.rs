@@ -137,6 +137,7 @@ fn only_a_write_creates_the_topic_and_ids_survive_a_kill() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn three_nodes_give_out_each_id_once_and_serve_it_at_once() {
     let mut cluster = Cluster::of_three();
     let mut names = BTreeMap::new();
@@ -209,6 +210,7 @@ fn a_new_topic_of_the_same_name_replaces_all_ids() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_tombstone_counts_although_compaction_has_removed_it_unread() {
     let broker = start();
     let mut rest = Rest::connect(broker.http());
@@ -304,6 +306,7 @@ fn anonymous_clients_make_changes_only_where_the_operator_has_let_them_in() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_takeover_reports_what_it_skips_and_never_serves_another_contexts_schema() {
     let dir = Dir::fresh();
     let data = Some(dir.path().into());

@@ -210,6 +210,7 @@ impl Nodes {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_node_is_restored_beside_its_running_predecessor_and_then_once_more() {
     let bucket = Bucket::new();
     let old = Nodes::new(&bucket, &[1]).start();
@@ -279,6 +280,7 @@ fn a_node_is_restored_beside_its_running_predecessor_and_then_once_more() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn three_nodes_lose_their_disks_and_a_group_continues_where_it_had_committed() {
     let bucket = Bucket::new();
     let old = Nodes::new(&bucket, &[1, 2, 3]).start();

@@ -100,6 +100,7 @@ fn contents(broker: &Process) -> [Value; 4] {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn an_import_copies_everything_can_be_repeated_and_refuses_conflicts() {
     let source = start();
     let target = start();

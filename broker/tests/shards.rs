@@ -44,6 +44,7 @@ fn a_large_request_is_copied_only_into_the_logs() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_request_costs_one_message_and_one_answer_for_each_shard_that_it_touches() {
     const REQUESTS: usize = 200;
     for (flags, shards) in [("--shards 2 --memory 128M", 2), ("--shards 8 --memory 512M", 8)] {

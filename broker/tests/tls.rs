@@ -422,6 +422,7 @@ fn a_request_for_a_setting_that_no_listener_would_obey_is_refused() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_restarted_controller_does_not_trust_an_authority_that_a_request_has_removed() {
     let site = Site::new();
     let removed = Authority::new("removed");

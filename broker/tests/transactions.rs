@@ -331,6 +331,7 @@ fn stable_offset(broker: &Broker, topic: &Topic) -> Result<i64, ErrorCode> {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn rule_40_offsets_in_a_transaction_count_when_it_is_committed() {
     for (broker, version) in brokers().zip([0, 3]).chain(brokers().zip([5, 5])) {
         let topic = broker.client().create("t", 1);
@@ -378,6 +379,7 @@ fn commit_much(client: &mut Client) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn rule_76_compacted_logs_restore_committed_aborted_and_open_transactions() {
     let broker = Broker::start_with(Options { set: COMPACT_SOON.to_vec(), ..Options::default() });
     let topic = broker.client().create("t", 1);
@@ -407,6 +409,7 @@ fn rule_76_compacted_logs_restore_committed_aborted_and_open_transactions() {
 
 /// A deleted topic needs no markers, so each transaction ends as soon as its decision is durable.
 #[test]
+#[ignore = "takes seconds"]
 fn transactions_of_a_deleted_topic_end() {
     let set = vec!["transaction.state.log.num.partitions=1"];
     let broker = Broker::start_with(Options { set, ..Options::default() });

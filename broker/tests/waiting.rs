@@ -56,6 +56,7 @@ pub fn assert_numbered(client: &mut Client, topic: &Topic, index: i32, count: i6
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_backfill_that_begins_a_segment_with_each_batch_keeps_its_order() {
     const MORE_THAN_A_WEEK_MS: i64 = 8 * 86_400_000;
     let broker = start(Options::two_shards());
@@ -72,6 +73,7 @@ fn a_backfill_that_begins_a_segment_with_each_batch_keeps_its_order() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn huge_messages_arrive_together_and_stay_readable_on_smaller_shards() {
     let options = Options { memory: "192M", ..Options::two_shards() };
     let broker = start(options.clone());
@@ -115,6 +117,7 @@ fn large_fetch(topic: &Topic, offset: i64) -> FetchRequest {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_read_from_the_disk_gives_as_much_as_the_consumer_allows() {
     let (broker, topic) = cold_backlog("256M");
     let mut client = broker.client();
@@ -181,6 +184,7 @@ fn send_queues(port: u16) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn consumers_that_read_slowly_or_not_at_all_stay_connected_and_hold_nobody_up() {
     let (broker, topic) = cold_backlog("64M");
     let ask_for_much = |first| {
@@ -261,6 +265,7 @@ fn an_oversized_request_behind_unread_responses_gives_up_its_turn() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn the_cache_gives_its_memory_to_a_request_and_gets_it_back() {
     const MIB: f64 = (1 << 20) as f64;
     let mut broker = Launch { flags: "--shards 1 --memory 128M", ..Launch::default() }.start();

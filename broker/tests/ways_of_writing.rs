@@ -66,6 +66,7 @@ fn mixed(set: Vec<&'static str>) -> (Broker, Client, Topic) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn small_batches_go_through_the_journal_and_large_ones_past_it() {
     let (broker, mut client, topic) = mixed(vec![]);
     let (direct, journaled) = written(&broker);
@@ -76,6 +77,7 @@ fn small_batches_go_through_the_journal_and_large_ones_past_it() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn small_and_large_writes_meet_in_one_file() {
     // With segments of 8 MiB, the log rolls at different points of the phases.
     let set = vec!["log.segment.bytes=8388608"];
@@ -129,6 +131,7 @@ fn shortest(client: &mut Client, topic: &Topic) -> i64 {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn logs_that_wait_for_the_disk_all_have_their_turn() {
     let mut broker = Broker::start_with(Options { has_journal: false, ..Options::default() });
     let mut client = broker.client();

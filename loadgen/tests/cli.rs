@@ -63,6 +63,7 @@ fn a_run_that_is_stopped_reports_what_it_has_and_cleans_up() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn the_exit_code_says_what_happened() {
     let site = Site::new();
     site.0.state().pause = Duration::ZERO..Duration::from_millis(1500);
@@ -168,6 +169,7 @@ fn a_variation_without_effect_is_refused_before_any_load() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_comparison_says_what_its_runs_really_had() {
     let site = Site::new();
     site.0.state().is_out_of_sync = true;
@@ -236,6 +238,7 @@ fn serve_metrics(broker: Broker) -> u16 {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn the_metrics_of_a_remote_node_size_the_load_and_tell_its_cpu_time() {
     let site = Site::new();
     site.0.state().is_ringlog = true;

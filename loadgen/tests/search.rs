@@ -44,6 +44,7 @@ fn a_goal_that_no_rate_meets_gives_no_figure() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_search_reports_what_it_has_after_ctrl_c() {
     let site = site_with(2000);
     let mut child = site.start(&format!("{LOAD} --duration 2 --p99-goal 1s"));
@@ -57,6 +58,7 @@ fn a_search_reports_what_it_has_after_ctrl_c() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_comparison_that_runs_out_of_time_says_so_and_still_has_equal_rates() {
     let site = site_with(2000);
     let line = "compare --vary broker=a@HERE,b@HERE --with partitions=1 --with producers=1 \

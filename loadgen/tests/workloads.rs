@@ -6,6 +6,7 @@ use ringlog_testkit::TemporaryFolder;
 use crate::{Broker, CONSUME, assert_has, run};
 
 #[test]
+#[ignore = "takes seconds"]
 fn what_is_made_in_any_way_is_read_and_checked() {
     for (line, compression) in [
         ("", 0),

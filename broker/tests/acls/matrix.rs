@@ -145,6 +145,7 @@ fn every_version_of_every_api_has_a_case() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn every_api_refuses_and_allows_as_kafka_does() {
     let found = if let Ok(address) = std::env::var("RINGLOG_ORACLE") {
         let broker: SocketAddr = address.parse().expect("an address");

@@ -49,6 +49,7 @@ fn ask(
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_long_request_gets_the_same_results_as_a_short_one_in_every_version() {
     for has_rights in [true, false] {
         let node = Node::start(has_rights);
@@ -65,6 +66,7 @@ fn a_long_request_gets_the_same_results_as_a_short_one_in_every_version() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_long_request_may_have_more_elements_than_one_turn_could_handle() {
     let node = Node::start(true);
     assert_eq!(ask(&node, &api::list_partition_reassignments::API, 0, 25_000, 6), (0, vec![]));
@@ -86,6 +88,7 @@ fn send_describe(client: &mut Client, count: usize) -> i32 {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn the_settings_of_a_big_cluster_are_described_in_one_response() {
     let node = Node::start(true);
     let mut client = node.process.client();
@@ -97,6 +100,7 @@ fn the_settings_of_a_big_cluster_are_described_in_one_response() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn many_long_requests_wait_for_their_turn_and_outlast_those_of_closed_connections() {
     let broker = Broker::start();
     let mut clients: Vec<Client> = (0..30).map(|_| broker.client()).collect();

@@ -140,6 +140,7 @@ fn an_automatic_creation_beyond_a_limit_shows_in_health() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_client_of_a_big_cluster_is_answered() {
     let node = Node::start(true);
     let offsets = repeating(&node, &api::list_offsets::API, "topics", 75_000);
@@ -159,6 +160,7 @@ fn a_client_of_a_big_cluster_is_answered() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn responses_that_are_never_read_are_bounded_together() {
     let node = Node::start(false);
     let request = metadata(400, 30_000, Uuid::ZERO);

@@ -205,6 +205,7 @@ impl Sweep {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_sample_of_long_requests_stays_within_the_memory_bound() {
     let sample = Sweep { step: 53, length_max: REQUEST_ELEMENTS_MAX };
     let failures = sample.run(&Vec::from_iter(TABLE), true);

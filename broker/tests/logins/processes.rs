@@ -62,6 +62,7 @@ fn clients_that_hold_much_memory_are_closed_and_users_are_served() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_controller_that_has_caught_up_ends_the_sessions_of_outdated_passwords() {
     let dir = Dir::fresh();
     let first = free_ports(3);
@@ -130,6 +131,7 @@ fn start_as(cluster: &mut Cluster, id: u16, broker: &str, controller: &str) {
 
 /// This is the procedure of `docs/operating/security.md`.
 #[test]
+#[ignore = "takes seconds"]
 fn the_users_of_nodes_can_be_deleted_only_after_a_rotation() {
     const REFUSAL: &str = "Nodes log in to each other as this user";
     const OLD: [&str; 2] = ["broker", "controller"];

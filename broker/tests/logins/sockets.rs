@@ -130,6 +130,7 @@ fn a_connection_that_never_logs_in_is_closed_although_it_sends() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_flood_of_failed_logins_leaves_few_log_lines_and_no_connections() {
     let flags = "--shards 1 --memory 64M --set sasl.enabled.mechanisms=SCRAM-SHA-256 \
                  --set listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT \

@@ -150,6 +150,7 @@ fn writes_go_on_within_half_a_second_of_a_kill_and_the_node_returns_at_once() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn writes_go_on_within_three_seconds_of_a_pause() {
     for is_active in [false, true] {
         tell(Duration::ZERO, async move |story| {
@@ -242,6 +243,7 @@ fn a_broker_whose_connections_fall_silent_reconnects_before_it_is_fenced() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_firewall_that_resets_and_refuses_connections_fences_nobody() {
     // The firewall guards the node's ports for long, or it cuts the node off for a moment.
     for (inward, outward) in [(seconds(8), Duration::ZERO), (seconds(1), seconds(1))] {

@@ -158,6 +158,7 @@ fn a_cluster_is_founded_although_a_name_has_first_led_to_the_wrong_node() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn restarts_of_the_active_controller_with_new_addresses_fence_no_other_broker() {
     tell(async |story| {
         for _ in 0..5 {
@@ -227,6 +228,7 @@ fn a_broker_with_a_new_address_leaves_no_partition_with_one_replica_in_sync() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn some_seconds_without_any_network_move_no_leader() {
     tell(async |story| {
         for span_ms in [4000, 1000, 1800, 2200, 2600, 3000, 6000, 4000] {

@@ -48,6 +48,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "takes seconds"]
     fn a_very_long_cell_is_printed_whole() {
         let long = "x".repeat(100_000);
         let table = render(&["A", "B"], &[vec![long.clone(), long]]);

@@ -553,6 +553,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "takes seconds"]
     fn records_like_the_one_before_are_walked_as_all_others() {
         let mut rng = Rng::with_seed(7);
         let mut sound = 0;

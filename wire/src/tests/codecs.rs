@@ -137,6 +137,7 @@ fn bomb(codec: Compression, zeros: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_bomb_costs_what_the_limit_says() {
     let mut codecs = Codecs::new();
     for codec in CODECS {

@@ -590,6 +590,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "takes seconds"]
     fn a_long_list_takes_no_longer_for_each_word() {
         // 300,000 words against each other are 10^11 comparisons.
         let words: Vec<String> = (0..300_000).map(|number| number.to_string()).collect();

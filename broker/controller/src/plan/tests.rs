@@ -279,6 +279,7 @@ fn random_cluster(random: &mut Rng, racks: u8) -> Cluster {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_plan_never_worsens_a_higher_goal_and_a_second_plan_is_empty() {
     let mut deciding_goals = BTreeSet::new();
     let mut rounds_max = 0;

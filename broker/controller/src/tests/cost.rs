@@ -95,6 +95,7 @@ fn assert_at_most_twice_the_cost(mut large: Cluster) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn one_more_topic_among_ten_thousand_topics() {
     assert_at_most_twice_the_cost(cluster(10_000, 1));
 }

@@ -220,6 +220,7 @@ fn share_volume(classes: &[IoClass], mib_per_second: u32, latency: Duration) -> 
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn any_number_of_shards_share_any_device_evenly_with_a_short_queue() {
     for (shards, rate, latency_ms, slowest_ms) in
         [(1, 125, 1, 15), (32, 128, 1, 15), (8, 16, 1, 70), (4, 2000, 0, 15), (2, 250, 30, 100)]

@@ -37,7 +37,7 @@ fn run_tests(workspace: &Workspace, settings: &[&str], filters: &[&str]) -> Resu
     // Apache Kafka accepts connections before it serves them.
     Connection::open(kafka.address)?;
     let mut tests = cargo(workspace.root());
-    tests.args(["test", "--locked", "--test", "broker", "--"]).args(filters);
+    tests.args(["test", "--locked", "--test", "broker", "--", "--include-ignored"]).args(filters);
     let status = tests.env("RINGLOG_ORACLE", kafka.address.to_string()).status()?;
     require(status.success(), "tests have failed against Apache Kafka")
 }

@@ -230,6 +230,7 @@ fn three_new_brokers_get_their_share_although_the_controller_dies() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_full_disk_is_relieved_by_a_new_broker_or_by_one_that_has_room() {
     let settings = &["ringlog.auto.balance.bytes.per.second=1000000"];
     for running in [3, 4] {

@@ -101,6 +101,7 @@ fn a_voter_from_before_the_growth_is_refused_and_disturbs_nobody() {
 /// The restored node has the higher epoch and the longer log, and a snapshot hides where the logs
 /// have parted.
 #[test]
+#[ignore = "takes seconds"]
 fn a_majority_that_starts_beside_a_running_restored_voter_keeps_its_records() {
     tell(Duration::ZERO, async |story| {
         story.grow_and_restore().await;

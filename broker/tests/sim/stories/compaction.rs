@@ -73,6 +73,7 @@ fn a_deleted_record_does_not_come_back_with_a_replica_that_was_away() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn an_aborted_record_does_not_come_back_with_a_replica_that_was_away() {
     let transactional = |sequence, value| of_producer(sequence, true, Some(value), value);
     tell(SETUP, async move |story| {
@@ -96,6 +97,7 @@ fn an_aborted_record_does_not_come_back_with_a_replica_that_was_away() {
 
 /// A new replica whose leader changes during the copy is in the same position.
 #[test]
+#[ignore = "takes seconds"]
 fn a_deleted_record_does_not_come_back_with_a_restored_replica() {
     tell(SETUP, async |story| {
         create_table(&story).await;
@@ -138,6 +140,7 @@ fn the_cleaner_keeps_up_with_a_producer_that_never_pauses() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_cleaner_that_falls_behind_is_reported_until_it_has_caught_up() {
     let settings = &["log.cleaner.io.max.bytes.per.second=150"];
     let setup = Setup { brokers: 1, shards: 1, settings, ..Setup::DEFAULT };

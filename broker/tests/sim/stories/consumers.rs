@@ -46,6 +46,7 @@ fn with_records(response: FetchResponse) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_slow_consumer_gets_records_from_the_bucket_beside_new_ones() {
     tell(Setup { shards: 2, ..ONE }, async |story| {
         create_live(&story).await;

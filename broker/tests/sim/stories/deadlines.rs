@@ -64,6 +64,7 @@ fn a_search_by_time_on_a_stalled_disk_times_out_before_its_client_does() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn thousands_of_questions_that_waited_are_answered() {
     tell(Setup { shards: 2, ..ONE_SHARD }, async |story| {
         // The requests queue up in the broker meanwhile.

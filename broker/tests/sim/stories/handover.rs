@@ -96,6 +96,7 @@ fn an_idle_broker_whose_only_disk_fails_is_fenced_until_the_disk_works() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn copying_replicas_onto_a_slow_disk_costs_no_leadership() {
     tell(Setup::DEFAULT, async |story| {
         create(&story, "led", &[1, 2, 3]).await;
@@ -123,6 +124,7 @@ fn nothing_moves_when_all_disks_fail() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn two_stalled_disks_of_three_leave_only_the_isrs_that_can_do_without_them() {
     // With several disks, the brokers as a whole stay fit.
     for disks in [1, 3] {

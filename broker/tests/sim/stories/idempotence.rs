@@ -117,6 +117,7 @@ async fn assert_overflow_is_reported(story: &Story, whom: &str) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_flood_of_refusals_is_reported_and_leaves_other_topics_in_order() {
     tell_with_own(Setup { shards: 1, ..PAIR }, async |story| {
         story.create_topic("flooded", 1, &[1, 2], &[]).await;

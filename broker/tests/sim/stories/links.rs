@@ -83,6 +83,7 @@ async fn write_backlog(story: &Story, topic: &str, batches: usize) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn idle_shards_leave_their_part_of_the_window_to_a_busy_partition() {
     let round_trip = Duration::from_millis(60);
     let settings = &["replica.fetch.response.max.bytes=1000000"];
@@ -102,6 +103,7 @@ fn idle_shards_leave_their_part_of_the_window_to_a_busy_partition() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_catch_up_fills_a_narrow_link_and_does_not_delay_other_producers() {
     let round_trip = Duration::from_millis(30);
     tell(Setup { shards: 4, round_trip, ..PAIR }, async move |story| {

@@ -53,6 +53,7 @@ impl Story {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_replica_is_described_at_every_step_of_its_move() {
     tell_with_own(ALONE, async |story| {
         story.create_on("orders", &[1], 0).await;
@@ -71,6 +72,7 @@ fn a_replica_is_described_at_every_step_of_its_move() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn leaders_and_followers_move_while_records_arrive() {
     tell(CLUSTER, async |story| {
         story.create_on("orders", &[1, 2, 3], 0).await;
@@ -130,6 +132,7 @@ fn a_crash_at_any_step_of_a_move_leaves_one_complete_copy() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_frozen_or_failing_disk_costs_only_its_own_leaderships() {
     for is_frozen in [true, false] {
         tell_with_log(CLUSTER, async move |story, log| {

@@ -10,8 +10,8 @@
 //! process has ended. A follower may lag for 30 s. The cluster's `min.insync.replicas` is 2.
 //!
 //! ```text
-//! cargo test --test sim stories                       all but the slow ones
-//! RINGLOG_LOG=info cargo test --test sim NAME -- --nocapture
+//! cargo test --test sim stories                       the quick ones
+//! RINGLOG_LOG=info cargo test --test sim NAME -- --include-ignored --nocapture
 //! ```
 
 mod bucket;

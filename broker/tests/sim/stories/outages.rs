@@ -465,6 +465,7 @@ async fn count_loaded(story: &Story, groups: &[String]) -> usize {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn the_coordinator_that_a_client_waits_for_is_loaded_first() {
     tell(Setup { brokers: 1, shards: 1, ..Setup::DEFAULT }, async |story| {
         let groups = restart_with_long_logs(&story).await;
@@ -481,6 +482,7 @@ fn the_coordinator_that_a_client_waits_for_is_loaded_first() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_hung_disk_does_not_stop_the_loads_from_another_disk() {
     tell(Setup { brokers: 1, shards: 1, disks: 2, ..Setup::DEFAULT }, async |story| {
         let groups = restart_with_long_logs(&story).await;

@@ -79,6 +79,7 @@ fn fetches_that_wait_for_the_disk_are_reported() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_clients_own_mistakes_leave_the_broker_healthy() {
     tell_with_own(Setup { round_trip: Duration::from_millis(300), ..PAIR }, async |story| {
         story.create_topic("orders", 1, &[1, 2], &[]).await;

@@ -81,6 +81,7 @@ fn a_new_replica_is_copied_from_a_damaged_leader() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn nothing_is_given_up_until_a_replica_has_the_good_bytes() {
     tell_with_log(Setup::DEFAULT, async |story, log| {
         write_and_damage(&story, [Some(30), Some(30), None]).await;

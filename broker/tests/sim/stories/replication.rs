@@ -102,6 +102,7 @@ fn the_time_without_writes_does_not_count_as_lag() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_follower_whose_disk_fails_leaves_the_isr_within_seconds() {
     for fault in [DiskFault::Write, DiskFault::NoSpace] {
         tell(Setup::DEFAULT, async move |story| {
@@ -235,6 +236,7 @@ fn a_follower_copies_a_batch_that_is_larger_than_segment_bytes() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_follower_with_a_full_disk_downloads_nothing_and_still_deletes_records() {
     for transport in [None, Some(ringlog_config::ReplicationMode::Fetch)] {
         tell(Setup { shards: 1, ..Setup::DEFAULT }, async move |story| {

@@ -162,6 +162,7 @@ async fn roll_back(story: &Story, id: i32, files: &Files) {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_lost_marker_is_written_again_with_the_decision_of_its_coordinator() {
     for (version, committed) in [(END_1, true), (END_1, false), (END_2, true), (END_2, false)] {
         tell_with_log(PAIR, async move |story, log| {
@@ -185,6 +186,7 @@ fn a_lost_marker_is_written_again_with_the_decision_of_its_coordinator() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn the_next_transaction_does_not_decide_one_that_has_lost_its_marker() {
     for committed in [true, false] {
         tell_with_own(Setup::DEFAULT, async move |story| {
@@ -213,6 +215,7 @@ fn the_next_transaction_does_not_decide_one_that_has_lost_its_marker() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_transaction_that_its_coordinator_has_lost_is_aborted_and_cannot_commit() {
     for (version, has_operator) in [(END_1, false), (END_2, false), (END_2, true)] {
         tell_with_own(PAIR, async move |story| {

@@ -282,6 +282,7 @@ async fn ask_directly<A: ShareStateApi>(story: &Story, request: StateRequest) ->
 
 /// A power loss may take the last writes of a log that has no other replica, but never all of them.
 #[test]
+#[ignore = "takes seconds"]
 fn a_power_loss_after_pruning_leaves_a_state() {
     let settings = &[
         "share.coordinator.snapshot.update.records.per.snapshot=0",

@@ -75,6 +75,7 @@ fn remote_segments_that_outlive_the_setting_keep_their_replica_offline() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn tiering_that_is_switched_on_closes_the_replicas_until_it_is_given_up() {
     const SETTINGS: &[&str] = &["log.retention.check.interval.ms=1000"];
     tell_with_model(Setup { settings: SETTINGS, ..Setup::DEFAULT }, WHY, async |story, _| {

@@ -196,6 +196,7 @@ fn a_partition_that_would_refuse_writes_during_its_move_stays() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_large_plan_is_carried_out_in_rounds() {
     let mut cluster = joined_with(8000, 3, RATE);
     let mut rounds = 0;

@@ -110,6 +110,7 @@ fn committed() -> CommittedOffset {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn offsets_of_deleted_topics_go_in_bounded_batches() {
     let mut bench = Bench::new();
     bench.topics.put("a", uuid(77), 4);

@@ -7,6 +7,7 @@ use crate::memory::with_reserve;
 const LIMIT: usize = 1 << 20;
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_million_group_ids_do_not_fit_and_the_others_go_on() {
     let mut bench = Bench::limited(LIMIT);
     let members = bench.stable(1);
@@ -57,6 +58,7 @@ fn a_million_group_ids_do_not_fit_and_the_others_go_on() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn ids_given_out_ahead_are_counted() {
     let mut bench = Bench::limited(LIMIT);
     let mut given = 0;
