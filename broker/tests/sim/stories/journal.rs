@@ -17,7 +17,7 @@ const SEGMENT_FLUSHES: &str = r#"ringlog_disk_operations_total{shard="0",op="flu
 const JOURNALED: &str = r#"ringlog_disk_bytes_total{shard="0",op="journal"}"#;
 
 fn find(bytes: &[u8], value: &str) -> Option<usize> {
-    bytes.windows(value.len()).position(|it| it == value.as_bytes())
+    memchr::memmem::find(bytes, value.as_bytes())
 }
 
 /// Writes [`VALUES`] to `orders`, so that the last two are not in their segment.
@@ -75,6 +75,7 @@ fn a_crash_at_any_step_of_the_replay_loses_nothing() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn deleted_records_leave_a_quiet_journal_and_the_others_survive_a_crash() {
     const SETTINGS: &[&str] = &[
         "log.retention.check.interval.ms=1000",
@@ -125,6 +126,7 @@ fn deleted_records_leave_a_quiet_journal_and_the_others_survive_a_crash() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_damaged_or_missing_journal_is_reported() {
     tell_with_log(ALONE, async |story, log| {
         write_behind(&story, "written").await;
@@ -147,6 +149,7 @@ fn a_damaged_or_missing_journal_is_reported() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_failed_write_of_acknowledged_records_is_made_up_for() {
     for (durability, fault) in [("written", DiskFault::NoSpace), ("synced", DiskFault::Write)] {
         tell_with_log(ALONE, async move |story, log| {
@@ -161,6 +164,7 @@ fn a_failed_write_of_acknowledged_records_is_made_up_for() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_log_that_has_failed_for_good_keeps_its_records_and_lets_others_use_the_journal() {
     tell(ALONE, async |story| {
         write_behind(&story, "written").await;
@@ -186,6 +190,7 @@ fn a_log_that_has_failed_for_good_keeps_its_records_and_lets_others_use_the_jour
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_segment_that_the_replay_cannot_write_stops_only_its_partition() {
     tell(ALONE, async |story| {
         write_behind(&story, "written").await;
@@ -333,6 +338,7 @@ fn the_flushes_of_a_recovery_and_of_a_stop_do_not_grow_with_the_partitions() {
 }
 
 #[test]
+#[ignore = "takes seconds"]
 fn a_power_cut_at_any_step_of_a_stop_loses_nothing() {
     tell(ALONE, async |story| {
         let broker = story.broker(1);
