@@ -21,11 +21,14 @@ impl LogEntry {
     /// Copies the first batch of `bytes`.
     ///
     /// # Errors
-    /// The batch is cut off, or fails its CRC.
+    /// The batch is cut off, fails its CRC, or has more records than offsets.
     pub fn parse(bytes: &[u8]) -> Result<LogEntry, BatchError> {
         let (batch, _) = Batch::parse(bytes)?;
         batch.verify_crc()?;
         let header = batch.header();
+        if header.records_count > header.last_offset_delta.saturating_add(1) {
+            return Err(BatchError::OffsetDelta(header.records_count as u32));
+        }
         let offset = header.base_offset.saturating_add(header.last_offset_delta.into());
         let last = MetadataPosition { offset, epoch: header.partition_leader_epoch };
         Ok(LogEntry { base_offset: header.base_offset, last, bytes: bytes[..header.size()].into() })

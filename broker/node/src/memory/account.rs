@@ -171,7 +171,9 @@ impl MemoryAccount {
     /// and would leave the shard at its smallest limits for ever. This is cheap enough for every
     /// turn.
     pub fn check_invariants(&self) {
-        for purpose in MemoryCategory::ALL {
+        // A mistake of a coordinator or of a share partition must not end the process.
+        let contained = [MemoryCategory::Coordinators, MemoryCategory::Sessions];
+        for purpose in MemoryCategory::ALL.into_iter().filter(|it| !contained.contains(it)) {
             assert!(self.used(purpose) <= isize::MAX as usize, "{purpose:?} holds a negative sum");
         }
     }

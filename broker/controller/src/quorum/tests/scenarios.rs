@@ -1,8 +1,13 @@
 //! Written scenarios, among them the quorum's corner cases of `broker/KRAFT.md` E8.
 
+use ringlog_metadata::batches::{BatchStamp, data_batch};
 use ringlog_metadata::image::Voter;
 use ringlog_metadata::names::METADATA_TOPIC;
+use ringlog_wire::api::fetch::{FetchResponse, FetchableTopicResponse, PartitionData};
+use ringlog_wire::api::leader::LeaderIdAndEpoch;
 use ringlog_wire::api::vote::{Ballot, BallotTopic, VoteRequest};
+use ringlog_wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES};
+use ringlog_wire::records::MetadataRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::node::{FETCH_TIMEOUT_MS, Node};
@@ -308,4 +313,46 @@ fn a_new_voter_catches_up_from_a_snapshot() {
     assert!(world.quorum(2).log().start().offset > 0);
     world.change(1, voter).unwrap();
     world.commit_one();
+}
+
+/// Gives a follower a faulty leader's response with one batch of three records, which `change` may
+/// alter. Returns by how much its log and its high watermark have grown.
+fn follow_faulty_leader(committed: i64, change: impl FnOnce(&mut [u8])) -> (i64, i64) {
+    let (mut world, leader_id, others) = quorum_of(3);
+    let now_ms = world.now_ms;
+    let quorum = &mut world.node(others[0]).process.as_mut().unwrap().quorum;
+    let base_offset = quorum.log().end_offset();
+    let stamp = BatchStamp { base_offset, epoch: quorum.epoch(), timestamp_ms: now_ms };
+    let mut batch = data_batch(stamp, &vec![MetadataRecord::NoOp(Default::default()); 3]);
+    change(&mut batch);
+    let partitions = vec![PartitionData {
+        high_watermark: base_offset + committed,
+        current_leader: LeaderIdAndEpoch { leader_id, leader_epoch: quorum.epoch() },
+        records: Some(batch),
+        ..Default::default()
+    }];
+    let responses = vec![FetchableTopicResponse { partitions, ..Default::default() }];
+    quorum.log_request(now_ms, 18);
+    quorum.fetched(now_ms, &FetchResponse { responses, ..Default::default() }).unwrap();
+    quorum.check_invariants();
+    (quorum.log().end_offset() - base_offset, quorum.high_watermark() - base_offset)
+}
+
+#[test]
+fn a_follower_commits_only_whole_batches() {
+    assert_eq!(follow_faulty_leader(3, |_| {}), (3, 3));
+    assert_eq!(follow_faulty_leader(2, |_| {}), (3, 0));
+}
+
+#[test]
+fn a_follower_refuses_a_batch_with_more_records_than_offsets() {
+    let shorten = |bytes: &mut [u8]| {
+        let (batch, _) = Batch::parse(bytes).unwrap();
+        let mut header = BatchHeader { last_offset_delta: 0, ..*batch.header() };
+        let checked = Batch::from_parts(header, batch.body()).verify_crc();
+        let Err(BatchError::Crc { computed, .. }) = checked else { panic!("the CRC has changed") };
+        header.crc = computed;
+        bytes[..HEADER_BYTES].copy_from_slice(&header.encode());
+    };
+    assert_eq!(follow_faulty_leader(3, shorten), (0, 0));
 }
