@@ -1,6 +1,6 @@
 //! Validation and storage of produced batches (rules 14 to 28 of `wire/PROTOCOL.md`), tested with
 //! hand-made batches. Each case was first run against Apache Kafka 4.3.1. To repeat that, run
-//! `RINGLOG_ORACLE=127.0.0.1:9092 cargo test -p ringlog --test broker records`.
+//! `RINGLOG_ORACLE=127.0.0.1:9092 cargo test --test broker records -- --include-ignored`.
 
 use std::io::Write;
 
