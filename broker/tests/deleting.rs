@@ -443,3 +443,18 @@ fn topics_are_deleted_as_soon_as_the_checkpoints_can_be_written() {
     assert!(told.responses.iter().all(|topic| topic.error_code.is_none()), "{told:?}");
     client.create("a", 1);
 }
+
+#[test]
+fn a_leftover_directory_is_set_aside_for_a_new_topic_of_its_name() {
+    let broker = Broker::start();
+    let leftover = broker.dir().path().join("t-0");
+    let other_id = "version: 0\ntopic_id: JA9n9DMnQOmD7zQEy1uVGQ";
+    std::fs::create_dir(&leftover).unwrap();
+    std::fs::write(leftover.join("partition.metadata"), other_id).unwrap();
+    let mut client = broker.client();
+    let topic = client.create("t", 1);
+    assert_eq!(client.append(&topic, 0, batch(&[b"new"])), 0);
+    let files = broker.stop().contents();
+    let kept = files.iter().find(|(name, _)| name.ends_with("-stray/partition.metadata"));
+    assert_eq!(kept.expect("the directory is kept").1, other_id.as_bytes());
+}
