@@ -72,8 +72,8 @@ impl RequestMemory {
     pub fn check_invariants(&self, sessions: &Sessions) {
         let sum = |part: fn(&_) -> usize| sessions.values().map(part).sum::<usize>();
         assert_eq!(self.bytes, sum(ClientSession::input_bytes), "all input is counted");
-        assert_eq!(self.receive_chunks, sum(|it| it.pooled.iter().len()), "so are its chunks");
-        assert_eq!(self.reserved.total(), sum(|it| it.reserved), "and its reservations");
+        assert_eq!(self.receive_chunks, sum(|it| it.pooled.iter().len()), "all chunks are counted");
+        assert_eq!(self.reserved.total(), sum(|it| it.reserved), "all reservations are counted");
     }
 
     /// The bytes that count against the budget.

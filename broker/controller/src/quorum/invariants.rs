@@ -21,7 +21,10 @@ impl Quorum {
         }
         if let Some(lost) = self.lost_until {
             assert!(rank(last) < rank(lost), "the log still lacks what it has lost");
-            assert!(matches!(self.role, RaftRole::Follower), "such a node does not campaign");
+            assert!(
+                matches!(self.role, RaftRole::Follower),
+                "a node with lost records only follows"
+            );
         }
         let me = self.config.me;
         match &self.role {

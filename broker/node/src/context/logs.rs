@@ -201,7 +201,8 @@ impl LocalReplica {
         let log = &self.partition.log;
         self.partition.check_invariants();
         if !self.is_dirty {
-            // The flushed journal holds written chunks again, and wakes the log after its flush.
+            // While the flushed journal copies records that are already written, their chunks
+            // cannot be evicted. They are counted only when the journal's flush wakes the log.
             let awaits_flush = log.durable_offset() < log.written_offset();
             let is_counted = self.shard_held_bytes == log.held_bytes();
             assert!(is_counted || awaits_flush, "the chunks that cannot be evicted are counted");

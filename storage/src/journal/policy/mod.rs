@@ -267,8 +267,12 @@ impl<T: LogTable> JournalPolicy<T> {
             throttled += usize::from(usage.is_throttled);
         }
         let is_open = |key: &&T::Key| logs.log(**key, self.kind).is_some();
-        assert_eq!(waiting, self.waiting.iter().filter(is_open).count(), "no log waits in vain");
-        assert_eq!(throttled, self.throttled.iter().filter(is_open).count(), "none loses its turn");
+        assert_eq!(waiting, self.waiting.iter().filter(is_open).count(), "waiting logs are queued");
+        assert_eq!(
+            throttled,
+            self.throttled.iter().filter(is_open).count(),
+            "throttled logs are queued"
+        );
     }
 
     /// Frees room, has logs store their overdue records, and decides whether the journal takes
