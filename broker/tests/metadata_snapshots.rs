@@ -77,6 +77,16 @@ fn a_damaged_snapshot_is_passed_over_while_the_log_has_its_records() {
 }
 
 #[test]
+fn a_snapshot_with_an_impossible_offset_is_passed_over() {
+    let (broker, topic) = snapshotted(KEEP_ALL);
+    let dir = broker.stop();
+    let newest = files(&dir, "checkpoint").pop().unwrap();
+    let name = format!("{:020}-0000000003.checkpoint", i64::MAX);
+    fs::copy(&newest, newest.with_file_name(name)).unwrap();
+    start_with_topic(dir, &topic);
+}
+
+#[test]
 fn a_log_with_damage_in_flushed_records_is_refused_and_not_cut() {
     let (broker, topic) = snapshotted(KEEP_ALL);
     let broker = Broker::start_on(broker.stop(), Options::default());

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use ringlog_config::Config;
 use ringlog_controller::quorum::recovery::{FLUSHED_FILE, RecoveryScan};
 use ringlog_controller::quorum::{
-    CommitState, ElectionState, ReplicaKey, StoredRaftState, recovery,
+    CommitState, ElectionState, OFFSET_MAX, ReplicaKey, StoredRaftState, recovery,
 };
 use ringlog_dirs::space::DiskSpace;
 use ringlog_metadata::names::METADATA_TOPIC_ID;
@@ -203,7 +203,7 @@ impl LoadedMetadataLog {
         while let Some(&SnapshotFile { id, .. }) = files.last() {
             let bytes = read_file(data, &id.file_name())?;
             match snapshot::decode(&self.image.cluster_id, id, &bytes) {
-                Ok(image) => {
+                Ok(image) if id.end_offset <= OFFSET_MAX => {
                     self.stored.voters.clone_from(&image.quorum.voters);
                     match id.end_offset {
                         0 => {
@@ -221,7 +221,7 @@ impl LoadedMetadataLog {
                 Err(SnapshotError::Records(error)) => {
                     return Err(LoadError::Snapshot(id.file_name(), error));
                 }
-                Err(_) => self.repairs.damaged.extend(files.pop().map(|_| id.file_name())),
+                _ => self.repairs.damaged.extend(files.pop().map(|_| id.file_name())),
             }
         }
         self.repairs.snapshots = files;

@@ -17,7 +17,7 @@ use super::{CommitMode, DiskOp, HostPort, LogEntry, MemoryLog, Quorum, RaftRole,
 /// The pause after a fetch that did not reach the leader.
 const RETRY_MS: i64 = 25;
 /// No real snapshot ends above this offset, and offsets below it cannot overflow.
-const OFFSET_MAX: i64 = 1 << 62;
+pub const OFFSET_MAX: i64 = 1 << 62;
 
 /// Why a node must not go on following its leader.
 #[derive(Debug, thiserror::Error)]

@@ -49,7 +49,7 @@ use ringlog_metadata::{MetadataImage, MetadataPosition};
 pub use self::commit_mode::SUPERSEDED;
 pub use self::disk::{DiskOp, DiskWork};
 pub use self::election::PeerRequest;
-pub use self::follower::{FollowerError, LogRequest};
+pub use self::follower::{FollowerError, LogRequest, OFFSET_MAX};
 pub use self::ids::{CommitMode, CommitState, ElectionState, HostPort, ReplicaKey};
 pub use self::leader::VoterChange;
 pub use self::log::{LogEntry, MemoryLog};
