@@ -22,8 +22,8 @@ use ringlog_shard::fs::{DataDir, File, Volume};
 use ringlog_shard::threads;
 use ringlog_storage::DiskError;
 use ringlog_storage::journal::{
-    self, DIR, JournalContents, JournalEntry, JournalFence, JournalFiles, JournalKind, JournalName,
-    JournalSizes, LIST, LeftoverEntries, ReplayFlush, RestoredEntries,
+    self, DIR, JournalDamage, JournalEntry, JournalFence, JournalFiles, JournalKind, JournalName,
+    JournalPortion, JournalSizes, LIST, LeftoverEntries, RestoredEntries,
 };
 use ringlog_wire::Uuid;
 
@@ -146,8 +146,9 @@ fn needs_entries(dir: &LogDir, name: &str, entries: &[JournalEntry<'_>]) -> anyh
 pub(super) struct ReplayedJournals {
     /// The logs that had entries.
     pub logs: BTreeSet<(Uuid, i32)>,
-    /// The logs whose segments could not be written. They stay closed until that succeeds.
-    pub stranded: BTreeMap<(Uuid, i32), Arc<LeftoverEntries>>,
+    /// The logs whose segments could not be written. They stay closed until that succeeds with the
+    /// copy of their entries. If there was no memory for a copy, they wait for the next start.
+    pub stranded: BTreeMap<(Uuid, i32), Option<Arc<LeftoverEntries>>>,
     /// Whether flushed records are missing. A power cut explains a torn last frame, and any loss in
     /// a journal that is never flushed.
     pub is_damaged: bool,
@@ -155,31 +156,39 @@ pub(super) struct ReplayedJournals {
     pub flushed_volume: Option<Arc<Volume>>,
 }
 
-impl ReplayedJournals {
-    /// Takes the result for one log, and returns the bytes that were written.
-    fn note(
-        &mut self,
-        topic_partition: TopicPartition,
-        entries: &[JournalEntry<'_>],
-        kind: JournalKind,
-        partition: &str,
-        result: Result<RestoredEntries, DiskError>,
-    ) -> u64 {
-        let RestoredEntries { bytes, missing } = result.unwrap_or_else(|error| {
-            tracing::error!(partition, %error, "the journal cannot be replayed");
-            let leftover = Arc::get_mut(
-                self.stranded.entry((topic_partition.topic, topic_partition.index)).or_default(),
-            );
-            leftover.expect("it is not shared yet").extend(entries);
-            RestoredEntries::default()
-        });
-        if !missing.is_empty() {
-            let what = "segments are missing, so their records in the journal are dropped";
-            tracing::error!(partition, ?missing, "{what}");
-            self.is_damaged |= kind == JournalKind::Flushed;
-        }
-        bytes
-    }
+/// How the writes of a replay become durable.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReplayFlush {
+    EachFile,
+    /// The caller flushes the whole volume, before it removes or fences any entry.
+    Volume,
+}
+
+/// [`journal::read`] for one of the journals in `files`.
+fn read(
+    data: &DataDir,
+    files: &JournalFiles,
+    name: JournalName,
+    visit: impl FnMut(JournalPortion<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<JournalDamage> {
+    let read_at = |path: &str, at, into: &mut [u8]| {
+        data.read_at(path, at, into).map_err(|error| {
+            anyhow!(
+                "{path} cannot be read: {error}. Check the disk. To start without its records, \
+                 remove it and the file {LIST}"
+            )
+        })
+    };
+    journal::read(name, &files.journals[&name], &files.fences, read_at, visit)
+}
+
+/// The replay of one journal into one log.
+struct LogReplay<'a> {
+    /// The name of the log's directory.
+    name: &'a str,
+    recovery_point: i64,
+    restored: RestoredEntries,
+    result: Result<(), DiskError>,
 }
 
 /// Writes the content of all journals into the segments, and keeps the journals.
@@ -190,53 +199,125 @@ fn restore(
     replicas: &ReplicaLocations<'_>,
     flush: ReplayFlush,
 ) -> anyhow::Result<ReplayedJournals> {
-    let data = &dir.data;
-    let volume = &dir.volume;
-    let files = find(data)?;
+    let files = find(&dir.data)?;
     let mut replayed = ReplayedJournals::default();
-    let dirs = found.partitions.iter().filter_map(|it| Some(((*ids.get(&it.0)?, it.2), it)));
-    let read = |path: &String| {
-        data.read_file(path).map_err(|error| {
-            anyhow!(
-                "{path} cannot be read: {error}. Check the disk. To start without its records, \
-                 remove it and the file {LIST}"
-            )
-        })
-    };
-    for (&name, paths) in &files.journals {
+    let mut places = BTreeMap::<_, Vec<_>>::new();
+    for (name, topic, index) in &found.partitions {
+        let recovery_point = root.recovery_points.offsets.get(&(topic.clone(), *index));
+        if let Some(id) = ids.get(name) {
+            let place = (name.as_str(), recovery_point.copied().unwrap_or(0));
+            places.entry((*id, *index)).or_default().push(place);
+        }
+    }
+    for &name in files.journals.keys() {
+        let mut logs = BTreeMap::<_, Vec<LogReplay<'_>>>::new();
+        let damage = read(&dir.data, &files, name, |portion| {
+            for (&log, entries) in &portion {
+                replicas.check_not_moved(dir, log.0, log.1, entries)?;
+                let places = places.get(&log).into_iter().flatten();
+                logs.entry(log).or_insert_with(|| places.map(LogReplay::new).collect());
+            }
+            let work = logs.iter_mut().filter_map(|(log, it)| Some((it, portion.get(log)?)));
+            threads::map(DISK_THREADS, work.collect(), |(replays, entries)| {
+                replays.iter_mut().for_each(|it| it.write(dir, entries));
+            });
+            Ok(())
+        })?;
+        let needs_flush = |it: &&mut LogReplay<'_>| {
+            flush == ReplayFlush::EachFile || !dir.volume.contains(it.name)
+        };
+        let work = logs.values_mut().flatten().filter(needs_flush).collect();
+        threads::map(DISK_THREADS, work, |it: &mut LogReplay<'_>| it.flush(dir));
+        replayed.note(
+            name,
+            &logs,
+            JournalDamage {
+                lost_bytes: if files.is_listed { damage.lost_bytes } else { 0 },
+                ..damage
+            },
+        );
+    }
+    Ok(replayed)
+}
+
+impl<'a> LogReplay<'a> {
+    fn new(&(name, recovery_point): &(&'a str, i64)) -> Self {
+        LogReplay { name, recovery_point, restored: RestoredEntries::default(), result: Ok(()) }
+    }
+
+    fn write(&mut self, dir: &LogDir, entries: &[JournalEntry<'_>]) {
+        let LogReplay { name, recovery_point, restored, result } = self;
+        *result = result.and_then(|()| {
+            restored.write(&mut dir.blocking(), name.as_ref(), *recovery_point, entries.to_vec())
+        });
+    }
+
+    fn flush(&mut self, dir: &LogDir) {
+        self.result =
+            self.result.and_then(|()| self.restored.flush(&mut dir.blocking(), self.name.as_ref()));
+    }
+}
+
+impl ReplayedJournals {
+    /// Takes the outcome of the journal `name`, and logs it.
+    fn note(
+        &mut self,
+        name: JournalName,
+        logs: &BTreeMap<(Uuid, i32), Vec<LogReplay<'_>>>,
+        JournalDamage { lost_bytes, is_torn }: JournalDamage,
+    ) {
         let journal = name.path("*");
-        let bytes = paths.iter().map(read).collect::<anyhow::Result<Vec<_>>>()?;
-        let JournalContents { logs, lost_bytes, is_torn } =
-            JournalContents::parse(name, &bytes, &files.fences);
-        let is_damaged = lost_bytes > 0 && files.is_listed;
-        if is_damaged {
+        if lost_bytes > 0 {
             let what = "a journal is damaged, and logs end where their records are missing: \
                         unless the machine has lost power, check the disk";
             tracing::error!(journal, lost_bytes, "{what}");
         } else if is_torn {
             tracing::warn!(journal, "the last write to a journal is incomplete, and is left out");
         }
-        replayed.is_damaged |= is_damaged && name.kind == JournalKind::Flushed;
-        replayed.logs.extend(logs.keys());
-        for (&(topic, index), entries) in &logs {
-            replicas.check_not_moved(dir, topic, index, entries)?;
+        let mut has_loss = lost_bytes > 0;
+        let mut bytes = 0;
+        self.logs.extend(logs.keys());
+        for (log, replay) in logs.iter().flat_map(|(log, all)| all.iter().map(move |it| (log, it)))
+        {
+            let LogReplay { name: partition, restored, result, .. } = replay;
+            bytes += restored.bytes;
+            if let Err(error) = result {
+                tracing::error!(partition, %error, "the journal cannot be replayed");
+                self.stranded.insert(*log, None);
+            } else if !restored.missing.is_empty() {
+                let what = "segments are missing, so their records in the journal are dropped";
+                tracing::error!(partition, missing = ?restored.missing, "{what}");
+                has_loss = true;
+            }
         }
-        let work = dirs.clone().filter(|(log, _)| logs.contains_key(log)).collect();
-        let restored = threads::map(DISK_THREADS, work, |(log, (dir, topic, index))| {
-            let flushed = root.recovery_points.offsets.get(&(topic.clone(), *index)).unwrap_or(&0);
-            let disk = &mut BlockingDisk(data.clone());
-            let flush = if volume.contains(dir) { flush } else { ReplayFlush::EachFile };
-            (log, dir, journal::restore(disk, dir.as_ref(), *flushed, logs[&log].clone(), flush))
-        });
-        let written = restored.into_iter().map(|((topic, index), dir, result)| {
-            let topic_partition = TopicPartition { topic, index };
-            replayed.note(topic_partition, &logs[&(topic, index)], name.kind, dir, result)
-        });
-        if let bytes @ 1.. = written.sum::<u64>() {
+        self.is_damaged |= has_loss && name.kind == JournalKind::Flushed;
+        if bytes > 0 {
             tracing::info!(journal, bytes, "replayed a journal");
         }
     }
-    Ok(replayed)
+
+    /// Copies the entries of the stranded logs, as far as they fit into `bytes_max` of memory.
+    fn copy_stranded(&mut self, data: &DataDir, mut bytes_max: u64) -> anyhow::Result<()> {
+        let files = find(data)?;
+        let mut copies: BTreeMap<_, _> =
+            self.stranded.keys().map(|log| (*log, LeftoverEntries::default())).collect();
+        for &name in files.journals.keys() {
+            read(data, &files, name, |portion| {
+                for (log, entries) in &portion {
+                    let Some(mut copy) = copies.remove(log) else { continue };
+                    bytes_max += copy.memory_bytes();
+                    copy.extend(entries);
+                    if let Some(left) = bytes_max.checked_sub(copy.memory_bytes()) {
+                        bytes_max = left;
+                        copies.insert(*log, copy);
+                    }
+                }
+                Ok(())
+            })?;
+        }
+        self.stranded.extend(copies.into_iter().map(|(log, copy)| (log, Some(Arc::new(copy)))));
+        Ok(())
+    }
 }
 
 /// Like [`restore`], with as few flushes as the volume allows.
@@ -306,6 +387,7 @@ pub(super) fn forget(dir: &LogDir, topic_partition: TopicPartition) -> anyhow::R
 /// # Errors
 /// The disk fails, or a log that needs these journals has been moved to another directory.
 pub(super) fn replay(
+    config: &Config,
     dir: &LogDir,
     root: &RootFiles,
     listing: &LogDirListing,
@@ -318,6 +400,9 @@ pub(super) fn replay(
     if replayed.stranded.is_empty() {
         return remove(data).map(|()| replayed);
     }
+    // That is the most that the journals of the default size can have.
+    let memory = config.memory_per_shard * config.shards as u64;
+    replayed.copy_stranded(data, memory / 4 / config.log_dirs.len() as u64)?;
     // The other logs go on, so the next start must not replay their entries again.
     let fence = |&(topic, partition)| JournalFence::last(topic, partition);
     let fences: Vec<_> = replayed

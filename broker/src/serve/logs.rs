@@ -274,7 +274,7 @@ fn recover(
     dir.deleted
         .finish_deletions(&mut listing.found, &listing.ids, image, metadata)
         .context("the directory of a deleted topic cannot be removed")?;
-    let replayed = journals::replay(dir, &root, &listing, replicas)?;
+    let replayed = journals::replay(config, dir, &root, &listing, replicas)?;
     let LogDirListing { found, ids } = listing;
     let placed = datadir::place(&found, &ids, image, config.node_id, &mut random_uuid);
     for step in &placed.steps {
@@ -534,7 +534,7 @@ fn open_log(
         dir: Some(dir),
         hint,
         opened,
-        leftover: leftover.filter(|_| !is_tiered),
+        leftover: leftover.flatten().filter(|_| !is_tiered),
         is_suspect,
     }
 }

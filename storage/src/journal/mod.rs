@@ -29,6 +29,7 @@ mod fences;
 mod files;
 mod frame;
 mod policy;
+mod read;
 mod replay;
 #[cfg(test)]
 mod tests;
@@ -41,7 +42,8 @@ pub use policy::{
     JournalFileAction, JournalGroupProgress, JournalPolicy, JournalUsage, JournalWriteMode, LogMut,
     LogTable, UnwrittenMemoryUsage, WriteRoute,
 };
-pub use replay::{JournalContents, LeftoverEntries, ReplayFlush, RestoredEntries, restore, select};
+pub use read::{JournalDamage, JournalPortion, read};
+pub use replay::{LeftoverEntries, RestoredEntries, select};
 
 use crate::ops::BLOCK_BYTES;
 

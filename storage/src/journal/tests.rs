@@ -1,6 +1,7 @@
 //! What the replay makes of intact, outdated and damaged frames.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::Path;
 
 use ringlog_wire::Uuid;
@@ -32,10 +33,30 @@ fn journal(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(frame).collect()
 }
 
+fn read_files(
+    files: &[Vec<u8>],
+    fence: u64,
+    mut visit: impl FnMut(JournalPortion<'_>),
+) -> JournalDamage {
+    let paths: Vec<_> = (0..files.len()).map(|number| number.to_string()).collect();
+    let read_at = |path: &str, at: u64, into: &mut [u8]| {
+        files[path.parse::<usize>().unwrap()].get(at as usize..).unwrap_or_default().read(into)
+    };
+    let fences = BTreeMap::from([(LOG, fence)]);
+    let visit = |portion: JournalPortion<'_>| {
+        visit(portion);
+        Ok(())
+    };
+    read(NAME, &paths, &fences, read_at, visit).unwrap()
+}
+
 fn parse(bytes: &[u8], fence: u64) -> (Vec<u32>, u64, bool) {
     let files: Vec<_> = bytes.chunks(2 * SPAN as usize).rev().map(Vec::from).collect();
-    let found = JournalContents::parse(NAME, &files, &BTreeMap::from([(LOG, fence)]));
-    (found.logs.values().flatten().map(|it| it.position).collect(), found.lost_bytes, found.is_torn)
+    let mut positions = Vec::new();
+    let JournalDamage { lost_bytes, is_torn } = read_files(&files, fence, |portion| {
+        positions.extend(portion.values().flatten().map(|it| it.position));
+    });
+    (positions, lost_bytes, is_torn)
 }
 
 #[test]
@@ -55,6 +76,28 @@ fn any_damaged_byte_is_reported_and_costs_only_its_frame() {
             if at < 2 * SPAN { (vec![0, 2], SPAN, false) } else { (vec![0, 1], 0, true) };
         assert_eq!(parse(&bytes, 0), expected, "byte {at}");
     }
+}
+
+#[test]
+fn a_large_journal_comes_in_small_portions_and_in_order() {
+    let mut files = vec![Vec::new(); 3];
+    let mut sequence = 0;
+    for number in 0..240 {
+        let mut frame = FrameBuilder::default();
+        let bytes = vec![7; FRAME_BYTES_MAX - 1000 * (1 + number % 100)];
+        frame.push(&entry(0, 1, number as u32, &bytes));
+        let size = frame.size();
+        let span = NAME.kind.span(size);
+        let header = FrameHeader { sequence, needed_from: 0, era: 0 };
+        files[2 - number / 80].extend(frame.finish(NAME.salt, header, span as usize - size));
+        sequence += span;
+    }
+    let mut positions = Vec::new();
+    let damage = read_files(&files, 0, |portion| {
+        assert!(portion[&LOG].iter().map(|it| it.bytes.len()).sum::<usize>() < 18 << 20);
+        positions.extend(portion[&LOG].iter().map(|it| it.position));
+    });
+    assert_eq!((positions, damage), ((0..240).collect(), JournalDamage::default()));
 }
 
 #[test]
@@ -85,9 +128,11 @@ fn the_replay_touches_no_flushed_segment_and_creates_none() {
         }
         let entries = [(0, 10, 0), (10, 13, 6), (10, 11, 1), (10, 12, 3), (20, 21, 0)];
         let entries = entries.map(|(base, end, position)| entry(base, end, position, b"ab"));
+        let mut restored = RestoredEntries::default();
+        restored.write(&mut disk, dir, recovery_point, entries.into()).unwrap();
         assert_eq!(
-            restore(&mut disk, dir, recovery_point, entries.into(), ReplayFlush::EachFile),
-            Ok(RestoredEntries { bytes: 6, missing: vec![20] })
+            restored,
+            RestoredEntries { bytes: 6, written: [10].into(), missing: [20].into() }
         );
         let found = [0, 10, 20].map(|base| disk.content(&path(base, "log")));
         assert_eq!(found, [Some(&b"...."[..]), Some(b".abab\0ab"), None]);

@@ -3,13 +3,14 @@
 //! - In the end, all replicas of a partition have the same bytes.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use ringlog_dirs::blocking::BlockingDisk;
 use ringlog_metadata::names::SHARE_STATE_TOPIC;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
-use ringlog_storage::journal::{JournalContents, JournalFiles};
+use ringlog_storage::journal::{self, JournalFiles};
 use ringlog_wire::batch::{Batch, BatchHeader};
 
 use super::Cluster;
@@ -32,11 +33,16 @@ fn journaled(name: &str) -> Option<Vec<(i64, usize, Vec<u8>)>> {
     let snapshots = data.list(name).ok()?.into_iter();
     let flushed = snapshots.filter_map(|it| it.name.strip_suffix(".snapshot")?.parse().ok()).max();
     let mut found = Vec::new();
-    for (journal, paths) in files.journals {
-        let bytes: Vec<_> = paths.iter().filter_map(|path| data.read_file(path).ok()).collect();
-        let entries = JournalContents::parse(journal, &bytes, &files.fences).logs.remove(&log);
-        let entries = entries.into_iter().flatten().filter(|it| Some(it.end_offset) > flushed);
-        found.extend(entries.map(|it| (it.base_offset, it.position as usize, it.bytes.to_vec())));
+    for (name, paths) in files.journals {
+        let read_at = |path: &str, at, into: &mut [u8]| data.read_at(path, at, into).or(Ok(0));
+        let Ok(_) = journal::read::<Infallible>(name, &paths, &files.fences, read_at, |portion| {
+            for it in portion.get(&log).into_iter().flatten() {
+                if Some(it.end_offset) > flushed {
+                    found.push((it.base_offset, it.position as usize, it.bytes.to_vec()));
+                }
+            }
+            Ok(())
+        });
     }
     Some(found)
 }
