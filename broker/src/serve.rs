@@ -247,7 +247,7 @@ fn log_serving(config: &Config, backend: ReactorBackend, partitions: usize, elap
         io_backend = backend.name(),
         durability = config.durability.name(),
         memory = config.memory_per_shard * config.shards as u64,
-        journal_size = config.journal_sizes.burst,
+        journal_size = config.journal_size,
         partitions,
         elapsed_ms = elapsed.as_millis() as u64,
         data_dir = config.data_dir.display().to_string(),

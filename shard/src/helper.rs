@@ -37,13 +37,34 @@ pub enum JobQueue {
     /// Like [`JobQueue::Unordered`], but on other threads. It is for the few jobs that clients wait
     /// for, which must not queue behind jobs that flush.
     Urgent,
+    /// Writes into the page cache, which begin in the order in which the shards have given them.
+    /// The kernel blocks them while it has too many dirty pages.
+    PageCache,
+    /// Writes from the page cache to the device, which take as long as the device's queue.
+    WriteBack,
+}
+
+impl JobQueue {
+    /// All queues, in the order of their numbers.
+    pub(crate) const ALL: [JobQueue; 6] = [
+        JobQueue::Ordered,
+        JobQueue::Unordered,
+        JobQueue::Background,
+        JobQueue::Urgent,
+        JobQueue::PageCache,
+        JobQueue::WriteBack,
+    ];
+
+    pub(crate) fn is_ordered(self) -> bool {
+        matches!(self, JobQueue::Ordered | JobQueue::Background)
+    }
 }
 
 /// The helpers that run the jobs of one shard.
 pub(crate) struct JobRunners {
     /// A helper for each [`JobQueue`]. The first group serves everything but the disks. If there
     /// are several disks, a group for each follows, so that one which hangs holds up no other job.
-    pub(crate) groups: Vec<[JobRunner; 4]>,
+    pub(crate) groups: Vec<[JobRunner; JobQueue::ALL.len()]>,
     /// Computes this shard's TLS handshakes.
     pub(crate) handshakes: JobRunner,
 }

@@ -46,15 +46,6 @@ pub fn stats() -> ProcessStats {
     }
 }
 
-/// How many bytes of the machine's page cache may be dirty before Linux begins to write them back.
-/// By default, that is a tenth of the memory that no process uses now.
-pub fn dirty_background_bytes() -> Option<u64> {
-    simulated!(None);
-    let vmstat = fs::read_to_string("/proc/vmstat").ok()?;
-    let pages = number_after(&vmstat, "nr_dirty_background_threshold ")?;
-    Some(pages * rustix::param::page_size() as u64)
-}
-
 /// A thread of this process.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadInfo(rustix::thread::Pid);

@@ -16,7 +16,7 @@ use crate::buf::BufferPool;
 use crate::bus::{self, Bus};
 use crate::config::{EventLoopHost, ReactorBackend, SHARDS_MAX, ShardConfig, ZeroCopy};
 use crate::epoll::{self, FileThreads};
-use crate::helper::{JobRunner, JobRunners, ThreadPool};
+use crate::helper::{JobQueue, JobRunner, JobRunners, ThreadPool};
 use crate::mailbox::Mailbox;
 use crate::probe::{self, EPOLL_COST, HostFinding};
 use crate::reactor::{ListeningSocket, Reactor, ReactorComponents, ShardLimits};
@@ -272,12 +272,16 @@ fn start_helpers(config: &ShardConfig) -> io::Result<Vec<JobRunners>> {
             ThreadPool::start("ringlog-help", config.unordered_helpers.max(1), || {})?,
             ThreadPool::start("ringlog-back", config.shards, run_in_background)?,
             ThreadPool::start("ringlog-urgent", config.unordered_helpers.max(1), || {})?,
+            ThreadPool::start("ringlog-cache", config.shards.max(4), || {})?,
+            ThreadPool::start("ringlog-store", config.unordered_helpers.max(1), || {})?,
         ]);
     }
     let for_tls = ThreadPool::start("ringlog-tls", config.shards, run_in_background)?;
-    let group = |[ordered, unordered, background, urgent]: &[Arc<ThreadPool>; 4]| {
-        let [unordered, urgent] = [unordered, urgent].map(|it| JobRunner::Unordered(it.clone()));
-        [JobRunner::ordered(ordered), unordered, JobRunner::ordered(background), urgent]
+    let group = |pools: &[Arc<ThreadPool>; JobQueue::ALL.len()]| {
+        JobQueue::ALL.map(|queue| match &pools[queue as usize] {
+            pool if queue.is_ordered() => JobRunner::ordered(pool),
+            pool => JobRunner::Unordered(pool.clone()),
+        })
     };
     let of_shard = |_| JobRunners {
         groups: groups.iter().map(group).collect(),

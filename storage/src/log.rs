@@ -6,9 +6,9 @@
 //! ```
 //!
 //! Each operation has its own file: `append`, `roll`, `write` (group commit),
-//! `behind` (late writes beside a journal), `settle` (completed disk operations), `read`, `time`,
-//! `transactions`, `open` and `scan` (recovery), `close`,
-//! `truncate` (cutting the end), `retire` (deleting from the start),
+//! `behind` (late writes beside a journal), `backlog` (writes through the page cache), `settle`
+//! (completed disk operations), `read`, `time`, `transactions`, `open` and `scan` (recovery),
+//! `close`, `truncate` (cutting the end), `retire` (deleting from the start),
 //! `follow`, `retention`, `compact`, `repair`, `flush`, `upload` (for tiered storage).
 //!
 //! Invariants: there is always a last segment, the active one, and only it is appended to. Each
@@ -17,6 +17,7 @@
 //! being sealed (flushed, indexed and closed). [`Log::check_invariants`] asserts this, and more.
 
 mod append;
+mod backlog;
 mod behind;
 mod close;
 mod compact;
@@ -92,6 +93,7 @@ pub(crate) enum DiskOpPurpose {
     Create,
     Allocate { to: u64 },
     Write,
+    WriteBack,
     Sync { mark: crate::tail::BatchPosition },
     SealTruncate,
     SealSync,

@@ -11,6 +11,11 @@
 //! - Two `Write`s in flight never touch the same [`BLOCK_BYTES`] block.
 //! - A `Write` never runs past the size that `Create` and `Allocate` have set.
 //! - A `Write` over a block that was written before covers only that block.
+//! - A segment gets no `Write` from its first `BufferedWrite` until all such bytes are written back
+//!   or flushed, and no `BufferedWrite` while another write is in flight. So the page cache and
+//!   direct I/O never meet in one page, however large the kernel's pages are.
+//! - A `WriteBack` and a `Sync` of one file are never in flight together, because only one of them
+//!   would learn of an error.
 //! - A log never reuses an id. Every op must be completed exactly once.
 
 use std::fmt;
@@ -114,6 +119,20 @@ pub enum DiskOpKind<W> {
         at: u64,
         /// The bytes to write.
         data: W,
+    },
+    /// Write a block-aligned range into the page cache. The kernel may block this for a long time.
+    BufferedWrite {
+        /// The file, which is open.
+        path: PathBuf,
+        /// Where in the file.
+        at: u64,
+        /// The bytes to write, one part after the other.
+        parts: Vec<W>,
+    },
+    /// Send a range from the page cache to the device, and wait for that. Nothing becomes durable.
+    WriteBack {
+        /// Whole blocks of the file.
+        range: Range<u64>,
     },
     /// Make every write that is done durable (fdatasync).
     Sync {

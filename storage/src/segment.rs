@@ -270,6 +270,8 @@ pub(crate) struct WriteDemand {
     pub write: u64,
     /// The position that the last requested flush has to reach.
     pub flush: u64,
+    /// The position up to which it has to be written through the page cache.
+    pub buffered: u64,
 }
 
 /// The progress of writing and flushing an open segment.
@@ -307,6 +309,10 @@ pub(crate) struct SegmentWriter {
     pub journaled: [BatchPosition; 2],
     /// The position up to which the flushed journal has the bytes, or is about to have them.
     pub held: u64,
+    /// The bytes that were submitted to the page cache, and whose write-back has not begun.
+    pub dirty: Range<u64>,
+    /// The number of write-backs in flight.
+    pub write_backs: usize,
 }
 
 impl SegmentWriter {
@@ -331,9 +337,11 @@ impl SegmentWriter {
             seal: None,
             is_created: size > 0,
             is_write_behind: false,
-            due: WriteDemand { write: size, flush: size },
+            due: WriteDemand { write: size, flush: size, buffered: size },
             journaled: [mark; 2],
             held: size,
+            dirty: size..size,
+            write_backs: 0,
         }
     }
 
@@ -356,6 +364,12 @@ impl SegmentWriter {
     #[inline]
     pub fn needs(&self, kind: JournalKind) -> bool {
         self.stored(kind) < self.protected(kind)
+    }
+
+    /// Whether the page cache may have bytes that the device lacks.
+    #[inline]
+    pub fn has_backlog(&self) -> bool {
+        !self.dirty.is_empty() || self.write_backs > 0
     }
 
     /// The offset below which the segment's records survive a crash of the process.

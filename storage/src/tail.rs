@@ -318,11 +318,6 @@ impl<C: Chunk> TailCache<C> {
         &mut self.chunks[index]
     }
 
-    /// When the chunk that holds `position` got its first batch, in milliseconds since 1970.
-    pub fn chunk_taken_ms(&self, position: u64) -> i64 {
-        self.chunks[self.chunk_index(position)].taken_ms
-    }
-
     /// Where the chunk that holds `position` is full.
     pub fn chunk_full_at(&self, position: u64) -> u64 {
         self.chunks[self.chunk_index(position)].full_at

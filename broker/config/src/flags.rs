@@ -50,7 +50,7 @@ impl DurabilityFlag {
 #[serde(rename_all = "lowercase")]
 pub enum IoMode {
     /// Use direct I/O for segments where the file system has it, and the page cache for the
-    /// journal.
+    /// journal and for bursts.
     Auto,
     /// Always use the page cache. This suits file systems without O_DIRECT.
     Buffered,
@@ -232,7 +232,7 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_IO", help_heading = STORAGE)]
     pub io: Option<IoMode>,
     /// The size of each shard's journal, from 64K to 1G, or 0 for none. A larger journal gives many
-    /// partitions larger writes [default: by the memory, at most 256M, and more in a burst]
+    /// partitions larger writes [default: 128M divided by the shards, within their memory]
     #[arg(long, env = "RINGLOG_JOURNAL_SIZE", value_name = "SIZE", help_heading = STORAGE)]
     pub journal_size: Option<String>,
     /// The bucket for tiered storage: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY.

@@ -42,7 +42,6 @@ use ringlog_metadata::topic_config::{ConfigSources, DURABILITY};
 use ringlog_metadata::{describe, rules};
 use ringlog_partition::datadir::DataDirUser;
 use ringlog_storage::LogConfig;
-use ringlog_storage::journal::JournalSizes;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
 use self::cluster::ControllerConfig;
@@ -117,8 +116,8 @@ pub struct Config {
     pub durability: DurabilityFlag,
     /// Whether segments use direct or buffered I/O.
     pub io: IoMode,
-    /// The sizes of one journal.
-    pub journal_sizes: JournalSizes,
+    /// The size of one journal in bytes. With 0, there is no journal.
+    pub journal_size: u64,
     /// Whether the node's threads use io_uring or epoll.
     pub io_backend: IoBackend,
     /// How fetched records are sent: from memory or with zero-copy sends.
@@ -455,13 +454,11 @@ impl Config {
         let mut statics = static_settings(&sources, &defaults, &mut report);
         let tier = tier::resolve(&sources, is_broker, &mut statics, &mut report);
         let ConfigInputs { flags, mut origins, .. } = sources;
-        let journals = (shards * directories.log_dirs.len()).max(1) as u64;
-        let page_cache = machine.memory_bytes.saturating_sub(memory) / journals;
         let memory = memory::per_shard(memory, shards);
         let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
         let memory_per_dir = memory_per_shard / directories.log_dirs.len().max(1) as u64;
-        let journal = journal_sizes(flags.journal_size.as_deref(), memory_per_dir, page_cache);
-        let journal_sizes = report.check(origins.of("--journal-size"), journal).unwrap_or_default();
+        let journal = journal_size(flags.journal_size.as_deref(), memory_per_dir, shards);
+        let journal_size = report.check(origins.of("--journal-size"), journal).unwrap_or_default();
         let coalesce = coalesce_time(flags.coalesce_micros);
         let coalesce = report.check(origins.of("--coalesce-micros"), coalesce).unwrap_or_default();
         if !report.problems.is_empty() {
@@ -487,7 +484,7 @@ impl Config {
             cpus,
             durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
             io: flags.io.unwrap_or(IoMode::Auto),
-            journal_sizes,
+            journal_size,
             io_backend: flags.io_backend.unwrap_or(IoBackend::Auto),
             fetch_path: flags.fetch_path.unwrap_or(FetchPath::Auto),
             memory_per_shard,
@@ -628,20 +625,15 @@ pub fn parse_bytes(text: &str) -> Result<u64, InvalidValue> {
     digits.parse::<u64>().ok().and_then(|n| n.checked_mul(1 << shift)).ok_or_else(malformed)
 }
 
-/// The sizes of one journal, from its part of the broker's `memory` and of the `page_cache`, in
-/// bytes. Its records stay in memory too. And Linux begins to write them back when they take a
-/// tenth of the page cache.
-fn journal_sizes(
-    given: Option<&str>,
-    memory: u64,
-    page_cache: u64,
-) -> Result<JournalSizes, InvalidValue> {
+/// The size of one journal, from its part of the broker's `memory`, in bytes. Its records stay in
+/// memory too. And each `sync` writes the journals of all `shards` to the disk in vain, so together
+/// they are small.
+fn journal_size(given: Option<&str>, memory: u64, shards: usize) -> Result<u64, InvalidValue> {
     let Some(bytes) = given.map(parse_bytes).transpose()? else {
-        let burst = (page_cache / 10).clamp(memory / 16, memory / 3).min(2 << 30);
-        return Ok(JournalSizes { usual: burst.min(memory / 4).min(256 << 20), burst });
+        return Ok(((128 << 20) / shards.clamp(1, 8) as u64).min(memory / 4));
     };
     if bytes == 0 || (64 << 10..=1 << 30).contains(&bytes) {
-        Ok(JournalSizes { usual: bytes, burst: bytes })
+        Ok(bytes)
     } else {
         Err(invalid!("expected 0, or 64K to 1G, found {bytes} bytes"))
     }

@@ -5,9 +5,6 @@ use std::io;
 use ringlog_shard::fs::{DataDir, File, FileOpenMode};
 use ringlog_storage::journal::{FileJob, JournalFileAction, JournalKind, JournalName};
 
-/// See [`keep_dirty_share`].
-const WRITE_BACK_SHARE: u64 = 128;
-
 /// Opens an existing file of a journal for writing.
 ///
 /// # Errors
@@ -42,19 +39,4 @@ pub fn run(
         let _ = data.write_at(&new, 0, &[]).and_then(|()| data.rename(&new, &path));
     }
     (job.action != JournalFileAction::Empty).then(|| open(data, &path, is_buffered)).transpose()
-}
-
-/// Has Linux write back some zeros, in proportion to the `previous` file of a cached journal.
-///
-/// Linux divides its limit of dirty pages among the devices by what each has lately written back,
-/// and direct writes do not count. Without this, a few log lines on the system's disk would take
-/// most of the limit, and the kernel would begin to write the journal.
-pub fn keep_dirty_share(data: &DataDir, name: JournalName, previous: &File) {
-    let bytes = previous.size().unwrap_or(0) / WRITE_BACK_SHARE;
-    if name.kind == JournalKind::Cached && bytes >= ringlog_storage::BLOCK_BYTES {
-        let path = name.path("zeros");
-        // A failure only costs speed.
-        let _ =
-            data.write_at(&path, 0, &vec![0; bytes as usize]).and_then(|()| data.write_back(&path));
-    }
 }

@@ -52,8 +52,8 @@ pub struct LogDir {
     pub volume: Arc<Volume>,
     /// How segments grow on its file system.
     pub growth: FileGrowth,
-    /// The sizes of each of its journals.
-    pub journal_sizes: ringlog_storage::journal::JournalSizes,
+    /// The size of each of its journals in bytes. With 0, there is no journal.
+    pub journal_size: u64,
     /// The free space of its volume.
     pub space: Arc<DiskSpace>,
     /// Removes the directories of deleted partitions.
@@ -69,13 +69,13 @@ pub struct LogDir {
 pub struct DiskCondition {
     /// The disk's queue.
     pub load: Arc<VolumeLoad>,
+    /// The sum of the backlogs of its logs, as each shard has last counted them.
+    pub backlog_bytes: AtomicU64,
     is_down: AtomicBool,
     is_unfit: AtomicBool,
     /// How many shards have gone on with the metadata, although they could not yet create or remove
     /// a log here. A new log could get the name of one that is still to be removed.
     lagging_shards: AtomicUsize,
-    /// The directory's part of the page cache that Linux leaves unwritten, as last measured.
-    dirty_bytes_max: AtomicU64,
     /// Each clone is a [`CrossDiskPermit`].
     visits: Arc<()>,
 }
@@ -94,18 +94,6 @@ impl LogDir {
     pub fn available(&self, free_share: f64) -> u64 {
         let space = self.space.metrics();
         space.free_bytes.saturating_sub((free_share * space.total_bytes as f64) as u64)
-    }
-
-    /// How many bytes its journals may have in the page cache before Linux writes them back.
-    #[inline]
-    pub fn dirty_bytes_max(&self) -> u64 {
-        self.condition.dirty_bytes_max.load(Relaxed)
-    }
-
-    /// Measures that for one of `dirs` log directories. This blocks.
-    pub fn measure_page_cache(&self, dirs: usize) {
-        let bytes = ringlog_shard::process::dirty_background_bytes().unwrap_or(u64::MAX);
-        self.condition.dirty_bytes_max.store(bytes / dirs as u64, Relaxed);
     }
 
     /// Its files, for the storage crate.
@@ -240,6 +228,7 @@ impl LogDirs {
             problem: dir.is_down().then(|| DOWN.into()),
             replicas: assignments.count(at),
             is_saturated: dir.condition.load.is_saturated(),
+            backlog_bytes: dir.condition.backlog_bytes.load(Relaxed),
             window_bytes: dir.condition.load.window_bytes(),
             space: dir.space.metrics(),
         });

@@ -12,7 +12,7 @@
 mod meter;
 mod volume;
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,9 +34,12 @@ const REQUEST_BYTES_MIN: u64 = 32 << 10;
 const POLLS_PER_GOAL: u32 = 4;
 /// At least 1/8 of the time until a shard sees a completion counts as the volume's latency.
 const LATE_LOOK_SHARE: u32 = 8;
-/// If the volume's queue stands still for this many goals, each shard starts one request anyway.
-/// The cause may be a single file, or another shard that is stuck.
+/// Nothing has ended for this many goals in a *standstill*. Each shard then starts one request
+/// anyway, because the cause may be a single file, or another shard that is stuck.
 const STANDSTILL_GOALS: u32 = 8;
+/// A volume is behind once writes have waited for this long. Many logs can be due at the same time
+/// even if it keeps up.
+const BEHIND_AFTER: Duration = Duration::from_millis(500);
 /// While a shard writes, no read starts once this many bytes are being read. A commit then waits
 /// for about one fetch of Kafka's default size, and small reads still overlap.
 const READING_BYTES_MAX: usize = 512 << 10;
@@ -57,9 +60,9 @@ const CREDIT_BYTES_MAX: u64 = 2 << 20;
 /// What a request is for, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IoClass {
-    /// A write that producers wait for.
+    /// A write that producers wait for, and that must not go through the page cache.
     Commit,
-    /// A write of records that a journal has.
+    /// A write of records that a journal or the page cache has, or could take instead.
     Behind,
     /// A write of a replica that catches up with its leader.
     CatchUp,
@@ -140,9 +143,8 @@ struct IoClassAccount {
 /// One shard's queue for one log directory. It is bounded by the logs and the clients' requests.
 pub struct IoScheduler<T> {
     dir: DirIndex,
-    /// For each class: the requests by the start of their wait, and by their number.
-    waiting: [BTreeMap<(Instant, u64), T>; CLASSES.len()],
-    pushed: u64,
+    /// For each class: the requests in their order, each with the time of its arrival.
+    waiting: [VecDeque<(Instant, T)>; CLASSES.len()],
     accounts: [IoClassAccount; CLASSES.len()],
     written_at: Option<Instant>,
     volume: Arc<VolumeLoad>,
@@ -153,10 +155,15 @@ pub struct IoScheduler<T> {
     granted_bytes: u64,
     /// The bytes that the requests in flight have claimed.
     claimed_bytes: u64,
+    /// When one of those last ended, or when the first one began.
+    progress_at: Option<Instant>,
+    /// Whether they are at a standstill. The volume counts such shards.
+    is_stalled: bool,
     /// Whether the shard has started a request in a standstill, and nothing has ended since.
     has_probed: bool,
-    /// Whether the shard counts among the volume's waiting writers.
-    is_waiting_writer: bool,
+    /// Since when writes behind a journal have been waiting without a break. The shard counts among
+    /// the volume's waiting writers meanwhile.
+    writes_wait_since: Option<Instant>,
     meter: WriteMeter,
 }
 
@@ -176,32 +183,44 @@ impl<T> IoScheduler<T> {
             dir,
             waiting: Default::default(),
             accounts: Default::default(),
-            pushed: 0,
             written_at: None,
             volume,
             turns: [None; 2],
             pending: None,
             granted_bytes: 0,
             claimed_bytes: 0,
+            progress_at: None,
+            is_stalled: false,
             has_probed: false,
-            is_waiting_writer: false,
+            writes_wait_since: None,
             meter: WriteMeter::default(),
         }
     }
 
-    /// Whether a commit or a consumer's read may start without being queued.
+    /// Whether a write or a consumer's read may start without being queued.
     pub fn is_free(&mut self, now: Instant, class: IoClass) -> bool {
         let is_empty = |class: IoClass| self.waiting[class as usize].is_empty();
         let is_first = is_empty(class) && (class != IoClass::Read || is_empty(IoClass::Load));
         is_first
             && self.ready_at(now, class, now).is_some_and(|at| at <= now)
-            && (!class.is_bulk() || self.acquire(now, true))
+            && (!class.is_bulk() || self.acquire(now, class == IoClass::Read))
     }
 
-    /// Queues a request that has waited `since` then.
-    pub fn push(&mut self, since: Instant, class: IoClass, request: T) {
-        self.pushed += 1;
-        self.waiting[class as usize].insert((since, self.pushed), request);
+    /// Queues a request.
+    pub fn push(&mut self, now: Instant, class: IoClass, request: T) {
+        self.waiting[class as usize].push_back((now, request));
+    }
+
+    /// The queued requests of a class.
+    pub fn queued(&self, class: IoClass) -> impl Iterator<Item = &T> {
+        self.waiting[class as usize].iter().map(|(_, request)| request)
+    }
+
+    /// Whether the volume stands still, or has not kept up with this shard's writes for a while.
+    #[inline]
+    pub fn is_behind(&self, now: Instant) -> bool {
+        self.writes_wait_since.is_some_and(|since| since + BEHIND_AFTER <= now)
+            || self.volume.stalled_shards.load(Relaxed) > 0
     }
 
     /// Takes the request that is to start now, if there is one. Call it in each turn until there is
@@ -217,17 +236,20 @@ impl<T> IoScheduler<T> {
         let has_volume = wants_volume && self.acquire(now, may_read);
         let ready = ready.filter(|class| has_volume || !class.is_bulk());
         if let Some(class) = ready.min_by_key(|class| self.accounts[*class as usize].charge) {
-            return self.waiting[class as usize].pop_first().map(|(_, request)| request);
+            return self.waiting[class as usize].pop_front().map(|(_, request)| request);
         }
         if !wants_volume && self.has_claim() {
             self.release_unused_claim();
         }
         let [has_commits, has_behind] = [IoClass::Commit, IoClass::Behind]
             .map(|class| !self.waiting[class as usize].is_empty());
-        recount(&self.volume.waiting_writers, self.is_waiting_writer, has_behind);
-        self.is_waiting_writer = has_behind;
-        let is_busy = has_behind || self.accounts[IoClass::Behind as usize].in_flight > 0;
-        self.meter.update(now, is_busy, has_commits || has_behind);
+        recount(&self.volume.waiting_writers, self.writes_wait_since.is_some(), has_behind);
+        self.writes_wait_since = has_behind.then(|| self.writes_wait_since.unwrap_or(now));
+        let is_stalled =
+            self.progress_at.is_some_and(|at| at + self.volume.goal() * STANDSTILL_GOALS <= now);
+        recount(&self.volume.stalled_shards, self.is_stalled, is_stalled);
+        self.is_stalled = is_stalled;
+        self.meter.update(now, has_commits || has_behind);
         None
     }
 
@@ -241,7 +263,8 @@ impl<T> IoScheduler<T> {
     pub fn leave_volume(&mut self) {
         self.release_unused_claim();
         self.volume.release(self.claimed_bytes);
-        recount(&self.volume.waiting_writers, std::mem::take(&mut self.is_waiting_writer), false);
+        recount(&self.volume.waiting_writers, self.writes_wait_since.take().is_some(), false);
+        recount(&self.volume.stalled_shards, std::mem::take(&mut self.is_stalled), false);
         self.volume = Arc::default();
     }
 
@@ -257,14 +280,8 @@ impl<T> IoScheduler<T> {
         }
         let volume = &self.volume;
         let released = volume.released();
-        let age =
-            self.waiting[IoClass::Behind as usize].keys().next().map(|(since, _)| now - *since);
         let pending = self.pending.get_or_insert_with(|| PendingClaim {
-            claim: if may_read {
-                volume.claim(PORTION_BYTES_MAX)
-            } else {
-                volume.claim_portions(age)
-            },
+            claim: volume.claim(if may_read { PORTION_BYTES_MAX } else { volume.portion_bytes() }),
             released,
             moved_at: now,
         });
@@ -293,11 +310,6 @@ impl<T> IoScheduler<T> {
         now + (self.volume.goal() / POLLS_PER_GOAL).min(PAUSE_MAX)
     }
 
-    /// How fast the volume has lately stored this shard's records behind a journal.
-    pub fn stored_bytes_per_second(&self) -> u64 {
-        self.meter.bytes_per_second()
-    }
-
     /// Once a second. Returns whether the volume has just become
     /// [saturated](VolumeLoad::is_saturated).
     pub fn tick(&mut self) -> bool {
@@ -311,7 +323,7 @@ impl<T> IoScheduler<T> {
     }
 
     fn next_at(&self, now: Instant, class: IoClass) -> Option<Instant> {
-        let (since, _) = self.waiting[class as usize].keys().next()?;
+        let (since, _) = self.waiting[class as usize].front()?;
         self.ready_at(now, class, *since)
     }
 
@@ -366,6 +378,7 @@ impl<T> IoScheduler<T> {
             self.volume.claim(claimed_bytes.saturating_sub(self.granted_bytes));
             self.granted_bytes = self.granted_bytes.saturating_sub(claimed_bytes);
             self.claimed_bytes += claimed_bytes;
+            self.progress_at.get_or_insert(now);
             self.volume.share_out(claimed_bytes, class.yields());
         }
         IoTicket { dir: self.dir, class, units, claimed_bytes, was_unqueued, begun_at: now }
@@ -384,10 +397,11 @@ impl<T> IoScheduler<T> {
             volume.adapt(now, ticket.claimed_bytes, latency, ticket.was_unqueued);
             volume.release(ticket.claimed_bytes);
             self.claimed_bytes -= ticket.claimed_bytes;
+            self.progress_at = (self.claimed_bytes > 0).then_some(now);
             self.has_probed = false;
         }
         if matches!(class, IoClass::Commit | IoClass::Behind) {
-            self.meter.written(bytes, took, class == IoClass::Behind);
+            self.meter.written(bytes, took);
         }
         let mut own = self.accounts[class as usize];
         own.in_flight -= ticket.units;

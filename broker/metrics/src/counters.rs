@@ -97,6 +97,10 @@ pub struct ApiCounters {
 pub enum DiskOpCategory {
     /// A write to a segment. It is direct unless the broker is configured for buffered I/O.
     Write,
+    /// A write to a segment's page cache, because the volume could not take it in time.
+    BufferedWrite,
+    /// Such bytes are written from the page cache to the volume.
+    WriteBack,
     /// A write to a journal.
     Journal,
     /// Records are read.
@@ -109,8 +113,10 @@ pub enum DiskOpCategory {
 
 impl DiskOpCategory {
     /// All kinds, in the order of the counter arrays.
-    pub const ALL: [DiskOpCategory; 5] = [
+    pub const ALL: [DiskOpCategory; 7] = [
         DiskOpCategory::Write,
+        DiskOpCategory::BufferedWrite,
+        DiskOpCategory::WriteBack,
         DiskOpCategory::Journal,
         DiskOpCategory::Read,
         DiskOpCategory::Flush,
@@ -121,6 +127,8 @@ impl DiskOpCategory {
     pub fn name(self) -> &'static str {
         match self {
             DiskOpCategory::Write => "write",
+            DiskOpCategory::BufferedWrite => "buffered_write",
+            DiskOpCategory::WriteBack => "write_back",
             DiskOpCategory::Journal => "journal",
             DiskOpCategory::Read => "read",
             DiskOpCategory::Flush => "flush",
@@ -370,7 +378,10 @@ impl ShardCounters {
         let counters = &mut self.disk[begun.kind as usize];
         let took = now.saturating_duration_since(begun.at);
         counters.latency.record(took);
-        if self.slowest_disk_operation.is_none_or(|(slowest, _)| took > slowest) {
+        // Linux blocks a buffered write on purpose, and the volume's own warning covers that.
+        if begun.kind != DiskOpCategory::BufferedWrite
+            && self.slowest_disk_operation.is_none_or(|(slowest, _)| took > slowest)
+        {
             self.slowest_disk_operation = Some((took, begun.kind));
         }
         match bytes {

@@ -14,7 +14,7 @@ pub fn saturation_warning(path: &str) -> String {
     )
 }
 
-const OF_EACH: [Gauge; 7] = [
+const OF_EACH: [Gauge; 8] = [
     ("ringlog_log_dir_offline", "1 while a log directory is absent, hangs or fails.", |dir| {
         dir.problem.is_some().into()
     }),
@@ -27,6 +27,11 @@ const OF_EACH: [Gauge; 7] = [
         "ringlog_log_dir_saturated",
         "1 while records arrive faster than a log directory's volume stores them.",
         |dir| dir.is_saturated.into(),
+    ),
+    (
+        "ringlog_log_dir_backlog_bytes",
+        "Bytes in the page cache that wait for a log directory's volume.",
+        |dir| dir.backlog_bytes,
     ),
     (
         "ringlog_log_dir_window_bytes",

@@ -196,6 +196,8 @@ pub struct LogDirMetrics {
     pub replicas: usize,
     /// Whether its volume works, but is the limit for its producers.
     pub is_saturated: bool,
+    /// The bytes in the page cache that wait for its volume.
+    pub backlog_bytes: u64,
     /// How many bytes its volume may have in flight.
     pub window_bytes: u64,
     /// The space of its volume. All of it is 0 if the directory could not be opened.

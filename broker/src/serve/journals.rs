@@ -23,15 +23,15 @@ use ringlog_shard::threads;
 use ringlog_storage::DiskError;
 use ringlog_storage::journal::{
     self, DIR, JournalDamage, JournalEntry, JournalFence, JournalFiles, JournalKind, JournalName,
-    JournalPortion, JournalSizes, LIST, LeftoverEntries, RestoredEntries,
+    JournalPortion, LIST, LeftoverEntries, RestoredEntries,
 };
 use ringlog_wire::Uuid;
 
 use super::copies::LogDirListing;
 use super::progress::DISK_THREADS;
 
-/// The journals of one kind usually take at most 1/64 of the volume together, and 1/8 in a burst.
-const VOLUME_SHARES: JournalSizes = JournalSizes { usual: 64, burst: 8 };
+/// The journals of one kind together take at most one in this many bytes of the volume.
+const VOLUME_BYTES_PER_BYTE: u64 = 64;
 
 /// Lists the journals of an earlier run.
 ///
@@ -430,25 +430,23 @@ pub(super) fn remove(data: &DataDir) -> anyhow::Result<()> {
     remove().with_context(|| format!("{DIR} cannot be removed"))
 }
 
-/// The sizes of the journals in a directory. They are smaller on a small disk.
-pub(super) fn fit_to_volume(config: &Config, data: &DataDir) -> JournalSizes {
-    let JournalSizes { usual, burst } = config.journal_sizes;
+/// The size of each journal in a directory, in bytes. It is smaller on a small disk.
+pub(super) fn fit_to_volume(config: &Config, data: &DataDir) -> u64 {
     let total = data.space().ok().map(|space| space.total).filter(|total| *total > 0);
-    let part = |share: u64| {
-        total.map_or(u64::MAX, |it| (it / share / config.shards as u64).next_multiple_of(64 << 10))
-    };
-    let bytes = part(VOLUME_SHARES.usual);
-    if bytes < usual {
+    let bytes = total.map_or(u64::MAX, |it| {
+        (it / VOLUME_BYTES_PER_BYTE / config.shards as u64).next_multiple_of(64 << 10)
+    });
+    if bytes < config.journal_size {
         let dir = data.root().display();
         tracing::info!(%dir, bytes, "the disk is small, so the journals are below --journal-size");
     }
-    JournalSizes { usual: usual.min(bytes), burst: burst.min(part(VOLUME_SHARES.burst)) }
+    config.journal_size.min(bytes)
 }
 
 /// Creates and opens the journals of all shards, unless the old ones were kept. A broker also works
 /// without journals, so it can start on a full disk.
 pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(JournalName, File)> {
-    if config.journal_sizes.usual == 0 || data.exists(DIR).unwrap_or(true) {
+    if config.journal_size == 0 || data.exists(DIR).unwrap_or(true) {
         return Vec::new();
     }
     let salt = u128::from_be_bytes(random_uuid().0) as u64;

@@ -210,7 +210,7 @@ fn prepare(
             disk,
             path: absolute(data.root()).display().to_string(),
             growth: probe_volume(&data),
-            journal_sizes: journals::fit_to_volume(config, &data),
+            journal_size: journals::fit_to_volume(config, &data),
             deleted: Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space))),
             condition: Default::default(),
             data,

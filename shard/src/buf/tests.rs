@@ -41,14 +41,14 @@ fn a_range_is_written_whole_or_the_error_is_told() {
     let range = chunk.write(0..8192);
     let path = std::env::temp_dir().join(format!("ringlog-buf-{}-range", std::process::id()));
     let file = File::open_buffered(&path, FileOpenMode::Create).unwrap();
-    range.write_to(&file, 4096).unwrap();
+    WriteRange::write_all(std::slice::from_ref(&range), &file, 4096).unwrap();
     let written = std::fs::read(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
     assert_eq!((written.len(), &written[4096..9096]), (4096 + 8192, &[7; 5000][..]));
     assert!(written[..4096].iter().chain(&written[9096..]).all(|byte| *byte == 0));
 
     let full = File::open_buffered(std::path::Path::new("/dev/full"), FileOpenMode::Write).unwrap();
-    let error = range.write_to(&full, 0).unwrap_err();
+    let error = WriteRange::write_all(&[range], &full, 0).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
 }
 

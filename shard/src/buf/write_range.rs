@@ -56,12 +56,16 @@ impl WriteRange {
         self.frozen = self.frozen.slice(bytes..self.frozen.len());
     }
 
-    /// Writes the whole range to a file at position `at`. Blocks the calling thread.
-    pub(crate) fn write_to(&self, file: &File, mut at: u64) -> io::Result<()> {
-        simulated!(file.write_at(at, &self.parts().concat()));
+    /// Writes `ranges` one after the other to a file, from position `at` on. Blocks the calling
+    /// thread.
+    ///
+    /// # Errors
+    /// The system's error. A part may have been written.
+    pub fn write_all(ranges: &[WriteRange], file: &File, mut at: u64) -> io::Result<()> {
+        let parts = ranges.iter().flat_map(WriteRange::parts).filter(|part| !part.is_empty());
+        simulated!(file.write_at(at, &parts.collect::<Vec<_>>().concat()));
         // A partial direct write can only go on at the start of a block.
         let unit = if file.is_direct() { BLOCK_BYTES } else { 1 };
-        let parts = self.parts().into_iter().filter(|part| !part.is_empty());
         let mut parts: Vec<_> = parts.map(IoSlice::new).collect();
         let mut left = &mut parts[..];
         while !left.is_empty() {

@@ -76,7 +76,8 @@ impl FileOps {
     }
 
     pub(super) fn write(&self, file: File, at: u64, range: WriteRange, token: u64) {
-        let job = move || (range.write_to(&file, at).map(|()| range.len()), None);
+        let bytes = range.len();
+        let job = move || (WriteRange::write_all(&[range], &file, at).map(|()| bytes), None);
         self.start(&self.threads.transfers, token, job);
     }
 

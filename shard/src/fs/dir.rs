@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Mutex;
@@ -327,16 +326,10 @@ impl DataDir {
         File::open_buffered(&self.path(path), FileOpenMode::Read)?.sync_data()
     }
 
-    /// Writes a file's dirty pages to the device. This makes nothing durable, but shortens the next
-    /// flush. Falls back to a flush where `sync_file_range` is not supported.
+    /// [`File::write_back`] for a whole file. This shortens the next flush.
     pub fn write_back(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let file = File::open_buffered(&self.path(path), FileOpenMode::Write)?;
-        simulated!(Ok(()));
-        let unsupported = [libc::ENOSYS, libc::EPERM, libc::EINVAL, libc::EOPNOTSUPP].map(Some);
-        match crate::uring::write_back(file.as_fd()) {
-            Err(error) if unsupported.contains(&error.raw_os_error()) => file.sync_data(),
-            written => written,
-        }
+        file.write_back(0..file.size()?)
     }
 
     /// Flushes a directory: the names in it.

@@ -2,12 +2,14 @@
 
 use std::fs::OpenOptions;
 use std::io;
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{AtFlags, FallocateFlags, FlockOperation, OFlags, StatxFlags};
+use rustix::fs::{Advice, AtFlags, FallocateFlags, FlockOperation, OFlags, StatxFlags};
 
 use crate::buf::BLOCK_BYTES;
 use crate::seam::simulated;
@@ -162,6 +164,22 @@ impl File {
     pub fn sync_data(&self) -> io::Result<()> {
         simulated!(sim::disk::of(self.simulated(), |disk| disk.sync(self.simulated())));
         self.kernel().sync_data()
+    }
+
+    /// Moves a range of the file from the page cache to the device. This makes nothing durable, but
+    /// reports an error of any write-back as a flush does. Falls back to a flush where
+    /// `sync_file_range` is not supported.
+    pub fn write_back(&self, range: Range<u64>) -> io::Result<()> {
+        simulated!(sim::disk::of(self.simulated(), |it| it.write_back(self.simulated(), range)));
+        let unsupported = [libc::ENOSYS, libc::EPERM, libc::EINVAL, libc::EOPNOTSUPP].map(Some);
+        match crate::uring::write_back(self.as_fd(), range.clone()) {
+            Err(error) if unsupported.contains(&error.raw_os_error()) => self.sync_data(),
+            written => written,
+        }?;
+        // Pages that are used again are cheaper than new ones. If they stay, nothing else is lost.
+        let bytes = NonZeroU64::new(range.end - range.start);
+        let _ = rustix::fs::fadvise(self, range.start, bytes, Advice::DontNeed);
+        Ok(())
     }
 
     /// Flushes the file's bytes and all its metadata.

@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -18,6 +19,9 @@ use crate::fs::{DirEntry, FileOpenMode, VolumeSpace};
 /// The size in bytes that the simulated volume reports.
 const VOLUME_BYTES: u64 = 1 << 40;
 
+/// With more dirty blocks than this in the page cache, writing into it is as slow as the device.
+const DIRTY_BLOCKS_MAX: usize = (32 << 20) / BLOCK_BYTES;
+
 /// A way in which operations fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
@@ -25,7 +29,7 @@ pub enum DiskFault {
     Read,
     /// EIO from writes, which may be partly done, and from changes of size.
     Write,
-    /// EIO from flushes. A file loses some of its unflushed writes.
+    /// EIO from flushes and write-backs. A file loses some of its unflushed writes.
     Flush,
     /// EIO from creating, renaming and removing.
     Directory,
@@ -68,6 +72,8 @@ pub(crate) struct Disk {
     /// The files that have lost writes in a flush of the volume. As on Linux, the next flush of
     /// such a file reports that again.
     unreported_losses: BTreeSet<usize>,
+    /// The blocks that only the page cache has, by their file and their number.
+    dirty: BTreeSet<(usize, u64)>,
     /// How many flushes of a file, a directory or the volume were asked for.
     pub(super) flushes: u64,
     /// Until then, no operation of a ring and no job of a helper ends.
@@ -109,6 +115,11 @@ pub(crate) fn write_blocking(file: OpenFile, at: u64, bytes: &[u8]) -> io::Resul
     of(file, |disk| disk.write(file, at, bytes))
 }
 
+/// The numbers of the blocks that a range of bytes touches.
+fn blocks(range: Range<u64>) -> Range<u64> {
+    range.start / BLOCK_BYTES as u64..range.end.div_ceil(BLOCK_BYTES as u64)
+}
+
 impl OpenFile {
     fn check_alignment(self, at: u64, bytes: usize) {
         let is_aligned = (at as usize | bytes).is_multiple_of(BLOCK_BYTES);
@@ -127,6 +138,7 @@ impl Disk {
             random,
             has_lost_writes: false,
             unreported_losses: BTreeSet::new(),
+            dirty: BTreeSet::new(),
             flushes: 0,
             stalled_until: 0,
             frozen_until: 0,
@@ -151,6 +163,24 @@ impl Disk {
         self.busy_until = (self.busy_until.max(NOW.get()) + self.service_time).min(self.slow_until);
     }
 
+    /// When a write into the page cache takes effect, and when it ends. Linux slows down only a
+    /// thread that `writes_much`.
+    pub(super) fn buffered_write_times(&mut self, writes_much: bool) -> (Micros, Micros) {
+        let mut runs = NOW.get().max(self.frozen_until);
+        if writes_much && self.dirty.len() > DIRTY_BLOCKS_MAX {
+            self.occupy();
+            runs = self.completion_time(runs);
+        }
+        runs += self.random.latency(50);
+        (runs, runs + self.random.latency(50))
+    }
+
+    /// Takes the blocks in a range of a file out of the dirty ones, and returns their number.
+    fn clean(&mut self, file: OpenFile, range: Range<u64>) -> usize {
+        let Range { start, end } = blocks(range);
+        self.dirty.extract_if((file.index, start)..(file.index, end), |_| true).count()
+    }
+
     pub(super) fn crashed(&self) -> Option<Crash> {
         self.planned_crash.get().filter(|(left, _)| *left == 0).map(|(_, how)| how)
     }
@@ -160,6 +190,7 @@ impl Disk {
         self.has_lost_writes = false;
         self.unreported_losses.clear();
         if how == Crash::PowerLoss {
+            self.dirty.clear();
             self.volume.lose_power(NameOrder::PerName, &mut self.random);
         }
     }
@@ -329,6 +360,7 @@ impl Disk {
         tracing::trace!("flush the volume");
         self.flushes += 1;
         self.count_change()?;
+        self.dirty.clear();
         if self.inject(&[DiskFault::Flush]).is_err() {
             for (index, file) in self.volume.files.iter_mut().enumerate() {
                 let changes = file.unflushed_count();
@@ -388,6 +420,12 @@ impl Disk {
         assert!(file.is_writable, "a file is opened for writing before it is written");
         file.check_alignment(at, bytes.len());
         self.check_capacity(file, at + bytes.len() as u64)?;
+        let range = at..at + bytes.len() as u64;
+        if file.is_direct {
+            assert_eq!(self.clean(file, range), 0, "direct I/O never meets a dirty page");
+        } else {
+            self.dirty.extend(blocks(range).map(|block| (file.index, block)));
+        }
         let was_alive = self.crashed().is_none();
         let result = self.begin_change(&[DiskFault::Write, DiskFault::NoSpace]);
         self.trace.add_bytes(bytes);
@@ -410,6 +448,7 @@ impl Disk {
         tracing::trace!(file = file.index, bytes, "set size");
         self.begin_change(&[DiskFault::Write])?;
         self.volume.files[file.index].resize(bytes as usize);
+        self.clean(file, bytes.next_multiple_of(BLOCK_BYTES as u64)..u64::MAX);
         Ok(())
     }
 
@@ -422,13 +461,25 @@ impl Disk {
     pub(crate) fn sync(&mut self, file: OpenFile) -> io::Result<()> {
         tracing::trace!(file = file.index, "flush");
         self.flushes += 1;
+        self.send_to_device(file, 0..u64::MAX)?;
+        self.volume.files[file.index].flush();
+        if self.unreported_losses.remove(&file.index) { error(libc::EIO) } else { Ok(()) }
+    }
+
+    /// The bytes stay in the device's cache, where a power loss can still take them.
+    pub(crate) fn write_back(&mut self, file: OpenFile, range: Range<u64>) -> io::Result<()> {
+        tracing::trace!(file = file.index, ?range, "write back");
+        self.send_to_device(file, range)?;
+        if self.unreported_losses.remove(&file.index) { error(libc::EIO) } else { Ok(()) }
+    }
+
+    fn send_to_device(&mut self, file: OpenFile, range: Range<u64>) -> io::Result<()> {
         self.count_change()?;
+        self.clean(file, range);
         self.inject(&[DiskFault::Flush]).inspect_err(|_| {
             self.volume.files[file.index].fail_flush(&mut self.random);
             self.has_lost_writes = true;
-        })?;
-        self.volume.files[file.index].flush();
-        if self.unreported_losses.remove(&file.index) { error(libc::EIO) } else { Ok(()) }
+        })
     }
 
     pub(crate) fn drop_clean_pages(&mut self, file: OpenFile) -> io::Result<()> {

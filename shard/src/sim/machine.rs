@@ -280,13 +280,14 @@ impl MachineDisk {
         self.change(|disk| disk.frozen_until = after(span));
     }
 
-    /// Like [`MachineDisk::stall`], but the page cache still takes a shard's own writes.
+    /// Like [`MachineDisk::stall`], but the page cache still takes writes.
     pub fn stall_device(self, span: Duration) {
         self.change(|disk| disk.stalled_until = after(span));
     }
 
-    /// Makes the disk slow but healthy for `span`: it completes one direct write or flush of a ring
-    /// in each `service_time`, and all other operations wait in the same queue.
+    /// Makes the disk slow but healthy for `span`: it completes one direct write, write-back or
+    /// flush of a ring in each `service_time`. Other operations wait in the same queue, and so do
+    /// writes into a full page cache.
     pub fn slow_down(self, service_time: Duration, span: Duration) {
         self.change(|disk| {
             disk.service_time = service_time.as_micros() as Micros;

@@ -19,7 +19,7 @@ use crate::bus;
 use crate::mailbox::Mailbox;
 use crate::reactor::{ListeningSocket, Reactor, ReactorComponents, ShardLimits};
 use crate::turn::{Shard, TurnOutcome};
-use crate::{ReactorBackend, Service, ShardConfig, ShardId, ShardsHandle, helper, seam};
+use crate::{JobQueue, ReactorBackend, Service, ShardConfig, ShardId, ShardsHandle, helper, seam};
 
 /// The typical interval, in microseconds, between runs of a background thread.
 const BACKGROUND_INTERVAL: Micros = 1_000_000;
@@ -68,8 +68,8 @@ pub(crate) fn start_shards<S: Service>(
 ) -> io::Result<ShardsHandle<S::Message>> {
     let mut addresses: Vec<SocketAddr> = config.listeners.clone();
     let mut mailboxes = Vec::new();
-    let helper = |disk, is_ordered| {
-        helper::JobRunner::Simulated(Helper { disk, is_ordered, busy_until: AtomicU64::new(0) })
+    let helper = |disk, queue| {
+        helper::JobRunner::Simulated(Helper { disk, queue, busy_until: AtomicU64::new(0) })
     };
     // Some processes get short queues between shards, so that even a light load fills them.
     let lane_messages = super::random().pick(&[2, 16, config.lane_messages]);
@@ -87,10 +87,9 @@ pub(crate) fn start_shards<S: Service>(
         let index = with(|world| world.add_shard(current()));
         let buffer_bytes = [config.receive_small_buffer_bytes, config.receive_buffer_bytes];
         let ring = seam::Ring::Simulated(Ring::new(index, buffer_bytes));
-        let group =
-            |group: usize| [true, false, true, false].map(|it| helper(group.saturating_sub(1), it));
+        let group = |group: usize| JobQueue::ALL.map(|it| helper(group.saturating_sub(1), it));
         let groups = (0..helper::JobRunners::group_count(config.disks)).map(group).collect();
-        let helpers = helper::JobRunners { groups, handshakes: helper(0, true) };
+        let helpers = helper::JobRunners { groups, handshakes: helper(0, JobQueue::Ordered) };
         let limits = ShardLimits::of(config);
         let parts = ReactorComponents { ring, bus, mailbox, helpers, pool, listening, limits };
         let mut shard = Shard::new(make(id), Reactor::new(parts));
@@ -226,7 +225,7 @@ pub(super) fn execute_at(time: Micros, work: impl FnOnce() + 'static) {
 pub(crate) struct Helper {
     /// The disk whose speed the jobs have.
     disk: usize,
-    is_ordered: bool,
+    queue: JobQueue,
     /// When the latest job ends. Atomic only because real helpers are shared between threads.
     busy_until: AtomicU64,
 }
@@ -234,11 +233,18 @@ pub(crate) struct Helper {
 impl Helper {
     /// Runs `job` after one disk latency, and delivers its result after a second one.
     pub(crate) fn give<M: 'static>(&self, mailbox: Arc<Mailbox<M>>, job: Box<dyn FnOnce() -> M>) {
-        let free = if self.is_ordered { self.busy_until.load(Ordering::Relaxed) } else { 0 };
+        let free =
+            if self.queue.is_ordered() { self.busy_until.load(Ordering::Relaxed) } else { 0 };
         let (runs, ends) = with(|world| {
             let machine = world.machine(current());
             machine.jobs += 1;
             let disk = &mut machine.disks[self.disk];
+            if self.queue == JobQueue::PageCache {
+                return disk.buffered_write_times(true);
+            }
+            if self.queue == JobQueue::WriteBack {
+                disk.occupy();
+            }
             let runs = disk.completion_time(free.max(NOW.get()));
             (runs, disk.completion_time(runs))
         });

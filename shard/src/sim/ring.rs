@@ -263,14 +263,18 @@ impl Ring {
         let machine = current();
         with(|world| {
             let disk = &mut world.machine(machine).disks[op.file.simulated().disk];
-            match op.kind {
-                FileOpKind::Write { .. } if op.file.is_direct() => disk.occupy(),
-                FileOpKind::Sync => disk.occupy(),
-                FileOpKind::Write { .. }
-                | FileOpKind::Read { .. }
-                | FileOpKind::Allocate { .. } => {}
-            }
-            let done = disk.completion_time(NOW.get());
+            let done = match op.kind {
+                FileOpKind::Write { .. } if !op.file.is_direct() => {
+                    disk.buffered_write_times(false).1
+                }
+                FileOpKind::Write { .. } | FileOpKind::Sync => {
+                    disk.occupy();
+                    disk.completion_time(NOW.get())
+                }
+                FileOpKind::Read { .. } | FileOpKind::Allocate { .. } => {
+                    disk.completion_time(NOW.get())
+                }
+            };
             let effect = world.random.range(NOW.get()..done);
             let key = world.scheduled;
             world.shard(shard).file_ops.insert(key, op);

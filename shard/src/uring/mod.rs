@@ -28,7 +28,7 @@ pub use receive::{LentBuffer, ReceivedBuffer};
 pub use registered::RegisteredBuffers;
 pub use send::{SendBatch, SendBuffer, ZeroCopyNotification};
 pub use setup::{BufferConfig, RingConfig, ring_bytes, try_out, unsupported};
-pub use sys::{EventFd, disconnect, forbid, run_in_background, write_back};
+pub use sys::{EventFd, SubmitWait, disconnect, forbid, run_in_background, write_back};
 pub(crate) use sys::{signal, unacknowledged_bytes, with_descriptor};
 
 use receive::BufferGroup;
@@ -58,17 +58,6 @@ pub enum BufferGroupId {
     Small = 0,
     /// A few large buffers, for busy connections.
     Large = 1,
-}
-
-/// How long to wait for a completion when submitting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SubmitWait {
-    /// Not at all.
-    No,
-    /// Until there is one.
-    Forever,
-    /// Until there is one or this time is over.
-    AtMost(Duration),
 }
 
 /// A completed ring operation. The simulated ring uses its own socket and buffer types.

@@ -1,13 +1,23 @@
 //! The few system calls that none of our dependencies wraps safely.
 
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring};
 
-use super::SubmitWait;
+/// How long to wait for a completion when submitting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubmitWait {
+    /// Not at all.
+    No,
+    /// Until there is one.
+    Forever,
+    /// Until there is one or this time is over.
+    AtMost(Duration),
+}
 
 /// Enters the kernel: submits, runs deferred work, and waits if asked to.
 pub(super) fn enter(ring: &IoUring, queued: u32, wait: SubmitWait) -> io::Result<()> {
@@ -95,14 +105,15 @@ impl AsRawFd for EventFd {
     }
 }
 
-/// Writes a file's dirty pages to the device and waits for that, without flushing the device.
-pub fn write_back(file: BorrowedFd<'_>) -> io::Result<()> {
+/// Writes the dirty pages in a range of a file to the device and waits for that, without flushing
+/// the device.
+pub fn write_back(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
+    let (at, bytes) = (range.start as i64, (range.end - range.start) as i64);
     let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
         | libc::SYNC_FILE_RANGE_WRITE
         | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-    // A length of 0 means "to the end of the file".
     // SAFETY: the descriptor is open, and the call takes no pointer.
-    match unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } {
+    match unsafe { libc::sync_file_range(file.as_raw_fd(), at, bytes, flags) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }

@@ -19,7 +19,7 @@
 //! ringlog.journal-do-not-move/
 //!     <shard>.<salt>.<number>.cached      frames; the files of a journal take turns
 //!     <shard>.<salt>.<number>.flushed
-//!     <shard>.<salt>.<word>.cached        scratch files without frames
+//!     <shard>.<salt>.<word>.cached        a scratch file without frames
 //!     <topic id>.<partition>.<era>.fence  empty
 //! ```
 //!
@@ -38,23 +38,14 @@ pub use fences::JournalFences;
 pub use files::{DIR, FILES, JournalFence, JournalFiles, JournalName, LIST, create, remove};
 pub use frame::{ENTRY_HEADER_BYTES, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader, JournalEntry};
 pub use policy::{
-    BypassReason, DeviceCache, FRAME_BYTES_MAX, FileJob, FramePlacement, JournalConditions,
-    JournalFileAction, JournalGroupProgress, JournalPolicy, JournalUsage, JournalWriteMode, LogMut,
-    LogTable, UnwrittenMemoryUsage, WriteRoute,
+    BypassReason, FRAME_BYTES_MAX, FileJob, FramePlacement, JournalConditions, JournalFileAction,
+    JournalGroupProgress, JournalPolicy, JournalUsage, JournalWriteMode, LogMut, LogTable,
+    WriteRoute,
 };
 pub use read::{JournalDamage, JournalPortion, read};
 pub use replay::{LeftoverEntries, RestoredEntries, select};
 
 use crate::ops::BLOCK_BYTES;
-
-/// The sizes of one journal, in bytes. With 0, there is no journal.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct JournalSizes {
-    /// The journal stays within this size while the disk keeps up with the producers.
-    pub usual: u64,
-    /// Otherwise the cached journal grows up to this size.
-    pub burst: u64,
-}
 
 /// Each shard has one journal of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

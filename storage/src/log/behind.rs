@@ -83,19 +83,13 @@ impl<M: ChunkAllocator> Log<M> {
             && self.first_awaiting_flush().is_none()
     }
 
-    /// About when the next bytes to be written were appended, in milliseconds since 1970.
-    pub fn next_write_appended_ms(&self) -> Option<i64> {
-        let unsubmitted = self.open_segments().filter(|(it, writer)| writer.submitted < it.size);
-        unsubmitted.last().map(|(it, writer)| it.tail.chunk_taken_ms(writer.submitted))
-    }
-
     /// Whether records cannot be journaled until their segment's file is created.
     pub fn awaits_file(&self) -> bool {
         self.open_segments().any(|(segment, writer)| segment.size > 0 && !writer.is_created)
     }
 
     /// How many bytes a journal of this kind lacks, or why it cannot take care of them.
-    pub(crate) fn journal_backlog(&self, kind: JournalKind) -> Result<u64, BypassReason> {
+    pub(crate) fn unjournaled_bytes(&self, kind: JournalKind) -> Result<u64, BypassReason> {
         self.open_segments().try_fold(0, |sum, (segment, writer)| {
             let from = writer.protected(kind);
             if kind == JournalKind::Flushed && from != segment.size {
@@ -110,9 +104,9 @@ impl<M: ChunkAllocator> Log<M> {
         })
     }
 
-    /// Adds the extents to `out` that a journal has to take, if [`Log::journal_backlog`] allows it.
-    /// A new segment is left out until its file exists. For a failed log, the extents are all that
-    /// depends on the journal, so that the owner can replace the old copy with a new one.
+    /// Adds the extents to `out` that a journal has to take, if [`Log::unjournaled_bytes`] allows
+    /// it. A new segment is left out until its file exists. For a failed log, the extents are all
+    /// that depends on the journal, so that the owner can replace the old copy with a new one.
     pub(crate) fn unjournaled(&mut self, kind: JournalKind, out: &mut Vec<SegmentExtent>) {
         let is_failed = self.is_failed();
         for index in self.first_open()..self.segments.len() {

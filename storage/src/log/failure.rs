@@ -13,7 +13,7 @@ pub enum FailedOperation {
     Allocate,
     /// Writing batches.
     Write,
-    /// Flushing to the disk. A failed flush must never be retried.
+    /// Flushing to the disk, or writing the page cache back. This must never be retried.
     Flush,
     /// Cutting the file to the length of its batches.
     TruncateFile,

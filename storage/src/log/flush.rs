@@ -28,14 +28,6 @@ impl<M: ChunkAllocator> Log<M> {
             && self.open_segments().any(|(_, it)| it.due.flush > it.submitted)
     }
 
-    /// Whether a flush of a log with `flush.ms` waits for a backlog of writes. If a journal took
-    /// further records, a power loss could cost far more than that time.
-    pub(crate) fn is_timed_flush_late(&self) -> bool {
-        let backlog_max = self.config.write_bytes_max;
-        self.config.flush.ms.is_some()
-            && self.open_segments().any(|(_, it)| it.due.flush > it.submitted + backlog_max)
-    }
-
     /// Applies `flush.messages` after the batch at `base_offset` was appended.
     pub(super) fn flush_by_count(&mut self, base_offset: i64) {
         if self.config.flush.messages.is_some_and(|limit| self.unflushed_messages() >= limit) {

@@ -73,4 +73,9 @@ fn check_writes(writer: &SegmentWriter) {
         }
     }
     assert_eq!(covered, writer.submitted, "every submitted byte is written or pending");
+    if writer.has_backlog() {
+        assert_eq!(writer.dirty.end, writer.submitted, "no direct write follows a backlog");
+        assert!(writer.flights.len() <= 1, "a buffered write is alone");
+    }
+    assert!(writer.write_backs == 0 || !writer.syncing, "an error has one operation to report it");
 }

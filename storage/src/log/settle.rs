@@ -16,7 +16,10 @@ impl<M: ChunkAllocator> Log<M> {
         let at = at.expect("every op is answered once");
         let PendingDiskOp { id, file, purpose } = self.pending.swap_remove(at);
         if self.failure.is_some() {
-            let is_flush = matches!(purpose, DiskOpPurpose::Sync { .. } | DiskOpPurpose::SealSync);
+            let is_flush = matches!(
+                purpose,
+                DiskOpPurpose::WriteBack | DiskOpPurpose::Sync { .. } | DiskOpPurpose::SealSync
+            );
             if is_flush && let Err(error) = done.result {
                 self.flush_failed(file, error);
             }
@@ -53,11 +56,13 @@ impl<M: ChunkAllocator> Log<M> {
                 writer.allocated = to;
             }
             DiskOpPurpose::Write => self.writer_mut(index).write_done(id),
+            DiskOpPurpose::WriteBack => self.writer_mut(index).write_backs -= 1,
             DiskOpPurpose::Sync { mark } => {
                 let writer = self.writer_mut(index);
                 writer.syncing = false;
                 assert!(mark.position >= writer.synced_mark.position, "flushes do not go back");
                 writer.synced_mark = mark;
+                writer.dirty.start = mark.position.clamp(writer.dirty.start, writer.dirty.end);
                 writer.is_dir_entry_synced = true;
             }
             DiskOpPurpose::SealTruncate => self.set_seal_step(index, SealStep::Truncated),
@@ -176,7 +181,9 @@ impl<M: ChunkAllocator> Log<M> {
             DiskOpPurpose::Create => FailedOperation::CreateFile,
             DiskOpPurpose::Allocate { .. } => FailedOperation::Allocate,
             DiskOpPurpose::Write => FailedOperation::Write,
-            DiskOpPurpose::Sync { .. } | DiskOpPurpose::SealSync => FailedOperation::Flush,
+            DiskOpPurpose::WriteBack | DiskOpPurpose::Sync { .. } | DiskOpPurpose::SealSync => {
+                FailedOperation::Flush
+            }
             DiskOpPurpose::SealTruncate => FailedOperation::TruncateFile,
             DiskOpPurpose::SealFile => FailedOperation::ReplaceIndex,
             DiskOpPurpose::CheckpointFile => unreachable!("a recovery point is given up"),

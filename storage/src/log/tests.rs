@@ -2,6 +2,7 @@
 //! simulator covers the rest.
 
 mod append;
+mod backlog;
 mod compact;
 mod follow;
 mod open;
@@ -261,6 +262,10 @@ fn describe(kind: &DiskOpKind<SimWrite>) -> String {
         DiskOpKind::Create { path, size, .. } => format!("create {} {size}", name(path)),
         DiskOpKind::Allocate { from, to } => format!("allocate {from}..{to}"),
         DiskOpKind::Write { at, data } => format!("write {at}+{}", data.len()),
+        DiskOpKind::BufferedWrite { at, parts, .. } => {
+            format!("buffer {at}+{}", parts.concat().len())
+        }
+        DiskOpKind::WriteBack { range } => format!("write back {range:?}"),
         DiskOpKind::Sync { entry: false } => "sync".to_owned(),
         DiskOpKind::Sync { entry: true } => "sync with its entry".to_owned(),
         DiskOpKind::Truncate { size } => format!("truncate {size}"),

@@ -14,6 +14,7 @@
 
 use std::path::PathBuf;
 
+use super::backlog::{may_write_back, may_write_directly};
 use super::{DiskOpPurpose, EPOCHS_NAME, Log, MID_SNAPSHOTS_MAX, PendingDiskOp};
 use crate::config::{Durability, LogConfig};
 use crate::journal::JournalKind;
@@ -35,11 +36,11 @@ const DOUBLING_BYTES_MAX: u64 = 1 << 20;
 const WRITE_BEHIND_FACTOR: usize = 4;
 
 /// What one call of [`Log::take_ops_within`] may write, in bytes.
-struct WriteQuota {
+pub(super) struct WriteQuota {
     /// No write begins when this is 0. The last one is not cut, because that costs an operation.
-    left: u64,
+    pub left: u64,
     /// The largest write.
-    piece: u64,
+    pub piece: u64,
 }
 
 /// Assigns ids to disk ops and records the purpose of each.
@@ -66,7 +67,8 @@ impl<M: ChunkAllocator> Log<M> {
         self.take_ops_within(u64::MAX, out);
     }
 
-    /// Like [`Log::take_ops`], but the new writes end soon after they have `write_bytes` together.
+    /// Like [`Log::take_ops`], but the new writes to the device end soon after they have
+    /// `write_bytes` together.
     pub fn take_ops_within(&mut self, write_bytes: u64, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         if self.failure.is_some() {
             return;
@@ -87,9 +89,15 @@ impl<M: ChunkAllocator> Log<M> {
         self.take_retirement(out);
     }
 
-    /// Whether [`Log::take_ops`] has records to write.
+    /// Whether [`Log::take_ops`] has records for the device: a direct write or a write-back.
     pub fn has_writes(&self) -> bool {
-        let has_writes = |(it, writer)| write_end(&self.config, it, writer) > writer.submitted;
+        let has_writes = |(it, writer): (_, &SegmentWriter)| {
+            if may_write_directly(writer) {
+                write_end(&self.config, it, writer) > writer.submitted
+            } else {
+                may_write_back(&self.config, writer)
+            }
+        };
         self.failure.is_none() && self.open_segments().any(has_writes)
     }
 
@@ -195,6 +203,8 @@ impl<M: ChunkAllocator> Log<M> {
         quota: &mut WriteQuota,
         out: &mut Vec<DiskOp<WriteOf<M>>>,
     ) {
+        self.take_buffered_write(index, out);
+        self.take_write_backs(index, quota, out);
         let Log { config, segments, next_id, pending, .. } = self;
         let mut submitter = DiskOpSubmitter { next_id, pending, out };
         take_waiting(&mut segments[index], &mut submitter);
@@ -204,17 +214,18 @@ impl<M: ChunkAllocator> Log<M> {
     fn take_sync(&mut self, index: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         let config = &self.config;
         let writer = self.segments[index].writer.as_ref().expect("an open segment has a writer");
+        // A flush would put a whole backlog into the device's queue, so a checkpoint waits.
         let checkpoint_waits = writer.checkpoint.as_ref().is_some_and(|checkpoint| {
             checkpoint.files.is_none()
+                && !writer.has_backlog()
                 && checkpoint.at.position <= writer.written_mark.position
                 && checkpoint.at.position > writer.synced_mark.position
         });
-        let wanted =
-            checkpoint_waits || writer.is_flush_due() || awaited_flush_bytes(config, writer) > 0;
+        let wanted = checkpoint_waits || is_flush_wanted(config, writer);
         // Once the segment is being cut, sealing brings its own flush.
         let cutting = writer.seal.as_ref().is_some_and(|seal| seal.step != SealStep::Draining);
         let writing = !writer.flights.is_empty() && must_flush_first(config, writer);
-        if writer.syncing || cutting || writing || !wanted {
+        if writer.syncing || writer.write_backs > 0 || cutting || writing || !wanted {
             return;
         }
         let mark = writer.written_mark;
@@ -264,6 +275,7 @@ impl<M: ChunkAllocator> Log<M> {
             && writer.flights.is_empty()
             && !writer.allocating
             && !writer.syncing
+            && !writer.has_backlog()
             && writer.checkpoint.is_none();
         let Some(seal) = writer.seal.as_mut() else { return };
         match seal.step {
@@ -418,13 +430,23 @@ fn is_wanted<C: Chunk>(config: &LogConfig, segment: &Segment<C>) -> bool {
         || segment.size > writer.allocated.max(writer.written)
         || writer.seal.is_some()
         || writer.checkpoint.is_some()
-        || writer.is_flush_due()
-        || awaited_flush_bytes(config, writer) > 0
+        // Only an open handle is sure to learn that the kernel's own write-back has failed.
+        || writer.has_backlog()
+        || is_flush_wanted(config, writer)
+}
+
+/// Whether a flush was requested or is awaited, and its records are written.
+pub(super) fn is_flush_wanted(config: &LogConfig, writer: &SegmentWriter) -> bool {
+    writer.is_flush_due() || awaited_flush_bytes(config, writer) > 0
 }
 
 /// The position up to which a segment is to be written now. Nothing is to be written if the result
 /// is at most `writer.submitted`.
-fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &SegmentWriter) -> u64 {
+pub(super) fn write_end<C: Chunk>(
+    config: &LogConfig,
+    segment: &Segment<C>,
+    writer: &SegmentWriter,
+) -> u64 {
     let is_busy = !writer.flights.is_empty();
     let blocks_end = block_floor(segment.size);
     let if_larger = |end, bytes| if end >= block_ceil(writer.submitted) + bytes { end } else { 0 };
@@ -508,7 +530,7 @@ fn take_fresh<C: Chunk>(
 ) {
     let writer = segment.writer.as_ref().expect("an open segment has a writer");
     let upto = write_end(config, segment, writer).min(writer.allocated);
-    if quota.left == 0 || must_flush_first(config, writer) {
+    if quota.left == 0 || !may_write_directly(writer) || must_flush_first(config, writer) {
         return;
     }
     let writer = segment.writer.as_mut().expect("an open segment has a writer");

@@ -21,6 +21,8 @@ struct OpenFile {
     size: u64,
     /// The blocks below this byte position have been written before.
     written: u64,
+    /// The blocks that were submitted to the page cache, and to no write-back or flush since.
+    dirty: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -144,6 +146,11 @@ impl SimDisk {
             DiskOpKind::Write { at, data: bytes } => {
                 self.volume.files[node?].write(at as usize, &bytes);
             }
+            DiskOpKind::BufferedWrite { at, parts, .. } => {
+                self.volume.files[node?].write(at as usize, &parts.concat());
+            }
+            // The bytes are no more durable in the device's cache than in the kernel's.
+            DiskOpKind::WriteBack { .. } => _ = node?,
             DiskOpKind::Sync { entry } => {
                 let node = node?;
                 if entry {
@@ -192,7 +199,7 @@ impl SimDisk {
         let written = self.queue.released.remove(&file).map_or(written, |file| file.written);
         let size = size.max(self.volume.files[node].size() as u64);
         self.resize(node, size as usize);
-        self.queue.open.insert(file, OpenFile { node, size, written });
+        self.queue.open.insert(file, OpenFile { node, size, written, dirty: BTreeSet::new() });
         Ok(())
     }
 
@@ -205,7 +212,7 @@ impl SimDisk {
 
     fn fail(&mut self, op: DiskOp<SimWrite>) {
         match (&op.kind, self.queue.open.get(&op.file)) {
-            (DiskOpKind::Sync { .. }, Some(file)) => {
+            (DiskOpKind::Sync { .. } | DiskOpKind::WriteBack { .. }, Some(file)) => {
                 self.fail_flush(file.node);
                 self.shrink_covers(op.file, usize::MAX);
             }
@@ -246,6 +253,13 @@ impl SimDisk {
                     self.volume.files[node].write(at, &sectors[first..end].concat());
                 }
             }
+            DiskOpKind::BufferedWrite { at, parts, .. } => {
+                let bytes = parts.concat();
+                let count = self.random.index(bytes.len() + 1);
+                if let Some(node) = node {
+                    self.volume.files[node].write(at as usize, &bytes[..count]);
+                }
+            }
             DiskOpKind::Replace { path, bytes } => {
                 self.put_partly(&self.queue.dir.join(path), &bytes);
             }
@@ -260,7 +274,10 @@ impl SimDisk {
                 paths.truncate(self.random.index(paths.len() + 1));
                 self.mark_deleted(paths);
             }
-            DiskOpKind::Truncate { .. } | DiskOpKind::Close | DiskOpKind::Remove { .. } => {}
+            DiskOpKind::WriteBack { .. }
+            | DiskOpKind::Truncate { .. }
+            | DiskOpKind::Close
+            | DiskOpKind::Remove { .. } => {}
         }
     }
 }
@@ -296,26 +313,65 @@ impl Queue {
             DiskOpKind::Truncate { .. } if in_flight(is_write) => {
                 return Err("a cut while a write is in flight");
             }
+            DiskOpKind::BufferedWrite { .. } if in_flight(has_bytes) => {
+                return Err("a buffered write beside another write");
+            }
+            DiskOpKind::Write { .. } if in_flight(uses_page_cache) => {
+                return Err("a direct write beside the page cache");
+            }
+            DiskOpKind::Sync { .. }
+                if in_flight(|it| matches!(it, DiskOpKind::WriteBack { .. })) =>
+            {
+                return Err("a flush beside a write-back");
+            }
+            DiskOpKind::WriteBack { .. }
+                if in_flight(|it| matches!(it, DiskOpKind::Sync { .. })) =>
+            {
+                return Err("a write-back beside a flush");
+            }
             DiskOpKind::Close if in_flight(|kind| !is_replace(kind)) => {
                 return Err("closed while an op is in flight");
             }
             _ => {}
         }
+        let buffered_from = self.waiting.iter().find_map(|it| match it.op.kind {
+            DiskOpKind::BufferedWrite { at, .. } if it.op.file == op.file => Some(at),
+            _ => None,
+        });
         if in_flight(|kind| matches!(kind, DiskOpKind::Close | DiskOpKind::Truncate { .. })) {
             return Err("the file is being closed or cut");
         }
         let Some(file) = self.open.get_mut(&op.file) else {
             return Err("the file is not open");
         };
-        let DiskOpKind::Write { at, data } = &op.kind else { return Ok(()) };
-        let end = at + data.len() as u64;
+        // An op need not cover the blocks of a buffered write that is still in flight.
+        let is_pending = |block: &u64| buffered_from.is_some_and(|at| block * BLOCK_BYTES >= at);
+        let (at, bytes) = match &op.kind {
+            DiskOpKind::Write { .. } if !file.dirty.is_empty() => {
+                return Err("a direct write to a file with dirty pages");
+            }
+            DiskOpKind::Write { at, data } => (at, data.len()),
+            DiskOpKind::BufferedWrite { at, parts, .. } => (at, parts.iter().map(Vec::len).sum()),
+            DiskOpKind::WriteBack { range } => {
+                file.dirty.retain(|it| !range.contains(&(it * BLOCK_BYTES)) || is_pending(it));
+                return Ok(());
+            }
+            DiskOpKind::Sync { .. } => {
+                file.dirty.retain(is_pending);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let end = at + bytes as u64;
         if !at.is_multiple_of(BLOCK_BYTES) || !end.is_multiple_of(BLOCK_BYTES) || *at >= end {
             return Err("a write is in whole blocks");
         }
         if end > file.size {
             return Err("a write past the allocated size");
         }
-        if *at < file.written && data.len() as u64 != BLOCK_BYTES {
+        if uses_page_cache(&op.kind) {
+            file.dirty.extend(at / BLOCK_BYTES..end / BLOCK_BYTES);
+        } else if *at < file.written && bytes as u64 != BLOCK_BYTES {
             return Err("a rewrite is an op of its own, one block long");
         }
         file.written = file.written.max(end);
@@ -330,7 +386,15 @@ impl Queue {
 }
 
 fn is_write(kind: &DiskOpKind<SimWrite>) -> bool {
-    matches!(kind, DiskOpKind::Write { .. } | DiskOpKind::Allocate { .. })
+    has_bytes(kind) || matches!(kind, DiskOpKind::WriteBack { .. } | DiskOpKind::Allocate { .. })
+}
+
+fn has_bytes(kind: &DiskOpKind<SimWrite>) -> bool {
+    matches!(kind, DiskOpKind::Write { .. } | DiskOpKind::BufferedWrite { .. })
+}
+
+fn uses_page_cache(kind: &DiskOpKind<SimWrite>) -> bool {
+    matches!(kind, DiskOpKind::BufferedWrite { .. } | DiskOpKind::WriteBack { .. })
 }
 
 fn is_replace(kind: &DiskOpKind<SimWrite>) -> bool {
@@ -340,6 +404,9 @@ fn is_replace(kind: &DiskOpKind<SimWrite>) -> bool {
 fn describe(kind: &DiskOpKind<SimWrite>) -> String {
     match kind {
         DiskOpKind::Write { at, data } => format!("Write {at}..{}", at + data.len() as u64),
+        DiskOpKind::BufferedWrite { at, parts, .. } => {
+            format!("BufferedWrite {at}..{}", at + parts.concat().len() as u64)
+        }
         DiskOpKind::Replace { path, .. } => format!("Replace {}", path.display()),
         other => format!("{other:?}"),
     }

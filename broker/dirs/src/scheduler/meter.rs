@@ -1,10 +1,8 @@
-//! Measures how fast a volume stores one shard's records, and whether it is their limit.
+//! Finds out whether a volume is the limit for one shard's records.
 
 use std::mem::take;
 use std::time::{Duration, Instant};
 
-/// A shard that has not written lately assumes this many bytes in this time.
-const PRIOR: (u64, Duration) = (256 << 10, Duration::from_millis(1));
 /// A second counts as saturated if writes have waited for this long in it.
 const SATURATED_WAIT: Duration = Duration::from_millis(800);
 /// A volume that writes fewer bytes in such a second is not saturated, but broken.
@@ -14,11 +12,6 @@ const SATURATED_TICKS: u32 = 5;
 
 #[derive(Default)]
 pub(super) struct WriteMeter {
-    /// The bytes that were written behind a journal, and the time in which any were due. Both lose
-    /// a quarter in each second.
-    bytes: u64,
-    busy: Duration,
-    busy_since: Option<Instant>,
     /// How long writes have waited in the shard's queue since the last tick.
     waited: Duration,
     waiting_since: Option<Instant>,
@@ -31,28 +24,19 @@ pub(super) struct WriteMeter {
 
 impl WriteMeter {
     /// Notes the state from `now` on.
-    pub fn update(&mut self, now: Instant, is_busy: bool, is_waiting: bool) {
-        self.busy += self.busy_since.map_or(Duration::ZERO, |since| now - since);
+    pub fn update(&mut self, now: Instant, is_waiting: bool) {
         self.waited += self.waiting_since.map_or(Duration::ZERO, |since| now - since);
-        self.busy_since = is_busy.then_some(now);
         self.waiting_since = is_waiting.then_some(now);
     }
 
     /// A write has ended.
-    pub fn written(&mut self, bytes: u64, took: Duration, is_behind: bool) {
-        self.bytes += if is_behind { bytes } else { 0 };
+    pub fn written(&mut self, bytes: u64, took: Duration) {
         self.recent_bytes += bytes;
         self.slowest = self.slowest.max(took);
     }
 
-    pub fn bytes_per_second(&self) -> u64 {
-        ((self.bytes + PRIOR.0) as f64 / (self.busy + PRIOR.1).as_secs_f64()) as u64
-    }
-
     /// Once a second.
     pub fn tick(&mut self) {
-        self.bytes -= self.bytes / 4;
-        self.busy -= self.busy / 4;
         let waited = take(&mut self.waited).max(take(&mut self.slowest));
         if take(&mut self.recent_bytes) >= WORKING_BYTES_MIN && waited >= SATURATED_WAIT {
             self.saturated_ticks = SATURATED_TICKS.min(self.saturated_ticks + 1);

@@ -249,6 +249,40 @@ fn a_shard_that_is_stuck_with_the_whole_window_does_not_stop_the_others() {
 }
 
 #[test]
+fn a_volume_is_behind_for_a_shard_whose_writes_keep_waiting() {
+    let mut bench = Bench::new();
+    let start = bench.now;
+    let mut device = VecDeque::new();
+    (0..100).for_each(|_| bench.push(Behind));
+    let mut behind = Vec::new();
+    for _ in 0..110 {
+        while bench.pop().is_some() {
+            device.push_back(bench.queue.begin(bench.now, Behind, MIB));
+        }
+        behind.extend(bench.queue.is_behind(bench.now).then_some(bench.now - start));
+        bench.now += 10 * MS;
+        device.pop_front().into_iter().for_each(|ticket| bench.end(ticket, MIB));
+    }
+    assert_eq!(behind[0], BEHIND_AFTER);
+    assert!(!bench.queue.is_behind(bench.now), "it has caught up");
+}
+
+#[test]
+fn a_volume_that_stands_still_is_behind_for_all_shards_until_it_goes_on() {
+    let mut bench = Bench::new();
+    let other = IoScheduler::<()>::new(DirIndex::FIRST, bench.queue.volume.clone());
+    let ticket = bench.begin(Behind);
+    for is_behind in [false, true] {
+        bench.now += 40 * MS;
+        bench.pop();
+        assert_eq!(other.is_behind(bench.now), is_behind);
+    }
+    bench.end(ticket, 1);
+    bench.pop();
+    assert!(!other.is_behind(bench.now));
+}
+
+#[test]
 fn a_shard_that_stops_during_its_reads_leaves_the_window_to_the_others() {
     let mut bench = Bench::new();
     let mut other = IoScheduler::new(DirIndex::FIRST, bench.queue.volume.clone());

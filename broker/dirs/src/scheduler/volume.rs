@@ -49,12 +49,12 @@ pub struct VolumeLoad {
     goal_micros: AtomicU64,
     /// When the goal is too old, in microseconds since `epoch`.
     goal_expires_at: AtomicU64,
-    /// A moving average of the age of the records for which shards claim the volume.
-    usual_age_micros: AtomicU64,
     /// How many shards wait with producers' records.
     pub(super) waiting_writers: AtomicUsize,
     /// How many shards have done so for most of the last seconds.
     pub(super) saturated_shards: AtomicUsize,
+    /// How many shards have requests in flight, and have seen none of them end for a while.
+    pub(super) stalled_shards: AtomicUsize,
     /// The bytes that other requests may move ahead of those records.
     yielding_credit: AtomicI64,
     epoch: OnceLock<Instant>,
@@ -70,9 +70,9 @@ impl Default for VolumeLoad {
             window: PORTION_BYTES_MAX.into(),
             goal_micros: (GOAL_MIN.as_micros() as u64).into(),
             goal_expires_at: 0.into(),
-            usual_age_micros: 0.into(),
             waiting_writers: 0.into(),
             saturated_shards: 0.into(),
+            stalled_shards: 0.into(),
             yielding_credit: 0.into(),
             epoch: OnceLock::new(),
             calm_at: 0.into(),
@@ -102,17 +102,6 @@ impl VolumeLoad {
 
     pub(super) fn claim(&self, bytes: u64) -> BandwidthClaim {
         BandwidthClaim { position: self.claimed.fetch_add(bytes, Relaxed), bytes }
-    }
-
-    /// Claims a portion, or two for records of more than the usual `age`. So a busier shard gets
-    /// more of the volume, and its journal does not fill up long before the others.
-    pub(super) fn claim_portions(&self, age: Option<Duration>) -> BandwidthClaim {
-        let is_older = age.is_some_and(|age| {
-            let (age, usual) = (age.as_micros() as u64, self.usual_age_micros.load(Relaxed));
-            self.usual_age_micros.store((15 * usual + age) / 16, Relaxed);
-            age > usual
-        });
-        self.claim(self.portion_bytes() * if is_older { 2 } else { 1 })
     }
 
     pub(super) fn admits(&self, claim: BandwidthClaim) -> bool {

@@ -513,8 +513,8 @@ impl Components {
     /// A job on a helper thread has ended.
     pub fn completed(&mut self, cx: &mut Context<'_>, completion: JobCompletion) {
         match completion {
-            JobCompletion::LogOp { dir, token, job, result } => {
-                self.disk.writer.blocking_done(cx, dir, token, job, result);
+            JobCompletion::LogOp { dir, queue, token, job, result } => {
+                self.disk.writer.blocking_done(cx, dir, queue, token, job, result);
             }
             JobCompletion::Checked(key, wrapped, Ok(())) => {
                 send_to_controller(cx, key, wrapped);
@@ -564,9 +564,6 @@ impl Components {
             JobCompletion::JournalFile(dir, kind, job, it) => {
                 self.disk.journals.file_job_done(cx, dir, kind, job, it)
             }
-            JobCompletion::JournalWrittenBack(dir, kind) => {
-                self.disk.journals.written_back(dir, kind)
-            }
             JobCompletion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
             JobCompletion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
         }
@@ -580,16 +577,17 @@ impl Components {
         result: io::Result<u32>,
         buffer: Option<ReadBuf>,
     ) {
+        let bytes = result.as_ref().ok().copied().map(u64::from);
         match cx.disk.in_flight.remove(DiskWorkKey::from_u64(token)) {
             Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
             Some(DiskWork::Journal(kind, begun, ticket)) => {
-                note_end(cx, begun, Some(ticket), &result);
+                note_end(cx, begun, Some(ticket), bytes);
                 cx.disk.dirs[ticket.dir].has_written |=
                     result.is_ok() && kind == journal::JournalKind::Flushed;
                 self.disk.journals.disk_done(cx, ticket.dir, kind, result.map(drop));
             }
             Some(DiskWork::Read { by, ticket, begun }) => {
-                note_end(cx, begun, Some(ticket), &result);
+                note_end(cx, begun, Some(ticket), bytes);
                 let buffer = result.map(|_| buffer.expect("a read on the ring has a buffer"));
                 self.disk.reader.read_done(cx, by, buffer);
             }

@@ -10,7 +10,7 @@ use ringlog_ids::DirIndex;
 use ringlog_metrics::StartedDiskOp;
 use ringlog_partition::slab::{DiskWorkKey, LogKey, Slab};
 use ringlog_storage::FileId;
-use ringlog_storage::journal::{self, DeviceCache, JournalFences};
+use ringlog_storage::journal::{self, JournalFences};
 
 use crate::files::deleted_files::DeletedFiles;
 use crate::files::handles::FileHandles;
@@ -26,7 +26,9 @@ pub struct LogOp {
     pub id: u64,
     pub file: FileId,
     pub begun: StartedDiskOp,
-    /// Present for a write.
+    /// The bytes that the operation writes.
+    pub bytes: u64,
+    /// Present for a write to the device.
     pub ticket: Option<IoTicket>,
 }
 
@@ -59,9 +61,10 @@ pub struct DirState {
     pub fences: JournalFences,
     /// Files of deleted segments that wait for their removal.
     pub deleted_files: DeletedFiles,
-    pub device_cache: DeviceCache,
-    /// The disk has completed a direct write or a flush since the last pulse. A write to the page
-    /// cache does not count, because it also succeeds while the device hangs.
+    /// This shard's part of [`ringlog_dirs::log_dirs::DiskCondition::backlog_bytes`].
+    pub backlog_bytes: u64,
+    /// The disk has completed a direct write, a write-back or a flush since the last pulse. A write
+    /// to the page cache does not count, because it also succeeds while the device hangs.
     pub has_written: bool,
 }
 
@@ -91,7 +94,7 @@ impl DiskState {
             space: SpaceAccount::default(),
             fences: JournalFences::default(),
             deleted_files: DeletedFiles::default(),
-            device_cache: DeviceCache::default(),
+            backlog_bytes: 0,
             has_written: false,
         };
         DiskState { dirs: DirIndex::enumerate(dirs).map(state).collect(), ..DiskState::default() }

@@ -86,8 +86,6 @@ pub struct LocalReplica {
     pub read_at: Option<Instant>,
     /// Whether the log is queued in the disk scheduler, for each of the three classes of writes.
     pub waits_to_write: [bool; 3],
-    /// Whether it is queued ahead of the other logs' backlog.
-    pub is_queued_ahead: bool,
     /// Whether the log leaves the table once nothing is in flight. Its directory is removed too,
     /// unless the log leaves because its topic has become tiered.
     pub deleted: bool,
@@ -133,7 +131,6 @@ impl LocalReplica {
             eviction_key: None,
             read_at: None,
             waits_to_write: [false; 3],
-            is_queued_ahead: false,
             deleted: false,
             is_damaged: false,
             failed_ms: None,
@@ -221,8 +218,6 @@ impl LocalReplica {
 pub struct LogDirTotals {
     /// The bytes of chunks that cannot be evicted until they are written.
     pub held_bytes: u64,
-    /// For each kind of journal, the bytes that depend on it.
-    pub dependent_bytes: [u64; 2],
     /// The bytes that the segments lacked at the last [`OpenLogs::review`].
     pub unwritten_bytes: u64,
 }
@@ -280,9 +275,6 @@ impl OpenLogs {
             let sums = &mut by_dir[replica.dir];
             sums.held_bytes += replica.dir_held_bytes;
             sums.unwritten_bytes += replica.reviewed.unwritten_bytes;
-            for (sum, usage) in sums.dependent_bytes.iter_mut().zip(&replica.journals) {
-                *sum += usage.dependent_bytes;
-            }
         }
         assert_eq!(self.held_bytes, held_bytes);
         assert_eq!(self.index_bytes, index_bytes);
@@ -379,9 +371,6 @@ impl OpenLogs {
         let sums = &mut self.by_dir[replica.dir];
         self.held_bytes -= replica.shard_held_bytes;
         sums.held_bytes -= replica.dir_held_bytes;
-        for (sum, usage) in sums.dependent_bytes.iter_mut().zip(&replica.journals) {
-            *sum -= usage.dependent_bytes;
-        }
         self.producers_count -= replica.producers_counted;
         if let Some(key) = replica.eviction_key {
             self.by_age.remove(&key);
@@ -430,10 +419,6 @@ impl OpenLogs {
             let held_in_dir = if log.is_failed() { 0 } else { held };
             recount(&mut self.held_bytes, &mut replica.shard_held_bytes, held);
             recount(&mut sums.held_bytes, &mut replica.dir_held_bytes, held_in_dir);
-            for (kind, usage) in JournalKind::ALL.into_iter().zip(&mut replica.journals) {
-                let now = if log.is_failed() { 0 } else { log.dependent_bytes(kind) };
-                recount(&mut sums.dependent_bytes[kind as usize], &mut usage.dependent_bytes, now);
-            }
         }
         self.queue_for_eviction(log_key);
         Some(log_key)
@@ -498,17 +483,8 @@ impl LogTable for OpenLogs {
         })
     }
 
-    fn count(&self) -> usize {
-        self.len()
-    }
-
     fn keys_in(&self, dir: DirIndex) -> impl Iterator<Item = LogKey> {
         self.keys().filter(move |log_key| self.dir_of(*log_key) == dir)
-    }
-
-    #[inline]
-    fn dependent_bytes(&self, dir: DirIndex, kind: JournalKind) -> u64 {
-        self.by_dir[dir].dependent_bytes[kind as usize]
     }
 
     #[inline]

@@ -61,9 +61,11 @@ impl DiskReader {
             replica.read_at = cx.disk.read_at;
         }
         match &read.plan {
-            ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX => {
+            ReadPlan::Disk(plan)
+                if plan.bytes > READ_BYTES_MAX || is_in_backlog(cx, read.log_key, plan) =>
+            {
                 let plan = plan.clone();
-                self.read_large(cx, read, plan);
+                self.read_buffered(cx, read, plan);
             }
             ReadPlan::Disk(_) => {
                 let is_free = class_of(&read) == IoClass::Read
@@ -161,8 +163,9 @@ impl DiskReader {
         read_blocking(cx, read, job);
     }
 
-    /// A batch larger than a read buffer: rare enough for the helper thread.
-    fn read_large(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskReadPlan) {
+    /// Reads through the page cache, on the helper thread. That is for a batch that is larger than
+    /// a read buffer, and for a backlog.
+    fn read_buffered(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskReadPlan) {
         if !cx.account.has_capacity(MemoryCategory::LargeReads, plan.bytes)
             || !caches::may_read(cx, plan.bytes)
         {
@@ -247,8 +250,8 @@ impl DiskReader {
         end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
     }
 
-    /// Handles the bytes of [`DiskReader::read_large`]. They are not cached, because the kernel has
-    /// read them through its page cache.
+    /// Handles the bytes of [`DiskReader::read_buffered`]. They are not cached, because the kernel
+    /// has read them through its page cache.
     fn on_large_read(
         &mut self,
         cx: &mut Context<'_>,
@@ -348,6 +351,13 @@ impl DiskReader {
 
 fn class_of(read: &ColdRead) -> IoClass {
     if matches!(read.purpose, ReadPurpose::Load { .. }) { IoClass::Load } else { IoClass::Read }
+}
+
+/// Whether the page cache has the records. A direct read would wait for their write-back.
+fn is_in_backlog(cx: &Context<'_>, log_key: LogKey, plan: &DiskReadPlan) -> bool {
+    cx.logs
+        .get(log_key)
+        .is_some_and(|it| it.partition.log.is_in_backlog(plan.file, plan.position()))
 }
 
 /// A handle to read that segment with, if one is open.

@@ -1,6 +1,5 @@
 //! Keeps the [free space](ringlog_dirs::space) up to date: once a second, and sooner the faster the
-//! volume fills. Shard 0 tells the operator when producers are refused and when they resume. The
-//! same job measures the journals' room in the page cache.
+//! volume fills. Shard 0 tells the operator when producers are refused and when they resume.
 
 use std::sync::Arc;
 
@@ -77,7 +76,6 @@ impl SpaceMonitor {
         let dir = self.dir;
         cx.spawn(dir, JobQueue::Unordered, move || {
             let log_dir = &dirs.open[dir];
-            log_dir.measure_page_cache(dirs.open.len());
             // The reserve must not be created where a disk was unmounted.
             if !dirs.are_several() || log_dir.check_mounted().is_ok() {
                 log_dir.deleted.retry();

@@ -1,25 +1,31 @@
 //! Submits the disk operations of logs (writes, flushes, new files), and reports the results back
 //! to the logs.
 //!
+//! Records go to the device with direct I/O, and logs take turns in the scheduler's queue. If the
+//! volume cannot take them in time, they go into the page cache instead, and their log uses its
+//! turns for the write-back. Linux bounds that backlog by blocking the threads that write it. The
+//! logs of all shards wait for those threads in one line, so an overload slows them evenly.
+//!
 //! Invariant: every operation that a log hands out is completed exactly once. The log regards an
 //! operation that is queued here as in flight.
 
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
 
 use ringlog_config::IoMode;
 use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
 use ringlog_dirs::log_dirs::FileGrowth;
 use ringlog_dirs::scheduler::{IoClass, IoTicket};
-use ringlog_ids::{DirIndex, WallTime};
+use ringlog_ids::DirIndex;
 use ringlog_metrics::log_dirs::saturation_warning;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::{DiskOpCategory, StartedDiskOp};
 use ringlog_partition::slab::{DiskWorkKey, LogKey};
 use ringlog_shard::JobQueue;
+use ringlog_shard::buf::WriteRange;
 use ringlog_shard::fs::{DataDir, FileOpenMode};
 use ringlog_storage::journal::JournalKind;
 use ringlog_storage::{DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOpKind};
@@ -27,15 +33,13 @@ use ringlog_storage::{DiskError, DiskErrorKind, DiskOp, DiskOpCompletion, DiskOp
 use crate::context::Context;
 use crate::context::disk::{DiskWork, LogOp, QueuedIo};
 use crate::context::logs::LocalReplica;
+use crate::context::shared::ProcessState;
 use crate::context::turn_budget::TurnTask;
 use crate::disk::space_monitor::may_preallocate;
 use crate::files::handles::FileJob;
 use crate::files::segment_file::{Lease, SegmentFile, open_segment};
 use crate::memory::pool::LogWrite;
 use crate::message::JobCompletion;
-
-/// Records count as at most this old, which is more than a backlog usually lasts.
-const AGE_MS_MAX: i64 = 20_000;
 
 /// The write path of one shard.
 #[derive(Default)]
@@ -46,9 +50,9 @@ pub struct DiskWriter {
     opens: VecDeque<(LogKey, DiskOp<LogWrite>)>,
     /// The logs whose write handles are the next candidates for eviction.
     candidates: Vec<LogKey>,
-    /// Jobs that failed for lack of descriptors, with their directories and tokens.
+    /// Jobs that failed for lack of descriptors, with their directories, queues and tokens.
     /// The next tick retries them.
-    retries: Vec<(DirIndex, u64, FileJob)>,
+    retries: Vec<(DirIndex, JobQueue, u64, FileJob)>,
     /// Followers whose checkpoint has failed, and that fetch no more until one succeeds.
     checkpoint_retries: Vec<LogKey>,
 }
@@ -56,38 +60,48 @@ pub struct DiskWriter {
 impl DiskWriter {
     /// Submits a log's pending disk operations, at once or through the scheduler's queue.
     pub fn commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        self.make_way(cx, log_key);
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
         let log = &replica.partition.log;
-        if !log.has_writes() {
-            self.submit(cx, log_key, None, u64::MAX);
-            return;
-        }
-        // Producers wait for a new segment's file, and for a busy log that has no journal.
-        let class = write_class(replica);
-        if class == IoClass::Commit && (log.awaits_file() || log.ops_in_flight() > 0) {
-            self.submit(cx, log_key, None, u64::MAX);
-            return;
-        }
-        // A log that has become urgent is queued once more. Its earlier turn does no harm.
-        let moves_ahead =
-            class == IoClass::Behind && !replica.is_queued_ahead && is_urgent(replica);
-        replica.is_queued_ahead |= moves_ahead;
-        if !std::mem::replace(&mut replica.waits_to_write[class as usize], true) || moves_ahead {
-            let age = if class == IoClass::Behind {
-                age_of(replica, cx.reactor.wall_time())
-            } else {
-                Duration::ZERO
-            };
-            let since = cx.reactor.now().checked_sub(age).unwrap_or(cx.reactor.now());
-            cx.disk.dirs[replica.dir].scheduler.push(
-                since,
-                class,
-                QueuedIo::Commit(log_key, class),
-            );
-        }
-        if class != IoClass::Commit {
-            // The wait can take seconds, so only the writes wait.
+        let class = write_class(cx.shared, replica);
+        if class != IoClass::Commit || !log.has_writes() {
+            // The wait in the queue can take seconds, so only the writes wait.
             self.submit(cx, log_key, None, 0);
+        } else if log.awaits_file() || log.ops_in_flight() > 0 {
+            // Producers wait for a new segment's file, and for a busy log that has no journal.
+            self.submit(cx, log_key, None, u64::MAX);
+            return;
+        }
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let log = &replica.partition.log;
+        // A stop flushes the whole volume, which is faster than our write-back.
+        if log.has_writes()
+            && !(cx.metadata.stopping && log.has_backlog())
+            && !std::mem::replace(&mut replica.waits_to_write[class as usize], true)
+        {
+            let request = QueuedIo::Commit(log_key, class);
+            cx.disk.dirs[replica.dir].scheduler.push(cx.reactor.now(), class, request);
+        }
+    }
+
+    /// Keeps a log's records from waiting in the scheduler's queue, if somebody waits for them or
+    /// the volume is behind. They go to the device if that is free, and else into the page cache.
+    fn make_way(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        if !replica.partition.log.has_due_records() || !may_buffer(cx.shared, replica) {
+            return;
+        }
+        let now = cx.reactor.now();
+        let scheduler = &mut cx.disk.dirs[replica.dir].scheduler;
+        let log = &mut replica.partition.log;
+        let is_awaited = !log.is_write_behind() || log.has_promised_flush();
+        if scheduler.is_behind(now) {
+            log.buffer_writes();
+        } else if is_awaited && !log.has_backlog() && scheduler.is_free(now, IoClass::Behind) {
+            let bytes = cx.log_dir(log_key).condition.load.portion_bytes();
+            self.submit(cx, log_key, Some(IoClass::Behind), bytes);
+        } else if is_awaited {
+            log.buffer_writes();
         }
     }
 
@@ -95,7 +109,12 @@ impl DiskWriter {
     pub fn start_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey, class: IoClass) {
         let Some(replica) = cx.logs.get_mut(log_key) else { return };
         replica.waits_to_write[class as usize] = false;
-        replica.is_queued_ahead &= class != IoClass::Behind;
+        // On ext4, even the submission of a direct write can block while the volume stands still.
+        if cx.disk.dirs[replica.dir].scheduler.is_behind(cx.reactor.now())
+            && may_buffer(cx.shared, replica)
+        {
+            replica.partition.log.buffer_writes();
+        }
         let write_bytes = match class {
             IoClass::Commit => u64::MAX,
             _ => cx.shared.dirs.open[replica.dir].condition.load.portion_bytes(),
@@ -160,23 +179,17 @@ impl DiskWriter {
         let now = cx.reactor.read_clock();
         let begun = cx.counters.disk_begun(kind_of(&op.kind), now);
         // Only writes count in the scheduler. Its `begin` explains the units.
-        let charge = match (&op.kind, queue) {
-            (
-                DiskOpKind::Write { data, .. },
-                Some(class @ (IoClass::Behind | IoClass::CatchUp)),
-            ) => {
-                drain_device(cx, log_key, data.0.len());
-                Some((class, data.0.len()))
+        let bytes = bytes_of(&op.kind);
+        let charge = match queue {
+            _ if !matches!(op.kind, DiskOpKind::Write { .. } | DiskOpKind::WriteBack { .. }) => {
+                None
             }
-            (DiskOpKind::Write { .. }, _) => Some((IoClass::Commit, usize::from(queue.is_some()))),
-            _ => None,
+            Some(class @ (IoClass::Behind | IoClass::CatchUp)) => Some((class, bytes as usize)),
+            _ => Some((IoClass::Commit, usize::from(queue.is_some()))),
         };
-        let state = &mut cx.disk.dirs[dir];
-        if begun.kind == DiskOpCategory::Flush {
-            state.device_cache.note_flush();
-        }
-        let ticket = charge.map(|(class, units)| state.scheduler.begin(now, class, units));
-        let work = DiskWork::Log(LogOp { log_key, id: op.id, file: op.file, begun, ticket });
+        let scheduler = &mut cx.disk.dirs[dir].scheduler;
+        let ticket = charge.map(|(class, units)| scheduler.begin(now, class, units));
+        let work = DiskWork::Log(LogOp { log_key, id: op.id, file: op.file, begun, bytes, ticket });
         let token = cx.disk.in_flight.insert(work).to_u64();
         self.start_op(cx, log_key, op, token);
     }
@@ -196,6 +209,21 @@ impl DiskWriter {
             (DiskOpKind::Write { at, data }, Some(file)) => {
                 cx.reactor.write(file, at, data.0, token);
                 cx.disk.dirs[dir_index].scheduler.note_write(cx.reactor.now());
+            }
+            (DiskOpKind::BufferedWrite { path, at, parts }, _) => {
+                let path = replica.partition.log.dir().join(path);
+                let data = log_dir.data.clone();
+                let parts: Vec<_> = parts.into_iter().map(|part| part.0).collect();
+                let job = move || {
+                    let file = data.open_buffered(&path, FileOpenMode::Write)?;
+                    WriteRange::write_all(&parts, &file, at).map(|()| None)
+                };
+                spawn_job_on(cx, dir_index, JobQueue::PageCache, token, Box::new(job));
+            }
+            (DiskOpKind::WriteBack { range }, Some(file)) => {
+                let file = file.clone();
+                let job = move || file.write_back(range.clone()).map(|()| None);
+                spawn_job_on(cx, dir_index, JobQueue::WriteBack, token, Box::new(job));
             }
             (DiskOpKind::Sync { entry: false }, Some(file)) => cx.reactor.sync(file, token),
             (DiskOpKind::Sync { entry: true }, Some(file)) => {
@@ -218,6 +246,7 @@ impl DiskWriter {
             }
             (
                 DiskOpKind::Write { .. }
+                | DiskOpKind::WriteBack { .. }
                 | DiskOpKind::Sync { .. }
                 | DiskOpKind::Allocate { .. }
                 | DiskOpKind::Truncate { .. },
@@ -252,7 +281,7 @@ impl DiskWriter {
     /// An operation on the ring has ended.
     pub fn ring_done(&mut self, cx: &mut Context<'_>, op: LogOp, result: io::Result<u32>) {
         let LogOp { log_key, id, begun, ticket, .. } = op;
-        note_end(cx, begun, ticket, &result);
+        note_end(cx, begun, ticket, result.as_ref().ok().copied().map(u64::from));
         if result.is_ok()
             && let Some(replica) = cx.logs.get(log_key)
         {
@@ -286,6 +315,7 @@ impl DiskWriter {
         &mut self,
         cx: &mut Context<'_>,
         dir: DirIndex,
+        queue: JobQueue,
         token: u64,
         job: FileJob,
         result: Result<Option<SegmentFile>, DiskError>,
@@ -297,18 +327,20 @@ impl DiskWriter {
                 ResponsibleParty::Broker,
                 &"the files of its partitions",
             );
-            self.retries.push((dir, token, job));
+            self.retries.push((dir, queue, token, job));
             return;
         }
         let work = cx.disk.in_flight.remove(DiskWorkKey::from_u64(token));
-        let Some(DiskWork::Log(LogOp { log_key, id, file: segment, begun, .. })) = work else {
+        let Some(DiskWork::Log(LogOp { log_key, id, file: segment, begun, bytes, ticket })) = work
+        else {
             return tracing::error!(
                 token,
                 "internal error: an unknown blocking operation completed"
             );
         };
-        cx.counters.disk_ended(begun, cx.reactor.now(), result.as_ref().ok().map(|_| 0));
-        cx.disk.dirs[dir].has_written |= result.is_ok() && begun.kind == DiskOpCategory::Flush;
+        note_end(cx, begun, ticket, result.is_ok().then_some(bytes));
+        cx.disk.dirs[dir].has_written |= result.is_ok()
+            && matches!(begun.kind, DiskOpCategory::Flush | DiskOpCategory::WriteBack);
         let result = result.map(|file| {
             if let (Some(file), Some(replica)) = (file, cx.logs.get_mut(log_key)) {
                 replica.files.push((segment, file));
@@ -378,17 +410,29 @@ impl DiskWriter {
         !self.opens.is_empty()
     }
 
-    /// Once a tick: reports a volume that is the limit, and repeats what found no descriptor.
+    /// Once a tick: reports a volume that is the limit, lets the logs that wait for it free their
+    /// memory, and repeats what found no descriptor.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         for (state, dir) in cx.disk.dirs.iter_mut().zip(&cx.shared.dirs.open) {
             if state.scheduler.tick() {
                 tracing::warn!("{}", saturation_warning(&dir.path));
             }
+            let mut backlog_bytes = 0;
+            for request in state.scheduler.queued(IoClass::Behind) {
+                if let QueuedIo::Commit(log_key, _) = *request
+                    && let Some(replica) = cx.logs.get(log_key)
+                {
+                    backlog_bytes += replica.partition.log.backlog_bytes();
+                    cx.logs.touch(log_key);
+                }
+            }
+            let before = std::mem::replace(&mut state.backlog_bytes, backlog_bytes);
+            dir.condition.backlog_bytes.fetch_add(backlog_bytes.wrapping_sub(before), Relaxed);
         }
         cx.reserve_descriptors(cx.logs.len());
         cx.disk.handles.expire_readers(cx.reactor.now(), !self.retries.is_empty());
-        for (dir, token, job) in self.retries.drain(..) {
-            spawn_job(cx, dir, token, job);
+        for (dir, queue, token, job) in self.retries.drain(..) {
+            spawn_job_on(cx, dir, queue, token, job);
         }
         for log_key in self.checkpoint_retries.drain(..) {
             if let Some(replica) = cx.logs.get_mut(log_key) {
@@ -399,13 +443,23 @@ impl DiskWriter {
     }
 }
 
-/// The class of a log's next writes. A backlog waits for its turn even if producers wait for it,
-/// because it would otherwise fill the disk's own queue.
-fn write_class(replica: &LocalReplica) -> IoClass {
-    let log = &replica.partition.log;
-    let usage = &replica.journals[JournalKind::Cached as usize];
-    let has_backlog = usage.is_throttled || usage.dependent_bytes > log.config().gather_bytes;
-    if log.is_write_behind() || has_backlog {
+/// Whether a log may write through the page cache. With `synced` or without a journal, the operator
+/// has asked for acknowledgements that wait for the disk.
+fn may_buffer(shared: &ProcessState, replica: &LocalReplica) -> bool {
+    replica.partition.log.journal_kind() == JournalKind::Cached
+        && shared.config.journal_size > 0
+        && !replica.deleted
+        && !is_catching_up(replica)
+}
+
+/// Whether only the replica itself waits for its next writes.
+fn is_catching_up(replica: &LocalReplica) -> bool {
+    replica.is_far_behind() && !replica.is_leaving() && !replica.partition.log.needs_journal()
+}
+
+/// The class of a log's next writes to the device.
+fn write_class(shared: &ProcessState, replica: &LocalReplica) -> IoClass {
+    if may_buffer(shared, replica) || replica.partition.log.is_write_behind() || replica.deleted {
         IoClass::Behind
     } else if replica.is_far_behind() && !replica.is_leaving() {
         IoClass::CatchUp
@@ -414,47 +468,15 @@ fn write_class(replica: &LocalReplica) -> IoClass {
     }
 }
 
-/// Whether a log's writes behind a journal go ahead of the other logs' backlog.
-fn is_urgent(replica: &LocalReplica) -> bool {
-    let log = &replica.partition.log;
-    replica.is_leaving()
-        || log.journal_kind() == JournalKind::Flushed
-        || log.has_promised_flush()
-        || log.awaits_file()
-}
-
-/// For how long a log's next write counts as having waited. The oldest records go first, because
-/// that frees the journal.
-fn age_of(replica: &LocalReplica, wall_time: WallTime) -> Duration {
-    let appended_ms =
-        replica.partition.log.next_write_appended_ms().filter(|_| !replica.is_queued_ahead);
-    Duration::from_millis(
-        appended_ms.map_or(AGE_MS_MAX, |at| (wall_time.millis() - at).clamp(0, AGE_MS_MAX)) as u64,
-    )
-}
-
-/// Counts a write behind a journal. Flushes the log if too many such bytes may be in the device's
-/// cache.
-fn drain_device(cx: &mut Context<'_>, log_key: LogKey, written: usize) {
-    let Some(replica) = cx.logs.get_mut(log_key) else { return };
-    let journal_bytes = cx.shared.dirs.open[replica.dir].journal_sizes.usual;
-    if journal_bytes > 0
-        && cx.disk.dirs[replica.dir].device_cache.note_write(written as u64, journal_bytes)
-    {
-        replica.partition.log.flush();
-    }
-}
-
-/// Tells the metrics and the scheduler that an operation on the ring has ended.
+/// Tells the metrics and the scheduler that an operation has ended. It has failed if there are no
+/// `bytes`.
 pub fn note_end(
     cx: &mut Context<'_>,
     begun: StartedDiskOp,
     ticket: Option<IoTicket>,
-    result: &io::Result<u32>,
+    bytes: Option<u64>,
 ) {
-    let now = cx.reactor.now();
-    let bytes = result.as_ref().ok().copied().map(u64::from);
-    cx.counters.disk_ended(begun, now, bytes);
+    cx.counters.disk_ended(begun, cx.reactor.now(), bytes);
     if let Some(ticket) = ticket {
         cx.end_ticket(ticket, bytes.unwrap_or(0));
     }
@@ -463,8 +485,19 @@ pub fn note_end(
 fn kind_of(kind: &DiskOpKind<LogWrite>) -> DiskOpCategory {
     match kind {
         DiskOpKind::Write { .. } => DiskOpCategory::Write,
+        DiskOpKind::BufferedWrite { .. } => DiskOpCategory::BufferedWrite,
+        DiskOpKind::WriteBack { .. } => DiskOpCategory::WriteBack,
         DiskOpKind::Sync { .. } => DiskOpCategory::Flush,
         _ => DiskOpCategory::Other,
+    }
+}
+
+fn bytes_of(kind: &DiskOpKind<LogWrite>) -> u64 {
+    match kind {
+        DiskOpKind::Write { data, .. } => data.0.len() as u64,
+        DiskOpKind::BufferedWrite { parts, .. } => parts.iter().map(|it| it.0.len() as u64).sum(),
+        DiskOpKind::WriteBack { range } => range.end - range.start,
+        _ => 0,
     }
 }
 
@@ -477,7 +510,7 @@ fn spawn_job(cx: &mut Context<'_>, dir: DirIndex, token: u64, job: FileJob) {
 fn spawn_job_on(cx: &mut Context<'_>, dir: DirIndex, queue: JobQueue, token: u64, job: FileJob) {
     cx.spawn(dir, queue, move || {
         let result = job().map_err(|error| disk_error(&error));
-        JobCompletion::LogOp { dir, token, job, result }
+        JobCompletion::LogOp { dir, queue, token, job, result }
     });
 }
 
@@ -510,9 +543,11 @@ fn run_blocking(
         DiskOpKind::Retire { paths } => mark_deleted(data, dir, paths).map(|()| None),
         DiskOpKind::Close => Ok(None),
         DiskOpKind::Write { .. }
+        | DiskOpKind::BufferedWrite { .. }
+        | DiskOpKind::WriteBack { .. }
         | DiskOpKind::Sync { .. }
         | DiskOpKind::Allocate { .. }
-        | DiskOpKind::Truncate { .. } => unreachable!("these have the segment's own handle"),
+        | DiskOpKind::Truncate { .. } => unreachable!("these work on an open segment"),
     }
 }
 

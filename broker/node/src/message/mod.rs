@@ -354,6 +354,7 @@ pub enum JobCompletion {
     /// A file operation of a log has ended. If it created a segment, the result is the open file.
     LogOp {
         dir: DirIndex,
+        queue: ringlog_shard::JobQueue,
         token: u64,
         job: FileJob,
         result: Result<Option<SegmentFile>, DiskError>,
@@ -403,8 +404,6 @@ pub enum JobCompletion {
     LogClosed(DirIndex, TopicPartition, Result<(), DiskError>),
     /// A job on a file of a journal, with the file that it has opened.
     JournalFile(DirIndex, journal::JournalKind, journal::FileJob, io::Result<Option<File>>),
-    /// The write-back that keeps a journal's share of dirty pages has ended.
-    JournalWrittenBack(DirIndex, journal::JournalKind),
     /// The free space has been measured.
     SpaceMeasured(DirIndex),
     /// An attempt to write the checkpoint files.

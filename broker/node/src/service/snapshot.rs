@@ -98,8 +98,7 @@ pub fn snapshot(
         stalled_shares: components.shares.partitions.stalled(),
         stuck_letters: components.shares.partitions.stuck_letters(),
         has_internal_error: cx.counters.internal_errors.is_recent(cx.reactor.steady_ms()),
-        lacks_journal: cx.shared.config.journal_sizes.usual > 0
-            && !components.disk.journals.is_sound(),
+        lacks_journal: cx.shared.config.journal_size > 0 && !components.disk.journals.is_sound(),
         busy_percent: cx.reactor.busy_percent(cx.reactor.shard()),
         saturated_by: components.produces.saturation.busiest_partitions(),
         waits: [clients.waits(cx), components.produces.waits(cx)].concat(),
@@ -295,7 +294,7 @@ fn memory(cx: &mut Context<'_>, components: &Components, cached: u64) -> Vec<Mem
     let reading = cx.reactor.pool().reading_bytes() as u64;
     let reading_budget = budget / READING_SHARE as u64;
     let (downloads, downloads_budget) = cx.downloads.memory();
-    let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_sizes.burst).max();
+    let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_size).max();
     let account = cx.account;
     let charged = MemoryCategory::ALL
         .map(|it| share(it.name(), account.used(it) as u64, account.limit(it) as u64));

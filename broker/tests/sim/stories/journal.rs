@@ -249,28 +249,6 @@ fn a_stalled_device_holds_up_acknowledgements_only_without_a_journal() {
 }
 
 #[test]
-fn a_burst_is_taken_at_once_and_survives_a_kill_and_a_lasting_overload_is_only_a_warning() {
-    tell_with_log(ALONE, async |story, log| {
-        story.create_topic("orders", 1, &[1], &[]).await;
-        story.produce("orders", "first").await;
-        let broker = story.broker(1);
-        broker.machine.disk(0).slow_down(seconds(1) / 5, seconds(600));
-        let value = "x".repeat(500_000);
-        let mut waits = Vec::new();
-        for _ in 0..90 {
-            waits.push(story.produce("orders", &value).await);
-        }
-        assert!(waits[..20].iter().all(|it| *it < seconds(1) / 10), "{waits:?}");
-        assert!(waits.iter().all(|it| *it < seconds(2)), "{waits:?}");
-        assert_problems(&story, 1, &[]).await;
-        assert_logged(&log.take(), &["WARN", "is at its limit"]);
-        story.kill(1);
-        broker.machine.disk(0).slow_down(Duration::ZERO, Duration::ZERO);
-        assert_eq!(start_and_consume(&story).await.len(), 91);
-    });
-}
-
-#[test]
 fn a_stalled_write_to_the_journal_blocks_its_shard_unless_there_are_several_disks() {
     for disks in [1, 2] {
         tell(Setup { disks, ..ALONE }, async move |story| {

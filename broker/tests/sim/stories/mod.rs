@@ -14,6 +14,7 @@
 //! RINGLOG_LOG=info cargo test --test sim NAME -- --include-ignored --nocapture
 //! ```
 
+mod backlog;
 mod bucket;
 mod bucket_scale;
 mod compaction;

@@ -21,14 +21,8 @@ pub trait LogTable {
     /// Like [`LogTable::log`], for changes.
     fn log_mut(&mut self, key: Self::Key, kind: JournalKind) -> Option<LogMut<'_, Self::Memory>>;
 
-    /// The number of logs.
-    fn count(&self) -> usize;
-
     /// The logs of a directory.
     fn keys_in(&self, dir: Self::Dir) -> impl Iterator<Item = Self::Key>;
-
-    /// The sum of [`JournalUsage::dependent_bytes`] over the logs of a directory.
-    fn dependent_bytes(&self, dir: Self::Dir, kind: JournalKind) -> u64;
 
     /// Has the owner route a log again in this turn, take its disk operations, and acknowledge its
     /// durable records.
@@ -54,9 +48,4 @@ pub struct JournalUsage {
     pub(super) first_pin: u64,
     /// The number of the log's newest pin.
     pub(super) last_pin: Option<u64>,
-    /// Whether the log waits in line until the disk has made room in the journal.
-    pub is_throttled: bool,
-    /// [`Log::dependent_bytes`] at the owner's last count. A failed log counts as 0, because
-    /// slower producers would not help it.
-    pub dependent_bytes: u64,
 }

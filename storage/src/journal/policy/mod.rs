@@ -17,14 +17,15 @@
 //!  └────────────────────┴─────────────────────┴───────────────────────────┘
 //! ```
 //!
-//! When producers are faster than the disk, the journal grows up to a limit. Beyond it, busy logs
-//! are *throttled*: they wait in line, and join a group as fast as the disk stores older records.
+//! A journal is a bridge, and no reservoir. When producers are faster than the disk, the logs keep
+//! their [backlog](Log::has_backlog) in the page cache of their segments.
 //!
 //! Invariants:
 //! - At most one group is under way.
 //! - A log learns that its records are journaled only if every operation of the group succeeded.
 //! - No frame overwrites an entry that a log still needs (see [`space`]).
 
+mod limits;
 mod logs;
 mod rotation;
 mod route;
@@ -32,60 +33,20 @@ mod space;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+pub use self::limits::FRAME_BYTES_MAX;
+use self::limits::{
+    EMPTYING_AGE, ERASURE_AGE, ERASURE_STEP, ERROR_PAUSE, GROUP_TIME_MAX, GROWTH_BYTES,
+    LOGS_PER_TICK, OVERDUE, QUIET_LOGS_MAX, SHORTAGE_PAUSE, STRIDE, WORTHWHILE_BYTES,
+};
 pub use self::logs::{JournalUsage, LogMut, LogTable};
 use self::rotation::FileRotation;
 pub use self::rotation::{FileJob, JournalFileAction};
-pub use self::route::{BypassReason, JournalConditions, UnwrittenMemoryUsage, WriteRoute};
+pub use self::route::{BypassReason, JournalConditions, WriteRoute};
 use self::space::JournalSpace;
-use super::{ENTRY_HEADER_BYTES, FrameHeader, JournalFences, JournalKind, JournalSizes};
-use crate::{BLOCK_BYTES, CHUNK_SIZES, Log, SegmentExtent};
-
-/// The size of the largest frame. It stays in the CPU's cache between its copy, its checksum and
-/// its write.
-pub const FRAME_BYTES_MAX: usize = 256 << 10;
-/// A flush is slower when the file has grown, so a flushed journal grows by the largest write.
-const GROWTH_BYTES: u64 = CHUNK_SIZES[CHUNK_SIZES.len() - 1] as u64;
-/// One log may add 1/16 of the usual size at a time, so that it cannot crowd out the others.
-const LARGE_WRITE_SHARE: u64 = 16;
-/// A journal counts as full when only 1/64 of it is spare. A group would probably not fit, and
-/// its records would have been copied in vain.
-const FULL_SHARE: u64 = 64;
-/// A log has to store the records that lie 1/2 of the usual size back. The rest takes the new
-/// records while the disk does that.
-const OVERDUE_SHARE: u64 = 2;
-/// The copies of failed logs may take 1/2 of the free room. The rest is for headers, padding and
-/// the other logs of their group.
-const CARRY_SHARE: u64 = 2;
-/// A segment is flushed whenever 1/4 of a journal has been written behind it (see [`DeviceCache`]).
-const UNFLUSHED_SHARE: u64 = 4;
-/// Each second, this many logs are written because they have waited longest. So a quiet broker's
-/// segments are complete within a second.
-const LOGS_PER_TICK: usize = 16;
-/// With more waiting logs than this, those writes would never catch up. The logs are then left to
-/// the round of checkpoints, so that each costs one write in a minute.
-const QUIET_LOGS_MAX: u64 = 128;
-/// The logs store the records of a cached file of this age, so that Linux does not write it back.
-const WRITE_BACK_AGE: Duration = Duration::from_secs(20);
-/// With fewer bytes than this for each log, their writes would cost more than the write-back.
-const WORTHWHILE_BYTES: u64 = 2 * BLOCK_BYTES;
-/// The logs store the records of any file of this age, so that deleted records leave the journal.
-const ERASURE_AGE: Duration = Duration::from_secs(75);
-/// Each second, 1/4 of the waiting logs do that.
-const ERASURE_SHARE: u64 = 4;
-/// How long a journal is left out after it had no room or no memory for a group.
-const SHORTAGE_PAUSE: Duration = Duration::from_millis(10);
-/// How long the cached journal is left out after a failed write.
-const ERROR_PAUSE: Duration = Duration::from_secs(1);
-/// A group of the cached journal is late after this time. On a busy disk, each of its frames can
-/// wait for the file system, which adds up to minutes.
-const GROUP_TIME_MAX: Duration = Duration::from_secs(1);
-/// The shortest time between two searches for failed logs, each of which visits all logs.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
-
-const _: () = assert!(FRAME_BYTES_MAX as u64 + BLOCK_BYTES <= GROWTH_BYTES, "a frame is one write");
+use super::{ENTRY_HEADER_BYTES, FrameHeader, JournalFences, JournalKind};
+use crate::{BLOCK_BYTES, Log, SegmentExtent};
 
 /// How the owner writes a journal's frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,18 +55,6 @@ pub enum JournalWriteMode {
     Blocking,
     /// The shard submits the writes, and they complete in any order.
     Submitted,
-}
-
-impl JournalWriteMode {
-    /// The mode for a journal of this kind. io_uring would wake a thread for each buffered write,
-    /// which pays only where one hanging disk must not keep the shard from its other disks.
-    pub fn of(kind: JournalKind, has_several_disks: bool) -> JournalWriteMode {
-        if kind == JournalKind::Flushed || has_several_disks {
-            JournalWriteMode::Submitted
-        } else {
-            JournalWriteMode::Blocking
-        }
-    }
 }
 
 /// Where and how the owner has to write a frame.
@@ -164,15 +113,14 @@ struct JournalPause {
 pub struct JournalPolicy<T: LogTable> {
     dir: T::Dir,
     kind: JournalKind,
+    /// The mode of the group that is under way, or else of the next one.
     mode: JournalWriteMode,
     space: JournalSpace<T>,
     rotation: FileRotation,
     /// Whether a frame has to release a file, even if there are no records.
     wants_frame: bool,
-    /// The throttled logs, in the order of their arrival.
-    throttled: VecDeque<T::Key>,
-    /// In this turn, a log is throttled if it has more unstored bytes than this.
-    throttle_above: Option<u64>,
+    /// See [`JournalConditions::is_volume_behind`].
+    is_volume_behind: bool,
     /// The logs that wait for the next group.
     waiting: Vec<T::Key>,
     phase: GroupCommitPhase,
@@ -185,33 +133,18 @@ pub struct JournalPolicy<T: LogTable> {
 }
 
 impl<T: LogTable> JournalPolicy<T> {
-    /// The policy for an empty journal, whose first file is open.
-    pub fn new(
-        dir: T::Dir,
-        kind: JournalKind,
-        mode: JournalWriteMode,
-        mut sizes: JournalSizes,
-    ) -> JournalPolicy<T> {
-        assert!(0 < sizes.usual && sizes.usual <= sizes.burst, "a journal has room");
-        sizes.usual = sizes.usual.next_multiple_of(BLOCK_BYTES);
-        sizes.burst = sizes.burst.next_multiple_of(BLOCK_BYTES);
-        if kind == JournalKind::Flushed {
-            // It is no faster than the disk, so it cannot absorb a burst.
-            sizes.burst = sizes.usual;
-        }
-        assert!(
-            kind == JournalKind::Cached || mode == JournalWriteMode::Submitted,
-            "a flush must not block"
-        );
+    /// The policy for an empty journal of `size` bytes, whose first file is open.
+    pub fn new(dir: T::Dir, kind: JournalKind, size: u64) -> Self {
+        assert!(size > 0, "a journal has room");
+        let size = size.next_multiple_of(BLOCK_BYTES);
         JournalPolicy {
             dir,
             kind,
-            mode,
-            space: JournalSpace::new(dir, kind, sizes),
-            rotation: FileRotation::new(kind, sizes.burst),
+            mode: JournalWriteMode::Submitted,
+            space: JournalSpace::new(kind, size),
+            rotation: FileRotation::new(kind, size),
             wants_frame: false,
-            throttled: VecDeque::new(),
-            throttle_above: None,
+            is_volume_behind: false,
             waiting: Vec::new(),
             phase: GroupCommitPhase::Idle,
             group: GroupCommit {
@@ -260,27 +193,20 @@ impl<T: LogTable> JournalPolicy<T> {
             assert!(self.group.extents.is_empty(), "the logs of a group learn how it has ended");
         }
         let mut waiting = 0;
-        let mut throttled = 0;
         for (log, usage) in logs.keys_in(self.dir).filter_map(|key| logs.log(key, self.kind)) {
             self.space.check_pinned(log, usage);
             waiting += usize::from(usage.is_waiting);
-            throttled += usize::from(usage.is_throttled);
         }
         let is_open = |key: &&T::Key| logs.log(**key, self.kind).is_some();
         assert_eq!(waiting, self.waiting.iter().filter(is_open).count(), "waiting logs are queued");
-        assert_eq!(
-            throttled,
-            self.throttled.iter().filter(is_open).count(),
-            "throttled logs are queued"
-        );
     }
 
     /// Frees room, has logs store their overdue records, and decides whether the journal takes
     /// records in this turn.
     #[inline]
     pub fn begin_turn(&mut self, now: Instant, logs: &mut T, conditions: &JournalConditions) {
-        let drain = conditions.reason_to_drain(self.space.sizes.usual);
-        let overdue = self.space.head().saturating_sub(self.space.sizes.usual / OVERDUE_SHARE);
+        let drain = conditions.reason_to_drain(self.space.size);
+        let overdue = self.space.head().saturating_sub(OVERDUE.of(self.space.size));
         self.space.release(logs);
         self.space.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
         let stop = conditions.is_stopping.then_some(BypassReason::Stopping);
@@ -300,14 +226,10 @@ impl<T: LogTable> JournalPolicy<T> {
         {
             self.carry_failed_logs(now, logs);
         }
-        let backlog_bytes_max = match self.kind {
-            JournalKind::Cached => conditions.backlog_bytes_max(),
-            JournalKind::Flushed => u64::MAX,
-        };
-        let size = conditions.journal_bytes_max(self.space.sizes);
-        self.rotation.size = size;
-        self.space.limit(logs, size, backlog_bytes_max);
-        self.admit_throttled(logs);
+        self.is_volume_behind = conditions.is_volume_behind;
+        if self.phase == GroupCommitPhase::Idle {
+            self.mode = conditions.write_mode(self.kind);
+        }
         // A stranded log has no pin, so a frame would declare its records to be stored.
         self.wants_frame &= !conditions.has_stranded_logs && !conditions.is_stopping;
         if self.wants_frame && self.has_failed {
@@ -319,26 +241,6 @@ impl<T: LogTable> JournalPolicy<T> {
                 JournalKind::Flushed => self.wants_frame = self.space.used() == 0,
             }
         }
-    }
-
-    /// Lets throttled logs join the next group, as far as the disk has made room.
-    #[inline]
-    fn admit_throttled(&mut self, logs: &mut T) {
-        let mut allowance = self.space.allowance(logs);
-        while allowance > 0
-            && self.phase == GroupCommitPhase::Idle
-            && !self.closed.is_some_and(BypassReason::is_passing)
-            && let Some(key) = self.throttled.pop_front()
-        {
-            let Some(LogMut { log, usage, .. }) = logs.log_mut(key, self.kind) else { continue };
-            usage.is_throttled = false;
-            if log.journal_kind() == self.kind && !log.is_failed() {
-                allowance = allowance.saturating_sub(log.journal_backlog(self.kind).unwrap_or(0));
-                self.enqueue(key, usage);
-            }
-        }
-        let is_full = allowance == 0 || !self.throttled.is_empty();
-        self.throttle_above = is_full.then(|| self.space.quiet_bytes(logs));
     }
 
     #[inline]
@@ -358,9 +260,10 @@ impl<T: LogTable> JournalPolicy<T> {
         if self.space.oldest().and_then(failed).is_none() || !self.group.carried.is_empty() {
             return;
         }
-        self.next_search = Some(now + SEARCH_INTERVAL);
+        self.next_search = Some(now + SHORTAGE_PAUSE);
         let bytes = |key| failed(key).map_or(0, |log| log.dependent_bytes(kind));
-        if logs.keys_in(self.dir).map(bytes).sum::<u64>() <= self.space.free() / CARRY_SHARE {
+        // The other half is for headers, padding and the other logs of the group.
+        if logs.keys_in(self.dir).map(bytes).sum::<u64>() <= self.space.free() / 2 {
             let keys: Vec<_> = logs.keys_in(self.dir).filter(|key| bytes(*key) > 0).collect();
             for key in keys {
                 self.enqueue(key, logs.log_mut(key, kind).expect("it is listed").usage);
@@ -377,9 +280,9 @@ impl<T: LogTable> JournalPolicy<T> {
         }
         let (age, count) = match self.kind {
             JournalKind::Cached if self.space.used() >= pins * WORTHWHILE_BYTES => {
-                (WRITE_BACK_AGE, pins)
+                (EMPTYING_AGE, pins)
             }
-            _ => (ERASURE_AGE, pins.div_ceil(ERASURE_SHARE)),
+            _ => (ERASURE_AGE, ERASURE_STEP.of(pins) + 1),
         };
         self.space.demand(logs, self.rotation.end_of_files_older_than(now, age), count as usize);
         self.wants_frame = self.rotation.awaits_release(self.space.tail());
@@ -421,57 +324,36 @@ impl<T: LogTable> JournalPolicy<T> {
         if log.is_failed() {
             return WriteRoute::Segment(BypassReason::LogFailed);
         }
-        let backlog = log.journal_backlog(self.kind);
+        let bytes = log.unjournaled_bytes(self.kind);
         // Even a closed journal protects the records that it has.
-        if backlog == Ok(0) {
+        if bytes == Ok(0) {
             return WriteRoute::Journal;
         }
-        let unstored = usage.dependent_bytes + backlog.unwrap_or(0);
-        match backlog.and_then(|bytes| self.admit(bytes, log, usage)) {
-            Ok(()) if !usage.is_waiting && self.throttle_above.is_some_and(|it| unstored > it) => {
-                self.throttle(key, usage);
-                WriteRoute::Segment(BypassReason::JournalFull)
-            }
+        match bytes.and_then(|bytes| self.admit(bytes, log)) {
             Ok(()) => {
                 self.enqueue(key, usage);
                 WriteRoute::Journal
             }
-            Err(reason) => {
-                // The journal may take the records again long before the log's backlog is stored.
-                if reason.is_passing() && usage.dependent_bytes > log.config().gather_bytes {
-                    self.throttle(key, usage);
-                }
-                WriteRoute::Segment(reason)
-            }
-        }
-    }
-
-    fn throttle(&mut self, key: T::Key, usage: &mut JournalUsage) {
-        if !std::mem::replace(&mut usage.is_throttled, true) {
-            self.throttled.push_back(key);
+            Err(reason) => WriteRoute::Segment(reason),
         }
     }
 
     /// Checks that the journal can take this many new bytes of one log.
     #[inline]
-    fn admit(
-        &self,
-        bytes: u64,
-        log: &Log<T::Memory>,
-        usage: &JournalUsage,
-    ) -> Result<(), BypassReason> {
-        let usual = self.space.sizes.usual;
+    fn admit(&self, bytes: u64, log: &Log<T::Memory>) -> Result<(), BypassReason> {
         let bytes_max = match self.kind {
-            // A write of its own would first have to wait for the log's backlog.
-            JournalKind::Cached => {
-                usage.dependent_bytes.clamp(usual / LARGE_WRITE_SHARE, usual / 2)
-            }
             // The disk sees each byte of this journal twice, which a large write is not worth.
             JournalKind::Flushed => log.config().gather_bytes,
+            // The log writes through the page cache anyway. If the kernel slows that down, a busy
+            // log's producers must wait now, and not later for all that the journal has taken.
+            JournalKind::Cached if self.is_volume_behind && !log.is_writing_directly() => {
+                log.config().gather_bytes.saturating_sub(log.dependent_bytes(self.kind))
+            }
+            JournalKind::Cached => STRIDE.of(self.space.size),
         };
         if let Some(reason) = self.closed {
             Err(reason)
-        } else if self.spare() <= bytes.max(usual / FULL_SHARE) || log.is_timed_flush_late() {
+        } else if self.spare() <= bytes {
             Err(BypassReason::JournalFull)
         } else if bytes > bytes_max {
             Err(BypassReason::LargeWrite)
@@ -484,7 +366,7 @@ impl<T: LogTable> JournalPolicy<T> {
     #[inline]
     fn spare(&self) -> u64 {
         let position = self.rotation.position(self.space.head());
-        self.space.spare().min(self.space.sizes.burst.saturating_sub(position))
+        self.space.spare().min(self.space.size.saturating_sub(position))
     }
 
     #[inline]
@@ -548,7 +430,7 @@ impl<T: LogTable> JournalPolicy<T> {
         let is_admitted = if log.is_failed() {
             self.closed.is_none()
         } else {
-            log.journal_backlog(self.kind).and_then(|it| self.admit(it, log, usage)).is_ok()
+            log.unjournaled_bytes(self.kind).and_then(|it| self.admit(it, log)).is_ok()
         };
         if !is_admitted {
             return logs.wake(key);
@@ -597,7 +479,7 @@ impl<T: LogTable> JournalPolicy<T> {
             return None;
         }
         if self.kind == JournalKind::Flushed && is_last && end > self.rotation.active_size() {
-            let growth = GROWTH_BYTES.min(self.space.sizes.usual / super::FILES as u64);
+            let growth = GROWTH_BYTES.min(self.space.size / super::FILES as u64);
             end = end.max(at + growth.next_multiple_of(BLOCK_BYTES));
         }
         self.rotation.note_write(end);
@@ -643,7 +525,6 @@ impl<T: LogTable> JournalPolicy<T> {
         if !self.group.extents.is_empty() {
             self.rotation.note_records(now);
         }
-        self.space.pace(logs, self.group.bytes);
         if self.group.writes_in_flight == 0 {
             self.end_group(now, logs);
         } else {
@@ -713,32 +594,5 @@ impl<T: LogTable> JournalPolicy<T> {
         self.has_failed |= is_error;
         self.closed = Some(reason);
         self.pause = Some(JournalPause { until, reason });
-    }
-}
-
-/// Bounds what a shard writes behind its journals between two flushes of a disk. A device with a
-/// large cache would otherwise stand still for seconds at the next roll or checkpoint, which no
-/// journal can bridge.
-#[derive(Default)]
-pub struct DeviceCache {
-    unflushed_bytes: u64,
-}
-
-impl DeviceCache {
-    /// A log writes `bytes` behind a journal of `journal_bytes`. Returns whether it has to flush.
-    #[inline]
-    pub fn note_write(&mut self, bytes: u64, journal_bytes: u64) -> bool {
-        self.unflushed_bytes += bytes;
-        let is_due = self.unflushed_bytes > journal_bytes / UNFLUSHED_SHARE;
-        if is_due {
-            self.note_flush();
-        }
-        is_due
-    }
-
-    /// Any log on the disk is flushed, which empties the device's whole cache.
-    #[inline]
-    pub fn note_flush(&mut self) {
-        self.unflushed_bytes = 0;
     }
 }

@@ -17,17 +17,8 @@
 
 use std::time::{Duration, Instant};
 
+use super::limits::{CACHED_FILE_AGE, FLUSHED_FILE_AGE, LARGE_FILE, SMALL_FILE};
 use crate::journal::{FILES, JournalKind};
-
-/// A file is full at half of the journal's needed bytes, within these parts of the journal's size.
-/// So a journal usually has few dirty pages, and its files still suffice for a burst.
-const SMALL_FILE_SHARE: u64 = 64;
-const LARGE_FILE_SHARE: u64 = 12;
-/// A file that has grown beyond this part of the journal is not kept for reuse.
-const OVERSIZED_SHARE: u64 = 4;
-/// A journal has a backlog if it needs over 5/8 of its size. Many busy logs need about half of it
-/// even if the disk keeps up.
-const BACKLOG_EIGHTHS: u64 = 5;
 
 /// Blocking work on one of a journal's files, for a helper thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,8 +62,8 @@ impl FileState {
 /// The files of one journal.
 pub struct FileRotation {
     kind: JournalKind,
-    /// How large the journal may grow now, in bytes.
-    pub size: u64,
+    /// The journal's size in bytes.
+    size: u64,
     files: [FileState; FILES],
     active: usize,
     /// The sequence number at the start of the active file.
@@ -108,14 +99,13 @@ impl FileRotation {
         }
     }
 
-    /// Whether a file is too old for new records. A cached file has the rest of Linux's 30 s
-    /// to get rid of them. A new flushed file is expensive, because it is filled with zeros.
+    /// Whether a file is too old for new records.
     fn is_expired(&self, now: Instant, index: usize) -> bool {
-        let seconds = match self.kind {
-            JournalKind::Cached => 12,
-            JournalKind::Flushed => 60,
+        let age = match self.kind {
+            JournalKind::Cached => CACHED_FILE_AGE,
+            JournalKind::Flushed => FLUSHED_FILE_AGE,
         };
-        self.files[index].is_older_than(now, Duration::from_secs(seconds))
+        self.files[index].is_older_than(now, age)
     }
 
     /// Where a sequence number lies in the active file.
@@ -154,7 +144,7 @@ impl FileRotation {
 
     #[inline]
     fn wanted_file_bytes(&self, used: u64) -> u64 {
-        (used / 2).clamp(self.size / SMALL_FILE_SHARE, self.size / LARGE_FILE_SHARE)
+        (used / 2).clamp(SMALL_FILE.of(self.size), LARGE_FILE.of(self.size))
     }
 
     /// Makes the next file the active one from the sequence number `head` on, if it is time for
@@ -228,15 +218,12 @@ impl FileRotation {
             free.find(|index| suits(*index)).map(|index| FileJob { index, action })
         };
         let is_cached = self.kind == JournalKind::Cached;
-        // Beside a backlog, spare files would bring the dirty pages above Linux's limit. Even if
-        // that lasts only a moment, the kernel goes on to write all files that were dirty then.
-        let has_backlog = is_cached && used > self.size / 8 * BACKLOG_EIGHTHS;
-        let spare_bytes_max = if has_backlog { 0 } else { self.size / OVERSIZED_SHARE };
-        let is_spent = |index: usize| {
-            self.is_expired(now, index) || self.files[index].frame_bytes > spare_bytes_max
-        };
+        // A file grows on while no other one can be opened. It is then too large to be reused.
+        let bytes_max = 3 * LARGE_FILE.of(self.size);
+        let is_spent =
+            |index: usize| self.is_expired(now, index) || self.files[index].frame_bytes > bytes_max;
         if !wants_next {
-            // After a backlog, its files are much larger than necessary. A `sync` would write them.
+            // After a burst, the files are much larger than necessary. A `sync` would write them.
             let is_surplus = |index: usize| {
                 is_cached
                     && self.files[index].frame_bytes > 2 * self.wanted_file_bytes(used)
@@ -336,15 +323,6 @@ mod tests {
         rotation.release(head);
         let emptying = FileJob { index: 0, action: JournalFileAction::Empty };
         assert_eq!(rotation.next_job(now, head, 0), Some(emptying));
-    }
-
-    #[test]
-    fn the_files_of_a_backlog_have_little_more_than_the_backlog() {
-        let backlog = SIZE / 16 * 13;
-        for rate in [20 << 20, 50 << 20, 100 << 20] {
-            let (_, largest, _) = run(rate, backlog);
-            assert!(largest < SIZE - SIZE / 16, "{largest} bytes at {rate}");
-        }
     }
 
     #[test]

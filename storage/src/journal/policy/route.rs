@@ -1,15 +1,7 @@
 //! The two ways that a log's new records can take, and every reason for bypassing the journal.
 
-use crate::journal::{JournalKind, JournalSizes};
-
-/// A journal takes as many records as the disk can store in this many seconds. So its files are
-/// empty before Linux writes them back, and a stop or a replay takes about twice that time.
-const BACKLOG_SECONDS_MAX: u64 = 12;
-/// The backlog may take 1/4 of the disk's spare space, which it needs twice.
-const BACKLOG_SPACE_SHARE: u64 = 4;
-/// Unwritten records may take 1/2 of the buffer pool. They cannot be evicted, and requests and
-/// reads need the other half.
-const HELD_MEMORY_SHARE: u64 = 2;
+use super::JournalWriteMode;
+use crate::journal::JournalKind;
 
 /// The write for which the acknowledgements of a log's new records wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,10 +24,8 @@ pub enum BypassReason {
     /// The disk is too full for preallocation, so another process could take the space that
     /// acknowledged records need in their segments.
     DiskNearlyFull,
-    /// Memory was needed, and no cache had any to give.
+    /// Memory is short, and records cannot be evicted until they are written.
     NoMemory,
-    /// Unwritten records take too much of the shard's memory, or of their directory's part of it.
-    TooMuchUnwritten,
     /// The journal has no room until older records are stored in their segments.
     JournalFull,
     /// A write to the page cache waits for the disk, so the journal saves no time.
@@ -55,14 +45,6 @@ pub enum BypassReason {
     LargeWrite,
 }
 
-impl BypassReason {
-    /// Whether the reason ends by itself as the disk stores older records.
-    pub(super) fn is_passing(self) -> bool {
-        use BypassReason::{JournalFull, JournalSlow, NoMemory, TooMuchUnwritten};
-        matches!(self, JournalFull | JournalSlow | NoMemory | TooMuchUnwritten)
-    }
-}
-
 /// The state of a shard and of one log directory in a turn.
 #[derive(Clone, Copy, Debug)]
 pub struct JournalConditions {
@@ -72,55 +54,32 @@ pub struct JournalConditions {
     pub has_stranded_logs: bool,
     /// The bytes by which the disk can fill up before segments are no longer preallocated.
     pub spare_disk_bytes: u64,
-    /// The bytes that the directory may have in the page cache before Linux writes them back.
-    pub dirty_bytes_max: u64,
-    /// How fast the disk has lately stored this shard's records, while some were due.
-    pub stored_bytes_per_second: u64,
+    /// Whether the disk does not keep up, so that the logs write through the page cache.
+    pub is_volume_behind: bool,
+    /// Whether the broker has other disks too.
+    pub has_other_disks: bool,
     /// How many shards have their journals on the disk.
     pub shards: u64,
-    /// Whether memory was needed since the last turn, and no cache had any to give.
+    /// Whether the shard needs the memory that unwritten records hold.
     pub is_short_of_memory: bool,
-    /// The shard's buffer pool.
-    pub shard_memory: UnwrittenMemoryUsage,
-    /// The directory's part of that pool.
-    pub dir_memory: UnwrittenMemoryUsage,
-}
-
-/// How much of a budget of memory is held by unwritten records.
-#[derive(Clone, Copy, Debug)]
-pub struct UnwrittenMemoryUsage {
-    /// The bytes that cannot be evicted until they are written.
-    pub held_bytes: u64,
-    /// The budget.
-    pub budget_bytes: u64,
-}
-
-impl UnwrittenMemoryUsage {
-    #[inline]
-    fn is_excessive(self) -> bool {
-        self.held_bytes > self.budget_bytes / HELD_MEMORY_SHARE
-    }
 }
 
 impl JournalConditions {
-    /// How large a journal may grow now. Linux would write a larger one to the disk, which then has
-    /// less time for the backlog.
+    /// How a journal of this kind is written. io_uring wakes a thread for each buffered write. That
+    /// pays only if the write may well block, or if that would keep the shard from its other disks.
     #[inline]
-    pub(super) fn journal_bytes_max(&self, sizes: JournalSizes) -> u64 {
-        (self.dirty_bytes_max / self.shards).clamp(sizes.usual, sizes.burst)
-    }
-
-    /// The most bytes that should depend on the cached journal.
-    #[inline]
-    pub(super) fn backlog_bytes_max(&self) -> u64 {
-        let by_space = self.spare_disk_bytes / (BACKLOG_SPACE_SHARE * self.shards);
-        by_space.min(self.stored_bytes_per_second * BACKLOG_SECONDS_MAX)
+    pub(super) fn write_mode(&self, kind: JournalKind) -> JournalWriteMode {
+        if kind == JournalKind::Flushed || self.is_volume_behind || self.has_other_disks {
+            JournalWriteMode::Submitted
+        } else {
+            JournalWriteMode::Blocking
+        }
     }
 
     /// Why a journal of `journal_bytes` has to be emptied, if it has to.
     #[inline]
     pub(super) fn reason_to_drain(&self, journal_bytes: u64) -> Option<BypassReason> {
-        // The files of all journals may still have to grow to their usual size.
+        // The files of all journals may still have to grow to their full size.
         let growth_bytes = JournalKind::ALL.len() as u64 * journal_bytes * self.shards;
         if self.has_stranded_logs {
             Some(BypassReason::StrandedLog)
@@ -128,8 +87,6 @@ impl JournalConditions {
             Some(BypassReason::DiskNearlyFull)
         } else if self.is_short_of_memory {
             Some(BypassReason::NoMemory)
-        } else if self.shard_memory.is_excessive() || self.dir_memory.is_excessive() {
-            Some(BypassReason::TooMuchUnwritten)
         } else {
             None
         }

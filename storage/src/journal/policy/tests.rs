@@ -1,5 +1,7 @@
 //! Drives a policy as a shard does, with real logs on simulated disks.
 
+use std::time::Duration;
+
 use ringlog_ids::WallTime;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 use ringlog_wire::{TopicPartition, Uuid};
@@ -9,20 +11,16 @@ use crate::sim::{SimDisk, SimMemory};
 use crate::{DiskError, DiskErrorKind, DiskOpCompletion, Durability, LogConfig, RecoveryHint};
 
 const SIZE: u64 = 1 << 20;
-const SIZES: JournalSizes = JournalSizes { usual: SIZE, burst: SIZE };
 const SECOND: Duration = Duration::from_secs(1);
-const HALF_HELD: UnwrittenMemoryUsage = UnwrittenMemoryUsage { held_bytes: 50, budget_bytes: 100 };
 /// The worst conditions in which a journal still takes records.
 const TOLERABLE: JournalConditions = JournalConditions {
     is_stopping: false,
     has_stranded_logs: false,
     spare_disk_bytes: 6 * SIZE + 1,
-    dirty_bytes_max: 0,
-    stored_bytes_per_second: SIZE,
+    is_volume_behind: false,
+    has_other_disks: false,
     shards: 3,
     is_short_of_memory: false,
-    shard_memory: HALF_HELD,
-    dir_memory: HALF_HELD,
 };
 
 struct LocalReplica {
@@ -50,16 +48,8 @@ impl LogTable for Vec<LocalReplica> {
         })
     }
 
-    fn count(&self) -> usize {
-        self.len()
-    }
-
     fn keys_in(&self, (): ()) -> impl Iterator<Item = usize> {
         0..self.len()
-    }
-
-    fn dependent_bytes(&self, (): (), _: JournalKind) -> u64 {
-        self.iter().map(|it| it.usage.dependent_bytes).sum()
     }
 
     fn wake(&mut self, key: usize) {
@@ -80,7 +70,7 @@ impl Bench {
     /// An open journal, and `count` logs that have stored one record each.
     fn new(kind: JournalKind, count: usize) -> Bench {
         let mut bench = Bench {
-            policy: JournalPolicy::new((), kind, JournalWriteMode::of(kind, false), SIZES),
+            policy: JournalPolicy::new((), kind, SIZE),
             logs: Vec::new(),
             fences: JournalFences::default(),
             memory: SimMemory::new(64 << 20),
@@ -97,16 +87,6 @@ impl Bench {
             bench.store(key);
         }
         bench.turn(Duration::ZERO);
-        bench
-    }
-
-    /// One log, and a journal that may grow to 8 times its usual size.
-    fn for_bursts(dirty_bytes_max: u64) -> Bench {
-        let mut bench = Bench::new(JournalKind::Cached, 1);
-        let sizes = JournalSizes { usual: SIZE, burst: 8 * SIZE };
-        bench.policy = JournalPolicy::new((), JournalKind::Cached, bench.policy.mode(), sizes);
-        bench.conditions =
-            JournalConditions { spare_disk_bytes: u64::MAX, dirty_bytes_max, ..TOLERABLE };
         bench
     }
 
@@ -289,12 +269,8 @@ fn a_flush_follows_the_last_write_and_the_next_group_waits_for_it() {
 #[test]
 fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flush() {
     let mut bench = Bench::new(JournalKind::Cached, 1);
-    bench.policy = JournalPolicy::new(
-        (),
-        JournalKind::Cached,
-        JournalWriteMode::of(JournalKind::Cached, true),
-        SIZES,
-    );
+    bench.policy = JournalPolicy::new((), JournalKind::Cached, SIZE);
+    bench.conditions.has_other_disks = true;
     assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::NoJournal));
     bench.turn(Duration::ZERO);
     bench.journal(0, 200);
@@ -305,7 +281,6 @@ fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flu
 
 #[test]
 fn bad_conditions_close_and_empty_the_journal() {
-    let excess = UnwrittenMemoryUsage { held_bytes: 51, ..HALF_HELD };
     for (conditions, reason) in [
         (JournalConditions { has_stranded_logs: true, ..TOLERABLE }, BypassReason::StrandedLog),
         (
@@ -313,8 +288,6 @@ fn bad_conditions_close_and_empty_the_journal() {
             BypassReason::DiskNearlyFull,
         ),
         (JournalConditions { is_short_of_memory: true, ..TOLERABLE }, BypassReason::NoMemory),
-        (JournalConditions { shard_memory: excess, ..TOLERABLE }, BypassReason::TooMuchUnwritten),
-        (JournalConditions { dir_memory: excess, ..TOLERABLE }, BypassReason::TooMuchUnwritten),
     ] {
         let mut bench = Bench::new(JournalKind::Cached, 1);
         bench.journal(0, 200);
@@ -382,9 +355,8 @@ fn the_flushed_journal_needs_a_durable_file_and_all_unflushed_bytes() {
 #[test]
 fn a_full_journal_goes_on_when_the_segment_is_stored() {
     let mut bench = Bench::new(JournalKind::Cached, 1);
-    let full = SIZE / 64 * 59;
-    bench.journal(0, full - 8);
-    bench.journal(0, 8);
+    let full = SIZE / 16 * 15;
+    bench.journal(0, full);
     bench.turn(Duration::ZERO);
     assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::JournalFull));
     bench.store(0);
@@ -465,95 +437,19 @@ fn a_log_stores_what_lies_half_a_journal_back() {
 }
 
 #[test]
-fn beyond_a_quarter_the_oldest_logs_store_as_much_as_comes_in() {
-    let mut bench = Bench::new(JournalKind::Cached, 4);
-    for key in 0..3 {
-        bench.journal(key, 200);
-        bench.logs[key].usage.dependent_bytes = SIZE / 16;
-    }
-    bench.journal(3, SIZE / 4);
-    assert!(bench.writers().is_empty());
-    bench.logs[3].usage.dependent_bytes = SIZE / 8;
-    for writers in [&[0][..], &[0], &[0, 1]] {
-        bench.journal(3, SIZE / 32);
-        assert_eq!(bench.writers(), writers);
-    }
-}
-
-#[test]
-fn beyond_the_backlog_busy_logs_go_on_in_order_as_the_disk_stores_and_quiet_ones_at_once() {
-    let mut bench = Bench::new(JournalKind::Cached, 3);
-    let turn = |bench: &mut Bench, stored: u64| {
-        bench.logs[0].usage.dependent_bytes = 60_000;
-        bench.logs[1].usage.dependent_bytes = 60_000 - stored;
-        let slow = JournalConditions { stored_bytes_per_second: 10_000, ..TOLERABLE };
-        bench.policy.begin_turn(bench.now, &mut bench.logs, &slow);
-    };
-    turn(&mut bench, 0);
-    for key in [1, 0, 1] {
-        assert_eq!(bench.produce(key, 1000), WriteRoute::Segment(BypassReason::JournalFull));
-    }
-    bench.journal(2, 200);
-    for key in [1, 0] {
-        turn(&mut bench, 500);
-        assert_eq!(bench.policy.waiting(), [key]);
-        bench.write(200);
-        assert!(bench.is_durable(key));
-    }
-}
-
-#[test]
-fn a_backlog_may_grow_only_as_far_as_linux_leaves_the_journal_unwritten() {
-    // Each of the three shards has a third of the dirty pages.
-    for (dirty, backlog, is_taken) in [(12, 2, true), (6, 2, false), (99, 5, true), (99, 6, false)]
-    {
-        let mut bench = Bench::for_bursts(dirty * SIZE);
-        bench.logs[0].usage.dependent_bytes = backlog * SIZE;
-        bench.turn(Duration::ZERO);
-        assert_eq!(bench.produce(0, 1) == WriteRoute::Journal, is_taken, "{dirty}, {backlog}");
-    }
-}
-
-#[test]
-fn a_log_with_a_backlog_returns_to_the_journal_by_itself_after_a_shortage() {
-    let mut bench = Bench::new(JournalKind::Cached, 1);
-    bench.logs[0].usage.dependent_bytes = SIZE / 3;
-    bench.conditions.is_short_of_memory = true;
+fn while_the_volume_is_behind_a_busy_log_waits_for_the_page_cache_and_a_quiet_one_does_not() {
+    let mut bench = Bench::new(JournalKind::Cached, 2);
+    bench.conditions.is_volume_behind = true;
     bench.turn(Duration::ZERO);
-    assert_eq!(bench.produce(0, 1), WriteRoute::Segment(BypassReason::NoMemory));
-    for is_short_of_memory in [true, false] {
-        bench.conditions.is_short_of_memory = is_short_of_memory;
-        bench.turn(Duration::ZERO);
-        assert_eq!(bench.policy.is_group_due(), !is_short_of_memory);
-    }
-}
-
-#[test]
-fn producers_keep_half_of_a_disk_that_has_become_slower() {
-    let mut bench = Bench::new(JournalKind::Cached, 1);
-    bench.logs[0].usage.dependent_bytes = SIZE / 2;
-    bench.turn(Duration::ZERO);
-    bench.conditions.stored_bytes_per_second = 1000;
-    for stored in [0, 2000] {
-        bench.logs[0].usage.dependent_bytes -= stored;
-        bench.turn(Duration::ZERO);
-        assert_eq!(bench.policy.space.allowance(&bench.logs), stored / 2);
-    }
-}
-
-#[test]
-fn producers_keep_half_of_the_disk_when_another_program_takes_the_page_cache() {
-    let mut bench = Bench::for_bursts(u64::MAX);
-    bench.turn(Duration::ZERO);
-    bench.journal(0, 4 * SIZE);
-    bench.logs[0].usage.dependent_bytes = 4 * SIZE;
-    bench.turn(Duration::ZERO);
-    bench.conditions.dirty_bytes_max = 0;
-    for stored in [0, 2000] {
-        bench.logs[0].usage.dependent_bytes -= stored;
-        bench.turn(Duration::ZERO);
-        assert_eq!(bench.policy.space.allowance(&bench.logs), stored / 2);
-    }
+    assert_eq!(bench.produce(0, 200_000), WriteRoute::Journal);
+    bench.write(200_200);
+    assert_eq!(bench.done(), JournalGroupProgress::Ended, "the shard does not write by itself");
+    assert_eq!(bench.produce(0, 100_000), WriteRoute::Segment(BypassReason::LargeWrite));
+    assert_eq!(bench.produce(1, 100_000), WriteRoute::Journal);
+    // A stalled device keeps the log from the page cache, so the journal has to bridge that.
+    bench.logs[0].log.take_ops(&mut Vec::new());
+    bench.policy.space.size = 16 * SIZE;
+    assert_eq!(bench.produce(0, 1), WriteRoute::Journal);
 }
 
 #[test]
@@ -578,9 +474,7 @@ fn an_idle_journal_empties_its_file_after_a_frame_has_released_it() {
 fn many_slow_logs_are_written_before_the_write_back_only_if_that_saves_bytes() {
     for (bytes, seconds) in [(10_000, 20), (200, 75)] {
         let mut bench = Bench::new(JournalKind::Cached, 200);
-        let sizes = JournalSizes { usual: 8 * SIZE, burst: 8 * SIZE };
-        bench.policy =
-            JournalPolicy::new((), JournalKind::Cached, JournalWriteMode::Blocking, sizes);
+        bench.policy = JournalPolicy::new((), JournalKind::Cached, 8 * SIZE);
         bench.conditions.spare_disk_bytes = u64::MAX;
         bench.turn(Duration::ZERO);
         for key in 0..200 {
@@ -637,17 +531,10 @@ fn a_failed_log_with_too_many_records_holds_the_journal_until_it_leaves() {
 }
 
 #[test]
-fn a_flush_is_due_a_quarter_of_a_journal_after_the_last_one() {
-    let mut cache = DeviceCache::default();
-    assert_eq!([25, 1, 25].map(|bytes| cache.note_write(bytes, 100)), [false, true, false]);
-    cache.note_flush();
-    assert!(!cache.note_write(25, 100));
-}
-
-#[test]
 fn logs_do_not_wait_for_a_late_write_to_the_page_cache() {
     let mut bench = Bench::new(JournalKind::Cached, 2);
-    bench.policy.mode = JournalWriteMode::Submitted;
+    bench.conditions.has_other_disks = true;
+    bench.turn(Duration::ZERO);
     bench.journal(0, 1000);
     assert_eq!(bench.produce(1, 1), WriteRoute::Journal);
     bench.turn(2 * GROUP_TIME_MAX);

@@ -4,7 +4,7 @@ use super::*;
 use crate::Durability;
 
 /// A log that has written one record of 5000 bytes, so that its last block is partly filled.
-fn started(config: LogConfig) -> Bench {
+pub(super) fn started(config: LogConfig) -> Bench {
     let segment_bytes = config.segment_bytes;
     let mut bench = Bench::new(config);
     bench.append(1, 5000);

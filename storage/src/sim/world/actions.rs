@@ -66,6 +66,9 @@ impl World {
                 for _ in 0..self.random.pick(&[1, 1, 1, 2, 5]) {
                     self.append()?;
                 }
+                if self.random.chance(1, 6) {
+                    self.log().buffer_writes();
+                }
                 if self.random.chance(2, 3) {
                     self.take_ops();
                 }

@@ -14,8 +14,7 @@ use ringlog_ids::DirIndex;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
 use ringlog_storage::journal::{
-    BypassReason, FileJob, JournalConditions, JournalKind, JournalName, UnwrittenMemoryUsage,
-    WriteRoute,
+    BypassReason, FileJob, JournalConditions, JournalKind, JournalName, WriteRoute,
 };
 
 use self::writing::Journal;
@@ -49,26 +48,20 @@ impl Journals {
     /// Before the logs of a turn are committed: journals their new records, so that the same commit
     /// can acknowledge them.
     pub fn begin_commit(&mut self, cx: &mut Context<'_>) {
-        let is_short_of_memory = std::mem::take(&mut cx.disk.is_short_of_memory);
-        let shard_memory = UnwrittenMemoryUsage {
-            held_bytes: cx.logs.held_bytes,
-            budget_bytes: cx.reactor.pool().budget_bytes() as u64,
-        };
+        // Unwritten records cannot be evicted, and requests and reads need the other half.
+        let is_short_of_memory = std::mem::take(&mut cx.disk.is_short_of_memory)
+            || cx.logs.held_bytes > cx.reactor.pool().budget_bytes() as u64 / 2;
         for (dir, journals) in DirIndex::enumerate(&mut self.0) {
             let available = cx.shared.dirs.open[dir].space.available();
             let conditions = JournalConditions {
                 is_stopping: cx.metadata.stopping,
                 has_stranded_logs: !cx.disk.dirs[dir].fences.stranded.is_empty(),
                 spare_disk_bytes: available.saturating_sub(PREALLOCATION_KEEP_BYTES),
-                dirty_bytes_max: cx.shared.dirs.open[dir].dirty_bytes_max(),
-                stored_bytes_per_second: cx.disk.dirs[dir].scheduler.stored_bytes_per_second(),
+                is_volume_behind: cx.disk.dirs[dir].scheduler.is_behind(cx.reactor.now()),
+                has_other_disks: cx.shared.dirs.are_several(),
                 shards: cx.shared.config.shards as u64,
-                is_short_of_memory,
-                shard_memory,
-                dir_memory: UnwrittenMemoryUsage {
-                    held_bytes: cx.logs.by_dir[dir].held_bytes,
-                    budget_bytes: cx.memory_per_dir(),
-                },
+                is_short_of_memory: is_short_of_memory
+                    || cx.logs.by_dir[dir].held_bytes > cx.memory_per_dir() / 2,
             };
             for journal in journals.iter_mut().flatten() {
                 journal.policy.begin_turn(cx.reactor.now(), cx.logs, &conditions);
@@ -131,11 +124,6 @@ impl Journals {
     ) {
         let journal = self.0[dir][kind as usize].as_mut().expect("it began the job");
         journal.file_job_done(cx, job, result);
-    }
-
-    /// A helper has ended its write-back for a journal.
-    pub fn written_back(&mut self, dir: DirIndex, kind: JournalKind) {
-        self.0[dir][kind as usize].as_mut().expect("it began the job").is_writing_back = false;
     }
 
     /// When [`Journals::write`] has something to do.

@@ -33,8 +33,6 @@ pub struct Journal {
     file: File,
     /// The next file once it is open, and until then the previous one.
     other_file: Option<File>,
-    /// Whether a helper runs [`journal_files::keep_dirty_share`]. One at a time is enough.
-    pub is_writing_back: bool,
     frame: FrameBuilder,
     /// A buffer for one log's extents; only its capacity is kept.
     extents: Vec<SegmentExtent>,
@@ -42,19 +40,9 @@ pub struct Journal {
 
 impl Journal {
     pub fn new(dirs: &LogDirs, dir: DirIndex, name: JournalName, file: File) -> Journal {
-        let mode = JournalWriteMode::of(name.kind, dirs.are_several());
-        let policy = JournalPolicy::new(dir, name.kind, mode, dirs.open[dir].journal_sizes);
+        let policy = JournalPolicy::new(dir, name.kind, dirs.open[dir].journal_size);
         let frame = FrameBuilder::default();
-        Journal {
-            policy,
-            dir,
-            name,
-            file,
-            other_file: None,
-            is_writing_back: false,
-            frame,
-            extents: Vec::new(),
-        }
+        Journal { policy, dir, name, file, other_file: None, frame, extents: Vec::new() }
     }
 
     /// Writes the next group, if one is due. Returns whether it did.
@@ -172,18 +160,7 @@ impl Journal {
             let Journal { dir, name, .. } = *self;
             let data = cx.shared.dirs.open[dir].data.clone();
             let is_buffered = !self.file.is_direct();
-            let mut previous = self.other_file.take_if(|_| job.action != JournalFileAction::Empty);
-            if !self.is_writing_back
-                && let Some(previous) = previous.take()
-            {
-                // This waits for the disk, which the next file must not.
-                self.is_writing_back = true;
-                let data = data.clone();
-                cx.spawn(dir, JobQueue::Unordered, move || {
-                    journal_files::keep_dirty_share(&data, name, &previous);
-                    JobCompletion::JournalWrittenBack(dir, name.kind)
-                });
-            }
+            let previous = self.other_file.take_if(|_| job.action != JournalFileAction::Empty);
             cx.spawn(dir, JobQueue::Urgent, move || {
                 // Closing a file can wait for the file system too.
                 drop(previous);

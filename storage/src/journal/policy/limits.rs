@@ -1,0 +1,82 @@
+//! The sizes and times of a journal's policy, and how they depend on each other. A [`Fraction`] is
+//! a part of the journal's size.
+
+use std::time::Duration;
+
+use crate::journal::FILES;
+use crate::{BLOCK_BYTES, CHUNK_SIZES};
+
+/// One of this many equal parts.
+#[derive(Clone, Copy)]
+pub struct Fraction(u64);
+
+impl Fraction {
+    pub const fn of(self, whole: u64) -> u64 {
+        whole / self.0
+    }
+}
+
+/// The size of the largest frame. It stays in the CPU's cache between its copy, its checksum and
+/// its write.
+pub const FRAME_BYTES_MAX: usize = 256 << 10;
+/// A flush is slower when the file has grown, so a flushed journal grows by the largest write.
+pub const GROWTH_BYTES: u64 = CHUNK_SIZES[CHUNK_SIZES.len() - 1] as u64;
+
+const _: () = assert!(FRAME_BYTES_MAX as u64 + BLOCK_BYTES <= GROWTH_BYTES, "a frame is one write");
+
+/// A log has to store the records that lie this far back. The rest takes the new records meanwhile.
+pub const OVERDUE: Fraction = Fraction(2);
+/// One log may add this much at a time, and one pin covers its entries within as much.
+pub const STRIDE: Fraction = Fraction(16);
+/// New records leave this much free. A failed log cannot store its records, so its pin moves only
+/// if there is room for a new copy of them.
+pub const RESERVE: Fraction = Fraction(16);
+/// A file is full at half of the journal's needed bytes, within these limits. So a journal usually
+/// has few dirty pages, and its files still suffice when it is full.
+pub const SMALL_FILE: Fraction = Fraction(64);
+pub const LARGE_FILE: Fraction = Fraction(12);
+
+const _: () = {
+    let size = 3 << 20;
+    let taken = OVERDUE.of(size) + STRIDE.of(size) + RESERVE.of(size);
+    assert!(taken < size, "a log's records are overdue before the journal is full");
+    assert!(LARGE_FILE.of(size) * (FILES as u64 - 2) >= size, "the closed files hold a journal");
+};
+
+/// Linux writes a file back this long after it became dirty (`vm.dirty_expire_centisecs`). If it
+/// comes earlier, the disk gets the journal's bytes in vain, and nothing else happens.
+const LINUX_WRITE_BACK_AGE: Duration = Duration::from_secs(30);
+/// A file of the cached journal takes records until this age.
+pub const CACHED_FILE_AGE: Duration = Duration::from_secs(12);
+/// At this age, the logs store its records, so that it can be emptied.
+pub const EMPTYING_AGE: Duration = Duration::from_secs(20);
+/// With fewer bytes than this for each log, their writes would cost more than the write-back.
+pub const WORTHWHILE_BYTES: u64 = 2 * BLOCK_BYTES;
+/// A file of the flushed journal takes records for longer, because a new one is filled with zeros.
+pub const FLUSHED_FILE_AGE: Duration = Duration::from_secs(60);
+/// The logs store the records of any file of this age, so that deleted records leave the journal.
+pub const ERASURE_AGE: Duration = Duration::from_secs(75);
+/// Each second, this part of the waiting logs do that.
+pub const ERASURE_STEP: Fraction = Fraction(4);
+
+const _: () = assert!(CACHED_FILE_AGE.as_secs() < EMPTYING_AGE.as_secs());
+const _: () = assert!(EMPTYING_AGE.as_secs() < LINUX_WRITE_BACK_AGE.as_secs());
+const _: () = assert!(FLUSHED_FILE_AGE.as_secs() < ERASURE_AGE.as_secs());
+
+/// Each second, this many logs are written because they have waited longest. So a quiet broker's
+/// segments are complete within a second.
+pub const LOGS_PER_TICK: usize = 16;
+/// With more waiting logs than this, those writes would never catch up. The logs are then left to
+/// the round of checkpoints, so that each costs one write in a minute.
+pub const QUIET_LOGS_MAX: u64 = 128;
+
+const _: () = assert!(QUIET_LOGS_MAX / (LOGS_PER_TICK as u64) < CACHED_FILE_AGE.as_secs());
+
+/// How long a journal is left out after it had no room or no memory for a group. It is also the
+/// shortest time between two searches for failed logs, each of which visits all logs.
+pub const SHORTAGE_PAUSE: Duration = Duration::from_millis(10);
+/// How long the cached journal is left out after a failed write.
+pub const ERROR_PAUSE: Duration = Duration::from_secs(1);
+/// A group of the cached journal is late after this time. On a busy disk, each of its frames can
+/// wait for the file system, which adds up to minutes.
+pub const GROUP_TIME_MAX: Duration = Duration::from_secs(1);
