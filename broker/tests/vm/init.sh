@@ -49,13 +49,20 @@ if [ "$DEVICE" = card ]; then
     exit
 fi
 
+# In the group "slow", the disk is slower than the producers, so the broker has a backlog.
+mount -t cgroup2 cgroup /sys/fs/cgroup
+echo +io >/sys/fs/cgroup/cgroup.subtree_control
+mkdir /sys/fs/cgroup/slow
+echo "$(cat "/sys/class/block/${disk#/dev/}/dev") wbps=200000" >/sys/fs/cgroup/slow/io.max
+
 # Each line on the second serial port kills the broker, and is answered with its exit status.
 while true; do
     # Without a journal, nearly every write to a segment meets an append.
-    for flags in "--durability written" "--journal-size 0" "--durability synced" "--io-backend epoll --journal-size 0"; do
+    for flags in "--io auto" "--durability written" "--journal-size 0" "--durability synced" "--io-backend epoll --journal-size 0"; do
         # shellcheck disable=SC2086
         ringlog --data-dir /mnt/data --memory 256M --listen 0.0.0.0:9092 --http-listen 0.0.0.0:8080 \
             --advertised-host 127.0.0.1 --advertised-port "$PORT" $flags &
+        [ "$flags" != "--io auto" ] || echo $! >/sys/fs/cgroup/slow/cgroup.procs
         read -r _ <&3
         kill -9 $!
         wait $!

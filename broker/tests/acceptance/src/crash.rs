@@ -16,15 +16,17 @@ use fastrand::Rng;
 use ringlog_loadgen::net::control::ControlConnection;
 use ringlog_loadgen::options::IsolationLevel;
 use ringlog_testkit::load::{Loadgen, Report, Running};
+use ringlog_testkit::metrics::Page;
 use ringlog_testkit::process::Subprocess;
 use ringlog_testkit::table::{Spread, Table};
 use ringlog_testkit::workspace::Workspace;
-use ringlog_testkit::{Failure, TemporaryFolder, process};
+use ringlog_testkit::{Failure, TemporaryFolder, eventually, process};
 use ringlog_wire::api::list_offsets::LATEST;
 use serde_json::Value;
 
 use crate::broker::{Kind, Setup};
-use crate::cluster::harness::words;
+use crate::cluster::harness::{require, words};
+use crate::cluster::sandbox::{self, Disk};
 use crate::connection::Connection;
 use crate::promises::Promises;
 
@@ -36,6 +38,10 @@ const PRODUCER_SECONDS: u64 = 10;
 const UPTIME_MS_MIN: u64 = 50;
 const UPTIME_MS_MAX: u64 = 900;
 const ASK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The size of the disk for `--backlog`, and its bytes per second: a third of what producers send.
+const DISK_BYTES: u64 = 16 << 30;
+const SLOW_DISK_RATE: u64 = 4 << 20;
 
 /// The options of `cargo acceptance crash`.
 #[derive(clap::Args)]
@@ -58,6 +64,9 @@ pub struct Arguments {
     /// Run the broker without a journal
     #[arg(long)]
     no_journal: bool,
+    /// Slow the disk down, so that the kills meet a backlog in the page cache. This needs root
+    #[arg(long, conflicts_with_all = ["no_journal", "kafka"])]
+    backlog: bool,
     /// Kill Apache Kafka instead (slow; to check the experiment itself)
     #[arg(long)]
     kafka: bool,
@@ -85,12 +94,18 @@ pub struct Load<'a> {
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let kind =
         if arguments.kafka { Kind::Kafka } else { Kind::Ringlog { shards: arguments.shards } };
+    if arguments.backlog {
+        sandbox::enter(Vec::new())?;
+    }
     let folder = TemporaryFolder::new(workspace.work(), "crash")?;
+    let mount_point = folder.path().join("disk");
+    let disk = arguments.backlog.then(|| Disk::mount(&mount_point, DISK_BYTES)).transpose()?;
+    let home = if disk.is_some() { &mount_point } else { folder.path() };
     let mut flags = vec!["--io", &arguments.io];
     if arguments.no_journal {
         flags.extend(["--journal-size", "0"]);
     }
-    let setup = Setup { arguments: &flags, ..Setup::new(workspace, kind, folder.path()) };
+    let setup = Setup { arguments: &flags, ..Setup::new(workspace, kind, home) };
     let mut random = Rng::with_seed(arguments.seed);
     let mut server = setup.start()?;
     let mut load = Load::create(workspace, server.address, folder.path(), arguments.partitions)?;
@@ -99,9 +114,18 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     let mut restarts = Vec::new();
     for kill in 1..=arguments.kills {
         let uptime = UPTIME_MS_MIN + random.u64(..UPTIME_MS_MAX - UPTIME_MS_MIN);
+        let throttle = |_| sandbox::throttle_writes(server.id(), disk.as_slice(), SLOW_DISK_RATE);
+        let throttled = disk.as_ref().map(throttle).transpose()?;
         load.keep_producing(Duration::from_millis(uptime))?;
+        if throttled.is_some() {
+            eventually(|| {
+                load.keep_producing(ASK_INTERVAL)?;
+                require(buffered_bytes(setup.http_address())? > 0.0, "there is no backlog")
+            })?;
+        }
         server.check_alive()?;
         server.kill()?;
+        drop(throttled);
         let started = Instant::now();
         server = setup.start()?;
         load.await_serving(&mut server)?;
@@ -115,6 +139,11 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     server.check_alive()?;
     prober.map_or(Ok(()), |it| it.finish(&mut Promises::default()))?;
     server.stop().map(drop)
+}
+
+/// How many bytes the broker has written to its segments through the page cache.
+pub fn buffered_bytes(http: SocketAddr) -> Result<f64, Failure> {
+    Ok(Page::scrape(http)?.sum("ringlog_disk_bytes_total", &[("op", "buffered_write")]))
 }
 
 impl<'a> Load<'a> {

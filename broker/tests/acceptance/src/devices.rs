@@ -22,7 +22,7 @@ use ringlog_testkit::{Failure, TemporaryFolder, free_ports, http};
 
 use crate::cluster::harness::{require, words};
 use crate::cluster::sandbox;
-use crate::crash::Load;
+use crate::crash::{Load, buffered_bytes};
 use crate::prober::Prober;
 use crate::promises::Promises;
 
@@ -155,12 +155,15 @@ fn kill_under_load(
     let mut load = Load::create(workspace, guest.broker, folder, PARTITIONS)?;
     load.rate = RATE;
     let prober = Prober::start(&[guest.broker], vec![guest.http], None)?;
+    let mut backlogs = 0.0;
     for _ in 0..arguments.kills {
         load.keep_producing(Duration::from_millis(random.u64(2000..4000)))?;
+        backlogs += f64::from(buffered_bytes(guest.http)? > 0.0);
         guest.kill_and_restart()?;
         load.await_serving(&mut guest.emulator)?;
     }
     load.finish(guest.emulator.output())?;
+    promises.at_least("kills after a backlog", backlogs, 1.0, "kills");
     prober.finish(promises)
 }
 

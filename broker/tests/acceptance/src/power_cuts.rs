@@ -5,6 +5,7 @@
 //! Each node has a file system of its own, which a cut shuts down without a flush. Before that,
 //! single journals are written back at random moments, as the kernel does. So the shards lose
 //! different amounts. In every fifth cut of a cluster, one node is away before and after the cut.
+//! Before every third cut, the first node's disk is so slow that it has a backlog.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ use ringlog_testkit::{Failure, TemporaryFolder, eventually, http};
 use crate::clients::install;
 use crate::cluster::harness::{comma_separated, require};
 use crate::cluster::sandbox::{self, Disk};
+use crate::crash::buffered_bytes;
 use crate::prober::Prober;
 use crate::promises::Promises;
 
@@ -31,6 +33,8 @@ const PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 const HTTP_PORT: u16 = 9644;
 const DISK_BYTES: u64 = 8 << 30;
+/// The bytes per second of a slow disk.
+const SLOW_DISK_RATE: u64 = 32 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const FLAGS: &str = "--shards 2 --memory 256M --journal-size 1M --cpus none --spin-micros 0 \
     --set offsets.topic.num.partitions=2 --set transaction.state.log.num.partitions=2 \
@@ -152,6 +156,16 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         writers.wait_for(POLL_INTERVAL, || {
             require(fs::read_to_string(&output)?.lines().count() >= 6, "no transactions end")
         })?;
+        let disk = std::slice::from_ref(&present[0].disk);
+        let throttle = || sandbox::throttle_writes(servers[0].id(), disk, SLOW_DISK_RATE);
+        let throttled = (cut % 3 == 0).then(throttle).transpose()?;
+        if throttled.is_some() {
+            let http = address(present[0].id, HTTP_PORT);
+            let before = buffered_bytes(http)?;
+            writers.wait_for(POLL_INTERVAL, || {
+                require(buffered_bytes(http)? > before, "there is no backlog")
+            })?;
+        }
         for _ in 0..5 {
             sleep(Duration::from_millis(random.u64(..150)));
             present.iter().try_for_each(|node| node.write_back(&mut random))?;
@@ -159,6 +173,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         servers.iter_mut().try_for_each(|server| server.check_alive())?;
         servers.iter().try_for_each(|server| server.signal(Signal::STOP))?;
         present.iter().try_for_each(|node| node.disk.cut_power())?;
+        drop(throttled);
         servers.into_iter().try_for_each(Server::kill)?;
         present.iter().try_for_each(|node| node.disk.mount_again())?;
         let began = Instant::now();
