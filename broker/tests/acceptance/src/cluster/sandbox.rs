@@ -179,7 +179,8 @@ fn confine(pid: u32, controller: &str, version_1: &str, version_2: &str) -> Resu
     };
     Held::begin(
         &format!("mkdir $0 && {limit} && echo {pid} >$0/cgroup.procs"),
-        &format!("echo {pid} >'{root}{former}/cgroup.procs'; rmdir $0"),
+        // The process may have been killed meanwhile.
+        &format!("echo {pid} 2>/dev/null >'{root}{former}/cgroup.procs'; rmdir $0"),
         &Path::new(&root).join(format!("ringlog-perf-{pid}")),
     )
 }
