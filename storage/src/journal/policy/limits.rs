@@ -31,16 +31,14 @@ pub const STRIDE: Fraction = Fraction(16);
 /// New records leave this much free. A failed log cannot store its records, so its pin moves only
 /// if there is room for a new copy of them.
 pub const RESERVE: Fraction = Fraction(16);
-/// A file is full at half of the journal's needed bytes, within these limits. So a journal usually
-/// has few dirty pages, and its files still suffice when it is full.
-pub const SMALL_FILE: Fraction = Fraction(64);
-pub const LARGE_FILE: Fraction = Fraction(12);
+/// A file is full at this size.
+pub const FILE: Fraction = Fraction(12);
 
 const _: () = {
     let size = 3 << 20;
     let taken = OVERDUE.of(size) + STRIDE.of(size) + RESERVE.of(size);
     assert!(taken < size, "a log's records are overdue before the journal is full");
-    assert!(LARGE_FILE.of(size) * (FILES as u64 - 2) >= size, "the closed files hold a journal");
+    assert!(FILE.of(size) * (FILES as u64 - 2) >= size, "the closed files hold a journal");
 };
 
 /// Linux writes a file back this long after it became dirty (`vm.dirty_expire_centisecs`). If it

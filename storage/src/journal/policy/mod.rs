@@ -292,15 +292,14 @@ impl<T: LogTable> JournalPolicy<T> {
     /// Returns whether the owner has to write the next frames to the file that it has opened last.
     #[inline]
     pub fn rotate(&mut self, now: Instant) -> bool {
-        self.phase == GroupCommitPhase::Idle
-            && self.rotation.rotate(now, self.space.head(), self.space.used())
+        self.phase == GroupCommitPhase::Idle && self.rotation.rotate(now, self.space.head())
     }
 
     /// The next job on the journal's files. The owner reports it to
     /// [`JournalPolicy::file_job_done`].
     #[inline]
     pub fn next_file_job(&mut self, now: Instant) -> Option<FileJob> {
-        self.rotation.next_job(now, self.space.head(), self.space.used())
+        self.rotation.next_job(now, self.space.head())
     }
 
     /// A job has ended. One that has failed is repeated after the next tick.

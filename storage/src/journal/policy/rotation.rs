@@ -17,7 +17,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::limits::{CACHED_FILE_AGE, FLUSHED_FILE_AGE, LARGE_FILE, SMALL_FILE};
+use super::limits::{CACHED_FILE_AGE, FILE, FLUSHED_FILE_AGE};
 use crate::journal::{FILES, JournalKind};
 
 /// Blocking work on one of a journal's files, for a helper thread.
@@ -62,8 +62,8 @@ impl FileState {
 /// The files of one journal.
 pub struct FileRotation {
     kind: JournalKind,
-    /// The journal's size in bytes.
-    size: u64,
+    /// The size in bytes at which a file is full.
+    file_bytes: u64,
     files: [FileState; FILES],
     active: usize,
     /// The sequence number at the start of the active file.
@@ -86,7 +86,7 @@ impl FileRotation {
     pub fn new(kind: JournalKind, size: u64) -> FileRotation {
         FileRotation {
             kind,
-            size,
+            file_bytes: FILE.of(size),
             files: Default::default(),
             active: 0,
             start: 0,
@@ -133,27 +133,21 @@ impl FileRotation {
         self.files[self.active].size = self.active_size().max(end);
     }
 
-    /// The position at which the active file is done, while the journal needs `used` bytes.
+    /// The position at which the active file is done.
     #[inline]
-    fn full_at(&self, now: Instant, used: u64) -> u64 {
+    fn full_at(&self, now: Instant) -> u64 {
         if self.is_expired(now, self.active) {
             return 0;
         }
-        self.wanted_file_bytes(used).max(self.files[self.active].frame_bytes)
-    }
-
-    #[inline]
-    fn wanted_file_bytes(&self, used: u64) -> u64 {
-        (used / 2).clamp(SMALL_FILE.of(self.size), LARGE_FILE.of(self.size))
+        self.file_bytes.max(self.files[self.active].frame_bytes)
     }
 
     /// Makes the next file the active one from the sequence number `head` on, if it is time for
     /// that. Nothing ever waits for the next file: the active one grows meanwhile.
     #[inline]
-    pub fn rotate(&mut self, now: Instant, head: u64, used: u64) -> bool {
+    pub fn rotate(&mut self, now: Instant, head: u64) -> bool {
         let position = self.position(head);
-        let is_ready =
-            |next: &usize| !self.files[*next].has_job && position >= self.full_at(now, used);
+        let is_ready = |next: &usize| !self.files[*next].has_job && position >= self.full_at(now);
         let Some(next) = self.next.filter(is_ready) else { return false };
         let file = &mut self.files[self.active];
         if self.kind == JournalKind::Flushed && position >= file.frame_bytes {
@@ -193,13 +187,13 @@ impl FileRotation {
 
     /// The next job, which the owner reports to [`FileRotation::job_done`].
     #[inline]
-    pub fn next_job(&mut self, now: Instant, head: u64, used: u64) -> Option<FileJob> {
+    pub fn next_job(&mut self, now: Instant, head: u64) -> Option<FileJob> {
         // The later the next file is chosen, the more likely one can be reused.
-        let wants_next = self.next.is_none() && 2 * self.position(head) >= self.full_at(now, used);
+        let wants_next = self.next.is_none() && 2 * self.position(head) >= self.full_at(now);
         if !self.is_review_due && (!wants_next || self.has_failed) {
             return None;
         }
-        let job = self.choose_job(now, wants_next, used);
+        let job = self.choose_job(now, wants_next);
         self.is_review_due &= job.is_some();
         let FileJob { index, action } = job?;
         self.files[index].has_job = true;
@@ -210,26 +204,19 @@ impl FileRotation {
         job
     }
 
-    fn choose_job(&self, now: Instant, wants_next: bool, used: u64) -> Option<FileJob> {
+    fn choose_job(&self, now: Instant, wants_next: bool) -> Option<FileJob> {
         let find = |action, suits: &dyn Fn(usize) -> bool| {
             let is_free = |file: &FileState| !file.has_job && file.end <= self.released;
             let all = (self.search_from..FILES).chain(0..self.search_from);
             let mut free = all.filter(|it| *it != self.active && is_free(&self.files[*it]));
             free.find(|index| suits(*index)).map(|index| FileJob { index, action })
         };
-        let is_cached = self.kind == JournalKind::Cached;
         // A file grows on while no other one can be opened. It is then too large to be reused.
-        let bytes_max = 3 * LARGE_FILE.of(self.size);
+        let bytes_max = 3 * self.file_bytes;
         let is_spent =
             |index: usize| self.is_expired(now, index) || self.files[index].frame_bytes > bytes_max;
         if !wants_next {
-            // After a burst, the files are much larger than necessary. A `sync` would write them.
-            let is_surplus = |index: usize| {
-                is_cached
-                    && self.files[index].frame_bytes > 2 * self.wanted_file_bytes(used)
-                    && self.next != Some(index)
-            };
-            return find(JournalFileAction::Empty, &|index| is_spent(index) || is_surplus(index));
+            return find(JournalFileAction::Empty, &is_spent);
         }
         find(JournalFileAction::Reuse, &|index| {
             self.files[index].since.is_some() && !is_spent(index)
@@ -270,26 +257,26 @@ mod tests {
 
     const SIZE: u64 = 256 << 20;
 
-    /// Writes `rate` bytes in each of 100 seconds, of which the last `backlog` bytes are needed.
+    /// Writes `rate` bytes in each of 100 seconds, of which the last `needed` bytes are needed.
     /// Returns the age of the oldest file, the most bytes of all files, and the bytes of new pages.
     #[expect(clippy::disallowed_methods, reason = "only differences from it matter")]
-    fn run(rate: u64, backlog: u64) -> (Duration, u64, u64) {
+    fn run(rate: u64, needed: u64) -> (Duration, u64, u64) {
         let mut rotation = FileRotation::new(JournalKind::Cached, SIZE);
         let start = Instant::now();
         let (mut oldest, mut largest, mut grown) = (Duration::ZERO, 0, 0);
         for step in 1..10_000 {
             let now = start + Duration::from_millis(10 * step);
             let head = step * rate / 100;
-            let used = backlog.min(head);
+            let used = needed.min(head);
             grown += rotation.position(head).saturating_sub(rotation.active_size());
             rotation.note_records(now);
             rotation.note_write(rotation.position(head));
             rotation.release(head - used);
-            rotation.rotate(now, head, used);
+            rotation.rotate(now, head);
             if step % 100 == 0 {
                 rotation.tick();
             }
-            while let Some(job) = rotation.next_job(now, head, used) {
+            while let Some(job) = rotation.next_job(now, head) {
                 assert!(rotation.files[job.index].end <= head - used, "{job:?} is needed");
                 rotation.job_done(job, true);
             }
@@ -310,26 +297,10 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "any moment will do")]
-    fn the_large_files_of_a_burst_are_emptied_as_soon_as_its_backlog_is_stored() {
-        let now = Instant::now();
-        let mut rotation = FileRotation::new(JournalKind::Cached, SIZE);
-        let head = SIZE / 8;
-        let job = rotation.next_job(now, head, head).unwrap();
-        rotation.job_done(job, true);
-        assert!(rotation.rotate(now, head, head));
-        rotation.tick();
-        assert_eq!(rotation.next_job(now, head, 0), None, "no frame has released it");
-        rotation.release(head);
-        let emptying = FileJob { index: 0, action: JournalFileAction::Empty };
-        assert_eq!(rotation.next_job(now, head, 0), Some(emptying));
-    }
-
-    #[test]
     fn a_busy_journal_whose_disk_keeps_up_overwrites_a_few_pages() {
         let (_, largest, grown) = run(100 << 20, 8 << 20);
-        assert!(largest < SIZE / 8, "{largest}");
-        assert!(grown < 200 << 20, "{grown} of 10,000 MiB");
+        assert!(largest < SIZE / 3, "{largest}");
+        assert!(grown < 700 << 20, "{grown} of 10,000 MiB");
         let (_, _, grown) = run(100 << 20, SIZE / 2 + (8 << 20));
         assert!(grown < 2000 << 20, "{grown} of 10,000 MiB, with many busy logs");
     }
