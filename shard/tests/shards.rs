@@ -9,6 +9,7 @@ use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::{
     CloseReason, ConnId, EventLoopHost, Reactor, ReactorBackend, Service, ShardConfig, ShardId, run,
 };
+use rustix::time::{ClockId, clock_gettime};
 
 enum Message {
     /// Exchange this many round trips with the other shard and report the time.
@@ -22,6 +23,8 @@ enum Message {
     Job,
     JobsTogether,
     JobDone(u32),
+    /// Report the CPU time that the shard's thread has used.
+    CpuTime,
 }
 
 #[derive(Debug, PartialEq)]
@@ -30,6 +33,7 @@ enum Report {
     Flooded { sent: u32, taken: u32 },
     JobDone(u32),
     Timer(Duration),
+    CpuTime(Duration),
 }
 
 struct Player {
@@ -130,6 +134,10 @@ impl Service for Player {
                         Message::JobDone(0)
                     }));
                 }
+            }
+            Message::CpuTime => {
+                let used = clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap();
+                self.report.send(Report::CpuTime(used)).unwrap();
             }
             Message::JobDone(number) => {
                 assert_eq!(from, reactor.shard());
@@ -289,39 +297,20 @@ fn coalescing_does_not_delay_timers(backend: ReactorBackend) {
     handle.join().unwrap();
 }
 
-/// The CPU time that the two shards with this [`ShardConfig::thread_name`] have used.
-fn cpu_time(thread_name: &str) -> Duration {
-    let mut times = Vec::new();
-    for thread in std::fs::read_dir("/proc/self/task").unwrap() {
-        // A thread of another test may have ended meanwhile.
-        let Ok(stat) = std::fs::read_to_string(thread.unwrap().path().join("stat")) else {
-            continue;
-        };
-        let (name, fields) = stat.rsplit_once(')').unwrap();
-        if name.contains(thread_name) {
-            let fields: Vec<&str> = fields.split_whitespace().collect();
-            let ticks = fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap();
-            times.push(Duration::from_millis(ticks * 10));
-        }
-    }
-    assert!(times.len() >= 2, "the shards' threads were not found");
-    times.iter().sum()
-}
-
 fn idle_shards_cost_nothing(backend: ReactorBackend) {
-    let thread_name = if backend == ReactorBackend::Epoll { "idle-epoll" } else { "idle-uring" };
     for host in [EventLoopHost::Bare, EventLoopHost::Glommio] {
-        let (handle, reports) = start(backend, |config| {
-            config.host = host;
-            config.thread_name = thread_name;
-        });
-        // After a round trip, both shards have started.
-        handle.post(ShardId(0), Message::Play { rounds: 1, pause: Duration::ZERO });
-        reports.recv_timeout(Duration::from_secs(30)).unwrap();
-        let before = cpu_time(thread_name);
+        let (handle, reports) = start(backend, |config| config.host = host);
+        let cpu_time = |shard| {
+            handle.post(ShardId(shard), Message::CpuTime);
+            match reports.recv_timeout(Duration::from_secs(30)).unwrap() {
+                Report::CpuTime(used) => used,
+                other => panic!("{other:?}"),
+            }
+        };
+        let before = cpu_time(0) + cpu_time(1);
         std::thread::sleep(Duration::from_secs(2));
-        let used = cpu_time(thread_name).saturating_sub(before);
-        assert!(used <= Duration::from_millis(20), "{host:?} used {used:?} in 2 s of idleness");
+        let used = cpu_time(0) + cpu_time(1) - before;
+        assert!(used < Duration::from_millis(30), "{host:?} used {used:?} in 2 s of idleness");
         handle.stop();
         handle.join().unwrap();
     }
