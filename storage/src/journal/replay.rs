@@ -22,14 +22,40 @@ pub fn select<'n>(
     names: impl Iterator<Item = &'n str> + Clone,
     recovery_point: i64,
 ) -> Vec<i64> {
-    let offsets = |suffix| names.clone().filter_map(move |name| parse_name(name, suffix));
-    let flushed = offsets("snapshot").max().unwrap_or(recovery_point);
+    let flushed = flushed_offset(names.clone(), recovery_point);
+    select_above(entries, names, flushed)
+}
+
+/// The offset below which a log with the files `names` claims to be flushed.
+fn flushed_offset<'n>(names: impl Iterator<Item = &'n str>, recovery_point: i64) -> i64 {
+    names.filter_map(|name| parse_name(name, "snapshot")).max().unwrap_or(recovery_point)
+}
+
+fn select_above<'n>(
+    entries: &mut Vec<JournalEntry<'_>>,
+    names: impl Iterator<Item = &'n str>,
+    flushed: i64,
+) -> Vec<i64> {
     entries.retain(|entry| entry.end_offset > flushed);
     // A power loss can take a new file whose records were only promised to survive a crash.
     let mut missing: BTreeSet<_> = entries.iter().map(|entry| entry.base_offset).collect();
-    offsets("log").for_each(|base| _ = missing.remove(&base));
+    names.filter_map(|name| parse_name(name, "log")).for_each(|base| _ = missing.remove(&base));
     entries.retain(|entry| !missing.contains(&entry.base_offset));
     missing.into_iter().collect()
+}
+
+/// Whether the segment ends, or has only zeros, from some byte of `entry` on.
+fn is_unwritten(
+    disk: &mut dyn Disk,
+    dir: &Path,
+    entry: &JournalEntry<'_>,
+) -> Result<bool, DiskError> {
+    let mut found = vec![0; entry.bytes.len()];
+    let path = dir.join(file_name(entry.base_offset, "log"));
+    let read = disk.read_at(&path, entry.position.into(), &mut found)?;
+    let same =
+        found[..read].iter().zip(entry.bytes).take_while(|(one, other)| one == other).count();
+    Ok(same < found.len() && found[same..].iter().all(|byte| *byte == 0))
 }
 
 /// What has become of one log's entries that were not flushed.
@@ -58,7 +84,17 @@ impl RestoredEntries {
     ) -> Result<(), DiskError> {
         let files = disk.list(dir)?;
         let names = files.iter().map(|it| it.name.as_str());
-        self.missing.extend(select(&mut entries, names, recovery_point));
+        let mut flushed = flushed_offset(names.clone(), recovery_point);
+        // Only appends change the active segment, so its content can refute a snapshot's name.
+        let active = names.clone().filter_map(|name| parse_name(name, "log")).max();
+        let skipped = entries.iter().filter(|it| it.end_offset <= flushed);
+        if let Some(last) = skipped.max_by_key(|it| (it.base_offset, it.position))
+            && Some(last.base_offset) == active
+            && is_unwritten(disk, dir, last)?
+        {
+            flushed = last.base_offset;
+        }
+        self.missing.extend(select_above(&mut entries, names, flushed));
         entries.sort_by_key(|entry| (entry.base_offset, entry.position));
         let mut joined = Vec::new();
         for entries in entries.chunk_by(|one, next| one.base_offset == next.base_offset) {

@@ -138,3 +138,18 @@ fn the_replay_touches_no_flushed_segment_and_creates_none() {
         assert_eq!(found, [Some(&b"...."[..]), Some(b".abab\0ab"), None]);
     }
 }
+
+#[test]
+fn a_snapshot_does_not_hide_entries_that_the_active_segment_lacks() {
+    for (before, after) in [("", "abab"), ("aba\0\0", "abab\0"), ("other", "other")] {
+        let mut disk = SimDisk::new(1);
+        let dir = Path::new("t-3");
+        let path = |base, suffix| dir.join(crate::segment::file_name(base, suffix));
+        disk.create_dir(dir).unwrap();
+        disk.replace(&path(0, "log"), before.as_bytes()).unwrap();
+        disk.replace(&path(999, "snapshot"), b"").unwrap();
+        let entries = vec![entry(0, 1, 0, b"ab"), entry(0, 2, 2, b"ab")];
+        RestoredEntries::default().write(&mut disk, dir, 0, entries).unwrap();
+        assert_eq!(disk.content(&path(0, "log")), Some(after.as_bytes()));
+    }
+}
