@@ -87,6 +87,20 @@ fn a_snapshot_with_an_impossible_offset_is_passed_over() {
 }
 
 #[test]
+fn a_snapshot_under_a_later_name_is_refused() {
+    let (broker, topic) = snapshotted(KEEP_ALL);
+    let dir = broker.stop();
+    let newest = files(&dir, "checkpoint").pop().unwrap();
+    let later = newest.with_file_name(format!("{:020}-0000000002.checkpoint", 9999));
+    fs::copy(&newest, &later).unwrap();
+    assert!(Broker::refusal(dir.path()).contains("one of them is a copy"));
+    fs::remove_file(&newest).unwrap();
+    assert!(Broker::refusal(dir.path()).contains("lies beyond the end of the log"));
+    fs::rename(&later, &newest).unwrap();
+    start_with_topic(dir, &topic);
+}
+
+#[test]
 fn a_log_with_damage_in_flushed_records_is_refused_and_not_cut() {
     let (broker, topic) = snapshotted(KEEP_ALL);
     let broker = Broker::start_on(broker.stop(), Options::default());

@@ -15,6 +15,7 @@ use ringlog_config::cluster::ControllerConfig;
 use ringlog_config::{Config, random_uuid};
 use ringlog_controller::decisions::{ControllerNode, ControllerSettings, NodeStart};
 use ringlog_controller::quorum::founding::FoundingVerdict;
+use ringlog_controller::quorum::recovery::FLUSHED_FILE;
 use ringlog_controller::quorum::{Quorum, QuorumConfig, ReplicaKey, SUPERSEDED, force};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::{Endpoint, MetadataImage, NodeIdentity, bootstrap, ids};
@@ -293,6 +294,14 @@ pub(super) fn load(
              fetch them from. List the other voters in --voters, if there are any. {START_EMPTY} \
              Otherwise restore a backup. As a last resort, `ringlog force-quorum` gives the \
              records up, and with them the topics that they have created. Nothing was touched"
+        );
+    }
+    if is_alone && let Some(snapshot) = loaded.repairs.snapshot_beyond_log() {
+        bail!(
+            "{METADATA_DIR}/{} lies beyond the end of the log, and no other voter can have sent \
+             it. Give it its old name, or move it out of the directory. If it should replace the \
+             log, remove {METADATA_DIR}/{FLUSHED_FILE}. Nothing was touched",
+            snapshot.file_name()
         );
     }
     // A log that names its voters may have gained some that the configuration does not list.

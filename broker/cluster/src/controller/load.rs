@@ -61,6 +61,12 @@ pub enum LoadError {
          Nothing was touched"
     )]
     Damaged(String),
+    /// The snapshots of these names have the same bytes, so one name has a wrong offset.
+    #[error(
+        "{METADATA_DIR}/{0} has the same content as {1}, so one of them is a copy. Move the copy out \
+         of the directory. Nothing was touched"
+    )]
+    CopiedSnapshot(String, String),
     /// The file with a new cluster's first records cannot be decoded.
     #[error("{BOOTSTRAP_CHECKPOINT}: {0}")]
     Bootstrap(SnapshotError),
@@ -108,6 +114,23 @@ pub struct MetadataLogRepairs {
 fn read_file(data: &DataDir, name: &str) -> Result<Vec<u8>, LoadError> {
     data.read_file(path(name))
         .map_err(|error| LoadError::Io(format!("{METADATA_DIR}/{name}"), error))
+}
+
+/// Only its name says which records a snapshot covers. But each snapshot has its own timestamp, so
+/// the `bytes` of the snapshot `id` must differ from those of all `older` ones.
+fn check_not_copied(
+    data: &DataDir,
+    older: &[SnapshotFile],
+    id: SnapshotId,
+    bytes: &[u8],
+) -> Result<(), LoadError> {
+    for file in older.iter().filter(|it| it.bytes == bytes.len() as u64) {
+        let name = file.id.file_name();
+        if read_file(data, &name).is_ok_and(|other| other == bytes) {
+            return Err(LoadError::CopiedSnapshot(id.file_name(), name));
+        }
+    }
+    Ok(())
 }
 
 impl LoadedMetadataLog {
@@ -204,6 +227,7 @@ impl LoadedMetadataLog {
             let bytes = read_file(data, &id.file_name())?;
             match snapshot::decode(&self.image.cluster_id, id, &bytes) {
                 Ok(image) if id.end_offset <= OFFSET_MAX => {
+                    check_not_copied(data, &files[..files.len() - 1], id, &bytes)?;
                     self.stored.voters.clone_from(&image.quorum.voters);
                     match id.end_offset {
                         0 => {
@@ -282,6 +306,14 @@ impl MetadataLogRepairs {
     /// Whether the metadata log's directory is missing or has no file.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// The newest snapshot, if it covers records that this node's log never had. Only a leader can
+    /// have sent such a snapshot.
+    pub fn snapshot_beyond_log(&self) -> Option<SnapshotId> {
+        let id = self.snapshots.last()?.id;
+        let is_beyond = self.restart_at.is_some() && self.flushed?.offset + 1 < id.end_offset;
+        (is_beyond && self.damaged.is_empty()).then_some(id)
     }
 
     /// Cuts the log after its last intact batch, flushes it, and returns it for writing.
