@@ -33,6 +33,7 @@ mod open;
 mod prefetch;
 mod read;
 mod recover;
+mod recover_checks;
 mod recover_swap;
 mod repair;
 mod retention;

@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 
 use ringlog_wire::Uuid;
-use ringlog_wire::batch::legacy;
 
 use super::look_back::LookBack;
 use super::recover::{RecoveryAttempt, RecoveryOutcome};
@@ -92,6 +91,8 @@ pub struct RecoveryReport {
     pub removed_segments: Vec<i64>,
     /// The log ends below its recovery point: what had been flushed is gone.
     pub lost_below_recovery_point: bool,
+    /// The saved log start offset, if the log had records and ended before it. They were deleted.
+    pub restarted_at: Option<i64>,
     /// The offsets of the batches whose damaged base offset was written again.
     pub corrected_offsets: Vec<i64>,
     /// Segments whose indexes were rebuilt.
@@ -169,6 +170,55 @@ pub enum OpenError {
     /// This segment holds messages of format 0 or 1. It is left as it is.
     #[error("{0} has messages of format 0 or 1: keep this partition on Apache Kafka")]
     OldFormat(PathBuf),
+    /// A segment's name does not fit its first batch. Nothing is cut.
+    #[error(
+        "{path} begins with offset {first_offset}, so it was copied or renamed: move a copy out of \
+         the directory, or give the segment its old name"
+    )]
+    MisnamedSegment {
+        /// The segment's file.
+        path: PathBuf,
+        /// The base offset of its first batch.
+        first_offset: i64,
+    },
+    /// Two segments claim the same offsets. Nothing is cut.
+    #[error(
+        "{path} overlaps the segment before it, which ends at offset {previous_end}: move the one \
+         that does not belong to this log out of the directory"
+    )]
+    OverlappingSegment {
+        /// The later segment's file.
+        path: PathBuf,
+        /// The offset after the earlier segment's last batch.
+        previous_end: i64,
+    },
+    /// An intact batch has an older leader epoch than the log had reached. Nothing is cut.
+    #[error(
+        "the batch at byte {position} of {path} has leader epoch {found}, but follows epoch \
+         {latest}: empty the file {EPOCHS_NAME}, so that it is rebuilt. If that does not help, a \
+         batch is damaged: restore its segment, or move this replica to another broker"
+    )]
+    EpochOrder {
+        /// The segment's file.
+        path: PathBuf,
+        /// The batch's byte position.
+        position: u64,
+        /// The leader epoch before the batch.
+        latest: i32,
+        /// The batch's leader epoch.
+        found: i32,
+    },
+    /// A log that was closed cleanly ends before its saved start. Nothing is deleted.
+    #[error(
+        "log-start-offset-checkpoint has offset {start} for this log, which ends at offset {end}: \
+         stop the broker, and write 0 there to keep the records, or {end} to delete them"
+    )]
+    StartAfterEnd {
+        /// The saved log start offset.
+        start: i64,
+        /// The offset at which the log ends.
+        end: i64,
+    },
     /// The file that an interrupted compaction was putting in place is corrupt.
     #[error("{name} of an interrupted compaction is corrupt at byte {position}")]
     Swap {
@@ -240,17 +290,6 @@ fn settle<C: Chunk>(
     }
 }
 
-fn refuse_old_format(disk: &mut dyn Disk, path: PathBuf, position: u64) -> Result<(), OpenError> {
-    let mut read = |size| {
-        let mut bytes = vec![0; size];
-        at(&path, disk.read_at(&path, position, &mut bytes)).map(|_| bytes)
-    };
-    match legacy::size(&read(legacy::HEAD_BYTES)?) {
-        Some(size) if legacy::is_message(&read(size)?) => Err(OpenError::OldFormat(path)),
-        _ => Ok(()),
-    }
-}
-
 /// A segment's files as listed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SegmentFiles {
@@ -316,12 +355,7 @@ impl<M: ChunkAllocator> Log<M> {
             forget_unflushed(disk, &dir, &listing, hint.recovery_point)?;
         }
         let outcome = settle(disk, &dir, &config, hint, look_back, &listing)?;
-        // Old messages are the first of their log, unless its format was ever set back.
-        let first = listing.segments.iter().find(|it| it.size > 0).map(|it| (it.base_offset, 0));
-        let cut = outcome.report.cut.map(|cut| (cut.base_offset, cut.position));
-        for (base_offset, position) in first.into_iter().chain(cut) {
-            refuse_old_format(disk, dir.join(file_name(base_offset, "log")), position)?;
-        }
+        outcome.check_cut(disk, &dir, &listing, hint)?;
         let resumes = why == LogOpenReason::Recovery && outcome.may_resume(&config, hint);
         outcome.make_cut(disk, &dir, &listing, if resumes { config.rescan_bytes } else { 0 })?;
         let wants_checkpoint = why == LogOpenReason::Recovery && !resumes;

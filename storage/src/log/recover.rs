@@ -155,6 +155,9 @@ impl<'a> RecoveryAttempt<'a> {
             let mut outcome = outcome;
             let lost = outcome.end < hint.recovery_point && !listing.segments.is_empty();
             outcome.report.lost_below_recovery_point = lost;
+            if outcome.end < hint.log_start && outcome.segments.iter().any(|it| it.size > 0) {
+                outcome.report.restarted_at = Some(hint.log_start);
+            }
             return Ok(outcome);
         }
     }

@@ -122,7 +122,9 @@ impl<'a> SegmentScanner<'a> {
                     break;
                 }
             };
-            if !self.crc_is_right(path, &from, at.position, &header)? {
+            if header.last_offset() >= from.crc_from
+                && !self.crc_is_right(path, from.size, at.position, &header)?
+            {
                 at.cut = Some(TruncationReason::Crc);
                 break;
             }
@@ -194,20 +196,29 @@ impl<'a> SegmentScanner<'a> {
         let read = self.disk.read_at(path, position + header.size() as u64, &mut next)?;
         let fits = (next_offset == from.recovery_point && from.are_gaps_flushed)
             || (read == next.len() && i64::from_be_bytes(next) == next_offset);
-        let always = ScanStart { crc_from: i64::MIN, ..*from };
-        Ok(fits && self.crc_is_right(path, &always, position, &header)?)
+        Ok(fits && self.crc_is_right(path, from.size, position, &header)?)
+    }
+
+    /// The header of the batch at `position`, if that batch is whole and has the right CRC.
+    pub fn intact_batch(
+        &mut self,
+        path: &Path,
+        position: u64,
+    ) -> Result<Option<BatchHeader>, DiskError> {
+        self.buffer.clear();
+        let size = self.disk.size(path)?;
+        let head = self.window(path, size, position, HEADER_BYTES)?;
+        let Ok(header) = BatchHeader::parse(head) else { return Ok(None) };
+        Ok(self.crc_is_right(path, size, position, &header)?.then_some(header))
     }
 
     fn crc_is_right(
         &mut self,
         path: &Path,
-        from: &ScanStart,
+        size: u64,
         position: u64,
         header: &BatchHeader,
     ) -> Result<bool, DiskError> {
-        if header.last_offset() < from.crc_from {
-            return Ok(true);
-        }
         let end = position + header.size() as u64;
         let mut at = position + CRC_FROM as u64;
         let mut crc = 0;
@@ -215,7 +226,7 @@ impl<'a> SegmentScanner<'a> {
             let held = (self.start + self.buffer.len() as u64).saturating_sub(at);
             let piece = if held > 0 { held } else { SCAN_BYTES as u64 / 2 };
             let wanted = (end - at).min(piece) as usize;
-            let bytes = self.window(path, from.size, at, wanted)?;
+            let bytes = self.window(path, size, at, wanted)?;
             if bytes.len() < wanted {
                 return Ok(false);
             }

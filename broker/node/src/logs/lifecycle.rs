@@ -871,6 +871,10 @@ fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
     if report.lost_below_recovery_point {
         tracing::error!(partition = dir, "flushed records are missing: check the disk");
     }
+    if let Some(log_start) = report.restarted_at {
+        let what = "the log ended before its saved start offset, so recovery deleted its records";
+        tracing::warn!(partition = dir, log_start, "{what}");
+    }
     if !report.lost_compacted_segments.is_empty() {
         tracing::error!(
             partition = dir,

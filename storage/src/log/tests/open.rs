@@ -344,3 +344,65 @@ fn messages_of_an_old_format_are_refused_and_not_cut() {
         assert_eq!(bench.log().end_offset(), batches_before);
     }
 }
+
+/// A closed log with leader epoch 3, and with 2 batches in each of the segments 0, 2 and 4.
+fn three_segments() -> Bench {
+    let mut bench = Bench::new(LogConfig { segment_bytes: 16 << 10, ..config() });
+    for _ in 0..6 {
+        bench.append_bytes(&batch(BatchOptions::default(), 1, 7000, 7), 3).expect("appended");
+    }
+    bench.close();
+    bench
+}
+
+/// Opens the log, checks that no segment is cut or removed, and returns the refusal, if any.
+fn open_without_loss(bench: &mut Bench, hint: RecoveryHint) -> Option<OpenError> {
+    let segments = |bench: &mut Bench| {
+        Vec::from_iter(bench.files().into_iter().filter(|it| it.contains(".log")))
+    };
+    let before = segments(bench);
+    let refusal = bench.open(config(), hint).err();
+    assert_eq!(segments(bench), before, "{hint:?}");
+    refusal
+}
+
+#[test]
+fn a_segment_under_a_wrong_name_costs_no_record() {
+    let segment = |base_offset: i64| path(&format!("{base_offset:020}.log"));
+    for (source, target) in [0, 2, 4].into_iter().flat_map(|it| [1, 3, 5, 99].map(|to| (it, to))) {
+        for (hint, is_copy) in [(CLEAN, true), (CLEAN, false), (CRASHED, true), (CRASHED, false)] {
+            let mut bench = three_segments();
+            let bytes = bench.disk.read_file(&segment(source)).unwrap();
+            bench.disk.replace(&segment(target), &bytes).unwrap();
+            if !is_copy {
+                bench.disk.remove(&segment(source)).unwrap();
+            }
+            open_without_loss(&mut bench, hint);
+        }
+    }
+}
+
+#[test]
+fn too_high_a_leader_epoch_costs_no_record() {
+    let epochs = path("leader-epoch-checkpoint");
+    for hint in [CLEAN, RecoveryHint { recovery_point: 4, ..CRASHED }] {
+        let mut bench = three_segments();
+        bench.disk.replace(&epochs, b"0\n1\n9 0\n").unwrap();
+        let refusal = open_without_loss(&mut bench, hint);
+        assert!(matches!(refusal, Some(OpenError::EpochOrder { latest: 9, found: 3, .. })));
+        bench.disk.replace(&epochs, b"").unwrap();
+        assert_eq!(open_without_loss(&mut bench, hint), None);
+    }
+    let mut bench = three_segments();
+    bench.disk.write_at(&path(LOG), 12, &9_i32.to_be_bytes()).unwrap();
+    assert!(matches!(open_without_loss(&mut bench, CRASHED), Some(OpenError::EpochOrder { .. })));
+}
+
+#[test]
+fn only_a_crash_explains_a_start_after_the_end() {
+    let mut bench = three_segments();
+    let refusal = open_without_loss(&mut bench, RecoveryHint { log_start: 7, ..CLEAN });
+    assert_eq!(refusal, Some(OpenError::StartAfterEnd { start: 7, end: 6 }));
+    reopened(&mut bench, RecoveryHint { log_start: 7, ..CRASHED });
+    assert_eq!(bench.report.restarted_at, Some(7));
+}
