@@ -91,12 +91,14 @@ fn a_snapshot_under_a_later_name_is_refused() {
     let (broker, topic) = snapshotted(KEEP_ALL);
     let dir = broker.stop();
     let newest = files(&dir, "checkpoint").pop().unwrap();
-    let later = newest.with_file_name(format!("{:020}-0000000002.checkpoint", 9999));
+    let (_, epoch) = newest.to_str().unwrap().rsplit_once('-').unwrap();
+    let later = newest.with_file_name(format!("{:020}-{epoch}", 9999));
     fs::copy(&newest, &later).unwrap();
     assert!(Broker::refusal(dir.path()).contains("one of them is a copy"));
     fs::remove_file(&newest).unwrap();
     assert!(Broker::refusal(dir.path()).contains("lies beyond the end of the log"));
-    fs::rename(&later, &newest).unwrap();
+    // A snapshot whose batches have another epoch than its name is passed over.
+    fs::rename(&later, newest.to_str().unwrap().replace(epoch, "0000000077.checkpoint")).unwrap();
     start_with_topic(dir, &topic);
 }
 

@@ -183,12 +183,14 @@ pub enum OpenError {
     },
     /// Two segments claim the same offsets. Nothing is cut.
     #[error(
-        "{path} overlaps the segment before it, which ends at offset {previous_end}: move the one \
-         that does not belong to this log out of the directory"
+        "{path} overlaps {previous}, which ends at offset {previous_end}: if one was renamed, give \
+         it its old name. Otherwise move the one that is a copy or empty out of the directory"
     )]
     OverlappingSegment {
         /// The later segment's file.
         path: PathBuf,
+        /// The earlier segment's file.
+        previous: PathBuf,
         /// The offset after the earlier segment's last batch.
         previous_end: i64,
     },

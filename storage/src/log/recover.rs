@@ -369,7 +369,7 @@ impl<'a> RecoveryAttempt<'a> {
         // exactly at that offset does not, and the file may still have preallocated space.
         let is_below = next_base.is_some_and(|next| next < scan_from);
         if let (true, Some(next), true) = (is_below, next_base, indexes_are_there(&files))
-            && self.adopt(&mut segment, &files)?
+            && self.adopt(&mut segment, &files, next)?
         {
             return Ok(SegmentRecovery::Kept(Box::new(segment), next));
         }
@@ -418,12 +418,14 @@ impl<'a> RecoveryAttempt<'a> {
     }
 
     /// Accepts a closed segment without scanning it. Its indexes stay on disk, and only the largest
-    /// timestamp is loaded. The first and last time index entries must be consistent, which detects
-    /// a zeroed or truncated file. Returns whether the segment was accepted.
+    /// timestamp is loaded. The first and last time index entries must be consistent and lie below
+    /// `next_base`, which detects a zeroed, truncated or misnamed file. Returns whether the segment
+    /// was accepted.
     fn adopt<C: Chunk>(
         &mut self,
         segment: &mut Segment<C>,
         files: &SegmentFiles,
+        next_base: i64,
     ) -> Result<bool, OpenError> {
         const ENTRY: u64 = TIME_ENTRY_BYTES as u64;
         let base = files.base_offset;
@@ -438,7 +440,7 @@ impl<'a> RecoveryAttempt<'a> {
         if size > ENTRY {
             read += at(&path, self.scanner.disk().read_at(&path, size - ENTRY, last))?;
         }
-        let decoded = TimeIndex::decode(base, &ends[..read], ends.len(), i64::MAX);
+        let decoded = TimeIndex::decode(base, &ends[..read], ends.len(), next_base);
         let Ok(decoded) = decoded else { return Ok(false) };
         match self.adopt_aborted(files)? {
             Some(aborted) => segment.aborted = aborted,

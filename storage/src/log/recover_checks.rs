@@ -14,6 +14,10 @@ use super::scan::SegmentScanner;
 use crate::ops::{Chunk, Disk};
 use crate::segment::file_name;
 
+/// The empty file that makes [`OpenError::StartAfterEnd`] last, because a broker with an offline log
+/// does not stop cleanly. Like every temporary file, it is removed once the log has opened.
+const REFUSED_START: &str = "start-after-end.tmp";
+
 impl<C: Chunk> RecoveryOutcome<C> {
     /// Checks that opening the log would remove only what a crash or a damaged byte explains.
     ///
@@ -31,9 +35,10 @@ impl<C: Chunk> RecoveryOutcome<C> {
         if let Some(first) = listing.segments.iter().find(|it| it.size > 0) {
             refuse_old_format(disk, path_of(first.base_offset), 0)?;
         }
-        if hint.clean
-            && let Some(start) = self.report.restarted_at
+        if let Some(start) = self.report.restarted_at
+            && (hint.clean || listing.strays.iter().any(|name| name == REFUSED_START))
         {
+            at(dir, disk.replace(&dir.join(REFUSED_START), &[]))?;
             return Err(OpenError::StartAfterEnd { start, end: self.end });
         }
         let Some(cut) = self.report.cut else { return Ok(()) };
@@ -60,7 +65,12 @@ impl<C: Chunk> RecoveryOutcome<C> {
             }
             if removed[0] < self.end {
                 let path = path_of(removed[0]);
-                return Err(OpenError::OverlappingSegment { path, previous_end: self.end });
+                let previous = path_of(self.segments.back().map_or(0, |it| it.base_offset));
+                return Err(OpenError::OverlappingSegment {
+                    path,
+                    previous,
+                    previous_end: self.end,
+                });
             }
         }
         Ok(())

@@ -26,6 +26,7 @@ use ringlog_partition::datadir::{BOOTSTRAP_CHECKPOINT, METADATA_DIR, RootFiles};
 use ringlog_shard::fs::{DataDir, DirEntry};
 use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
+use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::records::MetadataRecord;
 
 use super::store::{MetadataLogStore, MetadataSegment, RollPolicy, path, segment_path};
@@ -225,8 +226,11 @@ impl LoadedMetadataLog {
         files.sort();
         while let Some(&SnapshotFile { id, .. }) = files.last() {
             let bytes = read_file(data, &id.file_name())?;
+            let fits_name = id.end_offset <= OFFSET_MAX
+                && BatchHeader::parse(&bytes)
+                    .is_ok_and(|it| id.end_offset == 0 || it.partition_leader_epoch == id.epoch);
             match snapshot::decode(&self.image.cluster_id, id, &bytes) {
-                Ok(image) if id.end_offset <= OFFSET_MAX => {
+                Ok(image) if fits_name => {
                     check_not_copied(data, &files[..files.len() - 1], id, &bytes)?;
                     self.stored.voters.clone_from(&image.quorum.voters);
                     match id.end_offset {

@@ -348,8 +348,10 @@ fn messages_of_an_old_format_are_refused_and_not_cut() {
 /// A closed log with leader epoch 3, and with 2 batches in each of the segments 0, 2 and 4.
 fn three_segments() -> Bench {
     let mut bench = Bench::new(LogConfig { segment_bytes: 16 << 10, ..config() });
-    for _ in 0..6 {
-        bench.append_bytes(&batch(BatchOptions::default(), 1, 7000, 7), 3).expect("appended");
+    for timestamp in 1..=6 {
+        bench
+            .append_bytes(&batch(BatchOptions::default(), 1, 7000, timestamp), 3)
+            .expect("appended");
     }
     bench.close();
     bench
@@ -377,7 +379,7 @@ fn a_segment_under_a_wrong_name_costs_no_record() {
             if !is_copy {
                 bench.disk.remove(&segment(source)).unwrap();
             }
-            open_without_loss(&mut bench, hint);
+            assert!(open_without_loss(&mut bench, hint).is_some(), "{source} as {target}");
         }
     }
 }
@@ -401,8 +403,11 @@ fn too_high_a_leader_epoch_costs_no_record() {
 #[test]
 fn only_a_crash_explains_a_start_after_the_end() {
     let mut bench = three_segments();
-    let refusal = open_without_loss(&mut bench, RecoveryHint { log_start: 7, ..CLEAN });
-    assert_eq!(refusal, Some(OpenError::StartAfterEnd { start: 7, end: 6 }));
+    for hint in [CLEAN, CRASHED] {
+        let refusal = open_without_loss(&mut bench, RecoveryHint { log_start: 7, ..hint });
+        assert_eq!(refusal, Some(OpenError::StartAfterEnd { start: 7, end: 6 }));
+    }
+    assert_eq!(open_without_loss(&mut bench, CRASHED), None);
     reopened(&mut bench, RecoveryHint { log_start: 7, ..CRASHED });
     assert_eq!(bench.report.restarted_at, Some(7));
 }
