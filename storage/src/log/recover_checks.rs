@@ -49,7 +49,10 @@ impl<C: Chunk> RecoveryOutcome<C> {
         if cut.reason != TruncationReason::Unwritten
             && let Some(header) = at(&path, scanner.intact_batch(&path, position))?
         {
-            if position == 0 && header.base_offset != cut.base_offset {
+            // A follower's segment can begin with a gap, which a crash can leave unconfirmed.
+            let is_misnamed = header.base_offset < cut.base_offset
+                || header.base_offset > cut.base_offset && hint.clean;
+            if position == 0 && is_misnamed {
                 return Err(OpenError::MisnamedSegment { path, first_offset: header.base_offset });
             }
             if let TruncationReason::Epoch { latest, found } = cut.reason {
