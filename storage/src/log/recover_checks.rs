@@ -12,10 +12,10 @@ use super::open::{OpenError, PartitionDirListing, RecoveryHint, TruncationReason
 use super::recover::RecoveryOutcome;
 use super::scan::SegmentScanner;
 use crate::ops::{Chunk, Disk};
-use crate::segment::file_name;
+use crate::segment::{file_name, parse_name};
 
-/// The empty file that makes [`OpenError::StartAfterEnd`] last, because a broker with an offline log
-/// does not stop cleanly. Like every temporary file, it is removed once the log has opened.
+/// The empty file that makes [`OpenError::StartAfterEnd`] last, because a broker with an offline
+/// log does not stop cleanly. Like every temporary file, it is removed once the log has opened.
 const REFUSED_START: &str = "start-after-end.tmp";
 
 impl<C: Chunk> RecoveryOutcome<C> {
@@ -49,10 +49,8 @@ impl<C: Chunk> RecoveryOutcome<C> {
         if cut.reason != TruncationReason::Unwritten
             && let Some(header) = at(&path, scanner.intact_batch(&path, position))?
         {
-            // A follower's segment can begin with a gap, which a crash can leave unconfirmed.
-            let is_misnamed = header.base_offset < cut.base_offset
-                || header.base_offset > cut.base_offset && hint.clean;
-            if position == 0 && is_misnamed {
+            if position == 0 && self.is_misnamed(listing, hint, cut.base_offset, header.base_offset)
+            {
                 return Err(OpenError::MisnamedSegment { path, first_offset: header.base_offset });
             }
             if let TruncationReason::Epoch { latest, found } = cut.reason {
@@ -63,7 +61,7 @@ impl<C: Chunk> RecoveryOutcome<C> {
         for &base_offset in removed {
             let path = path_of(base_offset);
             let Some(header) = at(&path, scanner.intact_batch(&path, 0))? else { continue };
-            if header.base_offset < base_offset {
+            if self.is_misnamed(listing, hint, base_offset, header.base_offset) {
                 return Err(OpenError::MisnamedSegment { path, first_offset: header.base_offset });
             }
             if removed[0] < self.end {
@@ -77,6 +75,27 @@ impl<C: Chunk> RecoveryOutcome<C> {
             }
         }
         Ok(())
+    }
+
+    /// Whether no crash explains why the segment at `base_offset` begins with `first_offset`. An
+    /// unflushed segment can show the old blocks of another one, and a follower's can begin late.
+    fn is_misnamed(
+        &self,
+        listing: &PartitionDirListing,
+        hint: RecoveryHint,
+        base_offset: i64,
+        first_offset: i64,
+    ) -> bool {
+        let files_at = |offset| listing.segments.iter().find(|it| it.base_offset == offset);
+        let flushed = hint.recovery_point.max(listing.snapshots.last().copied().unwrap_or(0));
+        let was_flushed = hint.clean
+            || self.end < flushed
+            || files_at(base_offset).is_some_and(|it| it.timeindex_size > Some(0));
+        let has_left_index =
+            listing.strays.iter().any(|it| parse_name(it, "index") == Some(first_offset));
+        let is_missed = files_at(first_offset).is_none()
+            && (first_offset == self.end || has_left_index && base_offset > self.end);
+        first_offset < base_offset && (was_flushed || is_missed)
     }
 }
 

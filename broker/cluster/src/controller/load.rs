@@ -64,8 +64,8 @@ pub enum LoadError {
     Damaged(String),
     /// The snapshots of these names have the same bytes, so one name has a wrong offset.
     #[error(
-        "{METADATA_DIR}/{0} has the same content as {1}, so one of them is a copy. Move the copy out \
-         of the directory. Nothing was touched"
+        "{METADATA_DIR}/{0} has the same content as {1}, so one of them is a copy. Move the copy \
+         out of the directory. Nothing was touched"
     )]
     CopiedSnapshot(String, String),
     /// The file with a new cluster's first records cannot be decoded.

@@ -373,6 +373,10 @@ fn a_segment_under_a_wrong_name_costs_no_record() {
     let segment = |base_offset: i64| path(&format!("{base_offset:020}.log"));
     for (source, target) in [0, 2, 4].into_iter().flat_map(|it| [1, 3, 5, 99].map(|to| (it, to))) {
         for (hint, is_copy) in [(CLEAN, true), (CLEAN, false), (CRASHED, true), (CRASHED, false)] {
+            if hint == CRASHED && is_copy && target == 99 {
+                // A crash can leave that too, and no record is lost with the copy.
+                continue;
+            }
             let mut bench = three_segments();
             let bytes = bench.disk.read_file(&segment(source)).unwrap();
             bench.disk.replace(&segment(target), &bytes).unwrap();
@@ -387,11 +391,14 @@ fn a_segment_under_a_wrong_name_costs_no_record() {
 #[test]
 fn too_high_a_leader_epoch_costs_no_record() {
     let epochs = path("leader-epoch-checkpoint");
-    for hint in [CLEAN, RecoveryHint { recovery_point: 4, ..CRASHED }] {
+    for hint in [CLEAN, CRASHED].map(|it| RecoveryHint { recovery_point: 6, ..it }) {
         let mut bench = three_segments();
         bench.disk.replace(&epochs, b"0\n1\n9 0\n").unwrap();
         let refusal = open_without_loss(&mut bench, hint);
-        assert!(matches!(refusal, Some(OpenError::EpochOrder { latest: 9, found: 3, .. })));
+        assert!(
+            matches!(refusal, Some(OpenError::EpochOrder { latest: 9, found: 3, .. })),
+            "{hint:?}: {refusal:?}"
+        );
         bench.disk.replace(&epochs, b"").unwrap();
         assert_eq!(open_without_loss(&mut bench, hint), None);
     }

@@ -26,9 +26,10 @@ use anyhow::{Result, bail};
 use ringlog_wire::Uuid;
 
 use super::{Crash, Fault, FaultPoint, Random, SimDisk, SimMemory};
-use crate::ops::DiskErrorKind;
+use crate::ops::{Disk, DiskErrorKind};
 use crate::producer::ProducerHistory;
-use crate::{Durability, Log, LogConfig, LookBack, RecoveryHint, RetentionConfig};
+use crate::segment::file_name;
+use crate::{Durability, Log, LogConfig, LookBack, OpenError, RecoveryHint, RetentionConfig};
 use model::Model;
 
 /// The partition's directory.
@@ -211,7 +212,17 @@ impl World {
                     self.trace(|| format!("open {hint:?}: {report:?}"));
                     break;
                 }
-                Err(error) if self.disk.faults_count() == faults => {
+                // Stale blocks of a lost segment look like that segment under a new name, so an
+                // operator has to decide. A failed attempt is repeated.
+                Err(OpenError::MisnamedSegment { path, first_offset })
+                    if self
+                        .disk
+                        .content(&path.with_file_name(file_name(first_offset, "log")))
+                        .is_none() =>
+                {
+                    _ = self.disk.truncate(&path, 0);
+                }
+                Err(error) if self.disk.faults_count() == faults && !self.disk.is_stopped() => {
                     bail!("the log does not open: {error:?}, hint {hint:?}");
                 }
                 Err(error) => {
