@@ -8,9 +8,14 @@ use crate::segment::{AbortedTxnIndex, LazyIndexes, Segment};
 impl<M: ChunkAllocator> Log<M> {
     /// Cached bytes that [`Log::evict`] could free now.
     pub fn clean_bytes(&self) -> u64 {
-        let clean =
-            |segment: &Segment<M::Chunk>| segment.tail.clean_bytes(segment.clean_position());
-        self.segments.iter().map(clean).sum()
+        let mut bytes = 0;
+        for segment in &self.segments {
+            bytes += segment.tail.clean_bytes(segment.clean_position());
+            if segment.clean_position() < segment.size {
+                break;
+            }
+        }
+        bytes
     }
 
     /// Drops cached chunks, oldest first, until `bytes` are freed or nothing clean is left. Says
