@@ -232,7 +232,8 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_IO", help_heading = STORAGE)]
     pub io: Option<IoMode>,
     /// The size of each shard's journal, from 64K to 1G, or 0 for none. A larger journal gives many
-    /// partitions larger writes [default: 128M divided by the shards, within their memory]
+    /// partitions larger writes [default: 128M divided by the shards, and at least 16M, within
+    /// their memory]
     #[arg(long, env = "RINGLOG_JOURNAL_SIZE", value_name = "SIZE", help_heading = STORAGE)]
     pub journal_size: Option<String>,
     /// The bucket for tiered storage: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY.

@@ -1,5 +1,5 @@
 //! The sizes and times of a journal's policy, and how they depend on each other. A [`Fraction`] is
-//! a part of the journal's size.
+//! a part of the journal's size, unless its comment names another whole.
 
 use std::time::Duration;
 
@@ -40,6 +40,10 @@ const _: () = {
     assert!(taken < size, "a log's records are overdue before the journal is full");
     assert!(FILE.of(size) * (FILES as u64 - 2) >= size, "the closed files hold a journal");
 };
+
+/// While the volume is behind, the journal takes this part of a log's `gather_bytes`. For more, a
+/// write to the segment's page cache costs less than a copy in the journal.
+pub const SMALL_WRITE: Fraction = Fraction(4);
 
 /// Linux writes a file back this long after it became dirty (`vm.dirty_expire_centisecs`). If it
 /// comes earlier, the disk gets the journal's bytes in vain, and nothing else happens.

@@ -38,7 +38,7 @@ use std::time::Instant;
 pub use self::limits::FRAME_BYTES_MAX;
 use self::limits::{
     EMPTYING_AGE, ERASURE_AGE, ERASURE_STEP, ERROR_PAUSE, GROUP_TIME_MAX, GROWTH_BYTES,
-    LOGS_PER_TICK, OVERDUE, QUIET_LOGS_MAX, SHORTAGE_PAUSE, STRIDE, WORTHWHILE_BYTES,
+    LOGS_PER_TICK, OVERDUE, QUIET_LOGS_MAX, SHORTAGE_PAUSE, SMALL_WRITE, STRIDE, WORTHWHILE_BYTES,
 };
 pub use self::logs::{JournalUsage, LogMut, LogTable};
 use self::rotation::FileRotation;
@@ -346,7 +346,9 @@ impl<T: LogTable> JournalPolicy<T> {
             // The log writes through the page cache anyway. If the kernel slows that down, a busy
             // log's producers must wait now, and not later for all that the journal has taken.
             JournalKind::Cached if self.is_volume_behind && !log.is_writing_directly() => {
-                log.config().gather_bytes.saturating_sub(log.dependent_bytes(self.kind))
+                SMALL_WRITE
+                    .of(log.config().gather_bytes)
+                    .saturating_sub(log.dependent_bytes(self.kind))
             }
             JournalKind::Cached => STRIDE.of(self.space.size),
         };

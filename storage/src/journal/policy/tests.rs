@@ -441,11 +441,11 @@ fn while_the_volume_is_behind_a_busy_log_waits_for_the_page_cache_and_a_quiet_on
     let mut bench = Bench::new(JournalKind::Cached, 2);
     bench.conditions.is_volume_behind = true;
     bench.turn(Duration::ZERO);
-    assert_eq!(bench.produce(0, 200_000), WriteRoute::Journal);
-    bench.write(200_200);
+    assert_eq!(bench.produce(0, 50_000), WriteRoute::Journal);
+    bench.write(50_200);
     assert_eq!(bench.done(), JournalGroupProgress::Ended, "the shard does not write by itself");
-    assert_eq!(bench.produce(0, 100_000), WriteRoute::Segment(BypassReason::LargeWrite));
-    assert_eq!(bench.produce(1, 100_000), WriteRoute::Journal);
+    assert_eq!(bench.produce(0, 25_000), WriteRoute::Segment(BypassReason::LargeWrite));
+    assert_eq!(bench.produce(1, 25_000), WriteRoute::Journal);
     // A stalled device keeps the log from the page cache, so the journal has to bridge that.
     bench.logs[0].log.take_ops(&mut Vec::new());
     bench.policy.space.size = 16 * SIZE;
