@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 /// The last 1/5 of a resource is for small holders.
-const RESERVE_SHARE: usize = 5;
+const RESERVE_DIVISOR: usize = 5;
 
 /// How many bytes of one resource each holder has.
 #[derive(Debug)]
@@ -27,8 +27,13 @@ impl<Holder: Ord + Clone> FairShare<Holder> {
     /// How many more bytes `holder` may take, if all together may have `limit` bytes.
     pub fn available_to(&self, holder: &Holder, limit: usize) -> usize {
         let free = limit.saturating_sub(self.total);
-        let unreserved = free.saturating_sub(limit / RESERVE_SHARE);
-        unreserved.max(free.saturating_sub(self.held_by(holder)) / 2)
+        let unreserved = free.saturating_sub(limit / RESERVE_DIVISOR);
+        unreserved.max(self.spare_for(holder, free) / 2)
+    }
+
+    /// What is left of `free` bytes if `holder` leaves as much free as it holds.
+    pub fn spare_for(&self, holder: &Holder, free: usize) -> usize {
+        free.saturating_sub(self.held_by(holder))
     }
 
     /// Counts `bytes` for `holder`, whether or not they are available.
@@ -56,9 +61,19 @@ impl<Holder: Ord + Clone> FairShare<Holder> {
         self.by_holder.get(holder).copied().unwrap_or(0)
     }
 
+    /// This table's own copy of a holder that has any bytes.
+    pub fn stored(&self, holder: &Holder) -> Option<&Holder> {
+        self.by_holder.get_key_value(holder).map(|(stored, _)| stored)
+    }
+
     /// The bytes of all holders.
     pub fn total(&self) -> usize {
         self.total
+    }
+
+    /// The holder that has most, with its bytes.
+    pub fn largest(&self) -> Option<(&Holder, usize)> {
+        self.holders().max_by_key(|(_, bytes)| *bytes)
     }
 
     /// Each holder with its bytes.

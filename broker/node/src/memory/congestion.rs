@@ -23,7 +23,7 @@ pub fn is_full(backlog: &FairShare<Uuid>, limit: usize) -> bool {
 }
 
 fn largest_bytes(backlog: &FairShare<Uuid>) -> usize {
-    backlog.holders().map(|(_, bytes)| bytes).max().unwrap_or(0)
+    backlog.largest().map_or(0, |(_, bytes)| bytes)
 }
 
 /// Whether `topic` may add `bytes` that wait to be decompressed or compressed. Once the shard is
@@ -33,10 +33,13 @@ pub fn has_share(backlog: &FairShare<Uuid>, topic: Uuid, bytes: usize, limit: us
         || 4 * bytes <= backlog.available_to(&topic, limit + largest_bytes(backlog))
 }
 
-/// The congested topics of a shard on which batches may take `limit` bytes.
+/// The congested topics of a shard on which batches may take `limit` bytes. They share 1/4 of that,
+/// because the requests that are on their way still arrive.
 pub fn congested_topics(backlog: &FairShare<Uuid>, limit: usize) -> BTreeSet<Uuid> {
-    let allowed = if backlog.total() > limit / 4 { 0 } else { TOPIC_BYTES_MAX };
-    backlog.holders().filter(|(_, bytes)| *bytes > allowed).map(|(id, _)| *id).collect()
+    let is_congested = |(topic, bytes): &(&Uuid, usize)| {
+        *bytes > TOPIC_BYTES_MAX || backlog.available_to(topic, limit / 4) == 0
+    };
+    backlog.holders().filter(is_congested).map(|(topic, _)| *topic).collect()
 }
 
 /// The congested topics of all shards.
@@ -83,7 +86,10 @@ mod tests {
         let limit = 100 << 20;
         let mut backlog = FairShare::default();
         backlog.add(&SMALL, 1000);
-        backlog.add(&LARGE, 10 << 20);
+        backlog.add(&LARGE, 5 << 20);
+        assert_eq!(congested_topics(&backlog, limit), [].into());
+        assert_eq!(congested_topics(&backlog, 24 << 20), [LARGE].into());
+        backlog.add(&LARGE, 5 << 20);
         assert_eq!(congested_topics(&backlog, limit), [LARGE].into());
         backlog.add(&LARGE, 2 * limit);
         assert_eq!(congested_topics(&backlog, limit), [LARGE, SMALL].into());
