@@ -1,7 +1,7 @@
 //! What a shard remembers of the batches that it has refused, so that idempotent producers recover.
 //!
-//! [`early`] keeps a later batch from overtaking a refused one, and [`gaps`] chooses the error for
-//! that later batch. Both keep their refusals in the table that this file defines.
+//! [`ProducerOrder`] owns that promise. [`early`] keeps a later batch from overtaking a refused
+//! one, and [`gaps`] chooses the error for that later batch. Both use this file's table.
 //!
 //! Clients can invent producer ids, so each refusal has an *owner*: its topic or its principal. A
 //! table that overflows forgets the oldest refusals of the owners that have the most.
@@ -9,13 +9,17 @@
 //! Invariant: a table has at most [`REFUSALS_MAX`] refusals. With `n` owners, each keeps at least
 //! its latest `REFUSALS_KEPT / n`, whatever the others do.
 
-pub mod early;
-pub mod gaps;
+mod early;
+mod gaps;
+mod order;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 use ringlog_metadata::TopicPartition;
+
+pub use self::early::RequestedTopic;
+pub use self::order::{Overflow, ProducerOrder};
 
 /// The most refusals in one table. The limit is high because a full disk refuses every producer of
 /// every partition at once.

@@ -41,8 +41,7 @@ use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_partition::condition::AppendCondition;
 use ringlog_partition::gather::FanOutRequests;
-use ringlog_partition::refused::early::{FirstRefusedBatches, RequestedTopic, UnknownPartitions};
-use ringlog_partition::refused::gaps::SequenceGaps;
+use ringlog_partition::refused::{Overflow, ProducerOrder, RequestedTopic};
 use ringlog_partition::replica::{
     AckRecipient, AckWaiter, Acks, Partition, ReplicaRole, TopicName, VerificationGuard,
 };
@@ -55,7 +54,7 @@ use ringlog_shard::buf::ReceiveChunk;
 use ringlog_storage::AppendInfo;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::produce::{RequestView, TopicView};
-use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES};
+use ringlog_wire::batch::{Batch, Codecs, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::header::RequestHeader;
 use smallvec::SmallVec;
@@ -331,17 +330,6 @@ fn waits_only_for_working_disks(cx: &Context<'_>, pending: &PendingProduce) -> b
         && ids.zip(&pending.entries).filter(|(_, entry)| !entry.done).all(is_local)
 }
 
-/// Whether a producer sends a batch again after the log refused it with this error.
-fn is_retried_by_producer(error: ErrorCode) -> bool {
-    matches!(
-        error,
-        ErrorCode::RequestTimedOut
-            | ErrorCode::KafkaStorageError
-            | ErrorCode::NotEnoughReplicas
-            | ErrorCode::ConcurrentTransactions
-    )
-}
-
 /// Queues the answer for an appended batch until the partition has what `acks` asks for.
 fn wait_for_acks(
     partition: &mut Partition<LogMemory>,
@@ -398,34 +386,6 @@ fn reserve_disk_space(
     Ok(())
 }
 
-const BEHIND_REFUSED_BATCH: &str =
-    "An earlier batch of this producer was refused and must be sent again first.";
-
-/// Refuses a batch for which no disk space was reserved, or that would overtake a refused one.
-fn admit_in_order(
-    sequences: &mut FirstRefusedBatches,
-    replica: &LocalReplica,
-    header: &BatchHeader,
-    is_overtaking: bool,
-    reserved: Result<(), &'static str>,
-    steady_ms: i64,
-) -> Result<(), ProduceError> {
-    // A log that knows the producer detects sequence gaps itself.
-    let is_unknown = || replica.partition.log.producers().get(header.producer_id).is_none();
-    let overtakes =
-        (sequences.must_wait(replica.topic_partition, header) || is_overtaking) && is_unknown();
-    if let Err(why) = reserved {
-        if is_unknown() {
-            sequences.refused(replica.topic_partition, header, steady_ms);
-        }
-        return Err(ProduceError::new(ErrorCode::KafkaStorageError, why));
-    }
-    if overtakes {
-        return Err(ProduceError::new(ErrorCode::OutOfOrderSequenceNumber, BEHIND_REFUSED_BATCH));
-    }
-    Ok(())
-}
-
 /// The produce requests in flight on one shard.
 #[derive(Default)]
 pub struct PendingProduces {
@@ -437,11 +397,7 @@ pub struct PendingProduces {
     /// Records of other shards that wait for memory, oldest first. They count in their senders'
     /// accounts, which bounds this queue and holds their producers back.
     forwarded: VecDeque<(ShardId, vec::IntoIter<ProducePart>)>,
-    /// Producers whose batches were refused while their log was not open or the disk was full.
-    refused_sequences: FirstRefusedBatches,
-    /// The same for partitions that were not in this broker's metadata yet.
-    unknown: UnknownPartitions,
-    gaps: SequenceGaps,
+    order: ProducerOrder,
     /// Decompresses batches, one at a time.
     codecs: Codecs,
     queues: AppendQueues,
@@ -570,6 +526,12 @@ impl PendingProduces {
         }
     }
 
+    /// The topic of which most bytes wait at their partitions.
+    pub fn largest_backlog(&self, cx: &Context<'_>) -> Option<String> {
+        let (id, _) = self.queues.backlog.largest()?;
+        Some(format!("the topic {}", cx.metadata.topics.with_id(*id)?.name.name))
+    }
+
     /// Whether no request of this shard's clients waits, and no batch for its partitions.
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.queues.is_empty()
@@ -612,11 +574,13 @@ impl PendingProduces {
             let named =
                 RequestedTopic { name: view.name, id: view.topic_id, principal: request.principal };
             let records = state.params.records(partition.records).unwrap_or_default();
-            if location.is_none() {
-                self.unknown.refused(named, index, records, cx.reactor.steady_ms());
-            }
-            state.params.is_overtaking =
-                location.is_some() && self.unknown.is_overtaking(named, index, records);
+            state.params.is_overtaking = self.order.on_received(
+                named,
+                index,
+                location.is_some(),
+                records,
+                cx.reactor.steady_ms(),
+            );
             // The errors are in their order of precedence.
             let entry = match (location, &state.error) {
                 (_, Some(RequestError::Transaction(refusal))) => {
@@ -697,41 +661,6 @@ impl PendingProduces {
         }
     }
 
-    /// Remembers the producer of refused records, so that its next batch cannot overtake them.
-    fn remember_refusal(
-        &mut self,
-        cx: &Context<'_>,
-        to: TopicPartition,
-        records: &[u8],
-        code: ErrorCode,
-    ) {
-        if let Ok(header) = BatchHeader::parse(records) {
-            self.refused_sequences.refused(to, &header, cx.reactor.steady_ms());
-            self.gaps.refused(to, &header, code, cx.reactor.steady_ms());
-        }
-    }
-
-    /// Makes a leader's `refusal` retriable if it is about a [gap](SequenceGaps) that this broker
-    /// has caused. If it is retriable already, notes the gap that it leaves.
-    fn excuse_gap(
-        &mut self,
-        cx: &Context<'_>,
-        to: TopicPartition,
-        records: &[u8],
-        refusal: &mut ProduceError,
-    ) {
-        let Ok(header) = BatchHeader::parse(records) else { return };
-        if refusal.code == ErrorCode::OutOfOrderSequenceNumber
-            && let Some(code) = self.gaps.excuse(to, &header)
-        {
-            *refusal = ProduceError::new(code, BEHIND_REFUSED_BATCH);
-        } else if is_retried_by_producer(refusal.code)
-            || refusal.code == ErrorCode::NotLeaderOrFollower
-        {
-            self.gaps.refused(to, &header, refusal.code, cx.reactor.steady_ms());
-        }
-    }
-
     /// Validates and appends one partition's records, now or after they have waited. Records whose
     /// transaction needs verification are stored in `params` instead.
     fn append_or_queue(
@@ -766,6 +695,7 @@ impl PendingProduces {
         params: &mut AppendParams,
         records: Option<&[u8]>,
     ) -> Result<(), NotAppended> {
+        let now_ms = cx.reactor.steady_ms();
         let is_outdated =
             |log_key| matches!(incoming.stage, BatchStage::Verified(log, _) if log != log_key);
         let log_key = match location {
@@ -784,22 +714,26 @@ impl PendingProduces {
                 };
                 // This node may be the leader by the time that the next batch arrives.
                 let records = params.records(records).unwrap_or_default();
-                self.remember_refusal(cx, incoming.to, records, code);
-                return Err(ProduceError::new(code, "").into());
+                let refusal = ProduceError::new(code, "");
+                return Err(self
+                    .order
+                    .on_refused(incoming.to, records, refusal, None, now_ms)
+                    .into());
             }
         };
         let work = params.allowance.work;
-        let mut appended = self.check_and_append(cx, incoming, log_key, params, records);
+        let appended = self.check_and_append(cx, incoming, log_key, params, records);
         params.allowance.settle(&self.codecs);
         if params.allowance.work != work || appended.is_err() {
             // The log has the batch, so the decompression buffers can be released.
             self.codecs.trim();
         }
-        if let Err(NotAppended::Refused(refusal)) = &mut appended {
-            params.problems_left -= refusal.records.len();
-            self.excuse_gap(cx, incoming.to, params.records(records).unwrap_or_default(), refusal);
-        }
-        appended
+        let Err(NotAppended::Refused(refusal)) = appended else { return appended };
+        params.problems_left -= refusal.records.len();
+        let records = params.records(records).unwrap_or_default();
+        let log = cx.logs.get(log_key).map(|it| &it.partition.log).filter(|it| !it.is_failed());
+        let producers = log.map(|it| it.producers());
+        Err(self.order.on_refused(incoming.to, records, refusal, producers, now_ms).into())
     }
 
     /// Validates a batch, admits it to the disk, and appends it. If its transaction has to be
@@ -850,9 +784,9 @@ impl PendingProduces {
                 &whom,
             );
         }
-        let sequences = &mut self.refused_sequences;
-        let steady_ms = cx.reactor.steady_ms();
-        admit_in_order(sequences, replica, &header, params.is_overtaking, reserved, steady_ms)?;
+        reserved.map_err(|why| ProduceError::new(ErrorCode::KafkaStorageError, why))?;
+        let producers = replica.partition.log.producers();
+        self.order.admit(incoming.to, &header, params.is_overtaking, producers)?;
 
         let partition = &mut replica.partition;
         let origin = origin_of(params.version);
@@ -883,16 +817,8 @@ impl PendingProduces {
         } else {
             partition.append(wall_time, memory, &batch)
         };
-        let appended = appended.map_err(|error| {
-            if is_retried_by_producer(error) {
-                self.refused_sequences.refused(
-                    replica.topic_partition,
-                    &header,
-                    cx.reactor.steady_ms(),
-                );
-            }
-            ProduceError::new(error, "The log did not take the batch.")
-        })?;
+        let appended = appended
+            .map_err(|error| ProduceError::new(error, "The log did not take the batch."))?;
 
         if !appended.duplicate {
             cx.disk.dirs[replica.dir].space.appended(header.size() as u64);
@@ -1055,28 +981,23 @@ impl PendingProduces {
         };
         let producers = partition.log.producers();
         let now_ms = cx.reactor.steady_ms();
-        self.refused_sequences.log_failed(
-            *topic_partition,
-            producers,
-            partition.high_watermark(),
-            now_ms,
-        );
+        self.order.on_log_failed(*topic_partition, producers, partition.high_watermark(), now_ms);
     }
 
     /// Forgets old refusals, and reports who has made their tables overflow.
     fn expire_refusals(&mut self, cx: &mut Context<'_>) {
-        let now_ms = cx.reactor.steady_ms();
-        let topics = [self.refused_sequences.expire(now_ms), self.gaps.expire(now_ms)];
-        for id in topics.into_iter().flatten() {
-            let name = cx.metadata.topics.with_id(id).map_or("a deleted topic", |it| &it.name.name);
-            cx.refused(
-                ExhaustedResource::RefusedBatches,
-                ResponsibleParty::Client,
-                &format!("the producers of {name}"),
-            );
-        }
-        if let Some(principal) = self.unknown.expire(now_ms) {
-            cx.refused(ExhaustedResource::RefusedBatches, ResponsibleParty::Client, &principal);
+        for overflow in self.order.expire(cx.reactor.steady_ms()) {
+            let whom = match overflow {
+                Overflow::Topic(id) => {
+                    let topic = cx.metadata.topics.with_id(id);
+                    format!(
+                        "the producers of {}",
+                        topic.map_or("a deleted topic", |it| &it.name.name)
+                    )
+                }
+                Overflow::Principal(principal) => principal.to_string(),
+            };
+            cx.refused(ExhaustedResource::RefusedBatches, ResponsibleParty::Client, &whom);
         }
     }
 

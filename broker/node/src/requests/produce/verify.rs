@@ -18,8 +18,7 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
 use super::{
-    AppendParams, BatchStage, IncomingBatch, PendingProduces, count_refusal, fail_unacked,
-    is_retried_by_producer, slow,
+    AppendParams, BatchStage, IncomingBatch, PendingProduces, count_refusal, fail_unacked, slow,
 };
 use crate::context::Context;
 use crate::memory::account::{MemoryCategory, MemoryCharge};
@@ -205,15 +204,8 @@ impl PendingProduces {
                 code => {
                     let refusal = refusal_of(code, owner.version);
                     // The log remembers the refused sequence too, but forgets it when it moves.
-                    if is_retried_by_producer(refusal.code) {
-                        self.remember_refusal(
-                            cx,
-                            batch.topic_partition,
-                            &batch.records,
-                            refusal.code,
-                        );
-                    }
-                    Err(refusal)
+                    let now_ms = cx.reactor.steady_ms();
+                    Err(self.order.on_refused(incoming.to, &batch.records, refusal, None, now_ms))
                 }
             };
             if let Err(refusal) = appended {

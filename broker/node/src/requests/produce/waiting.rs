@@ -211,14 +211,15 @@ impl PendingProduces {
         if reason == ExhaustedResource::CodecThread
             && !congestion::has_share(&self.queues.backlog, topic_partition.topic, bytes, limit)
         {
-            self.remember_refusal(cx, topic_partition, records, ErrorCode::RequestTimedOut);
             cx.refused(
                 ExhaustedResource::BatchMemory,
                 ResponsibleParty::Client,
                 &name_of(cx, topic_partition),
             );
             let why = "Too many batches are waiting to be decompressed or compressed.";
-            return Err(ProduceError::new(ErrorCode::RequestTimedOut, why));
+            let refusal = ProduceError::new(ErrorCode::RequestTimedOut, why);
+            let now_ms = cx.reactor.steady_ms();
+            return Err(self.order.on_refused(topic_partition, records, refusal, None, now_ms));
         }
         let since = cx.reactor.now();
         if self.queues.reason(topic_partition).is_none() {
@@ -322,8 +323,11 @@ impl PendingProduces {
         );
         let why = queue.reason.description().remedy;
         while let Some(held) = queue.pop() {
-            self.remember_refusal(cx, topic_partition, &held.records, ErrorCode::RequestTimedOut);
-            self.finish(cx, held, Err(ProduceError::new(ErrorCode::RequestTimedOut, why)));
+            let refusal = ProduceError::new(ErrorCode::RequestTimedOut, why);
+            let now_ms = cx.reactor.steady_ms();
+            let refusal =
+                self.order.on_refused(topic_partition, &held.records, refusal, None, now_ms);
+            self.finish(cx, held, Err(refusal));
         }
     }
 
