@@ -4,9 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::marker::PhantomData;
 
 use ringlog_coordinators::group::ClientInfo;
+use ringlog_coordinators::memory::Owner;
 use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse, TypedRequest};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::AclOperation;
+use ringlog_metadata::access::Principal;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
@@ -117,7 +119,13 @@ impl Request<'_> {
         let subrequests = addressed(view, operation, Q::KIND, weight, &mut untyped);
         let respond =
             self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
-        HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+        let requester = self.requester();
+        HandlerOutcome::CallCoordinators(CoordinatorCall {
+            subrequests,
+            requester,
+            weight,
+            respond,
+        })
     }
 
     /// Sends a request to every coordinator of its kind whose partition this broker leads.
@@ -134,7 +142,18 @@ impl Request<'_> {
         let respond =
             self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
         let weight = CoordinatorCallWeight::Listing(self.body.len());
-        HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+        let requester = self.requester();
+        HandlerOutcome::CallCoordinators(CoordinatorCall {
+            subrequests,
+            requester,
+            weight,
+            respond,
+        })
+    }
+
+    /// See [`CoordinatorCall::requester`].
+    fn requester(&self) -> Option<Owner> {
+        (*self.principal != Principal::ANONYMOUS).then(|| self.principal.to_string().into())
     }
 
     /// Like [`Request::call_coordinators`], for one group id or transactional id.
@@ -178,7 +197,13 @@ impl Request<'_> {
         let respond = self.respond_later(|mut responses: CoordinatorResponses| {
             respond(responses.remove(0).map(Q::response))
         });
-        HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+        let requester = self.requester();
+        HandlerOutcome::CallCoordinators(CoordinatorCall {
+            subrequests,
+            requester,
+            weight,
+            respond,
+        })
     }
 
     /// Who sent the request, as groups remember it; the host is written as Java writes it.

@@ -69,6 +69,8 @@ pub struct CoordinatorCall {
     /// up.
     pub subrequests:
         Vec<(Result<TopicPartition, ErrorCode>, ringlog_coordinators::CoordinatorRequest)>,
+    /// Who is charged for the state that the requests add, unless the client is anonymous.
+    pub requester: Option<ringlog_coordinators::memory::Owner>,
     /// How the call's memory is bounded.
     pub weight: CoordinatorCallWeight,
     /// Makes the reply.

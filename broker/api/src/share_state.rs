@@ -279,7 +279,12 @@ pub fn handle<A: ShareStateApi>(metadata: &MetadataCache, request: &Request<'_>)
         let results = responses.into_iter().map(CoordinatorResponse::state_result);
         A::response(named.into_iter().zip(results).map(|((topic, index), it)| (topic, index, it)))
     });
-    HandlerOutcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+    HandlerOutcome::CallCoordinators(CoordinatorCall {
+        subrequests,
+        requester: None,
+        weight,
+        respond,
+    })
 }
 
 /// Answers a client that lacks the right on the cluster.

@@ -7,6 +7,7 @@
 //! [`MemoryMeter::admit`] refuses, and a load does not call it.
 
 mod holder;
+mod owners;
 mod policy;
 #[cfg(test)]
 mod tests;
@@ -15,10 +16,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use ringlog_metadata::fair_share::FairShare;
 use ringlog_metadata::internal_topics::CoordinatorKind;
 
 pub use holder::MemoryHolder;
 use holder::{MemoryHolderKey, PrefixGranularity};
+pub use owners::Owner;
+use owners::Owners;
 pub(crate) use policy::AllocationPurpose;
 use policy::MemoryAdmissionPolicy;
 pub use policy::RefusalReason;
@@ -85,6 +89,8 @@ pub struct MemoryRefusal {
 struct MemoryLedger {
     policy: MemoryAdmissionPolicy,
     refusal: Option<MemoryRefusal>,
+    by_owner: FairShare<Owner>,
+    requester: Option<Owner>,
     /// All state is counted once for each [`PrefixGranularity`].
     held: BTreeMap<MemoryHolderKey, MemoryHolderUsage>,
     /// For each slot in use, the holder that has last added a name to it.
@@ -110,6 +116,17 @@ impl CoordinatorMemory {
         self.0.borrow_mut().policy.set_limit(bytes);
     }
 
+    /// Says whose request the coordinators handle from now on. `None` stands for an anonymous
+    /// client, and for the broker itself.
+    pub fn set_requester(&self, requester: Option<Owner>) {
+        self.0.borrow_mut().requester = requester;
+    }
+
+    /// The principal that has added most since the coordinators were loaded, with its bytes.
+    pub fn largest_owner(&self) -> Option<(Owner, usize)> {
+        self.0.borrow().by_owner.largest().map(|(owner, bytes)| (owner.clone(), bytes))
+    }
+
     /// Who holds most, and how much. That is a fine family, unless those are mere fragments.
     pub fn largest(&self) -> Option<(MemoryHolder, MemoryHolderUsage)> {
         let ledger = self.0.borrow();
@@ -133,6 +150,7 @@ pub(crate) struct MemoryMeter {
     kind: CoordinatorKind,
     bytes: usize,
     held: BTreeMap<MemoryHolderKey, MemoryHolderUsage>,
+    owners: Owners,
     is_loading: bool,
 }
 
@@ -144,6 +162,7 @@ impl MemoryMeter {
             kind,
             bytes: 0,
             held: BTreeMap::new(),
+            owners: Owners::default(),
             is_loading: true,
         }
     }
@@ -154,18 +173,27 @@ impl MemoryMeter {
     }
 
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.owners.bytes()
     }
 
-    /// Whether the state may grow by `bytes`.
-    pub fn has_capacity(&self, claim: AllocationPurpose, bytes: usize) -> bool {
-        self.memory.0.borrow().policy.admit(claim, bytes).is_ok()
+    /// The bytes of the principal that is charged for the state with this name.
+    fn held_by_owner(&self, name: &str) -> usize {
+        let ledger = self.memory.0.borrow();
+        match self.owners.of(name).or(ledger.requester.as_ref()) {
+            Some(owner) => ledger.by_owner.held_by(owner),
+            None => ledger.policy.used.saturating_sub(ledger.by_owner.total()),
+        }
+    }
+
+    /// Whether the state with this name may grow by `bytes`.
+    pub fn has_capacity(&self, name: &str, claim: AllocationPurpose, bytes: usize) -> bool {
+        self.memory.0.borrow().policy.admit(claim, bytes, self.held_by_owner(name)).is_ok()
     }
 
     /// Like [`MemoryMeter::has_capacity`], and keeps a refusal for
     /// [`CoordinatorMemory::take_refusal`].
     pub fn admit(&self, name: &str, claim: AllocationPurpose, bytes: usize) -> bool {
-        let verdict = self.memory.0.borrow().policy.admit(claim, bytes);
+        let verdict = self.memory.0.borrow().policy.admit(claim, bytes, self.held_by_owner(name));
         verdict.inspect_err(|reason| self.note_refusal(name, *reason)).is_ok()
     }
 
@@ -198,9 +226,13 @@ impl MemoryMeter {
     }
 
     fn replace(&mut self, name: &str, before: MemoryHolderUsage, after: MemoryHolderUsage) {
+        let held = self.held_by_owner(name);
+        let bytes_before = self.bytes();
         self.bytes = self.bytes + after.bytes - before.bytes;
         let ledger = &mut *self.memory.0.borrow_mut();
-        ledger.policy.count(before.bytes, after.bytes, self.is_loading);
+        let requester = ledger.requester.as_ref().filter(|_| !self.is_loading);
+        self.owners.resize(&mut ledger.by_owner, requester, name, before.bytes, after.bytes);
+        ledger.policy.count(bytes_before, self.bytes(), held, self.is_loading);
         for slot in PrefixGranularity::ALL.map(|grain| MemoryHolderKey::of(self.kind, name, grain))
         {
             self.held.entry(slot).or_default().replace(before, after);
@@ -211,7 +243,9 @@ impl MemoryMeter {
     /// Gives everything back.
     pub fn clear(&mut self) {
         let ledger = &mut *self.memory.0.borrow_mut();
-        ledger.policy.count(std::mem::take(&mut self.bytes), 0, self.is_loading);
+        ledger.policy.count(self.bytes(), 0, self.bytes(), self.is_loading);
+        self.bytes = 0;
+        self.owners.clear(&mut ledger.by_owner);
         for (slot, held) in std::mem::take(&mut self.held) {
             ledger.held.entry(slot).or_default().replace(held, MemoryHolderUsage::default());
         }

@@ -3,6 +3,10 @@
 //! New groups, transactional ids and share partitions are admitted up to the limit. Those that
 //! exist may then grow into a *reserve* of 30 % of the limit, so that running applications go on.
 //!
+//! A principal that holds little also has a *floor*. The floors share a further 50 % of the limit,
+//! of which each principal has to leave as much free as it holds. So the only principal of a
+//! cluster gets the whole limit and the reserve, and cannot shut a second one out.
+//!
 //! Loaded state draws nothing. So the reserve is there even if a load has exceeded the limit. Each
 //! load thereby renews the reserve, and only the *ceiling*, at twice the limit, ends all growth.
 
@@ -49,14 +53,16 @@ impl fmt::Display for RefusalReason {
 #[derive(Debug)]
 pub(super) struct MemoryAdmissionPolicy {
     limit: usize,
-    used: usize,
-    /// By how much the state has grown since `used` has passed the limit.
+    pub used: usize,
+    /// By how much the state has grown into the reserve since `used` has passed the limit.
     drawn: usize,
+    /// The same for the floors.
+    in_floors: usize,
 }
 
 impl Default for MemoryAdmissionPolicy {
     fn default() -> MemoryAdmissionPolicy {
-        MemoryAdmissionPolicy { limit: usize::MAX, used: 0, drawn: 0 }
+        MemoryAdmissionPolicy { limit: usize::MAX, used: 0, drawn: 0, in_floors: 0 }
     }
 }
 
@@ -65,11 +71,16 @@ impl MemoryAdmissionPolicy {
         self.limit = bytes;
     }
 
-    /// Decides whether the state may grow by `bytes`.
+    /// Decides whether the state may grow by `bytes`, for a principal that has `held` bytes.
     ///
     /// # Errors
     /// The group would be too large, or the limit (plus reserve, if it exists) is exceeded.
-    pub fn admit(&self, claim: AllocationPurpose, bytes: usize) -> Result<(), RefusalReason> {
+    pub fn admit(
+        &self,
+        claim: AllocationPurpose,
+        bytes: usize,
+        held: usize,
+    ) -> Result<(), RefusalReason> {
         let size = match claim {
             AllocationPurpose::New => bytes,
             AllocationPurpose::Existing(size) => size + bytes,
@@ -78,23 +89,35 @@ impl MemoryAdmissionPolicy {
             return Err(RefusalReason::GroupTooLarge);
         }
         let beyond_limit = bytes.saturating_sub(self.limit.saturating_sub(self.used));
-        let fits_reserve = self.drawn + beyond_limit <= reserve(self.limit)
-            && self.used + bytes <= self.limit.saturating_mul(2);
+        let fits_reserve =
+            self.drawn + beyond_limit <= reserve(self.limit) && self.fits_ceiling(bytes);
         match claim {
-            _ if beyond_limit == 0 => Ok(()),
+            _ if beyond_limit == 0 || self.fits_floor(bytes, held) => Ok(()),
             AllocationPurpose::New => Err(RefusalReason::Full),
             AllocationPurpose::Existing(_) if fits_reserve => Ok(()),
             AllocationPurpose::Existing(_) => Err(RefusalReason::ReserveUsedUp),
         }
     }
 
-    /// Counts a change of the state.
-    pub fn count(&mut self, before: usize, after: usize, is_loading: bool) {
+    fn fits_floor(&self, bytes: usize, held: usize) -> bool {
+        self.in_floors + held + 2 * bytes <= self.limit / 2 && self.fits_ceiling(bytes)
+    }
+
+    fn fits_ceiling(&self, bytes: usize) -> bool {
+        self.used + bytes <= self.limit.saturating_mul(2)
+    }
+
+    /// Counts a change of the state of a principal that had `held` bytes.
+    pub fn count(&mut self, before: usize, after: usize, held: usize, is_loading: bool) {
+        let is_in_floor = self.fits_floor(after.saturating_sub(before), held);
         self.used = self.used + after - before;
         if !is_loading {
-            self.drawn = (self.drawn + after).saturating_sub(before);
+            let part = if is_in_floor { &mut self.in_floors } else { &mut self.drawn };
+            *part = (*part + after).saturating_sub(before);
         }
-        self.drawn = self.drawn.min(self.used.saturating_sub(self.limit));
+        let beyond_limit = self.used.saturating_sub(self.limit);
+        self.drawn = self.drawn.min(beyond_limit);
+        self.in_floors = self.in_floors.min(beyond_limit);
     }
 }
 

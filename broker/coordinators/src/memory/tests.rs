@@ -95,3 +95,29 @@ fn a_dropped_coordinator_gives_its_memory_back() {
     assert_eq!(held, MemoryHolderUsage { bytes: 10, count: 1 });
     assert!(other.admit("flood-2", AllocationPurpose::New, LIMIT / 2));
 }
+
+#[test]
+fn one_principal_gets_all_and_others_still_get_their_floors() {
+    let mut meter = loaded(0);
+    meter.memory.set_requester(Some("User:greedy".into()));
+    assert!(fill(&mut meter, "a", AllocationPurpose::New).0 > LIMIT - 100);
+    fill(&mut meter, "a", KNOWN);
+    for (requester, name, floor) in [(Some("User:b"), "b", 250_000), (None, "c", 125_000)] {
+        meter.memory.set_requester(requester.map(Owner::from));
+        assert!(!meter.admit("a", KNOWN, 100), "a group is charged to its owner");
+        assert!(fill(&mut meter, name, AllocationPurpose::New).0.abs_diff(floor) < 200);
+    }
+    meter.resize("a", LIMIT + 250_000, 0);
+    assert_eq!(&*meter.memory.largest_owner().expect("an owner").0, "User:b");
+    meter.clear();
+    assert_eq!((meter.bytes(), meter.memory.largest_owner()), (0, None));
+}
+
+#[test]
+fn a_principal_that_takes_its_floor_and_the_reserve_leaves_a_floor_to_the_next() {
+    let mut meter = loaded(LIMIT);
+    meter.memory.set_requester(Some("User:greedy".into()));
+    assert!(fill(&mut meter, "a", KNOWN).0 > LIMIT / 2);
+    meter.memory.set_requester(Some("User:next".into()));
+    assert!(fill(&mut meter, "b", AllocationPurpose::New).0 > LIMIT / 10);
+}

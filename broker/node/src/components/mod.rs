@@ -406,8 +406,8 @@ impl Components {
             BusMessage::PartitionResponses { request, responses } => {
                 partition_calls.answered(cx, coordinators, request, responses);
             }
-            BusMessage::Coordinate { caller, topic_partition, subrequest } => {
-                coordinators.asked(cx, from, caller, topic_partition, subrequest);
+            BusMessage::Coordinate { caller, requester, topic_partition, subrequest } => {
+                coordinators.asked(cx, from, caller, requester, topic_partition, subrequest);
             }
             BusMessage::Coordinated { caller, response } => match caller {
                 CoordinatorCaller::Client(key, entry) => {

@@ -304,7 +304,7 @@ impl<'a> Context<'a> {
             partitions,
             add,
         };
-        self.call_coordinator(caller, topic_partition, request.untyped());
+        self.call_coordinator(caller, None, topic_partition, request.untyped());
     }
 
     /// Whether a verified write has to wait, because the log `log_key` has lost the marker of the
@@ -324,6 +324,7 @@ impl<'a> Context<'a> {
     pub fn call_coordinator(
         &mut self,
         caller: CoordinatorCaller,
+        requester: Option<ringlog_coordinators::memory::Owner>,
         topic_partition: Result<TopicPartition, ErrorCode>,
         subrequest: CoordinatorRequest,
     ) {
@@ -332,7 +333,9 @@ impl<'a> Context<'a> {
             _ => self.metadata.shard,
         };
         let message = match topic_partition {
-            Ok(topic_partition) => BusMessage::Coordinate { caller, topic_partition, subrequest },
+            Ok(topic_partition) => {
+                BusMessage::Coordinate { caller, requester, topic_partition, subrequest }
+            }
             Err(code) => BusMessage::Coordinated { caller, response: Err(code) },
         };
         self.post(shard, message);

@@ -19,6 +19,8 @@ const HOUSEKEEPING_NANOS: u64 = TURN_NANOS / 64;
 pub enum TurnTask {
     /// The [cost](ringlog_api::cost) of requests other than Produce and ordinary fetches.
     Requests,
+    /// The bytes of further [shares](ringlog_net::fair) for connections that have used theirs up.
+    Rotation,
     /// The bytes that are decompressed or compressed for this shard's clients.
     ClientBatches,
     /// The same for batches from other shards.
@@ -31,6 +33,8 @@ pub enum TurnTask {
     CoordinatorCalls,
     /// The bytes of state that lists of groups or transactions visit.
     CoordinatorLists,
+    /// The bytes of their logs that coordinators replay.
+    CoordinatorLoads,
     /// Coordinators that run their timers. After a topic's deletion, all of them sweep.
     CoordinatorTimers,
     /// Housekeeping: partitions whose waiting batches are tried again.
@@ -55,7 +59,7 @@ impl TurnTask {
         match self {
             TurnTask::ClientBatches | TurnTask::ForwardedBatches | TurnTask::QueuedBatches => 1,
             TurnTask::Requests => 2,
-            TurnTask::CoordinatorLists => 8,
+            TurnTask::Rotation | TurnTask::CoordinatorLists | TurnTask::CoordinatorLoads => 8,
             TurnTask::ProducerExpiry => 125,
             TurnTask::TierPolls => 500,
             TurnTask::AppendRetries => 1_000,

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 
 use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::{CoordinatorCall, CoordinatorCallWeight, CoordinatorResponses};
+use ringlog_coordinators::memory::Owner;
 use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse, RESPONSE_BYTES_MAX};
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::refusals::ResponsibleParty;
@@ -117,6 +118,7 @@ struct PendingCall {
     /// What each entry takes.
     entry_units: usize,
     is_listing: bool,
+    requester: Option<Owner>,
     /// The memory of the request and of the answers so far.
     charge: MemoryCharge,
     client: Responder<CoordinatorResponses>,
@@ -168,6 +170,7 @@ impl CoordinatorCalls {
             spent_units: 0,
             entry_units,
             is_listing,
+            requester: call.requester,
             charge: cx.account.charge(MemoryCategory::Calls, bytes),
             client: Responder { to, respond: call.respond },
         });
@@ -225,7 +228,8 @@ impl CoordinatorCalls {
             if call.spent_units >= STEP_UNITS {
                 self.paused.push_back(key);
             }
-            cx.call_coordinator(CoordinatorCaller::Client(key, entry), topic_partition, subrequest);
+            let caller = CoordinatorCaller::Client(key, entry);
+            cx.call_coordinator(caller, call.requester.clone(), topic_partition, subrequest);
         }
         if call.gathering.is_done()
             && let Some(call) = self.calls.remove(key)

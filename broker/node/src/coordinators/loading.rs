@@ -19,13 +19,11 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{Coordinator, CoordinatorLoader, Coordinators};
 use crate::context::Context;
+use crate::context::turn_budget::TurnTask;
 use crate::files::read::{ColdRead, CoordinatorIncarnation, ReadPurpose, within_a_read};
 use crate::memory::account::MemoryCategory;
 use crate::message::event::ShardEvent;
 
-/// The bytes that the loads of a shard replay in one turn. Their reads share this size too, because
-/// all of them can end in the same turn.
-const LOAD_BYTES: usize = 1 << 20;
 /// How many loads of a shard read from the disk at a time.
 const READS_MAX: usize = 4;
 /// A tick stops counting the reads that are older than this many milliseconds. So a hung disk
@@ -42,7 +40,7 @@ impl Coordinators {
         if cx.metadata.stopping {
             return;
         }
-        while self.replayed_bytes < LOAD_BYTES
+        while cx.turn.has_time(TurnTask::CoordinatorLoads)
             && self.may_resume_load()
             && let Some(log_key) = self.most_urgent_load(cx)
         {
@@ -52,7 +50,6 @@ impl Coordinators {
         for log_key in std::mem::take(&mut self.opened) {
             self.load(cx, log_key);
         }
-        self.replayed_bytes = 0;
     }
 
     /// Whether a paused load waits only for its turn, and not for the reads of other loads.
@@ -105,7 +102,8 @@ impl Coordinators {
 
     /// Continues to load a coordinator's log, until it has to wait for the disk or the next turn.
     pub fn read_on(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let bytes_max = LOAD_BYTES / READS_MAX;
+        // All reads can end in the same turn.
+        let bytes_max = TurnTask::CoordinatorLoads.units_per_turn() / READS_MAX;
         loop {
             let Some(coordinator) = self.by_log.get_mut(&log_key) else { return };
             let Some(reader) = &mut coordinator.reader else { return };
@@ -113,7 +111,7 @@ impl Coordinators {
             if reader.reading {
                 return;
             }
-            if self.replayed_bytes >= LOAD_BYTES {
+            if !cx.turn.has_time(TurnTask::CoordinatorLoads) {
                 self.paused.insert(log_key);
                 return;
             }
@@ -201,7 +199,7 @@ impl Coordinators {
         let Some(reader) = &mut coordinator.reader else { return false };
         // A batch may lie across the log's chunks.
         let bytes = slices.iter().map(|slice| &slice[..]).collect::<Vec<&[u8]>>().concat();
-        self.replayed_bytes += bytes.len();
+        cx.turn.spend(TurnTask::CoordinatorLoads, bytes.len());
         self.codecs.allow(u64::MAX);
         let machine = &mut coordinator.machine;
         let codecs = &mut self.codecs;
@@ -246,7 +244,7 @@ impl Coordinators {
         let topic_partition = coordinator.topic_partition;
         coordinator.reader = None;
         // The last step looks at the whole state once more.
-        self.replayed_bytes += coordinator.machine.bytes();
+        cx.turn.spend(TurnTask::CoordinatorLoads, coordinator.machine.bytes());
         let epoch = cx.metadata.leader_epoch(topic_partition.topic, topic_partition.index);
         self.decide(cx, log_key, |machine, context| machine.loaded(context, epoch));
     }

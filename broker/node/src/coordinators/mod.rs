@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::partitions::{PartitionOperation, PartitionResponses, WriteMarker};
 use ringlog_config::random_uuid;
-use ringlog_coordinators::memory::CoordinatorMemory;
+use ringlog_coordinators::memory::{CoordinatorMemory, Owner};
 use ringlog_coordinators::{
     ClockReadings, CoordinatorCommand, CoordinatorEvent, CoordinatorMachine, CoordinatorRequest,
     CoordinatorResponse, CoordinatorResult, ImageView, RequestTicket, StepContext, TxnMarkers,
@@ -109,6 +109,7 @@ impl Coordinator {
 struct PendingCaller {
     shard: ShardId,
     caller: CoordinatorCaller,
+    requester: Option<Owner>,
     /// The coordinator's log.
     log_key: LogKey,
     /// A copy of the request, if it is a query whose answer waits for replicas.
@@ -160,8 +161,6 @@ pub struct Coordinators {
     paused: BTreeSet<LogKey>,
     /// When each disk read of a load began, in steady-clock milliseconds.
     reads: FxHashMap<CoordinatorIncarnation, i64>,
-    /// The bytes that loads have replayed in this turn.
-    replayed_bytes: usize,
     /// Logs that could not be read or whose coordinators have panicked, and when they are loaded
     /// again, on the steady clock, milliseconds.
     unread: Vec<(i64, LogKey)>,
@@ -262,6 +261,7 @@ impl Coordinators {
         cx: &mut Context<'_>,
         from: ShardId,
         caller: CoordinatorCaller,
+        requester: Option<Owner>,
         topic_partition: TopicPartition,
         subrequest: CoordinatorRequest,
     ) {
@@ -272,7 +272,7 @@ impl Coordinators {
             }
         };
         self.reload_if_stalled(cx, log_key);
-        let pending = PendingCaller { shard: from, caller, log_key, query: None };
+        let pending = PendingCaller { shard: from, caller, requester, log_key, query: None };
         let ticket = RequestTicket(self.callers.insert(pending).to_u64());
         match subrequest.event(ticket) {
             event if event.visits_everything() => self.lists.push_back((ticket, event)),
@@ -419,6 +419,8 @@ impl Coordinators {
         };
         let is_of_transactions = coordinator.machine.kind() == CoordinatorKind::Transactions;
         self.memory.set_limit(cx.account.limit(MemoryCategory::Coordinators));
+        let caller = cause.and_then(|ticket| self.callers.get(CallerKey::from_u64(ticket.0)));
+        self.memory.set_requester(caller.and_then(|it| it.requester.clone()));
         let batch_bytes = cx.logs.get(log_key).map_or(0, |it| {
             it.partition
                 .rules

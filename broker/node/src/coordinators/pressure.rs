@@ -32,10 +32,13 @@ impl Coordinators {
             CoordinatorKind::Transactions => "Lower transactional.id.expiration.ms",
             CoordinatorKind::Shares => "Delete unused share groups",
         };
+        let owner = self.memory.largest_owner().map_or(String::new(), |(owner, bytes)| {
+            format!(" {} holds {} MiB.", owner.escape_debug(), bytes.div_ceil(1 << 20))
+        });
         Some(format!(
             "The coordinators of shard {} use {percent} % of their {} MiB of memory. The largest \
-             part, {} MiB, belongs to {} {largest}. At 100 %, all new groups and ids are \
-             refused. {remedy}, or raise --memory.",
+             part, {} MiB, belongs to {} {largest}.{owner} At 100 %, only principals that hold \
+             little get new groups and ids. {remedy}, or raise --memory.",
             cx.metadata.shard,
             cx.account.limit(MemoryCategory::Coordinators) >> 20,
             held.bytes.div_ceil(1 << 20),

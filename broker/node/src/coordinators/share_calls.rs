@@ -124,6 +124,7 @@ impl ShareStateCalls {
                 let caller = CoordinatorCaller::ShareState(call);
                 cx.call_coordinator(
                     caller,
+                    None,
                     topic_partition,
                     CoordinatorRequest::Share(key, request),
                 );

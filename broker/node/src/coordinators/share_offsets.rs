@@ -128,7 +128,7 @@ impl ShareOffsetCalls {
                 Ok(RequestedShareOffsets::All(topic_partition)) => {
                     let request = share::ListInitializedPartitions { group_id };
                     let caller = CoordinatorCaller::ShareOffsets(key, at);
-                    cx.call_coordinator(caller, Ok(topic_partition), request.untyped());
+                    cx.call_coordinator(caller, None, Ok(topic_partition), request.untyped());
                 }
                 Ok(RequestedShareOffsets::These(partitions)) => {
                     self.read_states(cx, key, at, Ok(partitions))

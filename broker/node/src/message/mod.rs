@@ -313,6 +313,7 @@ pub enum BusMessage {
     /// [`BusMessage::Coordinated`].
     Coordinate {
         caller: CoordinatorCaller,
+        requester: Option<ringlog_coordinators::memory::Owner>,
         topic_partition: TopicPartition,
         subrequest: ringlog_coordinators::CoordinatorRequest,
     },

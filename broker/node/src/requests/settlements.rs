@@ -419,7 +419,7 @@ fn send(cx: &mut Context<'_>, caller: CoordinatorCaller, questions: &[Question])
             continue;
         }
         let request = txn::QueryTxnOutcomes::new(questions.to_vec());
-        cx.call_coordinator(caller, Ok(topic_partition), request.untyped());
+        cx.call_coordinator(caller, None, Ok(topic_partition), request.untyped());
         count += 1;
     }
     count += remote.len();

@@ -308,7 +308,7 @@ impl ShareCoordinator {
         let claim = AllocationPurpose::Existing(size);
         // Each batch has two ends, and a merged batch begins at one of those.
         let most = 2 * (held + new);
-        if most <= BATCHES_MAX && self.meter.has_capacity(claim, growth(most)) {
+        if most <= BATCHES_MAX && self.meter.has_capacity(&key.group, claim, growth(most)) {
             return Ok(());
         }
         let mut trial = stored.clone();
