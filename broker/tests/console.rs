@@ -262,11 +262,18 @@ fn a_user_has_exactly_their_own_rights() {
 }
 
 #[test]
-fn guessing_passwords_is_stopped_and_sessions_go_on() {
+fn guessing_passwords_locks_nobody_out() {
     let node = Node::start(settings(&SASL));
     let root = node.log_in("root");
-    let statuses: Vec<_> = (0..12).map(|_| node.try_login("root", "guess").status).collect();
-    assert_eq!(statuses, [&[401; 10][..], &[429; 2]].concat());
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                (0..5).for_each(|_| assert_eq!(node.try_login("root", "guess").status, 401))
+            });
+        }
+        (0..5).for_each(|_| drop(node.log_in("root")));
+    });
+    node.log_in("root");
     assert_eq!(node.try_login("root", &"x".repeat(40_000)).status, 413);
     assert_eq!(node.send("POST /api/login", OWN, "{").status, 400);
     node.get(&root, "topics").ok();
@@ -540,8 +547,7 @@ fn a_failed_login_is_logged_with_the_address_and_without_the_name_also_after_man
         assert_eq!(browser.get(&bob, "overview?minutes=5").status, 403);
     }
     assert_eq!(browser.try_login("hunter2", "x").status, 401);
-    let line =
-        eventually("the line", || node.lines_with("a login to the console has failed").pop());
+    let line = eventually("the line", || node.lines_with("login failed").pop());
     assert!(line.contains("WARN") && line.contains("127.0.0.1"), "{line}");
     assert_eq!(node.lines_with("hunter2"), [""; 0]);
 }

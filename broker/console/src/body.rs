@@ -10,9 +10,9 @@ use hyper::body::{Bytes, Incoming};
 /// The size in bytes of a body that every connection may hold at the same time.
 pub(crate) const SMALL_BYTES: usize = 64 << 10;
 /// The longest time that a request's body may take to arrive.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An extension of a request, which is called when the request's body has arrived.
+/// An extension of a request, which is called when the server no longer waits for the client.
 #[derive(Clone)]
 pub(crate) struct OnBody(pub Arc<dyn Fn() + Send + Sync>);
 

@@ -5,7 +5,7 @@
 //! own host name resolve to the console's address (DNS rebinding). The browser then treats it as
 //! the console's own page, but still sends that host name.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use hyper::HeaderMap;
 use hyper::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
@@ -71,4 +71,12 @@ pub(crate) fn is_from_other_site(headers: &HeaderMap) -> bool {
 /// Whether a page has sent the request by itself, to bring what it shows up to date.
 pub(crate) fn is_refresh(headers: &HeaderMap) -> bool {
     headers.get(OWN_HEADER).is_some_and(|value| value == "refresh")
+}
+
+/// The address under which a client is counted. One machine can use a whole IPv6 network.
+pub(crate) fn source(peer: IpAddr) -> IpAddr {
+    match peer.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    }
 }

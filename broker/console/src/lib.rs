@@ -15,7 +15,6 @@
 #![forbid(unsafe_code)]
 
 mod app;
-mod attempts;
 mod body;
 mod certificates;
 mod guard;

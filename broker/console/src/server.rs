@@ -30,10 +30,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
 use crate::app::Console;
-use crate::attempts::source;
 use crate::body::{OnBody, SMALL_BYTES};
 use crate::certificates::{AnyCertificate, Chain};
-use crate::guard::check_browser;
+use crate::guard::{check_browser, source};
 use crate::lock::lock;
 use crate::response::HttpResponse;
 use crate::shards::{MonitoringEndpoint, MonitoringEndpoints};
@@ -197,7 +196,9 @@ async fn serve(
     progress: &Arc<SharedConnectionActivity>,
 ) {
     let shared = (site.clone(), progress.clone(), chain);
+    let login = registry::ConnectionLogin::default();
     let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(login.clone());
         let (site, progress, chain) = shared.clone();
         async move {
             let own = progress.clone();

@@ -49,8 +49,6 @@ pub enum RegistryErrorCode {
     InvalidSubject = 42208,
     /// The request or its answer exceeds a limit.
     TooLarge = 42209,
-    /// Too many logins of the user from the client's address have failed.
-    TooManyLogins = 42901,
     /// The topic cannot be used, or something else has failed in the server.
     Store = 50001,
     /// The request did not end in time. A change may have been stored nevertheless.

@@ -5,7 +5,7 @@ use std::fmt;
 /// Who has sent a request.
 #[derive(Clone, Copy)]
 pub struct RegistryUser<'a> {
-    /// The principal, if the broker tells its users apart. One may hold half of the free memory.
+    /// The principal, if the broker tells its users apart. Each has a floor in a full registry.
     pub principal: Option<&'a str>,
     /// Whether the user has a right.
     pub allows: &'a dyn Fn(RegistryRight<'_>) -> bool,

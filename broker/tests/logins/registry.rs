@@ -230,7 +230,7 @@ fn a_certificate_gives_what_it_gives_at_the_listener_that_trusts_it() {
 }
 
 #[test]
-fn guessing_is_stopped_but_neither_a_crowd_nor_a_repeated_mistake_counts_as_that() {
+fn guesses_are_delayed_and_a_right_password_is_never_refused() {
     let (_dir, node) = Node::start("");
     let begin = |password: &str| {
         let mut rest = Rest::with_login(node.server.http(), &format!("first:{password}"));
@@ -240,10 +240,12 @@ fn guessing_is_stopped_but_neither_a_crowd_nor_a_repeated_mistake_counts_as_that
     for mut rest in ["first-secret"; 30].map(begin) {
         assert_eq!(rest.receive(), json!([]));
     }
-    for guess in [0; 5].into_iter().chain(1..10) {
-        assert_eq!(begin(&guess.to_string()).receive()["error_code"], 40101);
+    let began = std::time::Instant::now();
+    for mut rest in Vec::from_iter((0..40).map(|guess| begin(&guess.to_string()))) {
+        assert_eq!(rest.receive()["error_code"], 40101);
     }
-    assert_eq!(begin("first-secret").receive()["error_code"], 42901);
+    assert!(began.elapsed().as_secs() >= 1, "an address has 4 guesses in 100 ms");
+    assert_eq!(begin("first-secret").receive(), json!([]));
     // Behind a load balancer, all users have one address.
     assert_eq!(code_for(&node, "alice", "GET /subjects", ""), 200);
 }

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, Method, Request, StatusCode};
-use ringlog_client::ErrorKind;
+use ringlog_client::{Error, ErrorKind};
 use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, HttpListen};
 use ringlog_metrics::ShardQuery;
 use ringlog_metrics::clocks::Clocks;
@@ -49,7 +49,7 @@ use crate::{guard, registry, response};
 
 /// The most threads that wait for Kafka responses.
 pub(super) const THREADS_MAX: usize = 4;
-/// The most logins at a time. Anyone can send them, so they must not take all threads.
+/// The most users who connect to the cluster at a time, so that logins do not take all threads.
 const LOGINS_MAX: usize = 2;
 /// The largest body of a login, in bytes. Tokens have a few kilobytes.
 const LOGIN_BYTES_MAX: usize = 32 << 10;
@@ -84,8 +84,6 @@ pub(super) struct Console {
     requests: Mutex<RunningRequests>,
     /// Limits the lines about refusals in one [`TICK`].
     refusal_lines: Mutex<LogLimiter>,
-    /// The same for failed logins. They have their own limit, so that refusals cannot hide them.
-    login_lines: Mutex<LogLimiter>,
     logins: Arc<Semaphore>,
 }
 
@@ -121,7 +119,6 @@ impl Console {
             limiter: RefreshLimiter::new(clocks),
             requests: Mutex::default(),
             refusal_lines: Mutex::default(),
-            login_lines: Mutex::default(),
             logins: Arc::new(Semaphore::new(LOGINS_MAX)),
         });
         if listener.is_some() {
@@ -143,7 +140,7 @@ impl Console {
             self.change_sessions(|sessions, now| sessions.expire(now));
             self.clients.iter().for_each(AdminClientPool::close_old);
             lock(&self.refusal_lines).report();
-            lock(&self.login_lines).report();
+            self.registry.logins.expire();
             tokio::time::sleep(TICK).await;
         }
     }
@@ -188,10 +185,7 @@ impl Console {
         let user = self.user(access, request.headers());
         match (name, is_post) {
             ("session", false) => Ok(self.describe_session(access, user.as_deref(), None)),
-            ("login", true) if !matches!(access, ConsoleAccess::Login(_)) => {
-                Err(ConsoleError::invalid("This console has no login."))
-            }
-            ("login", true) => self.log_in(request, peer).await,
+            ("login", true) => self.log_in(access, request, peer).await,
             ("logout", true) => {
                 if let Some(user) = &user {
                     self.end_session(user);
@@ -290,32 +284,31 @@ impl Console {
 
     async fn log_in(
         self: &Arc<Self>,
+        access: ConsoleAccess,
         request: Request<Incoming>,
         peer: IpAddr,
     ) -> Result<HttpResponse, ConsoleError> {
+        let ConsoleAccess::Login(listener) = access else {
+            return Err(ConsoleError::invalid("This console has no login."));
+        };
         let form: LoginForm = parse(&read_body(request, LOGIN_BYTES_MAX).await?)?;
         let user = Arc::new(form.into_user(&self.mechanisms)?);
-        let permit = self.logins.clone().try_acquire_owned().map_err(|_| ConsoleError::busy())?;
-        if !self.change_sessions(|sessions, now| sessions.attempts.try_begin(peer, &user.name, now))
-        {
-            return Err(ConsoleError::too_many_logins());
+        let credentials = user.credentials.clone().ok_or_else(ConsoleError::needs_login)?;
+        let is_accepted = self.registry.logins.accepts(listener, credentials, peer).await;
+        if !is_accepted.map_err(|why| Error::new(ErrorKind::Unavailable, why.message))? {
+            let why = "The login has failed. Check the name, the password and the mechanism.";
+            return Err(Error::new(ErrorKind::LoginFailed, why).into());
         }
+        let permit = self.logins.clone().acquire_owned().await.map_err(|_| ConsoleError::busy())?;
         let console = self.clone();
         let candidate = user.clone();
         let checked = spawn_blocking(move || {
             let _permit = permit;
             console.clients()?.with(&candidate, |_| Ok(()))
         });
-        if let Err(problem) = checked.await.map_err(|_| ConsoleError::busy())? {
-            // The broker logs the failure too, but sees only its own address. The name is left out,
-            // because it may be a password in the wrong field.
-            if lock(&self.login_lines).allow() {
-                tracing::warn!(%peer, "a login to the console has failed");
-            }
-            return Err(problem);
-        }
+        checked.await.map_err(|_| ConsoleError::busy())??;
         tracing::info!(%peer, user = ?user.name, "a user has logged in to the console");
-        self.change_sessions(|sessions, now| sessions.begin(user.clone(), peer, now));
+        self.change_sessions(|sessions, now| sessions.begin(user.clone(), now));
         let session =
             self.describe_session(self.config.access, Some(&user), Some(user.key.expose()));
         Ok(self.with_cookie(session, user.token.expose()))

@@ -5,7 +5,6 @@ use ringlog_client::{Error, ErrorKind};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::attempts::TOO_MANY_LOGINS;
 use crate::body::BodyError;
 use crate::response::{HttpResponse, JSON, build_response};
 
@@ -34,10 +33,6 @@ impl ConsoleError {
             StatusCode::TOO_MANY_REQUESTS,
             "The console is busy. Try again soon.",
         )
-    }
-
-    pub fn too_many_logins() -> ConsoleError {
-        ConsoleError::rejected(StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LOGINS)
     }
 
     pub fn needs_login() -> ConsoleError {

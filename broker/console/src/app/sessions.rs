@@ -3,7 +3,6 @@
 //! Invariants: credentials stay in memory only, and only as long as their session. There are at
 //! most [`SESSIONS_MAX`] sessions, and a user who opens too many loses only their own.
 
-use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -14,7 +13,6 @@ use ringlog_wire::sasl::{SaslMechanism, Secret};
 use serde::Deserialize;
 
 use super::problem::ConsoleError;
-use crate::attempts::LoginAttempts;
 
 /// The most sessions. Each holds a login of at most 32 KiB.
 const SESSIONS_MAX: usize = 128;
@@ -123,7 +121,6 @@ struct ConsoleSession {
 #[derive(Default)]
 pub(super) struct ConsoleSessions {
     sessions: Vec<ConsoleSession>,
-    pub attempts: LoginAttempts,
 }
 
 impl ConsoleSessions {
@@ -131,9 +128,8 @@ impl ConsoleSessions {
         self.sessions.len()
     }
 
-    /// Begins the session of a user whose login from `peer` has succeeded.
-    pub fn begin(&mut self, user: Arc<ConsoleUser>, peer: IpAddr, now: Instant) {
-        self.attempts.succeeded(peer, &user.name);
+    /// Begins the session of a user whose login has succeeded.
+    pub fn begin(&mut self, user: Arc<ConsoleUser>, now: Instant) {
         self.sessions.push(ConsoleSession { user, begun: now, used: now });
         if self.sessions.len() > SESSIONS_MAX {
             let all = &self.sessions;
@@ -156,21 +152,16 @@ impl ConsoleSessions {
         self.sessions.retain(|it| it.user.token != user.token);
     }
 
-    /// Ends the sessions that are too old, and forgets old failures.
+    /// Ends the sessions that are too old.
     pub fn expire(&mut self, now: Instant) {
         self.sessions.retain(|it| now < it.used + IDLE_MAX && now < it.begun + AGE_MAX);
-        self.attempts.expire(now);
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test needs one instant to count from")]
 mod tests {
-    use std::net::Ipv6Addr;
-
     use super::*;
-
-    const PEER: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
 
     fn user(name: &str, token: &str) -> Arc<ConsoleUser> {
         Arc::new(ConsoleUser { name: name.into(), token: token.into(), ..ConsoleUser::default() })
@@ -180,9 +171,9 @@ mod tests {
     fn a_flood_of_sessions_ends_only_those_of_the_same_user() {
         let mut sessions = ConsoleSessions::default();
         let now = Instant::now();
-        sessions.begin(user("alice", "a"), PEER, now);
+        sessions.begin(user("alice", "a"), now);
         for count in 1..500 {
-            sessions.begin(user("eve", &count.to_string()), PEER, now + Duration::from_secs(count));
+            sessions.begin(user("eve", &count.to_string()), now + Duration::from_secs(count));
         }
         assert_eq!(sessions.count(), SESSIONS_MAX);
         let found = ["a", "1", "499"].map(|token| sessions.find(token, now).is_some());
@@ -193,8 +184,8 @@ mod tests {
     fn a_session_ends_when_it_is_idle_or_old() {
         let mut sessions = ConsoleSessions::default();
         let begun = Instant::now();
-        sessions.begin(user("idle", "i"), PEER, begun);
-        sessions.begin(user("busy", "b"), PEER, begun);
+        sessions.begin(user("idle", "i"), begun);
+        sessions.begin(user("busy", "b"), begun);
         for minutes in (10..=720).step_by(10) {
             let now = begun + Duration::from_secs(minutes * 60);
             sessions.expire(now);

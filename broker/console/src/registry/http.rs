@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use hyper::body::{Body, Bytes, Incoming};
-use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
+use hyper::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use ringlog_config::tls::ListenerTls;
 use ringlog_config::{ConsoleAccess, RegistryAccess};
@@ -15,12 +15,13 @@ use ringlog_metadata::access::{AclSubject, Principal};
 use ringlog_registry::{BODY_BYTES_MAX, Error, MEDIA_TYPE, RegistryErrorCode, RegistryRequest};
 use ringlog_wire::sasl::login::SaslCredentials;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 
 use super::logins::{log_in, unauthorized};
 use super::node::RegistryClient;
 use super::threads::stopping;
 use super::{PendingRequest, RegistryService};
-use crate::body::{BodyError, SMALL_BYTES, read_body};
+use crate::body::{BODY_TIMEOUT, BodyError, OnBody, SMALL_BYTES, read_body};
 use crate::certificates::Chain;
 use crate::guard;
 use crate::response::{HttpResponse, build_response};
@@ -92,7 +93,14 @@ impl RegistryService {
             let why = "This node is only a controller. Use the schema registry of a broker.";
             return Err(Error::new(RegistryErrorCode::Unavailable, why));
         }
-        let principal = self.logins.principal(headers, peer, chain).await?;
+        if headers.contains_key(AUTHORIZATION)
+            && let Some(OnBody(begin_response)) = request.extensions().get()
+        {
+            // The login may have to wait for longer than a client may take for its body.
+            begin_response();
+        }
+        let connection = request.extensions().get().cloned().unwrap_or_default();
+        let principal = self.logins.principal(headers, peer, chain, connection).await?;
         let may_change = match self.node.config.console.registry {
             _ if principal != Principal::ANONYMOUS => true,
             RegistryAccess::Open => true,
@@ -103,7 +111,10 @@ impl RegistryService {
 
         let announced = request.body().size_hint().upper().unwrap_or(u64::MAX);
         let bytes = announced.min(BODY_BYTES_MAX as u64) as usize;
-        let _charge = self.body_budget.acquire_many(cost(bytes)).await;
+        let why = "Too many large requests are being received. Try again soon.";
+        let _charge = timeout(BODY_TIMEOUT, self.body_budget.acquire_many(cost(bytes)))
+            .await
+            .map_err(|_| Error::new(RegistryErrorCode::Unavailable, why))?;
         let method = request.method().clone();
         let uri = request.uri().clone();
         let body = read_body(request, BODY_BYTES_MAX).await.map_err(|error| match error {
@@ -195,6 +206,6 @@ impl RegistrySession<'_> {
         };
         let (settings, credentials) = settings.zip(self.credentials).ok_or_else(unauthorized)?;
         let checked = log_in(node, &*node.image()?, settings, credentials);
-        checked.and_then(|it| it.principal).ok_or_else(unauthorized)
+        checked.map(|it| it.principal).ok_or_else(unauthorized)
     }
 }

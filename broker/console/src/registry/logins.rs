@@ -1,6 +1,10 @@
 //! Finds out who has sent an HTTP request.
 //!
-//! Invariant: a client gets only a principal that it could also get at one of the Kafka listeners.
+//! As at the Kafka port, a failure is answered after `connection.failed.authentication.delay.ms`.
+//! An address has only a few attempts at a time, so that delay bounds its guesses and their cost.
+//!
+//! Invariants: a client gets only a principal that it could also get at one of the Kafka listeners.
+//! A right login may have to wait, and is never refused.
 
 use std::collections::HashMap;
 use std::io;
@@ -28,23 +32,25 @@ use ringlog_wire::header::parse_response;
 use ringlog_wire::sasl::SaslMechanism;
 use ringlog_wire::sasl::login::{self as client, SaslCredentials, VERSION};
 use ringlog_wire::sasl::scram::ScramHash;
+use tokio::runtime::Handle;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::node::NodeContext;
-use super::threads::{RequestOwner, ThreadPool};
-use crate::attempts::{LoginAttempts, TOO_MANY_LOGINS, source};
+use super::threads::{OwnerPermits, RequestOwner, ThreadPool};
 use crate::certificates::Chain;
-use crate::guard;
+use crate::guard::{self, source};
 use crate::lock::lock;
 
 /// How long a login is trusted without a new check, which takes milliseconds. A changed password
 /// works for this much longer.
 const TRUSTED: Duration = Duration::from_secs(10);
-/// For this long, repeating the same wrong password does not count as another guess. Otherwise one
-/// misconfigured application would lock out all others that log in as the same user.
-const REFUSAL_KEPT: Duration = Duration::from_secs(60);
+/// The attempts of one address that are checked or delayed at a time.
+const ATTEMPTS_PER_ADDRESS: usize = 4;
 /// The most checks that are remembered. Each takes about 300 bytes.
 const CHECKED_MAX: usize = 16 << 10;
 
+/// What the log calls the registry in place of a listener's name.
+const REGISTRY: &str = "schema registry";
 const NO_LISTENER: &str = "The schema registry is closed, because it would be more open than the \
                            broker. It needs a listener for clients that is bound to the address of \
                            --http-listen, and has TLS only if --http-listen begins with https://.";
@@ -129,36 +135,66 @@ struct PresentedCredentials {
     digest: Vec<u8>,
 }
 
-/// The result of checking credentials.
+/// A login that has succeeded.
+#[derive(Clone)]
 pub(super) struct CheckedCredentials {
-    /// Absent if the credentials are wrong.
-    pub principal: Option<Principal>,
+    pub principal: Principal,
     until: Instant,
 }
 
-pub(super) struct RegistryLogins {
+/// The digest of the last `Authorization` header that was accepted on one connection. Repeating it
+/// is no guess, so a stranger behind the same load balancer does not hold up running applications.
+#[derive(Clone, Default)]
+pub(crate) struct ConnectionLogin(Arc<Mutex<Vec<u8>>>);
+
+/// One of an address's attempts. Unless it succeeds, the address gets it back only after the delay,
+/// also if its client has left.
+struct LoginAttempt {
+    permit: Option<OwnedSemaphorePermit>,
+    delay: Duration,
+}
+
+impl LoginAttempt {
+    fn succeed(mut self) {
+        self.permit = None;
+    }
+}
+
+impl Drop for LoginAttempt {
+    fn drop(&mut self) {
+        if let (Some(permit), Ok(runtime)) = (self.permit.take(), Handle::try_current()) {
+            let delay = self.delay;
+            runtime.spawn(async move {
+                tokio::time::sleep(delay).await;
+                drop(permit);
+            });
+        }
+    }
+}
+
+pub(crate) struct HttpLogins {
     node: Arc<NodeContext>,
     direct: Arc<[ReachableListener]>,
     /// For requests through a proxy, which may come from anywhere.
     proxied: Arc<[ReachableListener]>,
     threads: ThreadPool,
     checked: Mutex<HashMap<PresentedCredentials, CheckedCredentials>>,
-    attempts: Mutex<LoginAttempts>,
+    attempts: OwnerPermits,
     lines: Mutex<LogLimiter>,
 }
 
-impl RegistryLogins {
-    pub fn new(node: Arc<NodeContext>, listen: HttpListen) -> io::Result<RegistryLogins> {
+impl HttpLogins {
+    pub(super) fn new(node: Arc<NodeContext>, listen: HttpListen) -> io::Result<HttpLogins> {
         let ip = listen.address.ip().to_canonical();
         let is_encrypted = listen.has_tls || ip.is_loopback();
         let proxy_ip = if ip.is_loopback() { Ipv4Addr::UNSPECIFIED.into() } else { ip };
-        Ok(RegistryLogins {
+        Ok(HttpLogins {
             direct: reachable(&node.config, ip, is_encrypted),
             proxied: reachable(&node.config, proxy_ip, is_encrypted),
             node,
             threads: ThreadPool::new("registry-login", 2)?,
             checked: Mutex::default(),
-            attempts: Mutex::default(),
+            attempts: OwnerPermits::new(ATTEMPTS_PER_ADDRESS),
             lines: Mutex::default(),
         })
     }
@@ -192,6 +228,7 @@ impl RegistryLogins {
         headers: &HeaderMap,
         peer: IpAddr,
         chain: Chain,
+        connection: ConnectionLogin,
     ) -> Result<Principal, Error> {
         let offer = self.offer(headers, peer, chain).await?;
         let header = match headers.get(AUTHORIZATION) {
@@ -200,64 +237,109 @@ impl RegistryLogins {
         };
         let digest = ScramHash::Sha256.digest(header.as_bytes());
         let listeners = offer.logins.iter().map(|it| it.listener.to_string()).collect();
-        let user = basic_login(header).map_or_else(|| header.to_owned(), |(user, _)| user);
-        let claim = PresentedCredentials { source: source(peer), listeners, digest };
-        if let Some(principal) = self.trusted(&claim, &user)? {
-            return Ok(principal);
+        // This comes first, or the remembered logins would tell at once which guess is right.
+        let is_guess = *lock(&connection.0) != digest;
+        let attempt = self.begin_attempt(peer, &offer.logins[0], is_guess).await;
+        let claim =
+            PresentedCredentials { source: source(peer), listeners, digest: digest.clone() };
+        let Some(principal) = self.verify(claim, offer.logins, header.to_owned(), peer).await?
+        else {
+            lock(&connection.0).clear();
+            self.fail(attempt, REGISTRY, peer).await;
+            return Err(unauthorized());
+        };
+        attempt.succeed();
+        *lock(&connection.0) = digest;
+        Ok(principal)
+    }
+
+    /// The principal that an `Authorization` header gives, unless it is wrong.
+    async fn verify(
+        &self,
+        claim: PresentedCredentials,
+        logins: Vec<Arc<LoginSettings>>,
+        header: String,
+        peer: IpAddr,
+    ) -> Result<Option<Principal>, Error> {
+        if let Some(principal) = self.trusted(&claim) {
+            return Ok(Some(principal));
         }
         // An address has one check at a time, so clients that start together need only the first.
         let _share = self.threads.share(RequestOwner::Address(claim.source)).await;
-        if let Some(principal) = self.trusted(&claim, &user)? {
-            return Ok(principal);
+        if let Some(principal) = self.trusted(&claim) {
+            return Ok(Some(principal));
         }
         let image = self.node.image()?;
-        let is_guess = !lock(&self.checked).contains_key(&claim);
-        if is_guess && !lock(&self.attempts).try_begin(peer, &user, (self.node.clocks.now)()) {
-            return Err(Error::new(RegistryErrorCode::TooManyLogins, TOO_MANY_LOGINS));
-        }
         let node = self.node.clone();
-        let logins = offer.logins;
-        let header = header.to_owned();
         let checked = self.threads.run(move || Ok(check(&node, &image, &logins, &header))).await?;
-        let principal = checked.principal.clone();
-        if is_guess && principal.is_some() {
-            lock(&self.attempts).succeeded(peer, &user);
-        }
-        self.record(claim, checked, peer);
-        principal.ok_or_else(unauthorized)
-    }
-
-    fn trusted(
-        &self,
-        claim: &PresentedCredentials,
-        user: &str,
-    ) -> Result<Option<Principal>, Error> {
-        // This comes first, or the remembered logins would tell which further guess is right.
-        if lock(&self.attempts).are_used_up(claim.source, user) {
-            return Err(Error::new(RegistryErrorCode::TooManyLogins, TOO_MANY_LOGINS));
-        }
-        let now = (self.node.clocks.now)();
-        let checked = lock(&self.checked);
-        Ok(checked.get(claim).filter(|it| now < it.until).and_then(|it| it.principal.clone()))
-    }
-
-    fn record(&self, claim: PresentedCredentials, checked: CheckedCredentials, peer: IpAddr) {
-        let event = match &checked.principal {
-            Some(principal) => LoginEvent::LoggedIn(principal.clone()),
-            None => LoginEvent::Failed("no enabled mechanism accepts the credentials".into()),
-        };
-        record_login(&event, "schema registry", peer, &self.node.status, &mut lock(&self.lines));
+        let Some(checked) = checked else { return Ok(None) };
+        self.record(&LoginEvent::LoggedIn(checked.principal.clone()), REGISTRY, peer);
         let mut all = lock(&self.checked);
         if all.len() < CHECKED_MAX {
-            all.insert(claim, checked);
+            all.insert(claim, checked.clone());
+        }
+        Ok(Some(checked.principal))
+    }
+
+    /// Whether `listener` accepts the credentials with which `peer` logs in to the console.
+    pub async fn accepts(
+        &self,
+        listener: ListenerId,
+        credentials: Arc<SaslCredentials>,
+        peer: IpAddr,
+    ) -> Result<bool, Error> {
+        let Some(settings) = self.node.config.logins.of(listener).cloned() else {
+            return Ok(false);
+        };
+        let attempt = self.begin_attempt(peer, &settings, true).await;
+        let share = self.threads.share(RequestOwner::Address(source(peer))).await;
+        let image = self.node.image()?;
+        let node = self.node.clone();
+        let checked =
+            self.threads.run(move || Ok(log_in(&node, &image, &settings, &credentials))).await?;
+        drop(share);
+        match checked {
+            Some(_) => attempt.succeed(),
+            None => self.fail(attempt, "console", peer).await,
+        }
+        Ok(checked.is_some())
+    }
+
+    async fn begin_attempt(
+        &self,
+        peer: IpAddr,
+        settings: &LoginSettings,
+        is_guess: bool,
+    ) -> LoginAttempt {
+        let address = RequestOwner::Address(source(peer));
+        LoginAttempt {
+            permit: if is_guess { Some(self.attempts.acquire(address).await) } else { None },
+            delay: Duration::from_millis(settings.failure_delay_ms.try_into().unwrap_or(0)),
         }
     }
 
-    /// Forgets old logins and failures.
+    fn trusted(&self, claim: &PresentedCredentials) -> Option<Principal> {
+        let now = (self.node.clocks.now)();
+        lock(&self.checked).get(claim).filter(|it| now < it.until).map(|it| it.principal.clone())
+    }
+
+    /// Reports a failed login, and waits until it may be answered.
+    async fn fail(&self, attempt: LoginAttempt, service: &str, peer: IpAddr) {
+        let event = LoginEvent::Failed("no enabled mechanism accepts the credentials".into());
+        self.record(&event, service, peer);
+        let delay = attempt.delay;
+        drop(attempt);
+        tokio::time::sleep(delay).await;
+    }
+
+    fn record(&self, event: &LoginEvent, service: &str, peer: IpAddr) {
+        record_login(event, service, peer, &self.node.status, &mut lock(&self.lines));
+    }
+
+    /// Forgets old logins.
     pub fn expire(&self) {
         let now = (self.node.clocks.now)();
         lock(&self.checked).retain(|_, it| now < it.until);
-        lock(&self.attempts).expire(now);
         lock(&self.lines).report();
     }
 }
@@ -274,14 +356,10 @@ fn check(
     image: &MetadataImage,
     logins: &[Arc<LoginSettings>],
     header: &str,
-) -> CheckedCredentials {
-    let accepted = logins.iter().find_map(|settings| {
+) -> Option<CheckedCredentials> {
+    logins.iter().find_map(|settings| {
         let mut candidates = settings.mechanisms.iter().filter_map(|it| credentials(header, *it));
         candidates.find_map(|it| log_in(node, image, settings, &Arc::new(it)))
-    });
-    accepted.unwrap_or(CheckedCredentials {
-        principal: None,
-        until: (node.clocks.now)() + REFUSAL_KEPT,
     })
 }
 
@@ -336,7 +414,7 @@ pub(super) fn log_in(
             && let Some(LoginEvent::LoggedIn(principal)) = outcome.event
         {
             let until = begun + lifetime.unwrap_or(TRUSTED).min(TRUSTED);
-            return Some(CheckedCredentials { principal: Some(principal), until });
+            return Some(CheckedCredentials { principal, until });
         }
     }
     None

@@ -42,7 +42,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use self::brokers::{AppendOutcome, unavailable};
 pub(crate) use self::http::RegistrySession;
-use self::logins::RegistryLogins;
+pub(crate) use self::logins::ConnectionLogin;
+use self::logins::HttpLogins;
 use self::node::{NodeContext, RegistryClient};
 use self::replay::ReplayPosition;
 use self::threads::{RequestOwner, ThreadPool};
@@ -108,7 +109,7 @@ struct WritePermit {
 pub(crate) struct RegistryService {
     node: Arc<NodeContext>,
     runtime: Handle,
-    logins: RegistryLogins,
+    pub logins: HttpLogins,
     state: Arc<SharedRegistryState>,
     topic: Mutex<SchemasTopic>,
     permit: tokio::sync::Mutex<WritePermit>,
@@ -146,7 +147,7 @@ impl RegistryService {
         let state = Arc::new(SharedRegistryState::new(&node));
         let service = Arc::new(RegistryService {
             runtime: Handle::current(),
-            logins: RegistryLogins::new(node.clone(), listen)?,
+            logins: HttpLogins::new(node.clone(), listen)?,
             topic: Mutex::new(SchemasTopic::new(node.clone(), state.clone())),
             node,
             state,

@@ -10,7 +10,7 @@ use ringlog_registry::{Error, RegistryErrorCode};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::attempts::source;
+use crate::guard::source;
 use crate::lock::lock;
 
 /// Whose requests share a limit.
@@ -30,30 +30,44 @@ impl RequestOwner {
     }
 }
 
+/// The same number of permits for each owner, who gets them in the order of the requests.
+pub(super) struct OwnerPermits {
+    count: usize,
+    by_owner: Mutex<HashMap<RequestOwner, Arc<Semaphore>>>,
+}
+
+impl OwnerPermits {
+    pub fn new(count: usize) -> OwnerPermits {
+        OwnerPermits { count, by_owner: Mutex::default() }
+    }
+
+    pub async fn acquire(&self, owner: RequestOwner) -> OwnedSemaphorePermit {
+        let permits = {
+            let mut by_owner = lock(&self.by_owner);
+            by_owner.retain(|_, permits| Arc::strong_count(permits) > 1);
+            by_owner.entry(owner).or_insert_with(|| Arc::new(Semaphore::new(self.count))).clone()
+        };
+        permits.acquire_owned().await.expect("the semaphore is never closed")
+    }
+}
+
 /// Threads that start when there is work, and end when they have been idle for a few seconds.
 pub(super) struct ThreadPool {
     /// Only its pool of blocking threads is used. It is present until the drop.
     runtime: Option<Runtime>,
-    count: usize,
-    shares: Mutex<HashMap<RequestOwner, Arc<Semaphore>>>,
+    shares: OwnerPermits,
 }
 
 impl ThreadPool {
     pub fn new(name: &str, count: usize) -> io::Result<ThreadPool> {
         let runtime =
             Builder::new_current_thread().max_blocking_threads(count).thread_name(name).build()?;
-        Ok(ThreadPool { runtime: Some(runtime), count, shares: Mutex::default() })
+        Ok(ThreadPool { runtime: Some(runtime), shares: OwnerPermits::new(count.div_ceil(2)) })
     }
 
     /// Waits for one of the owner's permits. Each owner has permits for half of the threads.
     pub async fn share(&self, owner: RequestOwner) -> OwnedSemaphorePermit {
-        let share = {
-            let mut shares = lock(&self.shares);
-            shares.retain(|_, share| Arc::strong_count(share) > 1);
-            let new = || Arc::new(Semaphore::new(self.count.div_ceil(2)));
-            shares.entry(owner).or_insert_with(new).clone()
-        };
-        share.acquire_owned().await.expect("the semaphore is never closed")
+        self.shares.acquire(owner).await
     }
 
     /// Runs `work` on one of the threads, unless its request has ended by then.

@@ -243,20 +243,14 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
+    /// Anybody may fill the registry. A further quarter is the floor of the principals that hold
+    /// little: each has to leave as much of it free as it holds.
     fn require_space(&self) -> Result<(), Error> {
         let statistics = self.registry.statistics();
-        if statistics.is_full {
+        let free = (self.registry.bytes_max / 4 * 5).saturating_sub(statistics.bytes);
+        let has_floor = |principal| self.registry.ledger.bytes_of(principal) < free;
+        if statistics.is_full && !self.user.principal.is_some_and(has_floor) {
             refuse!(NotPermitted, "{}", crate::FULL);
-        }
-        let free = self.registry.bytes_max - statistics.bytes;
-        if let Some(principal) = self.user.principal
-            && self.registry.ledger.bytes_of(principal) >= free
-        {
-            refuse!(
-                NotPermitted,
-                "The schemas and settings of {principal} take as much of the registry as is still \
-                 free. Delete unused subjects permanently, or raise the broker's --memory."
-            );
         }
         Ok(())
     }

@@ -58,7 +58,7 @@ fn a_topic_that_does_not_fit_serves_only_the_ids_that_were_read() {
 }
 
 #[test]
-fn one_user_cannot_fill_the_registry() {
+fn a_user_who_fills_the_registry_does_not_shut_out_another() {
     let [greedy, honest] =
         ["User:a", "User:b"].map(|it| RegistryUser { principal: Some(it), ..ANYBODY });
     let configure = |subject: usize, _| format!(r#"PUT /config/{subject} {{"normalize":true}}"#);
@@ -66,8 +66,8 @@ fn one_user_cannot_fill_the_registry() {
         let log = &mut Log::default();
         let mut node = Node { registry: Registry::new(100_000), end: 0 };
         let refusal = (1..).find_map(|it| node.call_as(log, &change(it, 1000), greedy).err());
-        assert!(refusal.unwrap().message.contains("User:a"));
-        assert!((45_000..55_000).contains(&node.registry.statistics().bytes));
+        assert!(refusal.unwrap().message.contains("is full"));
+        assert!((100_000..105_000).contains(&node.registry.statistics().bytes));
 
         // Another node knows who has written what.
         log.compact(log.end);

@@ -162,7 +162,6 @@ pub fn refusal(status: u16, code: u32, message: String) -> Error {
     let is = |other: RegistryErrorCode| code == other as u32;
     let kind = match status {
         401 => ErrorKind::LoginFailed,
-        429 if is(RegistryErrorCode::TooManyLogins) => ErrorKind::LoginFailed,
         403 => ErrorKind::NotAuthorized,
         404 => ErrorKind::NotFound,
         409 => ErrorKind::Refused,
