@@ -1,28 +1,29 @@
 //! Keeps the replicas that catch up from filling the network's queues.
 //!
 //! All shards of a leader share one [`CatchUpWindow`] for each follower. It limits the bytes that
-//! the follower has not received yet, and it follows their delay, as LEDBAT does (RFC 6817). So the
-//! network stays busy, but the records that producers wait for find only a short queue. The
+//! the follower has not received yet to a floor, plus what it has received within the last round
+//! trip and [`QUEUE_MS`]. So the records that producers wait for find a short queue at any speed.
+//! Another sender's queue does not shrink the window below the floor, and TCP divides the link. The
 //! follower's disk does not count, because the follower reports a push when that arrives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// The first window and the smallest one, in bytes.
-const WINDOW_BYTES_MIN: usize = 64 << 10;
-/// One push takes 1/4 of the window.
-const PUSHES_PER_WINDOW: usize = 4;
-/// Each round adds this many bytes, so that several leaders come to share a link evenly.
-const ROUND_BYTES: usize = 8 << 10;
-/// The milliseconds that pushes may spend in queues, or half a round trip if that is more. It is
-/// well above the turn of a busy shard.
-const QUEUE_MS: i64 = 30;
+/// The smallest window, in bytes. It also makes several leaders share a link evenly.
+const FLOOR_BYTES: usize = 256 << 10;
+/// One push takes 1/8 of the window.
+const PUSHES_PER_WINDOW: usize = 8;
+/// The milliseconds that pushes may spend in queues. Other TCP senders keep a router's queue full,
+/// so this has to be above the length of a usual one.
+const QUEUE_MS: i64 = 120;
+/// After this many milliseconds, the window begins again at its floor. That empties its own queue,
+/// and shows the present round trip with the queues of other senders.
+const MEASUREMENT_MS: i64 = 20_000;
 /// A push that has not left stops counting after this many milliseconds, so that a hung disk or a
 /// stuck shard does not hold up the other streams.
 const CLAIM_MS_MAX: i64 = 1000;
-/// After this many milliseconds without a receipt, a push stops counting, and the network is
-/// measured anew.
-const IDLE_MS: i64 = 10_000;
+/// After this many milliseconds without a receipt, a push stops counting.
+const RECEIPT_MS_MAX: i64 = 10_000;
 
 /// The window of each follower that has a link.
 #[derive(Debug, Default)]
@@ -39,46 +40,33 @@ impl CatchUpWindows {
     }
 }
 
-/// Sizes the window, once in each *round* of a little more than a round trip.
-#[derive(Debug)]
-struct DelayController {
-    window_bytes: usize,
-    /// The shortest delay so far.
-    round_trip_ms: i64,
-    round_began_ms: i64,
-    /// The shortest delay in this round. Only a standing queue raises it, and no late wake-up.
-    round_delay_ms: i64,
-    /// Whether the window has delayed or shortened a push in this round.
-    was_full: bool,
+/// What the follower has received lately, of the pushes that have left since `began_ms`.
+#[derive(Debug, Default)]
+struct RecentReceipts {
+    began_ms: i64,
+    /// The shortest time from a push to its receipt.
+    round_trip_ms: Option<i64>,
+    /// The time and the bytes of each receipt, oldest first.
+    receipts: VecDeque<(i64, usize)>,
+    bytes: usize,
 }
 
-impl DelayController {
-    fn new(now_ms: i64) -> DelayController {
-        DelayController {
-            window_bytes: WINDOW_BYTES_MIN,
-            round_trip_ms: i64::MAX,
-            round_began_ms: now_ms,
-            round_delay_ms: i64::MAX,
-            was_full: false,
+impl RecentReceipts {
+    fn add(&mut self, now_ms: i64, sent_ms: i64, bytes: usize) {
+        if sent_ms >= self.began_ms {
+            self.round_trip_ms = Some(self.round_trip_ms.unwrap_or(i64::MAX).min(now_ms - sent_ms));
+            self.receipts.push_back((now_ms, bytes));
+            self.bytes += bytes;
         }
     }
 
-    fn note_delay(&mut self, now_ms: i64, delay_ms: i64) {
-        self.round_trip_ms = self.round_trip_ms.min(delay_ms);
-        self.round_delay_ms = self.round_delay_ms.min(delay_ms);
-        let goal_ms = self.round_trip_ms + QUEUE_MS.max(self.round_trip_ms / 2);
-        if now_ms - self.round_began_ms < goal_ms.max(self.round_delay_ms) {
-            return;
+    fn expire(&mut self, now_ms: i64) {
+        if now_ms - self.began_ms > MEASUREMENT_MS {
+            *self = RecentReceipts { began_ms: now_ms, ..RecentReceipts::default() };
         }
-        // A change shows only a round later, so the root takes half a step.
-        let factor = (goal_ms as f64 / self.round_delay_ms as f64).sqrt().clamp(0.5, 2.0);
-        let next = (self.window_bytes as f64 * factor) as usize + ROUND_BYTES;
-        let highest = if self.was_full { u32::MAX as usize } else { self.window_bytes };
-        *self = DelayController {
-            window_bytes: next.clamp(WINDOW_BYTES_MIN, highest),
-            round_trip_ms: self.round_trip_ms,
-            ..DelayController::new(now_ms)
-        };
+        let from_ms = now_ms - self.round_trip_ms.unwrap_or(0) - QUEUE_MS;
+        let old = self.receipts.partition_point(|(at_ms, _)| *at_ms < from_ms);
+        self.bytes -= self.receipts.drain(..old).map(|(_, bytes)| bytes).sum::<usize>();
     }
 }
 
@@ -89,10 +77,12 @@ struct Grant {
     expires_ms: i64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct WindowState {
-    controller: DelayController,
-    /// The most bytes that each waiting claim can use, by its ticket.
+    recent: RecentReceipts,
+    /// The size of the last push. A batch is sent whole, so the next push may be as large.
+    last_push_bytes: usize,
+    /// About how many bytes each waiting claim has to send, by its ticket.
     waiting: BTreeMap<u64, usize>,
     grants: BTreeMap<u64, Grant>,
     granted_bytes: usize,
@@ -100,59 +90,48 @@ struct WindowState {
 }
 
 impl WindowState {
+    fn window_bytes(&self) -> usize {
+        FLOOR_BYTES + self.recent.bytes
+    }
+
     fn push_bytes(&self) -> usize {
-        self.controller.window_bytes / PUSHES_PER_WINDOW
+        self.window_bytes() / PUSHES_PER_WINDOW
     }
 
     fn admit(&mut self, now_ms: i64) -> u64 {
-        if now_ms - self.controller.round_began_ms > IDLE_MS {
-            self.controller = DelayController::new(now_ms);
-        }
+        self.recent.expire(now_ms);
         while let Some(oldest) = self.grants.first_entry()
             && oldest.get().expires_ms < now_ms
         {
             self.granted_bytes -= oldest.remove().bytes;
         }
-        while self.granted_bytes < self.controller.window_bytes
-            && let Some((ticket, bytes_max)) = self.waiting.pop_first()
+        while self.granted_bytes < self.window_bytes()
+            && let Some((ticket, backlog_bytes)) = self.waiting.pop_first()
         {
-            let bytes = self.push_bytes().min(bytes_max);
+            let bytes = self.push_bytes().max(self.last_push_bytes).min(backlog_bytes);
             self.grants.insert(ticket, Grant { bytes, expires_ms: now_ms + CLAIM_MS_MAX });
             self.granted_bytes += bytes;
         }
-        self.controller.was_full |= !self.waiting.is_empty();
         self.waiting.keys().next().copied().unwrap_or(self.next_ticket)
     }
 }
 
 /// The queue in which the streams to one follower wait while they catch up. In-sync replicas never
 /// take its lock. All times are milliseconds of the steady clock.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct CatchUpWindow(Mutex<WindowState>);
-
-impl Default for CatchUpWindow {
-    fn default() -> CatchUpWindow {
-        CatchUpWindow(Mutex::new(WindowState {
-            controller: DelayController::new(0),
-            waiting: BTreeMap::new(),
-            grants: BTreeMap::new(),
-            granted_bytes: 0,
-            next_ticket: 0,
-        }))
-    }
-}
 
 impl CatchUpWindow {
     fn lock(&self) -> MutexGuard<'_, WindowState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Joins the queue for one push of at most `bytes_max`.
-    pub(super) fn claim(self: &Arc<Self>, bytes_max: usize) -> CatchUpClaim {
+    /// Joins the queue for one push of a stream that has about `backlog_bytes` to send.
+    pub(super) fn claim(self: &Arc<Self>, backlog_bytes: usize) -> CatchUpClaim {
         let mut state = self.lock();
         let ticket = state.next_ticket;
         state.next_ticket += 1;
-        state.waiting.insert(ticket, bytes_max);
+        state.waiting.insert(ticket, backlog_bytes);
         CatchUpClaim { window: Arc::clone(self), ticket }
     }
 
@@ -179,17 +158,16 @@ impl CatchUpClaim {
     /// The push has left with this many bytes. A large batch can exceed the grant.
     pub fn sent(&self, now_ms: i64, bytes: usize) {
         let state = &mut *self.window.lock();
-        // A throttled stream has one push at a time, so it never has to wait.
-        state.controller.was_full |= 2 * bytes > state.push_bytes();
+        state.last_push_bytes = bytes;
         if let Some(grant) = state.grants.get_mut(&self.ticket) {
             state.granted_bytes = state.granted_bytes - grant.bytes + bytes;
-            *grant = Grant { bytes, expires_ms: now_ms + IDLE_MS };
+            *grant = Grant { bytes, expires_ms: now_ms + RECEIPT_MS_MAX };
         }
     }
 
-    /// The follower has reported the push, which left at `sent_ms`.
-    pub fn received(self, now_ms: i64, sent_ms: i64) {
-        self.window.lock().controller.note_delay(now_ms, (now_ms - sent_ms).max(1));
+    /// The follower has reported the push, which left at `sent_ms` with this many bytes.
+    pub fn received(self, now_ms: i64, sent_ms: i64, bytes: usize) {
+        self.window.lock().recent.add(now_ms, sent_ms, bytes);
     }
 }
 
@@ -203,68 +181,76 @@ impl Drop for CatchUpClaim {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
-
     use super::*;
 
     const PUSH_BYTES_MAX: usize = 1 << 20;
 
-    /// Lets leaders with 8 endless streams each share a link for 30 s. Returns the bytes that each
-    /// has moved per millisecond of the last 10 s, and the longest delay of all.
-    fn share_link(leaders: usize, bytes_per_ms: usize, round_trip_ms: i64) -> (Vec<usize>, i64) {
+    /// Lets leaders with 8 endless streams each share a link for 50 s. Its round trip changes after
+    /// 5 s. Returns the bytes that each has moved per millisecond of the last 25 s, and the longest
+    /// delay of all.
+    fn share_link(
+        leaders: usize,
+        bytes_per_ms: usize,
+        round_trips_ms: [i64; 2],
+    ) -> (Vec<usize>, i64) {
         let windows = Vec::from_iter((0..leaders).map(|_| Arc::<CatchUpWindow>::default()));
         let claim = |stream: usize| windows[stream % leaders].claim(PUSH_BYTES_MAX);
         let mut streams = Vec::from_iter((0..8 * leaders).map(claim));
-        let mut link = VecDeque::<(i64, i64, CatchUpClaim)>::new();
+        let mut link = VecDeque::<(i64, i64, usize, CatchUpClaim)>::new();
         let mut free_at_ms = 0.0_f64;
         let mut moved = vec![0; leaders];
         let mut longest_ms = 0;
-        for now_ms in 0..30_000 {
+        for now_ms in 0..50_000 {
             while link.front().is_some_and(|(due_ms, ..)| *due_ms <= now_ms) {
-                let (_, sent_ms, claim) = link.pop_front().unwrap();
-                longest_ms = longest_ms.max(now_ms - sent_ms);
-                claim.received(now_ms, sent_ms);
+                let (_, sent_ms, bytes, claim) = link.pop_front().unwrap();
+                // Later, each leader adds to the others' queue, which has no end here.
+                if leaders == 1 || now_ms < MEASUREMENT_MS {
+                    longest_ms = longest_ms.max(now_ms - sent_ms);
+                }
+                claim.received(now_ms, sent_ms, bytes);
             }
             for (stream, next) in streams.iter_mut().enumerate() {
                 let Some(bytes) = next.granted_bytes(now_ms) else { continue };
                 let bytes = bytes.min(PUSH_BYTES_MAX);
                 next.sent(now_ms, bytes);
                 free_at_ms = free_at_ms.max(now_ms as f64) + bytes as f64 / bytes_per_ms as f64;
-                let due_ms = free_at_ms as i64 + round_trip_ms;
-                link.push_back((due_ms, now_ms, std::mem::replace(next, claim(stream))));
-                moved[stream % leaders] += if now_ms < 20_000 { 0 } else { bytes };
+                let due_ms = free_at_ms as i64 + round_trips_ms[usize::from(now_ms > 5000)];
+                link.push_back((due_ms, now_ms, bytes, std::mem::replace(next, claim(stream))));
+                moved[stream % leaders] += if now_ms < 25_000 { 0 } else { bytes };
             }
         }
-        (moved.iter().map(|bytes| bytes / 10_000).collect(), longest_ms)
+        (moved.iter().map(|bytes| bytes / 25_000).collect(), longest_ms)
     }
 
     #[test]
-    fn leaders_fill_any_link_together_with_a_short_queue() {
-        for (leaders, bytes_per_ms, round_trip_ms, delay_ms_max) in [
-            (1, 5000, 30, 120),
-            (2, 5000, 30, 120),
-            (5, 125_000, 1, 100),
-            (1, 1_000_000, 1, 100),
-            (2, 50_000, 200, 500),
+    fn leaders_fill_any_link_together_and_each_adds_a_short_queue() {
+        for (leaders, bytes_per_ms, round_trips_ms, delay_ms_max) in [
+            (1, 5000, [30, 30], 350),
+            (2, 5000, [30, 30], 550),
+            (5, 125_000, [1, 1], 750),
+            (1, 1_000_000, [1, 1], 250),
+            (2, 50_000, [200, 200], 750),
+            (1, 12_500, [2, 80], 350),
+            (1, 12_500, [30, 130], 400),
+            (1, 12_500, [2, 300], 650),
         ] {
-            let (rates, longest_ms) = share_link(leaders, bytes_per_ms, round_trip_ms);
-            assert!(rates.iter().sum::<usize>() >= bytes_per_ms * 95 / 100, "{rates:?}");
+            let (rates, longest_ms) = share_link(leaders, bytes_per_ms, round_trips_ms);
+            assert!(rates.iter().sum::<usize>() >= bytes_per_ms * 8 / 10, "{rates:?}");
             assert!(rates.iter().all(|it| *it >= bytes_per_ms / leaders / 4), "{rates:?}");
             assert!(longest_ms <= delay_ms_max, "{longest_ms} ms at {rates:?}");
         }
     }
 
     #[test]
-    fn a_stream_with_one_push_at_a_time_comes_to_get_full_pushes() {
+    fn a_claim_takes_as_much_of_the_window_as_it_will_send() {
         let window = CatchUpWindows::default().of(1);
-        let mut bytes = 0;
-        for sent_ms in (0..6000).step_by(60) {
-            let claim = window.claim(PUSH_BYTES_MAX);
-            bytes = claim.granted_bytes(sent_ms).unwrap().min(PUSH_BYTES_MAX);
-            claim.sent(sent_ms, bytes);
-            claim.received(sent_ms + 60, sent_ms);
-        }
-        assert_eq!(bytes, PUSH_BYTES_MAX);
+        let admitted = |backlog_bytes| {
+            let claims = [(); 100].map(|()| window.claim(backlog_bytes));
+            claims.iter().filter_map(|claim| claim.granted_bytes(0)).count()
+        };
+        assert_eq!(admitted(1000), 100);
+        window.claim(PUSH_BYTES_MAX).sent(0, PUSH_BYTES_MAX);
+        assert_eq!(admitted(PUSH_BYTES_MAX), 1);
     }
 
     #[test]

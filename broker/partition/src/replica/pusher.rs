@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ringlog_ids::ShardId;
 use ringlog_metadata::{BrokerImage, TopicPartition};
-use ringlog_storage::{ChunkAllocator, LogCursor};
+use ringlog_storage::{ChunkAllocator, Log, LogCursor};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchRun;
 use ringlog_wire::link::{LeaderPush, LinkTerms, ReportEntry, StreamAction, StreamId};
@@ -265,7 +265,7 @@ impl PushStream {
     fn received(&mut self, now_ms: i64, offset: i64) {
         for push in self.unconfirmed.iter_mut().take_while(|push| push.end <= offset) {
             if let Some(claim) = push.claim.take() {
-                claim.received(now_ms, push.sent_ms);
+                claim.received(now_ms, push.sent_ms, push.bytes);
             }
         }
     }
@@ -290,7 +290,12 @@ impl FollowerLink {
     }
 
     /// The most bytes of a stream's next push, or `None` while it waits for the catch-up window.
-    fn push_bytes(&self, now_ms: i64, stream: &mut PushStream) -> Option<usize> {
+    fn push_bytes<M: ChunkAllocator>(
+        &self,
+        now_ms: i64,
+        stream: &mut PushStream,
+        log: &Log<M>,
+    ) -> Option<usize> {
         let bytes_max = self.terms.push_bytes_max as usize;
         let unclaimed =
             if stream.is_awaited { Some(bytes_max) } else { self.shared.lead_of_producers() };
@@ -298,8 +303,14 @@ impl FollowerLink {
             stream.claim = None;
             return Some(bytes.min(bytes_max));
         }
-        let claim = stream.claim.get_or_insert_with(|| self.shared.catch_up.claim(bytes_max));
-        claim.granted_bytes(now_ms).map(|bytes| bytes.min(bytes_max))
+        let claim = stream.claim.get_or_insert_with(|| {
+            let offsets = (log.end_offset() - log.local_start_offset()).max(1);
+            let part = (log.end_offset() - stream.next) as f64 / offsets as f64;
+            self.shared.catch_up.claim((part * log.size_bytes() as f64) as usize)
+        });
+        let bytes = claim.granted_bytes(now_ms)?;
+        // A throttled stream has one push in each round trip, so small ones would slow it down.
+        Some(if stream.is_single { bytes_max } else { bytes.min(bytes_max) })
     }
 
     /// The unconfirmed bytes at which this shard stops pushing into a window.
@@ -611,7 +622,7 @@ impl ReplicaPusher {
         let upto = partition.pushable_offset();
         if from < upto && link.may_push(stream) {
             let earlier_ticket = stream.claim.as_ref().map(|claim| claim.ticket);
-            let Some(bytes_max) = link.push_bytes(now_ms, stream) else {
+            let Some(bytes_max) = link.push_bytes(now_ms, stream, &partition.log) else {
                 let ticket = stream.claim.as_ref().expect("the stream waits").ticket;
                 if earlier_ticket == Some(ticket) {
                     return PushAction::Wait;

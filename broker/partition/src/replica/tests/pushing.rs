@@ -147,9 +147,9 @@ fn a_shard_uses_what_the_others_leave_of_a_window_and_at_least_an_equal_part() {
 #[test]
 fn a_replica_that_catches_up_waits_for_receipts_unless_producers_fill_the_link() {
     let mut leading = Leading::sharing(Arc::default(), PORTION_BYTES, &[false]);
-    assert_eq!(leading.push(), [4]);
-    leading.report(0, StreamAction::Received { offset: 3 });
-    assert_eq!(leading.push(), [3]);
+    assert_eq!(leading.push(), [8]);
+    leading.report(0, StreamAction::Received { offset: 1 });
+    assert_eq!(leading.push(), [2]);
     // Five pushes are half of a window.
     assert_eq!(Leading::sharing(Arc::default(), PORTION_BYTES, &[false, true]).push(), [5, 5]);
 }
@@ -157,9 +157,9 @@ fn a_replica_that_catches_up_waits_for_receipts_unless_producers_fill_the_link()
 #[test]
 fn a_follower_that_is_about_to_join_the_isr_does_not_wait_behind_a_backlog() {
     let mut leading = Leading::sharing(Arc::default(), PORTION_BYTES, &[false, false]);
-    assert_eq!(leading.push(), [2, 2]);
+    assert_eq!(leading.push(), [4, 4]);
     leading.broker = Some(isr::active_broker());
-    leading.confirm(1, 2);
+    leading.confirm(1, 4);
     assert_eq!(leading.push()[1], 5);
 }
 
