@@ -65,9 +65,7 @@ pub fn handle_on_controller(call: &mut ControllerCall<'_>, request: &Request<'_>
             }
         }
     };
-    let EncodedResponse { bytes, errors, .. } = build_response(request, &body, describe);
-    call.errors = Some((request.api, errors));
-    Ok(ControllerOutcome::Now(bytes))
+    Ok(ControllerOutcome::Now(build_response(request, &body, describe).bytes))
 }
 
 /// Encodes each result at once, because it takes far less memory that way.

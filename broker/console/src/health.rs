@@ -17,10 +17,10 @@ use ringlog_metrics::ShardSnapshot;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_metrics::outcomes::{FailingRequests, FailureSymptom, LATE};
 use ringlog_metrics::refusals::ResponsibleParty;
-use ringlog_metrics::resources::{ExhaustedResource, ShortageDescription};
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::snapshot::{LogDirMetrics, shortages};
 use ringlog_metrics::status::{ControllerOutage, HealthFindings, NewAddress, ProcessStatus};
-use ringlog_metrics::waits::WaitingRequests;
+use ringlog_metrics::waits::{LONG_WAIT, WaitingRequests};
 use ringlog_partition::tier::replica::TierProblem;
 use serde_json::{Value, json};
 
@@ -108,6 +108,7 @@ const WARNINGS: &[Check] = &[
     filling_coordinators,
     many_partitions,
     lagging_compaction,
+    growing_lag,
     stuck_letters,
     settled_transactions,
     saturated_shards,
@@ -291,6 +292,10 @@ fn lagging_compaction(broker: &BrokerSnapshot) -> Vec<String> {
     broker.snapshots.iter().filter_map(|shard| shard.compaction_warning.clone()).collect()
 }
 
+fn growing_lag(broker: &BrokerSnapshot) -> Vec<String> {
+    Vec::from_iter(broker.snapshots.iter().find_map(|shard| shard.lag_warning.clone()))
+}
+
 fn waiting_balancing(broker: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(
         broker.status.controller.as_ref().and_then(|it| it.balancing.as_ref()?.problem()),
@@ -415,9 +420,7 @@ fn stalled_tiers(broker: &BrokerSnapshot) -> Vec<String> {
     by_cause.into_iter().map(problem).collect()
 }
 
-/// From this time on, a wait for a resource is a warning.
-const LONG_WAIT: Duration = Duration::from_secs(5);
-/// From this time on, it is a problem. Clients give up on a request after 30 seconds.
+/// From this time on, a wait is a problem. Clients give up on a request after 30 seconds.
 const FAILING_WAIT: Duration = Duration::from_secs(15);
 
 fn is_failing(broker: &BrokerSnapshot, waiting: &WaitingRequests) -> bool {
@@ -441,11 +444,7 @@ fn describe_waits(broker: &BrokerSnapshot, test: impl Fn(&WaitingRequests) -> bo
     let describe = |reason: ExhaustedResource| {
         let all = broker.snapshots.iter().flat_map(|shard| &shard.waits);
         let first = all.filter(|it| it.reason == reason).max_by_key(|it| it.longest)?;
-        let seconds = first.longest.as_secs();
-        let ShortageDescription { name, remedy, .. } = reason.description();
-        let who = &first.who;
-        test(first)
-            .then(|| format!("Requests of {who} have waited {seconds} s for {name}. {remedy}"))
+        test(first).then(|| first.to_string())
     };
     ExhaustedResource::AWAITED.into_iter().filter_map(describe).collect()
 }
@@ -764,7 +763,13 @@ mod tests {
         ];
         for (reason, seconds, is_good, is_named) in cases {
             let longest = Duration::from_secs(seconds);
-            let waits = vec![WaitingRequests { reason, count: 1, longest, who: "orders-3".into() }];
+            let waits = vec![WaitingRequests {
+                reason,
+                count: 1,
+                longest,
+                who: "orders-3".into(),
+                holder: None,
+            }];
             let snapshots = vec![ShardSnapshot { waits, ..shard(0) }];
             let health =
                 health(&BrokerSnapshot { shards: 1, snapshots, ..BrokerSnapshot::default() });

@@ -47,29 +47,6 @@ impl FailureSymptom {
     }
 }
 
-/// Whether a fixed limit gives this error to requests of this API. Kafka's protocol has no codes
-/// for such limits, so a client's mistake can have the same one.
-pub fn may_be_fixed_limit(api: &Api, code: ErrorCode) -> bool {
-    match code {
-        ErrorCode::UnknownServerError
-        | ErrorCode::InvalidRegularExpression
-        | ErrorCode::StreamsInvalidTopology => true,
-        ErrorCode::PolicyViolation => *api != api::delete_records::API,
-        ErrorCode::InvalidRequest => {
-            let limited = [
-                api::alter_configs::API,
-                api::alter_share_group_offsets::API,
-                api::delete_acls::API,
-                api::describe_configs::API,
-                api::incremental_alter_configs::API,
-            ];
-            limited.contains(api)
-                || WatchedApi::find(api.key).is_some_and(|it| it.coordinator == GROUPS)
-        }
-        _ => false,
-    }
-}
-
 /// An API on which running applications depend.
 pub struct WatchedApi {
     /// The API.

@@ -106,7 +106,7 @@ fn message(resource: ExhaustedResource, fault: ResponsibleParty, whom: &str) -> 
     let whom: String = whom.chars().filter(|it| !it.is_control()).take(WHOM_CHARS_MAX).collect();
     match fault {
         _ if resource == ExhaustedResource::FixedLimit => {
-            format!("The node has refused {whom}. It may lack {name}. {remedy}")
+            format!("The node has refused {whom} at a fixed limit. {remedy}")
         }
         ResponsibleParty::Broker => format!("The node lacks {name} for {whom}. {remedy}"),
         ResponsibleParty::Client => {

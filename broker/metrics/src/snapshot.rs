@@ -294,6 +294,8 @@ pub struct ShardSnapshot {
     pub partitions_warning: Option<String>,
     /// Says that compaction does not keep up with the writes.
     pub compaction_warning: Option<String>,
+    /// The warning about a follower whose lag keeps growing, if one is due.
+    pub lag_warning: Option<String>,
     /// Whether a coordinator or a share partition has panicked recently.
     pub has_internal_error: bool,
     /// Whether the shard should have journals, and cannot write them.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::access::Principal;
 
-use crate::resources::ExhaustedResource;
+use crate::resources::{ExhaustedResource, ShortageDescription};
 
 /// A principal at an address. Scarce resources are shared fairly among these.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ impl fmt::Display for ClientIdentity {
 /// client no advantage. Each client's connections go in the order of their arrival.
 #[derive(Debug)]
 pub struct WaitQueue<C> {
-    by_client: BTreeMap<ClientIdentity, VecDeque<C>>,
+    by_client: BTreeMap<ClientIdentity, Vec<C>>,
     /// Each client, with the time of its arrival or of its last turn.
     turns: VecDeque<(ClientIdentity, Instant)>,
 }
@@ -53,7 +53,7 @@ impl<C: Copy + PartialEq> WaitQueue<C> {
 
     /// The number of connections that wait.
     pub fn len(&self) -> usize {
-        self.by_client.values().map(VecDeque::len).sum()
+        self.by_client.values().map(Vec::len).sum()
     }
 
     /// Queues a connection behind the others of its client.
@@ -62,33 +62,44 @@ impl<C: Copy + PartialEq> WaitQueue<C> {
         if own.is_empty() {
             self.turns.push_back((client, now));
         }
-        own.push_back(conn);
+        own.push(conn);
     }
 
-    /// Gives the next turn to the first client that `is_preferred`. Returns whether there is one.
-    pub fn prefer(&mut self, is_preferred: impl Fn(&ClientIdentity) -> bool) -> bool {
-        let at = self.turns.iter().position(|(client, _)| is_preferred(client));
-        let Some(turn) = at.and_then(|at| self.turns.remove(at)) else { return false };
-        self.turns.push_front(turn);
-        true
-    }
-
-    /// The connection whose turn is next.
-    pub fn front(&self) -> Option<C> {
-        self.by_client[&self.turns.front()?.0].front().copied()
+    /// Takes all connections that `may_go`, which is asked client by client in the order of their
+    /// turns. A client of which one goes has had its turn.
+    pub fn take_if(
+        &mut self,
+        now: Instant,
+        mut may_go: impl FnMut(&ClientIdentity, C) -> bool,
+    ) -> Vec<C> {
+        let mut taken = Vec::new();
+        let mut served = Vec::new();
+        self.turns.retain(|(client, _)| {
+            let own = self.by_client.get_mut(client).expect("a client with a turn waits");
+            let before = taken.len();
+            taken.extend(own.extract_if(.., |conn| may_go(client, *conn)));
+            if own.is_empty() {
+                self.by_client.remove(client);
+            } else if taken.len() > before {
+                served.push((client.clone(), now));
+            }
+            taken.len() == before
+        });
+        self.turns.extend(served);
+        taken
     }
 
     /// Takes the connection whose turn it is.
     pub fn pop(&mut self, now: Instant) -> Option<C> {
         let (client, _) = self.turns.pop_front()?;
         let own = self.by_client.get_mut(&client).expect("a client with a turn waits");
-        let conn = own.pop_front();
+        let conn = own.remove(0);
         if own.is_empty() {
             drop(self.by_client.remove(&client));
         } else {
             self.turns.push_back((client, now));
         }
-        conn
+        Some(conn)
     }
 
     /// Takes a connection out, if it waits here.
@@ -109,7 +120,13 @@ impl<C: Copy + PartialEq> WaitQueue<C> {
     /// The line's entry in a list of waits, unless it is empty.
     pub fn describe(&self, now: Instant, reason: ExhaustedResource) -> Option<WaitingRequests> {
         let who = self.turns.front()?.0.to_string();
-        Some(WaitingRequests { reason, count: self.len(), longest: self.longest(now), who })
+        Some(WaitingRequests {
+            reason,
+            count: self.len(),
+            longest: self.longest(now),
+            who,
+            holder: None,
+        })
     }
 }
 
@@ -124,6 +141,34 @@ pub struct WaitingRequests {
     pub longest: Duration,
     /// That connection's client, or that partition.
     pub who: String,
+    /// The client, topic or partition that holds most of the resource, if it has holders.
+    pub holder: Option<String>,
+}
+
+/// From this time on, the log and `/health` warn of a wait.
+pub const LONG_WAIT: Duration = Duration::from_secs(5);
+
+impl WaitingRequests {
+    /// The same wait with this [`WaitingRequests::holder`].
+    pub fn held_by(self, holder: Option<impl ToString>) -> WaitingRequests {
+        WaitingRequests { holder: holder.map(|it| it.to_string()), ..self }
+    }
+}
+
+impl fmt::Display for WaitingRequests {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ShortageDescription { name, remedy, .. } = self.reason.description();
+        write!(
+            out,
+            "Requests of {} have waited {} s for {name}. ",
+            self.who,
+            self.longest.as_secs()
+        )?;
+        if let Some(holder) = &self.holder {
+            write!(out, "The largest holder is {holder}. ")?;
+        }
+        out.write_str(remedy)
+    }
 }
 
 /// Adds one connection or partition to the `list`, which has one entry for each reason.
@@ -134,7 +179,7 @@ pub fn tally(
     who: impl FnOnce() -> String,
 ) {
     let Some(known) = list.iter_mut().find(|it| it.reason == reason) else {
-        list.push(WaitingRequests { reason, count: 1, longest: waited, who: who() });
+        list.push(WaitingRequests { reason, count: 1, longest: waited, who: who(), holder: None });
         return;
     };
     known.count += 1;

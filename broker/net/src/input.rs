@@ -1,19 +1,20 @@
 //! Backpressure on the memory that a shard's connections hold for unhandled request bytes.
 //!
-//! Invariants: above the budget, each receive is limited to a small buffer, and a connection that
-//! holds more than [`INPUT_SMALL`] is paused. Paused connections resume in turn, each until its
-//! request is complete, as long as their missing bytes fit into twice the budget. A further budget
-//! is kept for one connection of each client. So a client whose complete requests wait for their
-//! topic does not hold up the others. One connection always resumes, which prevents deadlock.
+//! A client is charged for the bytes that have arrived, and nothing is reserved for the rest. A
+//! connection goes on receiving while its client's [`FairShare`] leaves [enough room](room_needed)
+//! for its request. A request needs less room the smaller and the more complete it is. So large
+//! requests stop first, and begun ones end before new ones fill the memory.
 //!
-//! A request that is larger than the budget is *oversized*. Such requests are received one at a
-//! time and outside the budget, so they do not hold up the others.
+//! Waiting requests of a similar size take turns at an *overdraft*, with which one of them is
+//! completed outside the limit. That prevents deadlock, and no request waits for a much larger one.
+//! *Oversized* requests would never find room, and all share one overdraft.
 //!
 //! Load alone never closes a connection. The broker closes one only if it sends slowly while others
 //! wait for its memory. A connection that has not logged in never waits: it is closed.
 //!
 //! A broker's shards and the controller listener apply these rules alike.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::fair_share::FairShare;
@@ -23,17 +24,23 @@ use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, Reactor};
 use rustc_hash::FxHashMap;
 
-use crate::session::{ClientSession, StallReason};
+use crate::session::{ClientSession, InputProgress, StallReason};
 
-/// A connection that holds at most this many bytes of input is never paused for the budget.
+/// A connection that holds at most this many bytes of input is never paused.
 pub const INPUT_SMALL: usize = 16 << 10;
+/// The floor of each connection in bytes, which is not charged: a small input and one more receive.
+const FLOOR_BYTES: usize = 2 * INPUT_SMALL;
+/// When the memory is full, this many equal requests still go on, if they fit into a quarter of it.
+const PARALLEL_REQUESTS: usize = 8;
 /// A client that sends fewer bytes of an incomplete request per second counts as slow.
 const SLOW_BYTES: usize = 16 << 10;
 /// An oversized request is slow if it would take more seconds than this. By default, its client
 /// would have given up by then.
 const OVERSIZED_SECONDS: usize = 60;
-/// The consecutive slow seconds after which a client is disconnected.
+/// A client's rate is measured over this many seconds.
 const SLOW_TICKS: u32 = 5;
+/// The [`size_class`] of all oversized requests.
+const OVERSIZED: u32 = u32::MAX;
 /// Slow clients are disconnected once another connection has waited this long for memory.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 
@@ -42,201 +49,220 @@ const LONG_WAIT: Duration = Duration::from_secs(1);
 pub struct RequestMemory {
     /// Bytes that sessions hold.
     pub bytes: usize,
-    /// Connections that wait for room.
-    waiting: WaitQueue<ConnId>,
-    /// The connection whose oversized request is being received or handled.
-    oversized: Option<ConnId>,
-    /// The other connections that have begun an oversized request.
-    waiting_oversized: WaitQueue<ConnId>,
     /// The number of requests whose records have a separate receive chunk.
     pub receive_chunks: usize,
-    /// Bytes reserved for resumed connections to complete their requests.
-    reserved: FairShare<ClientIdentity>,
+    /// The sum of the sessions' [charges](ClientSession::charge).
+    by_client: FairShare<ClientIdentity>,
+    /// By their [`size_class`]. [`RequestMemory::admit`] removes the empty classes.
+    paused: BTreeMap<u32, PausedConnections>,
+    /// No waiting connection has room while at most this many bytes are free.
+    too_few_bytes: usize,
+}
+
+/// The connections that wait, and the one that has their overdraft.
+#[derive(Debug, Default)]
+struct PausedConnections {
+    waiting: WaitQueue<ConnId>,
+    overdraft: Option<ConnId>,
+}
+
+/// The limit for the charged bytes, and what counts against it beside them.
+#[derive(Clone, Copy)]
+pub struct InputLimit {
+    /// The limit in bytes.
+    pub bytes: usize,
+    /// The bytes that have arrived for connections that are paused.
+    pub stashed: usize,
 }
 
 type Sessions = FxHashMap<ConnId, ClientSession<Slice>>;
 
-fn is_oversized(session: &ClientSession<Slice>, budget: usize) -> bool {
-    session.input_bytes() + session.missing_bytes() > budget
+/// The spare bytes without which a connection has to wait, or `None` if its request is oversized.
+fn room_needed(session: &ClientSession<Slice>, limit: InputLimit) -> Option<usize> {
+    let size = session.input_bytes() + session.missing_bytes();
+    let parallel = (limit.bytes / 4 / size.max(1)).min(PARALLEL_REQUESTS);
+    (parallel > 0).then_some(parallel * (size + session.missing_bytes()))
 }
 
-/// In these methods, `stashed` bytes have arrived for connections that are paused.
-impl RequestMemory {
-    /// Whether any connection has memory reserved to complete its request.
-    pub fn has_reservations(&self) -> bool {
-        self.reserved.total() > 0 || self.oversized.is_some()
-    }
+/// The sizes of each class are 4 times those of the one before. So apart from the oversized
+/// request, the overdrafts together take little more than half of the limit.
+fn size_class(session: &ClientSession<Slice>, limit: InputLimit) -> u32 {
+    let size = session.input_bytes() + session.missing_bytes();
+    room_needed(session, limit).map_or(OVERSIZED, |_| size.max(1).ilog(4))
+}
 
+impl RequestMemory {
     /// Asserts that the sums are those of the sessions. This visits every session, so it is for
     /// the simulators.
     pub fn check_invariants(&self, sessions: &Sessions) {
         let sum = |part: fn(&_) -> usize| sessions.values().map(part).sum::<usize>();
         assert_eq!(self.bytes, sum(ClientSession::input_bytes), "all input is counted");
         assert_eq!(self.receive_chunks, sum(|it| it.pooled.iter().len()), "all chunks are counted");
-        assert_eq!(self.reserved.total(), sum(|it| it.reserved), "all reservations are counted");
+        let charged = sum(|it| it.charge.as_ref().map_or(0, |(_, bytes)| *bytes));
+        assert_eq!(self.by_client.total(), charged, "all charges are counted");
     }
 
-    /// The bytes that count against the budget.
-    fn held(&self, sessions: &Sessions, stashed: usize) -> usize {
-        let oversized = self.oversized.and_then(|conn| sessions.get(&conn));
-        self.bytes + stashed - oversized.map_or(0, ClientSession::input_bytes)
+    /// Counts a change of a connection's input from `before` bytes.
+    pub fn count(&mut self, conn: ConnId, session: &mut ClientSession<Slice>, before: usize) {
+        self.bytes = self.bytes + session.input_bytes() - before;
+        self.discharge(session);
+        if session.input_bytes() > FLOOR_BYTES && !self.has_overdraft(conn) {
+            let bytes = session.input_bytes() - FLOOR_BYTES;
+            self.by_client.add(&session.client(), bytes);
+            session.charge = Some((session.client(), bytes));
+        }
+    }
+
+    fn discharge(&mut self, session: &mut ClientSession<Slice>) {
+        if let Some((client, bytes)) = session.charge.take() {
+            self.by_client.remove(&client, bytes);
+        }
+    }
+
+    fn free(&self, limit: InputLimit) -> usize {
+        limit.bytes.saturating_sub(self.by_client.total() + limit.stashed)
+    }
+
+    fn has_overdraft(&self, conn: ConnId) -> bool {
+        self.paused.values().any(|it| it.overdraft == Some(conn))
+    }
+
+    /// Whether any connection waits.
+    pub fn has_waiting(&self) -> bool {
+        self.paused.values().any(|it| !it.waiting.is_empty())
     }
 
     /// Whether a connection whose input has grown must be paused.
     pub fn must_wait(
         &self,
-        sessions: &Sessions,
         conn: ConnId,
-        stashed: usize,
-        budget: usize,
+        session: &ClientSession<Slice>,
+        limit: InputLimit,
     ) -> bool {
-        let session = &sessions[&conn];
-        let has_turn = session.reserved > 0 || self.oversized == Some(conn);
-        let is_exempt = has_turn || session.stalled.is_some() || session.closing;
+        let is_exempt = self.has_overdraft(conn) || session.stalled.is_some() || session.closing;
+        let spare = || self.by_client.spare_for(&session.client(), self.free(limit));
         session.input_bytes() > INPUT_SMALL
             && !is_exempt
-            && (self.held(sessions, stashed) > budget || is_oversized(session, budget))
+            && room_needed(session, limit).is_none_or(|room| room > spare())
     }
 
-    /// Lets a paused connection wait for its turn.
+    /// Lets a paused connection wait for room.
     pub fn queue(
         &mut self,
         now: Instant,
         conn: ConnId,
         session: &ClientSession<Slice>,
-        budget: usize,
+        limit: InputLimit,
     ) {
-        if is_oversized(session, budget) {
-            self.waiting_oversized.push(now, session.client(), conn)
-        } else {
-            self.waiting.push(now, session.client(), conn)
-        }
-    }
-
-    /// Whether any connection waits.
-    pub fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty() || !self.waiting_oversized.is_empty()
+        let paused = self.paused.entry(size_class(session, limit)).or_default();
+        paused.waiting.push(now, session.client(), conn);
+        self.too_few_bytes = 0;
     }
 
     /// The connections that wait, for `/health` and `/metrics`.
-    pub fn waits(&self, now: Instant) -> impl Iterator<Item = WaitingRequests> {
-        let ordinary = self.waiting.describe(now, ExhaustedResource::RequestMemory);
-        ordinary
-            .into_iter()
-            .chain(self.waiting_oversized.describe(now, ExhaustedResource::OversizedRequest))
+    pub fn waits(
+        &self,
+        now: Instant,
+        sessions: &Sessions,
+    ) -> impl Iterator<Item = WaitingRequests> {
+        self.paused.iter().filter_map(move |(class, paused)| {
+            let (reason, holder) = if *class == OVERSIZED {
+                let holder = paused.overdraft.map(|conn| sessions[&conn].client());
+                (ExhaustedResource::OversizedRequest, holder)
+            } else {
+                (ExhaustedResource::RequestMemory, self.by_client.largest().map(|it| it.0.clone()))
+            };
+            Some(paused.waiting.describe(now, reason)?.held_by(holder))
+        })
     }
 
-    /// Releases the memory that was reserved for a request that has been handled.
-    pub fn handled(&mut self, conn: ConnId, session: &mut ClientSession<Slice>) {
-        self.end_turn(conn, session);
-        session.reserved = 0;
-    }
-
-    fn end_turn(&mut self, conn: ConnId, session: &ClientSession<Slice>) {
-        self.oversized.take_if(|it| *it == conn);
-        self.reserved.remove(&session.client(), session.reserved);
+    /// A request of `conn` has been handled.
+    #[inline]
+    pub fn handled(&mut self, conn: ConnId) {
+        for paused in self.paused.values_mut() {
+            paused.overdraft.take_if(|it| *it == conn);
+        }
     }
 
     /// Releases the input accounting of a closed connection.
-    pub fn left(&mut self, conn: ConnId, session: &ClientSession<Slice>) {
+    pub fn left(&mut self, conn: ConnId, session: &mut ClientSession<Slice>) {
         self.bytes -= session.input_bytes();
         self.receive_chunks -= usize::from(session.pooled.is_some());
-        self.end_turn(conn, session);
-        self.waiting.remove(&session.client(), conn);
-        self.waiting_oversized.remove(&session.client(), conn);
-    }
-
-    /// Throttles receives from when the budget is exceeded until half of it is free again.
-    pub fn throttle<M: Send + 'static>(
-        &self,
-        reactor: &mut Reactor<M>,
-        sessions: &Sessions,
-        budget: usize,
-    ) {
-        let held = self.held(sessions, reactor.stashed_bytes());
-        if held > budget || held <= budget / 2 {
-            reactor.throttle_receives(held > budget);
+        self.discharge(session);
+        self.handled(conn);
+        for paused in self.paused.values_mut() {
+            paused.waiting.remove(&session.client(), conn);
         }
     }
 
-    /// Reserves room for the next connection that waits, if there is room. The caller resumes it.
-    pub fn admit_next(
-        &mut self,
-        now: Instant,
-        sessions: &mut Sessions,
-        stashed: usize,
-        budget: usize,
-    ) -> Option<ConnId> {
-        if self.oversized.is_none()
-            && let Some(conn) = self.waiting_oversized.pop(now)
-        {
-            self.oversized = sessions.contains_key(&conn).then_some(conn);
-            return Some(conn);
+    /// Throttles receives from when 1/4 of the memory is in use until only 1/8 is.
+    pub fn throttle<M: Send + 'static>(&self, reactor: &mut Reactor<M>, limit: InputLimit) {
+        let used = limit.bytes - self.free(limit);
+        if used > limit.bytes / 4 || used <= limit.bytes / 8 {
+            reactor.throttle_receives(used > limit.bytes / 4);
         }
-        // A client without a resumed connection goes first.
-        let is_first = self.waiting.prefer(|client| self.reserved.held_by(client) == 0);
-        let conn = self.waiting.front()?;
-        let missing = sessions.get(&conn).map_or(0, ClientSession::missing_bytes);
-        let reserved = self.reserved.total();
-        let has_capacity = if is_first {
-            reserved + missing <= 3 * budget
-        } else {
-            self.held(sessions, stashed) + reserved + missing <= 2 * budget
-        };
-        if reserved > 0 && !has_capacity {
-            return None;
-        }
-        if let Some(session) = sessions.get_mut(&conn) {
-            // At least 1, because a nonzero value marks a connection that has waited.
-            session.reserved = missing.max(1);
-            self.reserved.add(&session.client(), session.reserved);
-        }
-        self.waiting.pop(now)
     }
 
-    /// The connections that send a request slowly, and so keep others waiting. To be called every
-    /// second.
-    pub fn slow_writers(
-        &self,
-        now: Instant,
-        sessions: &mut Sessions,
-        budget: usize,
-    ) -> Vec<ConnId> {
+    /// Takes the waiting connections that may go on. The caller resumes them.
+    pub fn admit(&mut self, now: Instant, sessions: &Sessions, limit: InputLimit) -> Vec<ConnId> {
+        let mut admitted = Vec::new();
+        let mut free = self.free(limit);
+        let may_have_room = free > self.too_few_bytes;
+        self.paused.retain(|_, paused| {
+            if may_have_room {
+                admitted.extend(paused.waiting.take_if(now, |client, conn| {
+                    let Some(session) = sessions.get(&conn) else { return true };
+                    let spare = self.by_client.spare_for(client, free);
+                    let has_room = room_needed(session, limit).is_some_and(|room| room <= spare);
+                    // Otherwise all would go on at once, and none would get far.
+                    free -= if has_room { session.missing_bytes() } else { 0 };
+                    has_room
+                }));
+            }
+            if paused.overdraft.is_none() {
+                paused.overdraft = paused.waiting.pop(now).filter(|it| sessions.contains_key(it));
+                admitted.extend(paused.overdraft);
+            }
+            paused.overdraft.is_some() || !paused.waiting.is_empty()
+        });
+        self.too_few_bytes = free;
+        admitted
+    }
+
+    /// The connections that send a request slowly, and so keep others waiting: those that have an
+    /// overdraft, and those of the client that holds most. To be called every second.
+    pub fn slow_writers(&self, now: Instant, sessions: &mut Sessions) -> Vec<ConnId> {
+        let has_waited = |paused: &PausedConnections| paused.waiting.longest(now) >= LONG_WAIT;
+        let is_short = self.paused.range(..OVERSIZED).any(|(_, paused)| has_waited(paused));
+        let largest = self.by_client.largest().map(|(client, _)| client);
         let mut slow = Vec::new();
-        let mut slow_bytes = 0;
         for (conn, session) in sessions {
             let bytes = session.input_bytes();
-            let is_oversized = self.oversized == Some(*conn);
-            // A client can also keep its turn behind a long fetch, or behind unread responses.
-            let keeps_turn = (session.reserved > 0 || is_oversized)
+            let overdraft = self.paused.iter().find(|(_, it)| it.overdraft == Some(*conn));
+            // A client can also keep an overdraft behind a long fetch, or behind unread responses.
+            let keeps_overdraft = overdraft.is_some()
                 && session.stalled == Some(StallReason::Responses)
                 && (session.is_held() || !session.is_saturated());
-            let is_up_to_client = session.stalled.is_none() || keeps_turn;
-            let expected = if is_oversized {
-                SLOW_BYTES.max((bytes + session.missing_bytes()) / OVERSIZED_SECONDS)
-            } else {
-                SLOW_BYTES
+            let is_up_to_client = session.stalled.is_none() || keeps_overdraft;
+            let rate = match overdraft {
+                Some((&OVERSIZED, _)) => (bytes + session.missing_bytes()) / OVERSIZED_SECONDS,
+                _ => 0,
             };
+            let expected = SLOW_TICKS as usize * rate.max(SLOW_BYTES);
             let seen = &mut session.input_seen;
-            let is_slow = is_up_to_client
-                && bytes > INPUT_SMALL
-                && (seen.bytes..seen.bytes + expected).contains(&bytes);
-            seen.slow_ticks = if is_slow { seen.slow_ticks + 1 } else { 0 };
-            seen.bytes = bytes;
-            if seen.slow_ticks >= SLOW_TICKS {
+            seen.slow_ticks += 1;
+            if !is_up_to_client || bytes <= INPUT_SMALL || bytes >= seen.bytes + expected {
+                *seen = InputProgress { bytes, slow_ticks: 0 };
+            }
+            let is_in_the_way = match (overdraft, &session.charge) {
+                (Some((_, paused)), _) => has_waited(paused),
+                (None, Some((client, _))) => is_short && Some(client) == largest,
+                (None, None) => false,
+            };
+            if seen.slow_ticks >= SLOW_TICKS && is_in_the_way {
                 slow.push(*conn);
-                slow_bytes += bytes + session.reserved;
             }
         }
-        let are_in_the_way = !self.waiting.is_empty()
-            && (slow_bytes > budget / 2 || self.waiting.longest(now) >= LONG_WAIT);
-        slow.retain(|conn| {
-            if self.oversized == Some(*conn) {
-                !self.waiting_oversized.is_empty()
-            } else {
-                are_in_the_way
-            }
-        });
         slow
     }
 }

@@ -47,7 +47,7 @@ pub struct InFlightRequest {
     /// For how many milliseconds it was held before that.
     held_ms: u32,
     /// The request's size.
-    bytes: u32,
+    pub bytes: u32,
 }
 
 impl InFlightRequest {
@@ -140,9 +140,9 @@ pub struct OutputProgress {
 /// A connection's incomplete request at a tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct InputProgress {
-    /// The bytes that had arrived.
+    /// The bytes that had arrived when the client was last fast enough.
     pub bytes: usize,
-    /// The number of consecutive ticks in which the client sent slowly.
+    /// The number of ticks since then.
     pub slow_ticks: u32,
 }
 
@@ -179,8 +179,9 @@ pub struct ClientSession<S> {
     pub output_seen: OutputProgress,
     /// The state of the input at the last tick.
     pub input_seen: InputProgress,
-    /// Bytes set aside for the rest of a request that had to wait for memory.
-    pub reserved: usize,
+    /// The client that [`crate::input`] has charged for the input, and the bytes. A login may have
+    /// changed the connection's client since.
+    pub charge: Option<(ClientIdentity, usize)>,
     /// The client's address, for log lines.
     pub peer: std::net::SocketAddr,
     /// Who the client is.
@@ -213,7 +214,7 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
 
             output_seen: OutputProgress::default(),
             input_seen: InputProgress::default(),
-            reserved: 0,
+            charge: None,
             peer,
             principal: Rc::new(Principal::ANONYMOUS),
             listener,

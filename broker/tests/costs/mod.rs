@@ -15,6 +15,7 @@ use ringlog_wire::api::{self, Api};
 use ringlog_wire::batch::{BatchOptions, Compression};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::edit::Field;
+use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid, Writer};
 
 use self::node::{Node, REQUEST_BYTES_MAX, exchange, frame, last};
@@ -86,41 +87,31 @@ fn a_request_with_a_million_elements_is_refused_before_it_is_decoded() {
 #[test]
 fn a_refusal_at_a_fixed_limit_shows_in_health_and_in_the_log() {
     let node = Node::start(true);
-    let long_id = frame(&api::join_group::API, 9, &mut |path, field| match (last(path), field) {
-        ("member_id", Field::Text(it)) => *it = "m".repeat(2000),
-        (_, field) => node.fill(path, field),
-    });
+    let mistake = frame(&api::consumer_group_heartbeat::API, 1, &mut |_, _| {});
+    exchange(&mut node.process.client(), &mistake).expect("an error");
     let states = repeating(&node, &api::list_groups::API, "states_filter", 40_000);
     let partitions = repeating(&node, &api::offset_fetch::API, "partition_indexes", 100_001);
-    for (request, warning) in [
-        (long_id, "has refused JoinGroup of"),
-        (states, "ListGroups request has more than"),
-        (partitions, "OffsetFetch names more than"),
-    ] {
+    for (request, warning) in
+        [(states, "ListGroups request has more than"), (partitions, "OffsetFetch names more than")]
+    {
         wait_until(warning, || {
             exchange(&mut node.process.client(), &request);
             let (status, health) = node.process.get("/health");
             status == 200 && health.contains(warning)
         });
     }
-    wait_until("a line", || !node.process.lines_with("has refused JoinGroup of").is_empty());
+    wait_until("a line", || !node.process.lines_with("at a fixed limit").is_empty());
+    assert!(node.process.lines_with("ConsumerGroupHeartbeat").is_empty(), "a mistake is no limit");
 }
 
 #[test]
 fn the_controller_reports_its_fixed_limits_too() {
     let node = Node::start(true);
-    let long_name = frame(&api::incremental_alter_configs::API, 1, &mut |path, field| match (
-        last(path),
-        field,
-    ) {
-        (_, Field::Length(it)) => *it = 1,
-        ("resource_type", Field::Integer(it)) => *it = configs::BROKER.into(),
-        ("name" | "value", Field::Text(it)) => *it = "x".repeat(2000),
-        _ => {}
-    });
+    let request = requests::create_topic("large", 10_001, 1, []);
+    let large = encode_request(&api::create_topics::API, 7, 1, None, |out| request.write(7, out));
     wait_until("a warning", || {
-        exchange(&mut Client::connect(node.controller), &long_name);
-        node.process.get("/health").1.contains("IncrementalAlterConfigs with INVALID_REQUEST")
+        exchange(&mut Client::connect(node.controller), &large);
+        node.process.get("/health").1.contains("CreateTopics with POLICY_VIOLATION")
     });
 }
 

@@ -41,10 +41,10 @@ fn clients_that_hold_much_memory_are_closed_and_users_are_served() {
     let controller = free_ports(1);
     let node = launch(&dir, 1, controller, 1).start();
     let unfinished = [&500_000u32.to_be_bytes()[..], &[0; 400_000]].concat();
-    // The broker's budget for input is 8 MiB, and so is the controller's for clients.
+    // One client may hold up to 16 MiB of input, at the broker and at the controller.
     let floods = [
-        (node.address, 30, "which has not logged in"),
-        (controller, 30, "it has not logged in, and memory is low"),
+        (node.address, 50, "which has not logged in"),
+        (controller, 50, "it has not logged in, and memory is low"),
     ];
     let _clients = floods.map(|(address, count, line)| {
         let mut clients: Vec<_> = (0..count).map(|_| Client::connect(address)).collect();

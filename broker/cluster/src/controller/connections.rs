@@ -1,7 +1,7 @@
 //! A set of connections that share a memory budget, under the rules of the brokers' listeners. The
 //! controller has one such set for the cluster's nodes and one for all other clients.
 
-use ringlog_net::input::{INPUT_SMALL, RequestMemory};
+use ringlog_net::input::{INPUT_SMALL, InputLimit, RequestMemory};
 use ringlog_net::session::{ClientSession, StallReason};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, Reactor};
@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 pub struct ConnectionGroup {
     pub sessions: FxHashMap<ConnId, ClientSession<Slice>>,
     pub input: RequestMemory,
-    /// The bytes of input above which large requests wait.
+    /// The bytes of input above which large requests wait. All together may take 4 times as much.
     pub budget: usize,
     /// The size limit of a request in bytes.
     pub frame_bytes_max: usize,
@@ -33,6 +33,10 @@ impl ConnectionGroup {
         }
     }
 
+    pub fn input_limit(&self, stashed: usize) -> InputLimit {
+        InputLimit { bytes: 4 * self.budget, stashed }
+    }
+
     /// Takes a connection that is new, or that comes from the other set.
     pub fn insert<M: Send + 'static>(
         &mut self,
@@ -43,14 +47,13 @@ impl ConnectionGroup {
         if session.stalled.take().is_some() {
             reactor.resume(conn);
         }
-        session.reserved = 0;
-        self.input.bytes += session.input_bytes();
+        self.input.count(conn, &mut session, 0);
         self.sessions.insert(conn, session);
     }
 
     pub fn remove(&mut self, conn: ConnId) -> Option<ClientSession<Slice>> {
-        let session = self.sessions.remove(&conn)?;
-        self.input.left(conn, &session);
+        let mut session = self.sessions.remove(&conn)?;
+        self.input.left(conn, &mut session);
         Some(session)
     }
 
@@ -65,8 +68,8 @@ impl ConnectionGroup {
         let Some(session) = self.sessions.get(&conn) else { return };
         let stall = if is_full(session) {
             StallReason::Responses
-        } else if self.input.must_wait(&self.sessions, conn, stashed, self.budget) {
-            self.input.queue(reactor.now(), conn, session, self.budget);
+        } else if self.input.must_wait(conn, session, self.input_limit(stashed)) {
+            self.input.queue(reactor.now(), conn, session, self.input_limit(stashed));
             StallReason::Input
         } else {
             return;
@@ -77,9 +80,8 @@ impl ConnectionGroup {
 
     /// Resumes the connections for which the budget has room again.
     pub fn resume<M: Send + 'static>(&mut self, reactor: &mut Reactor<M>, stashed: usize) {
-        while let Some(conn) =
-            self.input.admit_next(reactor.now(), &mut self.sessions, stashed, self.budget)
-        {
+        let limit = self.input_limit(stashed);
+        for conn in self.input.admit(reactor.now(), &self.sessions, limit) {
             self.sessions.entry(conn).and_modify(|session| session.stalled = None);
             reactor.resume(conn);
         }
@@ -98,8 +100,8 @@ impl ConnectionGroup {
         // A copy of the rest frees the buffer, of which the budget no longer counts the frame.
         session.keep(&input[from + size..]);
         session.input_seen = Default::default();
-        self.input.bytes -= size;
-        self.input.handled(conn, session);
+        self.input.handled(conn);
+        self.input.count(conn, session, input.len() - from);
         if !is_full(session)
             && session.stalled.take_if(|why| *why == StallReason::Responses).is_some()
         {
@@ -120,7 +122,7 @@ impl ConnectionGroup {
         reactor: &Reactor<M>,
     ) -> Vec<(ConnId, &'static str)> {
         let is_short = self.input.has_waiting() || self.unsent_bytes(reactor) > self.budget;
-        let slow = self.input.slow_writers(reactor.now(), &mut self.sessions, self.budget);
+        let slow = self.input.slow_writers(reactor.now(), &mut self.sessions);
         let why = "the client sends its request too slowly while others wait";
         let mut overdue = Vec::from_iter(slow.into_iter().map(|conn| (conn, why)));
         for (conn, session) in &mut self.sessions {

@@ -5,6 +5,7 @@
 //! Clients cannot use up the memory, the connections or the turns of the cluster's nodes. A
 //! connection is a node's once it begins a request that needs ClusterAction, and has that right.
 
+use std::collections::VecDeque;
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
@@ -19,7 +20,7 @@ use ringlog_metadata::access::Principal;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::refusals::{RefusalCounters, ResponsibleParty};
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_net::fair::RoundRobin;
+use ringlog_net::fair::{FRAME_COST_BYTES, SHARE_BYTES};
 use ringlog_net::input::INPUT_SMALL;
 use ringlog_net::session::ClientSession;
 use ringlog_shard::{CloseReason, ConnId, Reactor};
@@ -111,7 +112,7 @@ pub struct ControllerListener {
     /// The connections that have a request in progress or in `rotation`.
     busy: FxHashSet<ConnId>,
     /// The whole requests of clients, as their connections and sizes.
-    rotation: RoundRobin<(ConnId, usize)>,
+    rotation: VecDeque<(ConnId, usize)>,
     /// `connections.max.idle.ms`.
     idle_ms: i64,
     tick_ms: i64,
@@ -136,7 +137,7 @@ impl ControllerListener {
             ),
             admission: ConnectionAdmission::new(config),
             busy: FxHashSet::default(),
-            rotation: RoundRobin::default(),
+            rotation: VecDeque::new(),
             idle_ms: config.defaults.connections_max_idle_ms,
             tick_ms: 0,
             trusted: FxHashSet::default(),
@@ -257,7 +258,7 @@ impl ControllerListener {
         let Some(session) = group.sessions.get_mut(&conn) else { return false };
         session.keep(bytes);
         session.active_ms = reactor.steady_ms();
-        group.input.bytes += bytes.len();
+        group.input.count(conn, session, session.input_bytes() - bytes.len());
         self.recognize(reactor, conn);
         let stashed = reactor.stashed_bytes();
         if self.is_node(conn) {
@@ -298,18 +299,20 @@ impl ControllerListener {
             if self.is_node(conn) {
                 frames.extend(self.take_frame(reactor, conn, size))
             } else {
-                self.rotation.push((conn, size))
+                self.rotation.push_back((conn, size))
             }
         }
-        self.rotation.begin();
-        while let Some((conn, size)) = self.rotation.next_turn() {
+        let mut spent = 0;
+        while spent < SHARE_BYTES
+            && let Some((conn, size)) = self.rotation.pop_front()
+        {
             frames.extend(self.take_frame(reactor, conn, size));
-            self.rotation.spend(1, size);
+            spent += size.max(FRAME_COST_BYTES);
         }
         let stashed = reactor.stashed_bytes();
         self.nodes.resume(reactor, 0);
         self.clients.resume(reactor, stashed);
-        self.clients.input.throttle(reactor, &self.clients.sessions, self.clients.budget);
+        self.clients.input.throttle(reactor, self.clients.input_limit(stashed));
         frames
     }
 

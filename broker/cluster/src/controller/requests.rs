@@ -13,10 +13,10 @@ use ringlog_controller::decisions::ControllerNode;
 use ringlog_metadata::access::{Authorizer, Principal};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::{MetadataImage, MetadataPosition};
-use ringlog_metrics::outcomes::may_be_fixed_limit;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_net::link::OutgoingLink;
 use ringlog_shard::ConnId;
+use ringlog_wire::api::alter_user_scram_credentials;
 use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
 use ringlog_wire::api::fetch::{self, FetchRequest};
 use ringlog_wire::message::Message;
@@ -153,10 +153,12 @@ impl ControllerRequests {
                     run_if_allowed(&mut call, &request)
                 }?;
                 let ControllerCall { alive, suspect, errors, .. } = call;
+                // The only policy protects the nodes' logins. All other cases are fixed limits.
                 if let Some((api, codes)) = errors
-                    && let Some(code) = codes.iter().find(|it| may_be_fixed_limit(api, **it))
+                    && *api != alter_user_scram_credentials::API
+                    && codes.contains(&ErrorCode::PolicyViolation)
                 {
-                    let why = format_args!("{} with {}", api.name, code.name());
+                    let why = format_args!("{} with POLICY_VIOLATION", api.name);
                     self.inbound.report(now_ms, frame.conn, ExhaustedResource::FixedLimit, &why);
                 }
                 self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));

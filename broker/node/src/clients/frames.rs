@@ -10,13 +10,11 @@ use ringlog_api::fetch::FetchQuotaGrant;
 use ringlog_api::table::{ApiSpec, ListenerKind};
 use ringlog_api::{EncodedResponse, Request, table};
 use ringlog_metrics::DisconnectReason;
-use ringlog_metrics::outcomes::may_be_fixed_limit;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_net::session::{ClientSession, INFLIGHT_PER_CONNECTION_MAX, StallReason};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
-use ringlog_wire::ErrorCode;
 use ringlog_wire::frame::{SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 
@@ -129,7 +127,7 @@ impl ClientConnections {
             match self.guard_frame(cx, components, conn, &rest[SIZE_BYTES..size]) {
                 FrameOutcome::Handled => {
                     used += size;
-                    self.input_handled(conn);
+                    self.input.handled(conn);
                 }
                 FrameOutcome::Closed => return bytes.len(),
                 FrameOutcome::Held(why) => {
@@ -346,9 +344,9 @@ impl ClientConnections {
                     let line = self.lines.by_cause.entry(why).or_default();
                     line.push(cx.reactor.now(), session.client(), conn);
                 }
-                StallReason::Turn => self.rotation.push(conn),
+                StallReason::Turn => self.rotation.push_back(conn),
                 StallReason::Input => {
-                    self.input.queue(cx.reactor.now(), conn, session, input::budget(cx))
+                    self.input.queue(cx.reactor.now(), conn, session, input::limit(cx))
                 }
             }
         }
@@ -373,17 +371,16 @@ impl ClientConnections {
     /// Gives further shares, round-robin, to the connections that have used up their share. Then
     /// ends the turn.
     pub fn rotate(&mut self, cx: &mut Context<'_>, components: &mut Components) {
-        self.rotation.begin();
         while !cx.metadata.stopping
-            && let Some(conn) = self.rotation.next_turn()
+            && cx.turn.has_time(TurnTask::Rotation)
+            && let Some(conn) = self.rotation.pop_front()
         {
             if let Some(session) = self.sessions.get_mut(&conn) {
                 session.share.renew();
             }
             self.unstall(cx, components, conn);
-            let usage = self.sessions.get_mut(&conn).map(|session| session.share.renew());
-            let (frames, bytes) = usage.unwrap_or_default();
-            self.rotation.spend(frames, bytes);
+            let cost = self.sessions.get_mut(&conn).map_or(0, |session| session.share.renew());
+            cx.turn.spend(TurnTask::Rotation, cost);
         }
         self.turn += 1;
     }
@@ -459,12 +456,9 @@ impl ClientConnections {
             cx.turn.spend(TurnTask::Requests, encoded);
         }
         for waiting in self.heavy.end(conn, session, sequence) {
-            self.rotation.push(waiting);
+            self.rotation.push_back(waiting);
         }
         let started = session.respond(sequence, response);
-        if !errors.is_empty() {
-            report_limit(cx, session, started.key, &errors);
-        }
         for code in errors {
             cx.counters.error(started.key, code);
         }
@@ -483,7 +477,7 @@ impl ClientConnections {
         {
             // Resume later, because this may be called while another frame is being handled.
             session.stalled = Some(StallReason::Turn);
-            self.rotation.push(conn);
+            self.rotation.push_back(conn);
         }
         self.output_grew(cx, encoded);
     }
@@ -578,19 +572,4 @@ fn send(cx: &mut Context<'_>, conn: ConnId, response: EncodedResponse<Slice>) {
         sent = at;
     }
     cx.reactor.send(conn, &response.bytes[sent..]);
-}
-
-/// Tells the operator of a response with an error that a fixed limit may have caused.
-#[cold]
-fn report_limit(
-    cx: &mut Context<'_>,
-    session: &ClientSession<Slice>,
-    key: i16,
-    errors: &[ErrorCode],
-) {
-    let Some(ApiSpec { api, .. }) = table::find(ListenerKind::Broker, key) else { return };
-    if let Some(code) = errors.iter().find(|code| may_be_fixed_limit(api, **code)) {
-        let what = format_args!("{} of {} with {}", api.name, session.client(), code.name());
-        cx.refused(ExhaustedResource::FixedLimit, ResponsibleParty::Client, &what);
-    }
 }

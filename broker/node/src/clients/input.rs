@@ -1,7 +1,7 @@
 //! Applies the [budget for unfinished requests](ringlog_net::input) to a shard's connections.
 
 use ringlog_metrics::resources::ExhaustedResource;
-use ringlog_net::input::INPUT_SMALL;
+use ringlog_net::input::{INPUT_SMALL, InputLimit};
 use ringlog_net::session::{ClientSession, StallReason};
 use ringlog_shard::ConnId;
 
@@ -10,10 +10,12 @@ use crate::components::Components;
 use crate::context::Context;
 use crate::memory::account::MemoryCategory;
 
-/// The bytes of input that a shard's connections may hold before some are paused. The rest of the
-/// memory for requests is for completing them, and for an oversized one.
-pub fn budget(cx: &Context<'_>) -> usize {
-    cx.account.limit(MemoryCategory::Requests) / 4
+/// How much input the shard's connections may hold.
+pub fn limit(cx: &Context<'_>) -> InputLimit {
+    InputLimit {
+        bytes: cx.account.limit(MemoryCategory::Requests),
+        stashed: cx.reactor.stashed_bytes(),
+    }
 }
 
 impl ClientConnections {
@@ -37,11 +39,8 @@ impl ClientConnections {
     pub fn input_changed(&mut self, cx: &mut Context<'_>, conn: ConnId, before: usize) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         cx.counters.copied.to_buffer += std::mem::take(&mut session.copied) as u64;
-        let now = session.input_bytes();
-        self.input.bytes = self.input.bytes + now - before;
-        if now > before
-            && self.input.must_wait(&self.sessions, conn, cx.reactor.stashed_bytes(), budget(cx))
-        {
+        self.input.count(conn, session, before);
+        if session.input_bytes() > before && self.input.must_wait(conn, session, limit(cx)) {
             self.close_unauthenticated_with_input(cx);
             self.stall(cx, conn, StallReason::Input);
         }
@@ -56,39 +55,18 @@ impl ClientConnections {
         }
     }
 
-    /// Releases the memory that was reserved for the request of `conn` that was just handled.
-    pub fn input_handled(&mut self, conn: ConnId) {
-        if self.input.has_reservations()
-            && let Some(session) = self.sessions.get_mut(&conn)
-        {
-            self.input.handled(conn, session);
-        }
-    }
-
-    /// See [`ringlog_net::input::RequestMemory::throttle`].
-    pub fn throttle_inputs(&self, cx: &mut Context<'_>) {
-        let budget = budget(cx);
-        self.input.throttle(cx.reactor, &self.sessions, budget);
-    }
-
-    /// Resumes connections that were paused by the input budget.
+    /// Resumes the paused connections that may go on, and throttles receives if memory is short.
     pub fn resume_inputs(&mut self, cx: &mut Context<'_>, components: &mut Components) {
-        let budget = budget(cx);
-        while !cx.metadata.stopping
-            && let Some(conn) = self.input.admit_next(
-                cx.reactor.now(),
-                &mut self.sessions,
-                cx.reactor.stashed_bytes(),
-                budget,
-            )
-        {
+        let limit = limit(cx);
+        for conn in self.input.admit(cx.reactor.now(), &self.sessions, limit) {
             self.unstall(cx, components, conn);
         }
+        self.input.throttle(cx.reactor, limit);
     }
 
     /// Closes the [`ringlog_net::input::RequestMemory::slow_writers`]. To be called every second.
     pub fn close_slow_writers(&mut self, cx: &mut Context<'_>) {
-        for conn in self.input.slow_writers(cx.reactor.now(), &mut self.sessions, budget(cx)) {
+        for conn in self.input.slow_writers(cx.reactor.now(), &mut self.sessions) {
             self.evict(cx, conn, ExhaustedResource::RequestMemory, "sends its request too slowly");
         }
     }

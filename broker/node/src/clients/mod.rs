@@ -14,22 +14,24 @@ mod pacing;
 mod throttles;
 mod waiting;
 
+use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
 use ringlog_config::{Config, ListenerId};
 use ringlog_ids::ShardId;
 use ringlog_metadata::access::Principal;
+use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::DisconnectReason;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::snapshot::ConnectionMetrics;
 use ringlog_metrics::waits::WaitingRequests;
-use ringlog_net::fair::RoundRobin;
 use ringlog_net::input::RequestMemory;
 use ringlog_net::session::{ClientSession, StallReason};
 use ringlog_shard::buf::{ReceiveChunk, Slice};
 use ringlog_shard::{CloseReason, ConnId, Pipe};
+use ringlog_wire::api::produce;
 use rustc_hash::FxHashMap;
 
 use self::census::ListenerCounters;
@@ -48,7 +50,7 @@ pub struct ClientConnections {
     sessions: FxHashMap<ConnId, ClientSession<Slice>>,
     lines: WaitQueues,
     /// Connections that have more to handle than their share of a turn.
-    rotation: RoundRobin<ConnId>,
+    rotation: VecDeque<ConnId>,
     /// The number of the shard's turn.
     turn: u64,
     input: RequestMemory,
@@ -215,13 +217,13 @@ impl ClientConnections {
 
     /// A connection has ended.
     pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
-        if let Some(session) = self.sessions.remove(&conn) {
+        if let Some(mut session) = self.sessions.remove(&conn) {
             if *session.principal != Principal::OWN_NODE {
                 cx.shared.connections.leave(session.peer.ip());
             }
             cx.counters.connections_closed.all += 1;
             self.census.of(session.listener).closed += 1;
-            self.input.left(conn, &session);
+            self.input.left(conn, &mut session);
             cx.readers.closed(conn);
             if why.is_unsupported_certificate() {
                 let whom = format_args!("{} ({why})", session.peer.ip());
@@ -239,7 +241,7 @@ impl ClientConnections {
     /// Once a tick: closes connections that are idle, or that hold memory which others need.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         for conn in self.heavy.end_all() {
-            self.rotation.push(conn);
+            self.rotation.push_back(conn);
         }
         self.close_overdue_logins(cx);
         self.review_output(cx);
@@ -258,7 +260,18 @@ impl ClientConnections {
     /// What the connections wait for.
     pub fn waits(&self, cx: &Context<'_>) -> Vec<WaitingRequests> {
         let now = cx.reactor.now();
-        self.lines.waits(now).chain(self.input.waits(now)).chain(cx.readers.waits(now)).collect()
+        let input = self.input.waits(now, &self.sessions);
+        self.lines.waits(now).chain(input).chain(cx.readers.waits(now)).collect()
+    }
+
+    /// The client whose unanswered requests other than Produce have most bytes.
+    pub fn largest_caller(&self) -> Option<String> {
+        let mut by_client = FairShare::default();
+        for session in self.sessions.values() {
+            let calls = session.unanswered().filter(|it| it.key != produce::API.key);
+            by_client.add(&session.client(), calls.map(|it| it.bytes as usize).sum());
+        }
+        by_client.largest().map(|(client, _)| client.to_string())
     }
 
     /// Whether a connection has requests for the next turn.

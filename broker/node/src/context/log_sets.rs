@@ -21,6 +21,8 @@ pub enum LogSet {
     UnreportedHighWatermark,
     /// The leader waits for a follower, or for a change of its ISR.
     AwaitingFollowers,
+    /// The leader has a follower that is not in sync.
+    UnderReplicated,
     /// The topic is compacted.
     Compacted,
     /// The log has an open transaction.
@@ -33,12 +35,13 @@ pub enum LogSet {
 
 impl LogSet {
     /// All sets, in the order of their numbers.
-    pub const ALL: [LogSet; 9] = [
+    pub const ALL: [LogSet; 10] = [
         LogSet::Failed,
         LogSet::NotDurable,
         LogSet::Unreported,
         LogSet::UnreportedHighWatermark,
         LogSet::AwaitingFollowers,
+        LogSet::UnderReplicated,
         LogSet::Compacted,
         LogSet::InTransaction,
         LogSet::Tiered,
@@ -58,6 +61,7 @@ impl LogSet {
                 is_replicated && replica.reported.high_watermark != partition.high_watermark()
             }
             LogSet::AwaitingFollowers => partition.needs_follower_check(),
+            LogSet::UnderReplicated => partition.followers().iter().any(|it| !it.is_in_sync),
             LogSet::Compacted => log.config().cleanup.compact,
             LogSet::InTransaction => log.producers().first_unstable_offset().is_some(),
             LogSet::Tiered => partition.tier.is_some(),

@@ -3,7 +3,7 @@
 //! Records are sent without a copy, so a response *pins* its chunks until its client has read it.
 //! Responses may pin only a small part of the pool. As that part fills up, they become smaller, and
 //! then their records are copied out of the pool. Once a client has its [`FairShare`] of copies,
-//! its fetches wait, and read their records again later.
+//! its fetches wait in order, and read their records again later.
 
 use std::time::{Duration, Instant};
 
@@ -26,6 +26,8 @@ const PIN_FACTOR_MAX: usize = 4;
 const COPY_SHARE: usize = 32;
 /// A consumer that has not asked again for this long no longer counts as waiting.
 const WAIT_FORGOTTEN: Duration = Duration::from_secs(5);
+/// A waiting fetch keeps its place while it tries again within this time.
+const PLACE_KEPT: Duration = Duration::from_millis(100);
 
 /// The records of one response.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,6 +68,8 @@ pub struct UnreadRecords {
     copied: MemoryCharge,
     copied_by_client: FairShare<ClientIdentity>,
     has_withheld: bool,
+    /// When a fetch has last found no room.
+    withheld_at: Option<Instant>,
 }
 
 impl UnreadRecords {
@@ -78,6 +82,7 @@ impl UnreadRecords {
             copied: account.charge(MemoryCategory::SlowReaders, 0),
             copied_by_client: FairShare::default(),
             has_withheld: false,
+            withheld_at: None,
         }
     }
 
@@ -113,14 +118,30 @@ impl UnreadRecords {
         records: RecordsSize,
         pinnable: usize,
     ) -> bool {
-        let has_capacity = records.bytes <= RESPONSE_BYTES_MIN
-            || self.pinned + records.pinned <= pinnable
-            || self.available_for_copies(conn) > 0;
+        if records.bytes <= RESPONSE_BYTES_MIN {
+            return true;
+        }
+        let places = pinnable.saturating_sub(self.pinned) / records.pinned.max(1)
+            + self.available_for_copies(conn).div_ceil(records.bytes);
+        let has_capacity = self.count_ahead(now, conn, places) < places;
         if !has_capacity && let Some(reader) = self.by_connection.get_mut(&conn) {
             self.has_withheld = true;
+            self.withheld_at = Some(now);
             reader.withheld.get_or_insert(now..now).end = now;
         }
         has_capacity
+    }
+
+    /// How many fetches of the same client have waited longer than that of `conn`, up to `most`.
+    fn count_ahead(&self, now: Instant, conn: ConnId, most: usize) -> usize {
+        if self.withheld_at.is_none_or(|at| at + PLACE_KEPT < now) {
+            return 0;
+        }
+        let Some(own) = self.by_connection.get(&conn) else { return 0 };
+        let since = own.withheld.as_ref().map_or(now, |wait| wait.start);
+        let of_client = self.by_connection.values().filter(|it| it.client == own.client);
+        let waits = of_client.filter_map(|it| it.withheld.as_ref());
+        waits.filter(|wait| wait.start < since && now <= wait.end + PLACE_KEPT).take(most).count()
     }
 
     /// Counts the records of a response, and decides whether they are copied.
@@ -169,6 +190,11 @@ impl UnreadRecords {
     /// Whether a fetch has found no room since the last call.
     pub fn take_shortage(&mut self) -> bool {
         std::mem::take(&mut self.has_withheld)
+    }
+
+    /// The client that has most unread copies of records.
+    pub fn largest_holder(&self) -> Option<String> {
+        self.copied_by_client.largest().map(|(client, _)| client.to_string())
     }
 
     /// The consumers that wait for room.

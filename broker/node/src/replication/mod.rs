@@ -17,6 +17,7 @@
 mod fetching;
 mod followed;
 pub mod follower;
+mod growing_lag;
 pub mod links;
 pub mod pushing;
 mod receiving;
@@ -27,6 +28,7 @@ pub mod upkeep;
 #[derive(Default)]
 pub struct ReplicationState {
     pub lag_checks: upkeep::LagChecks,
+    pub growing_lag: growing_lag::GrowingLag,
     pub links: links::ReplicationLinks,
     pub pushing: pushing::PushSender,
     pub repairs: repair::LogRepairs,

@@ -4,6 +4,7 @@ mod diagnosis;
 mod periodic;
 mod shutdown;
 mod snapshot;
+mod waits;
 
 use std::io;
 use std::net::SocketAddr;
@@ -94,6 +95,7 @@ impl NodeShard {
             pool_size: PoolSize::new(&account),
             diagnosis: HealthDiagnosis::default(),
             shutdown: Shutdown::default(),
+            wait_log: waits::WaitLog::default(),
         };
         let common = ContextState::new(shared, account, shard, image);
         NodeShard { common, state, startup, next_tick: None, is_at_rest: false }

@@ -13,6 +13,7 @@ use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::replication::upkeep;
 use crate::service::diagnosis::HealthDiagnosis;
 use crate::service::shutdown::Shutdown;
+use crate::service::waits::WaitLog;
 use crate::tier::downloads;
 
 /// How often the shard polls for resources that send no signal when they become free: room on the
@@ -39,6 +40,7 @@ const WORK: &[PeriodicWork] = &[
         .due(|_, shard| shard.clients.throttles.deadline()),
     // Housekeeping, once a second.
     each_tick(|cx, shard| shard.clients.observe(cx, &shard.components)),
+    each_tick(|cx, shard| shard.wait_log.tick(cx, &shard.clients, &shard.components)),
     each_tick(|cx, shard| shard.clients.tick(cx)),
     each_tick(|cx, shard| shard.components.produces.expire(cx)),
     each_tick(|cx, shard| shard.components.produces.saturation.tick(cx)),
@@ -52,6 +54,7 @@ const WORK: &[PeriodicWork] = &[
         shard.components.partition_calls.tick(cx, &mut shard.components.coordinators)
     }),
     each_tick(|cx, shard| shard.components.replication.lag_checks.tick(cx)),
+    each_tick(|cx, shard| shard.components.replication.growing_lag.tick(cx)),
     each_tick(|cx, _| upkeep::report_high_watermarks(cx)),
     each_tick(|cx, shard| shard.components.replication.links.tick(cx)),
     each_tick(|cx, shard| shard.components.replication.repairs.tick(cx)),
@@ -164,7 +167,6 @@ fn continue_coordinators(cx: &mut Context<'_>, shard: &mut ShardState) {
 fn resume_clients(cx: &mut Context<'_>, shard: &mut ShardState) {
     shard.clients.resume_lines(cx, &mut shard.components);
     shard.clients.resume_inputs(cx, &mut shard.components);
-    shard.clients.throttle_inputs(cx);
 }
 
 fn adjust_pool(cx: &mut Context<'_>, shard: &mut ShardState) {
@@ -189,6 +191,7 @@ pub struct ShardState {
     pub pool_size: PoolSize,
     pub diagnosis: HealthDiagnosis,
     pub shutdown: Shutdown,
+    pub wait_log: WaitLog,
 }
 
 impl ShardState {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ringlog_config::{Flags, ReplicationMode};
+use ringlog_console::health;
 use ringlog_shard::sim::{self, DiskFault, Listener, Stream};
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsResponse};
 use ringlog_wire::api::{Api, fetch};
@@ -17,7 +18,7 @@ use ringlog_wire::link::{
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
 
-use super::health::{assert_logged, tell_with_log};
+use super::health::{assert_logged, broker_snapshot, tell_with_log};
 use super::records::record;
 use super::{LONG_SESSIONS, Setup, Story, seconds, tell};
 
@@ -102,34 +103,70 @@ fn idle_shards_leave_their_part_of_the_window_to_a_busy_partition() {
     }
 }
 
+/// A link of this many bytes a second carries the catch-ups.
+const LINK_BYTES: u64 = 2_500_000;
+
+/// Lets broker 2 return over a narrow link, after each of these partitions of `backlog` has got
+/// these batches.
+async fn begin_catch_up(story: &Story, partitions: i32, batches: usize, batch_bytes: usize) {
+    orders(story, &[1, 2]).await;
+    story.create_topic("backlog", partitions, &[1, 2], &[("min.insync.replicas", "1")]).await;
+    story.stop(2).await;
+    // The high watermark waits for a follower that was in sync a second ago.
+    sim::sleep(seconds(2)).await;
+    let all = Vec::from_iter(0..partitions);
+    let batch = record(None, Some(&"x".repeat(batch_bytes)));
+    for _ in 0..batches {
+        let codes = story.try_produce(1, "backlog", &all, 1, &batch).await;
+        assert!(codes.iter().all(|code| code.is_none()), "{codes:?}");
+    }
+    sim::set_bandwidth(story.broker(1).machine.ip(), story.broker(2).machine.ip(), LINK_BYTES);
+    story.start(2).await;
+}
+
+/// A round trip that grows is also what another sender's queue looks like.
 #[test]
 #[ignore = "takes seconds"]
-fn a_catch_up_fills_a_narrow_link_and_does_not_delay_other_producers() {
-    let round_trip = Duration::from_millis(30);
-    tell(Setup { shards: 4, round_trip, ..PAIR }, async move |story| {
-        orders(&story, &[1, 2]).await;
-        let backlogs = ["a", "b", "c", "d"];
-        for topic in backlogs {
-            story.create_topic(topic, 1, &[1, 2], &[("min.insync.replicas", "1")]).await;
+fn a_catch_up_fills_a_narrow_link_and_hardly_delays_other_producers() {
+    for (partitions, batches, batch_bytes, round_trips_ms) in [
+        (4, 50, 50_000, [30, 30]),
+        (4, 50, 50_000, [2, 80]),
+        (4, 50, 50_000, [30, 130]),
+        (4, 50, 50_000, [2, 200]),
+        (200, 1, 20_000, [30, 30]),
+    ] {
+        let [round_trip, later] = round_trips_ms.map(Duration::from_millis);
+        tell(Setup { shards: 4, round_trip, ..PAIR }, async move |story| {
+            begin_catch_up(&story, partitions, batches, batch_bytes).await;
+            let began = sim::elapsed();
+            story.wait_for_isr("orders", &[1, 2]).await;
+            sim::set_distance(story.broker(1).machine.ip(), story.broker(2).machine.ip(), later);
+            while story.partitions("backlog").iter().any(|it| it.isr.len() < 2) {
+                let took = story.produce("orders", "next").await;
+                assert!(took < later + seconds(1) / 2, "a write took {took:?}");
+            }
+            let bytes = partitions as usize * batches * batch_bytes;
+            let rate = bytes as f64 / (sim::elapsed() - began).as_secs_f64();
+            assert!(rate > 0.6 * LINK_BYTES as f64, "{rate} with {round_trips_ms:?}");
+        });
+    }
+}
+
+#[test]
+#[ignore = "takes seconds"]
+fn a_lag_that_keeps_growing_is_reported_with_its_cause() {
+    tell_with_log(PAIR, async |story, log| {
+        begin_catch_up(&story, 1, 50, 50_000).await;
+        sim::set_bandwidth(story.broker(1).machine.ip(), story.broker(2).machine.ip(), 100_000);
+        for _ in 0..45 {
+            write_backlog(&story, "backlog", 3).await;
+            sim::sleep(seconds(1)).await;
         }
-        story.stop(2).await;
-        // The high watermark waits for a follower that was in sync a second ago.
-        sim::sleep(seconds(2)).await;
-        for topic in backlogs {
-            write_backlog(&story, topic, 50).await;
-        }
-        sim::set_bandwidth(story.broker(1).machine.ip(), story.broker(2).machine.ip(), 2_500_000);
-        story.start(2).await;
-        let began = sim::elapsed();
-        story.wait_for_isr("orders", &[1, 2]).await;
-        let mut writes = 0;
-        while backlogs.iter().any(|topic| story.partitions(topic)[0].isr.len() < 2) {
-            let took = story.produce("orders", "next").await;
-            assert!(took < 5 * round_trip, "a write took {took:?}");
-            writes += 1;
-        }
-        let took = sim::elapsed() - began;
-        assert!(writes > 10 && took < seconds(6), "{writes} writes, and 10 MB in {took:?}");
+        let words = ["broker 2 keep falling behind", "backlog-0", "waited for the network"];
+        assert_logged(&log.take(), &words);
+        assert_logged(&health::findings(&broker_snapshot(&story, 1).await).warnings, &words);
+        sim::sleep(seconds(20)).await;
+        assert_eq!(health::findings(&broker_snapshot(&story, 1).await).warnings, [""; 0]);
     });
 }
 
