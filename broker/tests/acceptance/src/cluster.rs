@@ -7,7 +7,7 @@
 mod admin;
 mod bad_input;
 mod bench;
-mod cable;
+pub(super) mod cable;
 pub(super) mod chaos;
 mod clients;
 mod distance;
@@ -76,7 +76,7 @@ pub enum Experiment {
     Chaos(chaos::Arguments),
     /// Hold up a transaction marker, which must not end the next transaction (needs root)
     LateMarker,
-    /// Replication over a long and over a narrow link, with many shards (needs root)
+    /// Replication over a long link, with many shards (needs root)
     Distance,
     /// Rate, latency and CPU of three Ringlogs, against three Apache brokers or against Fetch
     Bench(bench::Arguments),

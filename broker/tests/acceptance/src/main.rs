@@ -6,6 +6,7 @@
 //! | `crash` | kills the broker at random moments; no acknowledged record may be lost |
 //! | `power-cuts` | cuts the power under transactions; all consumers must go on by themselves |
 //! | `hostile` | runs malicious and overloading clients alongside well-behaved ones |
+//! | `scarcity` | lets clients compete for memory, a link and the logins; nobody may starve |
 //! | `exactly-once` | runs transactions, Kafka Streams and Kafka Connect while killing the broker |
 //! | `equality` | checks that compaction and retention give the same logs as in Apache Kafka |
 //! | `oracle` | runs the broker's tests of Kafka's answers against Apache Kafka itself |
@@ -56,6 +57,7 @@ mod raw;
 mod record;
 mod registry;
 mod s3;
+mod scarcity;
 mod schema_formats;
 mod soak;
 mod tier;
@@ -107,6 +109,8 @@ enum Suite {
     Year(year::Arguments),
     /// Run malicious and overloading clients alongside well-behaved ones
     Hostile(hostile::Arguments),
+    /// Let clients compete for memory, a link and the logins (needs root)
+    Scarcity(scarcity::Arguments),
     /// Kill the broker under transactions, Kafka Streams and Kafka Connect; measure rebalances
     ExactlyOnce(exactly_once::Arguments),
     /// Check that compaction and retention give the same logs in Ringlog and Apache Kafka
@@ -147,6 +151,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::SchemaFormats(arguments) => schema_formats::run(&workspace, &arguments),
         Suite::Year(arguments) => year::run(&workspace, &arguments),
         Suite::Hostile(arguments) => hostile::run(&workspace, &arguments),
+        Suite::Scarcity(arguments) => scarcity::run(&workspace, &arguments),
         Suite::ExactlyOnce(arguments) => exactly_once::run(&workspace, &arguments),
         Suite::Equality(arguments) => equality::run(&workspace, &arguments),
         Suite::Compaction(arguments) => compaction::run(&workspace, &arguments),

@@ -3,6 +3,7 @@
 // This lint keeps clocks and I/O out of the broker's state machines. Tests need real ones.
 #![allow(clippy::disallowed_methods)]
 
+pub mod contest;
 mod failure;
 mod folder;
 pub mod http;

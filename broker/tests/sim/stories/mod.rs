@@ -40,6 +40,7 @@ pub mod records;
 mod repair;
 mod replication;
 mod restarts;
+mod scarcity;
 mod settling;
 mod share_state;
 mod switching;

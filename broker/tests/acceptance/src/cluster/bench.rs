@@ -132,7 +132,7 @@ fn start<'a>(
         apache_settings: APACHE_SETTINGS.into(),
         is_benchmark: true,
         fetching: OTHER_IDS.into(),
-        peer_network: peer_delay.map(|delay| PeerNetwork { delay, bytes_per_second: None }),
+        peer_network: peer_delay.map(|delay| PeerNetwork { delay, bottleneck: None }),
         ..Options::default()
     };
     let topology = Topology { quorum, ..Topology::of(&[[Kind::Ringlog; 3], [other; 3]].concat()) };

@@ -3,6 +3,8 @@
 //! Our kernels have no `netem`, so threads carry the frames between two TAP devices. Only what
 //! other nodes send to the broker is delayed, so its clients stay near.
 
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
@@ -21,8 +23,17 @@ const ETHERNET_HEADER_BYTES: usize = 14;
 pub struct PeerNetwork {
     /// How long a packet takes, one way.
     pub delay: Duration,
-    /// The rate at which a broker can receive, behind an endless queue. It needs a sandbox.
-    pub bytes_per_second: Option<u32>,
+    /// What limits the rate at which each broker receives. It needs a sandbox.
+    pub bottleneck: Option<&'static Bottleneck>,
+}
+
+/// A router in front of a broker.
+pub struct Bottleneck {
+    pub bytes_per_second: u32,
+    /// The router drops a packet that would wait longer than this.
+    pub queue: Duration,
+    /// A further delay, one way, which may change at any time.
+    pub detour_ms: AtomicU32,
 }
 
 /// Makes the interfaces `outer` and `inner`. Frames pass between them until they are deleted.
@@ -52,10 +63,16 @@ pub fn connect(outer: &str, inner: &str, network: PeerNetwork) -> Result<(), Fai
                 _ = inner.send(frame);
                 return;
             }
-            let took = |rate| Duration::from_secs(frame.len() as u64) / rate;
-            free_at =
-                free_at.max(Instant::now()) + network.bytes_per_second.map_or(Duration::ZERO, took);
-            _ = sender.send((free_at + network.delay, frame.to_vec()));
+            let mut due = Instant::now();
+            if let Some(Bottleneck { bytes_per_second, queue, detour_ms }) = network.bottleneck {
+                if free_at > due + *queue {
+                    return;
+                }
+                free_at =
+                    free_at.max(due) + Duration::from_secs(frame.len() as u64) / *bytes_per_second;
+                due = free_at + Duration::from_millis(detour_ms.load(Relaxed).into());
+            }
+            _ = sender.send((due + network.delay, frame.to_vec()));
         });
     });
     Ok(())

@@ -147,7 +147,7 @@ impl HostArguments {
         let delay = self.delay_ms.map(Duration::from_millis);
         Options {
             user: self.without_root.then(process::as_ordinary_user),
-            peer_network: delay.map(|delay| PeerNetwork { delay, bytes_per_second: None }),
+            peer_network: delay.map(|delay| PeerNetwork { delay, bottleneck: None }),
             ..Options::default()
         }
     }
