@@ -80,8 +80,9 @@ struct Grant {
 #[derive(Debug, Default)]
 struct WindowState {
     recent: RecentReceipts,
-    /// The size of the last push. A batch is sent whole, so the next push may be as large.
-    last_push_bytes: usize,
+    /// The size of the last push. A batch is sent whole, so the next push may be as large. The
+    /// first one leaves alone, or a queue of large batches would pass for the round trip.
+    last_push_bytes: Option<usize>,
     /// About how many bytes each waiting claim has to send, by its ticket.
     waiting: BTreeMap<u64, usize>,
     grants: BTreeMap<u64, Grant>,
@@ -108,7 +109,8 @@ impl WindowState {
         while self.granted_bytes < self.window_bytes()
             && let Some((ticket, backlog_bytes)) = self.waiting.pop_first()
         {
-            let bytes = self.push_bytes().max(self.last_push_bytes).min(backlog_bytes);
+            let expected = self.push_bytes().max(self.last_push_bytes.unwrap_or(FLOOR_BYTES));
+            let bytes = expected.min(backlog_bytes);
             self.grants.insert(ticket, Grant { bytes, expires_ms: now_ms + CLAIM_MS_MAX });
             self.granted_bytes += bytes;
         }
@@ -158,7 +160,7 @@ impl CatchUpClaim {
     /// The push has left with this many bytes. A large batch can exceed the grant.
     pub fn sent(&self, now_ms: i64, bytes: usize) {
         let state = &mut *self.window.lock();
-        state.last_push_bytes = bytes;
+        state.last_push_bytes = Some(bytes);
         if let Some(grant) = state.grants.get_mut(&self.ticket) {
             state.granted_bytes = state.granted_bytes - grant.bytes + bytes;
             *grant = Grant { bytes, expires_ms: now_ms + RECEIPT_MS_MAX };
@@ -249,6 +251,9 @@ mod tests {
             claims.iter().filter_map(|claim| claim.granted_bytes(0)).count()
         };
         assert_eq!(admitted(1000), 100);
+        assert_eq!(admitted(PUSH_BYTES_MAX), 1);
+        window.claim(PUSH_BYTES_MAX).sent(0, 1000);
+        assert_eq!(admitted(PUSH_BYTES_MAX), PUSHES_PER_WINDOW);
         window.claim(PUSH_BYTES_MAX).sent(0, PUSH_BYTES_MAX);
         assert_eq!(admitted(PUSH_BYTES_MAX), 1);
     }
@@ -256,9 +261,9 @@ mod tests {
     #[test]
     fn claims_that_hang_hold_up_the_others_only_for_a_second() {
         let window = CatchUpWindows::default().of(1);
-        let claims = [(); PUSHES_PER_WINDOW + 1].map(|()| window.claim(PUSH_BYTES_MAX));
-        assert_eq!(claims[PUSHES_PER_WINDOW].granted_bytes(0), None);
-        assert!(claims[PUSHES_PER_WINDOW].granted_bytes(CLAIM_MS_MAX + 1).is_some());
+        let claims = [(); 2].map(|()| window.claim(PUSH_BYTES_MAX));
+        assert_eq!(claims[1].granted_bytes(0), None);
+        assert!(claims[1].granted_bytes(CLAIM_MS_MAX + 1).is_some());
         drop(claims);
         assert_eq!(window.lock().granted_bytes, 0);
     }
