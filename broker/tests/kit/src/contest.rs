@@ -110,16 +110,22 @@ impl Call {
         Call::new::<IncrementalAlterConfigsResponse>(&incremental_alter_configs::API, 1, &request)
     }
 
-    /// Sends the request and reads its response, at this many bytes a second.
+    /// Sends the request and reads its response, at this many bytes a second. The first
+    /// `burst_bytes` leave at once.
     async fn exchange<T: Transport>(
         &self,
         transport: &mut T,
         rate: Option<u32>,
+        burst_bytes: usize,
     ) -> Result<Vec<u8>, Failure> {
         let time_of =
             |bytes: usize| rate.map_or(Duration::ZERO, |it| Duration::from_secs(bytes as u64) / it);
+        let (burst, rest) = self.frame.split_at(burst_bytes);
+        if !burst.is_empty() {
+            transport.send(burst).await?;
+        }
         for portion in
-            self.frame.chunks(rate.map_or(usize::MAX, |it| (it / PORTIONS_PER_SECOND) as usize))
+            rest.chunks(rate.map_or(usize::MAX, |it| (it / PORTIONS_PER_SECOND) as usize))
         {
             T::sleep(time_of(portion.len())).await;
             transport.send(portion).await?;
@@ -134,7 +140,7 @@ impl Call {
     }
 
     async fn succeed(&self, transport: &mut impl Transport) -> Result<(), Failure> {
-        let response = self.exchange(transport, None).await?;
+        let response = self.exchange(transport, None, 0).await?;
         let (_, body) = parse_response(self.api, self.version, &response[SIZE_BYTES..])?;
         match (self.errors)(self.version, body).first() {
             Some(code) => Err(format!("{} has got {}", self.api.name, code.name()).into()),
@@ -190,6 +196,8 @@ pub struct Contest {
     first_batch_bytes: usize,
     /// The bytes per second of each party's line, if that is thin.
     rate: Option<u32>,
+    /// How many bytes of each request leave before the line becomes thin.
+    burst_bytes: usize,
     /// The time between a party's response and its next request in the simulator, whose CPU would
     /// not slow the parties down.
     pub pause: Duration,
@@ -255,7 +263,7 @@ impl Contest {
                 if is_new {
                     log_in(&mut transport, "party").await?;
                 }
-                call.exchange(&mut transport, self.rate).await
+                call.exchange(&mut transport, self.rate, self.burst_bytes).await
             };
             match exchange.await {
                 Ok(response) => answered(call.frame.len() + response.len()),

@@ -28,6 +28,7 @@ const DEFAULT: Contest = Contest {
     topic_setting: None,
     first_batch_bytes: 1,
     rate: None,
+    burst_bytes: 0,
     pause: Duration::ZERO,
     ordinary_user: "ordinary",
     request: write::<1_000_000>,
@@ -47,9 +48,11 @@ pub static CONTESTS: &[Contest] = &[
     },
     Contest {
         name: "slow-large-senders",
+        exhausts: &["request_memory"],
         memory: "128M",
         parties: 6,
         rate: Some(20_000),
+        burst_bytes: 4_000_000,
         ordinary_user: "party",
         request: write::<12_000_000>,
         ..DEFAULT
