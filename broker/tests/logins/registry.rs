@@ -231,7 +231,7 @@ fn a_certificate_gives_what_it_gives_at_the_listener_that_trusts_it() {
 
 #[test]
 fn guesses_are_delayed_and_a_right_password_is_never_refused() {
-    let (_dir, node) = Node::start("");
+    let (_dir, node) = Node::start("connection.failed.authentication.delay.ms=1000");
     let begin = |password: &str| {
         let mut rest = Rest::with_login(node.server.http(), &format!("first:{password}"));
         rest.send("GET /subjects", "");
@@ -241,10 +241,10 @@ fn guesses_are_delayed_and_a_right_password_is_never_refused() {
         assert_eq!(rest.receive(), json!([]));
     }
     let began = std::time::Instant::now();
-    for mut rest in Vec::from_iter((0..40).map(|guess| begin(&guess.to_string()))) {
+    for mut rest in Vec::from_iter((0..9).map(|guess| begin(&guess.to_string()))) {
         assert_eq!(rest.receive()["error_code"], 40101);
     }
-    assert!(began.elapsed().as_secs() >= 1, "an address has 4 guesses in 100 ms");
+    assert!(began.elapsed().as_secs() >= 3, "an address has 4 guesses at a time");
     assert_eq!(begin("first-secret").receive(), json!([]));
     // Behind a load balancer, all users have one address.
     assert_eq!(code_for(&node, "alice", "GET /subjects", ""), 200);
