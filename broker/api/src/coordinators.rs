@@ -4,11 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::marker::PhantomData;
 
 use ringlog_coordinators::group::ClientInfo;
-use ringlog_coordinators::memory::Owner;
 use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse, TypedRequest};
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::access::AclOperation;
-use ringlog_metadata::access::Principal;
+use ringlog_metadata::access::{AclOperation, Principal};
 use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
@@ -119,13 +117,7 @@ impl Request<'_> {
         let subrequests = addressed(view, operation, Q::KIND, weight, &mut untyped);
         let respond =
             self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
-        let requester = self.requester();
-        HandlerOutcome::CallCoordinators(CoordinatorCall {
-            subrequests,
-            requester,
-            weight,
-            respond,
-        })
+        self.coordinator_call(subrequests, weight, respond)
     }
 
     /// Sends a request to every coordinator of its kind whose partition this broker leads.
@@ -142,18 +134,20 @@ impl Request<'_> {
         let respond =
             self.respond_in(view, |view, responses| respond(view, TypedResponses::new(responses)));
         let weight = CoordinatorCallWeight::Listing(self.body.len());
-        let requester = self.requester();
-        HandlerOutcome::CallCoordinators(CoordinatorCall {
-            subrequests,
-            requester,
-            weight,
-            respond,
-        })
+        self.coordinator_call(subrequests, weight, respond)
     }
 
-    /// See [`CoordinatorCall::requester`].
-    fn requester(&self) -> Option<Owner> {
-        (*self.principal != Principal::ANONYMOUS).then(|| self.principal.to_string().into())
+    /// A call whose new state is charged to this request's principal.
+    fn coordinator_call(
+        &self,
+        subrequests: Vec<(Result<TopicPartition, ErrorCode>, CoordinatorRequest)>,
+        weight: CoordinatorCallWeight,
+        respond: Respond<CoordinatorResponses>,
+    ) -> HandlerOutcome {
+        let is_known = *self.principal != Principal::ANONYMOUS;
+        let requester = is_known.then(|| self.principal.to_string().into());
+        let call = CoordinatorCall { subrequests, requester, weight, respond };
+        HandlerOutcome::CallCoordinators(call)
     }
 
     /// Like [`Request::call_coordinators`], for one group id or transactional id.
@@ -197,13 +191,7 @@ impl Request<'_> {
         let respond = self.respond_later(|mut responses: CoordinatorResponses| {
             respond(responses.remove(0).map(Q::response))
         });
-        let requester = self.requester();
-        HandlerOutcome::CallCoordinators(CoordinatorCall {
-            subrequests,
-            requester,
-            weight,
-            respond,
-        })
+        self.coordinator_call(subrequests, weight, respond)
     }
 
     /// Who sent the request, as groups remember it; the host is written as Java writes it.
