@@ -396,7 +396,8 @@ fn outdated_leaders(broker: &BrokerSnapshot) -> Vec<String> {
     let text = format!(
         "Logs take no writes, because they are ahead of the metadata's leader epochs ({} in all: \
          {logs}). The metadata may be an older copy. Restore the newer one, or restart the broker \
-         until this ends, because each restart raises the epochs.",
+         until this ends, because each restart raises the epochs. If somebody has changed the \
+         log's leader-epoch-checkpoint, stop the broker and empty that file.",
         logs.count()
     );
     problem_if(logs.count() > 0, &text)

@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
+
 use super::{JournalEntry, JournalFence};
 use crate::ops::{Disk, DiskError, DiskErrorKind};
 use crate::segment::{file_name, parse_name};
@@ -58,6 +60,31 @@ fn is_unwritten(
     Ok(same < found.len() && found[same..].iter().all(|byte| *byte == 0))
 }
 
+/// Gives the `entries` of a segment that somebody has renamed to the file that begins with its base
+/// offset. That log will not open, and has all its records once the file has its old name.
+fn follow_renames(
+    disk: &mut dyn Disk,
+    dir: &Path,
+    files: &BTreeSet<i64>,
+    entries: &mut [JournalEntry<'_>],
+) -> Result<(), DiskError> {
+    let wanted = BTreeSet::from_iter(entries.iter().map(|entry| entry.base_offset));
+    if wanted.is_subset(files) {
+        return Ok(());
+    }
+    for &file in files.difference(&wanted) {
+        let mut head = [0; HEADER_BYTES];
+        disk.read_at(&dir.join(file_name(file, "log")), 0, &mut head)?;
+        if let Ok(BatchHeader { base_offset, .. }) = BatchHeader::parse(&head)
+            && !files.contains(&base_offset)
+        {
+            let own = entries.iter_mut().filter(|entry| entry.base_offset == base_offset);
+            own.for_each(|entry| entry.base_offset = file);
+        }
+    }
+    Ok(())
+}
+
 /// What has become of one log's entries that were not flushed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RestoredEntries {
@@ -86,7 +113,8 @@ impl RestoredEntries {
         let names = files.iter().map(|it| it.name.as_str());
         let mut flushed = flushed_offset(names.clone(), recovery_point);
         // Only appends change the active segment, so its content can refute a snapshot's name.
-        let active = names.clone().filter_map(|name| parse_name(name, "log")).max();
+        let segments = BTreeSet::from_iter(names.clone().filter_map(|it| parse_name(it, "log")));
+        let active = segments.last().copied();
         let skipped = entries.iter().filter(|it| it.end_offset <= flushed);
         if let Some(last) = skipped.max_by_key(|it| (it.base_offset, it.position))
             && Some(last.base_offset) == active
@@ -94,6 +122,8 @@ impl RestoredEntries {
         {
             flushed = last.base_offset;
         }
+        entries.retain(|entry| entry.end_offset > flushed);
+        follow_renames(disk, dir, &segments, &mut entries)?;
         self.missing.extend(select_above(&mut entries, names, flushed));
         entries.sort_by_key(|entry| (entry.base_offset, entry.position));
         let mut joined = Vec::new();

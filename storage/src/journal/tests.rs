@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use ringlog_wire::Uuid;
+use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::*;
 use crate::Disk;
@@ -151,5 +152,22 @@ fn a_snapshot_does_not_hide_entries_that_the_active_segment_lacks() {
         let entries = vec![entry(0, 1, 0, b"ab"), entry(0, 2, 2, b"ab")];
         RestoredEntries::default().write(&mut disk, dir, 0, entries).unwrap();
         assert_eq!(disk.content(&path(0, "log")), Some(after.as_bytes()));
+    }
+}
+
+#[test]
+fn a_renamed_segment_gets_its_entries_and_an_empty_one_gets_no_others() {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.push(0, None, None, &[]);
+    for (before, missing) in [(builder.finish(), &[][..]), (vec![0; 100], &[0])] {
+        let mut disk = SimDisk::new(1);
+        let dir = Path::new("t-3");
+        let path = dir.join(crate::segment::file_name(9000, "log"));
+        disk.create_dir(dir).unwrap();
+        disk.replace(&path, &before).unwrap();
+        let mut restored = RestoredEntries::default();
+        restored.write(&mut disk, dir, 0, vec![entry(0, 2, before.len() as u32, b"ab")]).unwrap();
+        assert_eq!(Vec::from_iter(restored.missing), missing);
+        assert_eq!(disk.content(&path).unwrap().ends_with(b"ab"), missing.is_empty());
     }
 }
