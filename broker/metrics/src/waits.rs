@@ -67,17 +67,13 @@ impl<C: Copy + PartialEq> WaitQueue<C> {
 
     /// Takes all connections that `may_go`, which is asked client by client in the order of their
     /// turns. A client of which one goes has had its turn.
-    pub fn take_if(
-        &mut self,
-        now: Instant,
-        mut may_go: impl FnMut(&ClientIdentity, C) -> bool,
-    ) -> Vec<C> {
+    pub fn take_if(&mut self, now: Instant, mut may_go: impl FnMut(C) -> bool) -> Vec<C> {
         let mut taken = Vec::new();
         let mut served = Vec::new();
         self.turns.retain(|(client, _)| {
             let own = self.by_client.get_mut(client).expect("a client with a turn waits");
             let before = taken.len();
-            taken.extend(own.extract_if(.., |conn| may_go(client, *conn)));
+            taken.extend(own.extract_if(.., |conn| may_go(*conn)));
             if own.is_empty() {
                 self.by_client.remove(client);
             } else if taken.len() > before {

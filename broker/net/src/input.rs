@@ -28,8 +28,6 @@ use crate::session::{ClientSession, InputProgress, StallReason};
 
 /// A connection that holds at most this many bytes of input is never paused.
 pub const INPUT_SMALL: usize = 16 << 10;
-/// The floor of each connection in bytes, which is not charged: a small input and one more receive.
-const FLOOR_BYTES: usize = 2 * INPUT_SMALL;
 /// When the memory is full, this many equal requests still go on, if they fit into a quarter of it.
 const PARALLEL_REQUESTS: usize = 8;
 /// A client that sends fewer bytes of an incomplete request per second counts as slow.
@@ -53,6 +51,9 @@ pub struct RequestMemory {
     pub receive_chunks: usize,
     /// The sum of the sessions' [charges](ClientSession::charge).
     by_client: FairShare<ClientIdentity>,
+    /// The first [`INPUT_SMALL`] bytes of each charge. A connection receives that much before it
+    /// can be paused, so those bytes count against its own client, and not against the others.
+    unavoidable_bytes: usize,
     /// By their [`size_class`]. [`RequestMemory::admit`] removes the empty classes.
     paused: BTreeMap<u32, PausedConnections>,
     /// No waiting connection has room while at most this many bytes are free.
@@ -84,6 +85,20 @@ fn room_needed(session: &ClientSession<Slice>, limit: InputLimit) -> Option<usiz
     (parallel > 0).then_some(parallel * (size + session.missing_bytes()))
 }
 
+/// Whether a connection may go on while `free` bytes are left. The only request of a client needs
+/// half the room, so that clients with many connections stop first.
+fn has_room(
+    by_client: &FairShare<ClientIdentity>,
+    session: &ClientSession<Slice>,
+    limit: InputLimit,
+    free: usize,
+) -> bool {
+    let client = session.client();
+    let is_only = by_client.held_by(&client) <= session.input_bytes();
+    let spare = by_client.spare_for(&client, free) * if is_only { 2 } else { 1 };
+    room_needed(session, limit).is_some_and(|room| room <= spare)
+}
+
 /// The sizes of each class are 4 times those of the one before. So apart from the oversized
 /// request, the overdrafts together take little more than half of the limit.
 fn size_class(session: &ClientSession<Slice>, limit: InputLimit) -> u32 {
@@ -106,9 +121,10 @@ impl RequestMemory {
     pub fn count(&mut self, conn: ConnId, session: &mut ClientSession<Slice>, before: usize) {
         self.bytes = self.bytes + session.input_bytes() - before;
         self.discharge(session);
-        if session.input_bytes() > FLOOR_BYTES && !self.has_overdraft(conn) {
-            let bytes = session.input_bytes() - FLOOR_BYTES;
+        if session.input_bytes() > INPUT_SMALL && !self.has_overdraft(conn) {
+            let bytes = session.input_bytes() - INPUT_SMALL;
             self.by_client.add(&session.client(), bytes);
+            self.unavoidable_bytes += bytes.min(INPUT_SMALL);
             session.charge = Some((session.client(), bytes));
         }
     }
@@ -116,11 +132,12 @@ impl RequestMemory {
     fn discharge(&mut self, session: &mut ClientSession<Slice>) {
         if let Some((client, bytes)) = session.charge.take() {
             self.by_client.remove(&client, bytes);
+            self.unavoidable_bytes -= bytes.min(INPUT_SMALL);
         }
     }
 
     fn free(&self, limit: InputLimit) -> usize {
-        limit.bytes.saturating_sub(self.by_client.total() + limit.stashed)
+        limit.bytes.saturating_sub(self.by_client.total() - self.unavoidable_bytes + limit.stashed)
     }
 
     fn has_overdraft(&self, conn: ConnId) -> bool {
@@ -140,10 +157,9 @@ impl RequestMemory {
         limit: InputLimit,
     ) -> bool {
         let is_exempt = self.has_overdraft(conn) || session.stalled.is_some() || session.closing;
-        let spare = || self.by_client.spare_for(&session.client(), self.free(limit));
         session.input_bytes() > INPUT_SMALL
             && !is_exempt
-            && room_needed(session, limit).is_none_or(|room| room > spare())
+            && !has_room(&self.by_client, session, limit, self.free(limit))
     }
 
     /// Lets a paused connection wait for room.
@@ -197,7 +213,7 @@ impl RequestMemory {
 
     /// Throttles receives from when 1/4 of the memory is in use until only 1/8 is.
     pub fn throttle<M: Send + 'static>(&self, reactor: &mut Reactor<M>, limit: InputLimit) {
-        let used = limit.bytes - self.free(limit);
+        let used = self.by_client.total() + limit.stashed;
         if used > limit.bytes / 4 || used <= limit.bytes / 8 {
             reactor.throttle_receives(used > limit.bytes / 4);
         }
@@ -210,12 +226,13 @@ impl RequestMemory {
         let may_have_room = free > self.too_few_bytes;
         self.paused.retain(|_, paused| {
             if may_have_room {
-                admitted.extend(paused.waiting.take_if(now, |client, conn| {
+                admitted.extend(paused.waiting.take_if(now, |conn| {
                     let Some(session) = sessions.get(&conn) else { return true };
-                    let spare = self.by_client.spare_for(client, free);
-                    let has_room = room_needed(session, limit).is_some_and(|room| room <= spare);
+                    let has_room = has_room(&self.by_client, session, limit, free);
                     // Otherwise all would go on at once, and none would get far.
-                    free -= if has_room { session.missing_bytes() } else { 0 };
+                    if has_room {
+                        free = free.saturating_sub(session.missing_bytes());
+                    }
                     has_room
                 }));
             }
