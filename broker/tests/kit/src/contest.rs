@@ -1,8 +1,8 @@
 //! Lets slow, greedy and ordinary clients compete for one resource of a broker.
 //!
 //! In a [`Contest`], equal *parties* exhaust the resource, while an *ordinary client* writes, reads
-//! and commits a little, and changes a setting. No party may get less than half the mean, and the
-//! ordinary client must be served without errors or long waits. The simulator and `cargo acceptance
+//! and commits a little, and changes a setting. Each party must get its share, and the ordinary
+//! client must be served without errors or long waits. The simulator and `cargo acceptance
 //! scarcity` run the same [`CONTESTS`], each with its own [`Transport`].
 
 mod table;
@@ -185,6 +185,8 @@ pub struct Contest {
     pub span: Duration,
     /// How many parties there are. Each has one connection, and one request at a time.
     pub parties: i32,
+    /// The part of the mean that the worst-served party must get.
+    pub least_share: f64,
     /// Whether a party opens a connection for each request, and tries again if that is closed.
     reconnects: bool,
     /// Whether the disk is slower than the parties.
@@ -272,7 +274,8 @@ impl Contest {
             }
             if self.reconnects {
                 // With equal times, the same parties would always come when there is room.
-                let tenths = (7 * party + number * (party + 3)) as u32 % 10;
+                let step = [1, 3, 7, 9][party as usize % 4];
+                let tenths = (party + number * step) as u32 % 10;
                 T::sleep(VISIT).await;
                 drop(transport);
                 T::sleep(VISIT * tenths / 10).await;

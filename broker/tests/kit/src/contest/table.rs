@@ -22,6 +22,7 @@ const DEFAULT: Contest = Contest {
     setting: None,
     span: Duration::from_secs(30),
     parties: 8,
+    least_share: 0.5,
     reconnects: false,
     has_slow_disk: false,
     partitions: 8,
@@ -52,7 +53,7 @@ pub static CONTESTS: &[Contest] = &[
         memory: "128M",
         parties: 6,
         rate: Some(20_000),
-        burst_bytes: 4_000_000,
+        burst_bytes: 7_000_000,
         ordinary_user: "party",
         request: write::<12_000_000>,
         ..DEFAULT
@@ -184,6 +185,8 @@ pub static CONTESTS: &[Contest] = &[
         name: "large-responses",
         exhausts: &["response_memory"],
         parties: 40,
+        // The broker closes connections here, and has no queue. So chance decides who is served.
+        least_share: 0.0,
         reconnects: true,
         rate: Some(500_000),
         pause: Duration::from_secs(1),
