@@ -51,6 +51,11 @@ impl<C: Copy + PartialEq> WaitQueue<C> {
         self.turns.is_empty()
     }
 
+    /// Whether a connection of `client` waits.
+    pub fn contains(&self, client: &ClientIdentity) -> bool {
+        self.by_client.contains_key(client)
+    }
+
     /// The number of connections that wait.
     pub fn len(&self) -> usize {
         self.by_client.values().map(Vec::len).sum()
@@ -87,7 +92,13 @@ impl<C: Copy + PartialEq> WaitQueue<C> {
 
     /// Takes the connection whose turn it is.
     pub fn pop(&mut self, now: Instant) -> Option<C> {
-        let (client, _) = self.turns.pop_front()?;
+        self.pop_if(now, |_| true)
+    }
+
+    /// Takes the next connection of the first client that `may_go`.
+    pub fn pop_if(&mut self, now: Instant, may_go: impl Fn(&ClientIdentity) -> bool) -> Option<C> {
+        let turn = self.turns.iter().position(|(client, _)| may_go(client))?;
+        let (client, _) = self.turns.remove(turn)?;
         let own = self.by_client.get_mut(&client).expect("a client with a turn waits");
         let conn = own.remove(0);
         if own.is_empty() {

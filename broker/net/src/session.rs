@@ -80,6 +80,8 @@ pub enum StallReason {
     Topic(Uuid),
     /// The shard's memory for unfinished requests is used up.
     Input,
+    /// The request's large response has to wait for its client to read earlier ones.
+    Output,
     /// The connection waits for its next share; see [`crate::fair`].
     Turn,
     /// The shard has begun enough costly requests for now; see `node::clients::pacing`.
@@ -378,6 +380,15 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         self.slots.push_back(ResponseSlot::Waiting(started));
         self.input_seen = InputProgress::default();
         self.first + self.slots.len() as u64 - 1
+    }
+
+    /// Takes back the latest [`ClientSession::begin`], whose request has had no effect.
+    pub fn withdraw(&mut self) {
+        let Some(ResponseSlot::Waiting(started)) = self.slots.pop_back() else {
+            panic!("only an unanswered request is withdrawn")
+        };
+        self.unanswered_bytes -= started.bytes as usize;
+        self.blocking_request = None;
     }
 
     /// Stores the reply to request `sequence`; `None` means that nothing is sent. Returns the value

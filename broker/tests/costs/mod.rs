@@ -155,14 +155,15 @@ fn a_client_of_a_big_cluster_is_answered() {
 fn responses_that_are_never_read_are_bounded_together() {
     let node = Node::start(false);
     let request = metadata(400, 30_000, Uuid::ZERO);
-    let send = |_| {
-        let mut client = node.process.client();
+    let send = |address: u8| {
+        let mut client = crate::acls::connect([127, 0, 0, address].into(), node.process.address);
         client.stream.write_all(&request).expect("the node reads");
         // This returns when the response begins, or when the connection is closed.
         let _ = client.stream.socket.peek(&mut [0]);
         client
     };
-    let _unread: Vec<Client> = (0..40).map(send).collect();
+    // The last ones wait, until their client has lost the connections that do not read.
+    let _unread: Vec<Client> = (2..40).chain([1, 1, 1]).map(send).collect();
     assert!(node.peak_bytes() < REQUEST_BYTES_MAX, "{}", node.peak_bytes());
     assert!(exchange(&mut node.process.client(), &metadata(100, 100, Uuid::ZERO)).is_some());
 }

@@ -178,7 +178,6 @@ impl ClientConnections {
             cx.reactor.now(),
             cx.reactor.steady_ms(),
         ));
-        cx.counters.request(api.key, header.version);
         if api.key == ringlog_wire::api::api_versions::API.key {
             session.software = super::census::software_in(header.version, body);
         }
@@ -198,7 +197,11 @@ impl ClientConnections {
         if spec.has_large_response || spec.long_list(&request).is_some() {
             session.hold_behind(sequence);
         }
-        self.begin_request(cx, components, spec, &request, frame.len())
+        let outcome = self.begin_request(cx, components, spec, &request, frame.len());
+        if !matches!(outcome, FrameOutcome::Held(_)) {
+            cx.counters.request(api.key, header.version);
+        }
+        outcome
     }
 
     /// Runs a request, unless it costs more than its API allows.
@@ -240,7 +243,14 @@ impl ClientConnections {
             }
             grant => grant,
         };
-        let decompressed = components.request(cx, spec, request, pooled, grant);
+        let response_max = self.response_max(cx, conn, spec);
+        let Ok(decompressed) = components.request(cx, spec, request, pooled, grant, response_max)
+        else {
+            let session = self.sessions.get_mut(&conn).expect("nothing has happened to it");
+            self.rotation.extend(self.heavy.end(conn, session, request.sequence));
+            session.withdraw();
+            return FrameOutcome::Held(StallReason::Output);
+        };
         if let Some(measured) = measured {
             let is_throttled = self.throttles.end(cx, request, measured);
             if is_throttled {
@@ -345,6 +355,7 @@ impl ClientConnections {
                     line.push(cx.reactor.now(), session.client(), conn);
                 }
                 StallReason::Turn => self.rotation.push_back(conn),
+                StallReason::Output => self.output.queue(cx.reactor.now(), session.client(), conn),
                 StallReason::Input => {
                     self.input.queue(cx.reactor.now(), conn, session, input::limit(cx))
                 }
@@ -455,9 +466,7 @@ impl ClientConnections {
         if cx.turn.has_spent(TurnTask::Requests) {
             cx.turn.spend(TurnTask::Requests, encoded);
         }
-        for waiting in self.heavy.end(conn, session, sequence) {
-            self.rotation.push_back(waiting);
-        }
+        self.rotation.extend(self.heavy.end(conn, session, sequence));
         let started = session.respond(sequence, response);
         for code in errors {
             cx.counters.error(started.key, code);
@@ -479,7 +488,7 @@ impl ClientConnections {
             session.stalled = Some(StallReason::Turn);
             self.rotation.push_back(conn);
         }
-        self.output_grew(cx, encoded);
+        self.output_grew(cx, conn, encoded);
     }
 
     fn reject_frame(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) -> FrameOutcome {

@@ -261,7 +261,12 @@ impl ClientConnections {
     pub fn waits(&self, cx: &Context<'_>) -> Vec<WaitingRequests> {
         let now = cx.reactor.now();
         let input = self.input.waits(now, &self.sessions);
-        self.lines.waits(now).chain(input).chain(cx.readers.waits(now)).collect()
+        self.lines
+            .waits(now)
+            .chain(input)
+            .chain(self.output.waits(now))
+            .chain(cx.readers.waits(now))
+            .collect()
     }
 
     /// The client whose unanswered requests other than Produce have most bytes.

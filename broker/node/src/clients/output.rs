@@ -1,8 +1,11 @@
 //! Bounds the memory of the responses that a shard's clients have not read yet.
 //!
 //! Records do not count here, because [`crate::memory::readers`] bounds them. A response's size is
-//! known only once it exists, and making requests wait for room would let one client stop all
-//! others. So the shard closes connections of the client that holds most.
+//! known only once it exists. If it is large, and its client has had its [`FairShare`], the shard
+//! drops it, and handles the request again when that client has read earlier ones.
+//!
+//! A client without large responses never waits, and a response that coordinators have put together
+//! cannot be made again. If those exceed the budget, the client that holds most loses connections.
 //!
 //! Invariant: apart from the connection that holds most, and from those that hold at most
 //! [`OUTPUT_SMALL`], the connections exceed the budget by at most 1/32 of the shard's memory.
@@ -10,19 +13,25 @@
 use std::cmp::Reverse;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
+use ringlog_api::table::ApiSpec;
 use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::resources::ExhaustedResource;
+use ringlog_metrics::waits::{ClientIdentity, WaitQueue, WaitingRequests};
 use ringlog_net::session::ClientSession;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 
 use crate::clients::ClientConnections;
+use crate::components::Components;
 use crate::context::{Context, MEMORY_RESERVE};
 use crate::memory::account::MemoryCategory;
 
 /// A connection that holds at most this many bytes is never closed for the budget.
 pub const OUTPUT_SMALL: usize = 64 << 10;
+/// How often the responses are counted while requests wait for them.
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What a shard knows about its unread responses.
 #[derive(Default)]
@@ -31,10 +40,38 @@ pub struct UnreadResponses {
     held: usize,
     /// The bytes of the replies since then.
     uncounted: usize,
+    /// The large ones by client: those of the last count, and all since then.
+    large: FairShare<ClientIdentity>,
+    /// The connections whose requests are to be handled again.
+    line: WaitQueue<ConnId>,
+    /// The connection that has left the line last, until it gets a response.
+    resumed: Option<ConnId>,
+    /// When the line is looked at next.
+    resume_at: Option<Instant>,
     /// Whether this shard is counted in `ResourcePressure::short_shards`.
     is_short: bool,
     /// The same for `ResourcePressure::starved_shards`.
     is_starved: bool,
+}
+
+impl UnreadResponses {
+    /// Lets `conn` wait for its `client` to read.
+    pub fn queue(&mut self, now: Instant, client: ClientIdentity, conn: ConnId) {
+        self.line.push(now, client, conn);
+        self.resume_at.get_or_insert(now);
+    }
+
+    /// The line's entry in a list of waits, unless it is empty. Clients wait for themselves here.
+    pub fn waits(&self, now: Instant) -> Option<WaitingRequests> {
+        let waits = self.line.describe(now, ExhaustedResource::ResponseMemory)?;
+        Some(WaitingRequests { holder: Some(waits.who.clone()), ..waits })
+    }
+}
+
+/// Whether `client` may have one more large response.
+fn has_room(cx: &Context<'_>, large: &FairShare<ClientIdentity>, client: &ClientIdentity) -> bool {
+    large.held_by(client) == 0
+        || large.available_to(client, cx.account.limit(MemoryCategory::Responses)) > 0
 }
 
 /// Adds this shard to a `count` of shards, or takes it out.
@@ -61,9 +98,49 @@ impl ClientConnections {
         self.output.held
     }
 
-    /// Notes that `bytes` were encoded for a reply, and enforces the budget now and then.
+    /// The most bytes that a handler's response to `conn` may have now.
     #[inline]
-    pub(super) fn output_grew(&mut self, cx: &mut Context<'_>, bytes: usize) {
+    pub(super) fn response_max(&self, cx: &Context<'_>, conn: ConnId, spec: &ApiSpec) -> usize {
+        let UnreadResponses { line, large, resumed, .. } = &self.output;
+        let is_limited = spec.has_large_response && *resumed != Some(conn) && {
+            let client = self.sessions[&conn].client();
+            line.contains(&client) || !has_room(cx, large, &client)
+        };
+        if is_limited { OUTPUT_SMALL } else { usize::MAX }
+    }
+
+    /// When [`ClientConnections::resume_outputs`] has something to do.
+    pub fn output_deadline(&self) -> Option<Instant> {
+        self.output.resume_at
+    }
+
+    /// Handles the requests again whose clients have read enough.
+    pub fn resume_outputs(&mut self, cx: &mut Context<'_>, components: &mut Components) {
+        let now = cx.reactor.now();
+        if self.output.resume_at.is_none_or(|at| at > now) {
+            return;
+        }
+        self.count_output(cx);
+        loop {
+            let UnreadResponses { line, large, .. } = &mut self.output;
+            let Some(conn) = line.pop_if(now, |client| has_room(cx, large, client)) else { break };
+            self.output.resumed = Some(conn);
+            self.unstall(cx, components, conn);
+            // The request may have to wait for something else first, and keeps its room meanwhile.
+            if self.sessions.contains_key(&conn) && self.output.resumed.is_some() {
+                break;
+            }
+        }
+        self.output.resume_at = (!self.output.line.is_empty()).then(|| now + RECOUNT_INTERVAL);
+    }
+
+    /// Notes that `bytes` were encoded for a reply to `conn`, and enforces the budget now and then.
+    #[inline]
+    pub(super) fn output_grew(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: usize) {
+        self.output.resumed.take_if(|it| *it == conn);
+        if bytes > OUTPUT_SMALL {
+            self.output.large.add(&self.sessions[&conn].client(), bytes);
+        }
         self.output.uncounted += bytes;
         if self.output.uncounted > cx.account.total() / 32 {
             while let Some(conn) = self.over_budget(cx) {
@@ -79,8 +156,15 @@ impl ClientConnections {
     }
 
     fn count_output(&mut self, cx: &Context<'_>) {
-        self.output.held = self.sessions.iter().map(|(conn, it)| held(cx, *conn, it)).sum();
-        self.output.uncounted = 0;
+        let output = &mut self.output;
+        (output.held, output.uncounted, output.large) = Default::default();
+        for (conn, session) in &self.sessions {
+            let bytes = held(cx, *conn, session);
+            output.held += bytes;
+            if bytes > OUTPUT_SMALL {
+                output.large.add(&session.client(), bytes);
+            }
+        }
     }
 
     /// Notes that `conn` asks for records. Returns how many bytes of them it should get.
@@ -107,7 +191,9 @@ impl ClientConnections {
         let pressure = &cx.shared.pressure;
         set_counted(&mut self.output.is_short, is_short, &pressure.short_shards);
         set_counted(&mut self.output.is_starved, is_starved, &pressure.starved_shards);
-        let others_wait = cx.readers.take_shortage() || pressure.starved_shards.load(Relaxed) > 0;
+        let others_wait = cx.readers.take_shortage()
+            || !self.output.line.is_empty()
+            || pressure.starved_shards.load(Relaxed) > 0;
         let mut stuck = Vec::new();
         for (&conn, session) in &mut self.sessions {
             cx.readers.settle(conn, unsent(cx, conn, session));

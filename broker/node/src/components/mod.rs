@@ -103,6 +103,9 @@ pub enum ForwardOrigin {
     ShareState,
 }
 
+/// A request has had no effect, because there is no room for its response.
+pub struct ResponsePostponed;
+
 /// All components of a shard except its client connections.
 #[derive(Default)]
 pub struct Components {
@@ -137,6 +140,10 @@ impl Components {
     /// Handles a client's request. The reply goes through the outbox, now or later. `pooled` is
     /// the part of a produce request that was received into pool memory, and `grant` is what a
     /// fetch may read. Returns how many bytes were decompressed.
+    ///
+    /// # Errors
+    /// The handler's own response has more than `response_max` bytes. Handlers change no state, so
+    /// the request can be handled again later.
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
@@ -144,11 +151,20 @@ impl Components {
         request: &Request<'_>,
         pooled: Option<PooledProduceData>,
         grant: FetchQuotaGrant,
-    ) -> usize {
+        response_max: usize,
+    ) -> Result<usize, ResponsePostponed> {
         if let Some(list) = spec.long_list(request) {
             self.long_requests.begin(cx, list, request);
-            return 0;
+            return Ok(0);
         }
+        let if_fitting = |outcome| match &outcome {
+            HandlerOutcome::Respond(response) | HandlerOutcome::RespondAndCreate(response, _)
+                if response.bytes.len() > response_max =>
+            {
+                Err(ResponsePostponed)
+            }
+            _ => Ok(outcome),
+        };
         let to = request.response_target();
         let mut decompressed = 0;
         let admitted =
@@ -157,7 +173,7 @@ impl Components {
             (Err(refusal), _) => self.carry_out(cx, to, refusal),
             (Ok(Some(AuthorizedPart { body, complete })), ApiHandler::Function(handler)) => {
                 let outcome = handler.run(cx.metadata, &Request { body: &body, ..*request });
-                self.carry_out(cx, to, right::completed(outcome, complete));
+                self.carry_out(cx, to, if_fitting(right::completed(outcome, complete))?);
             }
             (Ok(_), ApiHandler::Produce) => match api::produce::parse(request) {
                 Ok(view) => decompressed = self.produces.begin(cx, request, &view, pooled),
@@ -173,11 +189,11 @@ impl Components {
             },
             (Ok(_), ApiHandler::Link) => self.replication.links.report(cx, request),
             (Ok(None), ApiHandler::Function(handler)) => {
-                self.carry_out(cx, to, handler.run(cx.metadata, request))
+                self.carry_out(cx, to, if_fitting(handler.run(cx.metadata, request))?)
             }
         }
         self.deliver_events(cx);
-        decompressed
+        Ok(decompressed)
     }
 
     fn carry_out(&mut self, cx: &mut Context<'_>, to: ResponseTarget, outcome: HandlerOutcome) {
@@ -245,7 +261,7 @@ impl Components {
         let request = piece.request();
         let spec = table::find(ListenerKind::Broker, request.api.key).expect("it was found before");
         match spec.limit.check(&request) {
-            Ok(_) => _ = self.request(cx, spec, &request, None, FetchQuotaGrant::ALL),
+            Ok(_) => _ = self.request(cx, spec, &request, None, FetchQuotaGrant::ALL, usize::MAX),
             Err(why) => self.carry_out(cx, request.response_target(), why.into()),
         }
     }

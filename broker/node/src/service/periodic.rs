@@ -129,6 +129,9 @@ const WORK: &[PeriodicWork] = &[
     each_turn(|cx, shard| shard.components.produces.resume_queues(cx)),
     each_turn(|cx, shard| shard.components.produces.resume_backlog(cx))
         .due(|cx, shard| soon_if(cx, shard.components.produces.has_backlog())),
+    each_turn(|cx, shard| shard.clients.resume_outputs(cx, &mut shard.components))
+        .due(|_, shard| shard.clients.output_deadline())
+        .until_shutdown(),
     each_turn(resume_clients)
         .due(|cx, shard| soon_if(cx, !cx.metadata.stopping && shard.clients.has_lines())),
     each_turn(|cx, shard| shard.components.commit(cx)),

@@ -185,8 +185,6 @@ pub struct Contest {
     pub span: Duration,
     /// How many parties there are. Each has one connection, and one request at a time.
     pub parties: i32,
-    /// The part of the mean that the worst-served party must get.
-    pub least_share: f64,
     /// Whether a party opens a connection for each request, and tries again if that is closed.
     reconnects: bool,
     /// Whether the disk is slower than the parties.

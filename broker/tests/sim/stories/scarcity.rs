@@ -92,7 +92,7 @@ fn assert_fair(contest: &'static Contest) {
         let least = least_share(&served.borrow());
         println!("{}: {longest:?}, {least:.2}, {:?}", contest.name, exhausted.borrow());
         assert!(longest < seconds(1), "the ordinary client has waited");
-        assert!(least >= contest.least_share, "a party has starved");
+        assert!(least >= 0.5, "a party has starved");
         assert!(
             contest.exhausts.iter().all(|it| exhausted.borrow().contains(it)),
             "nothing was scarce"

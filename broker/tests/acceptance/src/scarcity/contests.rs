@@ -106,12 +106,7 @@ pub fn run(
         Ok::<_, Failure>((longest?.as_secs_f64(), served))
     })?;
     promises.note("served to the parties", format!("{} kB", served.iter().sum::<usize>() / 1000));
-    promises.at_least(
-        "worst-served party",
-        least_share(&served),
-        contest.least_share,
-        "of the mean",
-    );
+    promises.at_least("worst-served party", least_share(&served), 0.5, "of the mean");
     promises.at_most("longest wait of the ordinary client", longest, STARVING.as_secs_f64(), "s");
     promises.of_speed(|it| it.at_most("the same on a fast machine", longest, 1.0, "s"));
     Ok(())

@@ -22,7 +22,6 @@ const DEFAULT: Contest = Contest {
     setting: None,
     span: Duration::from_secs(30),
     parties: 8,
-    least_share: 0.5,
     reconnects: false,
     has_slow_disk: false,
     partitions: 8,
@@ -185,9 +184,6 @@ pub static CONTESTS: &[Contest] = &[
         name: "large-responses",
         exhausts: &["response_memory"],
         parties: 40,
-        // The broker closes connections here, and has no queue. So chance decides who is served.
-        least_share: 0.0,
-        reconnects: true,
         rate: Some(500_000),
         pause: Duration::from_secs(1),
         request: large_metadata,
