@@ -63,11 +63,24 @@ impl<C: Copy + PartialEq> WaitQueue<C> {
 
     /// Queues a connection behind the others of its client.
     pub fn push(&mut self, now: Instant, client: ClientIdentity, conn: C) {
+        self.line_of(now, client).push(conn);
+    }
+
+    /// Queues a connection behind the lower ones of its client.
+    pub fn insert(&mut self, now: Instant, client: ClientIdentity, conn: C)
+    where
+        C: Ord,
+    {
+        let own = self.line_of(now, client);
+        own.insert(own.partition_point(|it| *it < conn), conn);
+    }
+
+    fn line_of(&mut self, now: Instant, client: ClientIdentity) -> &mut Vec<C> {
         let own = self.by_client.entry(client.clone()).or_default();
         if own.is_empty() {
             self.turns.push_back((client, now));
         }
-        own.push(conn);
+        own
     }
 
     /// Takes all connections that `may_go`, which is asked client by client in the order of their

@@ -63,7 +63,8 @@ pub struct RequestMemory {
 /// The connections that wait, and the one that has their overdraft.
 #[derive(Debug, Default)]
 struct PausedConnections {
-    waiting: WaitQueue<ConnId>,
+    /// A request that is paused again keeps its place, by [`ClientSession::paused_at`].
+    waiting: WaitQueue<(Instant, ConnId)>,
     overdraft: Option<ConnId>,
 }
 
@@ -167,11 +168,12 @@ impl RequestMemory {
         &mut self,
         now: Instant,
         conn: ConnId,
-        session: &ClientSession<Slice>,
+        session: &mut ClientSession<Slice>,
         limit: InputLimit,
     ) {
+        let since = *session.paused_at.get_or_insert(now);
         let paused = self.paused.entry(size_class(session, limit)).or_default();
-        paused.waiting.push(now, session.client(), conn);
+        paused.waiting.insert(now, session.client(), (since, conn));
         self.too_few_bytes = 0;
     }
 
@@ -206,8 +208,9 @@ impl RequestMemory {
         self.receive_chunks -= usize::from(session.pooled.is_some());
         self.discharge(session);
         self.handled(conn);
+        let Some(since) = session.paused_at else { return };
         for paused in self.paused.values_mut() {
-            paused.waiting.remove(&session.client(), conn);
+            paused.waiting.remove(&session.client(), (since, conn));
         }
     }
 
@@ -226,7 +229,7 @@ impl RequestMemory {
         let may_have_room = free > self.too_few_bytes;
         self.paused.retain(|_, paused| {
             if may_have_room {
-                admitted.extend(paused.waiting.take_if(now, |conn| {
+                let taken = paused.waiting.take_if(now, |(_, conn)| {
                     let Some(session) = sessions.get(&conn) else { return true };
                     let has_room = has_room(&self.by_client, session, limit, free);
                     // Otherwise all would go on at once, and none would get far.
@@ -234,10 +237,12 @@ impl RequestMemory {
                         free = free.saturating_sub(session.missing_bytes());
                     }
                     has_room
-                }));
+                });
+                admitted.extend(taken.into_iter().map(|(_, conn)| conn));
             }
             if paused.overdraft.is_none() {
-                paused.overdraft = paused.waiting.pop(now).filter(|it| sessions.contains_key(it));
+                let next = paused.waiting.pop(now).map(|(_, conn)| conn);
+                paused.overdraft = next.filter(|it| sessions.contains_key(it));
                 admitted.extend(paused.overdraft);
             }
             paused.overdraft.is_some() || !paused.waiting.is_empty()

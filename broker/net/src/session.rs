@@ -181,6 +181,8 @@ pub struct ClientSession<S> {
     pub output_seen: OutputProgress,
     /// The state of the input at the last tick.
     pub input_seen: InputProgress,
+    /// When the next request was first paused for lack of memory, if it was.
+    pub paused_at: Option<Instant>,
     /// The client that [`crate::input`] has charged for the input, and the bytes. A login may have
     /// changed the connection's client since.
     pub charge: Option<(ClientIdentity, usize)>,
@@ -216,6 +218,7 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
 
             output_seen: OutputProgress::default(),
             input_seen: InputProgress::default(),
+            paused_at: None,
             charge: None,
             peer,
             principal: Rc::new(Principal::ANONYMOUS),
@@ -379,6 +382,7 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         self.unanswered_bytes += started.bytes as usize;
         self.slots.push_back(ResponseSlot::Waiting(started));
         self.input_seen = InputProgress::default();
+        self.paused_at = None;
         self.first + self.slots.len() as u64 - 1
     }
 

@@ -65,11 +65,12 @@ impl ConnectionGroup {
         conn: ConnId,
         stashed: usize,
     ) {
-        let Some(session) = self.sessions.get(&conn) else { return };
+        let limit = self.input_limit(stashed);
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
         let stall = if is_full(session) {
             StallReason::Responses
-        } else if self.input.must_wait(conn, session, self.input_limit(stashed)) {
-            self.input.queue(reactor.now(), conn, session, self.input_limit(stashed));
+        } else if self.input.must_wait(conn, session, limit) {
+            self.input.queue(reactor.now(), conn, session, limit);
             StallReason::Input
         } else {
             return;
