@@ -173,6 +173,9 @@ pub struct TopicOptions {
     /// The number of topics. Several topics get the endings -0, -1 and so on
     #[arg(long = "topics", default_value_t = 1)]
     pub count: usize,
+    /// Send 99 in 100 messages to so many of the --topics, and the others to any [default: all]
+    #[arg(long, value_name = "COUNT")]
+    pub busy_topics: Option<usize>,
     /// The partitions of each topic
     #[arg(long, default_value_t = 12)]
     #[arg(visible_alias = "num.partitions")]
@@ -431,6 +434,17 @@ impl RunOptions {
                 !producing.fixed_batches || producing.batch_messages.is_some(),
                 "--fixed-batches needs a workload with that table, and excludes --linger-ms and \
                  --batch-bytes",
+            ),
+            (
+                topics.busy_topics.is_none_or(|busy| (1..=topics.count).contains(&busy)),
+                "--busy-topics must be from 1 to --topics",
+            ),
+            (
+                topics.busy_topics.is_none()
+                    || (producing.keys != KeyDistribution::None
+                        && producing.batch_messages.is_none()
+                        && !topics.per_topic),
+                "--busy-topics needs --keys, and excludes --batch-messages and --per-topic",
             ),
             (self.duration != Some(0.0), "--duration must be above 0"),
             (self.timeout > 0.0, "--timeout must be above 0"),

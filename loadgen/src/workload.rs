@@ -26,7 +26,7 @@ macro_rules! files {
 /// The names and texts of the workloads that are built into the program.
 pub const BUILT_IN: &[(&str, &str)] = files! {
     "production" "sticky" "keyed" "wide" "single" "lz4" "zstd" "bulk" "fanout"
-    "many" "burst" "retention" "backlog" "replay"
+    "many" "skewed" "burst" "retention" "backlog" "replay"
 };
 
 /// The options that say where a run writes, and what it is for. A file from someone else must not
@@ -87,7 +87,8 @@ fn enlarge(
     shards: usize,
 ) -> [String; 2] {
     let least = LOAD_PER_SHARD * shards;
-    let partitions = topics.partitions.max(least.div_ceil(topics.count.max(1)));
+    let partitions =
+        topics.partitions.max(least.div_ceil(topics.busy_topics.unwrap_or(topics.count).max(1)));
     let clients = match producing.producers {
         0 => format!("--consumers={}", consuming.consumers.max(least)),
         producers => format!("--producers={}", producers.max(least)),

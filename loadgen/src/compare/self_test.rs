@@ -22,7 +22,7 @@ const BAR_WIDTH: f64 = 30.0;
 #[derive(Debug, clap::Args)]
 pub struct SelfTestArguments {
     /// The workloads, as for `run`
-    #[arg(default_values = ["sticky", "keyed", "single"])]
+    #[arg(default_values = ["sticky", "keyed", "single", "skewed"])]
     workloads: Vec<String>,
     /// A directory on each disk, with commas between them. Only new files below them are touched
     #[arg(long, default_value = ".", value_delimiter = ',', value_name = "DIR")]

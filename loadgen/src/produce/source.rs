@@ -32,6 +32,12 @@ enum Partitioner {
         width: usize,
     },
     Keyed(KeySampler),
+    /// Nearly all messages go to the first `busy` of the `topics`. Their keys choose the partition.
+    Skewed {
+        keys: KeySampler,
+        topics: usize,
+        busy: usize,
+    },
     /// Kafka's choice for messages without keys (KIP-794). It moves on after `batch.size` bytes if
     /// that leaves no open batch behind, and at the latest after twice as many.
     Sticky {
@@ -79,7 +85,10 @@ impl MessageSource {
                 random.shuffle(&mut order);
                 Partitioner::Fixed { order, next: 0, width }
             }
-            (None, Some(keys)) => Partitioner::Keyed(keys),
+            (None, Some(keys)) => match options.topics.busy_topics {
+                Some(busy) => Partitioner::Skewed { keys, topics: options.topics.count, busy },
+                None => Partitioner::Keyed(keys),
+            },
             (None, None) => Partitioner::Sticky {
                 partition: random.usize(..partitions),
                 bytes: 0,
@@ -185,6 +194,12 @@ impl MessageSource {
             Partitioner::Keyed(keys) => {
                 to.append(now, (keys.draw(&mut self.random) % partitions as u64) as usize, due);
             }
+            Partitioner::Skewed { keys, topics, busy } => {
+                let among = if self.random.u8(..100) == 0 { *topics } else { *busy };
+                let size = partitions / *topics;
+                let index = (keys.draw(&mut self.random) % size as u64) as usize;
+                to.append(now, self.random.usize(..among) * size + index, due);
+            }
             Partitioner::Sticky { partition, bytes, record_bytes, batch_bytes } => {
                 let limit = *batch_bytes * if to.has_open_batch(*partition) { 2 } else { 1 };
                 if *bytes >= limit {
@@ -248,6 +263,26 @@ mod tests {
             let silent = requests[200..].iter().filter(|count| **count == 0).count();
             assert!(silent < 15, "{line}: {silent} of 300 milliseconds had no request");
         }
+    }
+
+    #[test]
+    fn the_busy_topics_get_nearly_all_messages_and_the_others_a_few() {
+        let line = "skewed --topics 10 --partitions 10 --busy-topics 2 --producers 1 --rate 20k";
+        let (mut source, mut to) = producers(line).remove(0);
+        let mut batches = [0; 10];
+        for now in (0..SECOND).step_by(5 * MILLISECOND as usize) {
+            source.admit(now, &mut to, &mut TrafficMeter::default());
+            while to.destinations[0].due_at <= now {
+                for it in &to.drain(now, 0, |_| true) {
+                    to.acknowledged(it);
+                    batches[it.partition / 10] += 1;
+                }
+            }
+        }
+        let (busy, quiet) = batches.split_at(2);
+        let is_skewed =
+            busy.iter().all(|it| *it > 1000) && quiet.iter().all(|it| (1..60).contains(it));
+        assert!(is_skewed, "{batches:?}");
     }
 
     /// How many messages of a run are due before `time`.
