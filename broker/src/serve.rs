@@ -192,6 +192,8 @@ impl StartingBroker {
         connections.reconfigure(ConfigSources { image, statics, node_id });
         let shared = Arc::new(ProcessState {
             answering: AtomicUsize::new(config.shards),
+            balance: Default::default(),
+            loans: ringlog_node::MemoryLoans::new(&config),
             quota_buckets: QuotaBuckets::new(QuotaWindow::of_broker(&config.statics)).into(),
             config,
             cluster,
@@ -343,7 +345,7 @@ pub(crate) fn shard_config(config: &Config) -> ShardConfig {
         backend: config.io_backend.demanded(),
         spin: config.spin,
         coalesce: config.coalesce,
-        memory: config.pool_capacity(),
+        memory: config.pool_capacity() + ringlog_node::borrowed_bytes_max(config),
         zero_copy: match config.fetch_path {
             FetchPath::Auto => ZeroCopy::UntilCopied,
             FetchPath::Copy => ZeroCopy::Never,

@@ -645,7 +645,7 @@ fn there_is_one_directory() {
             ),
             (vec![], vec![]),
         ] {
-            let request = AlterReplicaLogDirsRequest { dirs };
+            let request = AlterReplicaLogDirsRequest { dirs, shard: -1 };
             let told: AlterReplicaLogDirsResponse =
                 client.call(&alter_replica_log_dirs::API, version, &request);
             let all = told.results.iter().flat_map(|topic| &topic.partitions);

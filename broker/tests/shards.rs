@@ -101,3 +101,51 @@ fn an_operator_can_tell_the_threads_of_many_shards_apart() {
         assert_eq!(count, 1, "{expected} among {names:?}");
     }
 }
+
+#[test]
+#[ignore = "takes seconds"]
+fn busy_shards_keep_their_records_in_the_memory_of_the_idle_ones() {
+    let broker = start("--shards 16 --memory 1G");
+    let mut client = broker.client();
+    let topic = client.create("t", 3);
+    let batch = batch_of_size(900_000);
+    for _ in 0..90 {
+        (0..3).for_each(|index| _ = client.append(&topic, index, batch.clone()));
+    }
+    for (index, offset) in (0..3).flat_map(|index| (0..90).map(move |offset| (index, offset))) {
+        assert!(client.fetch(&topic, index, offset).records.unwrap().len() >= batch.len());
+    }
+    assert_eq!(broker.metrics().sum("ringlog_disk_bytes_total", &[("op", "read")]), 0.0);
+}
+
+#[test]
+#[ignore = "takes seconds"]
+fn the_commands_move_a_partition_and_show_the_busiest_ones() {
+    let broker = start("--shards 2 --memory 128M");
+    let mut client = broker.client();
+    let topic = client.create("orders", 2);
+    let cluster = |arguments: &str| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringlog"));
+        command.args(["cluster", "--bootstrap-server", &broker.address.to_string()]);
+        let output = command.args(arguments.split(' ')).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    for (arguments, expected) in [
+        ("orders 0 1", "Broker 1 has orders-0 on shard 1."),
+        ("orders 1 1", "Broker 1 has orders-1 on shard 1."),
+        ("orders 1 2", "that broker has no such shard"),
+        ("orders 2 1", "there is no such partition"),
+        ("orders 1 1 --broker 2", "broker 2 is not running"),
+    ] {
+        let output = cluster(&format!("move-to-shard {arguments}"));
+        assert!(output.contains(expected), "{output}");
+    }
+    assert_eq!(broker.metrics().sum("ringlog_shard_moves_total", &[("shard", "1")]), 1.0);
+    wait_until("the busier partition is named first", || {
+        client.append(&topic, 0, batch(&[b"small"]));
+        client.append(&topic, 1, batch_of_size(100_000));
+        let output = cluster("shards");
+        let last = output.lines().last().unwrap_or_default();
+        last.split_once("orders-1 (").is_some_and(|(_, rest)| rest.contains("orders-0 ("))
+    });
+}

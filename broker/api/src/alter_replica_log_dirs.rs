@@ -5,14 +5,19 @@
 //! listed under two directories, the last one counts. A partition that has no replica here gets
 //! REPLICA_NOT_AVAILABLE or UNKNOWN_TOPIC_OR_PARTITION, but a later replica is created in the
 //! directory.
+//!
+//! Ringlog's own field `shard` asks for a move between shards instead. A partition gets
+//! REASSIGNMENT_IN_PROGRESS until it is on that shard, and INVALID_REQUEST if there is none.
 
 use std::collections::BTreeMap;
 
-use ringlog_ids::DirIndex;
+use ringlog_ids::{DirIndex, ShardId};
+use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_partition::datadir::several::LogMoveNames;
 use ringlog_partition::replica::ReplicaRole;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
@@ -24,9 +29,45 @@ use super::{HandlerOutcome, MetadataCache, PARTITIONS_MAX, Request, denied};
 
 /// Answers an AlterReplicaLogDirs request.
 pub fn handle(metadata: &MetadataCache, request: &Request<'_>) -> HandlerOutcome {
-    respond_to_each(request, |path, name, index| {
-        request_move(metadata, path, name, index).err().unwrap_or(ErrorCode::None)
-    })
+    let mut moves = Vec::new();
+    let mut target = ShardId::FIRST;
+    let outcome = respond_to_each(request, |shard, path, name, index| {
+        if shard == -1 {
+            return request_move(metadata, path, name, index).err().unwrap_or(ErrorCode::None);
+        }
+        match shard_move(metadata, shard, name, index) {
+            Ok(None) => ErrorCode::None,
+            Ok(Some((partition, to))) => {
+                moves.push(partition);
+                target = to;
+                ErrorCode::ReassignmentInProgress
+            }
+            Err(code) => code,
+        }
+    });
+    match outcome {
+        HandlerOutcome::Respond(response) if !moves.is_empty() => {
+            HandlerOutcome::RespondAndMove(response, moves, target)
+        }
+        outcome => outcome,
+    }
+}
+
+/// The move that brings a partition to `shard`, unless it is there.
+fn shard_move(
+    metadata: &MetadataCache,
+    shard: i32,
+    name: &str,
+    index: i32,
+) -> Result<Option<(TopicPartition, ShardId)>, ErrorCode> {
+    let to = usize::try_from(shard).ok().filter(|it| *it < metadata.config.shards);
+    let to = ShardId::at(to.ok_or(ErrorCode::InvalidRequest)?);
+    let (partition, location) = metadata.placed(name, index)?;
+    if metadata.role(partition) == ReplicaRole::NoReplica {
+        return Err(ErrorCode::ReplicaNotAvailable);
+    }
+    let owner = if let PartitionLocation::OtherShard(it) = location { it } else { metadata.shard };
+    Ok((owner != to).then_some((partition, to)))
 }
 
 fn request_move(
@@ -70,13 +111,13 @@ fn request_move(
 
 /// Answers a client that lacks the right on the cluster.
 pub fn refuse(request: &Request<'_>) -> HandlerOutcome {
-    respond_to_each(request, |_, _, _| denied::CODE)
+    respond_to_each(request, |_, _, _, _| denied::CODE)
 }
 
-/// Gives each partition the code that `decide` makes of its directory, its topic and its index.
+/// Gives each partition the code that `decide` makes of its shard, directory, topic and index.
 fn respond_to_each(
     request: &Request<'_>,
-    decide: impl Fn(&str, &str, i32) -> ErrorCode,
+    mut decide: impl FnMut(i32, &str, &str, i32) -> ErrorCode,
 ) -> HandlerOutcome {
     let view = match AlterReplicaLogDirsRequest::decode(request.version, request.body) {
         Ok(view) => view,
@@ -99,7 +140,7 @@ fn respond_to_each(
     let results = found.into_iter().map(|(name, partitions)| {
         let one = |(partition_index, path)| AlterReplicaLogDirPartitionResult {
             partition_index,
-            error_code: decide(path, name, partition_index),
+            error_code: decide(view.shard, path, name, partition_index),
         };
         let partitions = partitions.into_iter().map(one).collect();
         AlterReplicaLogDirTopicResult { topic_name: name.to_string(), partitions }

@@ -85,7 +85,8 @@ pub fn handle(
     };
     if body.topics.is_some_and(|topics| topics.is_empty()) {
         return HandlerOutcome::Diagnose(request.respond_later(
-            move |HealthFindings { problems, warnings }| DescribeLogDirsResponse {
+            move |HealthFindings { problems, warnings, shards }| DescribeLogDirsResponse {
+                shards,
                 problems,
                 warnings,
                 ..describe(Vec::new())

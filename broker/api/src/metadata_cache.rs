@@ -33,6 +33,8 @@ pub struct MetadataCache {
     pub image: Arc<MetadataImage>,
     /// The location of each partition: on this shard, on another shard, or not on this broker.
     pub topics: Topics,
+    /// The partition that is changing its shard. New requests that change it wait meanwhile.
+    pub moving: Option<TopicPartition>,
     /// The partitions of all shards that take no writes.
     pub offline: Arc<OfflinePartitions>,
     /// The log directories.

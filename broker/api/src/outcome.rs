@@ -40,6 +40,8 @@ pub enum HandlerOutcome {
     Respond(EncodedResponse<Slice>),
     /// Send this reply, and then have these topics created.
     RespondAndCreate(EncodedResponse<Slice>, Box<AutoTopicCreation>),
+    /// Send this reply, and then have these partitions moved to this shard.
+    RespondAndMove(EncodedResponse<Slice>, Vec<TopicPartition>, ringlog_ids::ShardId),
     /// Close the connection, and log this reason.
     Close(String),
     /// The same for a request that exceeds a limit of Ringlog's. `/health` shows the reason too.

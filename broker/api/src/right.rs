@@ -104,6 +104,7 @@ pub fn completed(outcome: HandlerOutcome, complete: Complete) -> HandlerOutcome 
         HandlerOutcome::Close(_) | HandlerOutcome::TooLarge(_) => outcome,
         HandlerOutcome::CallCoordinators(_)
         | HandlerOutcome::RespondAndCreate(..)
+        | HandlerOutcome::RespondAndMove(..)
         | HandlerOutcome::CallPartitions(_)
         | HandlerOutcome::FindOffsets(..)
         | HandlerOutcome::ReadShareOffsets(_)

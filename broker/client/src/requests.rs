@@ -90,7 +90,13 @@ pub fn delete_records(
 /// Asks a broker to move one of its replicas to its log directory `path`.
 pub fn move_replica(topic: &str, index: i32, path: &str) -> AlterReplicaLogDirsRequest {
     let topics = vec![AlterReplicaLogDirTopic { name: topic.into(), partitions: vec![index] }];
-    AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir { path: path.into(), topics }] }
+    let dirs = vec![AlterReplicaLogDir { path: path.into(), topics }];
+    AlterReplicaLogDirsRequest { dirs, ..Default::default() }
+}
+
+/// Asks a Ringlog broker to move one of its replicas to another of its shards.
+pub fn move_to_shard(topic: &str, index: i32, shard: i32) -> AlterReplicaLogDirsRequest {
+    AlterReplicaLogDirsRequest { shard, ..move_replica(topic, index, "") }
 }
 
 /// Asks for the settings `keys`, or for all settings, of the named resources.

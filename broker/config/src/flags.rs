@@ -103,6 +103,16 @@ pub enum ReplicationMode {
     Fetch,
 }
 
+/// Whether partitions move between the shards by themselves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ShardBalancing {
+    /// A busy shard gives partitions to shards that have less work.
+    On,
+    /// Partitions stay on their shards.
+    Off,
+}
+
 /// How log lines look.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -245,9 +255,13 @@ pub struct Flags {
     /// but at most one for each 64 MiB of memory]
     #[arg(long, env = "RINGLOG_SHARDS", value_name = "COUNT", help_heading = PERFORMANCE)]
     pub shards: Option<usize>,
+    /// Whether the broker moves partitions from busy shards to idle ones [default: on]
+    #[arg(long, env = "RINGLOG_SHARD_BALANCING", value_name = "MODE")]
+    #[arg(help_heading = PERFORMANCE)]
+    pub shard_balancing: Option<ShardBalancing>,
     /// The cores to pin the shards to, such as 0,2,4-7, or `none` to turn pinning off. If there are
     /// more shards than cores, they share them [default: one hyperthread of each allowed core, if
-    /// there is a shard for each]
+    /// there is a shard for each, and no CPU quota keeps the process from using them all]
     #[arg(long, env = "RINGLOG_CPUS", value_name = "LIST", help_heading = PERFORMANCE)]
     pub cpus: Option<String>,
     /// The memory that all shards may use together, such as 512M, 4G or 4Gi [default: a quarter of
@@ -344,6 +358,7 @@ impl Flags {
             journal_size: self.journal_size.or(weaker.journal_size),
             fetch_path: self.fetch_path.or(weaker.fetch_path),
             memory: self.memory.or(weaker.memory),
+            shard_balancing: self.shard_balancing.or(weaker.shard_balancing),
             spin_micros: self.spin_micros.or(weaker.spin_micros),
             coalesce_micros: self.coalesce_micros.or(weaker.coalesce_micros),
             log_format: self.log_format.or(weaker.log_format),

@@ -49,7 +49,7 @@ use self::error::invalid;
 pub use self::error::{ConfigError, InvalidValue};
 pub use self::flags::{
     ConsoleFlag, DurabilityFlag, FetchPath, Flags, IoBackend, IoMode, LogFormat, RegistryFlag,
-    ReplicationMode, retired_option,
+    ReplicationMode, ShardBalancing, retired_option,
 };
 pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen, RegistryAccess};
 pub use self::ids::random_uuid;
@@ -64,6 +64,8 @@ pub use self::tier::TierConfig;
 
 /// The most shards that one process may run.
 pub const SHARDS_MAX: usize = 256;
+/// A shard borrows at most what this many others can lend. Its pool needs address space for that.
+const LENDERS_MAX: usize = 14;
 /// The parts of uploads to the bucket may use 1/8 of a shard's memory.
 const UPLOAD_MEMORY_SHARE: u64 = 8;
 /// The most parts that a shard uploads at a time. One connection to S3 carries about 80 MB/s.
@@ -110,6 +112,8 @@ pub struct Config {
     pub is_broker: bool,
     /// Number of shards, 1..=[`SHARDS_MAX`].
     pub shards: usize,
+    /// Whether partitions move from busy shards to idle ones.
+    pub balances_shards: bool,
     /// The cores to which the shards are pinned in turn, unless pinning is off.
     pub cpus: Option<Vec<usize>>,
     /// When a record is acknowledged, unless its topic says otherwise.
@@ -209,8 +213,9 @@ impl MachineResources {
             return (1, None);
         }
         // With spare cores, pin only if `--cpus` was given: other processes may also pick the first
-        // cores.
-        let takes_all_cores = flags.cpus.is_none() && shards >= self.cpus.len();
+        // cores. A quota is no cpuset, so what it leaves over belongs to other containers.
+        let is_shared = self.cpu_quota.is_some_and(|quota| quota < allowed.len());
+        let takes_all_cores = flags.cpus.is_none() && shards >= self.cpus.len() && !is_shared;
         // Two shards are pinned to one CPU only if `--cpus` leaves no choice.
         (shards, listed.or((takes_all_cores && shards <= allowed.len()).then_some(allowed)))
     }
@@ -481,6 +486,7 @@ impl Config {
             controller,
             is_broker,
             shards,
+            balances_shards: flags.shard_balancing != Some(ShardBalancing::Off),
             cpus,
             durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
             io: flags.io.unwrap_or(IoMode::Auto),
@@ -516,12 +522,18 @@ impl Config {
         LogConfig { producers_max: self.memory_per_shard as usize / 4 / PRODUCER_BYTES, ..config }
     }
 
-    /// The address space of a shard's pool, in bytes. Beyond the shard's memory, it has room for
-    /// one batch of the largest size in each direction.
+    /// The most bytes in a shard's pool, apart from borrowed ones. Beyond the shard's memory, it
+    /// has room for one batch of the largest size in each direction.
     pub fn pool_capacity(&self) -> usize {
         // A log or a leader may have batches that came in under Kafka's default limit.
         let batch_bytes_max = (self.defaults.socket_request_max_bytes as usize).max(100 << 20);
         self.memory_per_shard as usize + 2 * batch_bytes_max
+    }
+
+    /// The most bytes that a shard's cache may borrow from the other shards, which lend up to half
+    /// of their memory.
+    pub fn borrowed_bytes_max(&self) -> usize {
+        self.memory_per_shard as usize * (self.shards - 1).min(LENDERS_MAX) / 2
     }
 
     /// Bytes of a shard's memory for the downloads in flight.
@@ -725,8 +737,12 @@ mod tests {
     #[test]
     fn shards_are_as_many_as_may_run() {
         let of = |quota, shards| {
-            let machine =
-                MachineResources { cpus: (0..8).collect(), cpu_quota: quota, ..machine() };
+            let machine = MachineResources {
+                cpus: (0..8).collect(),
+                siblings: (8..16).collect(),
+                cpu_quota: quota,
+                ..machine()
+            };
             let flags = Flags { shards, ..Flags::default() };
             let config = Config::resolve(flags, Flags::default(), &machine).unwrap();
             (config.shards, config.cpus.is_some())
@@ -734,6 +750,8 @@ mod tests {
         assert_eq!(of(None, None), (8, true));
         assert_eq!(of(None, Some(1)), (1, false), "another broker may be here");
         assert_eq!(of(Some(2), None), (2, false));
+        assert_eq!(of(Some(8), None), (8, false), "the other hyperthreads are not ours");
+        assert_eq!(of(Some(16), None), (8, true));
         for (text, cores) in [
             ("max 100000", None),
             ("-1", None),

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use ringlog_metadata::cluster::availability::{PartitionList, ReplicaShortage};
 use ringlog_metadata::cluster::write_health::WriteHealth;
+use ringlog_metadata::placement::balance::SATURATED_PERCENT;
 use ringlog_metrics::ShardSnapshot;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_metrics::outcomes::{FailingRequests, FailureSymptom, LATE};
@@ -22,6 +23,7 @@ use ringlog_metrics::snapshot::{LogDirMetrics, shortages};
 use ringlog_metrics::status::{ControllerOutage, HealthFindings, NewAddress, ProcessStatus};
 use ringlog_metrics::waits::{LONG_WAIT, WaitingRequests};
 use ringlog_partition::tier::replica::TierProblem;
+use ringlog_wire::api::describe_log_dirs::{NamedWork, ShardLoad};
 use serde_json::{Value, json};
 
 /// Everything that is known about the broker at one moment.
@@ -178,7 +180,8 @@ pub fn health(broker: &BrokerSnapshot) -> HealthVerdict {
 
 /// The reasons and the warnings of [`health`].
 pub fn findings(broker: &BrokerSnapshot) -> HealthFindings {
-    HealthFindings { problems: broker.run(HEALTH_CHECKS), warnings: broker.run(WARNINGS) }
+    let shards = broker.snapshots.iter().map(|it| it.load.clone()).collect();
+    HealthFindings { problems: broker.run(HEALTH_CHECKS), warnings: broker.run(WARNINGS), shards }
 }
 
 /// Like [`findings`], for a shard that has surveyed the broker itself.
@@ -256,23 +259,34 @@ fn silent_shards(broker: &BrokerSnapshot) -> Vec<String> {
     silent.map(problem).collect()
 }
 
+/// Warns of the shards that have no time left, while another one is half idle.
 fn saturated_shards(broker: &BrokerSnapshot) -> Vec<String> {
-    let lowest = broker.snapshots.iter().map(|it| it.busy_percent).min().unwrap_or(0);
-    let warning = |ShardSnapshot { shard, busy_percent, saturated_by, .. }: &ShardSnapshot| {
-        let named = |(name, records): &(String, i64)| format!("{name} ({records} records/s)");
-        let busiest: Vec<_> = saturated_by.as_ref()?.iter().map(named).collect();
-        let cause = if busiest.is_empty() {
-            "Its partitions get no records, so its connections keep it busy.".into()
+    let loads = || broker.snapshots.iter().map(|it| &it.load);
+    let lowest = loads().map(|it| it.busy_percent).min().unwrap_or(0);
+    let warning = |load: &ShardLoad| {
+        let ShardLoad { shard, busy_percent, partitions, connection, .. } = load;
+        let percent = |part: &NamedWork| part.work * 100 / load.work.max(1);
+        let is_alone = |part: &&NamedWork| percent(part) >= 75;
+        let cause = if let Some(NamedWork { name, .. }) = partitions.first().filter(is_alone) {
+            format!("The partition {name} alone fills it. Spread its records over more partitions.")
+        } else if is_alone(&connection) {
+            format!("One connection of {} alone fills it. Use more clients.", connection.name)
         } else {
-            format!("Its busiest partitions are {}.", busiest.join(", "))
+            let named = |it: &NamedWork| format!(", {} has {} %", it.name, percent(it));
+            format!(
+                "Its connections have {} % of its work{}. One core serves each partition and each \
+                 connection. Only partitions can move, unless --shard-balancing is off.",
+                load.connections_work * 100 / load.work.max(1),
+                String::from_iter(partitions.iter().map(named))
+            )
         };
-        Some(format!(
+        format!(
             "Shard {shard} is {busy_percent} % busy, while another shard is {lowest} % busy. \
-             {cause} One core serves each partition and each connection, so spread the load over \
-             more of them."
-        ))
+             {cause}"
+        )
     };
-    broker.snapshots.iter().filter_map(warning).collect()
+    let is_saturated = |it: &&ShardLoad| it.busy_percent >= SATURATED_PERCENT as i32;
+    loads().filter(|it| is_saturated(it) && lowest < 50).map(warning).collect()
 }
 
 fn saturated_volumes(broker: &BrokerSnapshot) -> Vec<String> {
@@ -739,18 +753,26 @@ mod tests {
     }
 
     #[test]
-    fn a_saturated_shard_is_a_warning_that_names_its_busiest_partitions() {
-        let saturated_by = Some(vec![("orders-3".into(), 9000)]);
-        let busy = ShardSnapshot { busy_percent: 97, saturated_by, ..shard(1) };
-        let idle = ShardSnapshot { busy_percent: 4, ..shard(0) };
-        let health = health(&BrokerSnapshot {
-            shards: 2,
-            snapshots: vec![idle, busy],
-            ..BrokerSnapshot::default()
-        });
-        let expected = "Shard 1 is 97 % busy, while another shard is 4 % busy. Its busiest \
-            partitions are orders-3 (9000 records/s).";
-        assert!(health.is_good && health.body["warnings"].to_string().contains(expected));
+    fn a_saturated_shard_is_a_warning_that_names_what_fills_it() {
+        let cases = [
+            (80, 10, "The partition orders-3 alone fills it."),
+            (10, 80, "One connection of User:bob alone fills it."),
+            (40, 30, "Its connections have 60 % of its work, orders-3 has 40 %."),
+        ];
+        for (partition, connection, expected) in cases {
+            let load = ShardLoad {
+                shard: 1,
+                busy_percent: 97,
+                work: 100,
+                connections_work: 100 - partition,
+                partitions: vec![NamedWork { name: "orders-3".into(), work: partition }],
+                connection: NamedWork { name: "User:bob".into(), work: connection },
+            };
+            let snapshots = vec![shard(0), ShardSnapshot { load, ..shard(1) }];
+            let health = health(&BrokerSnapshot { shards: 2, snapshots, ..Default::default() });
+            let expected = format!("97 % busy, while another shard is 0 % busy. {expected}");
+            assert!(health.is_good && health.body["warnings"].to_string().contains(&expected));
+        }
     }
 
     #[test]
@@ -792,7 +814,7 @@ mod tests {
             &"the group huge",
         );
         snapshots[1].shortages = refusals.metrics(0);
-        let HealthFindings { problems, warnings } = diagnose(2, snapshots, Default::default());
+        let HealthFindings { problems, warnings, .. } = diagnose(2, snapshots, Default::default());
         assert!(problems.is_empty() && warnings[0].contains("the group huge"));
     }
 

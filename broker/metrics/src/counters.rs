@@ -266,6 +266,20 @@ pub struct ShardCounters {
     pub traffic: TrafficCounters,
     /// The copies of requests.
     pub copied: CopiedBytes,
+    /// The balancing of the shards.
+    pub balance: BalanceCounters,
+}
+
+/// One shard's part in the balancing of the shards.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BalanceCounters {
+    /// The estimated CPU time of its partitions and connections, in microseconds. It grows at the
+    /// end of each measurement.
+    pub work_micros: u64,
+    /// The partitions that it has taken over from other shards.
+    pub moves: u64,
+    /// The moves of its partitions that were given up.
+    pub moves_failed: u64,
 }
 
 /// Retention and compaction on one shard.
@@ -329,6 +343,7 @@ impl Default for ShardCounters {
             gone: TopicCounters::default(),
             traffic: TrafficCounters::default(),
             copied: CopiedBytes::default(),
+            balance: BalanceCounters::default(),
         }
     }
 }

@@ -625,7 +625,24 @@ fn loops(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     for shard in shards {
         text.sample(&[("shard", &shard.name)], shard.metrics.reactor.cpu.as_secs_f64());
     }
-    let each: [Row<ShardMetrics>; 8] = [
+    let help = "The estimated processor time of the shard's partitions and connections.";
+    text.family("ringlog_shard_work_seconds_total", MetricKind::Counter, help);
+    for shard in shards {
+        text.sample(&[("shard", &shard.name)], shard.metrics.balance.work_micros as f64 / 1e6);
+    }
+    let each: [Row<ShardMetrics>; 10] = [
+        (
+            "ringlog_shard_moves_total",
+            MetricKind::Counter,
+            "Partitions that the shard has taken over from other shards.",
+            |metrics| metrics.balance.moves,
+        ),
+        (
+            "ringlog_shard_moves_failed_total",
+            MetricKind::Counter,
+            "Moves to other shards that were given up. The partitions stayed on this shard.",
+            |metrics| metrics.balance.moves_failed,
+        ),
         (
             "ringlog_shard_turns_total",
             MetricKind::Counter,

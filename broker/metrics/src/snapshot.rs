@@ -9,6 +9,7 @@ use ringlog_metadata::cluster::availability::UnavailablePartitions;
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::tier::replica::TierProblem;
 use ringlog_shard::ReactorStats;
+use ringlog_wire::api::describe_log_dirs::ShardLoad;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Histogram, TopicCounters};
@@ -133,6 +134,8 @@ pub struct ShardMetrics {
     pub reactor: ReactorStats,
     /// The copies of requests.
     pub copied: crate::counters::CopiedBytes,
+    /// The balancing of the shards.
+    pub balance: crate::counters::BalanceCounters,
     /// The request counters, indexed by API key.
     pub apis: Box<[ApiCounters]>,
     /// Errors that were answered, by API key and code.
@@ -249,6 +252,8 @@ pub struct ShardTotals {
     pub latencies: [Histogram; 3],
     /// Processor time that the shard's thread has used.
     pub cpu: Duration,
+    /// What the shard has done in its last measurement.
+    pub load: ShardLoad,
     /// The number of connections.
     pub connections: usize,
     /// Bytes of the shard's memory that are in use, mostly as a cache.
@@ -300,11 +305,8 @@ pub struct ShardSnapshot {
     pub has_internal_error: bool,
     /// Whether the shard should have journals, and cannot write them.
     pub lacks_journal: bool,
-    /// The percentage of its time in which the shard has had work lately.
-    pub busy_percent: u32,
-    /// Present if the shard has been saturated for some time while another one was idle. It has the
-    /// partitions that got the most records, each with their number per second.
-    pub saturated_by: Option<Vec<(String, i64)>>,
+    /// What the shard has done in its last measurement.
+    pub load: ShardLoad,
     /// What the requests of clients wait for.
     pub waits: Vec<crate::waits::WaitingRequests>,
     /// The partitions that lack replicas. Only shard 0 looks for them.

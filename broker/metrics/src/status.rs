@@ -256,12 +256,14 @@ impl ProcessStatus {
 }
 
 /// What `/health` says.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct HealthFindings {
     /// What makes clients fail, and what to do about it.
     pub problems: Vec<String>,
     /// What slows clients down, affects only its own cause, or will soon be a problem.
     pub warnings: Vec<String>,
+    /// The load of each shard that has answered.
+    pub shards: Vec<ringlog_wire::api::describe_log_dirs::ShardLoad>,
 }
 
 /// The current [`ProcessStatus`], shared by all threads. It is never locked on the data path.

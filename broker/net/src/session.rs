@@ -128,6 +128,15 @@ impl EncodedBytes {
     }
 }
 
+/// The answered requests of a connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConnectionTraffic {
+    /// Their number.
+    pub requests: u64,
+    /// Their bytes, with those of their responses.
+    pub bytes: u64,
+}
+
 /// The bytes of a connection's output that were held, and that had been sent, at a tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OutputProgress {
@@ -165,6 +174,10 @@ pub struct ClientSession<S> {
     unanswered_bytes: usize,
     /// The memory of the replies; see `node::clients::output`.
     pub encoded: EncodedBytes,
+    /// Whether the next request has had its turn after a [`StallReason::Output`].
+    pub has_waited_for_output: bool,
+    /// What the connection has carried since the shard last measured its work.
+    pub traffic: ConnectionTraffic,
     /// The frames and bytes that the connection has used in the current turn.
     pub share: ConnectionShare,
     /// The part of the first buffered request that is not in `input`.
@@ -206,6 +219,8 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
             handled: 0,
             copied: 0,
             pooled: None,
+            has_waited_for_output: false,
+            traffic: ConnectionTraffic::default(),
             share: ConnectionShare::default(),
             slots: VecDeque::new(),
             first: 0,
@@ -402,14 +417,19 @@ impl<S: Deref<Target = [u8]>> ClientSession<S> {
         sequence: u64,
         response: Option<EncodedResponse<S>>,
     ) -> InFlightRequest {
-        self.blocking_request.take_if(|it| *it == sequence);
+        if self.blocking_request.take_if(|it| *it == sequence).is_some() {
+            self.has_waited_for_output = false;
+        }
         let index = sequence.checked_sub(self.first).expect("a request is answered once");
         // The oldest request's reply is sent at once, so it does not count as queued.
-        let bytes = if index == 0 { 0 } else { response.as_ref().map_or(0, EncodedResponse::size) };
+        let size = response.as_ref().map_or(0, EncodedResponse::size);
+        let bytes = if index == 0 { 0 } else { size };
         self.ready_bytes += bytes;
         let slot = &mut self.slots[usize::try_from(index).expect("a small index")];
         let ResponseSlot::Waiting(started) = *slot else { panic!("a request is answered once") };
         self.unanswered_bytes -= started.bytes as usize;
+        self.traffic.requests += 1;
+        self.traffic.bytes += u64::from(started.bytes) + size as u64;
         *slot = ResponseSlot::Ready { response, bytes, started };
         started
     }

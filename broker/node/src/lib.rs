@@ -7,7 +7,7 @@
 //! |--|--|
 //! | `service` | the callbacks of the shard's loop, the list of periodic work, and the shutdown |
 //! | `clients` | connections, frames, backpressure and quotas |
-//! | `components` | the routing of requests, messages and events to the components below |
+//! | `components` | the routing of requests, messages and events; the balancing of the shards |
 //! | `shares` | share sessions, share fetches, and the share partitions of this shard's logs |
 //! | `requests` | produces, fetches and the other requests that take more than one turn |
 //! | `peers` | connections to other brokers: transaction markers, and one follower for each |
@@ -54,5 +54,6 @@ mod tier;
 pub use self::context::shared::{ClosedLog, ProcessState, StoppedShard};
 pub use self::logs::closing::close_logs;
 pub use self::logs::lifecycle::{OpenedLog, open_at_start};
+pub use self::memory::loans::{MemoryLoans, borrowed_bytes_max};
 pub use self::message::ShardMessage;
 pub use self::service::{ShardStartup, run_shards};

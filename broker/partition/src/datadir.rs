@@ -12,6 +12,7 @@
 //! ringlog.producers       what a clean stop knew of idempotent producers beyond Kafka's snapshots
 //! ringlog.reserve         no content: disk space to give up when the volume is full
 //! ringlog.spare           any content: an inode to use when the volume has none left
+//! ringlog.shards          with several shards, the shard of each partition; it may be deleted
 //! ringlog.address         in a cluster with host names: the node's IP address, and since when
 //! ringlog.survey          in a cluster: the retention settings that other brokers have told
 //! ```
@@ -64,6 +65,8 @@ pub const RESERVE: &str = "ringlog.reserve";
 /// The private file whose inode lets the other files of its directory be replaced when the volume
 /// has no inodes left. The root and the metadata log each have one.
 pub const SPARE: &str = "ringlog.spare";
+/// The file that keeps the [placement](ringlog_metadata::placement) for the next start.
+pub const SHARDS: &str = "ringlog.shards";
 /// A directory at the root of every ext4 file system; it is ignored.
 pub const LOST_AND_FOUND: &str = "lost+found";
 /// The version of the directory's layout that this build reads and writes.

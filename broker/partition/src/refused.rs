@@ -17,6 +17,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 use ringlog_metadata::TopicPartition;
+use ringlog_wire::Uuid;
 
 pub use self::early::RequestedTopic;
 pub use self::order::{Overflow, ProducerOrder};
@@ -110,6 +111,17 @@ impl<O: Ord + Clone, R> RefusalTable<O, R> {
     }
 }
 
+impl<R> RefusalTable<Uuid, R> {
+    /// Moves the refusals of the partition `of` into the table `to`.
+    fn transfer(&mut self, of: TopicPartition, to: &mut Self) {
+        let Some(own) = self.by_owner.get_mut(&of.topic) else { return };
+        for (key, DatedRefusal { refusal, at_ms }) in own.extract_if(|key, _| key.0 == of) {
+            self.count -= 1;
+            to.insert(&of.topic, key, refusal, at_ms);
+        }
+    }
+}
+
 fn keep_latest<R>(refusals: &mut HashMap<Key, DatedRefusal<R>>, count: usize) {
     if refusals.len() > count {
         // The keys break ties, so that a simulation does not depend on the order of a hash table.
@@ -122,8 +134,6 @@ fn keep_latest<R>(refusals: &mut HashMap<Key, DatedRefusal<R>>, count: usize) {
 #[cfg(test)]
 mod tests {
     use std::ops::Range;
-
-    use ringlog_wire::Uuid;
 
     use super::*;
 

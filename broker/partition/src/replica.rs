@@ -624,6 +624,15 @@ impl<M: ChunkAllocator> Partition<M> {
         out.moved.append(&mut self.session_watchers);
     }
 
+    /// Prepares the replica for another shard. Its waiting writes go with it, but the fetches are
+    /// woken, because they have to find it there.
+    pub fn leave_shard(&mut self, out: &mut PartitionProgress) {
+        self.wake_all(out);
+        if let RoleState::Leader(leader) = &mut self.state {
+            leader.repeat_proposal();
+        }
+    }
+
     /// Unregisters `watcher`.
     pub fn unwatch(&mut self, watcher: FetchWatcher) {
         self.watchers.retain(|other| *other != watcher);

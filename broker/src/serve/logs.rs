@@ -18,6 +18,7 @@ use ringlog_metadata::placement::ShardPlacement;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{MetadataImage, TopicPartition, ids};
 use ringlog_node::{OpenedLog, open_at_start};
+use ringlog_partition::datadir::SHARDS;
 use ringlog_partition::datadir::assignments::DirAssignments;
 use ringlog_partition::datadir::several::{self, DIRECTORIES, ListedDirectory};
 use ringlog_partition::datadir::{
@@ -126,6 +127,11 @@ pub(super) fn open(
     let recovered = dirs.open.iter().zip(roots).zip(listings).map(recover);
     let mut recovered = recovered.collect::<Result<Vec<_>, _>>()?;
 
+    if let Ok(saved) = dirs.open[DirIndex::FIRST].data.read_file(SHARDS)
+        && !placement.restore(&String::from_utf8_lossy(&saved), image)
+    {
+        tracing::info!("the number of shards has changed, so the partitions are placed anew");
+    }
     let shard_of = |topic_partition: TopicPartition| {
         let topic =
             image.topic(topic_partition.topic).expect("only the logs of the image are opened");

@@ -656,7 +656,7 @@ fn settings() -> Vec<Case> {
 fn cluster() -> Vec<Case> {
     vec![
         case!(alter_replica_log_dirs AlterReplicaLogDirsResponse "" [(Alter, CLUSTER)]
-            |_| AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir {
+            |_| AlterReplicaLogDirsRequest { shard: -1, dirs: vec![AlterReplicaLogDir {
                 path: "/nowhere".into(),
                 topics: vec![AlterReplicaLogDirTopic { name: OTHER.into(), partitions: vec![0] }],
             }] }),

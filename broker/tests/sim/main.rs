@@ -18,6 +18,8 @@
 //!
 //! The patches in `broker/tests/planted` are deliberate bugs, which show that the checks work.
 //!
+//! Partitions keep moving between the shards of each broker, while the clients and the faults act.
+//!
 //! In each kind of simulation, every fifth seed also runs a share group (`clients::worker`). If
 //! `RINGLOG_ONLY_QUEUES` is set, the other seeds are skipped.
 //!

@@ -28,7 +28,7 @@ pub use chunk::{AppendChunk, ReadBuf, Slice};
 pub use pool::BufferPool;
 pub(crate) use pool::PoolMemory;
 pub use receive_chunk::ReceiveChunk;
-pub use region::{MemoryRegion, trim_heap};
+pub use region::{MemoryRegion, is_address_space_free, trim_heap};
 pub use write_range::WriteRange;
 
 /// The unit of direct I/O: addresses, lengths and file offsets are multiples of it.

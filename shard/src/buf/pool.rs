@@ -1,8 +1,7 @@
 //! The pool: one region cut into megabytes, each megabyte cut into pieces of one size.
 //!
-//! The region's size is the pool's *capacity*, at which allocations fail. The *budget* is lower and
-//! can change. The pool does not enforce it: whoever can wait asks [`BufferPool::has_capacity`]
-//! first.
+//! Allocations fail at the pool's *capacity*, which is at most the region's size. The *budget* is
+//! lower. The pool does not enforce it: whoever can wait asks [`BufferPool::has_capacity`] first.
 //!
 //! Invariant: a megabyte holds pieces of only one size. When its last piece returns, it can serve
 //! any size again, so fragmentation does not permanently reduce the budget.
@@ -65,6 +64,8 @@ struct Superblock {
 pub struct BufferPool {
     shared: Arc<SharedPoolState>,
     supers: Vec<Superblock>,
+    /// How many megabytes can be in use at most.
+    capacity: usize,
     /// How many megabytes should be in use at most.
     budget: usize,
     /// Whether the whole budget is pre-faulted, and not only what will be needed soon.
@@ -122,6 +123,7 @@ impl BufferPool {
         Ok(BufferPool {
             shared: Arc::new(shared),
             supers: vec![Superblock::default(); count],
+            capacity: count,
             budget: count,
             touches_all: false,
             empty: VecDeque::new(),
@@ -151,9 +153,14 @@ impl BufferPool {
         self.aim_prefaulter();
     }
 
+    /// Sets the capacity to `bytes`, rounded up to a megabyte, but at most to its first value.
+    pub fn set_capacity(&mut self, bytes: usize) {
+        self.capacity = bytes.div_ceil(CHUNK_BYTES_MAX).min(self.supers.len());
+    }
+
     /// Sets the budget to `bytes`, rounded up to a megabyte, but at most to the capacity.
     pub fn set_budget(&mut self, bytes: usize) {
-        self.budget = bytes.div_ceil(CHUNK_BYTES_MAX).min(self.supers.len());
+        self.budget = bytes.div_ceil(CHUNK_BYTES_MAX).min(self.capacity);
         if self.taken > 0 || self.touches_all {
             self.aim_prefaulter();
         }
@@ -300,6 +307,9 @@ impl BufferPool {
     /// the capacity is exhausted.
     fn take_empty(&mut self) -> Option<u32> {
         self.collect_touched();
+        if self.in_use() >= self.capacity {
+            return None;
+        }
         let taken = self.empty.pop_back().or_else(|| self.take_untouched());
         self.aim_prefaulter();
         taken

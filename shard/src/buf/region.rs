@@ -21,6 +21,13 @@ pub fn trim_heap() {
     }
 }
 
+/// Whether address space that is never used costs nothing. With `vm.overcommit_memory=2`, Linux
+/// counts it as memory.
+pub fn is_address_space_free() -> bool {
+    crate::seam::simulated!(true);
+    !std::fs::read_to_string("/proc/sys/vm/overcommit_memory").is_ok_and(|it| it.trim() == "2")
+}
+
 /// A span of zeroed memory.
 #[derive(Debug)]
 pub struct MemoryRegion {

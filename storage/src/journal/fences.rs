@@ -56,6 +56,20 @@ impl JournalFences {
         self.next(of).or(self.stranded.contains_key(&of).then_some((last, None)))
     }
 
+    /// Takes out what the next owner of a partition must know. The old entries may stay in this
+    /// shard's journals, because a replay of them does no harm until a fence is needed.
+    pub fn hand_over(&mut self, of: TopicPartition) -> JournalFences {
+        let partitions = self.partitions.remove_entry(&of).into_iter().collect();
+        JournalFences { era: self.era, partitions, ..JournalFences::default() }
+    }
+
+    /// Takes in the result of another shard's [`JournalFences::hand_over`]. A fence applies to the
+    /// journals of all shards, so the era must not fall behind that of the previous owner.
+    pub fn take_over(&mut self, mut handed: JournalFences) {
+        self.era = self.era.max(handed.era);
+        self.partitions.append(&mut handed.partitions);
+    }
+
     /// Forgets a deleted topic. Its entries need no fence, because its id is never used again.
     pub fn forget(&mut self, topic: Uuid) {
         self.stranded.retain(|of, _| of.topic != topic);

@@ -21,6 +21,9 @@ messages! {
     AlterReplicaLogDirsRequest, flexible 2 {
         /// One entry for each log directory.
         dirs: Vec<AlterReplicaLogDir> => 0+;
+        /// Ringlog's own field: the shard that should get the partitions, or -1. With a shard, the
+        /// partitions stay in their directories.
+        shard: i32 => 2+, tag 10014, default -1;
     }
 
     /// A log directory and the partitions to move into it.

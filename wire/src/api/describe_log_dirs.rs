@@ -44,6 +44,33 @@ messages! {
         warnings: Vec<String> => 2+ ignorable, tag 10012;
         /// Ringlog's own field: the ids of the log directories that are not fit.
         unfit_dirs: Vec<Uuid> => 2+ ignorable, tag 10013;
+        /// Ringlog's own field: the load of each shard, if the request's list of topics is empty.
+        shards: Vec<ShardLoad> => 2+ ignorable, tag 10014;
+    }
+
+    /// What a shard has done in its last measurement. Work is the estimated CPU time, in
+    /// microseconds per second.
+    ShardLoad, flexible 2 {
+        /// The shard's number.
+        shard: i32 => 0+;
+        /// The share of its time in which the shard has had work, from 0 to 100.
+        busy_percent: i32 => 0+;
+        /// The work of its partitions and its connections.
+        work: i64 => 0+;
+        /// The work of its connections.
+        connections_work: i64 => 0+;
+        /// Its busiest partitions, in descending order.
+        partitions: Vec<NamedWork> => 0+;
+        /// Its busiest connection, by its client.
+        connection: NamedWork => 0+, default NamedWork::default();
+    }
+
+    /// A part of a shard's work.
+    NamedWork, flexible 2 {
+        /// What has caused the work.
+        name: String => 0+;
+        /// The work.
+        work: i64 => 0+;
     }
 
     /// A directory.

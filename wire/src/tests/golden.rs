@@ -90,6 +90,7 @@ fn describe_log_dirs_version_5() {
         is_cordoned: true,
     };
     let response = DescribeLogDirsResponse {
+        shards: Vec::new(),
         write_health: 0,
         unfit_dirs: Vec::new(),
         problems: Vec::new(),

@@ -24,6 +24,8 @@ const OWN: &[&str] = &[
     "log_ends",
     "write_health",
     "unfit_dirs",
+    "shards",
+    "shard",
     "scram_user",
     "problems",
     "warnings",
@@ -197,10 +199,23 @@ fn write_txn_markers_agrees() {
 }
 
 #[test]
+fn alter_replica_log_dirs_agrees() {
+    use alter_replica_log_dirs::*;
+    for version in API.versions() {
+        check_with::<AlterReplicaLogDirsRequest, theirs::AlterReplicaLogDirsRequest>(
+            version,
+            |it| it.shard = -1,
+        );
+        check::<AlterReplicaLogDirsResponse, theirs::AlterReplicaLogDirsResponse>(version);
+    }
+}
+
+#[test]
 fn describe_log_dirs_agrees() {
     let without_own_fields = |it: &mut describe_log_dirs::DescribeLogDirsResponse| {
         (it.write_health, it.problems, it.warnings) = Default::default();
         it.unfit_dirs.clear();
+        it.shards.clear();
     };
     // The oracle's schemas end at 4; version 5 is in `golden`.
     for version in 1..=4 {
@@ -302,10 +317,6 @@ apis! {
         AlterPartitionReassignmentsRequest
         AlterPartitionReassignmentsResponse
         alter_partition_reassignments::API.versions();
-    alter_replica_log_dirs_agrees: alter_replica_log_dirs
-        AlterReplicaLogDirsRequest
-        AlterReplicaLogDirsResponse
-        alter_replica_log_dirs::API.versions();
     delete_records_agrees: delete_records DeleteRecordsRequest DeleteRecordsResponse
         delete_records::API.versions();
     offset_for_leader_epoch_agrees: offset_for_leader_epoch OffsetForLeaderEpochRequest

@@ -92,6 +92,10 @@ impl MetricsSample {
                 "messages_in": rates[0],
                 "bytes_in": rates[1],
                 "connections": new.connections,
+                "busiest": Value::from_iter(new.load.partitions.iter().map(|it| {
+                    let share = it.work as f64 / new.load.work.max(1) as f64;
+                    json!({ "name": it.name, "share": share })
+                })),
                 "memory_used": new.memory_used,
                 "memory_budget": new.memory_budget,
             }));

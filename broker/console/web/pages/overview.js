@@ -85,6 +85,11 @@ const SHARD_COLUMNS = [
   numbers('Messages/s', 'messages_in', format.compact),
   numbers('Connections', 'connections'),
   numbers('Memory', 'memory_used', format.bytes),
+  {
+    title: 'Busiest partitions',
+    show: ({ busiest }) => busiest.map(({ name, share }) => html`
+      <div>${name} <span class="quiet">${Math.round(100 * share)} %</span></div>`),
+  },
 ];
 
 function Disk({ path, free, total }) {

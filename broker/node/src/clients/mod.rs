@@ -42,7 +42,8 @@ use self::pacing::HeavyRequests;
 use self::throttles::QuotaThrottles;
 use self::waiting::WaitQueues;
 use crate::components::Components;
-use crate::context::Context;
+use crate::components::balancer::ConnectionsWork;
+use crate::context::{Context, work};
 
 /// The connections of one shard.
 #[derive(Default)]
@@ -58,12 +59,20 @@ pub struct ClientConnections {
     heavy: HeavyRequests,
     census: ListenerCounters,
     output: UnreadResponses,
+    /// The work of the connections that have ended since [`ClientConnections::take_work`].
+    closed_work: u64,
     /// Measures what the clients get.
     pub observer: RequestObserver,
     /// The quotas of the connections.
     pub throttles: QuotaThrottles,
     /// Whether requests are read. Until then, new connections wait.
     is_ready: bool,
+}
+
+fn take_work(config: &Config, session: &mut ClientSession<Slice>) -> u64 {
+    let traffic = std::mem::take(&mut session.traffic);
+    let has_tls = config.tls.of(&config.listener(session.listener).name).is_some();
+    work::of_connection(traffic.requests, traffic.bytes, has_tls)
 }
 
 impl ClientConnections {
@@ -222,6 +231,7 @@ impl ClientConnections {
                 cx.shared.connections.leave(session.peer.ip());
             }
             cx.counters.connections_closed.all += 1;
+            self.closed_work += take_work(&cx.shared.config, &mut session);
             self.census.of(session.listener).closed += 1;
             self.input.left(conn, &mut session);
             cx.readers.closed(conn);
@@ -277,6 +287,15 @@ impl ClientConnections {
             by_client.add(&session.client(), calls.map(|it| it.bytes as usize).sum());
         }
         by_client.largest().map(|(client, _)| client.to_string())
+    }
+
+    /// The [work] of the connections since the last call.
+    pub fn take_work(&mut self, config: &Config) -> ConnectionsWork {
+        let mut all = std::mem::take(&mut self.closed_work);
+        let works = self.sessions.values_mut().map(|it| (take_work(config, it), it));
+        let busiest = works.inspect(|(work, _)| all += work).max_by_key(|(work, _)| *work);
+        let busiest = busiest.map(|(work, session)| (session.client().to_string(), work));
+        ConnectionsWork { all, busiest: busiest.unwrap_or_default() }
     }
 
     /// Whether a connection has requests for the next turn.

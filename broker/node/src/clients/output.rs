@@ -44,8 +44,6 @@ pub struct UnreadResponses {
     large: FairShare<ClientIdentity>,
     /// The connections whose requests are to be handled again.
     line: WaitQueue<ConnId>,
-    /// The connection that has left the line last, until it gets a response.
-    resumed: Option<ConnId>,
     /// When the line is looked at next.
     resume_at: Option<Instant>,
     /// Whether this shard is counted in `ResourcePressure::short_shards`.
@@ -101,11 +99,12 @@ impl ClientConnections {
     /// The most bytes that a handler's response to `conn` may have now.
     #[inline]
     pub(super) fn response_max(&self, cx: &Context<'_>, conn: ConnId, spec: &ApiSpec) -> usize {
-        let UnreadResponses { line, large, resumed, .. } = &self.output;
-        let is_limited = spec.has_large_response && *resumed != Some(conn) && {
-            let client = self.sessions[&conn].client();
-            line.contains(&client) || !has_room(cx, large, &client)
-        };
+        let UnreadResponses { line, large, .. } = &self.output;
+        let is_limited =
+            spec.has_large_response && !self.sessions[&conn].has_waited_for_output && {
+                let client = self.sessions[&conn].client();
+                line.contains(&client) || !has_room(cx, large, &client)
+            };
         if is_limited { OUTPUT_SMALL } else { usize::MAX }
     }
 
@@ -124,10 +123,11 @@ impl ClientConnections {
         loop {
             let UnreadResponses { line, large, .. } = &mut self.output;
             let Some(conn) = line.pop_if(now, |client| has_room(cx, large, client)) else { break };
-            self.output.resumed = Some(conn);
+            let Some(session) = self.sessions.get_mut(&conn) else { continue };
+            session.has_waited_for_output = true;
             self.unstall(cx, components, conn);
-            // The request may have to wait for something else first, and keeps its room meanwhile.
-            if self.sessions.contains_key(&conn) && self.output.resumed.is_some() {
+            // The request may have to wait for something else first. Its room is not counted yet.
+            if self.sessions.get(&conn).is_some_and(|it| it.has_waited_for_output) {
                 break;
             }
         }
@@ -137,7 +137,6 @@ impl ClientConnections {
     /// Notes that `bytes` were encoded for a reply to `conn`, and enforces the budget now and then.
     #[inline]
     pub(super) fn output_grew(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: usize) {
-        self.output.resumed.take_if(|it| *it == conn);
         if bytes > OUTPUT_SMALL {
             self.output.large.add(&self.sessions[&conn].client(), bytes);
         }

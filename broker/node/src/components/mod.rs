@@ -1,6 +1,8 @@
 //! Routes requests, messages, completions and events to the components of a shard that
 //! own them.
 
+pub mod balancer;
+mod handover;
 pub mod publish;
 
 use std::collections::BTreeSet;
@@ -32,6 +34,8 @@ use ringlog_storage::journal;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::envelope::EnvelopeRequest;
 
+use crate::components::balancer::ShardBalancer;
+use crate::components::handover::ShardHandover;
 use crate::components::publish::MetadataPublisher;
 use crate::context::Context;
 use crate::context::disk::{DiskWork, QueuedIo};
@@ -55,6 +59,7 @@ use crate::logs::retention::RetentionChecks;
 use crate::logs::usage::UsageMeter;
 use crate::memory::account::{MemoryCategory, MemoryCharge};
 use crate::message::event::{ShardEvent, ShareEvent, ShareStateCaller};
+use crate::message::handover::HandoverMessage;
 use crate::message::{BusMessage, CoordinatorCaller, JobCompletion, LinkMessage};
 use crate::peers::PeerBrokers;
 use crate::replication::{ReplicationState, upkeep};
@@ -122,6 +127,8 @@ pub struct Components {
     /// The topics of all [`ForwardOrigin::AutoCreation`]s.
     pub auto_creations: BTreeSet<String>,
     pub publisher: MetadataPublisher,
+    pub balancer: ShardBalancer,
+    pub handover: ShardHandover,
     pub peers: PeerBrokers,
     pub replication: ReplicationState,
     pub lifecycle: LogManager,
@@ -202,6 +209,11 @@ impl Components {
             HandlerOutcome::RespondAndCreate(response, creation) => {
                 cx.respond(to, response);
                 self.auto_create(cx, *creation);
+            }
+            HandlerOutcome::RespondAndMove(response, partitions, shard) => {
+                cx.respond(to, response);
+                let moves = partitions.into_iter().map(|partition| (partition, shard)).collect();
+                cx.post(ShardId::FIRST, BusMessage::ShardMove(HandoverMessage::Wanted(moves)));
             }
             HandlerOutcome::Close(why) => cx.close(to.conn, why),
             HandlerOutcome::TooLarge(why) => {
@@ -307,7 +319,9 @@ impl Components {
 
     /// When [`Components::commit`] has new work, or a delayed write or read to start.
     pub fn commit_deadline(&self, cx: &Context<'_>) -> Option<Instant> {
-        if !cx.outbox.events.is_empty() || !cx.logs.dirty().is_empty() || self.fetches.has_woken() {
+        let has_news = !cx.outbox.events.is_empty() || !cx.outbox.local.is_empty();
+        let has_pushes = self.replication.pushing.has_work();
+        if has_news || has_pushes || !cx.logs.dirty().is_empty() || self.fetches.has_woken() {
             return Some(cx.reactor.now());
         }
         let deadlines = [cx.disk.deadline(cx.reactor.now()), self.disk.journals.deadline(cx)];
@@ -369,9 +383,9 @@ impl Components {
                 AckRecipient::Produce(request) => {
                     self.produces.acknowledged(cx, log_key, request, waiter, error)
                 }
-                AckRecipient::Marker(call) => {
-                    let response = self.partition_calls.marker_result(call, waiter.entry, error);
-                    self.partition_calls.answered(cx, &mut self.coordinators, call, [response]);
+                AckRecipient::Marker(request) => {
+                    let entry = waiter.entry;
+                    cx.post(waiter.shard, BusMessage::MarkerWritten { request, entry, error });
                 }
             }
         }
@@ -395,6 +409,10 @@ impl Components {
                 moved.into_iter().for_each(|(key, index)| fetches.session_moved(cx, key, index))
             }
             BusMessage::Handover(message) => fetches.hand_over(cx, from, *message),
+            BusMessage::ShardMove(message) => self.handover_message(cx, from, message),
+            BusMessage::MarkerWritten { request, entry, error } => {
+                partition_calls.marker_written(cx, coordinators, request, entry, error)
+            }
             BusMessage::Share(message) => self.shares.message(cx, fetches, from, *message),
             BusMessage::Link(link, LinkMessage::Report(report)) => {
                 self.replication.pushing.report(cx, link, report)
@@ -540,6 +558,11 @@ impl Components {
                 self.forwarding_ended(cx, key, &wrapped.envelope, Err(failure));
             }
             JobCompletion::HeapTrimmed => {}
+            JobCompletion::BalancePlanned(moves, planner) => {
+                self.balancer.planner = Some(planner);
+                self.handover.request(moves);
+            }
+            JobCompletion::PlacementSaved(result) => self.balancer.placement_saved(result),
             JobCompletion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
             JobCompletion::DeadLetters(key, batch, offsets) => {
                 self.shares.post.built(cx, key, batch, offsets)

@@ -12,6 +12,7 @@ use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::cluster::holds::RetentionHolds;
 use ringlog_metadata::internal_topics::CoordinatorKind;
+use ringlog_metadata::placement::balance::SATURATED_PERCENT;
 use ringlog_metadata::{MetadataDelta, TopicImage, TopicPartition, no_effect};
 use ringlog_metrics::change_log::{ChangeLog, record_elections};
 use ringlog_partition::replica::TopicName;
@@ -23,7 +24,6 @@ use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::logs::lifecycle::LogManager;
-use crate::requests::saturation::is_saturated;
 
 /// The shard's progress in applying the latest metadata delta.
 #[derive(Default)]
@@ -162,7 +162,8 @@ fn log_new_problems(cx: &Context<'_>, before: &[String]) {
 /// Adds a topic or its new partitions, without logs so far. Of the `changed` partitions, those that
 /// get their first replica here may get another shard.
 fn add_topic(cx: &mut Context<'_>, topic: &TopicImage, changed: &BTreeSet<i32>) {
-    let owners = cx.shared.cluster.placement.place(topic, changed, |it| is_saturated(cx, it));
+    let is_saturated = |shard| cx.reactor.busy_percent(shard) >= SATURATED_PERCENT;
+    let owners = cx.shared.cluster.placement.place(topic, changed, is_saturated);
     let name = TopicName { name: (&*topic.name).into(), id: topic.id };
     let shard = cx.metadata.shard;
     let locations = &mut cx.metadata.topics.add(Arc::new(name)).locations;

@@ -36,6 +36,7 @@ const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
 /// the operator has set `--memory`.
 pub fn claim_granted_memory(cx: &mut Context<'_>) {
     let pool = cx.reactor.pool();
+    pool.set_capacity(cx.shared.config.pool_capacity());
     pool.set_budget(cx.account.total());
     if cx.shared.config.is_memory_granted && pool.budget_bytes() > SMALL_POOL_BYTES {
         pool.touch_all();

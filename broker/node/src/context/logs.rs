@@ -55,13 +55,15 @@ impl CachedLogSummary {
     }
 }
 
-/// The last steps of a log that moves to another directory.
+/// The last steps of a log that moves to another directory or shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogMoveStep {
     /// The log waits until its batches are acknowledged.
     Settling,
-    /// The log is about to leave the table.
+    /// The log is about to leave the table, and to be closed.
     Switching,
+    /// The log is about to leave for another shard, and stays open.
+    ChangingShard,
 }
 
 /// A partition and the handles of its open segments.
@@ -97,6 +99,8 @@ pub struct LocalReplica {
     pub partition_epoch: i32,
     /// The traffic counters since the log was opened.
     pub counts: TopicCounters,
+    /// The log's [work](super::work) since [`OpenLogs::take_work`].
+    work: u64,
     /// The log's place in each kind of journal.
     pub journals: [JournalUsage; 2],
     /// Whether a helper thread writes the records that this failed log has only in a journal.
@@ -136,6 +140,7 @@ impl LocalReplica {
             failed_ms: None,
             partition_epoch: -1,
             counts: TopicCounters::default(),
+            work: 0,
             journals: Default::default(),
             is_being_rescued: false,
             move_step: None,
@@ -180,7 +185,18 @@ impl LocalReplica {
 
     /// Whether the log is about to leave the table for the last step of its move.
     pub fn is_switching(&self) -> bool {
-        self.move_step == Some(LogMoveStep::Switching)
+        matches!(self.move_step, Some(LogMoveStep::Switching | LogMoveStep::ChangingShard))
+    }
+
+    /// Whether a switching log has stored all that its move needs. Closing a log writes the rest,
+    /// but another shard cannot take over any chunk.
+    pub fn has_stored_for_move(&self) -> bool {
+        let log = &self.partition.log;
+        match self.move_step {
+            Some(LogMoveStep::Switching) => !log.needs_journal(),
+            Some(LogMoveStep::ChangingShard) => !log.needs_journal() && log.held_bytes() == 0,
+            Some(LogMoveStep::Settling) | None => false,
+        }
     }
 
     /// Whether the log leaves the table as soon as its segments have all records.
@@ -230,6 +246,8 @@ pub struct OpenLogs {
     dirty: Vec<LogKey>,
     /// The logs that were added, or borrowed for a change, since the last [`OpenLogs::review`].
     changed: Vec<LogKey>,
+    /// The logs that have had work since [`OpenLogs::take_work`].
+    working: Vec<LogKey>,
     sets: [BTreeSet<LogKey>; LogSet::ALL.len()],
     /// The sum of [`LocalReplica::producers_counted`].
     pub producers_count: usize,
@@ -391,6 +409,23 @@ impl OpenLogs {
         if let Some(replica) = ahead.next().flatten() {
             prefetch(replica);
         }
+    }
+
+    /// Counts [work](super::work) for a log.
+    #[inline]
+    pub fn add_work(&mut self, log_key: LogKey, work: u64) {
+        if let Some(replica) = self.replicas.get_mut(log_key) {
+            if replica.work == 0 && work > 0 {
+                self.working.push(log_key);
+            }
+            replica.work += work;
+        }
+    }
+
+    /// The logs that have had work since the last call, each with that work.
+    pub fn take_work(&mut self) -> Vec<(LogKey, u64)> {
+        let take = |key| Some((key, std::mem::take(&mut self.replicas.get_mut(key)?.work)));
+        self.working.drain(..).filter_map(take).collect()
     }
 
     /// Marks a log for the commit at the end of the turn.

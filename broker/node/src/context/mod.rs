@@ -10,6 +10,7 @@ pub mod outbox;
 pub mod prefetch;
 pub mod shared;
 pub mod turn_budget;
+pub mod work;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -101,6 +102,7 @@ impl ContextState {
                 shard,
                 image,
                 topics: Topics::default(),
+                moving: None,
                 offline,
                 dirs: Arc::clone(&shared.dirs),
                 holds: Arc::new(RetentionHolds::before_check()),

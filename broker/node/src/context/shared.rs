@@ -1,6 +1,6 @@
 //! What all shards of a process share. Nothing in it is locked on the data path.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -8,8 +8,10 @@ use ringlog_cluster::membership::handle::ClusterHandle;
 use ringlog_config::Config;
 use ringlog_coordinators::share::session::ShareSessions;
 use ringlog_dirs::log_dirs::LogDirs;
+use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::throttle::ReplicationThrottle;
+use ringlog_metadata::placement::balance::ShardWork;
 use ringlog_metadata::quota::QuotaBuckets;
 use ringlog_metrics::ShardSnapshot;
 use ringlog_metrics::bucket::BucketTraffic;
@@ -24,6 +26,7 @@ use ringlog_storage::producer::ProducerHistory;
 
 use crate::context::logs::LocalReplica;
 use crate::memory::congestion::CongestedTopics;
+use crate::memory::loans::MemoryLoans;
 
 /// The state of the process.
 pub struct ProcessState {
@@ -43,6 +46,10 @@ pub struct ProcessState {
     pub connections: ConnectionQuotas,
     /// The use of quotas. A connection keeps its buckets, and records its use without this lock.
     pub quota_buckets: Mutex<QuotaBuckets>,
+    /// The balancing of the shards.
+    pub balance: Mutex<SharedBalance>,
+    /// The memory that the shards lend each other.
+    pub loans: MemoryLoans,
     /// What the shards are short of.
     pub pressure: ResourcePressure,
     /// How much the shards may push to each follower's replicas that are not in sync.
@@ -73,10 +80,26 @@ impl ProcessState {
         self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Locks the state of the balancing.
+    pub fn balance(&self) -> MutexGuard<'_, SharedBalance> {
+        self.balance.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Locks the table of quota buckets.
     pub fn buckets(&self) -> MutexGuard<'_, QuotaBuckets> {
         self.quota_buckets.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// What the shards share to move partitions between them.
+#[derive(Debug, Default)]
+pub struct SharedBalance {
+    /// Each shard's last measurement, with the steady clock's milliseconds at its beginning.
+    pub measured: BTreeMap<ShardId, (i64, ShardWork)>,
+    /// Whether a handover is under way. No shard ends meanwhile.
+    pub is_moving: bool,
+    /// Whether any shard has begun to stop. No handover begins after that.
+    pub is_stopping: bool,
 }
 
 /// What the shards tell each other about their shortages, because one shard's clients use the

@@ -1,15 +1,18 @@
-//! Gives the pool the memory that the shard's [account](crate::memory::account) leaves.
+//! Gives the pool the memory that the shard's [account](crate::memory::account) leaves, and adds
+//! or takes away its [loan](crate::memory::loans).
 //!
 //! The pool shrinks at once, by evicting cached records and returning their pages to the system. It
 //! grows only after [`GROWTH_PAUSE`], because faulting pages in again is expensive.
 
 use std::time::{Duration, Instant};
 
+use ringlog_metrics::DiskOpCategory;
 use ringlog_shard::buf::trim_heap;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
-use crate::context::Context;
+use crate::context::{Context, TICK};
 use crate::memory::account::{MemoryAccount, MemoryCategory, MemoryCharge};
+use crate::memory::loans::PoolReport;
 use crate::message::JobCompletion;
 
 /// How long memory must have been unused before the pool takes it back.
@@ -42,6 +45,15 @@ pub struct PoolSize {
     partitions: MemoryCharge,
     indexes: MemoryCharge,
     bucket: MemoryCharge,
+    /// The pool's budget without the loan.
+    own: usize,
+    loan: isize,
+    /// The bytes of other shards that the pool may have.
+    borrowed: usize,
+    /// The shard's intake when the loan was last settled, and that time.
+    settled: Option<(u64, Instant)>,
+    /// The budget that the pool was last given.
+    budget: usize,
     /// The least that the account has left since the pool could last grow.
     least_left: usize,
     grows_at: Option<Instant>,
@@ -59,6 +71,11 @@ impl PoolSize {
             partitions: account.charge(MemoryCategory::Partitions, 0),
             indexes: account.charge(MemoryCategory::Indexes, 0),
             bucket: account.charge(MemoryCategory::Background, 0),
+            own: account.total(),
+            loan: 0,
+            borrowed: 0,
+            settled: None,
+            budget: account.total(),
             least_left: usize::MAX,
             grows_at: None,
             shrinks_at: None,
@@ -82,24 +99,45 @@ impl PoolSize {
 
         let now = cx.reactor.now();
         let left = cx.account.left_for_records();
-        let budget = cx.reactor.pool().budget_bytes();
-        if left < self.least_left {
-            self.least_left = left;
-            cx.reactor.pool().set_budget(left.min(budget));
-        }
+        self.least_left = self.least_left.min(left);
+        self.own = self.own.min(left);
         if self.grows_at.is_none_or(|at| at <= now) {
             self.grows_at = Some(now + GROWTH_PAUSE);
             let unused = std::mem::replace(&mut self.least_left, left);
-            cx.reactor.pool().set_budget(unused);
-            if unused > budget + cx.account.total() / 16 {
+            if unused > std::mem::replace(&mut self.own, unused) + cx.account.total() / 16 {
                 cx.spawn_unordered(|| {
                     trim_heap();
                     JobCompletion::HeapTrimmed
                 });
             }
         }
+        self.settle_loan(cx);
+        let budget = self.own.saturating_add_signed(self.loan).max(cx.account.total() / 4);
+        if std::mem::replace(&mut self.budget, budget) != budget {
+            cx.reactor.pool().set_budget(budget);
+        }
         if self.shrinks_at.is_none_or(|at| at <= now) {
             self.shrinks_at = shrink(cx).then(|| now + STEP_PAUSE);
+        }
+    }
+
+    /// Reports to the other shards after each 1/16 of the memory, and about once a tick.
+    fn settle_loan(&mut self, cx: &mut Context<'_>) {
+        let counters = &cx.counters;
+        let read = counters.disk[DiskOpCategory::Read as usize].bytes;
+        let all = counters.traffic.bytes_in + counters.replication.bytes_in + read;
+        let now = cx.reactor.now();
+        let (before, at) = *self.settled.get_or_insert((0, now));
+        let intake = (all - before) as usize;
+        if intake >= cx.account.total() / 16 || at + TICK / 2 <= now {
+            self.settled = Some((all, now));
+            let resident = cx.reactor.pool().resident_bytes();
+            let report = PoolReport { own: self.own, resident, intake };
+            self.loan = cx.shared.loans.settle(cx.metadata.shard, report);
+            // A loan that has ended may still hold unwritten records, and they are no overdraft.
+            let unreturned = self.borrowed.min(resident.saturating_sub(self.own));
+            self.borrowed = unreturned.max(self.loan.max(0) as usize);
+            cx.reactor.pool().set_capacity(cx.shared.config.pool_capacity() + self.borrowed);
         }
     }
 }

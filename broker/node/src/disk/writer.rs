@@ -135,9 +135,8 @@ impl DiskWriter {
         write_bytes: u64,
     ) -> bool {
         let Some(replica) = cx.logs.get_mut(log_key) else { return false };
-        // A busy log would never be quiet enough to be moved. Its closing writes the rest.
-        if replica.is_switching() && !replica.partition.log.needs_journal() && !cx.metadata.stopping
-        {
+        // A busy log would never be quiet enough to be moved.
+        if replica.has_stored_for_move() && !cx.metadata.stopping {
             return false;
         }
         // A deleted log leaves once it is quiet, and need not write its backlog first.

@@ -5,6 +5,7 @@
 //! ended. Other logs are not affected.
 
 mod moves;
+mod shards;
 mod tiered;
 
 use std::collections::BTreeSet;
@@ -37,7 +38,7 @@ use ringlog_wire::error::ErrorCode;
 use self::moves::LogDirMoves;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
-use crate::context::logs::LocalReplica;
+use crate::context::logs::{LocalReplica, LogMoveStep};
 use crate::context::shared::ClosedLog;
 use crate::logs::outages::DiskOutages;
 use crate::memory::pool::{LogMemory, PoolMemory};
@@ -358,7 +359,9 @@ impl LogManager {
             _ if replica.deleted => self.remove_log(cx, log_key),
             _ if log.is_failed() || cx.metadata.stopping => {}
             Some(truncation) => self.truncate(cx, log_key, truncation),
-            None if replica.is_switching() => self.begin_switch(cx, log_key),
+            None if replica.move_step == Some(LogMoveStep::Switching) => {
+                self.begin_switch(cx, log_key)
+            }
             None => {}
         }
     }
@@ -703,14 +706,24 @@ fn fence(
 /// Removes a log from the table until it is reopened. Requests that wait for the log fail with
 /// `code`.
 fn take_out(cx: &mut Context<'_>, log_key: LogKey, code: ErrorCode) -> Option<LocalReplica> {
-    let mut replica = cx.logs.remove(log_key)?;
+    let mut replica = remove_from_table(cx, log_key, PartitionLocation::Opening)?;
     let mut advanced = PartitionProgress::default();
     replica.partition.fail(code, &mut advanced);
-    cx.disk.handles.close_readers(log_key);
-    cx.counters.apart.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
     cx.emit(ShardEvent::Advanced(log_key, advanced));
     cx.shared.dirs.assignments().set_closed(replica.topic_partition, replica.partition.extent());
-    cx.metadata.set_location(replica.topic_partition, PartitionLocation::Opening);
+    Some(replica)
+}
+
+/// Removes a log that goes on to exist. Requests find its partition at `location` from now on.
+fn remove_from_table(
+    cx: &mut Context<'_>,
+    log_key: LogKey,
+    location: PartitionLocation,
+) -> Option<LocalReplica> {
+    let replica = cx.logs.remove(log_key)?;
+    cx.disk.handles.close_readers(log_key);
+    cx.counters.apart.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
+    cx.metadata.set_location(replica.topic_partition, location);
     Some(replica)
 }
 

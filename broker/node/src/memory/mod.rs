@@ -3,5 +3,6 @@
 
 pub mod account;
 pub mod congestion;
+pub mod loans;
 pub mod pool;
 pub mod readers;

@@ -6,6 +6,7 @@
 //! ignored. The number of such messages in flight is bounded by connections × requests in flight.
 
 pub mod event;
+pub mod handover;
 pub mod share;
 
 use std::io;
@@ -23,8 +24,9 @@ use ringlog_config::InvalidValue;
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_coordinators::txn;
 use ringlog_dirs::scheduler::IoTicket;
-use ringlog_ids::DirIndex;
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::access::AclSubject;
+use ringlog_metadata::placement::balance::BalancePlanner;
 use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_metrics::ShardQuery;
 use ringlog_partition::datadir::PartitionEnd;
@@ -58,6 +60,7 @@ use crate::files::handles::FileJob;
 use crate::files::read::{BlockingRead, ColdRead, FetchEntry};
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
+use crate::message::handover::HandoverMessage;
 use crate::message::share::ShareMessage;
 
 /// A shard's reactor with our messages.
@@ -295,6 +298,10 @@ pub enum BusMessage {
     Moved(Vec<(SessionKey, u32)>),
     /// A fetch session moves between shards.
     Handover(Box<FetchSessionHandover>),
+    /// A partition moves between shards.
+    ShardMove(HandoverMessage),
+    /// A partition that has moved here has acknowledged a marker of the request with this key.
+    MarkerWritten { request: PartitionCallKey, entry: u32, error: ErrorCode },
     /// Something that concerns a share partition.
     Share(Box<ShareMessage>),
     /// Something that concerns a peer link.
@@ -350,6 +357,10 @@ pub struct CheckedBatch {
 
 /// The result of a job on a helper thread.
 pub enum JobCompletion {
+    /// These partitions should move to these shards.
+    BalancePlanned(Vec<(TopicPartition, ShardId)>, BalancePlanner),
+    /// The file with the partitions' shards was written, or not.
+    PlacementSaved(io::Result<()>),
     /// The allocator has returned its free pages to the system.
     HeapTrimmed,
     /// A file operation of a log has ended. If it created a segment, the result is the open file.

@@ -18,7 +18,8 @@ use ringlog_storage::{AppendError, BLOCK_BYTES};
 use ringlog_wire::batch::BatchHeader;
 use rustc_hash::FxHashMap;
 
-use crate::context::Context;
+use crate::context::logs::LogMoveStep;
+use crate::context::{Context, work};
 use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
 use crate::message::event::ShardEvent;
 
@@ -125,8 +126,11 @@ impl FollowedPartitions {
         else {
             return None;
         };
-        let partition = &cx.logs.get(log_key)?.partition;
-        (partition.followed() == Some(self.leader)).then_some((log_key, partition))
+        // A log that changes its shard must catch up with its own appends first.
+        let replica = cx.logs.get(log_key)?;
+        let partition = &replica.partition;
+        let stays = replica.move_step != Some(LogMoveStep::ChangingShard);
+        (stays && partition.followed() == Some(self.leader)).then_some((log_key, partition))
     }
 
     /// Changes a replica that follows this leader, and marks its log for the next commit.
@@ -399,6 +403,9 @@ fn append(
     }
     let end = partition.position();
     cx.counters.replication.bytes_in += bytes as u64;
+    // The connection to the leader belongs to this shard, so its work moves with the partition.
+    cx.logs
+        .add_work(log_key, work::of_append(bytes, 0) + work::of_connection(0, bytes as u64, false));
     if let Some(rate) = throttled_rate(cx, topic_partition) {
         cx.shared.cluster.follower_throttle.record(cx.reactor.steady_ms(), bytes, rate);
     }

@@ -22,7 +22,7 @@ use rustc_hash::FxHashMap;
 use super::links::ReplicationLinks;
 use super::receiving::keepalive_interval;
 use super::upkeep;
-use crate::context::Context;
+use crate::context::{Context, work};
 use crate::files::read::{ColdRead, ReadPurpose, within_a_read};
 use crate::memory::pool::LogMemory;
 use crate::message::event::ShardEvent;
@@ -167,6 +167,13 @@ impl PushSender {
         self.pusher.close(link);
     }
 
+    /// A partition has left for another shard, where its followers have to start their streams.
+    pub fn partition_left(&mut self, topic_partition: TopicPartition) {
+        for (link, refusal) in self.pusher.end_streams(topic_partition) {
+            self.queue(link, refusal, Vec::new());
+        }
+    }
+
     /// A partition's log or metadata may have changed. Its streams have their turns at once, while
     /// the log is in the CPU's cache.
     pub fn partition_changed(
@@ -242,6 +249,7 @@ impl PushSender {
                 _ => plan_read(cx, log_key, from..upto, bytes_max, cursor),
             };
             cx.counters.replication.partition_reads += 1;
+            cx.logs.add_work(log_key, work::OF_READ);
             if let Some((throttle, rate)) = throttle {
                 match &plan {
                     Ok(ReadPlan::Memory { bytes, .. }) => throttle.record(now_ms, *bytes, rate),

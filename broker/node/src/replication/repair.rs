@@ -112,6 +112,12 @@ fn repairable<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Log<LogMem
 }
 
 impl LogRepairs {
+    /// Whether a log has known damage, or is being checked.
+    pub fn concerns(&self, log_key: LogKey) -> bool {
+        let mut tasks = self.waiting.iter().chain(self.running.iter().map(|(task, _)| task));
+        self.damaged.contains_key(&log_key) || tasks.any(|task| task.log_key == log_key)
+    }
+
     /// A read at `offset` has found damage. Returns whether the reader should wait for the repair.
     pub fn found(&mut self, cx: &Context<'_>, log_key: LogKey, offset: i64) -> bool {
         if repairable(cx, log_key).is_none() {

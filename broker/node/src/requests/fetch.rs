@@ -48,7 +48,7 @@ use self::long_reads::{LongRead, LongReadProgress};
 use self::response::{bytes_per_shard, count_fetched};
 pub use self::state::PASS_WAIT_MIN;
 use self::state::{BACKOFF, FetchDecision, FetchMachine, FetchQueues};
-use crate::context::Context;
+use crate::context::{Context, work};
 use crate::files::read::{ColdRead, FetchEntry, ReadPurpose, within_a_read};
 use crate::memory::account::MemoryCharge;
 use crate::message::event::ShardEvent;
@@ -618,6 +618,7 @@ impl PendingFetches {
             }
             Err(code) => return error(code),
         };
+        cx.logs.add_work(log_key, work::OF_READ);
         let mut result = replicas::admit(cx, log_key, fetch, requester)
             .unwrap_or_else(|code| FetchedPartition::error(fetch, code));
         let Some(replica) = cx.logs.get(log_key).filter(|_| !result.is_urgent()) else {

@@ -8,7 +8,6 @@ pub mod offsets;
 mod opening;
 pub mod partition_calls;
 pub mod produce;
-pub mod saturation;
 mod settlements;
 
 use std::time::Duration;

@@ -8,7 +8,7 @@ use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::Respond;
 use ringlog_api::partitions::{Found, OffsetLookup, OffsetLookupResult};
 use ringlog_ids::ShardId;
-use ringlog_metadata::IsolationLevel;
+use ringlog_metadata::{IsolationLevel, TopicPartition};
 use ringlog_partition::gather::{ByShard, FanOutRequests};
 use ringlog_partition::slab::{LogKey, OffsetLookupKey, ShareOffsetsKey, SharePartitionKey};
 use ringlog_partition::topics::PartitionLocation;
@@ -128,6 +128,13 @@ impl OffsetLookups {
         self.pending.get(key).is_some()
     }
 
+    /// Whether no lookup of this partition is in progress.
+    pub fn is_drained(&self, partition: TopicPartition) -> bool {
+        let names_it =
+            |it: &PendingOffsets| it.lookups.iter().any(|it| it.topic_partition == partition);
+        self.pending.keys_where(names_it).is_empty()
+    }
+
     /// A connection has ended: its lookups are dropped.
     pub fn disconnected(&mut self, conn: ConnId) {
         let is_of_conn = |it: &PendingOffsets| match it.origin {
@@ -144,16 +151,24 @@ impl OffsetLookups {
         for key in self.pending.overdue(cx.reactor.now()) {
             self.respond(cx, key);
         }
-        self.postponed_count = 0;
-        for mut request in std::mem::take(&mut self.postponed) {
-            for (lookup, location) in request.lookups.iter().zip(&mut request.locations) {
-                opening::refresh_location(cx, lookup.topic_partition, location);
-            }
-            self.begin_or_postpone(cx, request);
-        }
+        self.resume_postponed(cx);
         // This ends the searches whose request or log is gone.
         for read in std::mem::take(&mut self.waiting).into_values().flatten() {
             cx.emit(ShardEvent::Search(read));
+        }
+    }
+
+    /// Looks at the requests again that wait for a log to be opened or moved.
+    pub fn resume_postponed(&mut self, cx: &mut Context<'_>) {
+        self.postponed_count = 0;
+        for mut request in std::mem::take(&mut self.postponed) {
+            let is_own = !matches!(request.origin, OffsetLookupOrigin::Shard(..));
+            for (lookup, location) in request.lookups.iter().zip(&mut request.locations) {
+                if !(is_own && opening::follow_move(cx, lookup.topic_partition, location)) {
+                    opening::refresh_location(cx, lookup.topic_partition, location);
+                }
+            }
+            self.begin_or_postpone(cx, request);
         }
     }
 
@@ -170,9 +185,11 @@ impl OffsetLookups {
 
     fn begin_or_postpone(&mut self, cx: &mut Context<'_>, request: PostponedLookup) {
         let mut entries = request.lookups.iter().zip(&request.locations);
-        if entries.any(|(it, location)| {
-            *location == Ok(PartitionLocation::Opening)
-                && opening::will_lead(cx, it.topic_partition)
+        let is_own = !matches!(request.origin, OffsetLookupOrigin::Shard(..));
+        if entries.any(|(&OffsetLookup { topic_partition, .. }, location)| {
+            (is_own && cx.metadata.moving == Some(topic_partition))
+                || (*location == Ok(PartitionLocation::Opening)
+                    && opening::will_lead(cx, topic_partition))
         }) && cx.reactor.now() < request.until
             && self.postponed_count < POSTPONED_MAX
         {

@@ -1,5 +1,6 @@
 //! Lets requests wait for a leader's log that is being opened, because it is new or has moved to
-//! another directory. The client has come to the right broker, so it should get no error.
+//! another directory, and follow a log to another shard. The client has come to the right broker,
+//! so it should get no error.
 
 use std::time::Duration;
 
@@ -37,4 +38,22 @@ pub fn refresh_location(
         cx.metadata.location(topic_partition).unwrap_or(PartitionLocation::NoReplica).if_owned();
     (*location == Ok(PartitionLocation::Opening) || *location != Ok(old))
         && will_lead(cx, topic_partition)
+}
+
+/// Brings the `location` of a partition up to date that has changed its shard. Says whether it has,
+/// or is about to. Only the shard that has received a request may send it to another one.
+pub fn follow_move(
+    cx: &Context<'_>,
+    topic_partition: TopicPartition,
+    location: &mut Result<PartitionLocation, ErrorCode>,
+) -> bool {
+    let (Ok(old), Some(new)) = (*location, cx.metadata.location(topic_partition)) else {
+        return false;
+    };
+    let is_elsewhere = |it| matches!(it, PartitionLocation::OtherShard(_));
+    let has_moved = old != new && (is_elsewhere(old) || is_elsewhere(new));
+    if has_moved {
+        *location = Ok(new);
+    }
+    has_moved || cx.metadata.moving == Some(topic_partition)
 }

@@ -113,6 +113,8 @@ pub struct PartitionCalls {
     deletions: FxHashMap<LogKey, Vec<DelayedDeleteRecords>>,
     /// The markers that wait for a later turn. Each is an open part of its request.
     postponed: VecDeque<MarkerWrite>,
+    /// The entries for the partition that is changing its shard. Each is an open part too.
+    held: Vec<(PartitionCallKey, RequestEntry)>,
     /// Ends the transactions that no coordinator will end.
     pub settlements: HangingTxnResolver,
 }
@@ -269,6 +271,8 @@ impl PartitionCalls {
         subrequests: PartitionRequests,
     ) -> PartitionCallKey {
         let responses = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
+        let is_own = !matches!(origin, PartitionCallOrigin::Shard(..));
+        let moving = cx.metadata.moving.filter(|_| is_own);
         let key = self.pending.insert(PendingCall::new(responses, origin));
         let mut remote = ByShard::default();
         let mut told = 0;
@@ -276,6 +280,11 @@ impl PartitionCalls {
         for (entry, subrequest) in (0..).zip(subrequests) {
             let response = match subrequest {
                 Err(code) => Some(Err(code)),
+                Ok((topic_partition, _, subrequest)) if moving == Some(topic_partition) => {
+                    self.pending.add_parts(key, 1);
+                    self.held.push((key, RequestEntry { entry, topic_partition, subrequest }));
+                    None
+                }
                 Ok((topic_partition, PartitionLocation::OtherShard(shard), subrequest)) => {
                     remote.push(shard, RequestEntry { entry, topic_partition, subrequest });
                     None
@@ -341,6 +350,21 @@ impl PartitionCalls {
         }
         self.write_postponed(cx, coordinators);
         key
+    }
+
+    /// Whether no request that has reached this shard needs the log `log_key` to stay here.
+    pub fn is_drained(&self, log_key: LogKey) -> bool {
+        let is_for_it = |it: &MarkerWrite| it.location == PartitionLocation::Leader(log_key);
+        !self.deletions.contains_key(&log_key)
+            && !self.postponed.iter().any(is_for_it)
+            && !self.settlements.has_callers(log_key)
+    }
+
+    /// The move of a partition has ended, and `owner` gets the held entries.
+    pub fn resume_held(&mut self, cx: &mut Context<'_>, owner: ShardId) {
+        for (request, entry) in self.held.drain(..) {
+            cx.post(owner, BusMessage::Subrequests { request, entries: vec![entry] });
+        }
     }
 
     /// Whether markers or questions wait for [`PartitionCalls::resume`].
@@ -484,20 +508,22 @@ impl PartitionCalls {
         append_marker(cx, coordinators, log_key, &marker, version, &[caller])
     }
 
-    /// The result for a marker that is replicated, or that has failed with `error`.
-    pub fn marker_result(
-        &self,
+    /// A marker is replicated, or has failed with `error`.
+    pub fn marker_written(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
         key: PartitionCallKey,
         entry: u32,
         error: ErrorCode,
-    ) -> RoutedPartitionResponse {
+    ) {
         let fingerprint = self.pending.get(key).and_then(|it| it.fingerprints.get(&entry)).copied();
         let result = if error.is_none() {
             Ok(PartitionResponse::WriteMarker(fingerprint))
         } else {
             Err(error)
         };
-        RoutedPartitionResponse { entry, result }
+        self.answered(cx, coordinators, key, [RoutedPartitionResponse { entry, result }]);
     }
 
     /// Lists a partition's producers. `told` counts the producers that the request has listed.

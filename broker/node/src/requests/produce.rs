@@ -4,7 +4,8 @@
 //! [`PendingProduces`]:
 //!
 //! 1. `begin` and `produce_topic` refuse what the client may not write, or what does not exist.
-//! 2. `produce_partition` forwards the batch if another shard owns its log ([`crossing`]).
+//! 2. `produce_partition` forwards the batch if another shard owns its log ([`crossing`]), or
+//!    holds it while the log is [`moving`].
 //! 3. `append_or_queue` queues it if its log cannot take it at once ([`waiting`]).
 //! 4. `append_if_leader` finds the log, and `check_and_append` validates and appends the batch.
 //!    One that begins a transaction in its partition first waits for the coordinator ([`verify`]).
@@ -15,6 +16,7 @@
 //! connection's share of the turn, and [`slow`] bounds them.
 
 mod crossing;
+mod moving;
 mod prefetch;
 mod slow;
 mod verify;
@@ -63,17 +65,16 @@ pub use self::crossing::PooledProduceData;
 use self::slow::{CodecAllowance, REQUEST_WORK};
 use self::verify::{PendingVerification, UnverifiedBatch, origin_of};
 use self::waiting::AppendQueues;
-use crate::context::Context;
 use crate::context::logs::LocalReplica;
 use crate::context::outbox::ConnectionAction;
 use crate::context::turn_budget::TurnTask;
+use crate::context::{Context, work};
 use crate::memory::account::MemoryCategory;
 use crate::memory::congestion;
 use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
 use crate::message::event::{DEAD_LETTERS_TIMEOUT, DeadLetters, ShareEvent};
-use crate::message::{BusMessage, ForwardedProduce, ProduceOrigin, ProducePart, ProducedPartition};
+use crate::message::{ForwardedProduce, ProduceOrigin, ProducePart, ProducedPartition};
 use crate::requests::opening::will_lead;
-use crate::requests::saturation::ShardSaturation;
 
 /// Who gets the results of a produce request.
 #[derive(Clone, Copy, Debug)]
@@ -389,15 +390,17 @@ fn reserve_disk_space(
 /// The produce requests in flight on one shard.
 #[derive(Default)]
 pub struct PendingProduces {
-    /// Finds the partitions whose records keep the shard busy.
-    pub saturation: ShardSaturation,
     pending: FanOutRequests<ProduceKey, PendingProduce>,
     /// Verifications sent to transaction coordinators, with the records that wait for them.
     verifications: Slab<VerificationKey, PendingVerification>,
     /// Records of other shards that wait for memory, oldest first. They count in their senders'
     /// accounts, which bounds this queue and holds their producers back.
     forwarded: VecDeque<(ShardId, vec::IntoIter<ProducePart>)>,
-    order: ProducerOrder,
+    /// The batches of this shard's clients for the partition that is changing its shard. They count
+    /// like those on the bus.
+    held: Vec<ProducePart>,
+    /// The batches that were refused.
+    pub order: ProducerOrder,
     /// Decompresses batches, one at a time.
     codecs: Codecs,
     queues: AppendQueues,
@@ -481,7 +484,7 @@ impl PendingProduces {
         };
         let part =
             ProducePart { request, entry: 0, to, records: batch.into(), is_overtaking: false };
-        cx.post(owner, BusMessage::Produce(vec![part]));
+        self.forward(cx, owner, part);
     }
 
     /// Whether a client's request with `bytes` of records may begin. This frees memory for it.
@@ -618,13 +621,17 @@ impl PendingProduces {
         records: Option<&[u8]>,
     ) -> ProduceResponseEntry {
         let entry = state.pending.entries.len() as u32;
-        if let PartitionLocation::OtherShard(shard) = location {
+        let owner = match location {
+            PartitionLocation::OtherShard(shard) => shard,
+            _ => cx.metadata.shard,
+        };
+        if owner != cx.metadata.shard || cx.metadata.moving == Some(to) {
             let records = Self::records_for_shard(cx, state, records);
             let AppendParams { on_behalf, version, is_overtaking, .. } = state.params;
             let transactional_id = state.params.transactional_id.clone();
             let request = ForwardedProduce { on_behalf, version, transactional_id };
             let part = ProducePart { request, entry, to, records, is_overtaking };
-            cx.outbox.forward(cx.reactor, shard, part);
+            self.forward(cx, owner, part);
         } else {
             let incoming = IncomingBatch::received(to, cx.metadata.shard, state.key, entry);
             if let Err(refusal) =
@@ -725,6 +732,7 @@ impl PendingProduces {
         let appended = self.check_and_append(cx, incoming, log_key, params, records);
         params.allowance.settle(&self.codecs);
         if params.allowance.work != work || appended.is_err() {
+            cx.logs.add_work(log_key, work - params.allowance.work);
             // The log has the batch, so the decompression buffers can be released.
             self.codecs.trim();
         }
@@ -829,6 +837,7 @@ impl PendingProduces {
         cx.counters.traffic.bytes_in += header.size() as u64;
         cx.counters.copied.to_log += copied as u64;
         wait_for_acks(partition, params.acks, &appended, incoming.waiter);
+        cx.logs.add_work(log_key, work::of_append(header.size(), record_count));
         cx.logs.touch(log_key);
         Ok(())
     }

@@ -221,6 +221,13 @@ impl HangingTxnResolver {
         }
     }
 
+    /// Whether an operator waits for the end of a transaction in this log.
+    pub fn has_callers(&self, log_key: LogKey) -> bool {
+        self.watched
+            .iter()
+            .any(|(subject, it)| subject.log_key == log_key && !it.callers.is_empty())
+    }
+
     /// Asks about a transaction that is in the way of its producer's later one.
     pub fn superseded(
         &mut self,

@@ -1,6 +1,7 @@
 //! Connects a shard's components to its loop, from the start to the shutdown.
 
 mod diagnosis;
+mod notices;
 mod periodic;
 mod shutdown;
 mod snapshot;
@@ -11,7 +12,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use ringlog_cluster::membership::handle::ClusterNotice;
 use ringlog_config::ListenerId;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::{MetadataImage, TopicPartition};
@@ -34,7 +34,6 @@ use crate::disk::pool_size::PoolSize;
 use crate::logs::lifecycle::{LogManager, OpenedLog};
 use crate::memory::account::MemoryAccount;
 use crate::message::{ShardMessage, ShardReactor};
-use crate::replication::upkeep;
 use crate::service::diagnosis::HealthDiagnosis;
 
 /// The logs and state that were loaded for a shard before it starts.
@@ -96,6 +95,7 @@ impl NodeShard {
             diagnosis: HealthDiagnosis::default(),
             shutdown: Shutdown::default(),
             wait_log: waits::WaitLog::default(),
+            notices: Default::default(),
         };
         let common = ContextState::new(shared, account, shard, image);
         NodeShard { common, state, startup, next_tick: None, is_at_rest: false }
@@ -125,6 +125,7 @@ impl Service for NodeShard {
             cx.reserve_descriptors(logs.len());
             components.producers.round_ms = cx.reactor.steady_ms();
             components.retention.start(cx);
+            components.balancer.start(cx);
             components.tier.upkeep.poll(cx);
             for (dir, name, file) in journals {
                 components.disk.journals.open(cx, dir, name, file);
@@ -218,12 +219,17 @@ impl Service for NodeShard {
     }
 
     fn message(&mut self, reactor: &mut ShardReactor, from: ShardId, message: ShardMessage) {
-        self.run(reactor, |cx, clients, components| match message {
+        self.is_at_rest = false;
+        let cx = &mut self.common.context(reactor);
+        let ShardState { clients, components, notices, .. } = &mut self.state;
+        match message {
             ShardMessage::Part(message) => components.message(cx, from, message),
             ShardMessage::Completed(completion) => components.completed(cx, *completion),
-            ShardMessage::Cluster(notice) => apply_notice(cx, clients, components, notice),
+            ShardMessage::Cluster(notice) => notices.push_back(notice),
             ShardMessage::Query(query) => respond_to_query(cx, clients, components, query),
-        });
+        }
+        self.state.deliver(cx);
+        self.state.apply_notices(cx);
     }
 
     fn timer(&mut self, reactor: &mut ShardReactor) {
@@ -263,33 +269,6 @@ impl Service for NodeShard {
     }
 }
 
-fn apply_notice(
-    cx: &mut Context<'_>,
-    clients: &mut ClientConnections,
-    components: &mut Components,
-    notice: ClusterNotice,
-) {
-    match notice {
-        ClusterNotice::Ready => clients.begin_serving(cx, components),
-        ClusterNotice::Stop => Shutdown::begin(cx, clients, components),
-        ClusterNotice::Delta(delta) => {
-            components.apply_delta(cx, &delta);
-            clients.throttles.follow_metadata(cx);
-        }
-        ClusterNotice::Holds(holds) => MetadataPublisher::apply_holds(cx, holds),
-        ClusterNotice::ProducerIds(block) => {
-            components.coordinators.producer_ids.refilled(cx, block);
-            components.coordinators.resume_initialising(cx);
-        }
-        ClusterNotice::IsrChangeRefused(topic_partition, change) => {
-            upkeep::isr_change_refused(cx, topic_partition, &change)
-        }
-        ClusterNotice::Forwarded(key, envelope, result) => {
-            components.forwarding_ended(cx, key, &envelope, result)
-        }
-    }
-}
-
 fn respond_to_query(
     cx: &mut Context<'_>,
     clients: &mut ClientConnections,
@@ -302,7 +281,7 @@ fn respond_to_query(
             let _ = to.send(snapshot::snapshot(cx, clients, components, detail));
         }
         ShardQuery::Totals(to) => {
-            let _ = to.send(snapshot::totals(cx));
+            let _ = to.send(snapshot::totals(cx, components));
         }
         ShardQuery::Groups(query) => snapshot::respond_about_groups(cx, components, *query),
         ShardQuery::Connect(pipe) => clients.adopt(cx, pipe),

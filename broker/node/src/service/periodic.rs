@@ -3,7 +3,10 @@
 //! A row says when its work runs. If the work cannot wait for the next request or tick, the row
 //! also says when it is due, and the shard sleeps no longer than that.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
+
+use ringlog_cluster::membership::handle::ClusterNotice;
 
 use crate::clients::ClientConnections;
 use crate::components::Components;
@@ -12,6 +15,7 @@ use crate::disk::pool_size::{MemoryLevels, PoolSize};
 use crate::logs::checkpoints::OffsetCheckpoints;
 use crate::replication::upkeep;
 use crate::service::diagnosis::HealthDiagnosis;
+use crate::service::notices;
 use crate::service::shutdown::Shutdown;
 use crate::service::waits::WaitLog;
 use crate::tier::downloads;
@@ -38,12 +42,13 @@ const WORK: &[PeriodicWork] = &[
         .due(|_, shard| shard.components.lifecycle.moves_deadline()),
     on_timer(|cx, shard| shard.clients.end_throttles(cx, &mut shard.components))
         .due(|_, shard| shard.clients.throttles.deadline()),
+    on_timer(measure_work).due(|cx, shard| at_steady_ms(cx, shard.components.balancer.due_ms())),
     // Housekeeping, once a second.
     each_tick(|cx, shard| shard.clients.observe(cx, &shard.components)),
     each_tick(|cx, shard| shard.wait_log.tick(cx, &shard.clients, &shard.components)),
     each_tick(|cx, shard| shard.clients.tick(cx)),
     each_tick(|cx, shard| shard.components.produces.expire(cx)),
-    each_tick(|cx, shard| shard.components.produces.saturation.tick(cx)),
+    each_tick(|cx, shard| shard.components.balance_shards(cx)).until_shutdown(),
     each_tick(|cx, shard| shard.components.offsets.tick(cx)),
     each_tick(|cx, shard| shard.components.shares.partitions.tick(cx)),
     each_tick(|_, shard| shard.components.shares.post.tick()),
@@ -135,6 +140,10 @@ const WORK: &[PeriodicWork] = &[
     each_turn(resume_clients)
         .due(|cx, shard| soon_if(cx, !cx.metadata.stopping && shard.clients.has_lines())),
     each_turn(|cx, shard| shard.components.commit(cx)),
+    // The news that has waited for one handover goes before the next one.
+    each_turn(|cx, shard| shard.apply_notices(cx)),
+    each_turn(|cx, shard| shard.components.continue_handover(cx))
+        .due(|cx, shard| shard.components.handover.deadline(cx)),
     each_turn(|cx, _| downloads::start(cx)).due(|cx, _| downloads::deadline(cx)),
     each_turn(|cx, shard| shard.components.peers.poll(cx))
         .due(|cx, shard| shard.components.peers.deadline(cx.reactor.now())),
@@ -160,6 +169,13 @@ const WORK: &[PeriodicWork] = &[
 fn retry_share_state_calls(cx: &mut Context<'_>, shard: &mut ShardState) {
     let Components { coordinator_calls, coordinators, .. } = &mut shard.components;
     coordinator_calls.share_state.timer(cx, |caller| coordinators.has_abandoned(caller));
+}
+
+fn measure_work(cx: &mut Context<'_>, shard: &mut ShardState) {
+    if shard.components.balancer.due_ms() <= cx.reactor.steady_ms() {
+        let connections = shard.clients.take_work(&cx.shared.config);
+        shard.components.measure_work(cx, connections);
+    }
 }
 
 fn continue_coordinators(cx: &mut Context<'_>, shard: &mut ShardState) {
@@ -195,9 +211,21 @@ pub struct ShardState {
     pub diagnosis: HealthDiagnosis,
     pub shutdown: Shutdown,
     pub wait_log: WaitLog,
+    /// The news of the cluster. Some of it waits here while a partition is changing its shard.
+    pub notices: VecDeque<ClusterNotice>,
 }
 
 impl ShardState {
+    /// Applies the news of the cluster, unless it has to wait.
+    pub fn apply_notices(&mut self, cx: &mut Context<'_>) {
+        while self.notices.front().is_some_and(|it| !notices::must_wait(cx, it))
+            && let Some(notice) = self.notices.pop_front()
+        {
+            notices::apply(cx, &mut self.clients, &mut self.components, notice);
+            self.deliver(cx);
+        }
+    }
+
     /// Delivers the events and replies that the components have queued.
     pub fn deliver(&mut self, cx: &mut Context<'_>) {
         self.components.deliver_events(cx);

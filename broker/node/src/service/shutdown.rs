@@ -34,6 +34,7 @@ impl Shutdown {
             return;
         }
         cx.metadata.stopping = true;
+        cx.shared.balance().is_stopping = true;
         components.fetches.stop(cx);
         components.shares.requests.end_fetches(cx);
         components.coordinators.unload_all(cx);
@@ -94,7 +95,7 @@ impl Shutdown {
                 .connections()
                 .any(|it| cx.reactor.queued_bytes(it) + cx.reactor.lent_bytes(it) > 0);
         let unsent = unsent && cx.reactor.now() < deadline;
-        if !idle || unsent || self.is_done {
+        if !idle || unsent || self.is_done || cx.shared.balance().is_moving {
             return;
         }
         self.is_done = true;

@@ -99,8 +99,7 @@ pub fn snapshot(
         stuck_letters: components.shares.partitions.stuck_letters(),
         has_internal_error: cx.counters.internal_errors.is_recent(cx.reactor.steady_ms()),
         lacks_journal: cx.shared.config.journal_size > 0 && !components.disk.journals.is_sound(),
-        busy_percent: cx.reactor.busy_percent(cx.reactor.shard()),
-        saturated_by: components.produces.saturation.busiest_partitions(),
+        load: components.balancer.load.clone(),
         waits: super::waits::list(cx, clients, components),
         lag_warning: components.replication.growing_lag.warning.clone(),
         unavailable,
@@ -119,7 +118,7 @@ pub fn snapshot(
 }
 
 /// The sums of this shard. This visits no partition.
-pub fn totals(cx: &mut Context<'_>) -> ShardTotals {
+pub fn totals(cx: &mut Context<'_>, components: &Components) -> ShardTotals {
     let counters = &cx.counters;
     let reactor = cx.reactor.stats();
     let of_api = |key: i16| counters.apis[key as usize].latency.clone();
@@ -130,6 +129,7 @@ pub fn totals(cx: &mut Context<'_>) -> ShardTotals {
         traffic: counters.traffic,
         latencies: [of_api(produce::API.key), of_api(fetch::API.key), writes],
         cpu: reactor.cpu,
+        load: components.balancer.load.clone(),
         connections: reactor.connections,
         memory_used: (cx.reactor.pool().used_bytes() + cx.account.charged()) as u64,
         memory_budget: cx.account.total() as u64,
@@ -204,6 +204,7 @@ fn metrics(
     let mut metrics = ShardMetrics {
         reactor: cx.reactor.stats(),
         copied: counters.copied,
+        balance: counters.balance,
         apis: counters.apis.clone(),
         errors: counters.errors.clone(),
         disk: counters.disk.to_vec(),

@@ -100,6 +100,11 @@ fn for_client(code: ErrorCode) -> ErrorCode {
 }
 
 impl SharePartitions {
+    /// Whether a share group reads this log.
+    pub fn reads(&self, log_key: LogKey) -> bool {
+        self.by_log.get(&log_key).is_some_and(|groups| !groups.is_empty())
+    }
+
     fn find(&self, log_key: LogKey, group: &str) -> Option<SharePartitionKey> {
         self.by_log.get(&log_key)?.get(group).copied()
     }

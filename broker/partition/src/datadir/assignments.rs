@@ -183,6 +183,15 @@ impl DirAssignments {
         }
     }
 
+    /// Records that `shard` has taken a log over, together with a request to move it.
+    pub fn set_shard(&mut self, topic_partition: TopicPartition, shard: ShardId) {
+        if let Some(assignment) = self.assignments.get_mut(&topic_partition) {
+            self.counts[assignment.dir][std::mem::replace(&mut assignment.shard, shard)] -= 1;
+            self.counts[assignment.dir][shard] += 1;
+            self.requests += u64::from(assignment.wanted != assignment.dir);
+        }
+    }
+
     /// Records what a log has that is being closed.
     pub fn set_closed(&mut self, topic_partition: TopicPartition, extent: LogExtent) {
         if let Some(assignment) = self.assignments.get_mut(&topic_partition) {

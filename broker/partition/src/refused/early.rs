@@ -23,7 +23,7 @@ const REMEMBERED_MS: i64 = 300_000;
 
 /// A producer's first refused batch.
 #[derive(Clone, Copy, Debug)]
-struct RefusedSequence {
+pub(super) struct RefusedSequence {
     epoch: i16,
     sequence: i32,
 }
@@ -59,7 +59,7 @@ impl<O: Ord + Clone> RefusalTable<O, RefusedSequence> {
 
 /// The first refused batch of each producer in each partition. Its owner is the topic.
 #[derive(Debug, Default)]
-pub struct FirstRefusedBatches(RefusalTable<Uuid, RefusedSequence>);
+pub struct FirstRefusedBatches(pub(super) RefusalTable<Uuid, RefusedSequence>);
 
 impl FirstRefusedBatches {
     /// Notes that the log of `to` refused the batch with this header.

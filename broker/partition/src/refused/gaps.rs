@@ -22,7 +22,7 @@ const REMEMBERED_MS: i64 = 10_000;
 
 /// A producer's latest refused batch.
 #[derive(Debug)]
-struct RefusedBatch {
+pub(super) struct RefusedBatch {
     epoch: i16,
     /// The first sequence number of the batch behind it.
     next_sequence: i32,
@@ -31,7 +31,7 @@ struct RefusedBatch {
 
 /// The latest refusal of each idempotent producer in each partition. Its owner is the topic.
 #[derive(Debug, Default)]
-pub struct SequenceGaps(RefusalTable<Uuid, RefusedBatch>);
+pub struct SequenceGaps(pub(super) RefusalTable<Uuid, RefusedBatch>);
 
 impl SequenceGaps {
     /// Notes that a batch was refused with a `code` after which its producer sends it again.

@@ -118,6 +118,12 @@ impl ProducerOrder {
         self.first.log_failed(to, producers, high_watermark, now_ms);
     }
 
+    /// Moves what is known of the partition `of` into `to`, on its way to another shard.
+    pub fn transfer(&mut self, of: TopicPartition, to: &mut ProducerOrder) {
+        self.first.0.transfer(of, &mut to.first.0);
+        self.gaps.0.transfer(of, &mut to.gaps.0);
+    }
+
     /// Forgets old refusals, and returns the overflows since the last call.
     pub fn expire(&mut self, now_ms: i64) -> Vec<Overflow> {
         let topics = [self.first.expire(now_ms), self.gaps.expire(now_ms)].into_iter().flatten();

@@ -200,6 +200,11 @@ impl LeaderState {
         self.unwritten.len()
     }
 
+    /// Has an undecided proposal sent again, because its refusal may be missed.
+    pub(super) fn repeat_proposal(&mut self) {
+        self.is_sent = false;
+    }
+
     /// Takes the replicas and the ISR from the metadata. Followers that stay keep their offsets.
     pub(super) fn set_replicas(&mut self, metadata: &PartitionImage) {
         let replica = |&id: &i32| {

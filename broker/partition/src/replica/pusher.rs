@@ -506,6 +506,20 @@ impl ReplicaPusher {
         self.ready.insert(link_id);
     }
 
+    /// Ends all streams of a partition that leaves this shard. Returns the pushes that make their
+    /// followers start again.
+    pub fn end_streams(&mut self, topic_partition: TopicPartition) -> Vec<(LinkId, LeaderPush)> {
+        let error_code = ErrorCode::NotLeaderOrFollower.code();
+        let streams = self.streams.0.get(&topic_partition).into_iter().flatten();
+        let refusals = Vec::from_iter(streams.map(|&PushStream { link, id: stream, .. }| {
+            (link, LeaderPush::Refused { stream, error_code, log_start: -1, log_end: -1 })
+        }));
+        for (link, _) in &refusals {
+            self.end(topic_partition, *link);
+        }
+        refusals
+    }
+
     /// Gives a stream another turn.
     pub fn wake(&mut self, topic_partition: TopicPartition, link_id: LinkId) {
         if let Some(stream) = self.streams.get_mut(topic_partition, link_id)

@@ -3,6 +3,7 @@
 //! The suite does not need such a machine. Its shards share the cores, so it counts their messages
 //! and copies and does not time them. Its disks are loop devices, so those parts need root.
 
+mod balance;
 mod crossing;
 mod disks;
 mod many_partitions;
@@ -10,6 +11,7 @@ mod slow_partitions;
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::Loadgen;
@@ -27,9 +29,10 @@ use crate::promises::Promises;
 /// The options of `cargo acceptance large-machine`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Parts to run. All but crossing and many-partitions need root
+    /// Parts to run. Those for disks and for slow partitions need root
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "crossing,throttled-disks,frozen-disk,slow-partitions,many-partitions")]
+    #[arg(default_value = "crossing,throttled-disks,frozen-disk,slow-partitions,many-partitions,\
+        skew,pair")]
     parts: Vec<Part>,
     /// The numbers of shards in the part crossing. Each shard may take 64 MiB of memory
     #[arg(long, value_delimiter = ',', default_value = "2,8,32,64")]
@@ -38,6 +41,12 @@ pub struct Arguments {
     /// The number of topics in the part many-partitions. Each has 5,000 partitions
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     topics: u16,
+    /// The numbers of shards in the part skew
+    #[arg(long, value_delimiter = ',', default_value = "8,32")]
+    skew_shards: Vec<u16>,
+    /// For how many minutes the part skew goes on after the shards are balanced
+    #[arg(long, default_value_t = 10)]
+    rest_minutes: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -52,6 +61,10 @@ enum Part {
     SlowPartitions,
     /// Time the stop and the recovery of one shard with 50,000 slow partitions
     ManyPartitions,
+    /// Let the broker balance the workload skewed, and watch whether it then comes to rest
+    Skew,
+    /// Let the broker separate two busy zstd partitions that begin on the same shard
+    Pair,
 }
 
 /// Runs the parts. Returns an error if a check failed.
@@ -59,7 +72,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     if arguments.parts.contains(&Part::SlowPartitions) {
         Kafka::fetch(workspace)?;
     }
-    if arguments.parts.iter().any(|part| !matches!(part, Part::Crossing | Part::ManyPartitions)) {
+    let with_root = [Part::ThrottledDisks, Part::FrozenDisk, Part::SlowPartitions];
+    if arguments.parts.iter().any(|part| with_root.contains(part)) {
         sandbox::enter(Vec::new())?;
     }
     let machine = Machine::read(workspace)?;
@@ -72,6 +86,11 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
             Part::ManyPartitions => {
                 many_partitions::measure(workspace, arguments.topics, &mut promises)
             }
+            Part::Skew => arguments.skew_shards.iter().try_for_each(|shards| {
+                let rest = Duration::from_secs(60 * arguments.rest_minutes);
+                balance::spread(workspace, *shards, rest, &mut promises)
+            }),
+            Part::Pair => balance::separate(workspace, &mut promises),
             Part::FrozenDisk => disks::freeze(workspace, &mut promises),
         };
         outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
@@ -94,12 +113,24 @@ impl Broker {
         shards: u16,
         log_dirs: &[impl AsRef<Path>],
     ) -> Result<Broker, Failure> {
+        Broker::start_with(workspace, folder, shards, log_dirs, &[])
+    }
+
+    /// Like [`Broker::start`], with these further `settings`.
+    fn start_with(
+        workspace: &Workspace,
+        folder: &Path,
+        shards: u16,
+        log_dirs: &[impl AsRef<Path>],
+        settings: &[&str],
+    ) -> Result<Broker, Failure> {
         let http = free_ports(1);
         let mebibytes = (64 * u32::from(shards)).max(512);
         let flags = format!("--cpus none --memory {mebibytes}M --http-listen {http}");
         let log_dirs = comma_separated(log_dirs.iter().map(|it| it.as_ref().display()));
+        let log_dirs = format!("log.dirs={log_dirs}");
         let setup = Setup {
-            settings: &[&format!("log.dirs={log_dirs}")],
+            settings: &[&[&*log_dirs], settings].concat(),
             arguments: &words(&flags),
             ..Setup::new(workspace, Kind::Ringlog { shards }, folder)
         };

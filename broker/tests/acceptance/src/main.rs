@@ -59,6 +59,7 @@ mod registry;
 mod s3;
 mod scarcity;
 mod schema_formats;
+mod shard_moves;
 mod soak;
 mod tier;
 mod updates;

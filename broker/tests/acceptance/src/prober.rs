@@ -2,6 +2,8 @@
 //! partition of its own topic, reading it back, and committing an offset.
 //!
 //! Whenever it has failed for [`OUTAGE`], `/health` of some node must say why.
+//!
+//! It also keeps [moving](ShardMover) the partitions of all topics between each broker's shards.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -25,6 +27,7 @@ use serde_json::Value;
 
 use crate::connection::{FETCH, INCOMPLETE, OFFSET_COMMIT, PRODUCE};
 use crate::promises::Promises;
+use crate::shard_moves::ShardMover;
 
 /// The name of the topic, the group and the client.
 const NAME: &str = "health-prober";
@@ -47,6 +50,7 @@ const FIND_COORDINATOR: Api = Api { max: 3, ..find_coordinator::API };
 pub struct Prober {
     stop: Sender<()>,
     thread: JoinHandle<Verdict>,
+    movers: Vec<ShardMover>,
 }
 
 impl Prober {
@@ -65,6 +69,8 @@ impl Prober {
         eventually(|| client.create_topic().and_then(|()| client.round()))?;
         // A wrong address would look like a dead node, and so explain every outage.
         nodes.iter().try_for_each(|node| http::get(*node, "/health").map(drop))?;
+        let mover = |broker: &String| ShardMover::start(client.settings.at(broker.clone()));
+        let movers = client.brokers.iter().map(mover).collect();
         let (stop, stopped) = channel();
         let thread = std::thread::spawn(move || {
             let began = Instant::now();
@@ -80,7 +86,7 @@ impl Prober {
             }
             verdict
         });
-        Ok(Prober { stop, thread })
+        Ok(Prober { stop, thread, movers })
     }
 
     /// Stops the client, and reports what it has seen.
@@ -89,6 +95,8 @@ impl Prober {
     /// No node has explained a long outage.
     pub fn finish(self, promises: &mut Promises) -> Result<(), Failure> {
         drop(self.stop);
+        let moves: u64 = self.movers.into_iter().map(ShardMover::finish).sum();
+        promises.note("moves between shards", moves.to_string());
         let Verdict { good_rounds, longest, broken, .. } =
             self.thread.join().map_err(|_| "the probing client has panicked")?;
         let found = format!("{good_rounds} good rounds, longest outage {longest:.1?}");

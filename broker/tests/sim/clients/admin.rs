@@ -1,7 +1,10 @@
 //! An admin client that creates, grows, deletes and recreates topics, deletes records, and moves
-//! replicas between log directories.
+//! replicas between log directories and between shards.
+
+use std::time::Duration;
 
 use ringlog_client::requests;
+use ringlog_shard::sim;
 use ringlog_wire::api::alter_replica_log_dirs::{self, AlterReplicaLogDirsResponse};
 use ringlog_wire::api::create_partitions::{self, CreatePartitionsResponse};
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
@@ -102,7 +105,7 @@ pub async fn delete_records(client: &mut Client, partition: Partition, divisor: 
     let is_topic_certain =
         response.is_ok() && !history.topics[&partition.topic_id].delete_requested;
     let is_done = response.as_ref().is_ok_and(|it| it.topics[0].partitions[0].error_code.is_none());
-    let acknowledged = is_done.then(ringlog_shard::sim::elapsed);
+    let acknowledged = is_done.then(sim::elapsed);
     history.record_deletions[index] =
         RecordDeletion { partition, before, is_topic_certain, acknowledged };
     response.map(drop)
@@ -117,4 +120,18 @@ pub async fn move_replica(client: &mut Client, disks: usize) -> Outcome {
     let response: AlterReplicaLogDirsResponse =
         client.call(PORT, &alter_replica_log_dirs::API, 2, &request).await?;
     Failure::of(response.results[0].partitions[0].error_code)
+}
+
+/// Has any broker move a partition to another shard, several times, and close to a beat.
+pub async fn move_between_shards(client: &mut Client) -> Outcome {
+    let Partition { topic, index, .. } = client.pick_partition(&TOPICS).await?;
+    let broker = client.random.index(client.target.brokers().len());
+    let port = client.target.brokers()[broker].address.port();
+    for _ in 0..4 {
+        let request = requests::move_to_shard(topic, index, client.random.pick(&[0, 0, 1, 1, 2]));
+        let _: AlterReplicaLogDirsResponse =
+            client.call(port, &alter_replica_log_dirs::API, 2, &request).await?;
+        sim::sleep(Duration::from_micros(client.random.pick(&[0, 500, 5000, 20_000]))).await;
+    }
+    Ok(())
 }

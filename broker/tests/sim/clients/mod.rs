@@ -82,6 +82,8 @@ pub async fn pause(random: &mut Random, beats_max: u64) {
 /// Starts the clients that run while faults are injected.
 pub fn spawn_all(node: &Rc<impl Target + 'static>) {
     spawn(node, 5, admin::act);
+    spawn(node, 1, admin::move_between_shards);
+    spawn(node, 1, admin::move_between_shards);
     spawn(node, 6, offsets::act);
     spawn(node, 4, table::act);
     for is_idempotent in [true, sim::random().percent(50)] {

@@ -42,6 +42,7 @@ mod replication;
 mod restarts;
 mod scarcity;
 mod settling;
+mod shard_moves;
 mod share_state;
 mod switching;
 mod tiering;

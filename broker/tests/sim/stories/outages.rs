@@ -432,8 +432,14 @@ fn only_a_broker_that_has_the_replica_confirms_its_directory() {
             let topics =
                 vec![AlterReplicaLogDirTopic { name: "orders".into(), partitions: vec![0] }];
             let dirs = vec![AlterReplicaLogDir { path: "/data".into(), topics }];
-            let response: AlterReplicaLogDirsResponse =
-                ask(&story, broker, seconds(1), &API, AlterReplicaLogDirsRequest { dirs }).await;
+            let response: AlterReplicaLogDirsResponse = ask(
+                &story,
+                broker,
+                seconds(1),
+                &API,
+                AlterReplicaLogDirsRequest { dirs, shard: -1 },
+            )
+            .await;
             assert_eq!(error_of(&response), code, "broker {broker}");
         }
     });

@@ -110,6 +110,7 @@ fn spawn_clients(cluster: &Rc<Tiered>) {
         let mut consumer = Consumer::new(read_committed);
         clients::spawn(cluster, 1, async move |client| rewind(&mut consumer, client).await);
     }
+    clients::spawn(cluster, 1, admin::move_between_shards);
     clients::worker::spawn_all(cluster);
 }
 

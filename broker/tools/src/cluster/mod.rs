@@ -4,6 +4,7 @@
 mod direct;
 mod forced;
 mod moves;
+mod shards;
 mod status;
 mod usage;
 
@@ -58,6 +59,26 @@ pub enum ClusterCommand {
     /// Cancel the controller's plan and all moves of partitions that are in progress, and remove
     /// all replication throttles of topics and brokers
     Cancel,
+    /// Show how busy each broker's shards have been in the last 10 seconds, and their busiest
+    /// partitions
+    Shards {
+        /// Print one JSON array
+        #[arg(long)]
+        json: bool,
+    },
+    /// Move a broker's replica of a partition to another of its shards. The broker may move it
+    /// again, unless it runs with --shard-balancing off
+    MoveToShard {
+        /// The topic's name
+        topic: String,
+        /// The partition's index
+        partition: i32,
+        /// The shard's number, from 0
+        shard: u16,
+        /// The broker's node id
+        #[arg(long, value_name = "ID", default_value_t = 1)]
+        broker: i32,
+    },
     /// Give each partition without a leader the running replica with the newest records as its
     /// leader. Records that this replica lacks are then lost
     ForceLeaders {
@@ -83,6 +104,10 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             moves::decommission(bootstrap, *node_id, moves)
         }
         ClusterCommand::ForceLeaders { yes } => forced::force_leaders(bootstrap, *yes),
+        ClusterCommand::Shards { json } => shards::list(bootstrap, *json),
+        ClusterCommand::MoveToShard { topic, partition, shard, broker } => {
+            shards::move_replica(bootstrap, topic, *partition, *broker, *shard)
+        }
         ClusterCommand::Cancel => moves::cancel(bootstrap),
     };
     done.map(|()| ExitCode::SUCCESS)

@@ -52,22 +52,24 @@ impl PendingFetches {
 }
 
 impl PendingFetch {
-    /// Looks up the leaders' logs again that were being [opened](opening) during the pass.
+    /// Looks up the logs again that were being [opened](opening) or moved during the pass.
     fn find_missed_logs(&mut self, cx: &Context<'_>) -> MissedLogs {
+        let is_of_client = matches!(self.origin, FetchOrigin::Client(_));
+        // Producers of other partitions wait for a follower's fetch, and opening a log takes long.
+        let is_of_consumer = self.isolation != IsolationLevel::Replica
+            && !matches!(self.origin, FetchOrigin::Share(_));
         let mut missed = MissedLogs::None;
         for ((fetch, location), result) in self.fetches.iter_mut().zip(&self.results) {
             if result.error == ErrorCode::NotLeaderOrFollower
-                && opening::refresh_location(cx, fetch.from, location)
+                && ((is_of_client && opening::follow_move(cx, fetch.from, location))
+                    || (opening::refresh_location(cx, fetch.from, location) && is_of_consumer))
             {
-                let is_opening = *location == Ok(PartitionLocation::Opening);
-                missed =
-                    missed.max(if is_opening { MissedLogs::Opening } else { MissedLogs::Open });
+                let is_away = *location == Ok(PartitionLocation::Opening)
+                    || (is_of_client && cx.metadata.moving == Some(fetch.from));
+                missed = missed.max(if is_away { MissedLogs::Opening } else { MissedLogs::Open });
             }
         }
-        // Producers of other partitions wait for a follower's fetch.
-        let is_of_consumer = self.isolation != IsolationLevel::Replica
-            && !matches!(self.origin, FetchOrigin::Share(_));
-        if is_of_consumer { missed } else { MissedLogs::None }
+        missed
     }
 
     /// Whether the results are enough for a response. The cheap checks come first.

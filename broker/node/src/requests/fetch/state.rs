@@ -47,7 +47,7 @@ pub(super) enum FetchState {
     AwaitingRecords { until: Instant },
     /// There was no memory for the records. Freed memory sends no signal, so this state polls.
     AwaitingMemory { retry_at: Instant },
-    /// A leader's log is being opened.
+    /// A log is being opened, or is changing its shard.
     AwaitingLog { give_up_at: Instant },
 }
 
@@ -93,7 +93,7 @@ pub(super) enum MissedLogs {
     None,
     /// They have been opened meanwhile.
     Open,
-    /// One of them is still being opened.
+    /// One of them is still being opened or moved.
     Opening,
 }
 
@@ -215,6 +215,8 @@ impl FetchMachine {
                 }
                 return FetchDecision::Retry;
             }
+        } else {
+            self.log_deadline = None;
         }
         if pass.lacks_memory && !found.has_content && now < self.memory_deadline {
             return self.await_memory(now);

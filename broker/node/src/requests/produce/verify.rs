@@ -78,6 +78,13 @@ pub struct PendingVerification {
     waiting: Vec<(UnverifiedBatch, BatchOwner)>,
 }
 
+impl PendingVerification {
+    /// Whether batches for this partition wait for the result.
+    pub(super) fn concerns(&self, partition: TopicPartition) -> bool {
+        self.asked.binary_search(&partition).is_ok()
+    }
+}
+
 /// The request that a waiting batch belongs to.
 #[derive(Clone, Copy, Debug)]
 struct BatchOwner {

@@ -1,0 +1,53 @@
+//! The messages that move a partition to another shard. `components/handover.rs` has their order.
+
+use std::sync::Arc;
+
+use ringlog_ids::{DirIndex, ShardId};
+use ringlog_metadata::{MetadataImage, TopicPartition};
+use ringlog_partition::refused::ProducerOrder;
+use ringlog_partition::replica::Partition;
+use ringlog_shard::fs::File;
+use ringlog_storage::FileId;
+use ringlog_storage::journal::JournalFences;
+
+use crate::memory::pool::LogMemory;
+
+/// One attempt to move a partition.
+#[derive(Clone, Copy, Debug)]
+pub struct ShardMove {
+    /// Later attempts have higher numbers, from 1.
+    pub number: u64,
+    pub partition: TopicPartition,
+    pub from: ShardId,
+    pub to: ShardId,
+}
+
+/// An open log between two shards. It has no chunk, and no operation in flight.
+pub struct HandedLog {
+    pub partition: Partition<LogMemory>,
+    pub dir: DirIndex,
+    pub files: Vec<(FileId, File)>,
+    pub is_damaged: bool,
+    /// By log directory, because the log may have been in others.
+    pub fences: Vec<JournalFences>,
+    pub refusals: ProducerOrder,
+}
+
+/// A step of a handover.
+pub enum HandoverMessage {
+    /// For shard 0: these partitions should move to these shards.
+    Wanted(Vec<(TopicPartition, ShardId)>),
+    /// For every shard: hold the partition's new requests.
+    Pause(ShardMove),
+    /// For the old owner: the sender's earlier requests have all arrived. The new owner adds its
+    /// metadata, unless it is stopping.
+    Paused { number: u64, image: Option<Arc<MetadataImage>> },
+    /// For shard 0: the old owner has given the log up.
+    Released(Box<HandedLog>),
+    /// For the new owner: the log.
+    TakeOver(Box<HandedLog>),
+    /// For shard 0: the sender owns the partition, whether or not that has moved.
+    Ended,
+    /// For every shard: send the held requests to this owner.
+    Resume(ShardId),
+}
