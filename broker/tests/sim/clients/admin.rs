@@ -125,10 +125,10 @@ pub async fn move_replica(client: &mut Client, disks: usize) -> Outcome {
 /// Has any broker move a partition to another shard, several times, and close to a beat.
 pub async fn move_between_shards(client: &mut Client) -> Outcome {
     let Partition { topic, index, .. } = client.pick_partition(&TOPICS).await?;
-    let broker = client.random.index(client.target.brokers().len());
-    let port = client.target.brokers()[broker].address.port();
-    for _ in 0..4 {
-        let request = requests::move_to_shard(topic, index, client.random.pick(&[0, 0, 1, 1, 2]));
+    let ports = Vec::from_iter(client.target.brokers().iter().map(|it| it.address.port()));
+    let port = if ports.len() == 1 { PORT } else { client.random.pick(&ports) };
+    for shard in [1, 0, 2, 1, 0] {
+        let request = requests::move_to_shard(topic, index, shard);
         let _: AlterReplicaLogDirsResponse =
             client.call(port, &alter_replica_log_dirs::API, 2, &request).await?;
         sim::sleep(Duration::from_micros(client.random.pick(&[0, 500, 5000, 20_000]))).await;
