@@ -42,6 +42,19 @@ impl ShardMover {
     }
 }
 
+/// Asks for a partition to be on `shard`. The answer has no error once it is there.
+pub fn ask_for_shard(
+    client: &mut BrokerClient,
+    topic: &str,
+    index: i32,
+    shard: i32,
+) -> Result<ErrorCode, Failure> {
+    let request = requests::move_to_shard(topic, index, shard);
+    let response: AlterReplicaLogDirsResponse =
+        client.call(&alter_replica_log_dirs::API, &request)?;
+    Ok(response.results[0].partitions[0].error_code)
+}
+
 fn goes_on(stopped: &Receiver<()>, pause: Duration) -> bool {
     stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
 }
@@ -62,12 +75,8 @@ fn move_some(
         let topic = fastrand::choice(&topics).ok_or("there is no topic")?;
         let index = fastrand::i32(0..topic.partitions.len() as i32);
         let name = topic.name.as_deref().unwrap_or_default();
-        let request = requests::move_to_shard(name, index, fastrand::i32(0..shards));
-        let mut ask = || {
-            let response: AlterReplicaLogDirsResponse =
-                client.call(&alter_replica_log_dirs::API, &request)?;
-            Ok::<_, Failure>(response.results[0].partitions[0].error_code)
-        };
+        let shard = fastrand::i32(0..shards);
+        let mut ask = || ask_for_shard(&mut client, name, index, shard);
         if ask()? == ErrorCode::ReassignmentInProgress && goes_on(stopped, PAUSE) {
             *moves += u64::from(ask()?.is_none());
         }

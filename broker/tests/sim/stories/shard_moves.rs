@@ -151,16 +151,17 @@ fn a_replay_does_not_bring_back_what_another_shard_has_truncated() {
         };
         // The first truncation stays on shard 0, whose journal then is in a later era.
         for shard in [0, 1] {
+            story.wait_for_isr("orders", &[1, 2, 3]).await;
             story.elect("orders", 1).await;
             sim::sleep(seconds(1)).await;
-            isolate(3);
+            isolate(1);
             story.try_produce(1, "orders", &[0], 1, &record(None, Some("lost"))).await;
             story.move_to_shard(1, "orders", shard).await;
             assert_eq!(story.stored(1, "orders-0"), ["first", "lost"]);
             story.elect("orders", 2).await;
-            sim::sleep(seconds(8)).await;
-            story.wait_for_isr("orders", &[1, 2, 3]).await;
+            story.wait_until("the truncation", || story.stored(1, "orders-0") == ["first"]).await;
         }
+        assert!(sim::elapsed() < seconds(10), "the old shard's journal still has the record");
         story.kill(1);
         isolate(100);
         story.start(1).await;

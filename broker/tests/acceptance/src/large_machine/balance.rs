@@ -5,17 +5,20 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use ringlog_client::{BootstrapServers, BrokerClient};
 use ringlog_testkit::load::Running;
 use ringlog_testkit::process::{output_of, tethered};
 use ringlog_testkit::table::Spread;
 use ringlog_testkit::workspace::Workspace;
-use ringlog_testkit::{Failure, TemporaryFolder};
+use ringlog_testkit::{Failure, TemporaryFolder, eventually};
+use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use serde_json::Value;
 
 use super::Broker;
 use crate::cluster::harness::{require, words};
 use crate::connection::Connection;
 use crate::promises::Promises;
+use crate::shard_moves::ask_for_shard;
 
 /// The time that the broker gets to balance its shards.
 const SETTLING: Duration = Duration::from_secs(120);
@@ -27,6 +30,8 @@ const RETENTION: &[&str] = &[
     "log.retention.check.interval.ms=1000",
     "log.initial.task.delay.ms=0",
 ];
+/// The load generator takes the first four topics, in the order of their names.
+const BUSY_TOPICS: [&str; 4] = ["skewed-0", "skewed-1", "skewed-10", "skewed-100"];
 const MOVES: &str = "ringlog_shard_moves_total";
 
 fn start(workspace: &Workspace, folder: &TemporaryFolder, shards: u16) -> Result<Broker, Failure> {
@@ -47,17 +52,39 @@ fn cluster(workspace: &Workspace, broker: SocketAddr, arguments: &str) -> Result
     output_of(command.args(words(arguments)))
 }
 
-/// The work of the busiest shard, divided by the least that any placement could leave it.
-fn imbalance(workspace: &Workspace, broker: SocketAddr) -> Result<f64, Failure> {
-    let shards: Vec<Value> = serde_json::from_str(&cluster(workspace, broker, "shards --json")?)?;
-    let all = |path| shards.iter().filter_map(move |it| it.pointer(path)?.as_f64());
-    let mean = all("/work_micros").sum::<f64>() / shards.len() as f64;
-    let indivisible =
-        all("/busiest_partitions/0/work_micros").chain(all("/connections_work_micros"));
-    Ok(all("/work_micros").fold(0.0, f64::max) / indivisible.fold(mean, f64::max))
+/// What `ringlog cluster shards` says of the last measurement.
+struct Load {
+    /// The largest share of its time in which a shard has had work.
+    busy_percent: f64,
+    /// The work of the busiest shard, divided by the mean.
+    of_mean: f64,
+    /// The same, divided by the work that is left to it if the named partitions are placed anew:
+    /// the largest first, each on the shard with the least work. That is at least the mean.
+    of_best: f64,
 }
 
-/// Runs the workload `skewed` until the shards are balanced, and then for `rest` more.
+fn load(workspace: &Workspace, broker: SocketAddr) -> Result<Load, Failure> {
+    let shards: Vec<Value> = serde_json::from_str(&cluster(workspace, broker, "shards --json")?)?;
+    let all = |field| shards.iter().filter_map(move |it| it.get(field)?.as_f64());
+    let mean = all("work_micros").sum::<f64>() / shards.len() as f64;
+    let named = shards.iter().filter_map(|it| it["busiest_partitions"].as_array()).flatten();
+    let mut partitions = Vec::from_iter(named.filter_map(|it| it["work_micros"].as_f64()));
+    partitions.sort_by(f64::total_cmp);
+    let mut placed = Vec::from_iter(all("connections_work_micros"));
+    while let Some(work) = partitions.pop() {
+        placed.sort_by(f64::total_cmp);
+        placed[0] += work;
+    }
+    let busiest = all("work_micros").fold(0.0, f64::max);
+    Ok(Load {
+        busy_percent: all("busy_percent").fold(0.0, f64::max),
+        of_mean: busiest / mean,
+        of_best: busiest / placed.into_iter().fold(mean, f64::max),
+    })
+}
+
+/// Runs the workload `skewed` until the shards are balanced, and then for `rest` more. Its busy
+/// partitions begin on one shard, because a small machine could not make a shard busy otherwise.
 pub fn spread(
     workspace: &Workspace,
     shards: u16,
@@ -68,24 +95,45 @@ pub fn spread(
     let folder = TemporaryFolder::new(workspace.work(), "skew")?;
     let broker = start(workspace, &folder, shards)?;
     let address = broker.server.address;
-    let seconds = (SETTLING + rest).as_secs() + 60;
-    let mut running =
-        run(workspace, address, &format!("skewed --duration {seconds} --keep-free 0"))?;
-    let began = Instant::now();
-    let mut worst = 0.0;
-    while began.elapsed() < SETTLING {
-        sleep(Duration::from_secs(5));
-        worst = imbalance(workspace, address)?.max(worst);
+    let seconds = (SETTLING + rest).as_secs() + 120;
+    let skewed = format!("skewed --topic skewed --duration {seconds} --keep-free 0");
+    let mut running = run(workspace, address, &skewed)?;
+    let mut client = BrokerClient::connect(&BootstrapServers::new(&address.to_string()))?;
+    for topic in BUSY_TOPICS {
+        let partitions = eventually(|| {
+            let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
+            let topics = client.call::<_, MetadataResponse>(&metadata::API, &all)?.topics;
+            let found = topics.into_iter().find(|it| it.name.as_deref() == Some(topic));
+            Ok(found.ok_or("a topic is missing")?.partitions.len() as i32)
+        })?;
+        for index in 0..partitions {
+            eventually(|| require(ask_for_shard(&mut client, topic, index, 1)?.is_none(), topic))?;
+        }
     }
+    let moves = || Ok::<_, Failure>(broker.metrics()?.sum(MOVES, &[]));
+    let forced = moves()?;
+    let watch = |span| {
+        let began = Instant::now();
+        let mut loads = Vec::new();
+        while loads.is_empty() || began.elapsed() < span {
+            sleep(Duration::from_secs(5));
+            loads.push(load(workspace, address)?);
+        }
+        Ok::<_, Failure>(loads)
+    };
     let what = |what: &str| format!("{shards} shards: {what}");
-    let moves = broker.metrics()?.sum(MOVES, &[]);
-    promises.note(&what("busiest shard at first"), format!("{worst:.2} of the best"));
-    promises.note(&what("moves"), moves.to_string());
-    let balanced = imbalance(workspace, address)?;
-    promises.of_speed(|it| it.at_most(&what("busiest shard"), balanced, 1.2, "of the best"));
-    sleep(rest);
+    let describe = |it: &Load| format!("{:.2} of the mean, {} % busy", it.of_mean, it.busy_percent);
+    let settling = watch(SETTLING)?;
+    let worst = settling.iter().max_by(|a, b| a.of_mean.total_cmp(&b.of_mean));
+    promises.note(&what("busiest shard at first"), worst.map(describe).unwrap_or_default());
+    let (balanced, settled) = (&settling[settling.len() - 1], moves()?);
+    promises.note(&what("moves"), (settled - forced).to_string());
+    promises.note(&what("busiest shard then"), describe(balanced));
+    promises.of_speed(|it| it.at_most(&what("its work"), balanced.of_best, 1.2, "of the best"));
+    let busy = watch(rest)?.iter().map(|it| it.busy_percent).fold(0.0, f64::max);
     require(!running.is_over()?, "the load has ended")?;
-    let later = broker.metrics()?.sum(MOVES, &[]) - moves;
+    promises.note(&what("busiest shard later"), format!("up to {busy} % busy"));
+    let later = moves()? - settled;
     promises.of_speed(|it| it.at_most(&what("later moves"), later, 0.0, "moves"));
     Ok(())
 }
@@ -105,7 +153,8 @@ pub fn separate(workspace: &Workspace, promises: &mut Promises) -> Result<(), Fa
     let _running = run(workspace, address, load)?;
     let read = || -> Result<_, Failure> {
         let page = broker.metrics()?;
-        let messages = page.sum("kafka_server_brokertopicmetrics_messagesin_total", &[]);
+        let messages =
+            page.sum("kafka_server_brokertopicmetrics_messagesin_total", &[("topic", "pair")]);
         Ok((page.sum(MOVES, &[]), messages, Instant::now()))
     };
     // The rate of each second, before and after the move.
@@ -120,7 +169,10 @@ pub fn separate(workspace: &Workspace, promises: &mut Promises) -> Result<(), Fa
         last = next;
     }
     promises.exactly("moves", (last.0 - first.0) as u64, 1);
-    let [before, after] = rates.map(|it| Spread::of(it).map_or(0.0, |it| it.median));
+    // Only the seconds around the move count, because a rented machine's speed drifts.
+    rates[0].reverse();
+    let median = |it: Vec<f64>| Spread::of(it.into_iter().take(7)).map_or(0.0, |it| it.median);
+    let [before, after] = rates.map(median);
     promises.note("messages per second", format!("{before:.0}, then {after:.0}"));
     promises.of_speed(|it| it.at_least("gain", after / before, 1.5, "times"));
     let log = std::fs::read_to_string(&broker.server.log)?;
