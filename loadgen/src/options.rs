@@ -241,6 +241,10 @@ pub struct ProducerOptions {
     #[arg(long, default_value_t = 16_384, value_name = "BYTES")]
     #[arg(visible_alias = "batch.size")]
     pub batch_bytes: usize,
+    /// How much a producer holds that is not acknowledged. Later messages wait, as `send()` would
+    #[arg(long, default_value_t = 32 << 20, value_name = "BYTES")]
+    #[arg(visible_alias = "buffer.memory")]
+    pub buffer_bytes: usize,
     /// Send batches of exactly this many messages, which all become due at once
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["linger_ms", "batch_bytes"])]
     pub batch_messages: Option<usize>,

@@ -105,6 +105,7 @@ impl ReportedSettings {
         self.set("idempotent", producing.is_idempotent());
         self.set("transactional", or_none(producing.transactional));
         self.set("inflight", producing.inflight);
+        self.set("buffer-bytes", producing.buffer_bytes);
         if let Some(messages) = producing.batch_messages {
             self.set("batch-messages", messages);
             self.set("partitions-per-request", producing.partitions_per_request);

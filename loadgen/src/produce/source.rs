@@ -15,8 +15,6 @@ use super::schedule::ArrivalSchedule;
 use crate::measure::meter::{DueTimes, NEVER, Nanos, SECOND, TrafficMeter};
 use crate::options::RunOptions;
 
-/// Kafka's default `buffer.memory`. Later messages stay due, as if `send()` were blocked.
-const BUFFER_BYTES: f64 = (32 << 20) as f64;
 /// The most events that all producers buffer together, which bounds the generator's memory.
 const EVENTS_MAX: u64 = 1 << 22;
 /// The most events of one call, so that a backlog does not keep a worker from its sockets.
@@ -97,7 +95,7 @@ impl MessageSource {
             },
         };
         let in_flight = (producing.inflight * leaders) as u64 * event_messages;
-        let buffered = ((BUFFER_BYTES / batches.record_bytes) as u64)
+        let buffered = ((producing.buffer_bytes as f64 / batches.record_bytes) as u64)
             .min(EVENTS_MAX / producers / width as u64 * event_messages);
         let events = options.messages_max().map_or(u64::MAX, |all| all.div_ceil(event_messages));
         let remaining = events.saturating_sub(number).div_ceil(producers);

@@ -112,11 +112,12 @@ pub fn spread(
     }
     let moves = || Ok::<_, Failure>(broker.metrics()?.sum(MOVES, &[]));
     let forced = moves()?;
-    let watch = |span| {
+    let mut watch = |span| {
         let began = Instant::now();
         let mut loads = Vec::new();
         while loads.is_empty() || began.elapsed() < span {
             sleep(Duration::from_secs(5));
+            require(!running.is_over()?, "the load has ended")?;
             loads.push(load(workspace, address)?);
         }
         Ok::<_, Failure>(loads)
@@ -131,7 +132,6 @@ pub fn spread(
     promises.note(&what("busiest shard then"), describe(balanced));
     promises.of_speed(|it| it.at_most(&what("its work"), balanced.of_best, 1.2, "of the best"));
     let busy = watch(rest)?.iter().map(|it| it.busy_percent).fold(0.0, f64::max);
-    require(!running.is_over()?, "the load has ended")?;
     promises.note(&what("busiest shard later"), format!("up to {busy} % busy"));
     let later = moves()? - settled;
     promises.of_speed(|it| it.at_most(&what("later moves"), later, 0.0, "moves"));
