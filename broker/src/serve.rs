@@ -455,6 +455,14 @@ fn finish_dir(
     let plan = datadir::stop_plan(&ends, histories, is_clean.then_some(broker_epoch));
     run_steps(&log_dir.data, &[plan.before_close, plan.after_close].concat())
         .with_context(in_dir)?;
+    // Shard 0 saves the placement only once a second.
+    if dir == DirIndex::FIRST
+        && shared.config.shards > 1
+        && let Err(error) =
+            log_dir.data.replace(datadir::SHARDS, shared.cluster.placement.render().as_bytes())
+    {
+        tracing::warn!(%error, "the shards of the partitions cannot be saved");
+    }
     // The next start may need the reserve again.
     log_dir.space.measure(false);
     removal.map(|()| is_clean).with_context(in_dir)

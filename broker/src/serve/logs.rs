@@ -130,7 +130,8 @@ pub(super) fn open(
     if let Ok(saved) = dirs.open[DirIndex::FIRST].data.read_file(SHARDS)
         && !placement.restore(&String::from_utf8_lossy(&saved), image)
     {
-        tracing::info!("the number of shards has changed, so the partitions are placed anew");
+        let why = "is for another number of shards, or damaged";
+        tracing::info!("{SHARDS} {why}, so the partitions are placed anew");
     }
     let shard_of = |topic_partition: TopicPartition| {
         let topic =

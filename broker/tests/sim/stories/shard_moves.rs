@@ -227,8 +227,12 @@ fn a_stop_at_any_moment_of_a_move_is_clean_and_the_shard_is_remembered() {
             assert_eq!(*story.broker(1).exit_error.borrow(), None);
             story.start(1).await;
             story.move_to_shard(1, "orders", shard).await;
-            sim::sleep(seconds(2)).await;
-            story.kill(1);
+            if round % 2 == 0 {
+                story.stop(1).await;
+            } else {
+                sim::sleep(seconds(2)).await;
+                story.kill(1);
+            }
             story.start(1).await;
             assert!(story.ask_for_shard(1, "orders", shard).await, "it is on another shard");
         }

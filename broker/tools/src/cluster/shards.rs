@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use ringlog_client::view::{ClusterView, address_of};
-use ringlog_client::{BootstrapServers, BrokerClient, Error, Result, check, now, requests};
+use ringlog_client::{BootstrapServers, BrokerClient, Error, Result, check, requests};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_replica_log_dirs::{self, AlterReplicaLogDirsResponse};
 use ringlog_wire::api::describe_log_dirs::{
@@ -15,10 +15,9 @@ use serde_json::{Value, json};
 use crate::output::say;
 use crate::table;
 
-/// For how long a move is tried. A compaction or an election can hold it up for a moment.
-const MOVE_WAIT: Duration = Duration::from_secs(5);
-/// The time between two attempts.
-const MOVE_POLL: Duration = Duration::from_millis(250);
+/// The milliseconds between the attempts at a move. Most moves end within the first pause, but a
+/// compaction or an election can hold one up. The broker logs each attempt that fails.
+const MOVE_PAUSES_MS: [u64; 5] = [20, 80, 400, 1500, 3000];
 
 /// The id and the address of each running broker.
 fn brokers(bootstrap: &BootstrapServers) -> Result<Vec<(i32, String)>> {
@@ -87,14 +86,16 @@ pub fn move_replica(
     let (_, address) = found.ok_or(Error::refused(format!("broker {broker} is not running")))?;
     let mut client = BrokerClient::connect(&bootstrap.at(address))?;
     let request = requests::move_to_shard(topic, index, shard.into());
-    let deadline = now() + MOVE_WAIT;
+    let mut pauses = MOVE_PAUSES_MS.into_iter();
     let why = loop {
         let response: AlterReplicaLogDirsResponse =
             client.call(&alter_replica_log_dirs::API, &request)?;
         let result = response.results.iter().flat_map(|it| &it.partitions).next();
         match result.map_or(ErrorCode::UnknownServerError, |it| it.error_code) {
-            ErrorCode::ReassignmentInProgress if now() < deadline => std::thread::sleep(MOVE_POLL),
-            ErrorCode::ReassignmentInProgress => break "the log of that broker says why",
+            ErrorCode::ReassignmentInProgress => match pauses.next() {
+                Some(ms) => std::thread::sleep(Duration::from_millis(ms)),
+                None => break "the log of that broker says why",
+            },
             ErrorCode::InvalidRequest => break "that broker has no such shard",
             ErrorCode::ReplicaNotAvailable => break "that broker has no replica of it",
             ErrorCode::UnknownTopicOrPartition => break "there is no such partition",
