@@ -103,27 +103,25 @@ function Resources({ disks, resident_bytes: resident, history: { shards } }) {
   const used = sum(shards.map((shard) => shard.memory_used));
   const budget = sum(shards.map((shard) => shard.memory_budget));
   return html`
-    <div class="pair">
-      <${Card} title="Shards" note="Each is a thread with its own partitions and connections">
-        <${Table} label="Shards" columns=${SHARD_COLUMNS} pageSize=${16}
-          rows=${shards.map((shard, index) => ({ ...shard, index }))}
-          empty=${html`<${Empty} title="Measuring">The first figures take a few seconds.<//>`} />
-      <//>
-      <${Card} title="Disk and memory">
-        <div class="resources">
-          ${disks.map((disk) => html`<${Disk} ...${disk} />`)}
-          ${budget > 0 && html`
-            <p>
-              Records in memory
-              <span class="quiet">${format.bytes(used)} of ${format.bytes(budget)}</span>
-            </p>
-            <${Meter} share=${used / budget} />`}
-          <small class="quiet">
-            The process uses ${format.bytes(resident)}. Recent records fill the memory as a cache.
-          </small>
-        </div>
-      <//>
-    </div>`;
+    <${Card} title="Disk and memory">
+      <div class="resources">
+        ${disks.map((disk) => html`<${Disk} ...${disk} />`)}
+        ${budget > 0 && html`
+          <p>
+            Records in memory
+            <span class="quiet">${format.bytes(used)} of ${format.bytes(budget)}</span>
+          </p>
+          <${Meter} share=${used / budget} />`}
+        <small class="quiet">
+          The process uses ${format.bytes(resident)}. Recent records fill the memory as a cache.
+        </small>
+      </div>
+    <//>
+    <${Card} title="Shards" note="Each is a thread with its own partitions and connections">
+      <${Table} label="Shards" columns=${SHARD_COLUMNS} pageSize=${16}
+        rows=${shards.map((shard, index) => ({ ...shard, index }))}
+        empty=${html`<${Empty} title="Measuring">The first figures take a few seconds.<//>`} />
+    <//>`;
 }
 
 function Traffic({ history }) {
