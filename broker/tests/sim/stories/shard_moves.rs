@@ -205,6 +205,8 @@ fn a_move_is_given_up_if_the_disk_stands_still_and_a_deletion_waits_for_that() {
         sim::sleep(POLL).await;
         assert!(!story.ask_for_shard(1, "orders", 2).await);
         story.connect(1).delete_topic(story.topic_id("orders")).await;
+        // With the model's controllers, the answer comes before the broker has applied the change.
+        sim::sleep(seconds(2)).await;
         assert_eq!(story.shard_moves(1).await, [moves, 1]);
         assert_logged(&log.take(), &["stays on its shard", "its disk is too slow"]);
         story.create_topic("orders", 1, &[1], &[]).await;
