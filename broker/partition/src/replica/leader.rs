@@ -87,6 +87,10 @@ impl RemoteReplica {
             // A late request from a connection that the follower has given up.
             return;
         }
+        if !self.is_in_sync && self.broker_epoch != fetch.broker_epoch {
+            // A broker that has restarted has to show again that it keeps up.
+            (self.caught_up_ms, self.goal) = (None, None);
+        }
         if offset >= leader_end {
             self.caught_up_ms = Some(now_ms);
             self.goal = None;

@@ -127,6 +127,27 @@ fn a_proposed_follower_counts_until_this_very_proposal_is_refused() {
 }
 
 #[test]
+fn nobody_waits_for_a_follower_that_kept_up_before_its_restart() {
+    let mut leader = Leading::new(&[1, 2, 3]);
+    leader.fetch(3, 10);
+    leader.set_isr(&[1, 2]);
+    leader.bench.append(10, 5).unwrap();
+    leader.bench.settle();
+    leader.fetch(2, 15);
+    leader.broker.epoch += 1;
+    let position = FetchPosition {
+        leader_epoch: LEADER_EPOCH,
+        offset: 10,
+        last_epoch: LEADER_EPOCH,
+        log_start: 0,
+    };
+    let broker = Some(&leader.broker);
+    let fetch = FollowerFetch { replica_id: 3, broker_epoch: BROKER_EPOCH + 1, broker, position };
+    assert_eq!(leader.bench.partition.follower_fetched(leader.now_ms, &fetch), Ok(None));
+    assert!(!leader.bench.partition.awaits(3));
+}
+
+#[test]
 fn the_high_watermark_stands_still_below_the_minimum() {
     let mut leader = Leading::new(&[1]);
     assert!(leader.fetch(2, 10).is_some() && leader.bench.partition.is_under_min_isr());
