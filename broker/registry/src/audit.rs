@@ -43,6 +43,17 @@ impl Registry {
                 unparsable.count() + 1
             ));
         }
+        // A writer that has lost a race tries again, so its version is usually there.
+        let missing = self.misplaced.values().filter(|(name, _)| self.versions.get(name).is_none());
+        if let Some(first) = missing.clone().map(|(_, offset)| offset).min() {
+            limitations.push(format!(
+                "The schema registry skips some versions in _schemas, because their field seq says \
+                 that Redpanda has never acknowledged them. If the topic is a copy with duplicates \
+                 or transactions, delete it, and run `ringlog schema import` against the old \
+                 registry (records: {}, first offset: {first}).",
+                missing.count()
+            ));
+        }
         limitations
     }
 

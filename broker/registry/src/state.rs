@@ -44,6 +44,10 @@ pub struct Registry {
     spellings: BTreeMap<RecordKey, BTreeSet<Vec<u8>>>,
     /// The records that are not understood, by their keys.
     pub(crate) unreadable: BTreeMap<Vec<u8>, UnreadableRecord>,
+    /// The highest difference so far between a record's `seq` and its offset.
+    seq_shift: Option<i64>,
+    /// The versions that were skipped for their `seq`, with their offsets, by their keys.
+    pub(crate) misplaced: BTreeMap<Vec<u8>, (SubjectVersion, i64)>,
     pub(crate) ledger: RecordLedger,
     pub(crate) audit: Mutex<SchemaAudit>,
     pub(crate) bytes_max: usize,
@@ -94,6 +98,8 @@ impl Registry {
             retired: BTreeMap::new(),
             spellings: BTreeMap::new(),
             unreadable: BTreeMap::new(),
+            seq_shift: None,
+            misplaced: BTreeMap::new(),
             ledger: RecordLedger::default(),
             audit: Mutex::default(),
             bytes_max: bytes_max.min(STATE_BYTES_MAX),
@@ -128,6 +134,7 @@ impl Registry {
         }
         self.ledger.remove(key);
         self.unreadable.remove(key);
+        self.misplaced.remove(key);
         let Some(value) = value else {
             return self.apply_tombstone(key);
         };
@@ -174,8 +181,13 @@ impl Registry {
         entry: &mut LedgerEntry,
     ) -> Result<(), RecordSkipReason> {
         let StoredKey { key, seq, .. } = parse_key(spelling)?;
-        if let Some(expected) = seq.filter(|expected| *expected != entry.offset) {
-            return Err(RecordSkipReason::Misplaced(expected));
+        if let Some(seq) = seq
+            && self.is_misplaced(seq, entry.offset)
+        {
+            if let RecordKey::Schema(name) = key {
+                self.misplaced.insert(spelling.to_vec(), (name, entry.offset));
+            }
+            return Err(RecordSkipReason::Misplaced(seq));
         }
         match &key {
             RecordKey::Schema(name) => self.put_version(name, from_slice(value)?, entry)?,
@@ -206,6 +218,18 @@ impl Registry {
             self.spellings.entry(key).or_default().insert(spelling.to_vec());
         }
         Ok(())
+    }
+
+    /// Whether a writer of Redpanda's registry has lost a race, so that its record has landed
+    /// behind the offset `seq` at which it was valid.
+    ///
+    /// In the original topic, `seq - offset` is 0 for valid records, and lower for the others. A
+    /// copy begins at another offset, and lacks the gaps that compaction has left. There the
+    /// difference is not 0, but it never falls between two valid records.
+    fn is_misplaced(&mut self, seq: i64, offset: i64) -> bool {
+        let shift = Some(seq.saturating_sub(offset));
+        self.seq_shift = self.seq_shift.max(shift);
+        shift < self.seq_shift
     }
 
     fn put_version(
@@ -278,10 +302,14 @@ impl Registry {
         };
     }
 
-    /// The records that remove `key` from the topic in all its spellings.
+    /// The records that remove `key` from the topic in all its spellings. That includes the
+    /// misplaced ones, which could count once compaction has removed the record that beat them.
     pub(crate) fn tombstones(&self, key: &RecordKey) -> Vec<RegistryRecord> {
         let spellings = self.spellings.get(key).into_iter().flatten().cloned();
-        spellings.chain([key.to_bytes()]).map(|key| RegistryRecord { key, value: None }).collect()
+        let is_same = |name| matches!(key, RecordKey::Schema(own) if own == name);
+        let misplaced = self.misplaced.iter().filter(|(_, (name, _))| is_same(name));
+        let all = misplaced.map(|(it, _)| it.clone()).chain(spellings).chain([key.to_bytes()]);
+        all.map(|key| RegistryRecord { key, value: None }).collect()
     }
 
     /// The record that preserves the highest id after another registry has removed its schema.
