@@ -16,7 +16,7 @@ const TOPIC: &str = "_schemas";
 /// The parts of the suite.
 #[derive(clap::Subcommand)]
 pub enum Part {
-    /// Confluent's libraries for Python, Go and Node.js read each other's messages
+    /// Confluent's libraries for Python, Go, Node.js and Java read each other's messages
     Clients,
     /// Ids stay valid and unique through kills, network cuts and power cuts (needs root)
     Chaos(chaos::Arguments),

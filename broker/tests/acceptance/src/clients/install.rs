@@ -143,6 +143,7 @@ pub fn registry(workspace: &Workspace) -> Result<Vec<RegistryClient>, Failure> {
             installer.go_in("registry", "go-registry", &["."], "confluent-kafka-go/v2 v"),
         )?,
         client("Node.js", installer.node("registry", "@confluentinc/schemaregistry"))?,
+        client("Java", installer.java_in("registry-java", "kafka-schema-registry-client:"))?,
     ])
 }
 
@@ -295,10 +296,14 @@ const JVM: [&str; 4] = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "
 impl Installer<'_> {
     /// The Java producer, consumer and Admin client.
     fn java(&self) -> Made {
-        let path = self.compiled("java")?;
-        let pom = self.sources.join("java/pom.xml");
-        let version =
-            version_after(&pom, "<artifactId>kafka-clients</artifactId>\n      <version>")?;
+        self.java_in("java", "<artifactId>kafka-clients</artifactId>\n      <version>")
+    }
+
+    /// Builds the Java client in `folder`. Its version follows `before_version` in `pom.xml`.
+    fn java_in(&self, folder: &str, before_version: &str) -> Made {
+        let path = self.compiled(folder)?;
+        let pom = self.sources.join(folder).join("pom.xml");
+        let version = version_after(&pom, before_version)?;
         let mut command = JVM.map(String::from).to_vec();
         command.extend([path, "ringlog.Main".to_string()]);
         Ok((version, command))

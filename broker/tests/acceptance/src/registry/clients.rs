@@ -1,8 +1,10 @@
 //! Each of Confluent's libraries writes a message in each format, with the schema's id in front and
 //! with its GUID in a header. All libraries and `ringlog consume` must read all of those messages.
+//! Java's library takes part only with Avro and the id in front.
 //!
-//! The programs are in `clients/registry`. They take the registry's URL and a step, and find their
-//! input in `cases.json`. Python runs first, and compiles `descriptors.pb` for the others.
+//! The programs are in `clients/registry` and `clients/registry-java`. They take the registry's URL
+//! and a step, and find their input in `cases.json`. Python runs first, and compiles
+//! `descriptors.pb` for the others.
 //!
 //! | step | what the program does |
 //! |--|--|
@@ -46,7 +48,7 @@ pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure
 
     let mut written = Vec::new();
     for client in clients {
-        let cases = cases(client.name)?;
+        let cases = supported_by(client, &cases(client.name)?);
         for (message, mut case) in call(client, "write", &cases)?.into_iter().zip(cases) {
             case["message"] = message;
             let has_header = case["message"]["header"].is_string();
@@ -56,7 +58,8 @@ pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure
     }
     for client in clients {
         let name = format!("{} {}", client.name, client.version);
-        compare(&name, &call(client, "read", &written)?, &written, promises);
+        let readable = supported_by(client, &written);
+        compare(&name, &call(client, "read", &readable)?, &readable, promises);
     }
     let printed = written.iter().map(|case| consume(&setup, case));
     compare("ringlog consume", &printed.collect::<Result<Vec<_>, _>>()?, &written, promises);
@@ -73,6 +76,16 @@ fn cases(writer: &str) -> Result<Vec<Value>, Failure> {
         }
     }
     Ok(cases)
+}
+
+/// The cases that a client can write and read. Java's client comes from a jar of Flink, which has
+/// only Avro and knows no GUIDs.
+fn supported_by(client: &RegistryClient, cases: &[Value]) -> Vec<Value> {
+    let mut supported = cases.to_vec();
+    if client.name == "Java" {
+        supported.retain(|case| case["format"] == "AVRO" && case["inHeader"] == false);
+    }
+    supported
 }
 
 /// Writes a case's message to its topic, and returns what `ringlog consume` prints.
