@@ -80,9 +80,9 @@ def read_table(topic):
     return {key: json.loads(value) for key, value in sorted(latest.items()) if value is not None}
 
 
-def ringlog(*arguments):
-    """Runs a command of `ringlog` against the broker, and returns its output."""
-    command = [os.environ["RINGLOG"], *arguments, "--bootstrap-server", BOOTSTRAP]
+def ringlog(*arguments, server=None):
+    """Runs a command of `ringlog` against the broker or another server, and returns its output."""
+    command = [os.environ["RINGLOG"], *arguments, "--bootstrap-server", server or BOOTSTRAP]
     done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode != 0:
         raise Failure(f"ringlog {' '.join(arguments)}: {done.stderr}")
@@ -106,7 +106,7 @@ def start(name, *command, **options):
     cleanup.callback(stop, name)
 
 
-def start_broker():
+def start_broker(*flags):
     """Starts the example's own broker. After a kill, it finds its data again."""
     (SCRATCH / "ringlog.log").touch()
     earlier = len(log_of("ringlog"))
@@ -118,7 +118,7 @@ def start_broker():
         "--data-dir", SCRATCH / "data", "--shards", 1, "--cpus", "none", "--memory", "256M",
         # These settings shorten waits that only make sense in production.
         "--set", "group.initial.rebalance.delay.ms=0", "--set", "log.cleaner.backoff.ms=1000",
-        env=env,
+        *flags, env=env,
     )
     wait_for("the broker", lambda: "serving" in log_of("ringlog")[earlier:])
 
