@@ -23,6 +23,9 @@ tests_ignored_as() {
 }
 # `cargo test` leaves these tests out, because each takes over a second of CPU time.
 mapfile -t longer_tests < <(tests_ignored_as 'takes seconds')
+# The tests in real control groups need a machine that lets root make those of version 1.
+impossible_tests=()
+[[ -w /sys/fs/cgroup/memory && -w /sys/fs/cgroup/cpu ]] || impossible_tests=(--skip container_limits::)
 
 missing=()
 

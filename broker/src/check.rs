@@ -60,6 +60,7 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     for refusal in refusals {
         println!("FATAL {}", with_remedy(&refusal, &config.data_dir));
     }
+    println!("      found {}", config.limits);
     let shards = config.shards;
     let mib = config.memory_per_shard >> 20;
     println!(

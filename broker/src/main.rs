@@ -21,10 +21,11 @@ use ringlog_broker::{check, serve};
 use ringlog_client::Error;
 use ringlog_config::{
     Config, ConfigInputs, Flags, HostNetwork, LogFormat, MachineResources, canonical_host_name,
-    cores_of_quota, random_uuid,
+    random_uuid,
 };
 use ringlog_dirs::blocking::carry_out;
 use ringlog_metrics::loggers;
+use ringlog_shard::cgroup::CgroupLimits;
 use ringlog_shard::placement::Cpus;
 use ringlog_tools::{
     acl, cluster, consume, group, kafka_script, local, log, output, probe, produce, quota, restore,
@@ -90,7 +91,9 @@ fn main() -> ExitCode {
             verdict.and(Ok(print(&response)))
         }
         Some(Command::Log(args)) => Ok(log::run(&args, &variables())),
-        Some(Command::KafkaScript(args)) => Ok(run_tool(|out| kafka_script::run(&args, out))),
+        Some(Command::KafkaScript(args)) => {
+            Ok(run_tool(|out| kafka_script::run(&args, broker_config, out)))
+        }
         Some(Command::Completions { shell }) => Ok(print_completions(shell)),
     };
     match outcome {
@@ -130,10 +133,31 @@ fn exit_with_usage(error: &clap::Error) -> ! {
 /// Resolves the configuration and runs `action` with it. An error about an option names the flag,
 /// the variable or the line of the file that gave its value.
 fn with_config(
-    BrokerArgs { config, stop_with_parent, flags }: BrokerArgs,
+    args: BrokerArgs,
     matches: &ArgMatches,
     action: impl FnOnce(Config) -> anyhow::Result<ExitCode>,
 ) -> anyhow::Result<ExitCode> {
+    let config = resolve_config(args, matches)?;
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    let origins = config.origins.clone();
+    action(config).map_err(|error| anyhow!(origins.attribute(&format!("{error:#}"))))
+}
+
+/// The configuration that a broker would have in this environment, with this `--config`.
+fn broker_config(file: Option<&str>) -> anyhow::Result<Config> {
+    let flag = file.map(|file| format!("--config={file}"));
+    let matches =
+        Cli::command().try_get_matches_from(["ringlog".into()].into_iter().chain(flag))?;
+    resolve_config(Cli::from_arg_matches(&matches)?.broker, &matches)
+}
+
+/// Reads all sources of the configuration, and begins the log.
+fn resolve_config(
+    BrokerArgs { config, stop_with_parent, flags }: BrokerArgs,
+    matches: &ArgMatches,
+) -> anyhow::Result<Config> {
     if stop_with_parent {
         set_parent_process_death_signal(Some(Signal::TERM)).context("--stop-with-parent")?;
     }
@@ -156,17 +180,12 @@ fn with_config(
     let Flags { log_format, log, .. } = sources.flags();
     let logging = begin_logging(log_format.unwrap_or(LogFormat::Auto), log.as_deref())
         .map_err(|error| sources.origins().attribute(&format!("{error:#}")));
-    let config = match (Config::from_sources(sources, &machine()?), logging) {
-        (Ok(config), Ok(())) => config,
+    match (Config::from_sources(sources, &machine()?), logging) {
+        (Ok(config), Ok(())) => Ok(config),
         (Err(problems), Err(problem)) => bail!("{problems}\n{problem}"),
         (Err(problems), Ok(())) => bail!(problems),
         (Ok(_), Err(problem)) => bail!(problem),
-    };
-    for warning in &config.warnings {
-        tracing::warn!("{warning}");
     }
-    let origins = config.origins.clone();
-    action(config).map_err(|error| anyhow!(origins.attribute(&format!("{error:#}"))))
 }
 
 /// The environment, without the variables that are not UTF-8.
@@ -237,6 +256,7 @@ fn serve_until_signal(config: Config) -> anyhow::Result<ExitCode> {
             stop();
         }
     });
+    tracing::info!("found {}", config.limits);
     let data_dir = config.data_dir.clone();
     if !config.is_broker {
         let server = serve::ControllerServer::start(config, CLOCKS)
@@ -329,13 +349,5 @@ fn machine() -> anyhow::Result<MachineResources> {
     let memory = field(&meminfo, "MemTotal:")?;
     let kib = memory.split_whitespace().next().and_then(|n| n.parse::<u64>().ok());
     let memory_bytes = kib.with_context(|| format!("MemTotal: {memory}"))? << 10;
-    // Without the file there are no control groups; a group without a limit says "max".
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = MachineResources::memory_limit_files(&groups).into_iter().filter_map(|path| {
-        std::fs::read_to_string(path).ok().and_then(|text| text.trim().parse::<u64>().ok())
-    });
-    let memory_bytes = limits.fold(memory_bytes, u64::min);
-    let quotas = MachineResources::cpu_quota_files(&groups).into_iter();
-    let quotas = quotas.filter_map(|path| cores_of_quota(&std::fs::read_to_string(path).ok()?));
-    Ok(MachineResources { cpus: cores, siblings, cpu_quota: quotas.min(), memory_bytes })
+    Ok(MachineResources { cpus: cores, siblings, memory_bytes, limits: CgroupLimits::of_process() })
 }

@@ -17,6 +17,7 @@ mod address;
 mod certificates;
 mod controller;
 mod copies;
+mod cpu_limit;
 mod dry_run;
 mod inspect;
 mod join;
@@ -133,12 +134,14 @@ impl StartingBroker {
         let bound = config.http_listen.zip(http.as_ref().map(HttpServer::address));
         config.http_listen = bound.map(|(listen, address)| HttpListen { address, ..listen });
         signing_keys::start(&config, &status)?;
+        cpu_limit::watch(&config, clocks, &status)?;
         let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
         let (lock, contents, further) = take_directory(&data, &config)?;
         if contents.is_none() {
             steps::run_steps(&data, &[datadir::blank_step()]).map_err(in_dir(&config))?;
         }
+        config.logins.formatted_users = inspect::formatted_users(&data).map_err(in_dir(&config))?;
         let lock = Arc::new(lock);
         let space = Arc::new(DiskSpace::new(data.clone()));
         space.release_if_short();

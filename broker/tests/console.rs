@@ -11,10 +11,12 @@ use ringlog_config::{
 };
 use ringlog_shard::MaybeTlsStream;
 use ringlog_shard::tls::ClientTls;
+use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use serde_json::{Value, json};
 
 use crate::common::cli::Cli;
 use crate::common::client::fetch_request;
+use crate::common::now_ms;
 use crate::common::process::Launch;
 use crate::common::records::batch;
 use crate::common::tls::Authority;
@@ -38,7 +40,7 @@ fn configure(flags: Flags) -> Result<Config, ConfigError> {
     let machine = MachineResources {
         cpus: vec![0],
         siblings: vec![],
-        cpu_quota: None,
+        limits: Default::default(),
         memory_bytes: 4 << 30,
     };
     Config::resolve(flags, weaker, &machine)
@@ -346,6 +348,40 @@ fn pages_of_messages_miss_none_and_repeat_none() {
     search(json!({ "after": { "0": i64::MIN, "1": i64::MAX, "-5": 1 } }));
     assert_eq!(node.post(OWN, "messages", json!({ "topic": "mistyped" })).status, 404);
     assert_eq!(node.get(OWN, "topics").ok().as_array().unwrap().len(), 1);
+}
+
+#[test]
+#[ignore = "takes seconds"]
+fn a_search_from_the_newest_messages_goes_on_to_the_oldest() {
+    let node = Node::start(Flags::default());
+    let mut client = Client::connect(node.kafka);
+    let topic = client.create("orders", 3);
+    // The timestamps do not follow the offsets, and one search reads only a part of the bytes.
+    for number in 0..660 {
+        let padding = " ".repeat(if number < 60 { 900_000 } else { 0 });
+        let value = format!("{} {number}{padding}", ["needle", "hay"][usize::from(number % 7 > 0)]);
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.push(now_ms() - i64::from(number * 7919 % 1000), None, Some(value.as_bytes()), &[]);
+        client.append(&topic, number % 3, batch.finish());
+    }
+    for (text, expected) in [("", 660), ("needle", 95)] {
+        let mut search = json!({ "topic": "orders", "text": text });
+        let mut all = Vec::new();
+        let mut pages = 0;
+        loop {
+            let found = node.post(OWN, "messages", search.clone()).ok();
+            let place = |it: &Value| (it["partition"].as_i64(), it["offset"].as_i64());
+            all.extend(found["messages"].as_array().unwrap().iter().map(place));
+            pages += 1;
+            if found["is_complete"] == true {
+                break;
+            }
+            assert_ne!(search["before"], found["older"]);
+            search["before"] = found["older"].clone();
+        }
+        let distinct: std::collections::BTreeSet<_> = all.iter().collect();
+        assert_eq!((all.len(), distinct.len(), pages > 1), (expected, expected, true));
+    }
 }
 
 #[test]

@@ -367,6 +367,54 @@ fn large_commits_follow_the_message_limit_and_are_not_refused_for_each_other() {
     assert_eq!(told.groups[0].topics[0].partitions.len(), 300);
 }
 
+/// As in Kafka, `max.message.bytes` applies to the compressed records of a group.
+#[test]
+fn a_codec_lets_a_large_group_sync() {
+    const ASSIGNMENT_BYTES: usize = 1_500_000;
+    let sync_large = |broker: &Broker, group: &str| {
+        let mut client = coordinator(broker, group);
+        let JoinGroupResponse { member_id, generation_id, .. } = join_new(&mut client, group);
+        let assignment = vec![7; ASSIGNMENT_BYTES];
+        let request = SyncGroupRequest {
+            assignments: vec![SyncGroupRequestAssignment {
+                member_id: member_id.clone(),
+                assignment,
+            }],
+            group_id: group.into(),
+            generation_id,
+            member_id,
+            ..SyncGroupRequest::default()
+        };
+        client.call::<_, SyncGroupResponse>(&sync_group::API, 3, &request).error_code
+    };
+    let with = |codec| Options {
+        set: vec![AT_ONCE, "offsets.topic.num.partitions=1", codec],
+        http: "127.0.0.1:0",
+        ..options(1)
+    };
+    let mut broker = Broker::start_with(with("offsets.topic.compression.codec=0"));
+    assert_eq!(sync_large(&broker, "plain"), ErrorCode::UnknownServerError);
+    let (_, health) = ringlog_testkit::http::get(broker.http(), "/health").unwrap();
+    assert!(health.contains("set offsets.topic.compression.codec"), "{health}");
+    for codec in [
+        "offsets.topic.compression.codec=1",
+        "offsets.topic.compression.codec=2",
+        "offsets.topic.compression.codec=3",
+        "offsets.topic.compression.codec=4",
+    ] {
+        broker = Broker::start_on(broker.stop(), with(codec));
+        assert_eq!(sync_large(&broker, codec), ErrorCode::None);
+        broker = broker.restart();
+        let request = DescribeGroupsRequest { groups: vec![codec.into()], ..Default::default() };
+        let described: DescribeGroupsResponse =
+            coordinator(&broker, codec).call(&describe_groups::API, 5, &request);
+        assert_eq!(described.groups[0].members[0].member_assignment.len(), ASSIGNMENT_BYTES);
+    }
+    let log = broker.stop();
+    let segment = log.path().join("__consumer_offsets-0/00000000000000000000.log");
+    assert!(segment.metadata().unwrap().len() < ASSIGNMENT_BYTES as u64 / 4);
+}
+
 #[test]
 fn lists_that_are_requested_together_are_all_complete() {
     let broker = Broker::start_with(options(2));

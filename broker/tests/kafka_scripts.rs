@@ -4,7 +4,8 @@ use std::io::{BufRead, BufReader};
 
 use crate::common::cli::{Cli, outputs, ringlog};
 use crate::common::cluster::Cluster;
-use crate::common::{Broker, Options, free_ports, wait_until};
+use crate::common::process::Launch;
+use crate::common::{Broker, Dir, Options, free_ports, wait_until};
 
 fn start() -> (Broker, Cli) {
     let set = vec!["offsets.topic.num.partitions=1"];
@@ -129,15 +130,22 @@ fn other_forms_change_nothing_and_name_the_command_to_use() {
         ("kafka-topics --delete --topic a --partitions 1", "`ringlog topic`"),
         ("kafka-topics --alter --topic a --partitions 2 --config x=1", "`ringlog topic`"),
         ("kafka-topics --delete", "--topic"),
-        ("kafka-configs --alter --entity-type users --entity-name a", "`ringlog user`"),
+        ("kafka-configs --alter --entity-type clients --entity-name a", "`ringlog quota`"),
+        ("kafka-configs --alter --user a --client b --add-config x=1", "`ringlog quota`"),
+        ("kafka-configs --alter --user a --add-config SCRAM-SHA-256=[x]", "`ringlog user`"),
+        ("kafka-configs --alter --user a --add-config SCRAM-SHA-256=[password=x],y=1", "both"),
+        ("kafka-acls --remove --force --topic a", "`ringlog acl`"),
+        ("kafka-acls --add --topic a", "--allow-principal"),
         ("kafka-configs --alter --topic a --add-config cleanup.policy=[compact", "] is missing"),
-        ("kafka-storage format -t id -c file --add-scram x", "'--add-scram'"),
-        ("kafka-console-producer.sh --topic b", "`ringlog produce TOPIC`"),
+        ("kafka-console-producer.sh --topic b --property null.marker=x", "`ringlog produce TOPIC`"),
+        ("kafka-console-producer.sh --topic b --producer-property acks=0", "`ringlog produce"),
+        ("kafka-console-consumer.sh --topic b", "`ringlog consume TOPIC"),
         ("kafka-run-class kafka.Kafka", "`ringlog --help`"),
     ] {
         cli.fails(&format!("kafka-script {form}"), 1, advice);
     }
     assert_eq!(topics(&cli, "--list"), "a\n");
+    assert_eq!(cli.out("kafka-script kafka-configs --describe --user a"), "");
     assert!(topics(&cli, "--help").contains("--if-not-exists"));
 }
 
@@ -148,4 +156,106 @@ fn formatting_succeeds_and_says_that_it_has_no_effect() {
     let format = format!("kafka-script kafka-storage format --ignore-formatted -t {id} -c file");
     let (code, _, warning) = outputs(&mut ringlog(&format));
     assert!(code == 0 && warning.contains("has no effect"), "{code}: {warning}");
+}
+
+#[test]
+fn the_users_of_a_format_can_log_in_to_the_new_cluster() {
+    let dir = Dir::empty();
+    let data = dir.path().join("data");
+    let format = |users: &str| {
+        let mut command =
+            ringlog(&format!("kafka-script kafka-storage format -t id -c none {users}"));
+        outputs(command.env("KAFKA_LOG_DIRS", &data))
+    };
+    for users in ["-S SCRAM-SHA-256=[name=a,password=hush,salt=x]", "-S PLAIN=[password=hush]"] {
+        let (code, _, error) = format(&format!("-S SCRAM-SHA-256=[name=a,password=b] {users}"));
+        assert!(code == 1 && error.contains("--add-user") && !error.contains("hush"), "{error}");
+        assert!(!data.exists());
+    }
+    let users = "--add-scram SCRAM-SHA-512=[name=\"admin\",password=\"a=b\"] \
+                 -S SCRAM-SHA-256=[name=bob,password=c,iterations=8192]";
+    assert_eq!(format(users).0, 0);
+    let flags = "--shards 1 --memory 64M --set sasl.enabled.mechanisms=SCRAM-SHA-512 \
+                 --set listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT";
+    let broker = Launch { flags, data: Some(data.clone()), ..Launch::default() }.start();
+    let login = dir.path().join("admin.properties");
+    let settings = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n\
+        sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+        username=\"admin\" password=\"a=b\";";
+    std::fs::write(&login, settings).unwrap();
+    let describe = format!("--describe --user bob --command-config {}", login.display());
+    assert_eq!(
+        Cli(broker.address.to_string()).out(&format!("kafka-script kafka-configs {describe}")),
+        "SCRAM credential configs for user-principal 'bob' are SCRAM-SHA-256=iterations=8192\n"
+    );
+    assert!(format(users).2.contains("formatted already"));
+}
+
+#[test]
+fn a_setup_script_gives_a_user_a_password_quotas_and_rights() {
+    let set = vec![
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:ANONYMOUS",
+    ];
+    let broker = Broker::start_with(Options { set, ..Options::default() });
+    let script = |words: &str| Cli::of(&broker).out(&format!("kafka-script {words}"));
+    for change in [
+        "--add-config SCRAM-SHA-256=[iterations=8192,password=a,b],SCRAM-SHA-512=[password=c]",
+        "--add-config producer_byte_rate=1024,consumer_byte_rate=2048",
+        "--delete-config consumer_byte_rate",
+        "--delete-config SCRAM-SHA-512",
+    ] {
+        let alter = format!("kafka-configs --alter --entity-type users --entity-name ann {change}");
+        assert_eq!(script(&alter), "Completed updating config for user ann.\n");
+    }
+    assert_eq!(
+        script("kafka-configs --describe --user ann"),
+        "Quota configs for user-principal 'ann' are producer_byte_rate=1024.0\n\
+         SCRAM credential configs for user-principal 'ann' are SCRAM-SHA-256=iterations=8192\n"
+    );
+
+    let added = script("kafka-acls --add --allow-principal User:ann --transactional-id x");
+    let of_id = "ACLs for resource `ResourcePattern(resourceType=TRANSACTIONAL_ID, name=x, \
+                 patternType=LITERAL)`:\n\t(principal=User:ann, host=*, operation=ALL, \
+                 permissionType=ALLOW)\n\n";
+    assert_eq!(added, format!("Adding {of_id}"));
+    script("kafka-acls --add --allow-principal User:ann --producer --idempotent --topic a");
+    script(
+        "kafka-acls --add --allow-principal User:* --deny-principal User:eve --deny-host 10.0.0.1 \
+         --operation read --group g --resource-pattern-type PREFIXED",
+    );
+    assert_eq!(
+        script("kafka-acls --list --transactional-id x --group g"),
+        format!("Current {of_id}")
+    );
+    let list = Cli::of(&broker).out("acl list");
+    let rows = list.lines().skip(1).map(|it| Vec::from_iter(it.split_whitespace()).join(" "));
+    let expected = [
+        "Cluster kafka-cluster literal User:ann * IdempotentWrite allow",
+        "Group g prefixed User:* * Read allow",
+        "Group g prefixed User:eve 10.0.0.1 Read deny",
+        "Topic a literal User:ann * Create allow",
+        "Topic a literal User:ann * Describe allow",
+        "Topic a literal User:ann * Write allow",
+        "TransactionalId x literal User:ann * All allow",
+    ];
+    assert_eq!(Vec::from_iter(rows), expected);
+}
+
+#[test]
+fn a_setup_script_fills_a_topic() {
+    let (_broker, cli) = start();
+    let produce = |flags: &str, input: &[u8]| {
+        cli.feed(&format!("kafka-script kafka-console-producer.sh --topic a{flags}"), input)
+    };
+    assert_eq!(produce("", b"a:1\r\n\n"), "");
+    produce(" --property parse.key=true --compression-codec", b"b\t2");
+    produce(" --property parse.key=true --property key.separator=:", b"c:3:4\n");
+    assert_eq!(cli.out("consume a --print key,value"), "null\ta:1\nnull\t\nb\t2\nc\t3:4\n");
+    cli.out("kafka-script kafka-configs --alter --topic a --add-config retention.ms=5000");
+    let described = cli.out("kafka-script kafka-configs --describe --topic a");
+    assert_eq!(
+        described,
+        "Dynamic configs for topic a are:\n  retention.ms=5000 sensitive=false\n"
+    );
 }

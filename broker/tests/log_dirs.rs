@@ -342,7 +342,7 @@ fn a_directory_of_another_broker_or_the_same_one_twice_stops_the_start() {
     ] {
         let log = launch(&paths.map(String::clone)).refusal();
         assert!(log.contains(why), "{log}");
-        assert!(!log.contains("__cluster_metadata-0"), "no advice costs the only metadata: {log}");
+        assert!(!log.contains("Remove __cluster"), "no advice costs the only metadata: {log}");
         assert!(paths.iter().all(|path| names(path, ".kafka_cleanshutdown").len() == 1));
     }
 }
@@ -375,7 +375,7 @@ fn a_single_node_follows_its_metadata_log_to_another_directory() {
     let mut broker = with(0).start();
     let topic = broker.client().create("t", 1);
     let log_in = |dir: usize| format!("{}/__cluster_metadata-0", paths[dir]);
-    for (from, to) in [(0, 1), (1, 2), (2, 0)] {
+    for (earlier, (from, to)) in [(0, 1), (1, 2), (2, 1), (1, 0), (0, 2)].into_iter().enumerate() {
         broker.client().append(&topic, 0, batch(&[b"next"]));
         broker.stop(Signal::KILL);
         let aside = root.path().join("aside");
@@ -383,10 +383,50 @@ fn a_single_node_follows_its_metadata_log_to_another_directory() {
         assert!(with(to).refusal().contains("Nothing was touched"), "it needs its log");
         fs::rename(&aside, log_in(to)).unwrap();
         broker = with(to).start();
-        assert_eq!(read(&mut broker.client(), &topic, 0).len(), from + 1);
+        assert_eq!(read(&mut broker.client(), &topic, 0).len(), earlier + 1);
     }
     broker.restart(Signal::TERM);
     wait_until("health", || broker.get("/health").0 == 200);
+}
+
+#[test]
+fn the_only_voter_follows_its_metadata_log_back_with_the_command_that_it_names() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut cluster = Cluster::new();
+    cluster.log_dirs = Some(paths[0].clone().into());
+    for (earlier, dir) in [1, 2, 1].into_iter().enumerate() {
+        cluster.settings = vec![format!("metadata.log.dir={}", paths[dir])];
+        if earlier > 0 {
+            cluster.start(1, &[1]);
+            let refusal = cluster.running.remove(&1).unwrap().refusal();
+            run("sh", ["-c", refusal.rsplit('`').nth(1).expect(&refusal)]).unwrap();
+        }
+        cluster.start(1, &[1]);
+        cluster.await_healthy(1);
+        cluster.client(1).create(&format!("t{earlier}"), 1);
+        assert_eq!(cluster.cli(1).out("topic list").lines().count(), earlier + 1);
+        cluster.kill(1);
+    }
+}
+
+#[test]
+fn without_a_login_the_http_port_tells_no_path() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let with_console = |mode: &str| {
+        let mut launch = launch(&paths);
+        launch.environment.push(("RINGLOG_CONSOLE", mode.into()));
+        launch.start()
+    };
+    with_console("open").stop(Signal::TERM);
+    fs::remove_dir_all(&paths[1]).unwrap();
+    let broker = with_console("off");
+    let [health, metrics] = ["/health", "/metrics"].map(|path| broker.get(path).1);
+    assert!(health.contains("The log directory log.dirs[1] is offline"), "{health}");
+    assert!(metrics.contains("\nringlog_log_dir_offline{dir=\"log.dirs[1]\"} 1\n"));
+    assert!(metrics.contains("\nkafka_log_logmanager_offlinelogdirectorycount 1\n"));
+    assert!(!(health + &metrics).contains(&root.path().display().to_string()));
 }
 
 #[test]

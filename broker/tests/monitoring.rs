@@ -9,13 +9,15 @@ use ringlog_coordinators::group::{GroupSummary, TopicOffsets};
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::groups;
 use ringlog_metrics::groups::EndOffsets;
+use ringlog_testkit::http;
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_wire::api::offset_commit::{self, OffsetCommitResponse};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::common::exposition::{Page, scrape};
-use crate::common::process::Launch;
+use crate::common::cluster::Cluster;
+use crate::common::exposition::{Page, scrape, scrape_at};
+use crate::common::process::{Launch, Signal};
 use crate::common::records::batch;
 use crate::common::{Broker, Client, Options, eventually};
 use crate::groups::{AT_ONCE, commit, coordinator, join_new, sync};
@@ -193,4 +195,75 @@ fn the_dashboard_and_the_alerts_name_only_metrics_that_exist() {
         let missing: Vec<_> = names.iter().filter(|it| !page.kinds.contains_key(**it)).collect();
         assert!(names.len() > 10 && missing.is_empty(), "{missing:?} of {names:?}");
     }
+}
+
+/// The names of a broker's figures that the dashboards and the alerts of Strimzi ask for.
+const ASKED_BY_STRIMZI: &str = include_str!("data/strimzi-metrics.txt");
+
+#[test]
+fn the_dashboards_and_the_alerts_of_strimzi_find_their_series() {
+    let broker = start();
+    let mut client = broker.client();
+    client.create("t", 1);
+    eventually("a commit", || commit_all(&mut client, "g", "t", 1, 0).then_some(()));
+    let page =
+        await_page(&broker, "the lag", |page| page.samples.keys().any(|(name, _)| name == LAG));
+    let served = BTreeSet::from_iter(page.samples.keys().map(|(name, _)| name.as_str()));
+    let missing = Vec::from_iter(ASKED_BY_STRIMZI.lines().filter(|it| !served.contains(it)));
+    assert_eq!(missing, [""; 0]);
+}
+
+#[test]
+#[ignore = "takes seconds"]
+fn the_series_of_kafka_exporter_add_up_over_a_cluster() {
+    let mut cluster = Cluster::of_three();
+    cluster.cli(1).out("topic create t --partitions 6 --replication-factor 3");
+    cluster.cli(1).feed("produce t", b"a\nb\nc\nd\n");
+    let await_sums = |cluster: &Cluster, expected: [f64; 6]| {
+        let sum_of = |suffix: &str| {
+            let pages = cluster.running.keys().map(|id| scrape_at(cluster.http_address(*id)));
+            pages
+                .map(|it| it.sum(&format!("kafka_topic_partition{suffix}"), &[("topic", "t")]))
+                .sum()
+        };
+        let suffixes = [
+            "s",
+            "_replicas",
+            "_in_sync_replica",
+            "_under_replicated_partition",
+            "_leader_is_preferred",
+            "_current_offset",
+        ];
+        eventually("the sums", || (suffixes.map::<_, f64>(sum_of) == expected).then_some(()));
+    };
+    await_sums(&cluster, [6.0, 18.0, 18.0, 0.0, 6.0, 4.0]);
+    cluster.running.remove(&3).unwrap().stop(Signal::TERM);
+    await_sums(&cluster, [6.0, 18.0, 12.0, 6.0, 4.0, 4.0]);
+    let page = scrape_at(cluster.http_address(1));
+    assert_eq!(page.sum("kafka_controller_kafkacontroller_activebrokercount", &[]), 2.0);
+}
+
+#[test]
+fn groups_that_wait_for_their_topic_have_a_cause_in_the_log_and_in_the_health() {
+    let mut cluster = Cluster::new();
+    cluster.settings = vec!["offsets.topic.replication.factor=2".into()];
+    cluster.start(1, &[1]);
+    cluster.await_healthy(1);
+    let mut client = cluster.client(1);
+    client.create("t", 1);
+    let health = |cluster: &Cluster| http::get(cluster.http_address(1), "/health").unwrap();
+    let remedy = "Start more brokers, or restart with --set offsets.topic.replication.factor=1.";
+    eventually("the cause", || {
+        assert!(!commit_all(&mut client, "g", "t", 1, 0));
+        health(&cluster).1.contains(remedy).then_some(())
+    });
+    assert_eq!(health(&cluster).0, 503);
+    assert!(
+        cluster.log(1).contains("__consumer_offsets cannot be created, so consumer groups wait")
+    );
+    cluster.spawn("--roles broker", 2, &[1]);
+    eventually("health", || {
+        commit_all(&mut client, "g", "t", 1, 0);
+        (health(&cluster).0 == 200).then_some(())
+    });
 }

@@ -12,6 +12,7 @@ use ringlog_wire::api::join_group::{
     self, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
 };
 use ringlog_wire::api::leave_group::{self, LeaveGroupRequest, LeaveGroupResponse};
+use ringlog_wire::api::metadata::{self, MetadataResponse};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions, Compression};
 use serde_json::{Value, json};
 
@@ -458,4 +459,16 @@ fn hundreds_of_clients_keep_their_connections_and_a_probe_gets_in_at_the_limit()
     }
     assert_eq!(node.get("/ready").0, 200);
     assert!(clients[0].is_closed(), "the longest idle connection gives way");
+}
+
+#[test]
+fn a_client_that_asks_for_the_topic_before_the_first_schema_does_no_harm() {
+    let set = vec!["num.partitions=3"];
+    let broker = Broker::start_with(Options { http: "127.0.0.1:0", set, ..Options::default() });
+    let request = ringlog_client::requests::metadata(&[TOPIC], true);
+    wait_until("the topic", || {
+        let response: MetadataResponse = broker.client().call(&metadata::API, 12, &request);
+        response.topics[0].error_code.is_none()
+    });
+    assert_eq!(Rest::connect(broker.http()).call("PUT /config", FULL)["compatibility"], "FULL");
 }

@@ -142,7 +142,10 @@ fn with_file(dir: &Dir, text: &str, args: &[&str]) -> Command {
 #[track_caller]
 fn assert_fails_with(command: &mut Command, start: &str) {
     let (code, _, err) = outputs(command);
-    assert!(code != 0 && err.starts_with(&format!("ringlog: {start}")), "{code}: {err}");
+    let mut unlogged = err.lines().filter(|line| !line.contains(" INFO "));
+    let is_expected =
+        unlogged.next().is_some_and(|it| it.starts_with(&format!("ringlog: {start}")));
+    assert!(code != 0 && is_expected, "{code}: {err}");
 }
 
 #[test]

@@ -18,6 +18,7 @@
 #[allow(unsafe_code)]
 pub mod buf;
 pub mod bus;
+pub mod cgroup;
 mod clock;
 mod config;
 mod conn;

@@ -1,10 +1,12 @@
 //! Blocking sockets for threads other than shards: the HTTP thread's listener, and the
-//! connections of command line tools. Host names are looked up here too. Nothing of the data path
-//! is here.
+//! connections of command line tools. Host names are looked up here too, and all TCP sockets get
+//! their common options here.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::{Duration, Instant};
+
+use socket2::SockRef;
 
 /// How long to wait for what an earlier process holds, and how often to try.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -27,12 +29,24 @@ pub(crate) fn after_predecessor<T>(
     }
 }
 
+/// Sets the options that every socket of Apache Kafka has. Accepted connections inherit them from
+/// their listener.
+///
+/// The probes of `SO_KEEPALIVE` keep a firewall from forgetting an idle connection, and find a peer
+/// that has vanished. As in Kafka, `net.ipv4.tcp_keepalive_time` decides when they begin.
+pub(crate) fn set_common_options(socket: SockRef<'_>) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    socket.set_keepalive(true)
+}
+
 /// A socket that listens on `to`; port 0 lets the system choose.
 ///
 /// # Errors
 /// The OS error, such as [`io::ErrorKind::AddrInUse`] if the address is taken.
 pub fn listen(to: SocketAddr) -> io::Result<TcpListener> {
-    after_predecessor(io::ErrorKind::AddrInUse, || TcpListener::bind(to))
+    let listener = after_predecessor(io::ErrorKind::AddrInUse, || TcpListener::bind(to))?;
+    set_common_options((&listener).into())?;
+    Ok(listener)
 }
 
 /// A connection to `to`, with every later read and write bounded by `timeout`.
@@ -43,7 +57,7 @@ pub fn connect(to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&to, timeout)?;
     stream.set_read_timeout(Some(timeout))?;
     stream.set_write_timeout(Some(timeout))?;
-    stream.set_nodelay(true)?;
+    set_common_options((&stream).into())?;
     Ok(stream)
 }
 

@@ -61,7 +61,7 @@ impl Socket {
         simulated!(sim::Socket::outgoing().map(Socket::Simulated));
         let domain = Domain::for_address(to);
         let socket = socket2::Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
-        socket.set_tcp_nodelay(true)?;
+        crate::net::set_common_options((&socket).into())?;
         Ok(Socket::Kernel(socket))
     }
 

@@ -365,8 +365,7 @@ fn bound(addr: SocketAddr, shared: bool) -> io::Result<Socket> {
     if shared {
         socket.set_reuse_port(true)?;
     }
-    // Accepted connections inherit this.
-    socket.set_tcp_nodelay(true)?;
+    crate::net::set_common_options((&socket).into())?;
     crate::net::after_predecessor(io::ErrorKind::AddrInUse, || socket.bind(&addr.into()))?;
     Ok(socket)
 }

@@ -226,14 +226,8 @@ impl BatchHeader {
     /// The attributes name an unknown codec.
     #[inline]
     pub fn compression(&self) -> Result<Compression, BatchError> {
-        match (self.attributes & COMPRESSION_MASK) as u8 {
-            0 => Ok(Compression::None),
-            1 => Ok(Compression::Gzip),
-            2 => Ok(Compression::Snappy),
-            3 => Ok(Compression::Lz4),
-            4 => Ok(Compression::Zstd),
-            kind => Err(BatchError::Compression(kind)),
-        }
+        let id = self.attributes & COMPRESSION_MASK;
+        Compression::from_id(id).ok_or(BatchError::Compression(id as u8))
     }
 
     /// Whether this is a control batch, such as a transaction marker, a leader change, or a

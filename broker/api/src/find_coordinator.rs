@@ -52,11 +52,11 @@ pub fn handle(
         let respond = view.later(request, move |view, _| {
             build_response(to.version, body, &mut locator(*view, to.listener))
         });
-        let topics = vec![topic_of(view.config(), kind)];
+        let topic = topic_of(view.config(), kind);
         // Only an envelope lets the response wait for the topic, so use one if any client may.
         let creator =
             if view.guard.is_on() { AutoTopicCreator::Broker } else { AutoTopicCreator::Client };
-        return forward::create_on_first_use(request, creator, topics, |metadata| {
+        return forward::create_on_first_use(request, creator, topic, |metadata| {
             respond(metadata, ())
         });
     }
@@ -81,12 +81,12 @@ fn kind_of(key_type: i8, version: i16) -> Option<CoordinatorKind> {
 /// The coordinators' topic, as Kafka creates it.
 pub fn topic_of(config: &Config, kind: CoordinatorKind) -> CreatableTopic {
     let defaults = &config.defaults;
-    let (prefix, cleanup, compression) = match kind {
-        CoordinatorKind::Groups => ("offsets.topic", "compact", "producer"),
-        CoordinatorKind::Transactions => ("transaction.state.log", "compact", "uncompressed"),
-        CoordinatorKind::Shares => ("share.coordinator.state.topic", "delete", "producer"),
+    let (cleanup, compression) = match kind {
+        CoordinatorKind::Groups => ("compact", "producer"),
+        CoordinatorKind::Transactions => ("compact", "uncompressed"),
+        CoordinatorKind::Shares => ("delete", "producer"),
     };
-    let number = |name| defaults.number(&format!("{prefix}.{name}"));
+    let number = |name| defaults.number(&kind.setting(name));
     let mut configs = vec![
         ("cleanup.policy", cleanup.to_string()),
         ("compression.type", compression.to_string()),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_metadata::MetadataError;
 use ringlog_metadata::access::{AclSubject, Principal};
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{
@@ -109,16 +110,17 @@ pub enum AutoTopicCreator {
     Broker,
 }
 
-/// Has topics created on their first use, and then replies with the response that `respond` builds.
-/// If the controller has not answered, the client retries until the topics exist, as with Kafka.
+/// Has the `topic` of a coordinator created, and then replies with the response that `respond`
+/// builds. As with Kafka, the client retries until the topic exists. The shard reports a refusal.
 pub fn create_on_first_use<R: Message>(
     request: &Request<'_>,
     creator: AutoTopicCreator,
-    topics: Vec<CreatableTopic>,
+    topic: CreatableTopic,
     respond: impl FnOnce(&MetadataCache) -> R + 'static,
 ) -> HandlerOutcome {
     let to = request.response_target();
-    let create = CreateTopicsRequest { topics, ..Default::default() };
+    let creates = CoordinatorKind::of_topic(&topic.name);
+    let create = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     let api = &create_topics::API;
     let response = move |metadata: &MetadataCache, _: Result<CreateTopicsResponse, _>| {
         to.respond(&respond(metadata))
@@ -126,6 +128,7 @@ pub fn create_on_first_use<R: Message>(
     let mut outcome = call(request, api, CREATE_TOPICS_VERSION, &create, response);
     if let HandlerOutcome::Forward(wrapped, _) = &mut outcome {
         wrapped.is_optional = true;
+        wrapped.creates = creates;
         wrapped.own = (creator == AutoTopicCreator::Broker).then_some(create);
     }
     outcome
@@ -191,6 +194,7 @@ pub fn for_broker(topic: CreatableTopic) -> EnvelopedRequest {
         wait: WAIT_MIN,
         is_optional: false,
         own: Some(CreateTopicsRequest { topics: vec![topic], ..Default::default() }),
+        creates: None,
         check: None,
         bytes: 0,
     }
@@ -255,6 +259,7 @@ fn wrap_parts(
         principal,
         wait: WAIT_MAX,
         is_optional: false,
+        creates: None,
         check: None,
         own: None,
         bytes,

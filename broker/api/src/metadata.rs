@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use ringlog_metadata::access::AclOperation::{Create, Describe};
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::image::TopicImage;
-use ringlog_metadata::internal_topics::CoordinatorKind;
+use ringlog_metadata::internal_topics::{CoordinatorKind, SCHEMAS_TOPIC, schemas_topic};
 use ringlog_metadata::names;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::api::metadata::{
@@ -51,6 +51,8 @@ pub fn handle(
     let if_set = |name| if defaults.set.contains_key(name) { defaults.number(name) } else { -1 };
     let topics = missing.into_iter().map(|name| match CoordinatorKind::of_topic(&name) {
         Some(kind) => find_coordinator::topic_of(view.config(), kind),
+        // With the defaults of other topics, the registry would refuse its own.
+        None if name == SCHEMAS_TOPIC => schemas_topic(defaults),
         None => CreatableTopic {
             name,
             num_partitions: if_set("num.partitions") as i32,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ringlog_config::InvalidValue;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::Principal;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metrics::status::HealthFindings;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
@@ -116,6 +117,8 @@ pub struct EnvelopedRequest {
     pub is_optional: bool,
     /// A request that the broker sends under its own principal, in place of the envelope.
     pub own: Option<CreateTopicsRequest>,
+    /// The kind of coordinator whose topic the request creates, if it does.
+    pub creates: Option<CoordinatorKind>,
     /// What must pass before the request is forwarded. Otherwise it is [`ForwardFailure::Invalid`].
     pub check: Option<Check>,
     /// The approximate bytes of memory that the request holds while it waits.

@@ -8,7 +8,7 @@ use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 use ringlog_wire::api::describe_log_dirs::{
-    self, DescribeLogDirsRequest, DescribeLogDirsResponse, WriteHealth,
+    self, DescribeLogDirsRequest, DescribeLogDirsResponse, ShardLoad, WriteHealth,
 };
 use ringlog_wire::api::describe_quorum::ReplicaState;
 use ringlog_wire::api::list_partition_reassignments::PlanStatus;
@@ -128,6 +128,34 @@ pub struct BrokerStatus {
     pub leaders: usize,
     /// How many replicas it has.
     pub replicas: usize,
+    /// What it has done in the last 10 seconds, if it says so. An Apache broker does not.
+    pub load: Option<BrokerLoad>,
+}
+
+/// The traffic of a broker's clients, and how busy it is.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct BrokerLoad {
+    /// Records from producers, per second.
+    pub messages_in: i64,
+    /// Bytes from producers, per second.
+    pub bytes_in: i64,
+    /// Bytes to consumers, per second.
+    pub bytes_out: i64,
+    /// The share of its time in which the busiest shard has had work, from 0 to 100.
+    pub busiest_shard_percent: i32,
+}
+
+impl BrokerLoad {
+    fn of(shards: &[ShardLoad]) -> Option<BrokerLoad> {
+        let sum =
+            |rate: fn(&ShardLoad) -> i64| shards.iter().map(rate).fold(0, i64::saturating_add);
+        Some(BrokerLoad {
+            messages_in: sum(|it| it.messages_in),
+            bytes_in: sum(|it| it.bytes_in),
+            bytes_out: sum(|it| it.bytes_out),
+            busiest_shard_percent: shards.iter().map(|it| it.busy_percent).max()?,
+        })
+    }
 }
 
 /// A partition that is not healthy.
@@ -284,12 +312,16 @@ impl Admin {
             let topic = topic.into();
             Some(UnhealthyPartition { topic, partition: it.partition, health: it.health, problem })
         });
-        let brokers = Vec::from_iter(cluster.brokers.iter().map(|it| broker(it, &topics)));
+        let mut brokers = Vec::from_iter(cluster.brokers.iter().map(|it| broker(it, &topics)));
         let running = Vec::from_iter(brokers.iter().filter(|it| !it.is_fenced));
         let bootstrap = &self.bootstrap;
         let mut reports =
             threads::map(running.len(), running, |it| BrokerReport::ask(bootstrap, it));
         reports.sort_by_key(|it| it.id);
+        for broker in &mut brokers {
+            let report = reports.iter().find(|it| it.id == broker.id);
+            broker.load = report.and_then(|it| it.load);
+        }
         problems.splice(..0, reports.iter().filter_map(|it| it.write_problem.clone()));
         problems.extend(merged(&reports, |it| &it.problems));
         let plan = quorum.as_ref().ok().and_then(|_| self.with_any(read_plan).ok());
@@ -321,6 +353,7 @@ struct BrokerReport {
     /// The reasons of its `/health`. An Apache broker has none.
     problems: Vec<String>,
     warnings: Vec<String>,
+    load: Option<BrokerLoad>,
 }
 
 impl BrokerReport {
@@ -341,9 +374,10 @@ impl BrokerReport {
             // The advertised address may not be meant for this machine.
             Err(_) => None,
         };
-        let DescribeLogDirsResponse { problems, warnings, .. } = outcome.unwrap_or_default();
+        let DescribeLogDirsResponse { problems, warnings, shards, .. } =
+            outcome.unwrap_or_default();
         let write_problem = what.map(|what| format!("Broker {id} {what}. See its /health."));
-        BrokerReport { id: *id, write_problem, problems, warnings }
+        BrokerReport { id: *id, write_problem, problems, warnings, load: BrokerLoad::of(&shards) }
     }
 }
 
@@ -385,6 +419,7 @@ fn broker(broker: &DescribeClusterBroker, topics: &[TopicDescription]) -> Broker
         is_fenced: broker.is_fenced,
         leaders: partitions(topics).filter(|(_, it)| it.leader == Some(id)).count(),
         replicas: partitions(topics).filter(|(_, it)| it.replicas.contains(&id)).count(),
+        load: None,
     }
 }
 

@@ -155,8 +155,10 @@ pub(crate) fn resolve_replica_counts(
         if let Some(given) =
             sources.setting(name).filter(|_| is_single_node && defaults.number(name) > 1)
         {
-            let why = "this must be 1 on a single node. To run a cluster, give --voters, --join or \
-                       process.roles=broker";
+            let why = format!(
+                "this must be 1 on a single node. Start with --set {name}=1. To run a cluster, \
+                 give --voters, --join or process.roles=broker"
+            );
             report.problem(given.origin.origin, why);
         } else if !is_single_node && count != "1" {
             defaults.set.entry(name.to_string()).or_insert(count.to_string());

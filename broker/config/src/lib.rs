@@ -41,6 +41,7 @@ use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::topic_config::{ConfigSources, DURABILITY};
 use ringlog_metadata::{describe, rules};
 use ringlog_partition::datadir::DataDirUser;
+use ringlog_shard::cgroup::CgroupLimits;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
@@ -116,6 +117,8 @@ pub struct Config {
     pub balances_shards: bool,
     /// The cores to which the shards are pinned in turn, unless pinning is off.
     pub cpus: Option<Vec<usize>>,
+    /// The limits of the process's control groups.
+    pub limits: CgroupLimits,
     /// When a record is acknowledged, unless its topic says otherwise.
     pub durability: DurabilityFlag,
     /// Whether segments use direct or buffered I/O.
@@ -167,18 +170,19 @@ pub struct MachineResources {
     pub cpus: Vec<usize>,
     /// The other hyperthreads that this process may run on.
     pub siblings: Vec<usize>,
-    /// The cgroup's CPU limit in cores, or `None` if there is no limit.
-    pub cpu_quota: Option<usize>,
-    /// Physical memory or the limit of the process's control group, whichever is less, bytes.
+    /// The physical memory, in bytes.
     pub memory_bytes: u64,
+    /// The limits of the process's control groups.
+    pub limits: CgroupLimits,
 }
 
 impl MachineResources {
     /// The bytes of `--memory`.
     fn memory(&self, flag: Option<&str>) -> Result<u64, InvalidValue> {
-        let default = (self.memory_bytes / 4).max(MEMORY_PER_SHARD_MIN);
+        let usable = self.memory_bytes.min(self.limits.memory_bytes.unwrap_or(u64::MAX));
+        let default = (usable / 4).max(MEMORY_PER_SHARD_MIN);
         let bytes = flag.map_or(Ok(default), parse_bytes)?;
-        memory::check_machine(bytes, self.memory_bytes)?;
+        memory::check_machine(bytes, usable)?;
         Ok(bytes)
     }
 
@@ -195,7 +199,8 @@ impl MachineResources {
         let listed =
             listed.and_then(|list| report.check(origins.of("--cpus"), parse_cpus(list, &allowed)));
         let usable = listed.as_ref().map_or(self.cpus.len(), Vec::len);
-        let mut shards = flags.shards.unwrap_or(usable.min(self.cpu_quota.unwrap_or(usize::MAX)));
+        let quota = self.limits.cpu.as_ref().map_or(usize::MAX, |it| it.cpus().ceil() as usize);
+        let mut shards = flags.shards.unwrap_or(usable.min(quota));
         let fitting = (memory / MEMORY_PER_DEFAULT_SHARD).max(1) as usize;
         if flags.shards.is_none() && listed.is_none() && fitting < shards {
             let why = format!(
@@ -214,56 +219,11 @@ impl MachineResources {
         }
         // With spare cores, pin only if `--cpus` was given: other processes may also pick the first
         // cores. A quota is no cpuset, so what it leaves over belongs to other containers.
-        let is_shared = self.cpu_quota.is_some_and(|quota| quota < allowed.len());
+        let is_shared = quota < allowed.len();
         let takes_all_cores = flags.cpus.is_none() && shards >= self.cpus.len() && !is_shared;
         // Two shards are pinned to one CPU only if `--cpus` leaves no choice.
         (shards, listed.or((takes_all_cores && shards <= allowed.len()).then_some(allowed)))
     }
-
-    /// The files that may hold the memory limit of a process whose `/proc/self/cgroup` is `text`.
-    pub fn memory_limit_files(text: &str) -> Vec<String> {
-        MachineResources::limit_files(text, "memory", ["memory.max", "memory.limit_in_bytes"])
-    }
-
-    /// The files that may hold the process's CPU quota. [`cores_of_quota`] parses them.
-    pub fn cpu_quota_files(text: &str) -> Vec<String> {
-        MachineResources::limit_files(text, "cpu", ["cpu.max", "cpu.cfs_quota_us"])
-    }
-
-    /// The limit files of the process's cgroup and of all its ancestors. `names` has the file name
-    /// for cgroup v2 and for v1. In a container the process sees its own group as the root.
-    fn limit_files(text: &str, controller: &str, names: [&str; 2]) -> Vec<String> {
-        let old_root = format!("/sys/fs/cgroup/{controller}");
-        let mut files = Vec::new();
-        for line in text.lines() {
-            let mut parts = line.splitn(3, ':').skip(1);
-            let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-            let (roots, file): (&[&str], _) = if controllers.is_empty() {
-                (&["/sys/fs/cgroup", "/sys/fs/cgroup/unified"], names[0])
-            } else if controllers.split(',').any(|name| name == controller) {
-                (&[&old_root], names[1])
-            } else {
-                continue;
-            };
-            let mut group = path.trim_end_matches('/');
-            loop {
-                files.extend(roots.iter().map(|root| format!("{root}{group}/{file}")));
-                let Some((above, _)) = group.rsplit_once('/') else { break };
-                group = above;
-            }
-        }
-        files
-    }
-}
-
-/// The cgroup's CPU limit in cores, parsed from `cpu.max` ("200000 100000") or from
-/// `cpu.cfs_quota_us` with the default period. `None` if there is no limit.
-pub fn cores_of_quota(text: &str) -> Option<usize> {
-    const PERIOD_US: u64 = 100_000;
-    let mut words = text.split_whitespace().map(|word| word.parse::<u64>().ok());
-    let quota = words.next()??;
-    let period = words.next().flatten().unwrap_or(PERIOD_US).max(1);
-    usize::try_from(quota.div_ceil(period).max(1)).ok()
 }
 
 /// The parts of the configuration that depend on the node's role.
@@ -452,6 +412,10 @@ impl Config {
         // An invalid value stops the start, and must not cause further complaints.
         let memory = report.check(sources.origins.of("--memory"), memory).unwrap_or(u64::MAX);
         let (shards, cpus) = machine.shards(&sources, memory, &mut report);
+        for problem in &machine.limits.problems {
+            let why = format!("{problem}. If there is one, give --memory and --shards that fit it");
+            report.warn("a limit of the container cannot be read", why);
+        }
         if is_broker {
             memory::check_settings(&sources, &defaults, memory, shards, &mut report);
         }
@@ -488,6 +452,7 @@ impl Config {
             shards,
             balances_shards: flags.shard_balancing != Some(ShardBalancing::Off),
             cpus,
+            limits: machine.limits.clone(),
             durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
             io: flags.io.unwrap_or(IoMode::Auto),
             journal_size,
@@ -659,7 +624,7 @@ mod tests {
         MachineResources {
             cpus: vec![0, 1],
             siblings: vec![],
-            cpu_quota: None,
+            limits: Default::default(),
             memory_bytes: 8 << 30,
         }
     }
@@ -701,24 +666,6 @@ mod tests {
     }
 
     #[test]
-    fn memory_limits_are_looked_for_in_all_groups_above() {
-        let files = MachineResources::memory_limit_files("0::/a/b\n");
-        let v2 = [
-            "/sys/fs/cgroup/a/b/memory.max",
-            "/sys/fs/cgroup/unified/a/b/memory.max",
-            "/sys/fs/cgroup/a/memory.max",
-            "/sys/fs/cgroup/unified/a/memory.max",
-            "/sys/fs/cgroup/memory.max",
-            "/sys/fs/cgroup/unified/memory.max",
-        ];
-        assert_eq!(files, v2);
-        let files = MachineResources::memory_limit_files("4:cpu:/x\n3:memory,y:/a\nnonsense\n");
-        let v1 = ["a/", ""].map(|at| format!("/sys/fs/cgroup/memory/{at}memory.limit_in_bytes"));
-        assert_eq!(files, v1);
-        assert_eq!(MachineResources::memory_limit_files("1:memory:/").len(), 1);
-    }
-
-    #[test]
     fn shards_share_a_core_only_on_request() {
         let of = |shards, cpus: Option<&str>| {
             let machine = MachineResources { cpus: vec![2, 0], siblings: vec![1, 3], ..machine() };
@@ -736,11 +683,16 @@ mod tests {
 
     #[test]
     fn shards_are_as_many_as_may_run() {
-        let of = |quota, shards| {
+        let of = |quota_ms: Option<u64>, shards| {
+            let cpu = quota_ms.map(|ms| ringlog_shard::cgroup::CpuLimit {
+                quota: Duration::from_millis(ms),
+                period: Duration::from_millis(10),
+                group: PathBuf::new(),
+            });
             let machine = MachineResources {
                 cpus: (0..8).collect(),
                 siblings: (8..16).collect(),
-                cpu_quota: quota,
+                limits: CgroupLimits { cpu, ..CgroupLimits::default() },
                 ..machine()
             };
             let flags = Flags { shards, ..Flags::default() };
@@ -749,19 +701,10 @@ mod tests {
         };
         assert_eq!(of(None, None), (8, true));
         assert_eq!(of(None, Some(1)), (1, false), "another broker may be here");
-        assert_eq!(of(Some(2), None), (2, false));
-        assert_eq!(of(Some(8), None), (8, false), "the other hyperthreads are not ours");
-        assert_eq!(of(Some(16), None), (8, true));
-        for (text, cores) in [
-            ("max 100000", None),
-            ("-1", None),
-            ("", None),
-            ("150000 100000", Some(2)),
-            ("10000 100000", Some(1)),
-            ("400000", Some(4)),
-        ] {
-            assert_eq!(cores_of_quota(text), cores, "{text}");
-        }
+        assert_eq!(of(Some(1), None), (1, false));
+        assert_eq!(of(Some(15), None), (2, false));
+        assert_eq!(of(Some(80), None), (8, false), "the other hyperthreads are not ours");
+        assert_eq!(of(Some(160), None), (8, true));
     }
 
     #[test]

@@ -69,7 +69,11 @@ fn declared(sources: &ConfigInputs, report: &mut ConfigReport) -> BTreeMap<Strin
             Some((kind, ..)) => drop(kinds.insert(name.to_string(), *kind)),
             None => {
                 let classes = KINDS.map(|(_, class, _)| format!("{PACKAGE}{class}")).join(", ");
-                report.problem(class.origin, format!("Ringlog supports only {classes}"));
+                let why = format!(
+                    "Ringlog supports only {classes}. Give the values in a file or a variable, and \
+                     take {name} out of {PROVIDERS}"
+                );
+                report.problem(class.origin, why);
             }
         }
     }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use ringlog_metadata::access::login::{ListenerCredentials, LoginSettings};
 use ringlog_metadata::access::tokens::TokenSettings;
+use ringlog_wire::records::MetadataRecord;
 use ringlog_wire::sasl::jaas::{self, LoginModule};
 use ringlog_wire::sasl::{SaslMechanism, Secret};
 
@@ -47,6 +48,8 @@ pub struct LoginConfig {
     pub tokens: Option<TokenSettings>,
     /// `--add-user` with its password.
     pub first_user: Option<(String, Secret)>,
+    /// The users of `kafka-storage format --add-scram`. A start reads them from the data directory.
+    pub formatted_users: Vec<MetadataRecord>,
 }
 
 impl LoginConfig {
@@ -74,7 +77,14 @@ pub(crate) fn resolve(
     let of_controller = listening.map(|it| settings(&it.listener));
     let first_user = first_user(sources, controller.is_some(), report);
     let tokens = tokens(sources, report);
-    LoginConfig { of_listeners, of_controller, key_sources, tokens, first_user }
+    LoginConfig {
+        of_listeners,
+        of_controller,
+        key_sources,
+        tokens,
+        first_user,
+        formatted_users: Vec::new(),
+    }
 }
 
 /// The value of a setting for one mechanism: `listener.name.LISTENER.MECHANISM.NAME`, or else the
@@ -173,7 +183,10 @@ fn mechanisms(
             Some(mechanism) => mechanisms.push(mechanism),
             None => {
                 let name = if name == "GSSAPI" { "Kerberos (GSSAPI)" } else { name };
-                let why = format!("Ringlog does not support {name}. It supports {supported}");
+                let why = format!(
+                    "Ringlog does not support {name}. It supports {supported}. Take the others out \
+                     of this setting"
+                );
                 problem(report, &given.origin, why);
             }
         }

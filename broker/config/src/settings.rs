@@ -125,11 +125,14 @@ fn check_authorization(name: &str, value: &str) -> Result<(), InvalidValue> {
         "authorizer.class.name" if !["", STANDARD_AUTHORIZER].contains(&value.trim()) => {
             Err(invalid!(
                 "Ringlog cannot run this authorizer, and does not start without the protection \
-                 that it gives. The only authorizer is {STANDARD_AUTHORIZER}"
+                 that it gives. Start with --set {name}={STANDARD_AUTHORIZER} --set \
+                 super.users=User:NAME, and add the rules with `ringlog acl add`"
             ))
         }
         "super.users" => access::super_users(value).map(drop).map_err(InvalidValue::new),
-        _ if !broker_config::is_known(name) && is_misspelled() => Err(InvalidValue::new(UNKNOWN)),
+        _ if !broker_config::is_known(name) && is_misspelled() => {
+            Err(invalid!("{UNKNOWN}. Correct or remove it"))
+        }
         _ => Ok(()),
     }
 }

@@ -38,7 +38,7 @@ fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, ConfigErr
         &MachineResources {
             cpus: vec![0],
             siblings: vec![],
-            cpu_quota: None,
+            limits: Default::default(),
             memory_bytes: 1 << 30,
         },
     )

@@ -95,6 +95,7 @@ const HEALTH_CHECKS: &[Check] = &[
     missing_signing_keys,
     unusable_bucket,
     failing_backups,
+    missing_topics,
     refused_schemas_topic,
     leaderless_partitions,
     partitions_under_min_isr,
@@ -106,6 +107,7 @@ const HEALTH_CHECKS: &[Check] = &[
 /// What `/health` mentions without failing, because ordinary clients are still served.
 const WARNINGS: &[Check] = &[
     new_address,
+    throttled_cpu,
     long_waits,
     filling_coordinators,
     many_partitions,
@@ -227,6 +229,11 @@ fn replicas_behind(broker: &BrokerSnapshot) -> Vec<String> {
     behind.filter(|it| it.count() > 0).map(problem).collect()
 }
 
+fn missing_topics(broker: &BrokerSnapshot) -> Vec<String> {
+    let problems = broker.snapshots.iter().flat_map(|shard| shard.missing_topics.clone());
+    Vec::from_iter(BTreeSet::from_iter(problems))
+}
+
 fn refused_schemas_topic(broker: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(broker.status.registry.problem.clone())
 }
@@ -289,8 +296,14 @@ fn saturated_shards(broker: &BrokerSnapshot) -> Vec<String> {
     loads().filter(|it| is_saturated(it) && lowest < 50).map(warning).collect()
 }
 
+fn throttled_cpu(broker: &BrokerSnapshot) -> Vec<String> {
+    Vec::from_iter(broker.status.cpu_limit.warning())
+}
+
+/// A throttled node cannot tell how fast its volumes are.
 fn saturated_volumes(broker: &BrokerSnapshot) -> Vec<String> {
-    let saturated = broker.log_dirs().iter().filter(|dir| dir.is_saturated);
+    let is_throttled = broker.status.cpu_limit.is_throttled;
+    let saturated = broker.log_dirs().iter().filter(|dir| dir.is_saturated && !is_throttled);
     saturated.map(|dir| ringlog_metrics::log_dirs::saturation_warning(&dir.path)).collect()
 }
 
@@ -767,6 +780,7 @@ mod tests {
                 connections_work: 100 - partition,
                 partitions: vec![NamedWork { name: "orders-3".into(), work: partition }],
                 connection: NamedWork { name: "User:bob".into(), work: connection },
+                ..ShardLoad::default()
             };
             let snapshots = vec![shard(0), ShardSnapshot { load, ..shard(1) }];
             let health = health(&BrokerSnapshot { shards: 2, snapshots, ..Default::default() });

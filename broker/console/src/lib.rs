@@ -21,6 +21,7 @@ mod guard;
 pub mod health;
 mod lag;
 mod lock;
+mod paths;
 mod registry;
 mod response;
 mod server;

@@ -155,8 +155,6 @@ async fn connection(
     site: Arc<HttpServices>,
     progress: Arc<SharedConnectionActivity>,
 ) {
-    // Without this option, a response only arrives later.
-    let _ = stream.set_nodelay(true);
     let Some(tls) = &site.tls else {
         return serve(&mut stream, peer, Chain::default(), &site, &progress).await;
     };

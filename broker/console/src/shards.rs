@@ -24,6 +24,7 @@ use tokio::sync::oneshot;
 use crate::health;
 use crate::health::{BrokerSnapshot, HealthVerdict};
 use crate::lag::GroupMetrics;
+use crate::paths::PathMask;
 use crate::response::{HttpResponse, JSON, build_response};
 
 /// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
@@ -36,6 +37,8 @@ const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub(crate) enum MonitoringEndpoint {
     Metrics,
     Health,
+    /// What `/health` says, with all paths. Only the console asks for it.
+    UnmaskedHealth,
     Ready,
     CaughtUp,
 }
@@ -91,6 +94,9 @@ impl MonitoringEndpoints {
                 let _ = to.send(match endpoint {
                     MonitoringEndpoint::Metrics => shards.metrics(),
                     MonitoringEndpoint::Health => shards.health(),
+                    MonitoringEndpoint::UnmaskedHealth => {
+                        answer_of(&health::health(shards.fresh_snapshot()), None)
+                    }
                     MonitoringEndpoint::Ready => shards.ready(),
                     MonitoringEndpoint::CaughtUp => shards.caught_up(),
                 });
@@ -126,6 +132,7 @@ pub(crate) struct ShardQuerier {
     has_caught_up: bool,
     recent: RecentSamples,
     groups: Option<GroupMetrics>,
+    mask: Option<PathMask>,
 }
 
 impl ShardQuerier {
@@ -150,6 +157,7 @@ impl ShardQuerier {
             has_caught_up: false,
             recent: RecentSamples::new((clocks.now)()),
             groups,
+            mask: PathMask::new(config),
         }
     }
 
@@ -163,7 +171,7 @@ impl ShardQuerier {
         }
         // Drop the old page first, so that two pages are not in memory at once.
         self.page = None;
-        let broker_snapshot =
+        let mut broker_snapshot =
             self.take_snapshot(MetricsDetail::All { partitions_max: PARTITIONS_MAX });
         if broker_snapshot.snapshots.len() < broker_snapshot.shards {
             // Sums that lack one shard would look like counters that were reset.
@@ -176,6 +184,9 @@ impl ShardQuerier {
             findings: health::findings(&broker_snapshot),
             status: broker_snapshot.status,
         };
+        if let Some(mask) = &self.mask {
+            mask.apply_to_labels(&mut broker_snapshot.snapshots);
+        }
         let mut page = report::page(&broker_snapshot.snapshots, &info);
         page += &self.recent.page((self.clocks.now)(), &broker_snapshot.snapshots, &info.status);
         if let (Some(groups), Some(remote)) = (&mut self.groups, self.remote.get()) {
@@ -187,13 +198,13 @@ impl ShardQuerier {
     }
 
     fn health(&mut self) -> EndpointResponse {
-        answer_of(&health::health(self.fresh_snapshot()))
+        answer_of(&health::health(self.fresh_snapshot()), self.mask.as_ref())
     }
 
     fn ready(&mut self) -> EndpointResponse {
         let verdict = health::ready(self.fresh_snapshot());
         self.was_ready |= verdict.is_good;
-        answer_of(&verdict)
+        answer_of(&verdict, self.mask.as_ref())
     }
 
     /// Once the broker has caught up, this answers like `/ready`. Otherwise a burst that makes all
@@ -205,7 +216,7 @@ impl ShardQuerier {
         }
         let verdict = health::caught_up(self.fresh_snapshot());
         self.has_caught_up = verdict.is_good;
-        answer_of(&verdict)
+        answer_of(&verdict, self.mask.as_ref())
     }
 
     /// How many shards run.
@@ -262,6 +273,8 @@ pub(crate) fn request_snapshots(
     responses
 }
 
-fn answer_of(verdict: &HealthVerdict) -> EndpointResponse {
-    EndpointResponse { is_good: verdict.is_good, kind: JSON, body: verdict.line().into() }
+fn answer_of(verdict: &HealthVerdict, mask: Option<&PathMask>) -> EndpointResponse {
+    let line = verdict.line();
+    let body = mask.map(|mask| mask.apply(&line)).unwrap_or(line);
+    EndpointResponse { is_good: verdict.is_good, kind: JSON, body: body.into() }
 }

@@ -235,6 +235,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "offsets.commit.timeout.ms", Int(1, INT_MAX), "5000", Static;
     "offsets.retention.check.interval.ms", Long(1, LONG_MAX), "600000", Static;
     "offsets.retention.minutes", Int(1, INT_MAX), "10080", Static;
+    "offsets.topic.compression.codec", Int(0, 4), "0", Static;
     "offsets.topic.num.partitions", Int(1, INT_MAX), "50", Static;
     "offsets.topic.replication.factor", Int(1, 32_767), "1", Static;
     "offsets.topic.segment.bytes", Int(1, INT_MAX), "104857600", Static;
@@ -263,6 +264,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "security.inter.broker.protocol", Word(PROTOCOLS), "PLAINTEXT", Static;
     "share.coordinator.cold.partition.snapshot.interval.ms", Int(1, INT_MAX), "300000", Static;
     "share.coordinator.snapshot.update.records.per.snapshot", Int(0, 500), "500", Static;
+    "share.coordinator.state.topic.compression.codec", Int(0, 4), "0", Static;
     "share.coordinator.state.topic.min.isr", Int(1, 32_767), "1", Static;
     "share.coordinator.state.topic.num.partitions", Int(1, INT_MAX), "50", Static;
     "share.coordinator.state.topic.prune.interval.ms", Int(1, INT_MAX), "300000", Static;

@@ -362,6 +362,9 @@ const BROKERS: &[(&str, &str)] = &[
      "How often the broker looks for expired committed offsets, in milliseconds."),
     ("offsets.retention.minutes",
      "How long committed offsets are kept after their group has stopped using them, in minutes."),
+    ("offsets.topic.compression.codec",
+     "The codec for __consumer_offsets: 0 for none, 1 for gzip, 2 for snappy, 3 for lz4 or 4 for \
+      zstd. With a codec, a group's records may have 32 MiB before compression."),
     ("offsets.topic.num.partitions",
      "The number of partitions with which __consumer_offsets is created."),
     ("offsets.topic.replication.factor",
@@ -424,6 +427,8 @@ const BROKERS: &[(&str, &str)] = &[
       log can be pruned, in milliseconds."),
     ("share.coordinator.snapshot.update.records.per.snapshot",
      "How many updates of a share partition the share coordinator writes between two snapshots."),
+    ("share.coordinator.state.topic.compression.codec",
+     "The codec for __share_group_state, with the numbers of offsets.topic.compression.codec."),
     ("share.coordinator.state.topic.min.isr",
      "The min.insync.replicas with which __share_group_state is created. In a cluster the default \
       is 2."),

@@ -1,7 +1,10 @@
 //! The topics in which coordinators keep their state, and the part of that state that backups have.
 
+use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig};
+use ringlog_wire::batch::Compression;
 use serde::{Deserialize, Serialize};
 
+use crate::defaults::BrokerDefaults;
 use crate::names::SHARE_STATE_TOPIC;
 
 /// The topic that stores groups and committed offsets.
@@ -10,6 +13,25 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The topic of the schema registry. It has no coordinator, and clients see an ordinary topic.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
+
+/// The topic of the schema registry, with as many replicas as committed offsets have.
+pub fn schemas_topic(defaults: &BrokerDefaults) -> CreatableTopic {
+    let replicas = defaults.number("offsets.topic.replication.factor") as i16;
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("min.insync.replicas", if replicas < 3 { "1" } else { "2" }),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    let configs = settings
+        .map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
+    CreatableTopic {
+        name: SCHEMAS_TOPIC.into(),
+        num_partitions: 1,
+        replication_factor: replicas,
+        configs: configs.into(),
+        ..CreatableTopic::default()
+    }
+}
 
 /// What a coordinator coordinates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -34,6 +56,25 @@ impl CoordinatorKind {
             CoordinatorKind::Transactions => TRANSACTIONS_TOPIC,
             CoordinatorKind::Shares => SHARE_STATE_TOPIC,
         }
+    }
+
+    /// The name of the broker setting for this coordinator's topic that ends with `suffix`.
+    pub fn setting(self, suffix: &str) -> String {
+        let prefix = match self {
+            CoordinatorKind::Groups => "offsets.topic",
+            CoordinatorKind::Transactions => "transaction.state.log",
+            CoordinatorKind::Shares => "share.coordinator.state.topic",
+        };
+        format!("{prefix}.{suffix}")
+    }
+
+    /// The codec of this coordinator's batches. Kafka has no such setting for transactions.
+    pub fn compression(self, defaults: &BrokerDefaults) -> Compression {
+        if self == CoordinatorKind::Transactions {
+            return Compression::None;
+        }
+        let id = defaults.number(&self.setting("compression.codec"));
+        Compression::from_id(id as i16).expect("the setting was checked")
     }
 
     /// The kind of coordinator that uses this topic, if any.

@@ -88,7 +88,6 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "num.replica.alter.log.dirs.threads", INT, NONE, Static;
     "num.replica.fetchers", Int(1, INT_MAX), "1", Dynamic;
     "offsets.load.buffer.size", INT, "5242880", Static;
-    "offsets.topic.compression.codec", INT, "0", Static;
     "principal.builder.class", Class,
         "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder", Dynamic;
     "producer.id.expiration.check.interval.ms", INT, "600000", Static;
@@ -184,7 +183,6 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "share.coordinator.append.linger.ms", INT, "-1", Static;
     "share.coordinator.cached.buffer.max.bytes", Int(524_288, INT_MAX), "1048588", Dynamic;
     "share.coordinator.load.buffer.size", INT, "5242880", Static;
-    "share.coordinator.state.topic.compression.codec", INT, "0", Static;
     "share.coordinator.threads", INT, "1", Static;
     "share.fetch.purgatory.purge.interval.requests", INT, "1000", Static;
     "socket.connection.setup.timeout.max.ms", LONG, "30000", Static;

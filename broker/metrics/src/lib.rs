@@ -25,6 +25,7 @@ pub mod change_log;
 pub mod clocks;
 mod connections;
 pub mod counters;
+pub mod cpu_limit;
 mod exporter_names;
 pub mod groups;
 pub mod histogram;
@@ -51,6 +52,7 @@ pub mod text;
 pub mod tier;
 pub mod tier_reads;
 mod tls;
+mod topic_state;
 pub mod waits;
 
 pub use counters::{

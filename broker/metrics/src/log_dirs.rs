@@ -55,6 +55,9 @@ pub(crate) fn write(text: &mut PrometheusText, dirs: &[LogDirMetrics]) {
             text.sample(&[("dir", &dir.path)], value(dir));
         }
     }
+    let help = "Log directories that are absent, hang or fail.";
+    let offline = dirs.iter().filter(|dir| dir.problem.is_some()).count();
+    text.gauge("kafka_log_logmanager_offlinelogdirectorycount", help, offline);
     let online = dirs.iter().filter(|dir| dir.problem.is_none()).map(|dir| dir.space);
     let space = online.min_by_key(|it| (!it.is_full, it.available_bytes)).unwrap_or_default();
     let help = "1 while any log directory refuses producers.";

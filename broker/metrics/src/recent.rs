@@ -55,6 +55,8 @@ impl CounterSample {
 pub struct RecentSamples {
     older: (Instant, CounterSample),
     newer: (Instant, CounterSample),
+    /// The time of the last scrape, and for how long the average shard was idle until then.
+    idle: (Instant, Duration),
 }
 
 impl RecentSamples {
@@ -63,6 +65,7 @@ impl RecentSamples {
         RecentSamples {
             older: (started, CounterSample::default()),
             newer: (started, CounterSample::default()),
+            idle: (started, Duration::ZERO),
         }
     }
 
@@ -86,7 +89,24 @@ impl RecentSamples {
         if let Some(quorum) = sample.quorum {
             metadata_log(&mut text, quorum, before.quorum.unwrap_or_default(), rate);
         }
+        if !snapshots.is_empty() {
+            self.idle_time(&mut text, now, snapshots);
+        }
+        crate::exporter_names::repeat(&mut text);
         text.finish()
+    }
+
+    /// A shard does the work of Kafka's network threads and of its request handlers.
+    fn idle_time(&mut self, text: &mut PrometheusText, now: Instant, snapshots: &[ShardSnapshot]) {
+        let percents = snapshots.iter().map(|it| f64::from((100 - it.load.busy_percent).max(0)));
+        let idle = percents.sum::<f64>() / snapshots.len() as f64 / 100.0;
+        let help = "The share of its time in which the average shard was recently idle, up to 1.";
+        text.gauge("kafka_network_socketserver_networkprocessoravgidle_percent", help, idle);
+        let (scraped_at, sum) = self.idle;
+        self.idle = (now, sum + now.saturating_duration_since(scraped_at).mul_f64(idle));
+        let name = "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent_total";
+        let help = "The nanoseconds in which the average shard was idle.";
+        text.counter(name, help, self.idle.1.as_nanos());
     }
 }
 

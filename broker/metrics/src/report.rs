@@ -72,7 +72,7 @@ pub fn page(snapshots: &[ShardSnapshot], info: &ProcessInfo) -> String {
     let shares: Vec<_> = shards.iter().map(|shard| shard.metrics.shares).collect();
     crate::shares::report(&mut text, &shares);
     quotas(&mut text, &shards);
-    partitions(&mut text, &shards);
+    partitions(&mut text, &shards, info);
     replicas(&mut text, &shards);
     let share_state = Vec::from_iter(shards.iter().map(|it| it.metrics.share_state));
     text.sums(&crate::share_state::SUMS, &share_state);
@@ -93,6 +93,7 @@ pub fn page(snapshots: &[ShardSnapshot], info: &ProcessInfo) -> String {
         log_dirs::write(&mut text, &snapshot.log_dirs);
     }
     process(&mut text, info);
+    crate::cpu_limit::report(&mut text, &info.status.cpu_limit);
     crate::exporter_names::repeat(&mut text);
     text.finish()
 }
@@ -151,6 +152,8 @@ fn quorum(text: &mut PrometheusText, it: &ControllerStatus) {
     );
     let help = "Registered brokers that are fenced.";
     text.gauge("kafka_controller_kafkacontroller_fencedbrokercount", help, it.fenced_brokers);
+    let help = "Registered brokers that are not fenced.";
+    text.gauge("kafka_controller_kafkacontroller_activebrokercount", help, it.active_brokers);
     crate::quorum::report(text, &it.metrics, it.leader);
     let help = "Topics of the cluster.";
     text.gauge("kafka_controller_kafkacontroller_globaltopiccount", help, it.topics);
@@ -528,7 +531,7 @@ fn quotas(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
     }
 }
 
-fn partitions(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
+fn partitions(text: &mut PrometheusText, shards: &[LabelledShard<'_>], info: &ProcessInfo) {
     let mut all: Vec<&PartitionMetrics> =
         shards.iter().flat_map(|shard| &shard.metrics.partitions).collect();
     all.sort_by(|a, b| (&a.topic.name, a.index).cmp(&(&b.topic.name, b.index)));
@@ -550,6 +553,9 @@ fn partitions(text: &mut PrometheusText, shards: &[LabelledShard<'_>]) {
         }
     }
     crate::replication::report_each(text, &all);
+    if let Some(image) = &info.status.image {
+        crate::topic_state::report(text, image, info.node_id, &all);
+    }
     text.gauge(
         "ringlog_partitions_not_listed",
         "Partitions left out of the per-partition metrics, because there are too many.",

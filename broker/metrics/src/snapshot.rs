@@ -66,6 +66,8 @@ pub struct PartitionMetrics {
     pub index: i32,
     /// The offset of the next record.
     pub end_offset: i64,
+    /// The offset below which the records are committed.
+    pub high_watermark: i64,
     /// The first offset.
     pub start_offset: i64,
     /// Bytes of all batches.
@@ -293,6 +295,8 @@ pub struct ShardSnapshot {
     pub stalled_shares: usize,
     /// A share group whose dead letters keep failing, with the reason.
     pub stuck_letters: Option<(String, String)>,
+    /// Why the topics of coordinators that clients wait for cannot be created.
+    pub missing_topics: Vec<String>,
     /// The warning that the coordinators are near their limit of memory.
     pub coordinator_warning: Option<String>,
     /// The warning that the shard has too many replicas for its memory.

@@ -12,6 +12,7 @@ use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_shard::ReactorBackend;
 use ringlog_wire::api::quorum::SharedCommit;
 
+use crate::cpu_limit::CpuLimitStatus;
 use crate::quorum::QuorumMetrics;
 use crate::refusals::RefusalMetrics;
 use crate::registry::RegistryStatus;
@@ -76,6 +77,8 @@ pub struct ControllerStatus {
     pub end_offset: i64,
     /// The number of registered brokers that are fenced.
     pub fenced_brokers: usize,
+    /// The number of the other registered brokers.
+    pub active_brokers: usize,
     /// What only the metrics need.
     pub metrics: QuorumMetrics,
     /// The number of topics.
@@ -216,6 +219,8 @@ pub struct ProcessStatus {
     pub new_address: Option<NewAddress>,
     /// Whether the broker can write.
     pub write_health: WriteHealth,
+    /// All zero if the container has no CPU limit.
+    pub cpu_limit: CpuLimitStatus,
     /// What the shards use, or the controller while there are no shards.
     pub io_backend: Option<ReactorBackend>,
     /// The listeners with TLS that this node has or connects to.

@@ -13,6 +13,7 @@
 //! ringlog.reserve         no content: disk space to give up when the volume is full
 //! ringlog.spare           any content: an inode to use when the volume has none left
 //! ringlog.shards          with several shards, the shard of each partition; it may be deleted
+//! ringlog.users           the salted passwords of `kafka-storage format`, for a new cluster
 //! ringlog.address         in a cluster with host names: the node's IP address, and since when
 //! ringlog.survey          in a cluster: the retention settings that other brokers have told
 //! ```
@@ -67,6 +68,8 @@ pub const RESERVE: &str = "ringlog.reserve";
 pub const SPARE: &str = "ringlog.spare";
 /// The file that keeps the [placement](ringlog_metadata::placement) for the next start.
 pub const SHARDS: &str = "ringlog.shards";
+/// The file with the users that a new cluster begins with. See [`format::with_users`].
+pub const FIRST_USERS: &str = "ringlog.users";
 /// A directory at the root of every ext4 file system; it is ignored.
 pub const LOST_AND_FOUND: &str = "lost+found";
 /// The version of the directory's layout that this build reads and writes.

@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, random_uuid};
 use ringlog_metadata::cluster::admission::JoiningBroker;
 use ringlog_metadata::cluster::retention_check::{RETENTION_REPORTS_FILE, RetentionReports};
-use ringlog_metadata::{MetadataImage, ids, tiering};
+use ringlog_metadata::{MetadataImage, format, ids, tiering};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::several::DIRECTORIES;
 use ringlog_partition::datadir::{
@@ -19,6 +19,7 @@ use ringlog_shard::fs::DataDir;
 use ringlog_storage::EPOCHS_NAME;
 use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
 use ringlog_wire::Uuid;
+use ringlog_wire::records::MetadataRecord;
 
 use super::log_dirs::AdditionalLogDirs;
 use super::moved::FormerDir;
@@ -85,7 +86,11 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     let found = FoundDirectories::sort(&entries)?;
     super::journals::find(data)?;
     if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
-        bail!("it belongs to cluster {}, not to {given}", root.cluster_id);
+        bail!(
+            "it belongs to cluster {0}, not to {given}. Start with --cluster-id={0}, or choose \
+             another --data-dir",
+            root.cluster_id
+        );
     }
     // A further directory may have become the first. If it must not, that is refused later.
     let has = |name: &str| entries.iter().any(|entry| entry.name == name);
@@ -213,6 +218,14 @@ fn has_remains(
     let epochs = read(data, &format!("{}/{EPOCHS_NAME}", live.dir))?;
     let evidence = epochs.zip(base_offsets.min());
     Ok(evidence.is_some_and(|(epochs, first)| tiering::starts_remotely(&epochs, first)))
+}
+
+/// The records of the users that `kafka-storage format --add-scram` has left in the directory.
+pub(super) fn formatted_users(data: &DataDir) -> anyhow::Result<Vec<MetadataRecord>> {
+    let name = datadir::FIRST_USERS;
+    let Some(bytes) = read(data, name)? else { return Ok(Vec::new()) };
+    format::users_of(&bytes)
+        .map_err(|why| anyhow!("{name} is damaged: {why}. Remove it. Only a new cluster needs it"))
 }
 
 /// The entries at the root of the directory.

@@ -91,7 +91,7 @@ impl AdditionalLogDirs {
                 Ok(further) => dirs.usable.push(further),
                 Err(LogDirProblem::Refused(why)) => return Err(refusal(path, why)),
                 Err(LogDirProblem::HasMetadata { cluster_id }) => {
-                    let why = explain_metadata(config, first, contents, &cluster_id);
+                    let why = explain_metadata(config, first, contents, path, &cluster_id);
                     return Err(refusal(path, why));
                 }
                 Err(trouble) => troubled.push((path, trouble)),
@@ -126,7 +126,16 @@ impl AdditionalLogDirs {
         first: &DataDir,
         contents: Option<&DataDirContents>,
     ) -> anyhow::Result<()> {
-        for data in [first].into_iter().chain(self.usable.iter().map(|it| &it.data)) {
+        // If the metadata has been elsewhere, `first` may have a list from before that time.
+        let former = FormerDir::find(config, first);
+        let mut by_age = Vec::from_iter(self.usable.iter().map(|it| &it.data));
+        match &former {
+            Some(former) => by_age.insert(0, &former.data),
+            None if first.exists(datadir::METADATA_DIR)? => by_age.insert(0, first),
+            None if config.log_dirs.contains(&config.data_dir) => by_age.insert(0, first),
+            None => by_age.push(first),
+        }
+        for data in by_age {
             let in_dir = |why| refusal(data.root(), why);
             if let Some(bytes) = read(data, DIRECTORIES).map_err(in_dir)? {
                 let damaged = |why| anyhow!(DataDirError::Damaged { file: DIRECTORIES, why });
@@ -191,7 +200,8 @@ impl AdditionalLogDirs {
                 && (self.listed.is_empty() || config.is_own_quorum()) =>
             {
                 "it is empty, but other log directories are in use, so it should have this node's \
-                 metadata. Mount its disk, or correct metadata.log.dir"
+                 metadata. Mount its disk, or correct metadata.log.dir. To keep the metadata here, \
+                 move __cluster_metadata-0 into this directory"
                     .into()
             }
             Some(old @ ListedDirectory { id, path })
@@ -202,8 +212,9 @@ impl AdditionalLogDirs {
             {
                 format!(
                     "this node's metadata was in {path}. Mount that disk, or name its directory in \
-                 metadata.log.dir. If it is lost for good, and the cluster has other controllers, \
-                 start with --lost-dirs {id}"
+                 metadata.log.dir. {}. If it is lost for good, and the cluster has other \
+                 controllers, start with --lost-dirs {id}",
+                    how_to_move(config, path.as_ref())
                 )
             }
             _ if config.log_dirs.contains(&config.data_dir) || !config.is_broker => return Ok(()),
@@ -333,6 +344,7 @@ fn explain_metadata(
     config: &Config,
     first: &DataDir,
     contents: Option<&DataDirContents>,
+    path: &Path,
     cluster_id: &str,
 ) -> String {
     let has_own = first.exists(datadir::RINGLOG_PROPERTIES).unwrap_or(false);
@@ -341,8 +353,17 @@ fn explain_metadata(
             format!("it belongs to cluster {cluster_id}, not to {own}. Nothing was touched.")
         }
         Some(_) if has_own && can_fetch_metadata(config, first) => BOTH_HAVE_METADATA.into(),
-        _ => HAS_METADATA.into(),
+        _ if first.exists(datadir::METADATA_DIR).unwrap_or(true) => {
+            format!("{HAS_METADATA}. Nothing was touched.")
+        }
+        _ => format!("{HAS_METADATA}. {}. Nothing was touched.", how_to_move(config, path)),
     }
+}
+
+/// The command that brings the metadata log from the directory `from` to the configured one.
+fn how_to_move(config: &Config, from: &Path) -> String {
+    let to = name(&config.data_dir);
+    format!("To keep the metadata in {to}, run `mv {}/{} {to}/`", name(from), datadir::METADATA_DIR)
 }
 
 /// Keeps a controller from beginning anew in `metadata.log.dir`, while its log is in `log.dirs`.
@@ -350,7 +371,10 @@ fn check_no_metadata_elsewhere(config: &Config) -> anyhow::Result<()> {
     let has_metadata = |path| DataDir::create(path).and_then(|it| it.exists(datadir::METADATA_DIR));
     let mut others = config.log_dirs.iter().filter(|path| **path != config.data_dir);
     match others.find(|path| has_metadata(*path).unwrap_or(false)) {
-        Some(path) => Err(refusal(path, HAS_METADATA)),
+        Some(path) => {
+            let how = how_to_move(config, path);
+            Err(refusal(path, format!("{HAS_METADATA}. {how}. Nothing was touched.")))
+        }
         None => Ok(()),
     }
 }
@@ -358,8 +382,7 @@ fn check_no_metadata_elsewhere(config: &Config) -> anyhow::Result<()> {
 pub(super) const LOCKED: &str =
     "another broker has it locked; stop that broker or use another directory";
 const HAS_METADATA: &str = "it has this node's metadata, so put it first in log.dirs, or name it \
-    in metadata.log.dir. To give the metadata another directory, move the metadata log there. \
-    Nothing was touched.";
+    in metadata.log.dir";
 const BOTH_HAVE_METADATA: &str = "it has this node's metadata, and so has the first directory. Put \
     the one first with which the node ran last. Remove __cluster_metadata-0 from the other one. \
     Nothing was touched.";

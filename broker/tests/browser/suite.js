@@ -72,8 +72,19 @@ test('create a topic, watch messages arrive, find one by time, and delete the to
   assert.equal(await you.page.locator('pre').last().textContent(), pretty);
   await you.inspects('message');
 
+  await you.press('Latest');
+  await you.fill({ 'Filter by text': 'paid' });
+  await you.press('Show');
+  await you.sees(/^100 messages among/);
+  await you.press('Older');
+  await you.sees(/^50 messages among/);
+  await you.inspects('messages-older');
+  await you.press('Newer');
+  await you.sees(/^100 messages among/);
+  await you.fill({ 'Filter by text': '' });
+
   await you.press('From offset');
-  await you.sees(/^100 messages/);
+  await you.sees(/^100 messages, the oldest first/);
   await you.press('Next');
   await you.sees(/^51 messages/);
   await you.fill({ 'Filter by text': 'SKU":"a-77"' });
@@ -407,6 +418,19 @@ test('a closed console says what to set', async (t) => {
   const you = await Visitor.open(t, browser, broker.url);
   await you.sees('--console open');
   await you.inspects('closed');
+});
+
+test("a cluster's overview adds up the traffic of its brokers", async (t) => {
+  const nodes = await startCluster();
+  const flags = '--rate 1000 --duration 45 --partitions 6 --message-bytes 100 --workers 1';
+  const load = run('ringlog-loadgen', `run keyed ${flags} --bootstrap ${nodes[0].kafka}`.split(' '));
+  t.after(() => load.finally(() => nodes.forEach((node) => node.remove())));
+  const you = await Visitor.open(t, browser, nodes[0].url);
+  await you.sees('3 of 3');
+  await you.sees('Only node 1');
+  // Each broker alone takes about a third.
+  await you.page.locator('.figures').first().getByText(/^(9\d\d|1(\.0\d?)?\s?[kK]|1,0\d\d)$/).waitFor();
+  await you.inspects('overview-cluster');
 });
 
 test('learn why a partition is offline', async (t) => {

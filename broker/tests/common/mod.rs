@@ -210,7 +210,7 @@ fn resolve(path: &Path, options: &Options) -> Config {
     let machine = MachineResources {
         cpus: vec![0, 1],
         siblings: vec![],
-        cpu_quota: None,
+        limits: Default::default(),
         memory_bytes: 4 << 30,
     };
     Config::resolve(flags, Flags::default(), &machine).expect("a good configuration")

@@ -51,7 +51,7 @@ fn configure(file: &str, variables: &[(&str, &str)], flags: Flags) -> Result<Con
     let machine = MachineResources {
         cpus: vec![0],
         siblings: vec![],
-        cpu_quota: None,
+        limits: Default::default(),
         memory_bytes: 4 << 30,
     };
     Config::from_sources(sources, &machine)

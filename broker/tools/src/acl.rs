@@ -88,32 +88,32 @@ pub struct AclSelection {
     /// Allow the operations to this principal, such as User:alice, or User:* for everyone. You can
     /// repeat this flag
     #[arg(long, value_name = "PRINCIPAL", value_parser = principal)]
-    allow_principal: Vec<String>,
+    pub(crate) allow_principal: Vec<String>,
     /// Deny the operations to this principal. You can repeat this flag
     #[arg(long, value_name = "PRINCIPAL", value_parser = principal)]
-    deny_principal: Vec<String>,
+    pub(crate) deny_principal: Vec<String>,
     /// Apply only to clients with this IP address, or in a range such as 10.0.0.0/8. You can repeat
     /// this flag
     #[arg(long, value_parser = host)]
-    host: Vec<String>,
+    pub(crate) host: Vec<String>,
     /// An operation, such as Read, Write, Describe or All. You can repeat this flag
     #[arg(long, value_parser = operation)]
-    operation: Vec<AclOperation>,
+    pub(crate) operation: Vec<AclOperation>,
     /// What a producer needs: Write, Describe and Create on each --topic, and Write and Describe on
     /// each --transactional-id
     #[arg(long, requires = "topic", conflicts_with = "operation")]
-    producer: bool,
+    pub(crate) producer: bool,
     /// What a consumer needs: Read and Describe on each --topic, and Read on each --group
     #[arg(long, requires_all = ["topic", "group"], conflicts_with = "operation")]
-    consumer: bool,
+    pub(crate) consumer: bool,
     #[command(flatten)]
-    resources: AclResources,
+    pub(crate) resources: AclResources,
     /// How the names of the resources are meant
     #[arg(long, value_name = "TYPE", default_value = "literal")]
-    resource_pattern_type: PatternType,
+    pub(crate) resource_pattern_type: PatternType,
 }
 
-fn principal(text: &str) -> Result<String, Error> {
+pub(crate) fn principal(text: &str) -> Result<String, Error> {
     if text.contains(':') {
         Ok(text.into())
     } else {
@@ -122,7 +122,7 @@ fn principal(text: &str) -> Result<String, Error> {
 }
 
 /// Brokers compare hosts as text, so an address is stored in the one form that can match.
-fn host(text: &str) -> Result<String, Error> {
+pub(crate) fn host(text: &str) -> Result<String, Error> {
     match text.parse() {
         Ok(address) => Ok(ringlog_metadata::access::acls::host_text(address)),
         // The controller checks a range.
@@ -133,7 +133,7 @@ fn host(text: &str) -> Result<String, Error> {
     }
 }
 
-fn operation(text: &str) -> Result<AclOperation, Error> {
+pub(crate) fn operation(text: &str) -> Result<AclOperation, Error> {
     let wanted = text.replace(['-', '_'], "");
     let names = AclOperation::EACH.map(|it| format!("{it:?}"));
     let at = names.iter().position(|name| name.eq_ignore_ascii_case(&wanted));
@@ -142,7 +142,11 @@ fn operation(text: &str) -> Result<AclOperation, Error> {
 }
 
 impl AclResources {
-    fn each(&self) -> Vec<Resource<'_>> {
+    pub(crate) fn of_cluster() -> AclResources {
+        AclResources { cluster: true, ..AclResources::default() }
+    }
+
+    pub(crate) fn each(&self) -> Vec<Resource<'_>> {
         let lists = [
             (ResourceKind::Topic, &self.topic),
             (ResourceKind::Group, &self.group),
@@ -192,7 +196,7 @@ impl AclSelection {
     }
 
     /// One filter for each combination of the flags' values.
-    fn filters(&self) -> Result<Vec<DeleteAclsFilter>, Error> {
+    pub(crate) fn filters(&self) -> Result<Vec<DeleteAclsFilter>, Error> {
         let allowed = self.allow_principal.iter().map(|it| (it, ALLOW));
         let principals = allowed.chain(self.deny_principal.iter().map(|it| (it, DENY)));
         let principals = or_any(principals.collect());
@@ -346,7 +350,7 @@ fn check(code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
     Err(error)
 }
 
-fn add(
+pub(crate) fn add(
     client: &mut BrokerClient,
     filters: Vec<DeleteAclsFilter>,
     rows: &mut Rows,

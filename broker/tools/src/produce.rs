@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use anyhow::Context;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
-use ringlog_client::{Admin, Error, NewMessage, Producer, Result};
+use ringlog_client::{Admin, Error, NewMessage, Producer, RecordMetadata, Result};
 use ringlog_wire::batch::Compression;
 use ringlog_wire::frame::FRAME_BYTES_MAX;
 
@@ -69,7 +69,7 @@ enum InputFormat {
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug)]
-enum Codec {
+pub(crate) enum Codec {
     None,
     Gzip,
     Snappy,
@@ -77,41 +77,65 @@ enum Codec {
     Zstd,
 }
 
+impl From<Codec> for Compression {
+    fn from(codec: Codec) -> Compression {
+        match codec {
+            Codec::None => Compression::None,
+            Codec::Gzip => Compression::Gzip,
+            Codec::Snappy => Compression::Snappy,
+            Codec::Lz4 => Compression::Lz4,
+            Codec::Zstd => Compression::Zstd,
+        }
+    }
+}
+
 fn header(text: &str) -> anyhow::Result<(String, String)> {
     let (name, value) = text.split_once('=').context("expected NAME=VALUE")?;
     Ok((name.into(), value.into()))
+}
+
+/// Reads up to the end of a line, or of all input. Returns `None` if no line is left.
+pub(crate) fn read_line(input: &mut dyn BufRead, is_whole: bool) -> Result<Option<Vec<u8>>> {
+    let mut input = input.take(LINE_BYTES_MAX);
+    let mut bytes = Vec::new();
+    let count =
+        if is_whole { input.read_to_end(&mut bytes) } else { input.read_until(b'\n', &mut bytes) };
+    let count = count.map_err(|error| format!("standard input: {error}"))?;
+    if input.limit() == 0 {
+        return Err(Error::invalid("a message must be smaller than 100 MiB"));
+    }
+    bytes.pop_if(|last| *last == b'\n' && !is_whole);
+    Ok((count > 0 || is_whole).then_some(bytes))
+}
+
+/// The message of a line. With a `separator`, the text in front of the first one is the key.
+pub(crate) fn split_line(line: Vec<u8>, separator: Option<&str>) -> Result<NewMessage> {
+    let Some(separator) = separator else {
+        return Ok(NewMessage { value: Some(line), ..NewMessage::default() });
+    };
+    let at = line.windows(separator.len()).position(|it| it == separator.as_bytes());
+    let at = at.ok_or_else(|| Error::invalid(format!("it has no {separator:?}")))?;
+    let value = Some(line[at + separator.len()..].to_vec());
+    Ok(NewMessage { key: Some(line[..at].to_vec()), value, ..NewMessage::default() })
 }
 
 impl ProduceArgs {
     /// Reads the next message, or `None` at the end of the input.
     fn read(
         &self,
-        input: &mut impl BufRead,
+        input: &mut dyn BufRead,
         encoders: &MessageEncoders,
         is_first: bool,
     ) -> Result<Option<NewMessage>> {
-        let mut input = input.take(LINE_BYTES_MAX);
-        let mut bytes = Vec::new();
-        let count = match self.input {
-            InputFormat::Whole => input.read_to_end(&mut bytes),
-            InputFormat::Lines | InputFormat::Json => input.read_until(b'\n', &mut bytes),
-        };
-        count.map_err(|error| format!("standard input: {error}"))?;
-        if input.limit() == 0 {
-            return Err(Error::invalid("a message must be smaller than 100 MiB"));
-        }
-        if bytes.is_empty() && !(is_first && self.input == InputFormat::Whole) {
+        let is_whole = self.input == InputFormat::Whole;
+        if is_whole && !is_first {
             return Ok(None);
         }
-        bytes.pop_if(|last| *last == b'\n' && self.input != InputFormat::Whole);
-        let mut message = match (self.input, &self.key_separator) {
-            (InputFormat::Json, _) => MessageLine::parse(&bytes)?,
-            (_, None) => NewMessage { value: Some(bytes), ..NewMessage::default() },
-            (_, Some(separator)) => {
-                let at = bytes.windows(separator.len()).position(|it| it == separator.as_bytes());
-                let at = at.ok_or_else(|| Error::invalid(format!("it has no {separator:?}")))?;
-                let value = Some(bytes[at + separator.len()..].to_vec());
-                NewMessage { key: Some(bytes[..at].to_vec()), value, ..NewMessage::default() }
+        let Some(bytes) = read_line(input, is_whole)? else { return Ok(None) };
+        let mut message = match self.input {
+            InputFormat::Json => MessageLine::parse(&bytes)?,
+            InputFormat::Lines | InputFormat::Whole => {
+                split_line(bytes, self.key_separator.as_deref())?
             }
         };
         message.partition = self.partition.or(message.partition);
@@ -130,19 +154,16 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
     let brokers = args.connect.bootstrap()?;
     let admin = &mut Admin::connect(&brokers)?;
     let encoders = MessageEncoders::new(&args.encoding, &brokers)?;
-    let compression = match args.compression {
-        Codec::None => Compression::None,
-        Codec::Gzip => Compression::Gzip,
-        Codec::Snappy => Compression::Snappy,
-        Codec::Lz4 => Compression::Lz4,
-        Codec::Zstd => Compression::Zstd,
-    };
-    let mut producer = Producer::open(admin, args.topic.get(), compression, true)?;
-    if io::stdin().is_terminal() {
-        warn("type the messages, and press Ctrl-D at the end");
-    }
+    let mut producer = Producer::open(admin, args.topic.get(), args.compression.into(), true)?;
+    let mut is_first = true;
+    let read = |input: &mut dyn BufRead| args.read(input, &encoders, std::mem::take(&mut is_first));
     let mut count = 0;
-    let done = write(args, &encoders, admin, &mut producer, &mut count);
+    let done = write(admin, &mut producer, read, |written| {
+        count += written.iter().flatten().count();
+        if args.json && !written.is_empty() {
+            say(written.iter().map(json_line).collect::<String>().trim_end());
+        }
+    });
     if !args.json && (done.is_ok() || count > 0) {
         let plural = if count == 1 { "" } else { "s" };
         say(&format!("wrote {count} message{plural} to topic {}", args.topic.get()));
@@ -150,36 +171,36 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
     done
 }
 
-fn write(
-    args: &ProduceArgs,
-    encoders: &MessageEncoders,
+/// Writes the messages that `read` makes of standard input. `report` gets the place of each message
+/// that was sent, or `None` if it was not acknowledged.
+pub(crate) fn write(
     admin: &mut Admin,
     producer: &mut Producer,
-    count: &mut usize,
+    mut read: impl FnMut(&mut dyn BufRead) -> Result<Option<NewMessage>>,
+    mut report: impl FnMut(&[Option<RecordMetadata>]),
 ) -> Result<()> {
+    if io::stdin().is_terminal() {
+        warn("type the messages, and press Ctrl-D at the end");
+    }
     let mut input = BufReader::with_capacity(CHUNK_BYTES, io::stdin());
     let mut chunk = Vec::new();
     let mut chunk_bytes = 0;
+    let mut number = 0_u64;
     loop {
-        let number = *count + chunk.len() + 1;
-        let next = args.read(&mut input, encoders, number == 1).map(|message| {
+        number += 1;
+        let next = read(&mut input).map(|message| {
             chunk_bytes += message.as_ref().map_or(0, NewMessage::size);
             message.map(|message| chunk.push(message)).is_some()
         });
-        let goes_on = next == Ok(true) && args.input != InputFormat::Whole;
         // Messages wait for each other only while the next line has arrived already.
-        if goes_on && chunk_bytes < CHUNK_BYTES && input.buffer().contains(&b'\n') {
+        if next == Ok(true) && chunk_bytes < CHUNK_BYTES && input.buffer().contains(&b'\n') {
             continue;
         }
         let mut written = vec![None; chunk.len()];
         let sent = producer.send(admin, &chunk, &mut |place, at| written[place] = Some(at));
-        *count += written.iter().flatten().count();
-        if args.json && !written.is_empty() {
-            say(written.iter().map(json_line).collect::<String>().trim_end());
-        }
+        report(&written);
         sent?;
-        next.map_err(|error| error.about(format_args!("line {number}")))?;
-        if !goes_on {
+        if !next.map_err(|error| error.about(format_args!("line {number}")))? {
             return Ok(());
         }
         chunk = Vec::new();

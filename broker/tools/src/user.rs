@@ -96,7 +96,7 @@ fn unknown(name: &str) -> Error {
 }
 
 /// The users among `names` that exist, or all users if there are no names.
-fn describe(
+pub(crate) fn describe(
     client: &mut BrokerClient,
     names: &[&str],
 ) -> Result<Vec<DescribeUserScramCredentialsResult>, Error> {
@@ -118,7 +118,7 @@ fn existing(
 }
 
 /// A request may change each user only once, so each mechanism needs a request of its own.
-fn alter(
+pub(crate) fn alter(
     client: &mut BrokerClient,
     request: AlterUserScramCredentialsRequest,
 ) -> Result<(), Error> {
@@ -148,11 +148,16 @@ pub fn add(
 /// The caller lacks Alter on the cluster.
 pub fn set_password(client: &mut BrokerClient, name: &str, password: &Secret) -> Result<(), Error> {
     [ScramHash::Sha256, ScramHash::Sha512].into_iter().try_for_each(|hash| {
-        let mut salt = [0; SALT_BYTES];
-        ringlog_shard::fs::random(&mut salt).map_err(|error| format!("no salt: {error}"))?;
-        let upsertions = vec![ScramCredentialUpsertion::new(name, hash, password, &salt)];
+        let upsertions = vec![ScramCredentialUpsertion::new(name, hash, password, &salt()?)];
         alter(client, AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions })
     })
+}
+
+/// Draws a salt.
+pub(crate) fn salt() -> Result<[u8; SALT_BYTES], Error> {
+    let mut salt = [0; SALT_BYTES];
+    ringlog_shard::fs::random(&mut salt).map_err(|error| format!("no salt: {error}"))?;
+    Ok(salt)
 }
 
 fn password(user: &PasswordArgs) -> Result<Secret, Error> {

@@ -72,7 +72,17 @@ impl ScramCredentialUpsertion {
     /// Salts a password with 4,096 iterations, which is the default of Kafka's tools. `salt` must
     /// be random.
     pub fn new(name: &str, hash: ScramHash, password: &Secret, salt: &[u8]) -> Self {
-        let iterations = *ITERATIONS.start();
+        Self::with_iterations(name, hash, password, salt, *ITERATIONS.start())
+    }
+
+    /// Like [`ScramCredentialUpsertion::new`], with a number from [`ITERATIONS`].
+    pub fn with_iterations(
+        name: &str,
+        hash: ScramHash,
+        password: &Secret,
+        salt: &[u8],
+        iterations: u32,
+    ) -> Self {
         ScramCredentialUpsertion {
             name: name.into(),
             mechanism: hash.id(),

@@ -63,6 +63,12 @@ messages! {
         partitions: Vec<NamedWork> => 0+;
         /// Its busiest connection, by its client.
         connection: NamedWork => 0+, default NamedWork::default();
+        /// The records that its leaders have taken from producers, per second.
+        messages_in: i64 => 0+;
+        /// The bytes of those records, per second.
+        bytes_in: i64 => 0+;
+        /// The bytes of records that it has sent to consumers, per second.
+        bytes_out: i64 => 0+;
     }
 
     /// A part of a shard's work.

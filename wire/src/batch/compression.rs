@@ -16,3 +16,18 @@ pub enum Compression {
     /// Zstandard
     Zstd = 4,
 }
+
+impl Compression {
+    /// The compression type with this number, if there is one.
+    #[inline]
+    pub fn from_id(id: i16) -> Option<Compression> {
+        match id {
+            0 => Some(Compression::None),
+            1 => Some(Compression::Gzip),
+            2 => Some(Compression::Snappy),
+            3 => Some(Compression::Lz4),
+            4 => Some(Compression::Zstd),
+            _ => None,
+        }
+    }
+}

@@ -29,13 +29,19 @@ use ringlog_wire::sasl::Secret;
 use ringlog_wire::sasl::scram::ScramHash;
 use rustc_hash::FxHashMap;
 
-/// The records of the user in `--add-user`, if there is one. The SCRAM users with which this node
-/// logs in to others come with it, because no cluster could form without them.
+/// The records of a new cluster's users: those of `kafka-storage format`, and the one in
+/// `--add-user`. The SCRAM users with which this node logs in to others come with the latter,
+/// because no cluster could form without them.
 pub fn first_users(config: &Config) -> Vec<MetadataRecord> {
-    let Some((name, password)) = &config.logins.first_user else { return Vec::new() };
-    let mut all = config.cluster.scram_users();
-    all.insert(name.clone(), password.clone());
-    all.iter().flat_map(|(name, password)| users::first_user(name, password, random_uuid)).collect()
+    let mut records = config.logins.formatted_users.clone();
+    if let Some((name, password)) = &config.logins.first_user {
+        let mut all = config.cluster.scram_users();
+        all.insert(name.clone(), password.clone());
+        for (name, password) in &all {
+            records.extend(users::first_user(name, password, random_uuid));
+        }
+    }
+    records
 }
 
 /// What becomes of a frame.

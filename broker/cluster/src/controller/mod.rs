@@ -405,6 +405,7 @@ impl ControllerThread {
             high_watermark: quorum.high_watermark(),
             end_offset: quorum.log().end_offset(),
             fenced_brokers: image.brokers.values().filter(|it| it.fenced).count(),
+            active_brokers: image.brokers.values().filter(|it| !it.fenced).count(),
             metrics: self.meter.metrics,
             topics: image.topics.len(),
             partitions: image.partition_count(),

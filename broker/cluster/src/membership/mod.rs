@@ -291,7 +291,8 @@ impl MembershipThread {
     ) -> Result<(), MembershipError> {
         let Some(response) = self.heartbeats.received(reactor, bytes) else { return Ok(()) };
         if *response.api == broker_heartbeat::API {
-            if let Some(response) = self.heartbeats.decode(reactor, &response) {
+            let refusals = &mut self.requests.refusals;
+            if let Some(response) = refusals.decode(&mut self.heartbeats, reactor, &response) {
                 self.membership.heartbeat_answered(response);
             }
             return Ok(());

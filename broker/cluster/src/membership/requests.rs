@@ -1,7 +1,7 @@
 //! The broker's own requests to the active controller: changes of in-sync replicas, producer ids,
 //! and replicas' directories.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ringlog_ids::ShardId;
@@ -10,11 +10,13 @@ use ringlog_net::link::{OutgoingLink, ResponseFrame};
 use ringlog_net::resolver::AddressResolver;
 use ringlog_partition::replica::isr_changes::IsrChanges;
 use ringlog_shard::ShardSender;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::allocate_producer_ids::{
     self, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
 };
 use ringlog_wire::api::alter_partition;
 use ringlog_wire::api::assign_replicas_to_dirs::{self, AssignReplicasToDirsRequest, Directory};
+use ringlog_wire::message::Message;
 
 use crate::membership::handle::{ClusterNotice, MembershipReactor};
 
@@ -23,6 +25,44 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause before a request that the controller refused is retried, as in Kafka's brokers.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The errors that an election or a change of the metadata explains.
+const ROUTINE_ERRORS: [ErrorCode; 11] = [
+    ErrorCode::NotController,
+    ErrorCode::StaleBrokerEpoch,
+    ErrorCode::BrokerIdNotRegistered,
+    ErrorCode::NotLeaderOrFollower,
+    ErrorCode::NewLeaderElected,
+    ErrorCode::FencedLeaderEpoch,
+    ErrorCode::InvalidUpdateVersion,
+    ErrorCode::IneligibleReplica,
+    ErrorCode::OperationNotAttempted,
+    ErrorCode::UnknownTopicId,
+    ErrorCode::UnknownTopicOrPartition,
+];
+
+/// Logs why the controller refuses the broker's requests. It has the last error of each API.
+#[derive(Default)]
+pub struct RefusalLog(BTreeMap<i16, Option<ErrorCode>>);
+
+impl RefusalLog {
+    /// Decodes a response, and logs its error unless the previous response had the same.
+    pub fn decode<R: Message>(
+        &mut self,
+        link: &mut OutgoingLink,
+        reactor: &mut MembershipReactor,
+        frame: &ResponseFrame,
+    ) -> Option<R> {
+        let response: R = link.decode(reactor, frame)?;
+        let error = response.errors().into_iter().find(|code| !ROUTINE_ERRORS.contains(code));
+        let before = self.0.insert(frame.api.key, error).flatten();
+        if let Some(code) = error.filter(|code| before != Some(*code)) {
+            let api = frame.api.name;
+            tracing::warn!(api, %code, "the controller refuses a request of this broker");
+        }
+        Some(response)
+    }
+}
 
 /// The pending requests to the controller, and the connection that carries them.
 pub struct ControllerChannel {
@@ -33,6 +73,7 @@ pub struct ControllerChannel {
     pub directories: Vec<Directory>,
     /// The API key of the last request, so that the APIs are served round-robin.
     last_api: i16,
+    pub refusals: RefusalLog,
 }
 
 impl ControllerChannel {
@@ -43,6 +84,7 @@ impl ControllerChannel {
             wanting_ids: VecDeque::new(),
             directories: Vec::new(),
             last_api: 0,
+            refusals: RefusalLog::default(),
         }
     }
 
@@ -111,7 +153,8 @@ impl ControllerChannel {
     ) -> Option<()> {
         match *response.api {
             alter_partition::API => {
-                let refused = self.isr_changes.answered(&self.link.decode(reactor, response)?);
+                let response = self.refusals.decode(&mut self.link, reactor, response)?;
+                let refused = self.isr_changes.answered(&response);
                 let is_done = refused.is_empty() && !self.isr_changes.has_unanswered();
                 for (of, change) in refused {
                     let Some(shard) = placement.shard_of(of.topic, of.index) else { continue };
@@ -120,7 +163,8 @@ impl ControllerChannel {
                 return is_done.then_some(());
             }
             allocate_producer_ids::API => {
-                let block: AllocateProducerIdsResponse = self.link.decode(reactor, response)?;
+                let block: AllocateProducerIdsResponse =
+                    self.refusals.decode(&mut self.link, reactor, response)?;
                 let first = block.producer_id_start;
                 let count = i64::from(block.producer_id_len);
                 let end = first
@@ -131,9 +175,8 @@ impl ControllerChannel {
             }
             // Directories are reported until the metadata shows them.
             _ => {
-                drop(self.link.decode::<_, assign_replicas_to_dirs::AssignReplicasToDirsResponse>(
-                    reactor, response,
-                )?)
+                let _: assign_replicas_to_dirs::AssignReplicasToDirsResponse =
+                    self.refusals.decode(&mut self.link, reactor, response)?;
             }
         }
         Some(())

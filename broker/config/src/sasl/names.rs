@@ -14,6 +14,10 @@ const OAUTH_PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
 const VALIDATORS: [&str; 2] =
     ["OAuthBearerValidatorCallbackHandler", "secured.OAuthBearerValidatorCallbackHandler"];
 
+/// The class with which Kafka checks SCRAM logins by default.
+const SCRAM_HANDLER: &str =
+    "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler";
+
 /// Splits `listener.name.LISTENER.MECHANISM.BASE`, in which both prefixes are optional.
 fn split(name: &str) -> (Option<&str>, Option<&str>, &str) {
     let prefixed = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
@@ -53,16 +57,23 @@ pub(super) fn check(sources: &ConfigInputs, is_used: bool, report: &mut ConfigRe
         let has_capitals = name.chars().any(char::is_uppercase);
         if !broker_config::is_known(base) || has_capitals {
             let why = "Kafka 4.4 has no broker setting of this name. The names of listeners and \
-                       mechanisms are written in lower case here";
+                       mechanisms are written in lower case here. Correct or remove the setting";
             match written_for {
                 ConfigDialect::Kafka if !is_used => report.warn(&given.origin, why),
                 _ => report.problem(&given.origin, why),
             }
         } else if listener.as_ref().is_some_and(|it| !listeners::all_names(sources).contains(it)) {
-            report.problem(&given.origin, "listener.security.protocol.map has no such listener");
+            let why = format!(
+                "listener.security.protocol.map has no such listener. Correct the name, or start \
+                 with --set {name}="
+            );
+            report.problem(&given.origin, why);
         } else if base.starts_with("delegation.token.") {
             if listener.is_some() {
-                report.problem(&given.origin, "this setting cannot belong to one listener");
+                report.problem(
+                    &given.origin,
+                    "this setting cannot belong to one listener. Remove its prefix",
+                );
             }
         } else if !is_used || protocol.is_some_and(|it| !it.has_sasl()) {
             let why = "has no effect without a listener whose protocol is SASL_PLAINTEXT or \
@@ -72,7 +83,8 @@ pub(super) fn check(sources: &ConfigInputs, is_used: bool, report: &mut ConfigRe
                 _ => report.warn(&given.origin, why),
             }
         } else if base.ends_with(".class") && !is_built_in(base, &given.value) {
-            let why = "Ringlog cannot run Java classes, and has no equivalent of this one";
+            let why = "Ringlog cannot run Java classes, and has no equivalent of this one. Remove \
+                       the setting to use Ringlog's own logins";
             report.problem(&given.origin, why);
         } else if base.starts_with("sasl.kerberos.") || mechanism == Some("gssapi") {
             report.warn(&given.origin, "has no effect: Ringlog does not support Kerberos");
@@ -89,7 +101,7 @@ fn is_built_in(base: &str, class: &str) -> bool {
     let is_one_of =
         |names: &[&str]| class.strip_prefix(OAUTH_PACKAGE).is_some_and(|it| names.contains(&it));
     match base {
-        "sasl.server.callback.handler.class" => is_validator(class),
+        "sasl.server.callback.handler.class" => is_validator(class) || class == SCRAM_HANDLER,
         "sasl.oauthbearer.jwt.validator.class" => {
             is_one_of(&["DefaultJwtValidator", "BrokerJwtValidator"])
         }

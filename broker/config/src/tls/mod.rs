@@ -173,13 +173,13 @@ fn check(sources: &ConfigInputs, setting: &GivenSetting) -> Result<(), InvalidVa
     let name = setting.name.as_str();
     let value = setting.given.value.as_str();
     if name == "security.providers" {
-        return value
-            .is_empty()
-            .then_some(())
-            .ok_or_else(|| invalid!("Ringlog cannot run Java's providers"));
+        return value.is_empty().then_some(()).ok_or_else(|| {
+            invalid!("Ringlog cannot run Java's providers. Start with --set {name}=")
+        });
     }
-    let known =
-        tls_part(name).ok_or_else(|| invalid!("Kafka 4.4 has no TLS setting of this name"))?;
+    let known = tls_part(name).ok_or_else(|| {
+        invalid!("Kafka 4.4 has no TLS setting of this name. Correct or remove it")
+    })?;
     let prefix = &name[..name.len() - known.len()];
     let mut names = listeners::all_names(sources);
     names.extend(http::has_tls(sources).then(|| HTTPS_LISTENER.to_string()));
@@ -198,11 +198,14 @@ fn check(sources: &ConfigInputs, setting: &GivenSetting) -> Result<(), InvalidVa
     };
     match known {
         listener::CLIENT_AUTH if names.iter().any(lacks_tls) && !is_one_of(&["", "none"]) => {
-            Err(invalid!("this listener has no TLS, so its clients cannot show certificates"))
+            Err(invalid!(
+                "this listener has no TLS, so its clients cannot show certificates. Remove the \
+                 setting, or give the listener the protocol SSL"
+            ))
         }
         PRINCIPAL_BUILDER if !is_one_of(&["", DEFAULT_BUILDER]) => Err(invalid!(
             "Ringlog cannot run Java classes, and supports only {DEFAULT_BUILDER}. See whether \
-             ssl.principal.mapping.rules can give the same names"
+             ssl.principal.mapping.rules can give the same names, and start with --set {name}="
         )),
         listener::NEW_SUBJECT | listener::NEW_HOSTS if !is_one_of(&["true", "false"]) => {
             Err(invalid!("expected true or false, found {value:?}"))

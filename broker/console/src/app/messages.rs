@@ -30,6 +30,8 @@ const SHOWN_BYTES: usize = 256 << 10;
 const FIRST_PIECE: i64 = 2;
 /// How many times larger each further piece is.
 const PIECE_GROWTH: i64 = 8;
+/// The most offsets of a piece. The next search reads an unfinished piece again.
+const PIECE_MAX: i64 = 4096;
 /// The longest text of a filter, in bytes.
 const FILTER_BYTES_MAX: usize = 256;
 const SCAN_TIME_MAX: Duration = Duration::from_secs(2);
@@ -51,6 +53,9 @@ pub(super) struct MessageSearch {
     start: Option<StartPosition>,
     /// For the newest messages: the `next` of the last answer, to get only what is newer.
     after: Option<Offsets>,
+    /// For the newest messages: the `older` of the last answer, to go on with older ones.
+    #[serde(default)]
+    before: Offsets,
     /// Only messages with this text in their key, value or headers are wanted, in any case.
     #[serde(default)]
     text: String,
@@ -64,6 +69,8 @@ pub(super) struct FoundMessages {
     searched: u64,
     /// Where the next request goes on.
     next: Offsets,
+    /// Where a search for the newest messages goes on with older ones.
+    older: Offsets,
     /// Whether no further message matches the search.
     is_complete: bool,
 }
@@ -80,7 +87,8 @@ struct MessageScan<'a> {
     kept: BTreeMap<(i64, i32, i64), Message>,
     /// The latest timestamp so far in each partition.
     latest_times: BTreeMap<i32, i64>,
-    /// For each partition that need not be read further, the lowest offset that had no room.
+    /// For each partition that need not be read further, the offset next to the page that had no
+    /// room in it.
     left_over: Offsets,
     searched: u64,
     bytes_left: usize,
@@ -142,20 +150,34 @@ impl<'a> MessageScan<'a> {
         if self.filter.as_ref().is_some_and(|filter| !matches(filter, &message)) {
             return;
         }
-        // Producers choose the timestamps. Pages that go forwards must follow the offsets anyway.
+        let left_over = self.left_over.get(&message.partition);
+        if self.wants_newest && left_over.is_some_and(|offset| message.offset < *offset) {
+            return;
+        }
+        // Producers choose the timestamps. Pages must follow the offsets anyway.
         let latest = self.latest_times.entry(message.partition).or_insert(i64::MIN);
         *latest = message.timestamp.max(*latest);
         let time = if self.wants_newest { message.timestamp } else { *latest };
         let time = if self.is_merged { time } else { 0 };
         self.kept.insert((time, message.partition, message.offset), self.kept_form(message));
-        if self.kept.len() <= PAGE {
-            return;
+        if self.kept.len() > PAGE
+            && let Some(key @ (_, partition, offset)) = self.worst()
+        {
+            self.kept.remove(&key);
+            let next = self.left_over.entry(partition).or_insert(offset);
+            *next = if self.wants_newest { offset } else { offset.min(*next) };
         }
-        let worst = if self.wants_newest { self.kept.pop_first() } else { self.kept.pop_last() };
-        if let Some(((_, partition, offset), _)) = worst {
-            let lowest = self.left_over.entry(partition).or_insert(offset);
-            *lowest = offset.min(*lowest);
+    }
+
+    /// The key of the message that belongs on the next page. Among the newest messages, that is the
+    /// lowest offset in the partition of the oldest one.
+    fn worst(&self) -> Option<(i64, i32, i64)> {
+        let mut keys = self.kept.keys().copied();
+        if !self.wants_newest {
+            return keys.next_back();
         }
+        let (_, oldest, _) = keys.clone().next()?;
+        keys.filter(|(_, partition, _)| *partition == oldest).min_by_key(|(.., offset)| *offset)
     }
 
     /// Without a filter, only the messages of the final page are decoded, so they keep their bytes.
@@ -175,23 +197,24 @@ impl<'a> MessageScan<'a> {
     }
 
     /// Reads each partition from its offset in `next` towards its offset in `ends`, and moves
-    /// `next` along. Returns false if the limits have ended that.
+    /// `next` along. Returns false if the limits have ended that, which they do only after
+    /// `fetches_min` fetches.
     fn forwards(
         &mut self,
         admin: &mut Admin,
         next: &mut Offsets,
         ends: &Offsets,
+        mut fetches_min: i64,
     ) -> Result<bool, Error> {
         let end_of = |partition: &i32| ends.get(partition).copied().unwrap_or_default();
-        let mut is_first = true;
         loop {
             let mut open = next.clone();
             let is_wanted = |it: &i32| self.wants_newest || !self.left_over.contains_key(it);
             open.retain(|it, offset| *offset < end_of(it) && is_wanted(it));
-            // One fetch always happens, so that a slow cluster shows something.
-            if open.is_empty() || (!std::mem::take(&mut is_first) && self.is_exhausted()) {
+            if open.is_empty() || (fetches_min <= 0 && self.is_exhausted()) {
                 return Ok(open.is_empty());
             }
+            fetches_min -= 1;
             let partitions = open.keys().copied().collect();
             let start = StartPosition::Offsets(open);
             let options = ReadOptions {
@@ -212,29 +235,36 @@ impl<'a> MessageScan<'a> {
     }
 
     /// Reads ever larger pieces from `ends` back towards `floors`, until the page has the newest
-    /// messages. Returns whether the page has all that lies between the two.
+    /// messages. It lowers each end to where the page's part of that partition begins. Returns
+    /// whether all ends have reached their floors.
     fn backwards(
         &mut self,
         admin: &mut Admin,
         floors: &Offsets,
-        ends: &Offsets,
+        ends: &mut Offsets,
     ) -> Result<bool, Error> {
         let floor_of = |partition: &i32| floors.get(partition).map_or(0, |floor| (*floor).max(0));
-        let mut ends = ends.clone();
         let mut piece = FIRST_PIECE;
         loop {
-            ends.retain(|it, end| *end > floor_of(it) && !self.left_over.contains_key(it));
-            if ends.is_empty() || (piece > FIRST_PIECE && self.is_exhausted()) {
-                return Ok(ends.is_empty() && self.left_over.is_empty());
+            let mut open = ends.clone();
+            open.retain(|it, end| *end > floor_of(it) && !self.left_over.contains_key(it));
+            if open.is_empty() || (piece > FIRST_PIECE && self.is_exhausted()) {
+                break;
             }
             let starts: Offsets =
-                ends.iter().map(|(it, end)| (*it, floor_of(it).max(end - piece))).collect();
-            if !self.forwards(admin, &mut starts.clone(), &ends)? {
-                return Ok(false);
-            }
-            ends = starts;
-            piece = piece.saturating_mul(PIECE_GROWTH);
+                open.iter().map(|(it, end)| (*it, floor_of(it).max(end - piece))).collect();
+            let mut next = starts.clone();
+            // Even on a slow cluster, each search finishes the first piece of one partition.
+            let fetches_min = if piece == FIRST_PIECE { FIRST_PIECE } else { 0 };
+            self.forwards(admin, &mut next, &open, fetches_min)?;
+            ends.extend(starts.into_iter().filter(|(it, _)| next[it] >= open[it]));
+            piece = PIECE_MAX.min(piece * PIECE_GROWTH);
         }
+        for (partition, offset) in &self.left_over {
+            ends.entry(*partition).and_modify(|end| *end = (offset + 1).max(*end));
+        }
+        self.kept.retain(|(_, partition, offset), _| *offset >= ends[partition]);
+        Ok(ends.iter().all(|(it, end)| *end <= floor_of(it)))
     }
 }
 
@@ -272,26 +302,29 @@ pub(super) fn search(
     decoder: &MessageDecoder<'_>,
 ) -> Result<FoundMessages, ConsoleError> {
     let mut scan = MessageScan::new(&search, clocks, decoder)?;
-    let MessageSearch { topic, partitions, start, after, .. } = search;
+    let MessageSearch { topic, partitions, start, after, before, .. } = search;
     let options = ReadOptions { partitions, ..ReadOptions::new(&topic) };
     let mut offsets_at = |start| {
         Consumer::open(admin, &ReadOptions { start, ..options.clone() }).map(|it| it.positions())
     };
     let ends = offsets_at(StartPosition::End)?;
     scan.is_merged = ends.len() > 1;
+    let mut older = Offsets::new();
     let (next, is_complete) = if let Some(start) = start {
         let mut next = offsets_at(start)?;
-        let is_complete = scan.forwards(admin, &mut next, &ends)? && scan.left_over.is_empty();
+        // One fetch always happens, so that a slow cluster shows something.
+        let is_complete = scan.forwards(admin, &mut next, &ends, 1)? && scan.left_over.is_empty();
         next.append(&mut scan.left_over);
         (next, is_complete)
     } else {
         let mut floors = after.map_or_else(|| offsets_at(StartPosition::Beginning), Ok)?;
-        let is_complete = scan.backwards(admin, &floors, &ends)?;
+        older.extend(ends.iter().map(|(it, end)| (*it, *before.get(it).unwrap_or(end).min(end))));
+        let is_complete = scan.backwards(admin, &floors, &mut older)?;
         floors.extend(ends);
         (floors, is_complete)
     };
     let searched = scan.searched;
-    Ok(FoundMessages { messages: scan.into_page(), searched, next, is_complete })
+    Ok(FoundMessages { messages: scan.into_page(), searched, next, older, is_complete })
 }
 
 /// One message, with much more of its key and value than a list shows.

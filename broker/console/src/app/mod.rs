@@ -370,7 +370,7 @@ impl Console {
         let body = match kept {
             Some((_, body)) => body,
             None => {
-                let body = self.endpoints.get(MonitoringEndpoint::Health).await.body;
+                let body = self.endpoints.get(MonitoringEndpoint::UnmaskedHealth).await.body;
                 lock(&self.health).insert((now, body)).1.clone()
             }
         };

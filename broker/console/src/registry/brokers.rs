@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_client::{BootstrapServers, BrokerClient, requests};
-use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC as TOPIC};
+use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC as TOPIC, schemas_topic};
 use ringlog_metadata::{MetadataImage, PartitionImage};
 use ringlog_metrics::ShardQuery;
 use ringlog_partition::condition::AppendCondition;
@@ -108,18 +108,16 @@ impl BrokerConnections {
         Ok(self.ask_controller(request)?.error_code == ErrorCode::TopicAlreadyExists)
     }
 
-    /// Creates the topic, with as many replicas as committed offsets have.
+    /// Creates the topic.
     ///
     /// # Errors
     /// The controller cannot be asked, or refuses. An existing topic is no error.
     pub fn create_topic(&mut self) -> Result<(), Error> {
-        let replicas = self.node.config.defaults.number("offsets.topic.replication.factor") as i16;
-        let settings = [
-            ("cleanup.policy", "compact"),
-            ("min.insync.replicas", if replicas < 3 { "1" } else { "2" }),
-            ("unclean.leader.election.enable", "false"),
-        ];
-        let result = self.ask_controller(requests::create_topic(TOPIC, 1, replicas, settings))?;
+        let topic = schemas_topic(&self.node.config.defaults);
+        let replicas = topic.replication_factor;
+        let request =
+            create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let result = self.ask_controller(request)?;
         match result.error_code {
             ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
             code => Err(unavailable(format_args!(

@@ -145,12 +145,13 @@ function Tools({ topic, form, onSubmit }) {
     </form>`;
 }
 
-function nothing({ mode, text }, found) {
+function nothing({ mode, text }, found, isFirstPage) {
   if (mode === 'live') return ['Waiting for messages', 'New messages appear here as they arrive.'];
   if (text) {
     const where = found.is_complete ? 'Try another text.' : 'Only a part was searched so far.';
     return ['No message matches', where];
   }
+  if (mode === 'latest' && !isFirstPage) return ['No older messages', 'Go back to newer ones.'];
   if (mode === 'latest') return ['This topic has no messages', 'Produce one, and it appears here.'];
   return ['No messages from here on', `Try an earlier ${mode}.`];
 }
@@ -162,9 +163,7 @@ function summary({ mode, text }, { found, rows, isSampled }) {
   }
   const order = mode === 'latest' ? 'the newest first' : 'the oldest first';
   const searched = text ? ` among ${count(found.searched)} searched` : '';
-  const hasOlder = text && mode === 'latest' && !found.is_complete;
-  const older = hasOlder ? ' To search older ones, start from an offset or a time.' : '';
-  return html`<span>${plural(rows.length, 'message')}${searched}, ${order}.${older}</span>`;
+  return html`<span>${plural(rows.length, 'message')}${searched}, ${order}.</span>`;
 }
 
 /** `version` changes when the user has produced a message. */
@@ -175,7 +174,9 @@ export function Messages({ topic, version }) {
   const [pages, setPages] = useState([]);
   const [shows, setShows] = useState(0);
   const search = searchOf(topic, form);
-  if (pages.length) search.start = { offsets: pages.at(-1) };
+  const isLatest = form.mode === 'latest';
+  if (pages.length && isLatest) search.before = pages.at(-1);
+  else if (pages.length) search.start = { offsets: pages.at(-1) };
   const result = useMessages(search, form.mode === 'live', version + shows);
   const { found, rows, error } = result;
   function show(form) {
@@ -183,7 +184,7 @@ export function Messages({ topic, version }) {
     setPages([]);
     setShows(shows + 1);
   }
-  const [title, advice] = found ? nothing(form, found) : [];
+  const [title, advice] = found ? nothing(form, found, !pages.length) : [];
   return html`
     <${Card} actions=${html`<${Tools} topic=${topic} form=${form} onSubmit=${show} />`}>
       ${error && html`<${Failure} error=${error} />`}
@@ -192,12 +193,14 @@ export function Messages({ topic, version }) {
       ${found && html`
         <div class="card-foot">
           ${summary(form, result)}
-          ${search.start && html`
+          ${form.mode !== 'live' && html`
             <div class="actions">
               <button class="button" disabled=${!pages.length}
-                onClick=${() => setPages(pages.slice(0, -1))}>Previous</button>
+                onClick=${() => setPages(pages.slice(0, -1))}
+              >${isLatest ? 'Newer' : 'Previous'}</button>
               <button class="button" disabled=${found.is_complete}
-                onClick=${() => setPages([...pages, found.next])}>Next</button>
+                onClick=${() => setPages([...pages, isLatest ? found.older : found.next])}
+              >${isLatest ? 'Older' : 'Next'}</button>
             </div>`}
         </div>`}
       ${rows?.length > 0 && html`<${List} topic=${topic.name} rows=${rows} />`}

@@ -1,4 +1,4 @@
-// The overview of this node: what is wrong, its rates and latencies, its shards, disk and memory.
+// The overview: what is wrong, the rates of the cluster and its brokers, and this node's details.
 
 import { query, useData } from '../api.js';
 import * as format from '../format.js';
@@ -6,6 +6,7 @@ import { Card, Choice, Empty, Figures, Heading, Loaded, Meter, Notice } from '..
 import { Chart, Histogram } from '../parts/chart.js';
 import { Table, numbers } from '../parts/table.js';
 import { html, useEffect, useState } from '../preact.js';
+import { link } from '../route.js';
 
 const SPANS = { 5: '5 min', 15: '15 min', 60: '1 hour' };
 const KINDS = { produce: 'Produce', fetch: 'Fetch', disk: 'Disk' };
@@ -124,6 +125,53 @@ function Resources({ disks, resident_bytes: resident, history: { shards } }) {
     <//>`;
 }
 
+const ofLoad = (title, field, show) => ({
+  title,
+  kind: 'number',
+  by: ({ load }) => load?.[field] ?? -1,
+  show: ({ load }) => (load ? show(load[field]) : '–'),
+});
+
+const BROKER_COLUMNS = [
+  {
+    title: 'Broker',
+    show: ({ id }) => html`<a href=${link('cluster', id)}><strong>Broker ${id}</strong></a>`,
+  },
+  {
+    title: 'Its busiest shard',
+    kind: 'wide',
+    by: ({ load }) => load?.busiest_shard_percent ?? -1,
+    show: ({ load, is_fenced: isDown }) => {
+      if (!load) return html`<span class="quiet">${isDown ? 'Down' : 'Not known'}</span>`;
+      const share = load.busiest_shard_percent / 100;
+      return html`<${Meter} share=${share} isAlarming=${share > 0.9} />`;
+    },
+  },
+  ofLoad('Messages/s', 'messages_in', format.compact),
+  ofLoad('In', 'bytes_in', format.bytesPerSecond),
+  ofLoad('Out', 'bytes_out', format.bytesPerSecond),
+  numbers('Leaders', 'leaders'),
+];
+
+function ClusterTraffic({ brokers }) {
+  const loads = brokers.map((broker) => broker.load).filter(Boolean);
+  const total = (field) => sum(loads.map((load) => load[field]));
+  const running = brokers.filter((broker) => !broker.is_fenced).length;
+  const note = loads.length < running
+    ? `The sums have only the ${loads.length} of ${running} brokers that tell their rates`
+    : 'In the last 10 seconds';
+  return html`
+    <${Figures} items=${[
+      ['Messages per second', format.compact(total('messages_in'))],
+      ['Bytes in', format.bytesPerSecond(total('bytes_in'))],
+      ['Bytes out', format.bytesPerSecond(total('bytes_out'))],
+      ['Brokers running', `${running} of ${brokers.length}`],
+    ]} />
+    <${Card} title="Brokers" note=${note}>
+      <${Table} label="Brokers" columns=${BROKER_COLUMNS} rows=${brokers} pageSize=${12} />
+    <//>`;
+}
+
 function Traffic({ history }) {
   const times = history.at_ms;
   const messages = [{ label: 'Produced', values: history.messages_in, isFilled: true }];
@@ -153,17 +201,27 @@ function Traffic({ history }) {
 export function Overview({ nodeId }) {
   const [minutes, setMinutes] = useState('60');
   const overview = useData(query('overview', { minutes }), 5);
-  const cluster = useData('cluster', 15);
+  const cluster = useData('cluster', 10).data?.status;
   const { data, error } = overview;
-  const age = data && `, running for ${format.duration(data.now_ms - data.started_ms)}`;
+  const age = data ? `Running for ${format.duration(data.now_ms - data.started_ms)}` : '';
+  const period = html`
+    <${Choice} label="Period" options=${SPANS} value=${minutes} onChange=${setMinutes} />`;
+  // Until the cluster has answered, the rates below must not pass for the cluster's.
+  const isAlone = cluster?.brokers.length === 1;
   return html`
-    <${Heading} title="Overview" note="Node ${nodeId}${age ?? ''}">
-      <${Choice} label="Period" options=${SPANS} value=${minutes} onChange=${setMinutes} />
+    <${Heading} title="Overview" note=${isAlone ? `Node ${nodeId}. ${age}` : 'The whole cluster'}>
+      ${isAlone && period}
     <//>
     ${error?.status === 503 && html`<${Diagnosis} error=${error} />`}
     <${Loaded} from=${overview}>${(data) => html`
-      ${!error && html`<${Problems} health=${data.health} cluster=${cluster.data?.status} />`}
-      ${!error && html`<${Warnings} health=${data.health} cluster=${cluster.data?.status} />`}
+      ${!error && html`<${Problems} health=${data.health} cluster=${cluster} />`}
+      ${!error && html`<${Warnings} health=${data.health} cluster=${cluster} />`}
+      ${!isAlone && html`
+        ${cluster && html`<${ClusterTraffic} brokers=${cluster.brokers} />`}
+        <div class="heading section">
+          <div><h2>Only node ${nodeId}</h2><span class="quiet">${age}</span></div>
+          ${period}
+        </div>`}
       <${Traffic} history=${data.history} />
       <${Latency} history=${data.history} />
       <${Resources} ...${data} />`}

@@ -32,7 +32,8 @@ pub fn first_user(name: &str, password: &Secret, random: fn() -> Uuid) -> [Metad
     })
 }
 
-fn credential(hash: ScramHash, asked: &ScramCredentialUpsertion) -> MetadataRecord {
+/// The record that stores a salted password.
+pub fn credential(hash: ScramHash, asked: &ScramCredentialUpsertion) -> MetadataRecord {
     let ScramKeys { stored_key, server_key } = hash.keys(&asked.salted_password);
     MetadataRecord::UserScramCredential(UserScramCredentialRecord {
         name: asked.name.clone(),

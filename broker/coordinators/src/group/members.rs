@@ -146,9 +146,13 @@ impl GroupCoordinator {
             _ => return out.respond(to, refuse(ErrorCode::UnknownMemberId)),
         };
         let has_capacity = self.admit(&group_id, growth);
+        let mut refusal = None;
         self.on_classic(at.now_ms, &group_id, out, |group, context| {
-            group.sync(context, to, request, has_capacity)
+            refusal = group.sync(context, to, request, has_capacity);
         });
+        if let Some(reason) = refusal {
+            self.meter.note_refusal(&group_id, reason);
+        }
     }
 
     pub(super) fn heartbeat(

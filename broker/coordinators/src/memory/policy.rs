@@ -32,6 +32,8 @@ pub enum RefusalReason {
     GroupTooLarge,
     /// The record of one transaction would be too large, however much memory is free.
     TooManyPartitions,
+    /// The record of a classic group would not fit into a batch of its coordinator's topic.
+    BatchTooLarge,
     /// The limit is reached, so nothing new is admitted.
     Full,
     /// The reserve for existing state is used up too.
@@ -43,6 +45,10 @@ impl fmt::Display for RefusalReason {
         f.write_str(match self {
             RefusalReason::GroupTooLarge => "it is too large",
             RefusalReason::TooManyPartitions => "its transaction has too many partitions",
+            RefusalReason::BatchTooLarge => {
+                "raise max.message.bytes of __consumer_offsets, or set \
+                 offsets.topic.compression.codec"
+            }
             RefusalReason::Full => "no new one fits",
             RefusalReason::ReserveUsedUp => "even existing ones cannot grow",
         })

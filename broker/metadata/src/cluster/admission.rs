@@ -115,11 +115,19 @@ fn no_common_listener(image: &MetadataImage, applicant: &JoiningBroker) -> Optio
 fn remaining_voter(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
     let id = applicant.node_id;
     let voters = &image.quorum.voters;
-    let is_voter = voters.is_empty() || voters.iter().any(|voter| voter.id == id);
-    (applicant.was_controller && is_voter).then(|| {
+    let removal = match voters.iter().find(|voter| voter.id == id) {
+        Some(voter) => format!(
+            ", or first remove its vote with `kafka-metadata-quorum.sh --bootstrap-server \
+             HOST:PORT remove-controller --controller-id {id} --controller-directory-id {}`",
+            voter.directory
+        ),
+        None if voters.is_empty() => String::new(),
+        None => return None,
+    };
+    applicant.was_controller.then(|| {
         format!(
             "node {id} is also a controller, and still a voter. Start it with the controller \
-             role, or first remove its vote with `kafka-metadata-quorum.sh remove-controller`"
+             role{removal}"
         )
     })
 }
@@ -159,7 +167,8 @@ fn unknown_broker(image: &MetadataImage, applicant: &JoiningBroker) -> Option<St
 fn too_old_for_directories(image: &MetadataImage, applicant: &JoiningBroker) -> Option<String> {
     let has_several = applicant.directories.len() > 1 || applicant.unavailable.is_some();
     let is_too_old = image.metadata_version().is_some_and(|it| it < METADATA_VERSION_MIN);
-    let why = "several log directories need metadata.version 3.7-IV2. Raise it with kafka-features";
+    let why = "several log directories need metadata.version 3.7-IV2. Raise it with \
+               `kafka-features.sh --bootstrap-server HOST:PORT upgrade --release-version 3.7`";
     (has_several && is_too_old).then(|| why.into())
 }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ringlog_dirs::blocking::partition_dir;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::placement::balance::{BalancePlanner, ShardWork};
+use ringlog_metrics::counters::TrafficCounters;
 use ringlog_partition::datadir::SHARDS;
 use ringlog_shard::JobQueue;
 use ringlog_wire::api::describe_log_dirs::{NamedWork, ShardLoad};
@@ -39,6 +40,8 @@ pub struct ConnectionsWork {
 pub struct ShardBalancer {
     /// The steady clock's milliseconds when the running measurement began.
     began_ms: i64,
+    /// The shard's traffic until then.
+    traffic: TrafficCounters,
     /// The sum and the number of the samples of the shard's busy time, in percent.
     busy: (u32, u32),
     /// The result of the last measurement.
@@ -111,7 +114,13 @@ impl Components {
             work: work as i64,
         });
         let (name, work) = connections.busiest;
+        let traffic = cx.counters.traffic;
+        let before = std::mem::replace(&mut self.balancer.traffic, traffic);
+        let per_second = |count: u64| rate(1000 * count) as i64;
         self.balancer.load = ShardLoad {
+            messages_in: per_second(traffic.messages_in - before.messages_in),
+            bytes_in: per_second(traffic.bytes_in - before.bytes_in),
+            bytes_out: per_second(traffic.bytes_out - before.bytes_out),
             busy_percent: busy_percent as i32,
             work: rate(all) as i64,
             connections_work: rate(connections.all) as i64,

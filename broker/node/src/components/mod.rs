@@ -23,6 +23,7 @@ use ringlog_coordinators::share::state::StateResult;
 use ringlog_dirs::scheduler::IoClass;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::MetadataDelta;
+use ringlog_metadata::internal_topics::CoordinatorKind;
 use ringlog_metrics::offline::OfflineCause;
 use ringlog_metrics::refusals::ResponsibleParty;
 use ringlog_metrics::resources::ExhaustedResource;
@@ -96,8 +97,14 @@ const AUTO_CREATIONS_MAX: usize = 10_000;
 
 /// Who waits for the controller's response to a forwarded request.
 pub enum ForwardOrigin {
-    /// A client, with the function that decides what it gets.
-    Client { to: ResponseTarget, after: AfterForward, _charge: MemoryCharge },
+    /// A client, with the function that decides what it gets. Its request may create the topic of
+    /// a coordinator.
+    Client {
+        to: ResponseTarget,
+        after: AfterForward,
+        creates: Option<CoordinatorKind>,
+        _charge: MemoryCharge,
+    },
     /// Nobody, because these topics are created automatically.
     AutoCreation { names: Vec<String>, _charge: MemoryCharge },
     /// A streams group that needs its internal topics.
@@ -235,6 +242,7 @@ impl Components {
                 let key = self.forwarded.insert(ForwardOrigin::Client {
                     to,
                     after,
+                    creates: wrapped.creates,
                     _charge: cx.account.charge(MemoryCategory::Calls, wrapped.bytes),
                 });
                 match wrapped.check.take() {
@@ -485,7 +493,10 @@ impl Components {
         result: Result<Vec<u8>, ForwardFailure>,
     ) {
         match self.forwarded.remove(key) {
-            Some(ForwardOrigin::Client { to, after, .. }) => {
+            Some(ForwardOrigin::Client { to, after, creates, .. }) => {
+                if let Some(kind) = creates {
+                    self.coordinators.own_topic_created(cx, kind, &result);
+                }
                 if result == Err(ForwardFailure::Backlog) {
                     let whom = format_args!("a client's {} request", to.api.name);
                     cx.refused(ExhaustedResource::ControllerQueue, ResponsibleParty::Client, &whom);
@@ -513,7 +524,8 @@ impl Components {
                 self.coordinators.topics_created(cx, asked, result)
             }
             Some(ForwardOrigin::ShareState) => {
-                self.coordinator_calls.share_state.creation_ended(cx, result)
+                self.coordinators.own_topic_created(cx, CoordinatorKind::Shares, &result);
+                self.coordinator_calls.share_state.creation_ended(cx);
             }
             Some(ForwardOrigin::DeadLetters(topic)) => self.shares.post.created(topic, result),
             None => {}

@@ -87,6 +87,7 @@ impl Coordinators {
             topic_partition,
             incarnation: CoordinatorIncarnation { log_key, number: self.incarnations },
             machine,
+            compression: kind.compression(&cx.shared.config.defaults),
             loaded_at,
             charge: cx.account.charge(MemoryCategory::Coordinators, 0),
             reader: Some(CoordinatorLoader { next, ..CoordinatorLoader::default() }),

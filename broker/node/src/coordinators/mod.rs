@@ -45,7 +45,7 @@ use ringlog_partition::slab::{
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::panics::contain;
 use ringlog_storage::transaction::TxnMarker;
-use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression};
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
 
@@ -70,6 +70,8 @@ struct Coordinator {
     /// Distinguishes this coordinator from earlier ones of the same log.
     incarnation: CoordinatorIncarnation,
     machine: CoordinatorMachine,
+    /// The codec of the batches that it writes.
+    compression: Compression,
     /// The clock readings with which the log's timestamps were converted during the load.
     loaded_at: ClockReadings,
     /// The state machine's memory use, as last measured.
@@ -153,7 +155,11 @@ pub struct Coordinators {
     /// The metadata offset at which a topic was last created.
     topics_created_version: i64,
 
-    /// Decompresses batches of logs that Apache Kafka wrote.
+    /// The last refusal to create the topic of each kind of coordinator.
+    refused_topics: FxHashMap<CoordinatorKind, creations::RefusedTopic>,
+    failing_marker: stalls::FailingMarker,
+
+    /// Compresses and decompresses the batches of the coordinators' logs.
     codecs: Codecs,
     /// Logs whose coordinators are to be rebuilt.
     opened: Vec<LogKey>,
@@ -248,6 +254,21 @@ fn may_append(cx: &mut Context<'_>, log_key: LogKey) -> bool {
             .logs
             .get(log_key)
             .is_some_and(|it| it.partition.log.held_bytes() < 2 * HEADROOM_BYTES as u64)
+}
+
+/// Returns the batch in `bytes` with this codec, unless that would make it larger.
+fn compress(bytes: Vec<u8>, compression: Compression, codecs: &mut Codecs) -> Vec<u8> {
+    /// The shard does this itself, so it takes the fastest level.
+    const LEVEL: i32 = 1;
+    if compression == Compression::None {
+        return bytes;
+    }
+    let (batch, _) = Batch::parse(&bytes).expect("it was just built");
+    codecs.allow(u64::MAX);
+    match batch.recompress(codecs, compression, LEVEL, batch.body().len()) {
+        Ok((_, header)) => [&header.encode()[..], codecs.body()].concat(),
+        Err(_) => bytes,
+    }
 }
 
 fn clock(cx: &Context<'_>) -> ClockReadings {
@@ -422,10 +443,12 @@ impl Coordinators {
         let caller = cause.and_then(|ticket| self.callers.get(CallerKey::from_u64(ticket.0)));
         self.memory.set_requester(caller.and_then(|it| it.requester.clone()));
         let batch_bytes = cx.logs.get(log_key).map_or(0, |it| {
-            it.partition
-                .rules
-                .message_bytes_max
-                .min(it.partition.log.config().segment_bytes as usize)
+            let segment_bytes = it.partition.log.config().segment_bytes as usize;
+            // `max.message.bytes` applies after the compression, when a decision cannot be undone.
+            match coordinator.compression {
+                Compression::None => segment_bytes.min(it.partition.rules.message_bytes_max),
+                _ => segment_bytes,
+            }
         });
         coordinator.machine.limit_batches(batch_bytes.min(BATCH_BYTES_MAX / 2));
         let sources = cx.metadata.config_sources();
@@ -455,7 +478,7 @@ impl Coordinators {
         let end = if records.is_empty() {
             cx.logs.get(log_key).map(|replica| replica.partition.log.end_offset())
         } else {
-            Self::append_decision(cx, log_key, &records, transactional)
+            self.append_decision(cx, log_key, &records, transactional)
         };
         let Some(end) = end else {
             self.unload(cx, log_key);
@@ -469,6 +492,7 @@ impl Coordinators {
     /// Appends a decision's records as one batch, and returns the new log end offset. Returns
     /// `None` if the batch was refused.
     fn append_decision(
+        &mut self,
         cx: &mut Context<'_>,
         log_key: LogKey,
         records: &[(Vec<u8>, Option<Vec<u8>>)],
@@ -487,7 +511,8 @@ impl Coordinators {
         if builder.size() > BATCH_BYTES_MAX {
             return None;
         }
-        let bytes = builder.finish();
+        let compression = self.by_log.get(&log_key)?.compression;
+        let bytes = compress(builder.finish(), compression, &mut self.codecs);
         cx.reclaim_memory(bytes.len() + HEADROOM_BYTES);
         let (batch, _) = Batch::parse(&bytes).expect("it was just built");
         let partition = &mut cx.logs.get_mut(log_key)?.partition;
@@ -590,6 +615,23 @@ impl Coordinators {
         }
         for ((topic, partition), response) in markers.partitions.into_iter().zip(responses) {
             let fingerprint = response.map(WriteMarker::response);
+            let code = fingerprint.err().unwrap_or(ErrorCode::None);
+            if self.failing_marker.lasts(
+                cx.reactor.steady_ms(),
+                producer_id,
+                partition,
+                &topic,
+                code,
+            ) {
+                tracing::warn!(
+                    transactional_id = ?markers.transactional_id,
+                    topic,
+                    partition,
+                    %code,
+                    "a transaction cannot end, because a partition does not take its marker: \
+                     retrying. Check that partition's leader and replicas"
+                );
+            }
             let event = txn::TxnEvent::MarkerWritten(txn::MarkerWritten {
                 transactional_id: markers.transactional_id.clone(),
                 producer_id,
@@ -597,7 +639,7 @@ impl Coordinators {
                 coordinator_epoch,
                 topic,
                 partition,
-                result: fingerprint.err().unwrap_or(ErrorCode::None),
+                result: code,
                 fingerprint: fingerprint.ok().flatten(),
             });
             let event = CoordinatorEvent::Transaction(event);

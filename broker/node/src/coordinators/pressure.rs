@@ -63,7 +63,7 @@ impl Coordinators {
             RefusalReason::GroupTooLarge => {
                 (ExhaustedResource::CoordinatorMemory, ResponsibleParty::Client)
             }
-            RefusalReason::TooManyPartitions => {
+            RefusalReason::TooManyPartitions | RefusalReason::BatchTooLarge => {
                 (ExhaustedResource::FixedLimit, ResponsibleParty::Client)
             }
             RefusalReason::Full | RefusalReason::ReserveUsedUp => {

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::find_coordinator::topic_of;
 use ringlog_api::forward;
-use ringlog_api::outcome::ForwardFailure;
 use ringlog_coordinators::CoordinatorRequest;
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateRequest, StateResult};
 use ringlog_metadata::internal_topics::CoordinatorKind;
@@ -205,22 +204,7 @@ impl ShareStateCalls {
     }
 
     /// The attempt to create the topic has ended. The calls find the topic by their retries.
-    pub fn creation_ended(
-        &mut self,
-        cx: &mut Context<'_>,
-        result: Result<Vec<u8>, ForwardFailure>,
-    ) {
+    pub fn creation_ended(&mut self, cx: &Context<'_>) {
         self.creation = StateTopicCreation::PausedUntil(cx.reactor.now() + CREATION_PAUSE);
-        let failure =
-            forward::not_created(vec![CoordinatorKind::Shares.topic().into()], result).pop();
-        if let Some((_, why)) = failure
-            && cx.log_limiter.allow()
-        {
-            tracing::warn!(
-                why,
-                "__share_group_state cannot be created, so share groups cannot consume: see \
-                 share.coordinator.state.topic.replication.factor"
-            );
-        }
     }
 }

@@ -174,3 +174,57 @@ impl Coordinators {
         }
     }
 }
+
+/// After this many milliseconds, the log names a marker that keeps failing. An election takes less.
+const MARKER_REPORTED_MS: i64 = 10_000;
+
+/// Follows one of the markers that fail, so that a lasting failure gets a line every 10 seconds.
+#[derive(Default)]
+pub(super) struct FailingMarker {
+    /// The producer's id, the partition's index and its topic.
+    marker: Option<(i64, i32, String)>,
+    since_ms: i64,
+}
+
+impl FailingMarker {
+    /// Takes the result of an attempt to write a marker. Returns whether to report it.
+    pub fn lasts(
+        &mut self,
+        now_ms: i64,
+        producer_id: i64,
+        partition: i32,
+        topic: &str,
+        code: ErrorCode,
+    ) -> bool {
+        let age_ms = now_ms - self.since_ms;
+        // The followed marker may have been given up.
+        if age_ms >= 2 * MARKER_REPORTED_MS {
+            self.marker = None;
+        }
+        let is_followed = matches!(&self.marker,
+            Some((id, index, name)) if (*id, *index, &**name) == (producer_id, partition, topic));
+        let is_due = is_followed && !code.is_none() && age_ms >= MARKER_REPORTED_MS;
+        if is_due || is_followed && code.is_none() {
+            self.marker = None;
+        } else if self.marker.is_none() && !code.is_none() {
+            self.marker = Some((producer_id, partition, topic.into()));
+            self.since_ms = now_ms;
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_marker_that_keeps_failing_is_reported() {
+        let mut failing = FailingMarker::default();
+        let mut lasts = |seconds: i64, id, code| failing.lasts(1000 * seconds, id, 0, "t", code);
+        let error = ErrorCode::NotEnoughReplicas;
+        assert!(!lasts(0, 1, error) && !lasts(1, 1, ErrorCode::None) && !lasts(11, 1, error));
+        assert!(!lasts(20, 1, error) && !lasts(21, 2, error) && lasts(21, 1, error));
+        assert!(!lasts(22, 1, error) && !lasts(50, 2, error) && lasts(60, 2, error));
+    }
+}

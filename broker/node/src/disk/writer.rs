@@ -413,7 +413,7 @@ impl DiskWriter {
     /// memory, and repeats what found no descriptor.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         for (state, dir) in cx.disk.dirs.iter_mut().zip(&cx.shared.dirs.open) {
-            if state.scheduler.tick() {
+            if state.scheduler.tick() && !cx.shared.status.lock().cpu_limit.is_throttled {
                 tracing::warn!("{}", saturation_warning(&dir.path));
             }
             let mut backlog_bytes = 0;

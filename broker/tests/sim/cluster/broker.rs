@@ -202,7 +202,7 @@ impl Broker {
         let hardware = ringlog_config::MachineResources {
             cpus,
             siblings: vec![],
-            cpu_quota: None,
+            limits: Default::default(),
             memory_bytes: shards.max(2) as u64 * (256 << 20),
         };
         let mut config =

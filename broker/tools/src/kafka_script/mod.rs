@@ -4,14 +4,18 @@
 //! Invariants: a result has the layout that Kafka's script prints, and every failure has the exit
 //! code 1. A form that is not served changes nothing, and names the `ringlog` command to use.
 
+mod acls;
 mod cluster;
 mod configs;
 mod connect;
+mod producer;
+mod scram;
 mod storage;
 mod topics;
 
 use clap::{Args, CommandFactory, Parser};
-use ringlog_client::{Error, Result};
+use ringlog_client::{Error, ErrorKind, Result};
+use ringlog_config::Config;
 
 use self::connect::ServerArgs;
 use crate::output::printable;
@@ -31,8 +35,12 @@ pub struct KafkaScriptArgs {
 enum KafkaScript {
     /// List, create, describe, grow or delete topics
     KafkaTopics(topics::TopicsArgs),
-    /// Change the settings of a topic
+    /// Change or show the settings of a topic, or the passwords and quotas of a user
     KafkaConfigs(configs::ConfigsArgs),
+    /// Add or list ACLs
+    KafkaAcls(acls::AclsArgs),
+    /// Write each line of standard input to a topic
+    KafkaConsoleProducer(producer::ProducerArgs),
     /// List the consumer groups
     KafkaConsumerGroups {
         #[command(flatten)]
@@ -48,7 +56,7 @@ enum KafkaScript {
     KafkaCluster(cluster::ClusterCommand),
     /// Show the state of the controllers
     KafkaMetadataQuorum(cluster::QuorumArgs),
-    /// Make an id for a cluster
+    /// Make an id for a cluster, or give a new cluster its first users
     #[command(subcommand)]
     KafkaStorage(storage::StorageCommand),
     /// Wait for brokers, as the tool in Confluent's images does
@@ -56,11 +64,14 @@ enum KafkaScript {
     Cub(cluster::CubCommand),
 }
 
+/// Resolves the configuration of a broker in this environment, optionally with a file.
+pub type ConfigReader = fn(Option<&str>) -> anyhow::Result<Config>;
+
 /// Runs a script, and writes its result to `out`.
 ///
 /// # Errors
 /// The script has failed, or this form of it is not served.
-pub fn run(args: &KafkaScriptArgs, out: &mut String) -> Result<()> {
+pub fn run(args: &KafkaScriptArgs, read_config: ConfigReader, out: &mut String) -> Result<()> {
     let (path, arguments) = args.words.split_first().expect("clap demands a script");
     let name = path.rsplit('/').next().unwrap_or(path).trim_end_matches(".sh");
     let advice = format!("Use {}.", replacement(name));
@@ -70,7 +81,10 @@ pub fn run(args: &KafkaScriptArgs, out: &mut String) -> Result<()> {
     let words = std::iter::once(name).chain(arguments.iter().map(String::as_str));
     match KafkaScript::try_parse_from(words) {
         // An error without a kind has the exit code 1.
-        Ok(script) => serve(&script, out).map_err(|error| Error::from(error.message)),
+        Ok(script) => serve(&script, read_config, out).map_err(|error| match error.kind {
+            ErrorKind::InvalidInput => format!("{}\n{advice}", error.message).into(),
+            _ => Error::from(error.message),
+        }),
         Err(help) if !help.use_stderr() => {
             *out += &help.to_string();
             Ok(())
@@ -84,18 +98,17 @@ pub fn run(args: &KafkaScriptArgs, out: &mut String) -> Result<()> {
     }
 }
 
-fn serve(script: &KafkaScript, out: &mut String) -> Result<()> {
+fn serve(script: &KafkaScript, read_config: ConfigReader, out: &mut String) -> Result<()> {
     match script {
         KafkaScript::KafkaTopics(args) => topics::run(args, out),
         KafkaScript::KafkaConfigs(args) => configs::run(args, out),
+        KafkaScript::KafkaAcls(args) => acls::run(args, out),
+        KafkaScript::KafkaConsoleProducer(args) => producer::run(args),
         KafkaScript::KafkaConsumerGroups { server, .. } => list_consumer_groups(server, out),
         KafkaScript::KafkaBrokerApiVersions(server) => cluster::api_versions(server, out),
         KafkaScript::KafkaCluster(command) => cluster::id(command, out),
         KafkaScript::KafkaMetadataQuorum(args) => cluster::quorum(args, out),
-        KafkaScript::KafkaStorage(command) => {
-            storage::run(command, out);
-            Ok(())
-        }
+        KafkaScript::KafkaStorage(command) => storage::run(command, read_config, out),
         KafkaScript::Cub(command) => cluster::wait_until_ready(command),
     }
 }

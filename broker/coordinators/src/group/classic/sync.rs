@@ -9,6 +9,7 @@ use super::{ClassicContext, ClassicGroup, ClassicGroupState};
 use crate::RequestTicket;
 use crate::group::records;
 use crate::group::timers::GroupTimer;
+use crate::memory::RefusalReason;
 
 impl ClassicGroup {
     /// The most bytes that a SyncGroup adds to the group.
@@ -23,16 +24,17 @@ impl ClassicGroup {
     }
 
     /// Handles a SyncGroup. The leader's request carries all assignments, which are refused unless
-    /// the memory `has_capacity` for them.
+    /// the memory `has_capacity` for them. Returns any other reason for which they are refused.
     pub fn sync(
         &mut self,
         context: &mut ClassicContext,
         to: RequestTicket,
         request: SyncGroupRequest,
         has_capacity: bool,
-    ) {
+    ) -> Option<RefusalReason> {
         if let Err(error) = self.check_sync(&request) {
-            return context.sync_error(to, error);
+            context.sync_error(to, error);
+            return None;
         }
         let id = request.member_id.as_str();
         match self.state {
@@ -47,7 +49,7 @@ impl ClassicGroup {
                 }
                 self.synced(context, id);
                 if self.is_leader(id) {
-                    self.assign(context, request, has_capacity);
+                    return self.assign(context, request, has_capacity);
                 }
             }
             ClassicGroupState::Stable => {
@@ -55,6 +57,7 @@ impl ClassicGroup {
                 context.sync_response(to, self.part_of(id));
             }
         }
+        None
     }
 
     fn check_sync(&self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
@@ -94,7 +97,7 @@ impl ClassicGroup {
         context: &mut ClassicContext,
         request: SyncGroupRequest,
         has_capacity: bool,
-    ) {
+    ) -> Option<RefusalReason> {
         let parts = request.assignments.into_iter();
         let mut parts: HashMap<String, Vec<u8>> =
             parts.map(|part| (part.member_id, part.assignment)).collect();
@@ -108,7 +111,8 @@ impl ClassicGroup {
         let fits = records::fit(std::slice::from_ref(&record), context.config.batch_bytes_max);
         if fits && has_capacity {
             context.out.records.push(record);
-            return self.respond_to_syncs(context, ErrorCode::None);
+            self.respond_to_syncs(context, ErrorCode::None);
+            return None;
         }
         // As after a failed write in Kafka, all members get an error and rejoin.
         self.state = before;
@@ -120,6 +124,7 @@ impl ClassicGroup {
             if fits { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::UnknownServerError };
         self.respond_to_syncs(context, error);
         self.prepare_rebalance(context);
+        (!fits).then_some(RefusalReason::BatchTooLarge)
     }
 
     /// Answers every pending SyncGroup with the member's assignment or with `error`, and restarts

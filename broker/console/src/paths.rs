@@ -1,0 +1,90 @@
+//! Keeps the paths of the machine out of what the HTTP port tells without a login.
+//!
+//! A log directory appears as its place in the configuration, such as `log.dirs[0]`. The log and
+//! `ringlog cluster status` have the real paths.
+
+use ringlog_config::{Config, ConsoleAccess, absolute};
+use ringlog_metrics::ShardSnapshot;
+
+/// The paths of URLs that the texts of `/health` mention.
+const ENDPOINTS: [&str; 4] = ["/health", "/metrics", "/config", "/config/SUBJECT"];
+/// A path begins after one of these characters, or after `file:`.
+const BEFORE_PATH: [char; 6] = [' ', '"', '(', '=', '`', '\''];
+/// A path that is not a known directory ends before one of these.
+const AFTER_PATH: [char; 8] = [' ', '"', '\\', ')', ',', ':', '`', '\''];
+
+/// The node's directories, each with the name that stands for it.
+pub(crate) struct PathMask(Vec<(String, String)>);
+
+impl PathMask {
+    /// Returns `None` if the console is open, because it then shows everything to everybody.
+    pub fn new(config: &Config) -> Option<PathMask> {
+        if matches!(config.console.access, ConsoleAccess::Open(_)) {
+            return None;
+        }
+        let names = (0..).map(|at| format!("log.dirs[{at}]"));
+        let dirs = config.log_dirs.iter().zip(names);
+        let dirs = dirs.chain([(&config.data_dir, "metadata.log.dir".into())]);
+        Some(PathMask(
+            dirs.map(|(dir, name)| (absolute(dir).display().to_string(), name)).collect(),
+        ))
+    }
+
+    /// Replaces the paths that become the labels of metrics.
+    pub fn apply_to_labels(&self, snapshots: &mut [ShardSnapshot]) {
+        for (at, dir) in snapshots.iter_mut().flat_map(|it| it.log_dirs.iter_mut().enumerate()) {
+            let known = self.0.iter().find(|(path, _)| *path == dir.path);
+            dir.path = known.map_or_else(|| format!("removed[{at}]"), |(_, name)| name.clone());
+        }
+    }
+
+    /// Replaces the absolute paths in a text, which may be JSON.
+    pub fn apply(&self, mut text: &str) -> String {
+        let mut masked = String::new();
+        while let Some(at) = text.find('/') {
+            masked += &text[..at];
+            let is_path = masked.ends_with(BEFORE_PATH) || masked.ends_with("file:");
+            let (length, name) = if is_path { self.replacement(&text[at..]) } else { (1, "/") };
+            masked += name;
+            text = &text[at + length..];
+        }
+        masked + text
+    }
+
+    /// The length of the path with which `text` begins, and what stands for it.
+    fn replacement<'a>(&'a self, text: &'a str) -> (usize, &'a str) {
+        let is_dir = |path: &str| {
+            let rest = text.strip_prefix(path);
+            rest.is_some_and(|rest| rest.starts_with('/') || first_word(rest).is_empty())
+        };
+        if let Some((path, name)) = self.0.iter().find(|(path, _)| is_dir(path)) {
+            return (path.len(), name);
+        }
+        let word = first_word(text);
+        (word.len(), if ENDPOINTS.contains(&word) { word } else { "(a path)" })
+    }
+}
+
+fn first_word(text: &str) -> &str {
+    text.split(AFTER_PATH).next().unwrap_or_default().trim_end_matches('.')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_get_names_and_other_paths_are_left_out() {
+        let dirs = [("/mnt/a b", "log.dirs[0]"), ("/mnt/a b2", "log.dirs[1]")];
+        let mask = PathMask(dirs.map(|(path, name)| (path.into(), name.into())).into());
+        for (text, masked) in [
+            ("The volume of /mnt/a b2 is slow.", "The volume of log.dirs[1] is slow."),
+            ("full (/mnt/a b), as /mnt/a b/t-0.", "full (log.dirs[0]), as log.dirs[0]/t-0."),
+            (r#"["/etc/k.p12: x \"/y\""]"#, r#"["(a path): x \"(a path)\""]"#),
+            ("file:///srv/bucket fails. See /health.", "file:(a path) fails. See /health."),
+            ("s3://bucket/prefix at 3 MB/s", "s3://bucket/prefix at 3 MB/s"),
+        ] {
+            assert_eq!(mask.apply(text), masked);
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! A broker in real control groups. The unit tests of `shard` cover the layouts of their files.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::common::process::{Launch, Process};
+use crate::common::records::batch;
+use crate::common::{Dir, wait_until};
+
+/// A new control group below that of the tests. It is removed when this is dropped.
+struct Group(PathBuf);
+
+impl Group {
+    fn new(controller: &str) -> Group {
+        let groups = fs::read_to_string("/proc/self/cgroup").unwrap();
+        let mut lines = groups.lines().filter_map(|it| it.split_once(':')?.1.split_once(':'));
+        let own = lines.find(|(names, _)| names.split(',').any(|it| it == controller));
+        let own = own.expect("the machine has cgroup v1").1;
+        let name = format!("ringlog-test-{}", std::process::id());
+        Group::at(format!("/sys/fs/cgroup/{controller}{own}/{name}").into())
+    }
+
+    fn at(path: PathBuf) -> Group {
+        fs::create_dir(&path).unwrap();
+        Group(path)
+    }
+
+    fn set(&self, file: &str, value: &str) {
+        fs::write(self.0.join(file), value).unwrap();
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        wait_until("an empty group", || fs::remove_dir(&self.0).is_ok());
+    }
+}
+
+/// Starts a broker that joins `group`, and then runs the shell commands in `then`.
+fn start_in(group: &Path, then: &str, flags: &'static str) -> Process {
+    let dir = Dir::empty();
+    let script = dir.path().join("enter");
+    fs::write(&script, format!("set -e; echo $$ >{}/cgroup.procs; {then}", group.display()))
+        .unwrap();
+    let environment = vec![("ENTER", script.display().to_string())];
+    Launch { flags, wrapper: "sh $ENTER", environment, ..Launch::default() }.start()
+}
+
+#[test]
+#[ignore = "needs root and cgroup v1"]
+fn the_memory_limit_of_an_invisible_parent_counts() {
+    let parent = Group::new("memory");
+    parent.set("memory.limit_in_bytes", "1G");
+    let own = Group::at(parent.0.join("own"));
+    // As in a container, only the broker's own group is mounted.
+    let hide = r#"exec unshare --mount --cgroup sh -c 'umount /sys/fs/cgroup/memory &&
+        mount -t cgroup -o memory none /sys/fs/cgroup/memory && exec "$@"' sh "$@""#;
+    let broker = start_in(&own.0, hide, "--shards 1");
+    assert_eq!(broker.lines_with("found a memory limit of 1024 MiB").len(), 1);
+    wait_until("a quarter of it", || !broker.lines_with("memory=268435456").is_empty());
+}
+
+#[test]
+#[ignore = "needs root and cgroup v1"]
+fn a_throttled_broker_names_its_cpu_limit() {
+    let group = Group::new("cpu");
+    group.set("cpu.cfs_period_us", "50000");
+    group.set("cpu.cfs_quota_us", "100000");
+    let broker = start_in(&group.0, r#"exec "$@""#, "--memory 256M");
+    assert_eq!(broker.lines_with("a CPU limit of 2.00").len(), 1);
+    let mut client = broker.client();
+    let topic = client.create("t", 1);
+    group.set("cpu.cfs_quota_us", "2000");
+    wait_until("the warning", || {
+        for _ in 0..20 {
+            client.append(&topic, 0, batch(&[&[7; 10_000]]));
+        }
+        broker.get("/health").1.contains("throttles this node")
+    });
+    group.set("cpu.cfs_quota_us", "100000");
+    assert!(!broker.lines_with("Raise or remove the limit").is_empty());
+    assert!(broker.metrics().sum("ringlog_cpu_throttled_seconds_total", &[]) > 1.0);
+    wait_until("relief", || !broker.get("/health").1.contains("throttles this node"));
+}
