@@ -390,6 +390,35 @@ fn a_single_node_follows_its_metadata_log_to_another_directory() {
 }
 
 #[test]
+fn a_moved_metadata_log_is_used_once_its_deleted_former_directory_is_given_up() {
+    for target in [0, 2] {
+        let root = Dir::empty();
+        let paths = three(&root);
+        let with = |dir: usize, lost: Option<&str>| {
+            let mut launch = launch(&paths[..1]);
+            launch.environment.push(("KAFKA_METADATA_LOG_DIR", paths[dir].clone()));
+            launch.environment.extend(lost.map(|id| ("RINGLOG_LOST_DIRS", id.into())));
+            launch
+        };
+        let mut broker = with(1, None).start();
+        let topic = broker.client().create("t", 1);
+        broker.client().append(&topic, 0, batch(&[b"first"]));
+        broker.stop(Signal::TERM);
+        fs::create_dir_all(&paths[target]).unwrap();
+        let log_in = |dir: usize| format!("{}/__cluster_metadata-0", paths[dir]);
+        fs::rename(log_in(1), log_in(target)).unwrap();
+        fs::remove_dir_all(&paths[1]).unwrap();
+
+        let refusal = with(target, None).refusal();
+        let id = refusal.split_once("`--lost-dirs=").and_then(|it| it.1.split('`').next());
+        with(target, Some(id.expect(&refusal))).start().stop(Signal::TERM);
+        let broker = with(target, None).start();
+        assert_eq!(read(&mut broker.client(), &topic, 0), [b"first"]);
+        wait_until("health", || broker.get("/health").0 == 200);
+    }
+}
+
+#[test]
 fn the_only_voter_follows_its_metadata_log_back_with_the_command_that_it_names() {
     let root = Dir::empty();
     let paths = three(&root);

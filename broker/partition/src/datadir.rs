@@ -387,6 +387,11 @@ fn ringlog_properties(version: i32, state: &str) -> Vec<u8> {
     format!("{head}\nformat.version={version}\nstate={state}\n").into_bytes()
 }
 
+/// The content of a single node's [`RINGLOG_PROPERTIES`]. Any controller can start from it.
+pub fn single_node_properties() -> Vec<u8> {
+    ringlog_properties(FORMAT_VERSION, "ready")
+}
+
 /// The ids of a new cluster and of its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataDirIdentity {
@@ -440,10 +445,7 @@ pub fn format_steps(wall_ms: i64, node: &NodeIdentity, cluster_id: &str) -> Vec<
         FileOperation::Replace(quorum, format::quorum_checkpoint(wall_ms, &[node.as_voter()])),
         FileOperation::Replace(BOOTSTRAP_CHECKPOINT.into(), format::bootstrap_checkpoint(wall_ms)),
         FileOperation::Replace(META_PROPERTIES.into(), meta.render().into_bytes()),
-        FileOperation::Replace(
-            RINGLOG_PROPERTIES.into(),
-            ringlog_properties(FORMAT_VERSION, "ready"),
-        ),
+        FileOperation::Replace(RINGLOG_PROPERTIES.into(), single_node_properties()),
     ]
 }
 

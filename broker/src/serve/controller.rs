@@ -326,9 +326,8 @@ fn check_alone(
     if !quorum.is_only_voter() {
         bail!(
             "{METADATA_DIR} does not name this data directory as its voter. If this is a broker of \
-             a cluster, start it with --join. If you have moved the log here, and its former \
-             directory is gone, run `ringlog force-quorum` with the same options. Nothing was \
-             touched"
+             a cluster, start it with --join. If you have copied the log here, run `ringlog \
+             force-quorum` with the same options. Nothing was touched"
         );
     }
     let applicant = applicant(config, contents.root.directory, Some(contents), further);

@@ -54,6 +54,16 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     let mut files = read_root_files(data)?;
     let has_log = entries.iter().any(|entry| entry.name == datadir::METADATA_DIR);
     let former = if has_log { FormerDir::find(config, data) } else { None };
+    if former.is_none()
+        && let Some(FormerDir { data, identity, .. }) = FormerDir::find_vanished(config, data)
+    {
+        bail!(
+            "it has a metadata log, but this node's metadata was in {}, which is gone. Mount that \
+             disk. If you have moved the log from there, start once with `--lost-dirs={}`",
+            data.root().display(),
+            identity.directory
+        );
+    }
     // A metadata log that was moved here gets the files that a format would have put beside it.
     let mut inherited = Vec::new();
     if ours.is_none()
@@ -62,7 +72,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         if files.meta.is_none() {
             let others = entries.iter().filter(|it| it.name != datadir::METADATA_DIR);
             datadir::classify_further(&Vec::from_iter(others.cloned()))?;
-            let cluster_id = former.root.cluster_id.clone();
+            let cluster_id = former.identity.cluster_id.clone();
             let identity =
                 DataDirIdentity { cluster_id, ..DataDirIdentity::draw(&mut random_uuid) };
             let meta = identity.meta_properties(config.node_id);
@@ -136,7 +146,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         responses,
         has_own_log,
         was_controller,
-        moved_from: former.map(|it| it.root.directory),
+        moved_from: former.map(|it| it.identity.directory),
         controller_steps: [inherited, steps].concat(),
     }))
 }

@@ -7,15 +7,16 @@ use std::path::PathBuf;
 
 use ringlog_config::Config;
 use ringlog_partition::datadir::several::{DIRECTORIES, ListedDirectory};
-use ringlog_partition::datadir::{METADATA_DIR, RINGLOG_PROPERTIES, RootFiles};
+use ringlog_partition::datadir::{self, DataDirIdentity, METADATA_DIR, RINGLOG_PROPERTIES};
 use ringlog_shard::fs::DataDir;
+use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 
 use super::inspect::{read, read_root};
 
 /// The directory that had the node's metadata at the last start, and has no metadata log now.
 pub(super) struct FormerDir {
     pub data: DataDir,
-    pub root: RootFiles,
+    pub identity: DataDirIdentity,
     /// The content of its `ringlog.properties`.
     pub ours: Option<Vec<u8>>,
 }
@@ -24,7 +25,28 @@ impl FormerDir {
     /// Looks for the directory whose place `first` takes. Later checks report the directories that
     /// cannot be read.
     pub fn find(config: &Config, first: &DataDir) -> Option<FormerDir> {
-        let list_of = |data: &DataDir| ListedDirectory::parse(&read(data, DIRECTORIES).ok()??).ok();
+        let is_given_up = |it: &FormerDir| config.lost_dirs.contains(&it.identity.directory);
+        FormerDir::find_present(config, first)
+            .or_else(|| FormerDir::find_vanished(config, first).filter(is_given_up))
+    }
+
+    /// Looks for a former directory that is gone, and that only the lists still name. It may be
+    /// unmounted and have a newer log, so only the operator can give it up.
+    pub fn find_vanished(config: &Config, first: &DataDir) -> Option<FormerDir> {
+        let mut dirs = others(config, first, None).chain([first.clone()]);
+        let (list, root) = dirs.find_map(|it| list_of(&it).zip(read_root(&it, config).ok()))?;
+        let ListedDirectory { id, path } = list.first()?;
+        let data = DataDir::at(path.into());
+        let is_moved_here = first.exists(METADATA_DIR).ok()?
+            && read_root(first, config).map_or(true, |own| own.directory != *id);
+        (is_moved_here && !data.exists(META_PROPERTIES).ok()?).then(|| FormerDir {
+            data,
+            identity: DataDirIdentity { cluster_id: root.cluster_id, directory: *id },
+            ours: config.controller.as_ref().map(|_| datadir::single_node_properties()),
+        })
+    }
+
+    fn find_present(config: &Config, first: &DataDir) -> Option<FormerDir> {
         let find = |list: &[ListedDirectory]| FormerDir::find_listed(config, first, list.first());
         let of_others = others(config, first, None).find_map(|it| list_of(&it));
         // If `first` has had the metadata before, its own list is from that time. The others have
@@ -50,9 +72,15 @@ impl FormerDir {
                 Some(last) => last.id == root.directory,
                 None => ours.is_some() || has_log(first)?,
             };
-            (was_first && !has_log(&data)?).then_some(FormerDir { data, root, ours })
+            let identity =
+                DataDirIdentity { cluster_id: root.cluster_id, directory: root.directory };
+            (was_first && !has_log(&data)?).then_some(FormerDir { data, identity, ours })
         })
     }
+}
+
+fn list_of(data: &DataDir) -> Option<Vec<ListedDirectory>> {
+    ListedDirectory::parse(&read(data, DIRECTORIES).ok()??).ok()
 }
 
 /// The log directories and one `more`, except for `first`.
