@@ -134,6 +134,15 @@ fn other_forms_change_nothing_and_name_the_command_to_use() {
         ("kafka-configs --alter --user a --client b --add-config x=1", "`ringlog quota`"),
         ("kafka-configs --alter --user a --add-config SCRAM-SHA-256=[x]", "`ringlog user`"),
         ("kafka-configs --alter --user a --add-config SCRAM-SHA-256=[password=x],y=1", "both"),
+        (
+            "kafka-configs --alter --user a --add-config SCRAM-SHA-256=[password=x] \
+             --delete-config SCRAM-SHA-512",
+            "call of its own",
+        ),
+        (
+            "kafka-acls --add --allow-principal User:a --cluster --resource-pattern-type prefixed",
+            "prefixed",
+        ),
         ("kafka-acls --remove --force --topic a", "`ringlog acl`"),
         ("kafka-acls --add --topic a", "--allow-principal"),
         ("kafka-configs --alter --topic a --add-config cleanup.policy=[compact", "] is missing"),
@@ -175,6 +184,7 @@ fn the_users_of_a_format_can_log_in_to_the_new_cluster() {
     let users = "--add-scram SCRAM-SHA-512=[name=\"admin\",password=\"a=b\"] \
                  -S SCRAM-SHA-256=[name=bob,password=c,iterations=8192]";
     assert_eq!(format(users).0, 0);
+    assert!(format("-S SCRAM-SHA-256=[name=a,password=b]").2.contains("formatted already"));
     let flags = "--shards 1 --memory 64M --set sasl.enabled.mechanisms=SCRAM-SHA-512 \
                  --set listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT";
     let broker = Launch { flags, data: Some(data.clone()), ..Launch::default() }.start();
@@ -219,7 +229,9 @@ fn a_setup_script_gives_a_user_a_password_quotas_and_rights() {
                  patternType=LITERAL)`:\n\t(principal=User:ann, host=*, operation=ALL, \
                  permissionType=ALLOW)\n\n";
     assert_eq!(added, format!("Adding {of_id}"));
-    script("kafka-acls --add --allow-principal User:ann --producer --idempotent --topic a");
+    let mut with_spaces = ringlog("kafka-script kafka-acls --add --producer --idempotent");
+    with_spaces.args(["--allow-principal", "User:ann ", "--topic", " a", "--bootstrap-server"]);
+    assert_eq!(outputs(with_spaces.arg(Cli::of(&broker).0)).0, 0);
     script(
         "kafka-acls --add --allow-principal User:* --deny-principal User:eve --deny-host 10.0.0.1 \
          --operation read --group g --resource-pattern-type PREFIXED",

@@ -141,7 +141,24 @@ pub(crate) fn operation(text: &str) -> Result<AclOperation, Error> {
         .ok_or_else(|| Error::invalid(format!("expected one of {}", names.join(", "))))
 }
 
+/// The names without the spaces around them, as Kafka's script takes them.
+pub(crate) fn trimmed(names: &[String]) -> Vec<String> {
+    names.iter().map(|name| name.trim().into()).collect()
+}
+
 impl AclResources {
+    /// The same resources with [`trimmed`] names.
+    pub(crate) fn trimmed(&self) -> AclResources {
+        AclResources {
+            topic: trimmed(&self.topic),
+            group: trimmed(&self.group),
+            transactional_id: trimmed(&self.transactional_id),
+            cluster: self.cluster,
+            delegation_token: trimmed(&self.delegation_token),
+            user_principal: trimmed(&self.user_principal),
+        }
+    }
+
     pub(crate) fn of_cluster() -> AclResources {
         AclResources { cluster: true, ..AclResources::default() }
     }

@@ -63,19 +63,26 @@ impl AclsArgs {
     /// The ACLs to add.
     fn filters(&self) -> Result<Vec<DeleteAclsFilter>> {
         let is_all = self.operation.is_empty() && !self.producer && !self.consumer;
+        let resources = self.resources.trimmed();
+        let is_cluster = |it: &Resource<'_>| it.kind == ResourceKind::Cluster;
+        if self.resource_pattern_type == PatternType::Prefixed
+            && resources.each().iter().any(is_cluster)
+        {
+            return Err(Error::invalid("--cluster cannot be prefixed"));
+        }
         let allowed = AclSelection {
-            allow_principal: self.allow_principal.clone(),
+            allow_principal: acl::trimmed(&self.allow_principal),
             deny_principal: Vec::new(),
             host: self.allow_host.clone(),
             operation: if is_all { vec![AclOperation::All] } else { self.operation.clone() },
             producer: self.producer,
             consumer: self.consumer,
-            resources: self.resources.clone(),
+            resources,
             resource_pattern_type: self.resource_pattern_type,
         };
         let denied = AclSelection {
             allow_principal: Vec::new(),
-            deny_principal: self.deny_principal.clone(),
+            deny_principal: acl::trimmed(&self.deny_principal),
             host: self.deny_host.clone(),
             ..allowed.clone()
         };
@@ -104,7 +111,8 @@ impl AclsArgs {
                 && resource.name == acl.name
                 && is_prefixed == (acl.pattern == "prefixed")
         };
-        let resources = self.resources.each();
+        let resources = self.resources.trimmed();
+        let resources = resources.each();
         resources.is_empty() || resources.iter().any(is_named)
     }
 }

@@ -110,7 +110,10 @@ fn alter_user(
         }
         passwords.push(request);
     }
-    if quotas.is_empty() {
+    if passwords.len() > 1 && passwords.iter().any(|it| !it.deletions.is_empty()) {
+        // Each password needs its own request, and a deletion can fail after the others.
+        Err(Error::invalid("delete a password in a call of its own"))
+    } else if quotas.is_empty() {
         passwords.iter().try_for_each(|it| admin.with_any(|client| user::alter(client, it.clone())))
     } else if passwords.is_empty() {
         let entity = QuotaEntity::new([(USER, Some(name))]);

@@ -82,7 +82,8 @@ fn store_users(
         return Ok(());
     }
     let data = DataDir::create(&config.data_dir).map_err(failure)?;
-    if data.exists(META_PROPERTIES).map_err(failure)? {
+    let has = |name| data.exists(name).map_err(failure);
+    if has(META_PROPERTIES)? || has(FIRST_USERS)? {
         warn(&format!("{path} is formatted already, so no user was added. Use `ringlog user add`"));
         return Ok(());
     }
