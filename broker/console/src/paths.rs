@@ -43,7 +43,8 @@ impl PathMask {
         let mut masked = String::new();
         while let Some(at) = text.find('/') {
             masked += &text[..at];
-            let is_path = masked.ends_with(BEFORE_PATH) || masked.ends_with("file:");
+            let is_path =
+                masked.is_empty() || masked.ends_with(BEFORE_PATH) || masked.ends_with("file:");
             let (length, name) = if is_path { self.replacement(&text[at..]) } else { (1, "/") };
             masked += name;
             text = &text[at + length..];
@@ -61,7 +62,17 @@ impl PathMask {
             return (path.len(), name);
         }
         let word = first_word(text);
-        (word.len(), if ENDPOINTS.contains(&word) { word } else { "(a path)" })
+        if ENDPOINTS.contains(&word) {
+            return (word.len(), word);
+        }
+        // A further word with a slash is the rest of a path that has a space.
+        let mut length = word.len();
+        while let Some(next) = text[length..].strip_prefix(' ').map(first_word)
+            && next.contains('/')
+        {
+            length += 1 + next.len();
+        }
+        (length, "(a path)")
     }
 }
 
@@ -82,6 +93,7 @@ mod tests {
             ("full (/mnt/a b), as /mnt/a b/t-0.", "full (log.dirs[0]), as log.dirs[0]/t-0."),
             (r#"["/etc/k.p12: x \"/y\""]"#, r#"["(a path): x \"(a path)\""]"#),
             ("file:///srv/bucket fails. See /health.", "file:(a path) fails. See /health."),
+            ("/my tls/a b/k.pem: no key", "(a path): no key"),
             ("s3://bucket/prefix at 3 MB/s", "s3://bucket/prefix at 3 MB/s"),
         ] {
             assert_eq!(mask.apply(text), masked);

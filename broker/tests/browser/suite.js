@@ -284,7 +284,7 @@ test('a user without rights is refused', async (t) => {
     await you.press('Create');
   }
   await logIn('admin', 'guess', 'SCRAM-SHA-512');
-  await you.sees('Invalid credentials');
+  await you.sees('The login has failed');
   await you.inspects('login');
   await logIn('admin', 'admin-secret', 'SCRAM-SHA-512');
   await createTopic('salaries');

@@ -5,7 +5,7 @@ import { bytes, count, plural, time, timeInput } from '../format.js';
 import { Card, Choice, Empty, Failure, Loading, Notice, Search } from '../parts/basics.js';
 import { Icon } from '../parts/icons.js';
 import { Payload, Preview } from '../parts/payload.js';
-import { html, useEffect, useState } from '../preact.js';
+import { html, useEffect, useLayoutEffect, useState } from '../preact.js';
 
 const MODES = { latest: 'Latest', live: 'Live', offset: 'From offset', time: 'From time' };
 const OUTCOMES = {
@@ -119,7 +119,8 @@ const List = ({ topic, rows }) => html`
 
 function Tools({ topic, form, onSubmit }) {
   const [draft, setDraft] = useState(form);
-  useEffect(() => setDraft(form), [form]);
+  // A later effect would wipe what was typed right after a choice.
+  useLayoutEffect(() => setDraft(form), [form]);
   const bound = (name) => ({
     value: draft[name],
     onInput: (event) => setDraft({ ...draft, [name]: event.target.value }),
