@@ -4,18 +4,21 @@
 //! run, so a failure or Ctrl-C leaves what was measured until then. No setting of the host changes.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+
+use clap::Args;
 
 use self::metrics::ComparisonVerdict;
 use self::plan::{Configuration, TargetBroker};
 use self::results::{BenchmarkRound, ComparisonResults, SearchRow};
-use self::spread::ROUNDS_MIN;
+use self::spread::{ROUNDS_DEFAULT, ROUNDS_MIN};
 use crate::error::Error;
-use crate::interrupt;
 use crate::measure::hdr_log::{self, LoggedHistograms};
 use crate::options::{CpuList, RunOptions, SearchOptions, parse_cpus, parse_pair, parse_seconds};
 use crate::report::{RunReport, RunStatus, RunSummary, grouped, time};
 use crate::search::RateSearch;
+use crate::{interrupt, workload};
 
 mod caveats;
 mod hardware;
@@ -33,7 +36,7 @@ pub mod tls;
 mod trial;
 
 /// The options of a comparison.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, Default, Args)]
 pub struct CompareArguments {
     /// The workloads, as for `run`
     #[arg(default_value = "sticky")]
@@ -44,7 +47,8 @@ pub struct CompareArguments {
     /// names it. You can repeat this option
     #[arg(long, value_name = "KEY=A,B", value_parser = parse_pair)]
     vary: Vec<(String, String)>,
-    /// Give such a key the same value in all configurations. You can repeat this option
+    /// Give such a key the same value in all configurations. You can repeat this option, and give
+    /// the options of `run` without it
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
     with: Vec<(String, String)>,
     /// How many nodes to start for each run [default: 3 if a key is about replication or if `acks`
@@ -59,16 +63,19 @@ pub struct CompareArguments {
     /// Run at full load, and then at these percentages of the slowest configuration's highest rate
     /// [default: 50 with --p99-goal]
     #[arg(long, value_delimiter = ',', value_name = "LIST", conflicts_with = "rate")]
-    #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
-    percent: Vec<u8>,
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
+    percent: Vec<u16>,
     /// How long each run measures, such as 10s or 5m [default: the workload's, or 40s]
     #[arg(long, value_name = "TIME")]
     duration: Option<String>,
-    /// Exit with code 4 if a configuration is worse than the first in any figure
+    /// Exit with code 4 if a configuration is worse than the first in any figure, and with code 3
+    /// if the rounds do not allow a verdict
     #[arg(long)]
     fail_if_worse: bool,
-    /// How often each configuration runs. It takes 3 rounds to tell a difference from noise
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    /// How often each configuration runs. A verdict takes at least 3 rounds, and more make the
+    /// intervals narrower
+    #[arg(long, default_value_t = ROUNDS_DEFAULT)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     /// Load each running broker for at least this long before a workload's first round, and then
     /// until it has stopped getting faster. A JVM needs that
@@ -105,7 +112,7 @@ impl CompareArguments {
     }
 
     /// The value of `--percent`.
-    fn percentages(&self) -> &[u8] {
+    fn percentages(&self) -> &[u16] {
         if self.percent.is_empty() && self.has_search() { &[50] } else { &self.percent }
     }
 }
@@ -144,6 +151,41 @@ pub fn run(arguments: &CompareArguments) -> Result<RunSummary, Error> {
         chosen => create_folder(chosen.as_deref())?,
     };
     Comparison { arguments, configurations: &configurations, folder, results }.finish()
+}
+
+/// Makes the page in `folder` again from its `results.json`.
+///
+/// # Errors
+/// The results cannot be read, or the page cannot be written.
+pub fn redraw(folder: &Path) -> Result<RunSummary, Error> {
+    let path = page::write(&ComparisonResults::read(folder)?, folder)?;
+    Ok(RunSummary { text: format!("The page is {}", path.display()), status: RunStatus::Success })
+}
+
+/// Turns the options of `run` among the `words` of a comparison into `--with`. So `--partitions 8`
+/// becomes `--with=partitions=8`.
+pub fn with_run_options(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let own = CompareArguments::augment_args(clap::Command::new("compare"));
+    let is_own = |name: &str| own.get_arguments().any(|it| it.get_long() == Some(name));
+    let mut words = words.into_iter();
+    let mut translated = Vec::new();
+    while let Some(word) = words.next() {
+        let option = word.to_str().and_then(|it| it.strip_prefix("--")).unwrap_or_default();
+        let (name, value) = option.split_once('=').map_or((option, None), |it| (it.0, Some(it.1)));
+        let Some(of_run) = workload::argument_named(name).filter(|_| !is_own(name)) else {
+            translated.push(word);
+            continue;
+        };
+        let is_switch = of_run.is_require_equals_set() || !of_run.get_action().takes_values();
+        let mut pair = OsString::from(format!("--with={name}="));
+        pair.push(match value {
+            Some(value) => value.into(),
+            None if is_switch => "true".into(),
+            None => words.next().unwrap_or_default(),
+        });
+        translated.push(pair);
+    }
+    translated
 }
 
 /// Creates the folder for a page: the `chosen` one, or one with the next free default name.
@@ -229,6 +271,7 @@ impl<'a> Comparison<'a> {
             results.cases.iter().filter(|it| it.rate > 0 || results.searches.is_empty());
         let is_judged = cases.all(metrics::is_judged)
             && !searches.contains(&ComparisonVerdict::Withheld)
+            && !searches.contains(&ComparisonVerdict::Undecided)
             && !interrupt::was_asked();
         let lacks_rate = results.searches.iter().any(|row| row.search.rate().is_none())
             || self.arguments.has_search() && results.searches.is_empty();
@@ -247,9 +290,9 @@ impl<'a> Comparison<'a> {
         self.configurations.iter().filter(|it| it.workload == workload).collect()
     }
 
-    fn write_page(&self) -> Result<PathBuf, Error> {
-        let heading = page::heading(&self.arguments.vary, &self.results);
-        page::write(&heading, &self.results, &self.folder)
+    fn write_page(&mut self) -> Result<PathBuf, Error> {
+        self.results.heading = page::heading(&self.arguments.vary, &self.results);
+        page::write(&self.results, &self.folder)
     }
 
     fn measure_workload(&mut self, workload: &str) -> Result<(), Error> {
@@ -360,8 +403,7 @@ impl<'a> Comparison<'a> {
                 row.warnings.insert("The broker was still getting faster after --prewarm.".into());
             }
         }
-        let log = format!("{name:.100}.hlog");
-        let path = self.folder.join(&log);
+        let path = self.folder.join(format!("{name:.100}.hlog"));
         let report = crate::run::run(&RunOptions { hdr_log: Some(path.clone()), ..options });
         let exit = nodes.as_mut().and_then(|nodes| nodes.check_running().err());
         let RunReport { work, are_consumers_behind, are_disks_behind, .. } = report?;
@@ -373,9 +415,9 @@ impl<'a> Comparison<'a> {
         };
         say!("  {} msg/s, p99 {p99}{doubt}", grouped(work.messages_per_second as u64));
         let mut round = BenchmarkRound::merge(&[hdr_log::read(&path)?]);
-        round.log = Some(log);
         if let Some(nodes) = &nodes {
             nodes.complete(&mut round.settings);
+            round.reports[0].warnings.extend(nodes.differences());
         }
         Ok(BenchmarkRound {
             failure: exit.map(|error| error.to_string()).or(round.failure),

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -14,8 +15,8 @@ use ringlog_loadgen::{Error, compare, run, search};
 /// Generates load for a Kafka-compatible broker, measures latency, and verifies what it reads.
 ///
 /// The exit code is 1 if the run or a check failed, 2 if the options are invalid, 3 if the
-/// broker did not keep up with --rate or a search found no rate, and 4 if --fail-if-worse found a
-/// regression.
+/// broker did not keep up with --rate, a search found no rate or --fail-if-worse has no verdict,
+/// and 4 if --fail-if-worse found a regression.
 #[derive(Parser)]
 #[command(name = "ringlog-loadgen", version = VERSION)]
 enum Command {
@@ -29,6 +30,11 @@ enum Command {
     EndToEnd(RunOptions),
     /// Run several configurations in turns, and compare them on one page
     Compare(compare::CompareArguments),
+    /// Make the page of a comparison again from its results.json
+    Page {
+        /// The folder of the comparison
+        folder: PathBuf,
+    },
     /// Measure this machine's disks and cores, run workloads with 1, 2, 4 and more shards, and
     /// show what limits each
     SelfTest(compare::self_test::SelfTestArguments),
@@ -44,12 +50,17 @@ const CONSUME: &[&str] = &["--producers=0", "--groups=1", "--commit-ms=0"];
 
 fn main() -> ExitCode {
     ringlog_loadgen::abort_on_panic();
-    let result = match Command::parse() {
+    let mut words: Vec<_> = std::env::args_os().collect();
+    if words.get(1).is_some_and(|it| it == "compare") {
+        words = compare::with_run_options(words);
+    }
+    let result = match Command::parse_from(words) {
         Command::Run(RunOptions { workload: None, .. }) => measure(&["sticky"]),
         Command::Run(_) | Command::Produce(_) => measure(&[]),
         Command::Consume(_) => measure(CONSUME),
         Command::EndToEnd(_) => measure(&["--groups=1"]),
         Command::Compare(arguments) => compare::run(&arguments),
+        Command::Page { folder } => compare::redraw(&folder),
         Command::SelfTest(arguments) => compare::self_test::run(arguments),
         Command::Workloads { name } => {
             Ok(RunSummary { text: workloads(name.as_deref()), status: RunStatus::Success })

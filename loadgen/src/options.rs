@@ -203,8 +203,8 @@ pub struct ProducerOptions {
     /// from which its latency counts. With 0, the producers send as fast as the broker answers
     #[arg(long, default_value_t = 0, value_parser = parse_amount)]
     pub rate: u64,
-    /// The size of each message's value
-    #[arg(long, default_value_t = 100, value_name = "BYTES")]
+    /// The size of each message's value, such as 100 or 1k
+    #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = parse_size)]
     #[arg(visible_alias = "record-size")]
     pub message_bytes: usize,
     /// The values: json, random, random:FRACTION with zeros for the rest, or a file with one
@@ -238,11 +238,11 @@ pub struct ProducerOptions {
     #[arg(visible_alias = "linger.ms", alias = "queue.buffering.max.ms")]
     pub linger_ms: f64,
     /// The size at which a batch is full
-    #[arg(long, default_value_t = 16_384, value_name = "BYTES")]
+    #[arg(long, default_value_t = 16_384, value_name = "BYTES", value_parser = parse_size)]
     #[arg(visible_alias = "batch.size")]
     pub batch_bytes: usize,
     /// How much a producer holds that is not acknowledged. Later messages wait, as `send()` would
-    #[arg(long, default_value_t = 32 << 20, value_name = "BYTES")]
+    #[arg(long, default_value_t = 32 << 20, value_name = "BYTES", value_parser = parse_size)]
     #[arg(visible_alias = "buffer.memory")]
     pub buffer_bytes: usize,
     /// Send batches of exactly this many messages, which all become due at once
@@ -285,15 +285,15 @@ pub struct ConsumerOptions {
     #[arg(visible_alias = "auto.commit.interval.ms")]
     pub commit_ms: u32,
     /// The most that one fetch returns
-    #[arg(long, default_value_t = 50 << 20, value_name = "BYTES")]
+    #[arg(long, default_value_t = 50 << 20, value_name = "BYTES", value_parser = parse_size)]
     #[arg(visible_alias = "fetch.max.bytes")]
     pub fetch_max_bytes: usize,
     /// The most that one fetch returns for each partition
-    #[arg(long, default_value_t = 1 << 20, value_name = "BYTES")]
+    #[arg(long, default_value_t = 1 << 20, value_name = "BYTES", value_parser = parse_size)]
     #[arg(visible_alias = "max.partition.fetch.bytes")]
     pub partition_max_bytes: usize,
     /// The broker lets a fetch wait until it has this much
-    #[arg(long, default_value_t = 1, value_name = "BYTES")]
+    #[arg(long, default_value_t = 1, value_name = "BYTES", value_parser = parse_size)]
     #[arg(visible_alias = "fetch.min.bytes")]
     pub min_bytes: usize,
     /// The longest time for which the broker lets a fetch wait
@@ -561,6 +561,10 @@ pub fn parse_amount(text: &str) -> anyhow::Result<u64> {
         Some(amount) if amount == 0.0 || (1.0..1e15).contains(&amount) => Ok(amount.round() as u64),
         _ => Err(anyhow!("expected a number such as 500, 20k, 1.5M or 8G")),
     }
+}
+
+fn parse_size(text: &str) -> anyhow::Result<usize> {
+    Ok(parse_amount(text)?.try_into()?)
 }
 
 /// Parses `KEY=VALUE`.

@@ -153,7 +153,8 @@ pub struct RunCounts {
     /// The seconds from the start until each group had reached the end of each partition once.
     #[serde(skip)]
     pub(crate) caught_up_after: f64,
-    /// The CPU time of the busiest worker after the warm-up, without its polling for work.
+    /// How long the busiest worker has had a CPU or waited for one, after the warm-up and without
+    /// its polling for work.
     #[serde(default)]
     pub busiest_worker_seconds: f64,
     /// The successful commits of offsets.

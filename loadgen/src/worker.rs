@@ -174,8 +174,8 @@ pub struct Worker<'a> {
     number: i64,
     collector: Sender<ClosedInterval>,
     give_up_at: Nanos,
-    /// The CPU time that the warm-up and the preparation have taken, and later that of spinning.
-    uncounted_cpu: Nanos,
+    /// The busy time of the warm-up and the preparation, and later that of spinning.
+    uncounted_time: Nanos,
 }
 
 impl<'a> Worker<'a> {
@@ -226,7 +226,7 @@ impl<'a> Worker<'a> {
             number,
             collector,
             give_up_at: NEVER,
-            uncounted_cpu: 0,
+            uncounted_time: 0,
         })
     }
 
@@ -236,12 +236,12 @@ impl<'a> Worker<'a> {
         let (start, unix) = shared.start();
         self.cx.start = start;
         self.cx.unix_start = unix.as_nanos() as u64;
-        self.uncounted_cpu = thread_cpu_time();
+        self.uncounted_time = thread_busy_time();
         if let Err(error) = self.drive() {
             shared.has_failed.store(true, Ordering::Relaxed);
             self.cx.counts.failure = Some(error.to_string());
         }
-        let worked = thread_cpu_time().saturating_sub(self.uncounted_cpu);
+        let worked = thread_busy_time().saturating_sub(self.uncounted_time);
         self.cx.counts.busiest_worker_seconds = worked as f64 / SECOND as f64;
         let Worker { mut cx, mut clients, index: worker, number, .. } = self;
         for client in &mut clients {
@@ -296,7 +296,7 @@ impl<'a> Worker<'a> {
                 std::thread::yield_now();
                 let since = self.cx.now;
                 self.cx.read_clock();
-                self.uncounted_cpu += self.cx.now - since;
+                self.uncounted_time += self.cx.now - since;
             }
             events.iter().try_for_each(|event| self.handle(event.token(), event.into()))?;
         }
@@ -357,7 +357,7 @@ impl<'a> Worker<'a> {
             self.collector.send(closed).expect("the collector outlives the workers");
             self.number += 1;
             if self.number == 0 {
-                self.uncounted_cpu = thread_cpu_time();
+                self.uncounted_time = thread_busy_time();
             }
         }
     }
@@ -383,9 +383,13 @@ impl<'a> Worker<'a> {
     }
 }
 
-fn thread_cpu_time() -> Nanos {
+/// The time in which this thread has had a CPU, or has waited for one. A worker that shares its
+/// core, or whose container is throttled, is busy all the time with much less CPU time.
+fn thread_busy_time() -> Nanos {
     let time = clock_gettime(ClockId::ThreadCPUTime);
-    time.tv_sec as Nanos * SECOND + time.tv_nsec as Nanos
+    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let waited = statistics.split(' ').nth(1).and_then(|it| it.parse().ok()).unwrap_or(0);
+    time.tv_sec as Nanos * SECOND + time.tv_nsec as Nanos + waited
 }
 
 /// Waits for at most `wait`. mio rounds a timeout up to whole milliseconds, which would make a

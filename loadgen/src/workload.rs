@@ -53,12 +53,17 @@ const FIXED: [&str; 2] = ["batch-messages", "partitions-per-request"];
 
 /// The long name of the option that has this name or alias, such as `linger-ms` for `linger.ms`.
 pub fn option_named(name: &str) -> Option<&'static str> {
+    argument_named(name)?.get_long()
+}
+
+/// The option of a run that has this name or alias.
+pub(crate) fn argument_named(name: &str) -> Option<&'static clap::Arg> {
     static COMMAND: LazyLock<clap::Command> = LazyLock::new(RunOptions::command);
     let has_name = |option: &&clap::Arg| {
         option.get_long() == Some(name)
             || option.get_all_aliases().is_some_and(|it| it.contains(&name))
     };
-    COMMAND.get_arguments().find(has_name)?.get_long()
+    COMMAND.get_arguments().find(has_name)
 }
 
 /// Whether a word of a command line gives one of these options.

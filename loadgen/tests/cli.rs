@@ -206,8 +206,8 @@ fn logs_are_rounds_unless_they_overlap_in_time() {
     }
     let line = "compare --log a=a1 a=a2 a=a3 b=b1 b=b2 b=b3 ab=a1 ab=a2 ab=a3 ab=b1 ab=b2 ab=b3";
     let text = output(site.start(line), 0);
-    assert_has(&text, "compared with a, b shows no difference");
-    assert_has(&text, "compared with a, ab is better in rate (× 2.00).");
+    assert_has(&text, "compared with a, b is level in rate (× 1.00, 1.00 to 1.00)");
+    assert_has(&text, "compared with a, ab is better in rate (× 2.00, 2.00 to 2.00).");
     assert_eq!(text.matches("differed in inflight (5 → 5 or 9)").count(), 2, "{text}");
 
     let one = "a=a1 a=a2 a=a3";
@@ -215,6 +215,44 @@ fn logs_are_rounds_unless_they_overlap_in_time() {
     for (first, second, code) in [(one, two, 0), (two, one, 4), (two, "a=a1", 3)] {
         output(site.start(&format!("compare --fail-if-worse --log {first} {second}")), code);
     }
+}
+
+#[test]
+fn rounds_that_vary_too_much_get_no_verdict_and_their_own_exit_code() {
+    let site = Site::new();
+    output(site.start("run --messages 64 --message-bytes 1k --hdr-log log"), 0);
+    let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
+    assert_eq!(logged.report.settings.get("message-bytes"), Some("1000"));
+    let mut files = String::new();
+    for (round, p99_ms) in [311, 337, 3009, 2008, 2010, 2013].into_iter().enumerate() {
+        let mut log = hdr_log::HdrLog::create(&site.1.path().join(round.to_string())).unwrap();
+        let mut latencies = hdrhistogram::Histogram::new(3).unwrap();
+        latencies.record(p99_ms * 1_000_000).unwrap();
+        log.write("produce", 0, &latencies);
+        let began = 100.0 * round as f64;
+        let report = RunReport { began, rate: 1000, own_delay: None, ..logged.report.clone() };
+        log.finish(&report).unwrap();
+        files += &format!(" {}={round}", ["old", "new"][round / 3]);
+    }
+    let text = output(site.start(&format!("compare --fail-if-worse --output out --log{files}")), 3);
+    assert_has(&text, "More rounds are needed to judge the difference in p50 (× 2.95, ");
+
+    let path = site.1.path().join("out/index.html");
+    let page = std::fs::read(&path).unwrap();
+    std::fs::remove_file(&path).unwrap();
+    output(site.start("page out"), 0);
+    assert!(std::fs::read(&path).unwrap() == page, "the results make the same page again");
+}
+
+#[test]
+fn a_comparison_takes_the_options_of_a_run() {
+    let site = Site::new();
+    let line = "compare --with broker=HERE --partitions 3 --verify sticky --warmup=0 --messages 64";
+    output(site.start(&format!("{line} --rounds 1 --output out")), 0);
+    let results = std::fs::read_to_string(site.1.path().join("out/results.json")).unwrap();
+    assert_has(&results, r#""partitions":"3""#);
+    assert_has(&results, r#""verify":"true""#);
+    assert_has(&output(site.start(&format!("{line} --vary partitions=1,2")), 2), "given twice");
 }
 
 /// Serves the metrics of a node with 32 shards, whose CPU time grows with each request. Returns the

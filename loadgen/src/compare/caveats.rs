@@ -25,6 +25,16 @@ pub enum MetricKind {
     Disk,
 }
 
+impl MetricKind {
+    /// Two figures are level if their ratio is known to lie within this factor of 1.
+    pub fn level_max(self) -> f64 {
+        match self {
+            Rate | Median | Cpu | Disk => 1.1,
+            Tail | Consuming => 1.25,
+        }
+    }
+}
+
 /// What the reader of a verdict has to know.
 #[derive(Default)]
 pub struct Caveats {

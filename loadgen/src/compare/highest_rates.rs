@@ -31,18 +31,18 @@ pub fn verdict(results: &ComparisonResults, row: &SearchRow) -> ComparisonVerdic
     let Some(first) = baseline(results, row) else { return ComparisonVerdict::Unjudged };
     let has_result =
         |it: &RateSearch| matches!(it.state(), SearchState::Found(_) | SearchState::NoRate(_));
-    let leads = |one: &RateSearch, other: &RateSearch| {
-        one.rate().unwrap_or(0) as f64 > LEAD_MIN * other.rate().unwrap_or(0) as f64
-    };
+    let [own, base] = [row, first].map(|it| it.search.rate().unwrap_or(0) as f64);
     let is_fair = !caveats(results, row).withheld.contains(&MetricKind::Rate);
     if !is_fair || !has_result(&first.search) || !has_result(&row.search) {
         ComparisonVerdict::Withheld
-    } else if leads(&row.search, &first.search) {
+    } else if own > LEAD_MIN * base {
         ComparisonVerdict::Better
-    } else if leads(&first.search, &row.search) {
+    } else if base > LEAD_MIN * own {
         ComparisonVerdict::Worse
+    } else if own.max(base) > MetricKind::Rate.level_max() * own.min(base) {
+        ComparisonVerdict::Undecided
     } else {
-        ComparisonVerdict::Noise
+        ComparisonVerdict::Level
     }
 }
 
@@ -53,7 +53,7 @@ pub fn conclusion(results: &ComparisonResults, row: &SearchRow) -> String {
         let ratio = number(row.search.rate()? as f64 / first.search.rate()? as f64);
         let doubt = match verdict(results, row) {
             ComparisonVerdict::Better | ComparisonVerdict::Worse => "",
-            ComparisonVerdict::Noise | ComparisonVerdict::Uncertain => ", which may be noise",
+            ComparisonVerdict::Level | ComparisonVerdict::Undecided => ", which may be noise",
             ComparisonVerdict::Unjudged | ComparisonVerdict::Withheld => ", but that is no verdict",
         };
         Some(format!("So {} has {ratio} times the rate of {}{doubt}.", row.label, first.label))

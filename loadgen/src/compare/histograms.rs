@@ -1,13 +1,15 @@
-//! The latency histograms of a comparison, and an SVG image of them for places that run no scripts,
-//! such as a README. The image has no background, and its colours suit light and dark pages.
+//! The latency histograms of a comparison, and an SVG image for places that run no scripts, such as
+//! a README. The image shows the p99 against the rate, and the histograms. It has no background,
+//! and its colours suit light and dark pages.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use hdrhistogram::Histogram;
 
+use super::metrics::number;
 use super::plan::CONFIGURATIONS_MAX;
-use super::results::{BenchmarkCase, ComparisonResults, ResultRow, title};
+use super::results::{BenchmarkCase, ComparisonResults, LatencyCurve, ResultRow, title};
 
 /// The bars of a histogram, and the points of a percentile curve, for each factor of 10.
 pub const STEPS_PER_DECADE: i32 = 12;
@@ -21,11 +23,11 @@ const GREY: &str = "#78818c";
 const COLUMNS: usize = 2;
 // Sizes in pixels. A chart is a plot with its title and the labels of its axes.
 const LINE_HEIGHT: usize = 22;
-const CHART_WIDTH: usize = 440;
-const CHART_HEIGHT: usize = 165;
-const PLOT_LEFT: usize = 50;
+const CHART_WIDTH: usize = 450;
+const CHART_HEIGHT: usize = 225;
+const PLOT_LEFT: usize = 55;
 const PLOT_WIDTH: f64 = 365.0;
-const PLOT_HEIGHT: f64 = 100.0;
+const PLOT_HEIGHT: f64 = 160.0;
 
 /// The share of the samples in each bar that has any. Bar 0 is at 1 ms.
 pub type Bars = BTreeMap<i32, f64>;
@@ -76,21 +78,12 @@ impl HistogramChart {
         let left_of = |step: i32| f64::from(step - steps.start()) * bar_width;
         let top_of = |percent: f64| PLOT_HEIGHT * (1.0 - percent / percent_max);
 
-        let mut svg = format!("<text y='-12' font-weight='600'>{}</text>\n", escape(&self.title));
-        let mut grid = String::new();
-        for percent in [0.0, percent_max / 2.0, percent_max] {
-            let y = top_of(percent);
-            grid += &format!("M0 {y}H{PLOT_WIDTH}");
-            svg += &format!("<text x='-6' y='{}' text-anchor='end'>{percent} %</text>\n", y + 4.0);
-        }
-        for step in steps.clone().filter(|step| step % STEPS_PER_DECADE == 0) {
-            let x = left_of(step) + bar_width / 2.0;
-            let y = PLOT_HEIGHT + 18.0;
-            let time = decade_name(step / STEPS_PER_DECADE);
-            grid += &format!("M{x:.1} 0V{PLOT_HEIGHT}");
-            svg += &format!("<text x='{x:.1}' y='{y}' text-anchor='middle'>{time}</text>\n");
-        }
-        svg += &format!("<path d='{grid}' stroke='{GREY}' stroke-opacity='0.25'/>\n");
+        let decades = steps.clone().filter(|step| step % STEPS_PER_DECADE == 0);
+        let mut svg = frame(
+            &self.title,
+            decades.map(|it| (left_of(it) + bar_width / 2.0, decade_name(it / STEPS_PER_DECADE))),
+            [0.0, percent_max / 2.0, percent_max].map(|it| (top_of(it), format!("{it} %"))),
+        );
         for HistogramSeries { colour, bars } in &self.series {
             svg += &format!("<g fill='{colour}' fill-opacity='0.65'>\n");
             for (step, share) in bars {
@@ -108,12 +101,73 @@ impl HistogramChart {
     }
 }
 
-/// An image with a legend, and a chart for each case. All charts have the same latency axis.
+/// The title and the grid of a plot. Each line of the grid has a position in pixels and a label.
+fn frame(
+    title: &str,
+    columns: impl IntoIterator<Item = (f64, String)>,
+    rows: impl IntoIterator<Item = (f64, String)>,
+) -> String {
+    let mut svg = format!("<text y='-12' font-weight='600'>{}</text>\n", escape(title));
+    let mut grid = String::new();
+    for (y, label) in rows {
+        grid += &format!("M0 {y:.1}H{PLOT_WIDTH}");
+        svg += &format!("<text x='-6' y='{:.1}' text-anchor='end'>{label}</text>\n", y + 4.0);
+    }
+    for (x, label) in columns {
+        let y = PLOT_HEIGHT + 18.0;
+        grid += &format!("M{x:.1} 0V{PLOT_HEIGHT}");
+        svg += &format!("<text x='{x:.1}' y='{y}' text-anchor='middle'>{label}</text>\n");
+    }
+    svg + &format!("<path d='{grid}' stroke='{GREY}' stroke-opacity='0.25'/>\n")
+}
+
+/// Draws the p99 on a logarithmic axis against the rate, or returns `None` without points. The
+/// `curves` are in the order of the colours.
+fn draw_curves(workload: &str, curves: &[LatencyCurve<'_>]) -> Option<String> {
+    let points = curves.iter().flat_map(|curve| &curve.points);
+    let rate_max = points.clone().map(|(rate, _)| *rate).max()? as f64;
+    let power_of = |p99_ms: f64| p99_ms.max(1e-3).log10();
+    let decades = points.map(|(_, p99_ms)| power_of(*p99_ms).floor() as i32);
+    let (lowest, highest) = (decades.clone().min()?, decades.max()? + 1);
+    let power = 10_f64.powf((rate_max / 5.0).log10().floor());
+    let step =
+        [1.0, 2.0, 5.0, 10.0].map(|it| it * power).into_iter().find(|it| it * 5.0 >= rate_max)?;
+    let steps = (rate_max / step).ceil();
+    let left_of = |rate: f64| PLOT_WIDTH * rate / (steps * step);
+    let top_of =
+        |power: f64| PLOT_HEIGHT * (f64::from(highest) - power) / f64::from(highest - lowest);
+
+    let rates = (0..=steps as u32).map(|it| f64::from(it) * step);
+    let mut svg = frame(
+        &format!("{workload}: p99 against messages a second"),
+        rates.map(|rate| (left_of(rate), number(rate))),
+        (lowest..=highest).map(|decade| (top_of(decade.into()), decade_name(decade))),
+    );
+    for (index, curve) in curves.iter().enumerate() {
+        let colour = colour(index);
+        let mut line = String::new();
+        for (rate, p99_ms) in &curve.points {
+            let (x, y) = (left_of(*rate as f64), top_of(power_of(*p99_ms)));
+            line += &format!("{x:.1},{y:.1} ");
+            svg += &format!("<circle cx='{x:.1}' cy='{y:.1}' r='3' fill='{colour}'/>\n");
+        }
+        svg += &format!(
+            "<polyline points='{line}' fill='none' stroke='{colour}' stroke-width='2'/>\n"
+        );
+    }
+    Some(svg)
+}
+
+/// An image with a legend, the curves of each workload, and the histograms of each case. All
+/// histograms have the same latency axis.
 pub fn svg(results: &ComparisonResults) -> String {
     let labels = results.labels();
-    let charts: Vec<_> =
+    let histograms: Vec<_> =
         results.pictured_cases().filter_map(|case| HistogramChart::of(case, &labels)).collect();
-    let steps = whole_decades(&charts);
+    let steps = whole_decades(&histograms);
+    let workloads = results.workloads().into_iter();
+    let curves = workloads.filter_map(|it| draw_curves(it, &results.p99_curves(it)));
+    let charts = Vec::from_iter(curves.chain(histograms.iter().map(|it| it.draw(steps.clone()))));
     let charts_top = (labels.len() + 2) * LINE_HEIGHT;
     let width = charts.len().clamp(1, COLUMNS) * CHART_WIDTH;
     let height = charts_top + charts.len().div_ceil(COLUMNS) * CHART_HEIGHT - LINE_HEIGHT;
@@ -131,7 +185,7 @@ pub fn svg(results: &ComparisonResults) -> String {
     for (index, chart) in charts.iter().enumerate() {
         let x = PLOT_LEFT + index % COLUMNS * CHART_WIDTH;
         let y = charts_top + index / COLUMNS * CHART_HEIGHT;
-        svg += &format!("<g transform='translate({x} {y})'>\n{}</g>\n", chart.draw(steps.clone()));
+        svg += &format!("<g transform='translate({x} {y})'>\n{chart}</g>\n");
     }
     svg + "</svg>\n"
 }
@@ -183,11 +237,20 @@ mod tests {
         let svg = chart.draw(-36..=36);
         for expected in [
             ">80 %<",
-            "x='122.5' y='118' text-anchor='middle'>100 µs<",
-            "<rect x='120.0' y='6.2' width='5.0' height='93.8'/>",
-            "x='242.5' y='118' text-anchor='middle'>10 ms<",
-            "<rect x='240.0' y='68.8' width='5.0' height='31.2'/>",
+            "x='122.5' y='178' text-anchor='middle'>100 µs<",
+            "<rect x='120.0' y='10.0' width='5.0' height='150.0'/>",
+            "x='242.5' y='178' text-anchor='middle'>10 ms<",
+            "<rect x='240.0' y='110.0' width='5.0' height='50.0'/>",
         ] {
+            assert!(svg.contains(expected), "{expected} is not in {svg}");
+        }
+    }
+
+    #[test]
+    fn a_point_of_a_curve_stands_at_its_rate_and_its_p99() {
+        let curve = LatencyCurve { label: "a", points: vec![(20_000, 1.0), (70_000, 10.0)] };
+        let svg = draw_curves("w", &[curve]).unwrap();
+        for expected in [">80,000<", ">100 ms<", "points='91.2,160.0 319.4,80.0 '"] {
             assert!(svg.contains(expected), "{expected} is not in {svg}");
         }
     }

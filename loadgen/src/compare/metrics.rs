@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::caveats::{Caveats, MetricKind, share};
 use super::results::{BenchmarkCase, BenchmarkRound, ComparisonResults, ResultRow};
+use super::spread::{RatioFinding, RatioInterval};
 use crate::report::{RunReport, grouped};
 
 /// A column of the table.
@@ -45,6 +46,8 @@ pub const P99: MetricColumn =
     latency("p99", MetricKind::Tail, |round| round.percentile(round.tag(), 0.99));
 pub const P999: MetricColumn =
     latency("p99.9", MetricKind::Tail, |round| round.percentile(round.tag(), 0.999));
+const END_TO_END_P99: MetricColumn =
+    latency("end-to-end p99", MetricKind::Consuming, |round| round.percentile("end-to-end", 0.99));
 /// It counts messages, because their bytes depend on compression and on the size of the batches.
 pub const BROKER_CPU: MetricColumn = MetricColumn {
     name: "broker CPU",
@@ -92,7 +95,7 @@ pub const METRICS: [MetricColumn; 15] = [
     latency("p50", MetricKind::Median, |round| round.percentile(round.tag(), 0.5)),
     P99,
     P999,
-    latency("end-to-end p99", MetricKind::Consuming, |round| round.percentile("end-to-end", 0.99)),
+    END_TO_END_P99,
     latency("end-to-end p99.9", MetricKind::Consuming, |round| {
         round.percentile("end-to-end", 0.999)
     }),
@@ -132,9 +135,10 @@ pub enum ComparisonVerdict {
     Unjudged,
     /// A verdict would mislead, for one of the [`Caveats`].
     Withheld,
-    Noise,
-    /// The ranges are apart, but the rounds are too few to rule out chance.
-    Uncertain,
+    /// The ratio is known to be close to 1.
+    Level,
+    /// The rounds vary too much to tell, so more are needed.
+    Undecided,
     Better,
     Worse,
 }
@@ -144,9 +148,21 @@ pub struct TableCell {
     pub median: String,
     /// The lowest and the highest round. It is empty if they look the same.
     pub range: String,
-    /// The median divided by the first row's.
+    /// The geometric mean of the rounds, divided by the first row's.
     pub ratio: String,
+    /// Where the true ratio lies. It is empty with too few rounds.
+    pub interval: String,
     pub verdict: ComparisonVerdict,
+}
+
+impl TableCell {
+    /// The ratio with its interval, for a sentence.
+    pub fn ratio_with_interval(&self) -> String {
+        match self.interval.as_str() {
+            "" => self.ratio.clone(),
+            interval => format!("{}, {interval}", self.ratio),
+        }
+    }
 }
 
 pub fn cell(case: &BenchmarkCase, row: &ResultRow, metric: &MetricColumn) -> TableCell {
@@ -158,25 +174,29 @@ pub fn cell(case: &BenchmarkCase, row: &ResultRow, metric: &MetricColumn) -> Tab
     let Some((base, kind)) = base.zip(metric.kind) else {
         return TableCell { median, range, ..TableCell::default() };
     };
-    let ratio = own.median() / base.median();
+    let interval = own.interval_to(&base);
     let caveats = Caveats::of(case.rate, [&case.rows[0], row]);
     // The rounds that lack a figure are its worst, such as those that never caught up.
     let lacks_rounds = own.rounds() < row.rounds.len() || base.rounds() < case.rows[0].rounds.len();
     let rounds = case.rows[0].rounds.iter().chain(&row.rounds);
     let is_rate_missed = rounds.flat_map(|it| &it.reports).any(|it| it.is_rate_missed);
-    let verdict = match own.differs_from(&base) {
+    let verdict = match interval.map(|it| it.finding(kind.level_max())) {
         // Only a broker that was behind at the end of the warm-up can exceed a fixed rate.
         _ if kind == MetricKind::Rate && case.rate > 0 && !is_rate_missed => {
             ComparisonVerdict::Unjudged
         }
         _ if lacks_rounds || caveats.withheld.contains(&kind) => ComparisonVerdict::Withheld,
         None => ComparisonVerdict::Unjudged,
-        Some(false) if own.is_apart_from(&base) => ComparisonVerdict::Uncertain,
-        Some(false) => ComparisonVerdict::Noise,
-        Some(true) if (ratio > 1.0) == (kind == MetricKind::Rate) => ComparisonVerdict::Better,
-        Some(true) => ComparisonVerdict::Worse,
+        Some(RatioFinding::Undecided) => ComparisonVerdict::Undecided,
+        Some(RatioFinding::Level) => ComparisonVerdict::Level,
+        Some(RatioFinding::Higher) if kind == MetricKind::Rate => ComparisonVerdict::Better,
+        Some(RatioFinding::Lower) if kind == MetricKind::Rate => ComparisonVerdict::Worse,
+        Some(RatioFinding::Higher) => ComparisonVerdict::Worse,
+        Some(RatioFinding::Lower) => ComparisonVerdict::Better,
     };
-    TableCell { median, range, ratio: format!("× {}", number(ratio)), verdict }
+    let ratio = format!("× {}", number(own.ratio_to(&base)));
+    let bounds = |RatioInterval { low, high }| format!("{} to {}", number(low), number(high));
+    TableCell { median, range, ratio, interval: interval.map(bounds).unwrap_or_default(), verdict }
 }
 
 /// Whether a row is worse than its case's first in any figure. A row that alone cannot keep up is
@@ -189,15 +209,15 @@ pub fn is_worse(case: &BenchmarkCase, row: &ResultRow) -> bool {
         || METRICS.iter().any(|metric| cell(case, row, metric).verdict == ComparisonVerdict::Worse)
 }
 
-/// Whether a case has several rows, and each has a clear verdict on what the case is about: the
-/// rate at full load, and otherwise the p99.
+/// Whether a case has several rows, and each has a verdict on what the case is about: the rate at
+/// full load, and otherwise the p99. No p99 may be in need of more rounds.
 pub fn is_judged(case: &BenchmarkCase) -> bool {
-    let metric = if case.rate == 0 { &RATE } else { &P99 };
-    let has_verdict = |row| match cell(case, row, metric).verdict {
-        ComparisonVerdict::Noise | ComparisonVerdict::Better | ComparisonVerdict::Worse => true,
-        ComparisonVerdict::Unjudged
-        | ComparisonVerdict::Withheld
-        | ComparisonVerdict::Uncertain => false,
+    use ComparisonVerdict::{Better, Level, Undecided, Worse};
+    let main = if case.rate == 0 { &RATE } else { &P99 };
+    let has_verdict = |row| {
+        let verdict = |metric| cell(case, row, metric).verdict;
+        [Level, Better, Worse].contains(&verdict(main))
+            && ![verdict(&P99), verdict(&END_TO_END_P99)].contains(&Undecided)
     };
     case.rows.len() > 1 && case.rows[1..].iter().all(has_verdict)
 }
@@ -209,9 +229,10 @@ pub fn number(value: f64) -> String {
         ..0.1 => format!("{value:.3}"),
         ..9.995 => format!("{value:.2}"),
         ..99.95 => format!("{value:.1}"),
-        ..1e4 => grouped(value.round() as u64),
-        ..1e6 => format!("{}k", number(value / 1e3)),
-        _ => format!("{:.2}M", value / 1e6),
+        _ => {
+            let unit = 10_f64.powf(value.log10().floor() - 2.0).max(1.0);
+            grouped(((value / unit).round() * unit) as u64)
+        }
     }
 }
 
@@ -220,4 +241,13 @@ pub fn metrics(results: &ComparisonResults) -> Vec<&'static MetricColumn> {
     let is_known =
         |metric: &&MetricColumn| results.rows().any(|(_, row)| row.spread(metric.of).is_some());
     METRICS.iter().filter(is_known).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_number_has_three_digits_and_no_prefix_that_could_clash_with_its_unit() {
+        let numbers = [0.0123, 5.506, 99.96, 7684.0, 12_345.0, 3_761_806.0].map(super::number);
+        assert_eq!(numbers, ["0.012", "5.51", "100", "7,680", "12,300", "3,760,000"]);
+    }
 }

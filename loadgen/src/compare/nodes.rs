@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, RESOURCE_BROKER};
 use crate::error::Error;
 use crate::machine::on_cpus;
 use crate::measure::disk::BlockDevice;
-use crate::measure::settings::ReportedSettings;
+use crate::measure::settings::{OR, ReportedSettings};
 use crate::net::control::{ControlConnection, retry};
 use crate::options::RunOptions;
 
@@ -56,6 +56,7 @@ pub struct RunningNodes {
     /// One on each disk. The first also has the logs of the nodes.
     folders: Vec<PathBuf>,
     processes: Vec<Child>,
+    /// Each setting has all values that the nodes have.
     settings: ReportedSettings,
 }
 
@@ -93,9 +94,12 @@ impl RunningNodes {
                 (brokers.len() == count).then_some(()).ok_or_else(incomplete)
             })?;
         }
-        nodes.settings = retry(options.timeout(), || {
-            nodes.read_settings(plan, &mut cluster.connect_to(&clients[0])?)
-        })?;
+        let mut settings = Vec::new();
+        for (address, id) in clients.iter().zip(1..) {
+            let read = || nodes.read_settings(plan, id, &mut cluster.connect_to(address)?);
+            settings.push(retry(options.timeout(), read)?);
+        }
+        nodes.settings = ReportedSettings::merge(settings.iter());
         Ok(nodes)
     }
 
@@ -117,11 +121,12 @@ impl RunningNodes {
         }
     }
 
-    /// What the first node runs with. An option that it does not report counts as it was given.
+    /// What the node `id` runs with. An option that it does not report counts as it was given.
     fn read_settings(
         &self,
         plan: &NodesPlan,
-        first: &mut ControlConnection,
+        id: usize,
+        node: &mut ControlConnection,
     ) -> Result<ReportedSettings, Error> {
         // The topic's `ringlog.durability` tells what has become of --durability.
         let options =
@@ -130,7 +135,7 @@ impl RunningNodes {
         settings.set("version", &plan.version);
         let disks = plan.dirs.iter().filter_map(|dir| BlockDevice::of(dir)).map(|disk| disk.name());
         settings.set("disks", disks.collect::<Vec<_>>().join(" + "));
-        let serving = self.log_lines(1).into_iter().find(|line| line["message"] == "serving");
+        let serving = self.log_lines(id).into_iter().find(|line| line["message"] == "serving");
         let serving = serving.ok_or_else(incomplete)?;
         for field in SERVING_FIELDS {
             if let Some(value) = serving.get(field) {
@@ -141,7 +146,7 @@ impl RunningNodes {
         if settings.get("fetch-path") == Some("auto") {
             settings.set("fetch-path", "copy");
         }
-        let mut described = first.settings(RESOURCE_BROKER, "1")?;
+        let mut described = node.settings(RESOURCE_BROKER, &id.to_string())?;
         described.retain(|it| plan.given.iter().any(|(key, _)| *key == it.name));
         settings.add_described(&described);
         Ok(settings)
@@ -165,6 +170,14 @@ impl RunningNodes {
                 run.set(name, value);
             }
         }
+    }
+
+    /// A warning for each setting in which the nodes differ from each other.
+    pub fn differences(&self) -> impl Iterator<Item = String> {
+        let mixed = self.settings.0.iter().filter(|(_, values)| values.contains(OR));
+        mixed.map(|(name, values)| {
+            format!("The nodes differed from each other in {name}: {values}.")
+        })
     }
 
     /// The first node's warning that the setting with this name has no effect, if there is one.

@@ -1,7 +1,7 @@
 // Draws the comparison. page.rs puts uPlot and the constant `results` in front of this code.
 
 const VERDICTS = {
-  unjudged: '', withheld: 'no verdict', noise: 'within spread', uncertain: 'uncertain', better: 'better', worse: 'worse',
+  unjudged: '', withheld: 'no verdict', level: 'level', undecided: 'needs more rounds', better: 'better', worse: 'worse',
 };
 const LATENCIES = { produce: 'acknowledgement', 'end-to-end': 'producer to consumer', fetch: 'fetch' };
 
@@ -44,10 +44,10 @@ function drawTable() {
       const name = addLabel(line, row.label);
       if (row.failed) add(name, 'span', { textContent: ' failed', className: 'worse' });
       if (!haveOneSetup) add(name, 'small', { textContent: setupOf(row) });
-      for (const { median, range, ratio, verdict } of row.cells) {
+      for (const { median, range, ratio, interval, verdict } of row.cells) {
         const cell = add(line, 'td', { textContent: median || '–' });
         add(cell, 'small', { textContent: range || '\u00a0' });
-        for (const textContent of [ratio, VERDICTS[verdict]]) add(cell, 'small', { textContent, className: verdict });
+        for (const textContent of [ratio, interval, VERDICTS[verdict]]) add(cell, 'small', { textContent, className: verdict });
       }
     }
   }
@@ -142,13 +142,11 @@ function drawTimelines({ title, rows }) {
   drawChart('timelines', `${title}: p99`, x, LATENCY, lines((it) => (it?.messages ? it.p99_ms : null)));
 }
 
-// Each of the `points` has a label, a rate and a p99. Returns whether they make a curve.
-function drawCurve(parent, { name, points, highest }) {
-  const rates = distinct(points.map(([, rate]) => rate)).sort((one, other) => one - other);
-  if (rates.length < 2) return false;
-  const values = [0, ...rates];
-  const worst = (label, rate) => Math.max(0, ...points.filter((it) => it[0] === label && it[1] === rate).map((it) => it[2])) || null;
-  const lines = labels.map((label) => ({ label, values: values.map((rate) => worst(label, rate)) }));
+// Each point of the `curves` is a rate and a p99. Returns whether there are any.
+function drawCurve(parent, { name, curves, highest }) {
+  if (curves.length === 0) return false;
+  const values = distinct([0, ...curves.flatMap(({ points }) => points.map(([rate]) => rate))]).sort((one, other) => one - other);
+  const lines = curves.map(({ label, points }) => ({ label, values: values.map((rate) => new Map(points).get(rate) || null) }));
   if (highest[0]?.goal) lines.push({ label: 'the goal', values: values.map(() => highest[0].goal) });
   const style = (label) => (labels.includes(label)
     ? { spanGaps: true, points: { show: true, size: 7, fill: colour(label) } }
@@ -196,9 +194,6 @@ for (const list of ['conclusions', 'warnings']) {
   results[list].forEach((textContent) => add(list, 'li', { textContent }));
 }
 for (const text of ['origin', 'searches']) document.getElementById(text).textContent = results[text];
-if (results.warnings.length > 0) {
-  document.getElementById('doubts').textContent = `Warnings about these runs: ${results.warnings.length}`;
-}
 for (const it of results.cases) {
   drawSettings(it);
   drawTimelines(it);

@@ -17,14 +17,12 @@ use super::metrics::{
 };
 use super::plan::broker_name;
 use super::results::{
-    self, BenchmarkCase, BenchmarkRound, ComparisonResults, ResultRow, SearchRow, milliseconds,
-    title,
+    self, BenchmarkCase, ComparisonResults, ResultRow, SearchRow, milliseconds, title,
 };
 use super::spread::ROUNDS_MIN;
 use crate::error::Error;
 use crate::measure::settings::OR;
 use crate::report::table;
-use crate::search::RateMissReason;
 
 /// The percentile curve ends at 99.999 %.
 const PERCENTILE_STEPS: u32 = 60;
@@ -102,42 +100,51 @@ fn conclusion(case: &BenchmarkCase, row: &ResultRow) -> Option<Vec<String>> {
     let list = |(verdict, word)| {
         let cells = METRICS.iter().map(|metric| (metric.name, cell(case, row, metric)));
         let cells = cells.filter(|(_, cell)| cell.verdict == verdict);
-        let names: Vec<_> = cells.map(|(name, cell)| format!("{name} ({})", cell.ratio)).collect();
+        let named =
+            |(name, cell): (_, TableCell)| format!("{name} ({})", cell.ratio_with_interval());
+        let names: Vec<_> = cells.map(named).collect();
         (!names.is_empty()).then(|| format!("{word} in {}", names.join(", ")))
     };
-    let lists =
-        [(ComparisonVerdict::Better, "better"), (ComparisonVerdict::Worse, "worse")].map(list);
-    let withheld = list((ComparisonVerdict::Withheld, "There is no verdict on the difference"));
-    let found = match lists.into_iter().flatten().collect::<Vec<_>>().join(", and ") {
+    let lists = [
+        (ComparisonVerdict::Better, "better"),
+        (ComparisonVerdict::Worse, "worse"),
+        (ComparisonVerdict::Level, "level"),
+    ];
+    let found = match lists.into_iter().filter_map(list).collect::<Vec<_>>().join(", and ") {
         _ if row.rounds.len().min(first.rounds.len()) < ROUNDS_MIN => {
             format!("cannot be judged with fewer than {ROUNDS_MIN} rounds")
         }
-        found if found.is_empty() && withheld.is_some() => {
-            "cannot be called better or worse".into()
-        }
-        found if found.is_empty() => {
-            "shows no difference in rate, latency or CPU time beyond the rounds' spread".into()
-        }
+        found if found.is_empty() => "cannot be called better, worse or level".into(),
         found => format!("is {found}"),
     };
     let mut sentences =
         vec![format!("In {title}, compared with {}, {label} {found}.", first.label)];
-    let doubts = list((ComparisonVerdict::Uncertain, "More rounds may confirm a difference"));
-    sentences.extend(doubts.into_iter().chain(withheld).map(|it| it + "."));
+    let open = [
+        (ComparisonVerdict::Undecided, "More rounds are needed to judge the difference"),
+        (ComparisonVerdict::Withheld, "There is no verdict on the difference"),
+    ];
+    sentences.extend(open.into_iter().filter_map(list).map(|it| it + "."));
     sentences.extend(Caveats::of(case.rate, [first, row]).sentences);
-    let change = |ComparedSetting { name, .. }| {
-        let from = first.setting(name)?;
-        row.setting(name).filter(|to| *to != from).map(|to| format!("{name} ({from} → {to})"))
-    };
-    let changes: Vec<_> = settings(case).into_iter().filter_map(change).collect();
-    if !changes.is_empty() {
-        sentences.push(format!("The runs differed in {}.", changes.join(", ")));
-    }
     Some(sentences)
 }
 
+/// Names the settings in which a row differs from its case's first.
+fn differences(case: &BenchmarkCase, row: &ResultRow) -> Option<String> {
+    let change = |ComparedSetting { name, .. }| {
+        let from = case.rows[0].setting(name)?;
+        row.setting(name).filter(|to| *to != from).map(|to| format!("{name} ({from} → {to})"))
+    };
+    let changes: Vec<_> = settings(case).into_iter().filter_map(change).collect();
+    (!changes.is_empty()).then(|| format!("The runs differed in {}.", changes.join(", ")))
+}
+
 fn conclusions(results: &ComparisonResults) -> Vec<String> {
-    results.rows().filter_map(|(case, row)| Some(conclusion(case, row)?.join(" "))).collect()
+    let whole = |(case, row)| {
+        let mut sentences = conclusion(case, row)?;
+        sentences.extend(differences(case, row));
+        Some(sentences.join(" "))
+    };
+    results.rows().filter_map(whole).collect()
 }
 
 /// Each warning once, with the rows and searches that it is about.
@@ -207,7 +214,7 @@ fn figures_with(case: &BenchmarkCase, row: &ResultRow, verdicts: &[ComparisonVer
 
 /// The ratio of a row's rate to the first row's, with the reasons not to take it at face value.
 fn qualified_ratio(case: &BenchmarkCase, row: &ResultRow) -> String {
-    let mut parts = vec![cell(case, row, &RATE).ratio];
+    let mut parts = vec![cell(case, row, &RATE).ratio_with_interval()];
     for side in [&case.rows[0], row] {
         if share(side, |it| it.are_consumers_behind) > 0.0 {
             parts.push(format!("the consumers of {} fell behind", side.label));
@@ -245,11 +252,11 @@ pub fn overview(results: &ComparisonResults) -> Option<String> {
         line.push(figures_with(
             case,
             second,
-            &[ComparisonVerdict::Noise, ComparisonVerdict::Worse],
+            &[ComparisonVerdict::Level, ComparisonVerdict::Worse],
         ));
         let open = [
             ComparisonVerdict::Withheld,
-            ComparisonVerdict::Uncertain,
+            ComparisonVerdict::Undecided,
             ComparisonVerdict::Unjudged,
         ];
         line.push(figures_with(case, second, &open));
@@ -282,7 +289,7 @@ pub fn text(results: &ComparisonResults) -> String {
         text += &format!("\n{table}\n");
     }
     text += "\nEach figure is the median of the rounds, with their range. Volume is after \
-             compression.\n";
+             compression.\nA ratio comes with its 99 % interval.\n";
     if results.cases.iter().any(|case| case.rate == 0) {
         text += "At full load, each latency belongs to a different rate.\n";
     }
@@ -314,12 +321,10 @@ fn row_data(case: &BenchmarkCase, row: &ResultRow, metrics: &[&MetricColumn]) ->
     })
 }
 
-/// What the top of the page shows of a workload: its verdicts, and the p99 of each run at a rate.
-/// A low p99 at a rate that cannot last would flatter, so it is left out.
+/// What the top of the page shows of a workload: its verdicts, and its p99 against the rate.
 fn workload_data(results: &ComparisonResults, workload: &str) -> Value {
     let mut verdicts = Vec::new();
     let mut highest = Vec::new();
-    let mut points = Vec::new();
     for row in results.searches.iter().filter(|row| row.workload == workload) {
         verdicts.push(highest_rates::conclusion(results, row));
         highest.push(json!({
@@ -328,25 +333,10 @@ fn workload_data(results: &ComparisonResults, workload: &str) -> Value {
             "withGoal": highest_rates::with_goal(&row.search),
             "withoutGoal": highest_rates::without_goal(results, row),
         }));
-        let attempts = row.search.attempts.iter();
-        let shown = attempts.filter(|it| matches!(it.miss, None | Some(RateMissReason::Latency)));
-        points.extend(shown.map(|it| (&row.label, it.rate, it.p99_ms)));
     }
     for (case, row) in results.rows().filter(|(case, _)| case.workload == workload) {
-        if (highest.is_empty() || row.failure.is_some())
-            && let Some(mut sentences) = conclusion(case, row)
-        {
-            sentences.truncate(1);
-            if row.failure.is_none() {
-                sentences.extend(Caveats::of(case.rate, [&case.rows[0], row]).sentences);
-            }
-            verdicts.push(sentences.join(" "));
-        }
-        let p99 = |round: &BenchmarkRound| {
-            round.latencies.keys().filter_map(|tag| round.percentile(tag, 0.99)).reduce(f64::max)
-        };
-        if case.rate > 0 && share(row, |it| it.are_disks_behind) == 0.0 {
-            points.extend(row.rounds.iter().filter_map(p99).map(|it| (&row.label, case.rate, it)));
+        if highest.is_empty() || row.failure.is_some() {
+            verdicts.extend(conclusion(case, row).map(|it| it.join(" ")));
         }
     }
     let pictured = results.pictured_cases().filter(|case| case.workload == workload);
@@ -354,13 +344,14 @@ fn workload_data(results: &ComparisonResults, workload: &str) -> Value {
         "name": workload,
         "verdicts": verdicts,
         "highest": highest,
-        "points": points,
+        "curves": results.p99_curves(workload),
         "pictured": pictured.map(|case| title(workload, case.rate)).collect::<Vec<_>>(),
     })
 }
 
 /// Writes the page and the files beside it into `folder`, and returns the path of the page.
-pub fn write(heading: &str, results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Error> {
+pub fn write(results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Error> {
+    let heading = &results.heading;
     let metrics = metrics(results);
     let case_data = |case: &BenchmarkCase| {
         let rows: Vec<_> = case.rows.iter().map(|row| row_data(case, row, &metrics)).collect();
@@ -405,7 +396,7 @@ pub fn write(heading: &str, results: &ComparisonResults, folder: &Path) -> Resul
             .map(|()| path)
     };
     let readme = format!(
-        "# {}\n\n{}{}![Latency histograms](latency.svg)\n{}\n{}\n",
+        "# {}\n\n{}{}![Latencies](latency.svg)\n{}\n{}\n",
         escape(heading),
         highest_rates::overview(results),
         overview(results).unwrap_or_default(),
@@ -421,6 +412,7 @@ pub fn write(heading: &str, results: &ComparisonResults, folder: &Path) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compare::results::BenchmarkRound;
     use crate::measure::hdr_log::{HistogramInterval, LoggedHistograms};
     use crate::measure::meter::{MILLISECOND, histogram};
     use crate::report::RunReport;
@@ -452,14 +444,22 @@ mod tests {
             results.row("w", rate, "a").add(BenchmarkRound::merge(&[log(1.0)]));
             results.row("w", rate, "b").add(BenchmarkRound::merge(&[changed]));
         }
-        let text = conclusions(&results).concat() + &overview(&results).unwrap();
+        let mut text = conclusions(&results).concat() + &overview(&results).unwrap();
+        // All rounds are the same, so each interval is only its ratio.
+        for ratio in ["0.50", "1.00", "2.00"] {
+            text = text.replace(&format!(", {ratio} to {ratio}"), "");
+        }
         assert!(text.contains(expected), "{expected:?} is missing in: {text}");
     }
 
     #[test]
     fn the_same_cpu_time_for_the_same_messages_is_no_difference() {
-        check(1.0, |it| it.work.bytes /= 3, "b shows no difference");
-        check(1.0, |it| it.usage.broker_cpu_seconds = Some(2.0), "worse in broker CPU (× 2.00).");
+        check(1.0, |it| it.work.bytes /= 3, "b is level in rate (× 1.00), p50");
+        check(
+            1.0,
+            |it| it.usage.broker_cpu_seconds = Some(2.0),
+            "worse in broker CPU (× 2.00), and",
+        );
     }
 
     #[test]
@@ -480,7 +480,11 @@ mod tests {
     fn a_figure_that_flatters_one_side_gets_no_verdict() {
         check(0.5, |it| it.is_rate_missed = true, "b is worse in rate (× 0.50). There is no");
         check(2.0, |it| it.rate = 1000, "b is better in p50");
-        check(2.0, |it| it.are_consumers_behind = true, "b cannot be called better or worse");
+        check(
+            2.0,
+            |it| it.are_consumers_behind = true,
+            "b cannot be called better, worse or level",
+        );
         check(0.5, |it| it.is_generator_saturated = true, "b is worse in broker CPU");
         check(2.0, |it| it.is_generator_saturated = true, "b is better in rate (× 2.00), p50");
         check(2.0, |it| it.work.messages_per_second = 1000.0, "b is better in broker CPU");

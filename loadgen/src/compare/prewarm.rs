@@ -64,12 +64,12 @@ fn is_level(speeds: &[f64]) -> bool {
     let third = speeds.len() / 3;
     let last: f64 = speeds.iter().rev().take(third).sum();
     let before: f64 = speeds.iter().rev().skip(third).take(third).sum();
-    last <= before * (1.0 + DIFFERENCE_MIN)
+    last <= before * DIFFERENCE_MIN
 }
 
 /// Whether each of three or more rounds was faster than the one before it.
 pub fn kept_rising(rates: &[f64]) -> bool {
-    rates.len() >= 3 && rates.is_sorted_by(|one, next| *next > one * (1.0 + DIFFERENCE_MIN))
+    rates.len() >= 3 && rates.is_sorted_by(|one, next| *next > one * DIFFERENCE_MIN)
 }
 
 #[cfg(test)]

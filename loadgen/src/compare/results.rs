@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use hdrhistogram::Histogram;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::spread::MetricSamples;
 use crate::error::Error;
@@ -13,9 +13,9 @@ use crate::measure::hdr_log::{self, LoggedHistograms};
 use crate::measure::meter::histogram;
 use crate::measure::settings::{OR, ReportedSettings, any_of};
 use crate::report::{RunReport, grouped};
-use crate::search::{RateSearch, SearchState};
+use crate::search::{RateMissReason, RateSearch, SearchState};
 
-/// The file beside the page from which `--extend` reads the results.
+/// The file beside the page that has all results, for `--extend` and for `ringlog-loadgen page`.
 pub const FILE: &str = "results.json";
 
 /// One second of a round.
@@ -29,20 +29,29 @@ pub struct TimelinePoint {
 #[derive(Default, Deserialize, Serialize)]
 pub struct BenchmarkRound {
     /// The report of each load machine. There is at least one.
-    #[serde(skip)]
     pub reports: Vec<RunReport>,
     /// What the run really had.
     pub settings: ReportedSettings,
     /// The mean number of messages that waited for an answer.
     pub in_flight: f64,
     /// All samples of each kind of latency, by its tag.
-    #[serde(skip)]
-    pub latencies: BTreeMap<String, Histogram<u64>>,
-    /// The file beside the page that has the report and the samples, unless they came from `--log`.
-    pub log: Option<String>,
+    #[serde(serialize_with = "write_latencies", deserialize_with = "read_latencies")]
+    pub latencies: TaggedLatencies,
     /// The complete seconds of the producers, or of the consumers if there are no producers.
     pub timeline: Vec<TimelinePoint>,
     pub failure: Option<String>,
+}
+
+type TaggedLatencies = BTreeMap<String, Histogram<u64>>;
+
+fn write_latencies<S: Serializer>(all: &TaggedLatencies, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(all.iter().map(|(tag, latencies)| (tag, hdr_log::encode(latencies))))
+}
+
+fn read_latencies<'a, D: Deserializer<'a>>(from: D) -> Result<TaggedLatencies, D::Error> {
+    let encoded = BTreeMap::<String, String>::deserialize(from)?.into_iter();
+    let decoded = encoded.map(|(tag, text)| Some((tag, hdr_log::decode(&text)?)));
+    decoded.collect::<Option<_>>().ok_or_else(|| de::Error::custom("a histogram is damaged"))
 }
 
 impl BenchmarkRound {
@@ -226,9 +235,19 @@ pub struct SearchRow {
     pub search: RateSearch,
 }
 
+/// The p99 of one configuration in milliseconds, by the messages per second.
+#[derive(Serialize)]
+pub struct LatencyCurve<'a> {
+    pub label: &'a str,
+    /// In ascending order of the rates.
+    pub points: Vec<(u64, f64)>,
+}
+
 /// All cases, in the order in which they were measured.
 #[derive(Default, Deserialize, Serialize)]
 pub struct ComparisonResults {
+    /// The title of the page.
+    pub heading: String,
     pub cases: Vec<BenchmarkCase>,
     #[serde(default)]
     pub searches: Vec<SearchRow>,
@@ -242,27 +261,51 @@ impl ComparisonResults {
     /// Reads what an earlier comparison has left in `folder`.
     ///
     /// # Errors
-    /// The results or their logs cannot be read, or the page was made with `--log`.
+    /// The file cannot be read, or this version has not written it.
     pub fn read(folder: &Path) -> Result<ComparisonResults, Error> {
         let path = folder.join(FILE);
+        let failed = |error| Error::io(format!("read {}", path.display()), error);
         let parsed = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        let mut results: ComparisonResults =
-            parsed.map_err(|error| Error::io(format!("read {}", path.display()), error))?;
-        let rows = results.cases.iter_mut().flat_map(|case| &mut case.rows);
-        for round in rows.flat_map(|row| &mut row.rounds) {
-            let Some(log) = &round.log else {
-                return Err(Error::Usage("--extend cannot add to a page of --log".into()));
-            };
-            let logged = BenchmarkRound::merge(&[hdr_log::read(&folder.join(log))?]);
-            round.reports = logged.reports;
-            round.latencies = logged.latencies;
+        let mut results: ComparisonResults = parsed.map_err(failed)?;
+        let lacks_report = |row: &ResultRow| row.rounds.iter().any(|it| it.reports.is_empty());
+        if results.cases.iter().any(|it| it.rows.is_empty() || it.rows.iter().any(lacks_report)) {
+            return Err(failed(std::io::Error::other("it is damaged")));
         }
-        results
-            .cases
-            .iter_mut()
-            .flat_map(|case| &mut case.rows)
-            .for_each(ResultRow::merge_settings);
+        for case in &mut results.cases {
+            case.rows.iter_mut().for_each(ResultRow::merge_settings);
+        }
         Ok(results)
+    }
+
+    /// The worst p99 at each rate that the configurations have run in a workload, or nothing if
+    /// that is only one rate. A rate that cannot last is left out, because its p99 would flatter.
+    pub fn p99_curves(&self, workload: &str) -> Vec<LatencyCurve<'_>> {
+        let mut runs: Vec<(&str, u64, f64)> = Vec::new();
+        for row in self.searches.iter().filter(|row| row.workload == workload) {
+            let attempts = row.search.attempts.iter();
+            let shown =
+                attempts.filter(|it| matches!(it.miss, None | Some(RateMissReason::Latency)));
+            runs.extend(shown.map(|it| (&*row.label, it.rate, it.p99_ms)));
+        }
+        for (case, row) in self.rows().filter(|(it, _)| it.workload == workload && it.rate > 0) {
+            let mut reports = row.rounds.iter().flat_map(|round| &round.reports);
+            if reports.all(|report| !report.are_disks_behind) {
+                let all = row.rounds.iter().flat_map(|round| round.latencies.values());
+                let p99s = all.filter(|it| !it.is_empty()).map(|it| milliseconds(it, 0.99));
+                runs.extend(p99s.map(|p99| (&*row.label, case.rate, p99)));
+            }
+        }
+        if runs.iter().all(|run| run.1 == runs[0].1) {
+            return Vec::new();
+        }
+        let curve = |label| {
+            let mut points = BTreeMap::new();
+            for (_, rate, p99) in runs.iter().filter(|run| run.0 == label) {
+                points.entry(*rate).and_modify(|worst| *worst = p99.max(*worst)).or_insert(*p99);
+            }
+            LatencyCurve { label, points: points.into_iter().collect() }
+        };
+        self.labels().into_iter().map(curve).collect()
     }
 
     /// Adds a search, or replaces its earlier state.

@@ -1,13 +1,17 @@
-//! The spread of a figure between rounds, and whether a difference is larger than that.
+//! The spread of a figure between rounds, and what it allows to say about the ratio of two figures.
 
-/// The values of Student's t that chance exceeds once in 100 cases, for 3, 4, 5, 6 and 7 rounds.
-const T_LIMITS: [f64; 5] = [4.60, 3.71, 3.36, 3.17, 3.05];
-/// A smaller relative difference is never reported, however steady the rounds are.
-pub const DIFFERENCE_MIN: f64 = 0.03;
-/// If the ranges are further apart than this factor, more rounds are worth their time.
-const GAP_MIN: f64 = 1.25;
+use statrs::distribution::{ContinuousCDF, StudentsT};
+use statrs::statistics::Statistics;
+
+/// The share of the intervals that contain the true ratio. A comparison judges up to 9 figures, so
+/// chance makes one of them worse in less than 5 % of the comparisons.
+const CONFIDENCE: f64 = 0.99;
+/// A smaller factor is never called a difference, however steady the rounds are.
+pub const DIFFERENCE_MIN: f64 = 1.03;
 /// Fewer rounds say too little about their spread.
 pub const ROUNDS_MIN: usize = 3;
+/// The intervals of so many rounds are half as wide as those of [`ROUNDS_MIN`].
+pub const ROUNDS_DEFAULT: u16 = 5;
 
 /// The values of one figure in all rounds, in ascending order. There is at least one.
 pub struct MetricSamples(Vec<f64>);
@@ -35,50 +39,124 @@ impl MetricSamples {
         f64::midpoint(self.0[(self.rounds() - 1) / 2], self.0[self.rounds() / 2])
     }
 
-    /// The mean of the logarithms, and the variance of that mean. Noise scales with the value.
-    fn logarithms(&self) -> (f64, f64) {
-        let logarithms = self.0.iter().map(|it| it.max(1e-9).ln());
-        let count = self.rounds() as f64;
-        let mean = logarithms.clone().sum::<f64>() / count;
-        (mean, logarithms.map(|it| (it - mean).powi(2)).sum::<f64>() / (count - 1.0) / count)
+    /// Noise scales with the value, so all statistics use logarithms.
+    fn logarithms(&self) -> impl Iterator<Item = f64> {
+        self.0.iter().map(|it| it.max(1e-9).ln())
     }
 
-    /// Whether a clear gap lies between the two ranges.
-    pub fn is_apart_from(&self, other: &MetricSamples) -> bool {
-        self.low().max(other.low()) > GAP_MIN * self.high().min(other.high())
+    /// The ratio of the geometric mean of these rounds to that of `base`.
+    pub fn ratio_to(&self, base: &MetricSamples) -> f64 {
+        (self.logarithms().mean() - base.logarithms().mean()).exp()
     }
 
-    /// Whether the two differ by more than their spread, or `None` with too few rounds. Separate
-    /// ranges are not enough: with 3 rounds, chance gives those in one of ten cases.
-    pub fn differs_from(&self, other: &MetricSamples) -> Option<bool> {
-        let extra_rounds = self.rounds().min(other.rounds()).checked_sub(ROUNDS_MIN)?;
-        let limit = T_LIMITS[extra_rounds.min(T_LIMITS.len() - 1)];
-        let (mean, variance) = self.logarithms();
-        let (other_mean, other_variance) = other.logarithms();
-        let noise = limit * (variance + other_variance).sqrt();
-        Some((mean - other_mean).abs() > noise.max(DIFFERENCE_MIN))
+    /// Welch's interval for [`MetricSamples::ratio_to`], or `None` with too few rounds. An outlier
+    /// widens it, so that it leads to no verdict instead of a wrong one.
+    pub fn interval_to(&self, base: &MetricSamples) -> Option<RatioInterval> {
+        if self.rounds().min(base.rounds()) < ROUNDS_MIN {
+            return None;
+        }
+        let variance_of_mean = |it: &Self| it.logarithms().variance() / it.rounds() as f64;
+        let variance = variance_of_mean(self) + variance_of_mean(base);
+        let term = |it: &Self| variance_of_mean(it).powi(2) / (it.rounds() - 1) as f64;
+        let freedom = variance.powi(2) / (term(self) + term(base));
+        // Rounds without any spread have no degrees of freedom, and need none.
+        let quantile = |it: StudentsT| it.inverse_cdf(f64::midpoint(1.0, CONFIDENCE));
+        let factor =
+            (StudentsT::new(0.0, 1.0, freedom).map_or(0.0, quantile) * variance.sqrt()).exp();
+        let ratio = self.ratio_to(base);
+        Some(RatioInterval { low: ratio / factor, high: ratio * factor })
+    }
+}
+
+/// The range in which the true ratio of two figures lies.
+#[derive(Clone, Copy, Debug)]
+pub struct RatioInterval {
+    pub low: f64,
+    pub high: f64,
+}
+
+/// What a [`RatioInterval`] shows.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum RatioFinding {
+    Higher,
+    Lower,
+    /// The interval is narrow, and contains no large difference.
+    Level,
+    /// The interval allows both no difference and a large one.
+    Undecided,
+}
+
+impl RatioInterval {
+    /// `level_max` is the largest factor, in either direction, that a level figure may have.
+    pub fn finding(self, level_max: f64) -> RatioFinding {
+        let ratio = (self.low * self.high).sqrt();
+        if self.low > 1.0 && ratio > DIFFERENCE_MIN {
+            RatioFinding::Higher
+        } else if self.high < 1.0 && ratio < 1.0 / DIFFERENCE_MIN {
+            RatioFinding::Lower
+        } else if self.high <= level_max && self.low >= 1.0 / level_max {
+            RatioFinding::Level
+        } else {
+            RatioFinding::Undecided
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::RatioFinding::{Higher, Level, Lower, Undecided};
     use super::*;
 
+    const LEVEL_MAX: f64 = 1.25;
+
+    fn judge(base: &[f64], own: &[f64]) -> Option<RatioFinding> {
+        let [base, own] = [base, own].map(|it| MetricSamples::of(it.iter().copied()).unwrap());
+        own.interval_to(&base).map(|it| it.finding(LEVEL_MAX))
+    }
+
     #[test]
-    fn noise_is_rarely_a_difference_and_a_doubling_nearly_always() {
+    fn only_a_narrow_interval_is_level() {
+        assert_eq!(judge(&[311.0, 337.0, 3009.0], &[2008.0, 2010.0, 2013.0]), Some(Undecided));
+        assert_eq!(judge(&[60.0, 110.0, 250.0], &[130.0, 280.0, 330.0]), Some(Undecided));
+        assert_eq!(judge(&[98.0, 100.0, 103.0], &[99.0, 101.0, 102.0]), Some(Level));
+        assert_eq!(judge(&[100.0; 3], &[102.0; 3]), Some(Level));
+        assert_eq!(judge(&[100.0; 3], &[90.0; 3]), Some(Lower));
+        assert_eq!(judge(&[100.0; 2], &[900.0; 5]), None);
+    }
+
+    /// The share of 1,000 comparisons with the `wanted` finding, if the true ratio is `factor`. The
+    /// rounds have this relative `noise`, and the share `outliers` is 2 to 10 times as high.
+    fn share(rounds: usize, noise: f64, outliers: f64, factor: f64, wanted: RatioFinding) -> f64 {
         let mut random = fastrand::Rng::with_seed(1);
-        let mut draw = |rounds, factor: f64| {
-            let value = |_| factor * (0.7 + 0.2 * (random.f64() + random.f64() + random.f64()));
-            MetricSamples::of((0..rounds).map(value)).unwrap()
+        let mut value = |factor: f64| {
+            let normal = (0..12).map(|_| random.f64()).sum::<f64>() - 6.0;
+            let outlier = if random.f64() < outliers { 2.0 + 8.0 * random.f64() } else { 1.0 };
+            factor * outlier * (noise * normal).exp()
         };
-        assert_eq!(draw(2, 1.0).differs_from(&draw(5, 9.0)), None);
-        for rounds in [3, 5, 20] {
-            let [same, doubled] = [1.0, 2.0].map(|factor| {
-                let differs =
-                    |_: &_| draw(rounds, 1.0).differs_from(&draw(rounds, factor)).unwrap();
-                (0..2000).filter(differs).count()
-            });
-            assert!(same < 35 && doubled > 1900, "{rounds} rounds: {same} and {doubled} of 2000");
+        let found = (0..1000).filter(|_| {
+            let [base, own] =
+                [1.0, factor].map(|it| Vec::from_iter((0..rounds).map(|_| value(it))));
+            judge(&base, &own) == Some(wanted)
+        });
+        found.count() as f64 / 1000.0
+    }
+
+    #[test]
+    fn noise_and_outliers_rarely_cause_a_wrong_verdict() {
+        for rounds in [ROUNDS_MIN, ROUNDS_DEFAULT.into(), 10] {
+            for (noise, outliers) in [(0.03, 0.0), (0.1, 0.1), (0.3, 0.0), (0.05, 0.3)] {
+                let false_worse = share(rounds, noise, outliers, 1.0, Higher);
+                let false_level = share(rounds, noise, outliers, LEVEL_MAX, Level);
+                let case = format!("{rounds} rounds, noise {noise}, outliers {outliers}");
+                assert!(false_worse < 0.025, "{case}: {false_worse} are worse");
+                assert!(false_level < 0.025, "{case}: {false_level} are level");
+            }
         }
+    }
+
+    #[test]
+    fn the_default_rounds_decide_on_a_quiet_machine() {
+        assert!(share(ROUNDS_DEFAULT.into(), 0.15, 0.0, 2.0, Higher) > 0.95);
+        assert!(share(ROUNDS_DEFAULT.into(), 0.05, 0.0, 1.0, Level) > 0.9);
     }
 }

@@ -25,12 +25,23 @@ const HEAD: &str = "#[Histogram log format version 1.3]\n\
     \"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n";
 const REPORT_PREFIX: &str = "#Report: ";
 
+/// A histogram in HdrHistogram's compressed form, as Base64.
+pub(crate) fn encode(latencies: &Histogram<u64>) -> String {
+    let mut bytes = Vec::new();
+    V2DeflateSerializer::new().serialize(latencies, &mut bytes).expect("no count reaches 2^63");
+    BASE64_STANDARD.encode(bytes)
+}
+
+/// The reverse of [`encode`], or `None` if the text is damaged.
+pub(crate) fn decode(text: &str) -> Option<Histogram<u64>> {
+    Deserializer::new().deserialize(&mut &BASE64_STANDARD.decode(text).ok()?[..]).ok()
+}
+
 /// A log that is being written. The first failure is kept until the end, so that a full disk does
 /// not disturb the run.
 pub struct HdrLog {
     path: PathBuf,
     file: io::Result<File>,
-    serializer: V2DeflateSerializer,
 }
 
 impl HdrLog {
@@ -38,17 +49,15 @@ impl HdrLog {
     pub fn create(path: &Path) -> Result<HdrLog, Error> {
         let failed = |error| Error::io(format!("create {}", path.display()), error);
         let file = Ok(File::create(path).map_err(failed)?);
-        let mut log = HdrLog { path: path.into(), file, serializer: V2DeflateSerializer::new() };
+        let mut log = HdrLog { path: path.into(), file };
         log.append(HEAD);
         Ok(log)
     }
 
     /// Appends the `latencies` of one second. `tag` must not contain a comma or a space.
     pub fn write(&mut self, tag: &str, second: u64, latencies: &Histogram<u64>) {
-        let mut bytes = Vec::new();
-        self.serializer.serialize(latencies, &mut bytes).expect("no count reaches 2^63");
         let max_ms = latencies.max() as f64 / 1e6;
-        let text = BASE64_STANDARD.encode(bytes);
+        let text = encode(latencies);
         self.append(&format!("Tag={tag},{second}.000,1.000,{max_ms:.3},{text}\n"));
     }
 
@@ -102,11 +111,10 @@ pub fn read(path: &Path) -> Result<LoggedHistograms, Error> {
     for (entry, number) in IntervalLogIterator::new(text.as_bytes()).zip(1..) {
         let damaged = || failed(io::Error::other(format!("entry {number} is damaged")));
         let LogEntry::Interval(line) = entry.map_err(|_| damaged())? else { continue };
-        let raw = BASE64_STANDARD.decode(line.encoded_histogram()).map_err(|_| damaged())?;
         logged.intervals.push(HistogramInterval {
             tag: line.tag().ok_or_else(damaged)?.as_str().into(),
             second: line.start_timestamp().as_secs(),
-            latencies: Deserializer::new().deserialize(&mut &raw[..]).map_err(|_| damaged())?,
+            latencies: decode(line.encoded_histogram()).ok_or_else(damaged)?,
         });
     }
     Ok(logged)

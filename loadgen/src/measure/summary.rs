@@ -161,7 +161,8 @@ impl RunReport {
             ),
             (
                 self.is_generator_saturated,
-                "A worker of the generator was over 90 % busy, so it may have been the limit.",
+                "A worker of the generator was busy or waited for a CPU over 90 % of the time, so \
+                 it may have been the limit.",
             ),
             (
                 self.is_generator_late(),
