@@ -120,8 +120,8 @@ install_go_and_node() {
     has_new_go
 }
 
-# The commit of the last release, from which the upgrade is tested. This is version 0.3.0.
-last_release=${RINGLOG_UPGRADE_FROM:-c8ea25a70730}
+# The commit of the last release, from which the upgrade is tested. This is version 0.4.0.
+last_release=${RINGLOG_UPGRADE_FROM:-0760c94fbf6e}
 old_version=(--from "$last_release")
 [[ ! -f $last_release ]] || old_version=(--old "$last_release")
 
