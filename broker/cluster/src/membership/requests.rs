@@ -41,7 +41,7 @@ const ROUTINE_ERRORS: [ErrorCode; 11] = [
     ErrorCode::UnknownTopicOrPartition,
 ];
 
-/// Logs why the controller refuses the broker's requests. It has the last error of each API.
+/// Logs why the controller refuses the broker's requests. It remembers each API's last error.
 #[derive(Default)]
 pub struct RefusalLog(BTreeMap<i16, Option<ErrorCode>>);
 

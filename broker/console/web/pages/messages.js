@@ -119,7 +119,7 @@ const List = ({ topic, rows }) => html`
 
 function Tools({ topic, form, onSubmit }) {
   const [draft, setDraft] = useState(form);
-  // A later effect would wipe what was typed right after a choice.
+  // `useEffect` runs so late that it can erase what the user has typed after choosing a mode.
   useLayoutEffect(() => setDraft(form), [form]);
   const bound = (name) => ({
     value: draft[name],

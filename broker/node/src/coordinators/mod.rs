@@ -444,7 +444,8 @@ impl Coordinators {
         self.memory.set_requester(caller.and_then(|it| it.requester.clone()));
         let batch_bytes = cx.logs.get(log_key).map_or(0, |it| {
             let segment_bytes = it.partition.log.config().segment_bytes as usize;
-            // `max.message.bytes` applies after the compression, when a decision cannot be undone.
+            // The compressed size is known only when the decision can no longer be undone. So
+            // `max.message.bytes` does not limit a batch that will be compressed.
             match coordinator.compression {
                 Compression::None => segment_bytes.min(it.partition.rules.message_bytes_max),
                 _ => segment_bytes,
