@@ -479,7 +479,7 @@ impl ProducerState {
             let last = first + due.count() - 1;
             log.push(&AcknowledgedBatch { producer, partition, first, last, base_offset });
         }
-        if let Some(arrivals) = cx.shared.arrivals.as_ref().filter(|_| base_offset >= 0) {
+        if let Some(arrivals) = &cx.shared.arrivals {
             let meter = &mut cx.second.end_to_end;
             arrivals.of(number).acknowledged(cx.now, base_offset, due, bytes, meter);
         }

@@ -42,6 +42,16 @@ fn what_was_refused_is_sent_again_in_order() {
 }
 
 #[test]
+fn a_batch_that_is_acknowledged_without_an_offset_has_a_latency_for_each_group() {
+    let broker = Broker::start(1);
+    broker.state().batch_errors = [ErrorCode::DuplicateSequenceNumber].into();
+    let report =
+        run(&broker, "--partitions 1 --messages 50 --batch-messages 5 --groups 2 --verify");
+    assert_eq!(report.counts.verification.unwrap().verified, 100);
+    assert_eq!(report.end_to_end_latency.unwrap().count, 100);
+}
+
+#[test]
 fn errors_that_no_retry_can_mend_end_the_run() {
     let broker = Broker::start(1);
     broker.state().batch_errors = [ErrorCode::OutOfOrderSequenceNumber].into();

@@ -84,6 +84,9 @@ impl EndToEndTracker {
 
 impl TrackedPartition {
     /// The broker has acknowledged a batch of `bytes` at `base_offset`.
+    ///
+    /// The offset is -1 if the broker had taken the batch in an earlier attempt, and no longer knows
+    /// where. No read can be matched with such a batch, so it counts as read when it is acknowledged.
     pub fn acknowledged(
         &mut self,
         now: Nanos,
@@ -92,6 +95,10 @@ impl TrackedPartition {
         bytes: u64,
         meter: &mut TrafficMeter,
     ) {
+        if base_offset < 0 {
+            self.reads.iter().for_each(|_| meter.arrived(now, &due, bytes));
+            return;
+        }
         let end = base_offset.saturating_add_unsigned(due.count());
         self.end = self.end.max(end);
         let mut groups_missing = 0;

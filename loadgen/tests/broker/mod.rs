@@ -338,6 +338,10 @@ fn produce(node: &Broker, version: i16, request: produce::ProduceRequest) -> imp
             let leader = (data.index as usize).checked_rem(node.alive(&state));
             let taken = match state.batch_errors.pop_front().filter(|code| !code.is_none()) {
                 _ if leader != Some(node.id) => Err(ErrorCode::NotLeaderOrFollower),
+                // The answer pretends that an earlier attempt has brought the batch.
+                Some(code @ ErrorCode::DuplicateSequenceNumber) => {
+                    state.append(data.index, records, is_transactional, implicit).and(Err(code))
+                }
                 Some(code) => Err(code),
                 None => state.append(data.index, records, is_transactional, implicit),
             };
