@@ -1,17 +1,19 @@
 //! A rolling upgrade under load, and the rollback. An older Ringlog founds a cluster of three
 //! nodes, which then change to this version one at a time, and change back. The steps are those of
-//! `broker/docs/operating/upgrading.md`.
+//! `broker/docs/operating/upgrading.md`. A second cluster changes its version after kills.
 //!
-//! No acknowledged record may be lost or duplicated, no client may see an error, and the replicas
-//! must have the same bytes.
+//! No acknowledged record may be lost or duplicated, and the replicas must have the same bytes.
+//! Without kills, no client may see an error.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
+use ringlog_testkit::process::Signal;
 use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
-use super::harness::{Cluster, Kind, Options, Quorum, Topology, require};
+use super::harness::{Cluster, Kind, Options, Quorum, Topology, comma_separated, require};
 use super::replicas::{self, Until};
 use super::workload::{ClientErrors, PROTOCOLS, Workload};
 use crate::promises::Promises;
@@ -44,16 +46,24 @@ pub fn run(
     for (name, program) in [("old version", &old), ("new version", &new)] {
         promises.note(name, ringlog(program, &["--version"])?.trim().into());
     }
-    let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
-    let options = Options { program: Some(old.clone()), ..Options::default() };
-    let mut cluster = Cluster::start(workspace, &topology, options)?;
-    require_runs(&cluster, 1, &old)?;
+    with_stops(workspace, &old, &new, promises)?;
+    with_kills(workspace, &old, &new, promises)
+}
+
+/// Changes the version of each node after a clean stop.
+fn with_stops(
+    workspace: &Workspace,
+    old: &Path,
+    new: &Path,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
+    let mut cluster = found_cluster(workspace, old)?;
     let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
-    for (part, program) in [("upgrade", &new), ("rollback", &old)] {
+    for (part, program) in [("upgrade", new), ("rollback", old)] {
         promises.part = part;
-        cluster.use_program(program);
         for id in cluster.ids() {
-            change_node(&mut cluster, id, program, promises)?;
+            cluster.stop_broker(id)?;
+            start_nodes(&mut cluster, &[id], program, promises)?;
             // Both versions must understand the metadata that the active controller writes now.
             cluster.create_topic(&format!("{part}-{id}"), "--partitions 2")?;
             workload.await_progress(&mut cluster)?;
@@ -67,23 +77,68 @@ pub fn run(
     replicas::finish(cluster, promises)
 }
 
-/// Restarts a node with `program`, and lets it lead its partitions again.
-fn change_node(
+/// Changes the version after `kill -9`, so that each version recovers the files of the other one.
+/// The nodes are also killed all at once, because a running peer would replace what a recovery loses.
+fn with_kills(
+    workspace: &Workspace,
+    old: &Path,
+    new: &Path,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
+    promises.part = "start";
+    let mut cluster = found_cluster(workspace, old)?;
+    let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
+    // The prober moves partitions, which leaves their records in the journals of several shards.
+    cluster.probe()?;
+    let all = cluster.ids();
+    for (part, at_once) in [("single kills", 1), ("kills of all", all.len())] {
+        promises.part = part;
+        for program in [new, old] {
+            for ids in all.chunks(at_once) {
+                ids.iter().try_for_each(|id| cluster.server(*id).signal(Signal::STOP))?;
+                ids.iter().try_for_each(|id| cluster.kill_broker(*id))?;
+                start_nodes(&mut cluster, ids, program, promises)?;
+                workload.await_progress(&mut cluster)?;
+            }
+            replicas::compare(&mut cluster, Until::HighWatermark, promises)?;
+        }
+    }
+    promises.part = "end";
+    workload.finish(&mut cluster, ClientErrors::Allowed, promises)?;
+    replicas::finish(cluster, promises)
+}
+
+/// Starts a new cluster of three combined nodes that run `program`.
+fn found_cluster<'a>(workspace: &'a Workspace, program: &Path) -> Result<Cluster<'a>, Failure> {
+    let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
+    let options = Options { program: Some(program.into()), ..Options::default() };
+    let cluster = Cluster::start(workspace, &topology, options)?;
+    require_runs(&cluster, 1, program)?;
+    Ok(cluster)
+}
+
+/// Starts nodes with `program`, and lets them lead their partitions again.
+fn start_nodes(
     cluster: &mut Cluster<'_>,
-    id: u8,
+    ids: &[u8],
     program: &Path,
     promises: &mut Promises,
 ) -> Result<(), Failure> {
-    cluster.stop_broker(id)?;
-    let start = cluster.start_broker(id, Kind::Ringlog)?;
-    require_runs(cluster, id, program)?;
+    let began = Instant::now();
+    cluster.use_program(program);
+    ids.iter().try_for_each(|id| cluster.spawn_broker(*id, Kind::Ringlog))?;
+    for id in ids {
+        cluster.await_serving(*id)?;
+        require_runs(cluster, *id, program)?;
+    }
+    let start = began.elapsed();
     cluster.wait_until("ringlog cluster status reports a healthy cluster", |it| {
         ringlog(program, &["cluster", "status", "--bootstrap-server", &it.bootstrap()]).map(drop)
     })?;
     cluster.elect_preferred()?;
     let (active, epoch) = cluster.await_quorum()?;
     let found = format!("serves after {start:.1?}; controller {active} leads epoch {epoch}");
-    promises.note(&format!("node {id}"), found);
+    promises.note(&format!("node {}", comma_separated(ids.iter())), found);
     Ok(())
 }
 
