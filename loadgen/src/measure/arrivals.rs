@@ -85,8 +85,8 @@ impl EndToEndTracker {
 impl TrackedPartition {
     /// The broker has acknowledged a batch of `bytes` at `base_offset`.
     ///
-    /// The offset is -1 if the broker had taken the batch in an earlier attempt, and no longer knows
-    /// where. No read can be matched with such a batch, so it counts as read when it is acknowledged.
+    /// The offset is -1 if the broker had taken the batch in an earlier attempt, and no longer
+    /// knows where. No read can be matched with such a batch, so it counts as read `now`.
     pub fn acknowledged(
         &mut self,
         now: Nanos,

@@ -78,7 +78,7 @@ fn with_stops(
 }
 
 /// Changes the version after `kill -9`, so that each version recovers the files of the other one.
-/// The nodes are also killed all at once, because a running peer would replace what a recovery loses.
+/// All nodes are also killed at once, because a running peer would replace what a recovery loses.
 fn with_kills(
     workspace: &Workspace,
     old: &Path,
