@@ -69,7 +69,7 @@ pub struct CompareArguments {
     #[arg(long, value_name = "TIME")]
     duration: Option<String>,
     /// Exit with code 4 if a configuration is worse than the first in any figure, and with code 3
-    /// if the rounds do not allow a verdict
+    /// if the rounds do not allow a verdict on the rate or the p99
     #[arg(long)]
     fail_if_worse: bool,
     /// How often each configuration runs. A verdict takes at least 3 rounds, and more make the

@@ -69,7 +69,7 @@ pub const WRITE_AMPLIFICATION: MetricColumn = MetricColumn {
     },
 };
 const DISK_WRITES: MetricColumn = MetricColumn {
-    name: "disk",
+    name: "disk during the load",
     unit: "writes/s",
     kind: None,
     of: |round| round.per_second(|report| report.usage.disk_writes),
@@ -120,7 +120,7 @@ pub const METRICS: [MetricColumn; 15] = [
     WRITE_AMPLIFICATION,
     DISK_WRITES,
     MetricColumn {
-        name: "disk",
+        name: "disk during the load",
         unit: "MB/s",
         kind: None,
         of: |round| Some(round.per_second(|report| report.usage.disk_bytes)? / 1e6),
@@ -199,25 +199,30 @@ pub fn cell(case: &BenchmarkCase, row: &ResultRow, metric: &MetricColumn) -> Tab
     TableCell { median, range, ratio, interval: interval.map(bounds).unwrap_or_default(), verdict }
 }
 
+/// Whether the producers, the consumers or the disks could not keep up with a fixed rate.
+fn is_behind(it: &RunReport) -> bool {
+    it.rate > 0 && (it.is_rate_missed || it.are_consumers_behind || it.are_disks_behind)
+}
+
 /// Whether a row is worse than its case's first in any figure. A row that alone cannot keep up is
 /// worse too, although that costs its figures their verdicts.
 pub fn is_worse(case: &BenchmarkCase, row: &ResultRow) -> bool {
-    let is_behind = |it: &RunReport| {
-        it.rate > 0 && (it.is_rate_missed || it.are_consumers_behind || it.are_disks_behind)
-    };
     share(row, is_behind) > 0.5 && share(&case.rows[0], is_behind) == 0.0
         || METRICS.iter().any(|metric| cell(case, row, metric).verdict == ComparisonVerdict::Worse)
 }
 
 /// Whether a case has several rows, and each has a verdict on what the case is about: the rate at
-/// full load, and otherwise the p99. No p99 may be in need of more rounds.
+/// full load, and otherwise both kinds of p99. No p99 may be in need of more rounds, and no row may
+/// fall behind more often than the first.
 pub fn is_judged(case: &BenchmarkCase) -> bool {
-    use ComparisonVerdict::{Better, Level, Undecided, Worse};
+    use ComparisonVerdict::{Better, Level, Undecided, Withheld, Worse};
     let main = if case.rate == 0 { &RATE } else { &P99 };
+    let is_open = |verdict| verdict == Undecided || verdict == Withheld && case.rate > 0;
     let has_verdict = |row| {
         let verdict = |metric| cell(case, row, metric).verdict;
         [Level, Better, Worse].contains(&verdict(main))
-            && ![verdict(&P99), verdict(&END_TO_END_P99)].contains(&Undecided)
+            && ![&P99, &END_TO_END_P99].into_iter().map(verdict).any(is_open)
+            && share(row, is_behind) <= share(&case.rows[0], is_behind)
     };
     case.rows.len() > 1 && case.rows[1..].iter().all(has_verdict)
 }

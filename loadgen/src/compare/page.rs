@@ -139,7 +139,11 @@ fn differences(case: &BenchmarkCase, row: &ResultRow) -> Option<String> {
 }
 
 fn conclusions(results: &ComparisonResults) -> Vec<String> {
-    let whole = |(case, row)| {
+    let whole = |(case, row): (&BenchmarkCase, &ResultRow)| {
+        if case.rows.len() == 1 && row.failure.is_none() && results.labels().len() > 1 {
+            let title = title(&case.workload, case.rate);
+            return Some(format!("Only {} has run {title}, so nothing is compared.", row.label));
+        }
         let mut sentences = conclusion(case, row)?;
         sentences.extend(differences(case, row));
         Some(sentences.join(" "))
@@ -412,30 +416,33 @@ pub fn write(results: &ComparisonResults, folder: &Path) -> Result<PathBuf, Erro
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compare::metrics::is_judged;
     use crate::compare::results::BenchmarkRound;
     use crate::measure::hdr_log::{HistogramInterval, LoggedHistograms};
     use crate::measure::meter::{MILLISECOND, histogram};
     use crate::report::RunReport;
 
+    /// The log of a run whose figures are all `speed` times as good as the usual ones.
+    fn log(speed: f64) -> LoggedHistograms {
+        let mut report = RunReport { has_producers: true, ..RunReport::default() };
+        report.settings.set("producers", 1);
+        report.settings.set("replication-factor", 1);
+        report.counts.seconds = 1.0;
+        report.usage.broker_cpu_seconds = Some(1.0);
+        report.work.messages_per_second = 1000.0 * speed;
+        report.work.messages = report.work.messages_per_second as u64;
+        report.work.bytes = 100 * report.work.messages;
+        let mut latencies = histogram();
+        latencies.record((100.0 / speed) as u64 * MILLISECOND).unwrap();
+        LoggedHistograms {
+            report,
+            intervals: vec![HistogramInterval { tag: "produce".into(), second: 0, latencies }],
+        }
+    }
+
     /// Compares `b` with `a`. Before the `change`, it is `speed` times as good in every figure.
     #[track_caller]
     fn check(speed: f64, change: fn(&mut RunReport), expected: &str) {
-        let log = |speed: f64| {
-            let mut report = RunReport { has_producers: true, ..RunReport::default() };
-            report.settings.set("producers", 1);
-            report.settings.set("replication-factor", 1);
-            report.counts.seconds = 1.0;
-            report.usage.broker_cpu_seconds = Some(1.0);
-            report.work.messages_per_second = 1000.0 * speed;
-            report.work.messages = report.work.messages_per_second as u64;
-            report.work.bytes = 100 * report.work.messages;
-            let mut latencies = histogram();
-            latencies.record((100.0 / speed) as u64 * MILLISECOND).unwrap();
-            LoggedHistograms {
-                report,
-                intervals: vec![HistogramInterval { tag: "produce".into(), second: 0, latencies }],
-            }
-        };
         let mut results = ComparisonResults::default();
         for _ in 0..ROUNDS_MIN {
             let mut changed = log(speed);
@@ -450,6 +457,55 @@ mod tests {
             text = text.replace(&format!(", {ratio} to {ratio}"), "");
         }
         assert!(text.contains(expected), "{expected:?} is missing in: {text}");
+    }
+
+    /// Five equal rounds of `a` and of `b` with consumers, apart from a change to one round of `b`.
+    fn with_one_changed(round: usize, change: fn(&mut LoggedHistograms)) -> ComparisonResults {
+        let mut results = ComparisonResults::default();
+        for (number, label) in (0..5).flat_map(|number| [(number, "a"), (number, "b")]) {
+            let mut log = log(1.0);
+            log.report.rate = 1000;
+            let latencies = log.intervals[0].latencies.clone();
+            log.intervals.push(HistogramInterval {
+                tag: "end-to-end".into(),
+                second: 0,
+                latencies,
+            });
+            if (number, label) == (round, "b") {
+                change(&mut log);
+            }
+            results.row("w", log.report.rate, label).add(BenchmarkRound::merge(&[log]));
+        }
+        results
+    }
+
+    #[test]
+    fn one_bad_round_is_no_success() {
+        let is_judged = |change| is_judged(&with_one_changed(2, change).cases[0]);
+        assert!(is_judged(|_| {}));
+        assert!(!is_judged(|it| it.intervals.truncate(1)));
+        assert!(!is_judged(|it| it.report.are_disks_behind = true));
+    }
+
+    #[test]
+    fn an_interrupted_round_does_not_count_beside_others() {
+        for round in [0, 4] {
+            let results = with_one_changed(round, |it| {
+                it.report.stopped = true;
+                it.report.warnings.push("The run was stopped.".into());
+            });
+            assert_eq!(results.cases[0].rows[1].rounds.len(), 4);
+            assert!(warnings(&results).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_rate_that_only_one_side_has_run_is_named() {
+        let results = with_one_changed(4, |it| it.report.rate = 2000);
+        assert_eq!(
+            conclusions(&results)[1],
+            "Only b has run w at 2,000/s, so nothing is compared."
+        );
     }
 
     #[test]

@@ -86,6 +86,11 @@ impl BenchmarkRound {
         BenchmarkRound { timeline: seconds.values().map(point).collect(), ..round }
     }
 
+    /// Whether Ctrl-C has cut the round short.
+    fn is_interrupted(&self) -> bool {
+        self.reports.iter().any(|report| report.stopped)
+    }
+
     /// The tag of the round's main latency.
     pub fn tag(&self) -> &'static str {
         if self.reports.iter().any(|it| it.has_producers) { "produce" } else { "fetch" }
@@ -145,8 +150,12 @@ pub struct ResultRow {
 impl ResultRow {
     /// Adds a round. One that Ctrl-C has cut short counts only if there is no other.
     pub fn add(&mut self, round: BenchmarkRound) {
-        if !self.rounds.is_empty() && round.reports.iter().any(|report| report.stopped) {
+        if !self.rounds.is_empty() && round.is_interrupted() {
             return;
+        }
+        if let Some(dropped) = self.rounds.pop_if(|it| it.is_interrupted()) {
+            self.warnings
+                .retain(|text| dropped.reports.iter().all(|it| !it.warnings.contains(text)));
         }
         self.warnings.extend(round.reports.iter().flat_map(|report| report.warnings.clone()));
         let first = &round.reports[0];
@@ -269,7 +278,7 @@ impl ComparisonResults {
         let mut results: ComparisonResults = parsed.map_err(failed)?;
         let lacks_report = |row: &ResultRow| row.rounds.iter().any(|it| it.reports.is_empty());
         if results.cases.iter().any(|it| it.rows.is_empty() || it.rows.iter().any(lacks_report)) {
-            return Err(failed(std::io::Error::other("it is damaged")));
+            return Err(failed(std::io::Error::other("a case has no rows, or a round no report")));
         }
         for case in &mut results.cases {
             case.rows.iter_mut().for_each(ResultRow::merge_settings);
