@@ -577,6 +577,7 @@ impl<'a> Cluster<'a> {
             match check(self) {
                 Ok(()) => return Ok(began.elapsed()),
                 Err(why) if began.elapsed() > WAIT_MAX => {
+                    TemporaryFolder::keep_as_evidence();
                     return Err(format!("waited {WAIT_MAX:?} until {what}: {why}").into());
                 }
                 Err(_) => sleep(POLL_INTERVAL.max(began.elapsed() / 20)),
