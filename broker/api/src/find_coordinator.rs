@@ -124,7 +124,7 @@ fn locator(
             CoordinatorKind::Shares => metadata.coordinator_of(kind, key.parse::<ShareKey>()?)?,
             _ => metadata.coordinator_of(kind, key)?,
         };
-        let leader = metadata.image.partition(of.topic, of.index).map(|it| it.leader);
+        let leader = metadata.newest().partition(of.topic, of.index).map(|it| it.leader);
         let found = brokers.iter().find(|broker| Some(broker.node_id) == leader);
         found.cloned().ok_or(ErrorCode::CoordinatorNotAvailable)
     }

@@ -209,7 +209,8 @@ fn describe(
     metadata: &MetadataCache,
     topic: &TopicImage,
 ) -> MetadataResponseTopic {
-    let partitions = topic.partitions.iter().map(|(index, partition)| {
+    let newest = metadata.newest().topics.get(&topic.id).map_or(topic, |it| it);
+    let partitions = newest.partitions.iter().map(|(index, partition)| {
         let (leader_id, error_code) = match partition.leader {
             -1 => (-1, ErrorCode::LeaderNotAvailable),
             id if !metadata.lacks_listener(id, to.listener) => (id, ErrorCode::None),

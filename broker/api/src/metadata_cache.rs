@@ -31,6 +31,8 @@ pub struct MetadataCache {
     pub shard: ShardId,
     /// The cluster's metadata.
     pub image: Arc<MetadataImage>,
+    /// The newest metadata while the broker is stalled, when a stuck shard can keep `image` old.
+    pub stalled_image: Option<Arc<MetadataImage>>,
     /// The location of each partition: on this shard, on another shard, or not on this broker.
     pub topics: Topics,
     /// The partition that is changing its shard. New requests that change it wait meanwhile.
@@ -48,6 +50,13 @@ pub struct MetadataCache {
 }
 
 impl MetadataCache {
+    /// The metadata that tells clients where to go. With an old `image`, they would return to this
+    /// broker for as long as it is stalled.
+    pub fn newest(&self) -> &MetadataImage {
+        let is_newer = |it: &&MetadataImage| it.applied.offset > self.image.applied.offset;
+        self.stalled_image.as_deref().filter(is_newer).unwrap_or(&self.image)
+    }
+
     /// What clients may do at present.
     #[inline]
     pub fn policy(&self) -> AccessPolicy<'_> {
@@ -163,16 +172,21 @@ impl MetadataCache {
         self.image.brokers.get(&id).is_some_and(|broker| !broker.fenced)
     }
 
+    /// Whether clients are told of a broker.
+    fn is_listed(&self, id: i32) -> bool {
+        self.newest().brokers.get(&id).is_some_and(|broker| !broker.fenced)
+    }
+
     /// The unfenced brokers that have a listener with the same name as `listener`.
     pub fn brokers(&self, listener: ListenerId) -> Vec<NodeEndpoint> {
-        let alive = self.image.brokers.values().filter(|broker| !broker.fenced);
+        let alive = self.newest().brokers.values().filter(|broker| !broker.fenced);
         alive.filter_map(|broker| self.endpoint_of(broker, listener)).collect()
     }
 
     /// The broker id that is reported to clients as the controller. Any broker will do, because
     /// brokers forward requests to the real controller.
     pub fn controller_id(&self, listener: ListenerId) -> i32 {
-        if self.is_alive(self.config.node_id) {
+        if self.is_listed(self.config.node_id) {
             self.config.node_id
         } else {
             self.brokers(listener).first().map_or(-1, |broker| broker.node_id)
@@ -214,7 +228,8 @@ impl MetadataCache {
         if !matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
             return None;
         }
-        let partition = self.image.partition(topic, index).filter(|it| self.is_alive(it.leader))?;
+        let partition =
+            self.newest().partition(topic, index).filter(|it| self.is_listed(it.leader))?;
         let leader = partition.leader;
         let is_news = error == ErrorCode::FencedLeaderEpoch || leader != self.config.node_id;
         is_news.then_some((leader, partition.leader_epoch))
@@ -233,7 +248,7 @@ impl MetadataCache {
             |id| id == self.config.node_id && self.offline.cause(topic, index).is_some();
         let replicas = partition.replicas.iter().zip(&partition.directories);
         let offline = replicas.filter(|(id, dir)| {
-            !self.is_alive(**id)
+            !self.is_listed(**id)
                 || self.lacks_listener(**id, listener)
                 || **dir == DIRECTORY_LOST
                 || is_failing(**id)

@@ -101,6 +101,7 @@ impl ContextState {
                 config,
                 shard,
                 image,
+                stalled_image: None,
                 topics: Topics::default(),
                 moving: None,
                 offline,

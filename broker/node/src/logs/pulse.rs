@@ -51,6 +51,7 @@ impl WriteProgressMonitor {
             thread: ThreadInfo::current(),
             writes: writes.collect(),
         });
+        cx.metadata.stalled_image = cx.shared.cluster.stalled_image().clone();
         resign_where_replaced(cx);
     }
 }
@@ -58,7 +59,7 @@ impl WriteProgressMonitor {
 /// Refuses the writes for partitions that have another leader by now. The delta that says so may
 /// wait for a stuck shard, and all records with acks=1 would be lost until it arrives.
 fn resign_where_replaced(cx: &mut Context<'_>) {
-    let Some(image) = cx.shared.cluster.stalled_image().clone() else { return };
+    let Some(image) = cx.metadata.stalled_image.clone() else { return };
     for log_key in cx.logs.keys().collect::<Vec<_>>() {
         let Some(replica) = cx.logs.get_mut(log_key) else { continue };
         let topic_partition = replica.topic_partition;

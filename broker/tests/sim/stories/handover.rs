@@ -1,10 +1,13 @@
 //! A broker that cannot write hands its partitions to brokers that can.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringlog_console::health::health;
 use ringlog_shard::sim::{self, DiskFault, Machine};
 use ringlog_wire::ErrorCode;
+use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
+use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 
 use super::health::{assert_problems, broker_snapshot};
 use super::records::record;
@@ -186,6 +189,43 @@ fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
         codes.dedup();
         assert_eq!(codes, [ErrorCode::NotLeaderOrFollower]);
         assert!(!story.serves(1), "clients are not sent to it any more");
+    });
+}
+
+#[test]
+fn a_shard_beside_a_stuck_one_sends_clients_to_the_new_leaders_and_coordinators() {
+    tell(Setup::DEFAULT, async |story| {
+        create(&story, "orders", &[1, 2, 3]).await;
+        let coordinator_keys = (0..20).map(|number| format!("group-{number}")).collect();
+        let find = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
+        let coordinators = async |story: &Story, find: &FindCoordinatorRequest| {
+            let found = story.call(1, &find_coordinator::API, 4, find).await;
+            found.map(|it: FindCoordinatorResponse| {
+                BTreeSet::from_iter(it.coordinators.iter().map(|it| it.node_id))
+            })
+        };
+        while !coordinators(&story, &find).await.unwrap().contains(&1) {
+            sim::sleep(seconds(1)).await;
+        }
+        story.broker(1).machine.stall_last_shard(seconds(600));
+        story.create_topic("other", 1, &[2], &[]).await;
+        sim::sleep(seconds(10)).await;
+        // Only the connections on the working shard get an answer.
+        let (responses, named) = std::sync::mpsc::channel();
+        for _ in 0..20 {
+            let (story, find, responses) = (story.clone(), find.clone(), responses.clone());
+            sim::spawn(async move {
+                let all = MetadataRequest { topics: None, ..Default::default() };
+                let told: MetadataResponse = story.call(1, &metadata::API, 12, &all).await.unwrap();
+                let mut ids = coordinators(&story, &find).await.unwrap();
+                let partitions = told.topics.iter().flat_map(|it| &it.partitions);
+                ids.extend(partitions.map(|it| it.leader_id));
+                ids.extend(told.brokers.iter().map(|it| it.node_id).chain([told.controller_id]));
+                responses.send(ids).expect("the story waits");
+            });
+        }
+        sim::sleep(seconds(2)).await;
+        assert_eq!(BTreeSet::from_iter(named.try_iter().flatten()), [2, 3].into());
     });
 }
 
