@@ -2,9 +2,11 @@
 //! [stalled](ringlog_metadata::cluster::write_health) broker.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::DirIndex;
+use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::write_health::WriteProgress;
 use ringlog_partition::replica::PartitionProgress;
 use ringlog_partition::slab::LogKey;
@@ -56,26 +58,39 @@ impl WriteProgressMonitor {
     }
 }
 
-/// Refuses the writes for partitions that have another leader by now. The delta that says so may
+/// Refuses the requests for partitions that have another leader by now. The delta that says so may
 /// wait for a stuck shard, and all records with acks=1 would be lost until it arrives.
 fn resign_where_replaced(cx: &mut Context<'_>) {
-    let Some(image) = cx.metadata.stalled_image.clone() else { return };
-    for log_key in cx.logs.keys().collect::<Vec<_>>() {
-        let Some(replica) = cx.logs.get_mut(log_key) else { continue };
-        let topic_partition = replica.topic_partition;
-        let partition = &mut replica.partition;
-        let is_replaced =
-            image.partition(topic_partition.topic, topic_partition.index).is_some_and(|it| {
-                it.leader_epoch > partition.leader_epoch && it.leader != cx.shared.config.node_id
-            });
-        if is_replaced
-            && cx.metadata.location(topic_partition) == Some(PartitionLocation::Leader(log_key))
-        {
+    let Some(newest) = cx.metadata.stalled_image.clone() else { return };
+    let node_id = cx.shared.config.node_id;
+    for topic in Arc::clone(&cx.metadata.image).topics.values() {
+        for (&index, known) in topic.partitions.iter().filter(|(_, it)| it.leader == node_id) {
+            let partition = newest.partition(topic.id, index);
+            if partition
+                .is_some_and(|it| it.leader_epoch > known.leader_epoch && it.leader != node_id)
+            {
+                resign(cx, TopicPartition { topic: topic.id, index });
+            }
+        }
+    }
+}
+
+/// Ends a leadership ahead of the delta, which then sets the partition's location again.
+fn resign(cx: &mut Context<'_>, topic_partition: TopicPartition) {
+    match cx.metadata.location(topic_partition) {
+        Some(PartitionLocation::Leader(log_key)) => {
+            let Some(replica) = cx.logs.get_mut(log_key) else { return };
             let mut advanced = PartitionProgress::default();
-            partition.fail(ErrorCode::NotLeaderOrFollower, &mut advanced);
+            replica.partition.fail(ErrorCode::NotLeaderOrFollower, &mut advanced);
             cx.metadata.set_location(topic_partition, PartitionLocation::Follower(log_key));
             cx.emit(ShardEvent::Resigned(log_key));
             cx.emit(ShardEvent::Advanced(log_key, advanced));
         }
+        // The owner may be the stuck shard. Its requests would only time out, and a timeout does
+        // not make librdkafka look for another leader.
+        Some(PartitionLocation::OtherShard(_)) => {
+            cx.metadata.set_location(topic_partition, PartitionLocation::NoReplica)
+        }
+        _ => {}
     }
 }

@@ -169,11 +169,11 @@ fn a_leader_whose_stall_lasts_hands_over_for_its_consumers() {
 fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
     tell(Setup::DEFAULT, async |story| {
         create(&story, "orders", &[1, 2, 3]).await;
-        story.broker(1).machine.stall_last_shard(seconds(600));
+        story.broker(1).machine.stall_last_shard(seconds(30));
         // All later metadata waits until the stuck shard has applied this change.
         story.create_topic("other", 1, &[2], &[]).await;
         sim::sleep(seconds(10)).await;
-        // Only the requests whose connection and partition are on the working shard get an answer.
+        // The connections on the working shard get an answer, whichever shard has the partition.
         let (responses, codes) = std::sync::mpsc::channel();
         for attempt in 0..40 {
             let story = story.clone();
@@ -181,14 +181,24 @@ fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
             sim::spawn(async move {
                 let batch = record(None, Some("lost"));
                 let codes = story.try_produce(1, "orders", &[attempt % 4], 1, &batch).await;
-                responses.send(codes[0]).expect("the story waits");
+                responses.send((attempt % 4, codes[0])).expect("the story waits");
             });
         }
         sim::sleep(seconds(2)).await;
         let mut codes: Vec<_> = codes.try_iter().collect();
+        codes.sort_by_key(|(index, _)| *index);
         codes.dedup();
-        assert_eq!(codes, [ErrorCode::NotLeaderOrFollower]);
+        assert_eq!(codes, [0, 1, 2, 3].map(|index| (index, ErrorCode::NotLeaderOrFollower)));
         assert!(!story.serves(1), "clients are not sent to it any more");
+
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+        story.elect("orders", 1).await;
+        sim::sleep(seconds(1)).await;
+        for attempt in 0..16 {
+            let batch = record(None, Some("second"));
+            let codes = story.try_produce(1, "orders", &[attempt % 4], -1, &batch).await;
+            assert_eq!(codes, [ErrorCode::None]);
+        }
     });
 }
 
