@@ -29,16 +29,21 @@ fn a_crash_and_a_full_disk_at_every_step() {
     const ACTIONS: u64 = 120;
     /// So many consecutive seeds run the same workload, and divide its steps among them.
     const SEEDS_PER_WORKLOAD: usize = 150;
+    let calm = |workload| {
+        let mut world = World::new(workload);
+        world.has_chaos = false;
+        world
+    };
+    let with_swap = |workload| {
+        let mut whole = calm(workload);
+        whole.run(ACTIONS);
+        (whole.swaps > 0).then_some((workload, whole))
+    };
     let mut swaps = 0;
     let mut runs = 0;
     for seed in seeds::chosen(8) {
-        let calm = || {
-            let mut world = World::new(seed / SEEDS_PER_WORKLOAD as u64);
-            world.has_chaos = false;
-            world
-        };
-        let mut whole = calm();
-        whole.run(ACTIONS);
+        let mut workloads = (seed / SEEDS_PER_WORKLOAD as u64..).take(100);
+        let (workload, whole) = workloads.find_map(with_swap).expect("a workload has a swap");
         swaps += whole.swaps;
         let calls = (0..whole.disk.calls_count()).map(FaultPoint::Call);
         let points = calls.chain((0..whole.disk.ops_count()).map(FaultPoint::Op));
@@ -49,7 +54,7 @@ fn a_crash_and_a_full_disk_at_every_step() {
                 (Fault::Fail(DiskErrorKind::NoSpace), Crash::Process),
             ] {
                 let outcome = catch_unwind(|| {
-                    let mut world = calm();
+                    let mut world = calm(workload);
                     world.crash = crash;
                     world.disk.inject(point, fault);
                     world.run(ACTIONS);
@@ -61,5 +66,4 @@ fn a_crash_and_a_full_disk_at_every_step() {
         }
     }
     println!("{runs} runs over {swaps} swaps");
-    assert!(swaps > 0, "the steps include a swap");
 }
