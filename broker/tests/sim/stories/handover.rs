@@ -12,6 +12,7 @@ use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use super::health::{assert_problems, broker_snapshot};
 use super::records::record;
 use super::{Setup, Story, seconds, tell};
+use crate::clients::Connection;
 
 type Strike = fn(Machine, Duration);
 
@@ -208,13 +209,13 @@ fn a_shard_beside_a_stuck_one_sends_clients_to_the_new_leaders_and_coordinators(
         create(&story, "orders", &[1, 2, 3]).await;
         let coordinator_keys = (0..20).map(|number| format!("group-{number}")).collect();
         let find = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-        let coordinators = async |story: &Story, find: &FindCoordinatorRequest| {
-            let found = story.call(1, &find_coordinator::API, 4, find).await;
+        let coordinators = async |connection: &mut Connection, find: &FindCoordinatorRequest| {
+            let found = connection.call(&find_coordinator::API, 4, find).await;
             found.map(|it: FindCoordinatorResponse| {
                 BTreeSet::from_iter(it.coordinators.iter().map(|it| it.node_id))
             })
         };
-        while !coordinators(&story, &find).await.unwrap().contains(&1) {
+        while !coordinators(&mut story.connect(1), &find).await.unwrap().contains(&1) {
             sim::sleep(seconds(1)).await;
         }
         story.broker(1).machine.stall_last_shard(seconds(600));
@@ -223,11 +224,13 @@ fn a_shard_beside_a_stuck_one_sends_clients_to_the_new_leaders_and_coordinators(
         // Only the connections on the working shard get an answer.
         let (responses, named) = std::sync::mpsc::channel();
         for _ in 0..20 {
-            let (story, find, responses) = (story.clone(), find.clone(), responses.clone());
+            let mut connection = story.connect(1);
+            let (find, responses) = (find.clone(), responses.clone());
             sim::spawn(async move {
                 let all = MetadataRequest { topics: None, ..Default::default() };
-                let told: MetadataResponse = story.call(1, &metadata::API, 12, &all).await.unwrap();
-                let mut ids = coordinators(&story, &find).await.unwrap();
+                let told: MetadataResponse =
+                    connection.call(&metadata::API, 12, &all).await.unwrap();
+                let mut ids = coordinators(&mut connection, &find).await.unwrap();
                 let partitions = told.topics.iter().flat_map(|it| &it.partitions);
                 ids.extend(partitions.map(|it| it.leader_id));
                 ids.extend(told.brokers.iter().map(|it| it.node_id).chain([told.controller_id]));
