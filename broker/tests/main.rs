@@ -37,6 +37,7 @@ mod groups;
 mod journal;
 mod kafka_configuration;
 mod kafka_scripts;
+mod lag_causes;
 mod leadership;
 mod log_dirs;
 mod log_tool;

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::error::{Error, Result, check};
 use crate::handle::PartitionKey;
+use crate::lag::LagCause;
 
 /// The most bytes of memory that the assignments in one answer may cause. A classic group's leader
 /// chooses its assignments freely, and each 4 bytes of them become a row with names.
@@ -63,6 +64,13 @@ pub struct GroupDescription {
     pub lag: Option<i64>,
     /// Why the group could not be described, or why an end offset is not known.
     pub problem: Option<String>,
+    /// Why the group lags. Only [`Admin::explain_lag`](crate::Admin::explain_lag) fills this in.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lag_causes: Vec<LagCause>,
+    /// Whether the members' assignments are left out, because they are too large or are not in the
+    /// format of consumers.
+    #[serde(skip)]
+    pub lacks_assignments: bool,
 }
 
 /// A member of a group.
@@ -245,6 +253,7 @@ impl GroupDescription {
         });
         Ok(GroupDescription {
             members: members.collect(),
+            lacks_assignments: found.protocol_type != PROTOCOL_TYPE,
             name: found.group_id,
             state: found.group_state,
             kind: CLASSIC.into(),
@@ -342,6 +351,7 @@ impl GroupDescription {
         });
         Ok(GroupDescription {
             members: members.collect(),
+            lacks_assignments: !fits,
             problem: (!fits).then(|| too_large(&found.group_id)),
             name: found.group_id,
             state: found.group_state,
@@ -381,6 +391,7 @@ impl GroupDescription {
             for member in &mut self.members {
                 member.assignment.clear();
             }
+            self.lacks_assignments = true;
             self.problem = Some(too_large(&self.name));
         }
         self

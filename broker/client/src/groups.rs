@@ -42,7 +42,7 @@ const FIND_COORDINATOR: Api = Api { min: 4, ..find_coordinator::API };
 const OFFSET_FETCH: Api = Api { min: 8, max: 9, ..offset_fetch::API };
 /// The most groups that one request names.
 const GROUPS_PER_REQUEST_MAX: usize = 500;
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The result for each group that was asked for.
 type ByGroup<T> = BTreeMap<String, Result<T>>;

@@ -256,6 +256,11 @@ impl Admin {
         Ok(response.topics)
     }
 
+    /// Whether the last Metadata response for a topic has described it.
+    pub(crate) fn knows_topic(&self, name: &str) -> bool {
+        self.leaders.contains_key(name)
+    }
+
     /// The id of a partition's leader, as of the last Metadata response for its topic.
     pub(crate) fn leader(&self, topic: &str, partition: i32) -> Result<i32> {
         match self.leaders.get(topic).and_then(|leaders| leaders.get(&partition)) {

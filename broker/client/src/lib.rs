@@ -3,8 +3,8 @@
 //! any Kafka broker from version 3.0 on.
 //!
 //! [`Admin`] is the handle. Its operations are spread over the files `cluster`, `topics`,
-//! `settings`, `groups`, `reset`, `trim` and `transactions`. [`Consumer`] and [`Producer`] read and
-//! write messages through it.
+//! `settings`, `groups`, `lag`, `reset`, `trim` and `transactions`. [`Consumer`] and [`Producer`]
+//! read and write messages through it.
 //! [`BrokerClient`] talks to a single broker, for requests that have no operation here. Below it is
 //! [`Connection`], which the load generator and the tests also use to choose versions, to pipeline
 //! and to reach the socket. [`requests`] builds the requests that all of them send.
@@ -23,6 +23,7 @@ mod group;
 mod groups;
 mod handle;
 mod health;
+mod lag;
 mod message;
 mod offsets;
 mod producer;
@@ -48,6 +49,7 @@ pub use self::group::{
 };
 pub use self::handle::{Admin, now, wall_ms};
 pub use self::health::PartitionHealth;
+pub use self::lag::LagCause;
 pub use self::message::{
     DecodedPayload, Header, Message, Payload, UncommittedReason, UndecodablePayload,
 };

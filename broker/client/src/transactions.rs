@@ -11,6 +11,9 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_producers::{
     self, DescribeProducersRequest, DescribeProducersResponse, TopicRequest,
 };
+use ringlog_wire::api::describe_transactions::{
+    self, DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
+};
 use ringlog_wire::api::list_transactions::{
     self, ListTransactionsRequest, ListTransactionsResponse,
 };
@@ -25,6 +28,8 @@ use crate::handle::{Admin, PartitionKey, by_topic, name_of};
 
 /// The most partitions, producers or transactional ids that one request names.
 const PER_REQUEST_MAX: usize = 1000;
+/// The state of a transaction that its producer has not ended yet.
+const ONGOING: &str = "Ongoing";
 
 /// A transaction that is open in one partition.
 #[derive(Clone, Debug, Serialize)]
@@ -55,6 +60,24 @@ impl OpenTransaction {
     }
 }
 
+/// Whose open transaction it is. The optional facts need Describe on the transactional id.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TransactionOwner {
+    pub producer_id: i64,
+    pub transactional_id: Option<String>,
+    /// When the transaction began by its coordinator's clock, in milliseconds since 1970.
+    pub began_ms: Option<i64>,
+    /// The age at which the coordinator aborts the transaction.
+    pub timeout_ms: Option<i32>,
+    pub is_hanging: bool,
+}
+
+/// A transactional id, and the broker that coordinates it.
+struct CoordinatedId {
+    transactional_id: String,
+    coordinator: i32,
+}
+
 impl Admin {
     /// The open transactions of one topic, or of all topics that the user may read. Partitions
     /// without a leader are left out.
@@ -73,7 +96,8 @@ impl Admin {
             let mut open = admin.open_in(keys.collect())?;
             let ids = admin.ids_of(open.iter().map(|it| it.producer_id).collect())?;
             for it in &mut open {
-                it.transactional_id = ids.get(&it.producer_id).cloned();
+                it.transactional_id =
+                    ids.get(&it.producer_id).map(|id| id.transactional_id.clone());
             }
             open.sort_by_key(OpenTransaction::key);
             Ok(open)
@@ -124,6 +148,60 @@ impl Admin {
         })
     }
 
+    /// The owners of the transactions that begin at these offsets, in the topics that the user may
+    /// read. The caller must have read the metadata of the topics.
+    pub(crate) fn transaction_owners(
+        &mut self,
+        start_offsets: &BTreeMap<PartitionKey, i64>,
+    ) -> Result<BTreeMap<PartitionKey, TransactionOwner>> {
+        let mut open = self.open_in(start_offsets.keys().cloned().collect())?;
+        open.retain(|found| start_offsets.get(&found.key().0) == Some(&found.start_offset));
+        // Without its coordinator, a transaction still has a producer id.
+        let producer_ids = open.iter().map(|found| found.producer_id).collect();
+        let states = self.transaction_states(producer_ids).unwrap_or_default();
+        let mut owners = BTreeMap::new();
+        for found in open {
+            let state = states.get(&found.producer_id);
+            // The times of a transaction that hangs are lost. The state has those of a later one.
+            let is_hanging = found.is_hanging == Some(true);
+            let ongoing = state.filter(|state| state.transaction_state == ONGOING && !is_hanging);
+            let owner = TransactionOwner {
+                producer_id: found.producer_id,
+                transactional_id: state.map(|state| state.transactional_id.clone()),
+                began_ms: ongoing.map(|state| state.transaction_start_time_ms),
+                timeout_ms: ongoing.map(|state| state.transaction_timeout_ms),
+                is_hanging,
+            };
+            owners.insert((found.topic, found.partition), owner);
+        }
+        Ok(owners)
+    }
+
+    /// What the coordinators know of these producers, by producer id.
+    fn transaction_states(
+        &mut self,
+        producer_ids: BTreeSet<i64>,
+    ) -> Result<BTreeMap<i64, TransactionState>> {
+        let mut by_coordinator = BTreeMap::<i32, Vec<String>>::new();
+        for id in self.ids_of(producer_ids)?.into_values() {
+            by_coordinator.entry(id.coordinator).or_default().push(id.transactional_id);
+        }
+        let mut states = BTreeMap::new();
+        for (coordinator, ids) in by_coordinator {
+            for ids in ids.chunks(PER_REQUEST_MAX) {
+                let request = DescribeTransactionsRequest { transactional_ids: ids.into() };
+                let response: DescribeTransactionsResponse =
+                    self.call_at(coordinator, &describe_transactions::API, &request)?;
+                for state in response.transaction_states {
+                    if state.error_code.is_none() {
+                        states.insert(state.producer_id, state);
+                    }
+                }
+            }
+        }
+        Ok(states)
+    }
+
     /// Asks the leaders of these partitions for their open transactions.
     fn open_in(&mut self, keys: BTreeSet<PartitionKey>) -> Result<Vec<OpenTransaction>> {
         let mut by_leader = BTreeMap::<i32, Vec<&PartitionKey>>::new();
@@ -145,7 +223,7 @@ impl Admin {
     }
 
     /// The transactional ids of these producers, as far as the user may describe them.
-    fn ids_of(&mut self, ids: BTreeSet<i64>) -> Result<BTreeMap<i64, String>> {
+    fn ids_of(&mut self, ids: BTreeSet<i64>) -> Result<BTreeMap<i64, CoordinatedId>> {
         let ids = Vec::from_iter(ids);
         let mut names = BTreeMap::new();
         for broker in self.brokers.keys().copied().collect::<Vec<_>>() {
@@ -157,8 +235,11 @@ impl Admin {
                 let listed: ListTransactionsResponse =
                     self.call_at(broker, &list_transactions::API, &request)?;
                 check(listed.error_code, &None)?;
-                let listed = listed.transaction_states.into_iter();
-                names.extend(listed.map(|it| (it.producer_id, it.transactional_id)));
+                for state in listed.transaction_states {
+                    let transactional_id = state.transactional_id;
+                    let id = CoordinatedId { transactional_id, coordinator: broker };
+                    names.insert(state.producer_id, id);
+                }
             }
         }
         Ok(names)

@@ -275,8 +275,8 @@ groups:
             {{ $labels.topic }}.
           description: >-
             Its consumers are stopped, stuck or too slow, and retention may delete records that
-            they have not read. `ringlog group describe` shows the members and each partition's
-            lag. Restart or add consumers. If nobody uses the group, run `ringlog group delete`.
+            they have not read. `ringlog group describe` shows each partition's lag, and the
+            causes that the brokers know. If nobody uses the group, run `ringlog group delete`.
 
       - alert: RinglogConsumerLagUnknown
         expr: ringlog_group_lag_unknown_partitions > 0

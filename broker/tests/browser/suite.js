@@ -128,6 +128,7 @@ test('reset a group after a preview', async (t) => {
   await you.page.getByRole('row', { name: /billing.*payments.*25/ }).waitFor();
   await you.inspects('groups');
   await you.follow('billing');
+  await you.sees('The group has no members. Start its consumers');
   await you.press('Reset offsets');
   await you.front.getByLabel(/^Topic/).selectOption({ value: 'payments' });
   await you.press('Preview');

@@ -34,7 +34,8 @@ pub struct GroupArgs {
 pub enum GroupCommand {
     /// List all groups with their state and their lag
     List,
-    /// Show the members of the named groups, or of all groups, and their lag in each partition
+    /// Show the members of the named groups, or of all groups, their lag in each partition, and the
+    /// causes of the lag that the brokers know
     Describe(GroupNames),
     /// Move the committed offsets of a group that has no members, or the start offsets of a share
     /// group. The command first shows what it will do
@@ -120,7 +121,8 @@ pub fn run(args: &GroupArgs, out: &mut String) -> Result<()> {
             *out += &if args.json { json_line(&groups) } else { list(&groups) };
         }
         GroupCommand::Describe(names) => {
-            let groups = read(admin, &names.get())?;
+            let mut groups = read(admin, &names.get())?;
+            admin.explain_lag(&mut groups);
             let texts = || groups.iter().map(description).collect::<Vec<_>>().join("\n");
             *out += &if args.json { json_line(&groups) } else { texts() };
         }
@@ -210,6 +212,9 @@ fn description(group: &GroupDescription) -> String {
         head.push("PARTITIONS");
     }
     add(&head, group.members.iter().map(member).collect());
+    for cause in &group.lag_causes {
+        text += &format!("  cause: {}\n", printable(&cause.text));
+    }
     text
 }
 

@@ -78,7 +78,7 @@ static OPERATIONS: &[ConsoleOperation] = &[
     get("message", message),
     post("produce", produce),
     get("groups", groups),
-    get("group", |admin, call| json(admin.describe_group(&call.parameter::<String>("name")?)?)),
+    get("group", group),
     post("group/plan", plan_reset),
     post("group/reset", reset_group),
     post("group/delete", delete_group),
@@ -328,6 +328,12 @@ fn produce(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
     let value = value.map(String::into_bytes);
     let message = NewMessage { partition, key, value, headers, timestamp: None };
     call.done("produce a message", &topic, admin.produce(&topic, message)?)
+}
+
+fn group(admin: &mut Admin, call: &ConsoleCall<'_>) -> OperationResult {
+    let mut group = admin.describe_group(&call.parameter::<String>("name")?)?;
+    admin.explain_lag(std::slice::from_mut(&mut group));
+    json(group)
 }
 
 fn groups(admin: &mut Admin, _: &ConsoleCall<'_>) -> OperationResult {

@@ -105,6 +105,16 @@ const MEMBER_COLUMNS = [
   },
 ];
 
+const CAUSES_SHOWN_MAX = 10;
+
+function Causes({ causes }) {
+  const lines = causes.slice(0, CAUSES_SHOWN_MAX).map((cause) => cause.text);
+  if (causes.length > CAUSES_SHOWN_MAX) {
+    lines.push(`\`ringlog group describe\` shows all ${count(causes.length)} causes.`);
+  }
+  return html`<${Notice} tone="warn" title="What holds this group back" lines=${lines} />`;
+}
+
 function Details({ group }) {
   const { times, total, lags } = useLagHistory(group);
   const memberColumns = [...MEMBER_COLUMNS, ...group.kind === 'streams' ? TASK_COLUMNS : []];
@@ -112,6 +122,7 @@ function Details({ group }) {
   const series = [{ label: 'All partitions', values: total, isFilled: true }];
   return html`
     ${group.problem && html`<${Notice} tone="warn" lines=${[group.problem]} />`}
+    ${group.lag_causes && html`<${Causes} causes=${group.lag_causes} />`}
     <${Figures} items=${[
       ['Lag', count(group.lag)],
       ['Members', count(group.members.length)],
