@@ -136,13 +136,15 @@ fn the_limit_keeps_the_active_groups_with_the_largest_lag() {
         group("slow", true, &[50]),
     ];
     let order = ["late", "slow", "current", "abandoned"];
-    for series_max in 1..=21 {
+    for series_max in 1..=33 {
         let page = page_of(&groups, series_max);
         let named = named(&page);
-        let fitting = series_max / 5;
+        let fitting = series_max / 8;
         assert_eq!(named.len(), 5 * fitting);
+        let of_exporter = page.samples.keys().filter(|key| key.1.contains_key("consumergroup"));
+        assert!(named.len() + of_exporter.count() <= series_max);
         assert_eq!(BTreeSet::from_iter(named), order[..fitting].iter().copied().collect());
-        assert_eq!(page.get(NOT_LISTED, &[]), Some((20 - 5 * fitting) as f64));
+        assert_eq!(page.get(NOT_LISTED, &[]), Some((32 - 8 * fitting) as f64));
         assert_eq!(page.sum("ringlog_groups", &[]), 4.0);
     }
 }
@@ -156,9 +158,9 @@ fn the_partitions_with_the_largest_lag_get_the_series_that_the_groups_leave() {
         let lags = ["0", "1"].map(|index| page.get("kafka_consumergroup_lag", &labels(index)));
         (lags, page.sum("ringlog_group_partitions_not_listed", &[]))
     };
-    assert_eq!(lags(9), ([Some(10.0), Some(90.0)], 0.0));
-    assert_eq!(lags(8), ([None, Some(90.0)], 1.0));
-    assert_eq!(lags(6), ([None, None], 2.0));
+    assert_eq!(lags(12), ([Some(10.0), Some(90.0)], 0.0));
+    assert_eq!(lags(11), ([None, Some(90.0)], 1.0));
+    assert_eq!(lags(9), ([None, None], 2.0));
 }
 
 #[test]
@@ -178,7 +180,7 @@ fn a_name_is_escaped_or_left_out() {
     let groups: Vec<_> = shown.iter().chain(&hidden).map(|id| group(id, true, &[0])).collect();
     let page = page_of(&groups, 1000);
     assert_eq!(BTreeSet::from_iter(named(&page)), BTreeSet::from(shown));
-    assert_eq!(page.get(NOT_LISTED, &[]), Some(5.0 * hidden.len() as f64));
+    assert_eq!(page.get(NOT_LISTED, &[]), Some(8.0 * hidden.len() as f64));
 }
 
 #[test]
@@ -211,6 +213,59 @@ fn the_dashboards_and_the_alerts_of_strimzi_find_their_series() {
     let served = BTreeSet::from_iter(page.samples.keys().map(|(name, _)| name.as_str()));
     let missing = Vec::from_iter(ASKED_BY_STRIMZI.lines().filter(|it| !served.contains(it)));
     assert_eq!(missing, [""; 0]);
+}
+
+/// Each series that kafka_exporter has served about a Ringlog cluster, with its labels.
+const SERVED_BY_KAFKA_EXPORTER: &str = include_str!("data/kafka-exporter-1.9.0.txt");
+
+#[test]
+fn every_series_of_kafka_exporter_is_served_with_its_labels() {
+    let broker = start();
+    let mut client = broker.client();
+    let topic = client.create("t", 2);
+    client.append_to_all(&topic, 0..2, &batch(&[b"value".as_slice(); 10]));
+    eventually("a commit", || commit_all(&mut client, "g", "t", 2, 3).then_some(()));
+    let page = await_page(&broker, "the lag", |page| page.sum(LAG, &[]) == 14.0);
+    let mut missing = BTreeSet::from_iter(SERVED_BY_KAFKA_EXPORTER.lines());
+    for (name, labels) in page.samples.keys() {
+        let labels = Vec::from_iter(labels.keys().map(String::as_str)).join(",");
+        missing.remove(format!("{name}{{{labels}}}").as_str());
+    }
+    assert_eq!(missing, BTreeSet::new());
+    let labels = [("consumergroup", "g"), ("topic", "t")];
+    assert_eq!(page.get("kafka_consumergroup_lag_sum", &labels), Some(14.0));
+    assert_eq!(page.get("kafka_consumergroup_current_offset_sum", &labels), Some(6.0));
+    assert_eq!(page.get("kafka_brokers", &[]), Some(1.0));
+}
+
+/// Waits until the running nodes together serve exactly these samples of a metric.
+fn await_samples(cluster: &Cluster, name: &str, labels: &[(&str, &str)], expected: &[f64]) {
+    eventually(name, || {
+        let pages = cluster.running.keys().map(|id| scrape_at(cluster.http_address(*id)));
+        let samples = Vec::from_iter(pages.filter_map(|page| page.get(name, labels)));
+        (samples == expected).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "takes seconds"]
+fn one_broker_reports_the_brokers_and_the_partitions_without_a_leader() {
+    let mut cluster = Cluster::of_three();
+    cluster.cli(1).out("topic create t --partitions 3 --replication-factor 1");
+    let described = cluster.cli(1).json("topic describe t");
+    let partitions = described[0]["partitions"].as_array().unwrap();
+    let on_first = partitions.iter().position(|partition| partition["leader"] == 1).unwrap();
+    await_samples(&cluster, "kafka_brokers", &[], &[3.0]);
+
+    cluster.running.remove(&1).unwrap().stop(Signal::TERM);
+    await_samples(&cluster, "kafka_brokers", &[], &[2.0]);
+    await_samples(&cluster, "kafka_topic_partitions", &[("topic", "t")], &[3.0]);
+    let labels = [("topic", "t"), ("partition", &on_first.to_string())];
+    await_samples(&cluster, "kafka_topic_partition_under_replicated_partition", &labels, &[1.0]);
+
+    // The quorum is gone with this node, so nobody fences it.
+    cluster.kill(2);
+    await_samples(&cluster, "kafka_brokers", &[], &[1.0]);
 }
 
 #[test]

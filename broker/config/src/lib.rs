@@ -81,7 +81,7 @@ const DOWNLOAD_CACHE_SHARE: usize = 6;
 const SPIN_MICROS: u64 = 30;
 /// The largest value of `--coalesce-micros`, so that a mistaken unit cannot stall the broker.
 const COALESCE_MICROS_MAX: u64 = 10_000;
-/// The default of `--group-series`: enough for 2,000 groups that read one topic each.
+/// The default of `--group-series`: enough for 1,250 groups that read one topic each.
 const GROUP_SERIES: usize = 10_000;
 
 /// The broker's configuration, complete and checked.

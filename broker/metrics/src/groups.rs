@@ -18,8 +18,8 @@ use crate::text::{MetricKind, PrometheusText};
 
 /// The longest group id that becomes a label, in bytes. Kafka's protocol allows 32,767.
 const NAME_BYTES_MAX: usize = 255;
-/// The series of a group itself: its state, its members and its rebalances.
-const SERIES_PER_GROUP: usize = 3;
+/// The series of a group itself: its state, its rebalances, and its members under two names.
+const SERIES_PER_GROUP: usize = 4;
 /// The states of all types of group. Each is counted, even if no group is in it.
 const STATES: [&str; 7] = [
     "Empty",
@@ -98,8 +98,9 @@ impl<'a> TopicProgress<'a> {
         }
     }
 
+    /// Each figure has Ringlog's name and that of kafka_exporter.
     fn series(&self) -> usize {
-        1 + usize::from(self.lag.is_some())
+        2 * (1 + usize::from(self.lag.is_some()))
     }
 }
 
@@ -184,6 +185,10 @@ fn states(text: &mut PrometheusText, listed: &Listed<'_>) {
     for (id, (group, _)) in listed {
         text.sample(&[("group", id)], group.members);
     }
+    text.family("kafka_consumergroup_members", MetricKind::Gauge, "The members of the group.");
+    for (id, (group, _)) in listed {
+        text.sample(&[("consumergroup", id)], group.members);
+    }
     let help = "The generation of a classic group, or the epoch of any other group.";
     text.family("ringlog_group_rebalances_total", MetricKind::Counter, help);
     for (id, (group, _)) in listed {
@@ -191,29 +196,45 @@ fn states(text: &mut PrometheusText, listed: &Listed<'_>) {
     }
 }
 
+/// Reads one figure of a group's progress in a topic, if it is known.
+type TopicFigure = fn(&TopicProgress<'_>) -> Option<i64>;
+
 fn lags(text: &mut PrometheusText, listed: &Listed<'_>) {
-    type Figure = fn(&TopicProgress<'_>) -> Option<i64>;
-    let families: [(&'static str, &'static str, Figure); 2] = [
+    let families: [(&'static str, &'static str, &'static str, TopicFigure); 2] = [
         (
             "ringlog_group_lag",
+            "kafka_consumergroup_lag_sum",
             "Offsets between the group's commits and the high watermarks, summed over the topic's \
              partitions. For a share group, the records that are not done.",
             |progress| progress.lag,
         ),
         (
             "ringlog_group_committed_offsets",
+            "kafka_consumergroup_current_offset_sum",
             "The sum of the group's committed offsets in the topic. It rises as the group reads. \
              A share group has its start offsets here, plus the later records that are done.",
             |progress| Some(progress.committed),
         ),
     ];
-    for (name, help, figure) in families {
+    for (name, exporter_name, help, figure) in families {
         text.family(name, MetricKind::Gauge, help);
-        for (id, (_, topics)) in listed {
-            for progress in topics {
-                let Some(value) = figure(progress) else { continue };
-                text.sample(&[("group", id), ("topic", progress.topic)], value);
-            }
+        topic_samples(text, listed, "group", figure);
+        // Prometheus reserves the ending `_sum` for histograms.
+        text.family(exporter_name, MetricKind::Untyped, help);
+        topic_samples(text, listed, "consumergroup", figure);
+    }
+}
+
+fn topic_samples(
+    text: &mut PrometheusText,
+    listed: &Listed<'_>,
+    group_label: &str,
+    figure: TopicFigure,
+) {
+    for (id, (_, topics)) in listed {
+        for progress in topics {
+            let Some(value) = figure(progress) else { continue };
+            text.sample(&[(group_label, id), ("topic", progress.topic)], value);
         }
     }
 }

@@ -554,6 +554,8 @@ fn partitions(text: &mut PrometheusText, shards: &[LabelledShard<'_>], info: &Pr
     }
     crate::replication::report_each(text, &all);
     if let Some(image) = &info.status.image {
+        let has_controller = info.status.controller_outage.is_none();
+        crate::topic_state::report_brokers(text, image, info.node_id, has_controller);
         crate::topic_state::report(text, image, info.node_id, &all);
     }
     text.gauge(
