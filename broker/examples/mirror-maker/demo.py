@@ -1,6 +1,7 @@
 """MirrorMaker 2 moves a running producer and group from Apache Kafka to Ringlog, and back."""
 
 import json
+import random
 import re
 
 from confluent_kafka import Producer
@@ -9,12 +10,15 @@ from helpers import (BOOTSTRAP, PREFIX, Failure, check, log_of, ringlog, running
 from kafka import start_kafka
 
 TOPIC = PREFIX + "orders"
+LOGS = PREFIX + "logs"
 GROUP = PREFIX + "billing"
 PARTITIONS = range(3)
 SETTINGS = {"retention.ms": "-1", "max.message.bytes": "2000000", "min.insync.replicas": "1"}
 # The clients here have no logins, so they are super users. The ACLs only have to arrive.
 AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 SUPER_USERS = "super.users=User:ANONYMOUS"
+# A setting of the brokers, which MirrorMaker does not copy.
+LARGE_RECORDS = "message.max.bytes=3000000"
 
 
 def ask(server, *command):
@@ -70,6 +74,50 @@ def start_clients(server, first):
     wait_for_more("consumer")
 
 
+def write_logs(server, *last):
+    """Writes 20 MB of log lines and a stack trace of 2 MB with zstd, and then the given values."""
+    failures = []
+    producer = Producer({"bootstrap.servers": server, "compression.type": "zstd", "linger.ms": 500,
+                         "message.max.bytes": 3_000_000, "enable.idempotence": True,
+                         "on_delivery": lambda error, _: error and failures.append(error)})
+    for number in range(50_000):
+        line = {"request": number, "status": random.choice([200, 404]), "agent": "Mozilla " * 45}
+        producer.produce(LOGS, json.dumps(line))
+    for value in ["at Shop.checkout()\n" * 110_000, *last]:
+        producer.flush()
+        producer.produce(LOGS, value)
+    producer.flush()
+    if failures:
+        raise Failure(f"The logs were not written: {failures[0]}")
+
+
+def logs(server):
+    """Returns the number of records in the topic of logs, and its size in bytes."""
+    if LOGS not in ringlog("topic", "list", server=server).split():
+        return 0, 0
+    partition = ask(server, "topic", "describe", LOGS)[0]["partitions"][0]
+    return partition["end_offset"], partition["size_bytes"]
+
+
+def check_logs(source, target):
+    count, size = logs(source)
+    wait_for("the logs", lambda: logs(target)[0] == count)
+    copied = logs(target)[1]
+    check("The large records have arrived, and the logs are still compressed.",
+          copied < 1.5 * size, True)
+    print(f"The logs take {size // 1000} kB, and their copy takes {copied // 1000} kB.")
+
+
+def copy_has_failed():
+    """Looks at the newest state of the copying task, as the guide does."""
+    topic = "mm2-status.kafka.internal"
+    if topic not in ringlog("topic", "list").split():
+        return False
+    lines = ringlog("consume", topic, "--print", "key,value").splitlines()
+    states = [line for line in lines if line.startswith("status-task-MirrorSourceConnector-0")]
+    return bool(states) and '"state":"FAILED"' in states[-1]
+
+
 def start_mirror(config):
     start_java("mirror", "org.apache.kafka.connect.mirror.MirrorMaker", config)
 
@@ -100,7 +148,7 @@ stop("ringlog")
 start_broker("--set", AUTHORIZER, "--set", SUPER_USERS)
 
 print("\nApache Kafka has a topic, ACLs, an aborted transaction, a producer and a group.")
-kafka = start_kafka(AUTHORIZER, SUPER_USERS)
+kafka = start_kafka(AUTHORIZER, SUPER_USERS, LARGE_RECORDS)
 configs = [f"--config={name}={value}" for name, value in SETTINGS.items()]
 ringlog("topic", "create", TOPIC, f"--partitions={len(PARTITIONS)}", *configs, server=kafka)
 add_acls(kafka)
@@ -112,6 +160,8 @@ for partition in list(PARTITIONS) * 200:
     aborting.produce(TOPIC, "aborted", partition=partition)
 aborting.flush()
 aborting.abort_transaction(60)
+ringlog("topic", "create", LOGS, "--partitions=1", server=kafka)
+write_logs(kafka)
 start_clients(kafka, first=0)
 
 print("\nMirrorMaker copies to Ringlog while the clients run.")
@@ -124,6 +174,15 @@ check("Only the ACLs for writing and for the group are missing.", acls(kafka) - 
 })
 add_acls(BOOTSTRAP)
 check("`ringlog acl add` completes the ACLs.", acls(BOOTSTRAP), acls(kafka))
+check_logs(kafka, BOOTSTRAP)
+
+print("\nA random record of 2 MB stops the copy, until Ringlog has Kafka's limit.")
+write_logs(kafka, random.randbytes(2_000_000))
+wait_for("the task to fail", copy_has_failed)
+stop("mirror")
+ringlog("settings", "set", "--cluster", LARGE_RECORDS)
+start_mirror("to-ringlog.properties")
+check_logs(kafka, BOOTSTRAP)
 
 print("\nThe clients move to Ringlog. The group stops first, so it is behind.")
 stop("consumer")
@@ -131,7 +190,8 @@ read_at_kafka = len(orders("consumer"))
 wait_for_more("producer")
 finish_copy(kafka, BOOTSTRAP)
 stop("mirror")
-ringlog("group", "reset", "cut-over", "--topic", TOPIC, "--to-latest", "--yes")
+ringlog("group", "reset", "cut-over", "--topic", TOPIC, "--topic", LOGS, "--to-latest", "--yes")
+write_logs(BOOTSTRAP, random.randbytes(2_000_000))
 start_clients(BOOTSTRAP, first=len(orders("producer")))
 wait_for_more("producer")
 twice = check_consumer()
@@ -143,6 +203,7 @@ start_mirror("back-to-kafka.properties")
 produced = len(orders("producer"))
 wait_for("the copy to reach new orders", lambda: len(records(kafka)) > produced)
 finish_copy(BOOTSTRAP, kafka)
+check_logs(BOOTSTRAP, kafka)
 wait_for("the group to read to the end", lambda: lags(BOOTSTRAP) == [0] * len(PARTITIONS))
 stop("consumer")
 wait_for("the group's offsets in Kafka", lambda: lags(kafka) == [0] * len(PARTITIONS))
