@@ -16,7 +16,8 @@ impl Group {
         let mut lines = groups.lines().filter_map(|it| it.split_once(':')?.1.split_once(':'));
         let own = lines.find(|(names, _)| names.split(',').any(|it| it == controller));
         let own = own.expect("the machine has cgroup v1").1;
-        let name = format!("ringlog-test-{}", std::process::id());
+        let test = std::thread::current();
+        let name = format!("ringlog-{}-{}", std::process::id(), test.name().unwrap_or_default());
         Group::at(format!("/sys/fs/cgroup/{controller}{own}/{name}").into())
     }
 
@@ -60,25 +61,67 @@ fn the_memory_limit_of_an_invisible_parent_counts() {
     wait_until("a quarter of it", || !broker.lines_with("memory=268435456").is_empty());
 }
 
+fn await_warning(broker: &Process, words: &str, is_expected: bool) {
+    wait_until(words, || broker.get("/health").1.contains(words) == is_expected);
+}
+
+fn await_cpu_limit(broker: &Process, cpus: f64) {
+    wait_until("the new limit", || broker.metrics().sum("ringlog_cpu_limit", &[]) == cpus);
+}
+
 #[test]
 #[ignore = "needs root and cgroup v1"]
-fn a_throttled_broker_names_its_cpu_limit() {
+fn a_throttled_broker_names_the_cpu_limit_that_it_has_now() {
     let group = Group::new("cpu");
-    group.set("cpu.cfs_period_us", "50000");
-    group.set("cpu.cfs_quota_us", "100000");
     let broker = start_in(&group.0, r#"exec "$@""#, "--memory 256M");
-    assert_eq!(broker.lines_with("a CPU limit of 2.00").len(), 1);
     let mut client = broker.client();
     let topic = client.create("t", 1);
+    group.set("cpu.cfs_period_us", "50000");
+    group.set("cpu.cfs_quota_us", "25000");
+    await_cpu_limit(&broker, 0.5);
+    assert_eq!(broker.lines_with("a CPU limit of 0.50").len(), 1);
+
     group.set("cpu.cfs_quota_us", "2000");
     wait_until("the warning", || {
         for _ in 0..20 {
             client.append(&topic, 0, batch(&[&[7; 10_000]]));
         }
-        broker.get("/health").1.contains("throttles this node")
+        broker.get("/health").1.contains("limit of 0.04 throttles this node")
     });
-    group.set("cpu.cfs_quota_us", "100000");
+    group.set("cpu.cfs_quota_us", "40000");
+    await_cpu_limit(&broker, 0.8);
     assert!(!broker.lines_with("Raise or remove the limit").is_empty());
     assert!(broker.metrics().sum("ringlog_cpu_throttled_seconds_total", &[]) > 1.0);
-    wait_until("relief", || !broker.get("/health").1.contains("throttles this node"));
+
+    group.set("cpu.cfs_quota_us", "-1");
+    wait_until("no limit", || broker.metrics().sum("ringlog_cpu_limit", &[]) != 0.8);
+    await_warning(&broker, "throttles this node", false);
+}
+
+#[test]
+#[ignore = "needs root and cgroup v1"]
+fn a_memory_limit_that_is_lowered_too_far_is_reported() {
+    let group = Group::new("memory");
+    // The broker takes a quarter. It would fill a given `--memory` at once, and then be killed.
+    group.set("memory.limit_in_bytes", "4G");
+    let broker = start_in(&group.0, r#"exec "$@""#, "--shards 1");
+    group.set("memory.limit_in_bytes", "512M");
+    await_warning(&broker, "Raise its memory limit to at least 1056 MiB", true);
+    group.set("memory.limit_in_bytes", "1056M");
+    await_warning(&broker, "memory limit", false);
+}
+
+#[test]
+#[ignore = "needs root, cgroup v1 and 2 CPUs"]
+fn a_cpuset_that_is_cut_is_reported() {
+    let group = Group::new("cpuset");
+    let of_parent = |file| fs::read_to_string(group.0.with_file_name(file)).unwrap();
+    let all = of_parent("cpuset.cpus");
+    group.set("cpuset.mems", &of_parent("cpuset.mems"));
+    group.set("cpuset.cpus", &all);
+    let broker = start_in(&group.0, r#"exec "$@""#, "--shards 2 --memory 256M");
+    group.set("cpuset.cpus", &ringlog_shard::placement::allowed_cpus()[0].to_string());
+    await_warning(&broker, "cpuset was cut to 1 of the 2 CPUs", true);
+    group.set("cpuset.cpus", &all);
+    await_warning(&broker, "cpuset", false);
 }

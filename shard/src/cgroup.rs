@@ -29,11 +29,11 @@ impl CpuLimit {
         self.quota.div_duration_f64(self.period)
     }
 
-    /// The sum of the periods in which the group has used its quota up, and was stopped. Returns
+    /// The number of periods in which the group has used its quota up, and was stopped. Returns
     /// `None` if that cannot be read.
-    pub fn throttled_periods(&self) -> Option<Duration> {
+    pub fn throttled_periods(&self) -> Option<u64> {
         let stat = std::fs::read_to_string(self.group.join("cpu.stat")).ok()?;
-        Some(self.period.mul_f64(crate::process::number_after(&stat, "nr_throttled ")? as f64))
+        crate::process::number_after(&stat, "nr_throttled ")
     }
 }
 
@@ -70,7 +70,9 @@ impl CgroupLimits {
     fn below(root: &Path) -> CgroupLimits {
         let mut reader = LimitReader { root, problems: Vec::new() };
         let memory = reader.groups("memory");
-        let memory_bytes = memory.iter().filter_map(|group| reader.memory_bytes(group)).min();
+        let inherited = memory.first().and_then(|own| reader.inherited_memory_bytes(own));
+        let visible = memory.iter().filter_map(|group| reader.memory_bytes(group));
+        let memory_bytes = visible.chain(inherited).filter(|bytes| *bytes < UNLIMITED_BYTES).min();
         let cpu = reader.groups("cpu").into_iter().filter_map(|group| reader.cpu(group));
         let cpu = cpu.min_by(|a, b| a.cpus().total_cmp(&b.cpus()));
         reader.problems.dedup();
@@ -150,11 +152,16 @@ impl LimitReader<'_> {
     fn memory_bytes(&mut self, group: &Path) -> Option<u64> {
         let of_v2 = self.read(&group.join("memory.max"), limit).flatten();
         let of_v1 = self.read(&group.join("memory.limit_in_bytes"), limit).flatten();
-        let inherited = self.read(&group.join("memory.stat"), |text| {
+        of_v2.or(of_v1)
+    }
+
+    /// The lowest limit among all ancestors, with cgroup v1. Ask only the process's own group: to
+    /// fill this file, the kernel adds up all groups below, and the limits are read every second.
+    fn inherited_memory_bytes(&mut self, own: &Path) -> Option<u64> {
+        let inherited = self.read(&own.join("memory.stat"), |text| {
             Some(crate::process::number_after(text, "hierarchical_memory_limit "))
         });
-        let limits = [of_v2, of_v1, inherited.flatten()].into_iter().flatten();
-        limits.filter(|bytes| *bytes < UNLIMITED_BYTES).min()
+        inherited.flatten()
     }
 
     fn cpu(&mut self, group: PathBuf) -> Option<CpuLimit> {

@@ -16,8 +16,7 @@ pub struct Cpus {
 impl Cpus {
     /// The CPUs in the calling thread's affinity mask. Empty if the mask cannot be read.
     pub fn allowed() -> Cpus {
-        let allowed = core_affinity::get_core_ids().unwrap_or_default();
-        Cpus::among(allowed.iter().map(|cpu| cpu.id).collect())
+        Cpus::among(allowed_cpus())
     }
 
     /// Sorts the CPUs with these numbers into cores and siblings.
@@ -26,6 +25,11 @@ impl Cpus {
         cpus.retain(|cpu| !cores.contains(cpu));
         Cpus { cores, siblings: cpus }
     }
+}
+
+/// The numbers of the CPUs in the calling thread's affinity mask. Empty if it cannot be read.
+pub fn allowed_cpus() -> Vec<usize> {
+    core_affinity::get_core_ids().unwrap_or_default().iter().map(|cpu| cpu.id).collect()
 }
 
 /// Pins the calling thread to `cpu`. Returns `false` if the kernel refuses.

@@ -55,6 +55,7 @@ pub use self::flags::{
 pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen, RegistryAccess};
 pub use self::ids::random_uuid;
 pub use self::listeners::{Listener, ListenerId};
+pub use self::memory::check_machine;
 use self::memory::{MEMORY_PER_DEFAULT_SHARD, MEMORY_PER_SHARD_MIN};
 pub use self::origin::ConfigOrigins;
 use self::origin::ConfigReport;

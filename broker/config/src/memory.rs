@@ -24,7 +24,10 @@ fn option_for(bytes: u64) -> String {
 
 /// Checks that `memory` bytes fit into the `limit` of the machine or the control group. The cache
 /// will fill them, and then the kernel would kill the process without a message.
-pub(crate) fn check_machine(memory: u64, limit: u64) -> Result<(), InvalidValue> {
+///
+/// # Errors
+/// They do not fit. The text names the figures that would.
+pub fn check_machine(memory: u64, limit: u64) -> Result<(), InvalidValue> {
     let alternative = match limit.saturating_sub(PROCESS_MEMORY_MIN) {
         available if available >= memory => return Ok(()),
         available if available < MEMORY_PER_SHARD_MIN => String::new(),

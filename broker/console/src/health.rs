@@ -108,6 +108,7 @@ const HEALTH_CHECKS: &[Check] = &[
 const WARNINGS: &[Check] = &[
     new_address,
     throttled_cpu,
+    lowered_limits,
     long_waits,
     filling_coordinators,
     many_partitions,
@@ -298,6 +299,10 @@ fn saturated_shards(broker: &BrokerSnapshot) -> Vec<String> {
 
 fn throttled_cpu(broker: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(broker.status.cpu_limit.warning())
+}
+
+fn lowered_limits(broker: &BrokerSnapshot) -> Vec<String> {
+    broker.status.limit_warnings.clone()
 }
 
 /// A throttled node cannot tell how fast its volumes are.

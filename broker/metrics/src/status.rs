@@ -219,8 +219,10 @@ pub struct ProcessStatus {
     pub new_address: Option<NewAddress>,
     /// Whether the broker can write.
     pub write_health: WriteHealth,
-    /// All zero if the container has no CPU limit.
+    /// All zero if the container has never had a CPU limit.
     pub cpu_limit: CpuLimitStatus,
+    /// The limits of the container that were lowered below what the node has taken at its start.
+    pub limit_warnings: Vec<String>,
     /// What the shards use, or the controller while there are no shards.
     pub io_backend: Option<ReactorBackend>,
     /// The listeners with TLS that this node has or connects to.
