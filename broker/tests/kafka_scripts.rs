@@ -2,13 +2,15 @@
 
 use std::io::{BufRead, BufReader};
 
-use crate::common::cli::{Cli, outputs, ringlog};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::common::cli::{Cli, Follower, outputs, ringlog};
 use crate::common::cluster::Cluster;
 use crate::common::process::Launch;
 use crate::common::{Broker, Dir, Options, free_ports, wait_until};
 
 fn start() -> (Broker, Cli) {
-    let set = vec!["offsets.topic.num.partitions=1"];
+    let set = vec!["offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0"];
     let broker = Broker::start_with(Options { set, ..Options::default() });
     let cli = Cli::of(&broker);
     (broker, cli)
@@ -126,12 +128,15 @@ fn other_forms_change_nothing_and_name_the_command_to_use() {
     let (_broker, cli) = start();
     topics(&cli, "--create --topic a");
     for (form, advice) in [
-        ("kafka-topics --create --topic b --replica-assignment 1", "`ringlog topic`"),
+        (
+            "kafka-topics --create --topic b --replica-assignment 1 --partitions 1",
+            "`ringlog topic`",
+        ),
         ("kafka-topics --delete --topic a --partitions 1", "`ringlog topic`"),
         ("kafka-topics --alter --topic a --partitions 2 --config x=1", "`ringlog topic`"),
         ("kafka-topics --delete", "--topic"),
         ("kafka-configs --alter --entity-type clients --entity-name a", "`ringlog quota`"),
-        ("kafka-configs --alter --user a --client b --add-config x=1", "`ringlog quota`"),
+        ("kafka-configs --alter --user a --topic b --add-config x=1", "`ringlog quota`"),
         ("kafka-configs --alter --user a --add-config SCRAM-SHA-256=[x]", "`ringlog user`"),
         ("kafka-configs --alter --user a --add-config SCRAM-SHA-256=[password=x],y=1", "both"),
         (
@@ -148,7 +153,14 @@ fn other_forms_change_nothing_and_name_the_command_to_use() {
         ("kafka-configs --alter --topic a --add-config cleanup.policy=[compact", "] is missing"),
         ("kafka-console-producer.sh --topic b --property null.marker=x", "`ringlog produce TOPIC`"),
         ("kafka-console-producer.sh --topic b --producer-property acks=0", "`ringlog produce"),
-        ("kafka-console-consumer.sh --topic b", "`ringlog consume TOPIC"),
+        ("kafka-console-consumer.sh --topic a --formatter my.Own", "`ringlog consume TOPIC"),
+        ("kafka-console-consumer --topic a --property print.epoch=true", "`ringlog consume"),
+        ("kafka-console-consumer --topic a --group g --partition 0", "cannot choose"),
+        ("kafka-console-consumer --topic a --offset 0", "--partition"),
+        ("kafka-consumer-groups --reset-offsets --group g --from-file x", "`ringlog group`"),
+        ("kafka-consumer-groups --delete --group g --topic a", "`ringlog group`"),
+        ("kafka-consumer-groups --delete --group g --dry-run", "`ringlog group`"),
+        ("kafka-get-offsets --topic missing", "no partition matches"),
         ("kafka-run-class kafka.Kafka", "`ringlog --help`"),
     ] {
         cli.fails(&format!("kafka-script {form}"), 1, advice);
@@ -270,4 +282,223 @@ fn a_setup_script_fills_a_topic() {
         described,
         "Dynamic configs for topic a are:\n  retention.ms=5000 sensitive=false\n"
     );
+}
+
+/// A broker whose topic `a` has four messages in the first of its two partitions.
+fn start_with_messages() -> (Broker, Cli) {
+    let (broker, cli) = start();
+    topics(&cli, "--create --topic a --partitions 2");
+    cli.feed("produce a --partition 0 --key k --header h=1", b"one\ntwo\nthree\nfour\n");
+    (broker, cli)
+}
+
+/// The standard output of a script that ends with the exit code 0.
+#[track_caller]
+fn script(cli: &Cli, words: &str) -> String {
+    let (code, out, error) = cli.run(&format!("kafka-script {words}"), b"");
+    assert_eq!(code, 0, "{words}: {error}");
+    out
+}
+
+#[track_caller]
+fn groups(cli: &Cli, flags: &str) -> String {
+    script(cli, &format!("kafka-consumer-groups {flags}"))
+}
+
+/// Ends a consumer as `docker stop` does, and returns its exit code.
+fn terminate(consumer: &mut Follower) -> Option<i32> {
+    kill_process(Pid::from_child(&consumer.child.0), Signal::TERM).unwrap();
+    consumer.child.0.wait().unwrap().code()
+}
+
+#[test]
+fn the_console_consumer_prints_what_kafkas_prints() {
+    let (_broker, cli) = start_with_messages();
+    cli.feed("produce b", b"12345678\n");
+    for (flags, expected) in [
+        ("--topic a --from-beginning --max-messages 4", "one\ntwo\nthree\nfour\n"),
+        ("--topic a --timeout-ms 1", ""),
+        ("--topic missing --timeout-ms 1", ""),
+        ("--topic a --partition 0 --offset 99 --timeout-ms 1", ""),
+        ("--topic a --partition 0 --offset earliest --max-messages 1", "one\n"),
+        (
+            "--include b|c --consumer-property auto.offset.reset=earliest --max-messages 1",
+            "12345678\n",
+        ),
+        (
+            "--topic a --partition 0 --offset 1 --max-messages 1 --property print.key=true \
+             --property print.offset=true --property print.partition=true --property \
+             print.headers=true --property key.separator=|",
+            "Partition:0|Offset:1|h:1|k|two\n",
+        ),
+        (
+            "--topic b --from-beginning --max-messages 1 --formatter-property print.key=true \
+             --formatter-property print.headers=true --formatter-property \
+             value.deserializer=org.apache.kafka.common.serialization.LongDeserializer",
+            "NO_HEADERS\tnull\t3544952156018063160\n",
+        ),
+    ] {
+        assert_eq!(script(&cli, &format!("kafka-console-consumer {flags}")), expected);
+    }
+    let words = "kafka-script kafka-console-consumer --topic a --from-beginning --max-messages 1";
+    let (_, out, error) = cli.run(&format!("{words} --property print.timestamp=true"), b"");
+    assert!(out.starts_with("CreateTime:") && out.ends_with("\tone\n"), "{out}");
+    assert_eq!(error, "Processed a total of 1 messages\n");
+    assert_eq!(topics(&cli, "--list"), "a\nb\n");
+}
+
+#[test]
+fn a_group_commits_exactly_what_was_printed() {
+    let (_broker, cli) = start_with_messages();
+    let consume = "kafka-console-consumer --topic a --from-beginning";
+    assert_eq!(script(&cli, &format!("{consume} --group g --max-messages 2")), "one\ntwo\n");
+    let look = "--group g --max-messages 1 --command-property enable.auto.commit=false";
+    assert_eq!(script(&cli, &format!("{consume} {look}")), "three\n");
+    let numbers = "value.deserializer=org.apache.kafka.common.serialization.LongDeserializer";
+    cli.fails(&format!("kafka-script {consume} --group g --property {numbers}"), 1, "5 bytes");
+    let by_setting = "--consumer-property group.id=g --max-messages 1";
+    assert_eq!(script(&cli, &format!("{consume} {by_setting}")), "three\n");
+    assert_eq!(
+        groups(&cli, "--describe --group g"),
+        "
+GROUP           TOPIC           PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG             \
+CONSUMER-ID     HOST            CLIENT-ID
+g               a               0          3               4               1               \
+-               -               -
+g               a               1          0               0               0               \
+-               -               -
+"
+    );
+}
+
+#[test]
+fn two_consumers_share_a_topic_that_is_created_after_them() {
+    let (_broker, cli) = start();
+    let consume = "kafka-script kafka-console-consumer --topic a --group g";
+    let [mut one, mut other] = [cli.follow(consume), cli.follow(consume)];
+    let counts = || {
+        let members = groups(&cli, "--describe --group g --members");
+        let rows = members.lines().filter(|line| line.contains("/127.0.0.1"));
+        String::from_iter(rows.filter_map(|line| line.split(' ').next_back()))
+    };
+    wait_until("two members", || counts() == "00");
+    topics(&cli, "--create --topic a --partitions 2");
+    wait_until("a partition for each", || counts() == "11");
+    cli.feed("produce a --partition 0", b"0\n");
+    cli.feed("produce a --partition 1", b"1\n");
+    let (of_one, of_other) = (one.line(), other.line());
+    assert_ne!(of_one, of_other);
+
+    let refused = groups(&cli, "--reset-offsets --group g --all-topics --to-earliest --execute");
+    assert!(refused.contains("Error: Assignments can only be reset if the group 'g' is inactive"));
+    assert!(groups(&cli, "--delete --group g").contains("The group is not empty."));
+
+    // The one that stays goes on behind the message that the other has printed.
+    assert_eq!(terminate(&mut one), Some(143));
+    cli.feed(&format!("produce a --partition {of_one}"), b"next\n");
+    assert_eq!(other.line(), "next");
+    assert_eq!(terminate(&mut other), Some(143));
+    assert!(groups(&cli, "--describe --group g --state").ends_with("Empty                0\n"));
+}
+
+#[test]
+fn groups_are_listed_reset_and_deleted() {
+    let (_broker, cli) = start_with_messages();
+    let head = "\nGROUP           TOPIC           PARTITION  NEW-OFFSET\n";
+    for (flags, offset) in [
+        ("--topic a:0 --to-latest --execute", 4),
+        ("--topic a:0 --to-earliest", 0),
+        ("--topic a:0 --by-duration PT1H --dry-run", 0),
+        ("--topic a:0 --to-datetime 2200-01-01T00:00:00.000", 4),
+        ("--all-topics --shift-by -1 --execute", 3),
+        ("--all-topics --to-current", 3),
+    ] {
+        let expected = format!("{head}g               a               0          {offset}\n");
+        assert_eq!(groups(&cli, &format!("--reset-offsets --group g {flags}")), expected);
+    }
+    for (flags, expected) in [
+        ("--reset-offsets --group g --topic a:0 --to-offset 1 --export", "a,0,1\n\n"),
+        (
+            "--list --state empty --type",
+            "GROUP                     TYPE                 STATE\n\
+             g                         Classic              Empty\n",
+        ),
+        ("--list --state stable", "GROUP                     STATE\n"),
+        ("--describe --group missing", "\nError: Group missing not found.\n"),
+        (
+            "--delete-offsets --group g --topic a:0",
+            "Request succeeded for deleting offsets from group g.\n\n\
+             TOPIC           PARTITION  STATUS\na               0          Successful\n",
+        ),
+        ("--describe --all-groups", ""),
+    ] {
+        assert_eq!(groups(&cli, flags), expected, "{flags}");
+    }
+    groups(&cli, "--reset-offsets --group h --topic a --to-earliest --execute");
+    let deleted = groups(&cli, "--delete --group h");
+    assert_eq!(deleted, "Deletion of requested consumer groups ('h') was successful.\n");
+    assert!(groups(&cli, "--delete --group h").contains("* Group 'h' could not be deleted"));
+}
+
+#[test]
+fn offsets_and_partitions_are_filtered_as_in_kafka() {
+    let (_broker, cli) = start_with_messages();
+    topics(&cli, "--create --topic b --replica-assignment 1,1,1");
+    for (flags, expected) in [
+        ("--topic a", "a:0:4\na:1:0\n"),
+        ("--partitions 0 --time -1", "a:0:4\nb:0:0\n"),
+        ("--topic-partitions a:0,b.*:1-3 --time earliest", "a:0:0\nb:1:0\nb:2:0\n"),
+        ("--topic a --time 99999999999999", ""),
+    ] {
+        assert_eq!(script(&cli, &format!("kafka-get-offsets {flags}")), expected);
+    }
+    script(&cli, "kafka-configs --alter --topic a --add-config min.insync.replicas=2");
+    assert_eq!(topics(&cli, "--describe --under-min-isr-partitions").lines().count(), 2);
+    assert_eq!(topics(&cli, "--describe --at-min-isr-partitions").lines().count(), 3);
+    assert!(!topics(&cli, "--describe --topics-with-overrides").contains("Leader"));
+}
+
+#[test]
+fn brokers_and_clients_have_settings_too() {
+    let (_broker, cli) = start();
+    let configs = |flags: &str| script(&cli, &format!("kafka-configs {flags}"));
+    for (entity, setting, changed, described) in [
+        (
+            "--entity-type brokers --entity-name 1",
+            "log.retention.ms=7000000",
+            "config for broker 1",
+            "Dynamic configs for broker 1 are:\n  log.retention.ms=7000000 sensitive=false\n",
+        ),
+        (
+            "--entity-type brokers --entity-default",
+            "log.retention.ms=5000000",
+            "default config for brokers in the cluster",
+            "Default configs for brokers in the cluster are:\n  log.retention.ms=5000000 ",
+        ),
+        (
+            "--entity-type clients --entity-name c",
+            "producer_byte_rate=1",
+            "config for client c",
+            "Quota configs for client-id 'c' are producer_byte_rate=1.0\n",
+        ),
+        (
+            "--entity-type users --entity-name u --entity-type clients --entity-default",
+            "producer_byte_rate=2",
+            "config for user u",
+            "Quota configs for user-principal 'u', the default client-id are producer_byte_rate=2.0",
+        ),
+        (
+            "--entity-type users --entity-default --entity-type clients --entity-name c",
+            "producer_byte_rate=3",
+            "default config for users in the cluster",
+            "Quota configs for the default user-principal, client-id 'c' are producer_byte_rate=3.0",
+        ),
+    ] {
+        let altered = configs(&format!("--alter {entity} --add-config {setting}"));
+        assert_eq!(altered, format!("Completed updating {changed}.\n"));
+        let describe = format!("--describe {entity}");
+        wait_until(described, || configs(&describe).starts_with(described));
+    }
+    assert_eq!(configs("--describe --entity-type users"), "");
+    assert_eq!(configs("--describe --entity-type users --entity-type clients").lines().count(), 2);
 }

@@ -332,7 +332,11 @@ impl Admin {
         Ok(found.map(|it| (it.group_id.clone(), GroupProgress::of_share(it))).collect())
     }
 
-    fn commits(&mut self, coordinator: i32, names: &[String]) -> Result<ByGroup<GroupProgress>> {
+    pub(crate) fn commits(
+        &mut self,
+        coordinator: i32,
+        names: &[String],
+    ) -> Result<ByGroup<GroupProgress>> {
         if names.is_empty() {
             return Ok(ByGroup::new());
         }

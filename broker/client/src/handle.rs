@@ -90,6 +90,11 @@ impl Admin {
         })
     }
 
+    /// The `HOST:PORT` of a broker that an earlier operation has learned of.
+    pub fn broker_address(&self, id: i32) -> Option<&str> {
+        self.brokers.get(&id).map(String::as_str)
+    }
+
     /// For how long an operation is tried again.
     pub(crate) fn timeout(&self) -> Duration {
         self.bootstrap.timeout

@@ -4,7 +4,7 @@
 //!
 //! [`Admin`] is the handle. Its operations are spread over the files `cluster`, `topics`,
 //! `settings`, `groups`, `lag`, `reset`, `trim` and `transactions`. [`Consumer`] and [`Producer`]
-//! read and write messages through it.
+//! read and write messages through it, and a [`GroupMember`] shares partitions with others.
 //! [`BrokerClient`] talks to a single broker, for requests that have no operation here. Below it is
 //! [`Connection`], which the load generator and the tests also use to choose versions, to pipeline
 //! and to reach the socket. [`requests`] builds the requests that all of them send.
@@ -24,6 +24,7 @@ mod groups;
 mod handle;
 mod health;
 mod lag;
+mod member;
 mod message;
 mod offsets;
 mod producer;
@@ -50,6 +51,7 @@ pub use self::group::{
 pub use self::handle::{Admin, now, wall_ms};
 pub use self::health::PartitionHealth;
 pub use self::lag::LagCause;
+pub use self::member::{Assignment, GroupMember, Membership, PartitionOffsets};
 pub use self::message::{
     DecodedPayload, Header, Message, Payload, UncommittedReason, UndecodablePayload,
 };

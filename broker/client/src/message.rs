@@ -22,6 +22,9 @@ pub struct Message {
     pub offset: i64,
     /// The time in milliseconds since 1970, from the producer or from the broker.
     pub timestamp: i64,
+    /// Whether that time is from the broker.
+    #[serde(skip)]
+    pub has_append_time: bool,
     /// The key, unless it is null.
     pub key: Option<Payload>,
     /// The value, unless the message is a tombstone.
@@ -168,6 +171,7 @@ impl Message {
                 TimestampType::CreateTime => batch.base_timestamp.wrapping_add(timestamp_delta),
                 TimestampType::LogAppendTime => batch.max_timestamp,
             },
+            has_append_time: matches!(batch.timestamp_type(), TimestampType::LogAppendTime),
             key: payload(record, bytes_max)?,
             value: payload(record, bytes_max)?,
             ..Message::default()

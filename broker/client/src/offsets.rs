@@ -38,6 +38,26 @@ impl OffsetBounds {
 }
 
 impl Admin {
+    /// The offset in each of a topic's `partitions` for a timestamp of ListOffsets, such as
+    /// [`LATEST`]. The offset is -1 if no message is that new.
+    ///
+    /// # Errors
+    /// A partition does not exist or has no leader.
+    pub fn list_offsets(
+        &mut self,
+        topic: &str,
+        partitions: &[i32],
+        timestamp: i64,
+        read_committed: bool,
+    ) -> Result<BTreeMap<i32, i64>> {
+        let keys = self.partitions(topic, partitions)?;
+        let mut offsets = BTreeMap::new();
+        for ((_, index), offset) in self.offsets(&keys, timestamp, read_committed) {
+            offsets.insert(index, offset?);
+        }
+        Ok(offsets)
+    }
+
     /// The bounds of each partition. With `read_committed`, the end is the last stable offset.
     pub(crate) fn bounds(
         &mut self,

@@ -12,6 +12,10 @@ use ringlog_wire::api::offset_commit::{
     self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
+use ringlog_wire::api::offset_delete::{
+    self, OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+    OffsetDeleteResponse,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorKind, Result};
@@ -19,7 +23,7 @@ use crate::group::{GroupDescription, check_group};
 use crate::handle::{Admin, PartitionKey, by_topic};
 
 /// The versions that take the names of topics.
-const OFFSET_COMMIT: Api = Api { max: 9, ..offset_commit::API };
+pub(crate) const OFFSET_COMMIT: Api = Api { max: 9, ..offset_commit::API };
 
 /// Partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -167,6 +171,45 @@ impl Admin {
     pub fn apply_reset(&mut self, plan: &ResetPlan) -> Result<()> {
         self.metadata(Some(&[]))?;
         if plan.is_share { self.alter_start_offsets(plan) } else { self.commit_offsets(plan) }
+    }
+
+    /// Deletes the offsets that a group has committed for the `chosen` partitions, and returns
+    /// those partitions.
+    ///
+    /// # Errors
+    /// The group or a partition does not exist, a member reads one of the topics, or the user lacks
+    /// Delete on the group. If only some topics are refused, the offsets of the others are deleted.
+    pub fn delete_offsets(
+        &mut self,
+        group: &str,
+        chosen: &[PartitionSelection],
+    ) -> Result<BTreeSet<(String, i32)>> {
+        let mut keys = BTreeSet::new();
+        for PartitionSelection { topic, partitions } in chosen {
+            keys.extend(self.partitions(topic, partitions)?);
+        }
+        let mut request = OffsetDeleteRequest { group_id: group.into(), topics: Vec::new() };
+        for (name, indexes) in by_topic(keys.iter().map(|(topic, index)| (topic, *index))) {
+            let partitions = indexes
+                .into_iter()
+                .map(|partition_index| OffsetDeleteRequestPartition { partition_index })
+                .collect();
+            request.topics.push(OffsetDeleteRequestTopic { name, partitions });
+        }
+        self.retrying(|admin| {
+            let coordinator = admin.coordinator(group)?;
+            let response: OffsetDeleteResponse =
+                admin.call_at(coordinator, &offset_delete::API, &request)?;
+            check_group(group, response.error_code, &None)?;
+            for topic in &response.topics {
+                let subject = Some(format!("cannot delete the offsets of topic {}", topic.name));
+                for partition in &topic.partitions {
+                    check_group(group, partition.error_code, &subject)?;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(keys)
     }
 
     fn alter_start_offsets(&mut self, plan: &ResetPlan) -> Result<()> {

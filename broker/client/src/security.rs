@@ -27,6 +27,14 @@ impl SecurityConfig {
     pub fn read(path: &str, warn: impl FnOnce(String)) -> Result<SecurityConfig> {
         let bytes = std::fs::read(path).map_err(invalid)?;
         let file = ClientProperties::parse(&bytes, |path| std::fs::read(path)).map_err(invalid)?;
+        SecurityConfig::of(file, warn)
+    }
+
+    /// Like [`SecurityConfig::read`], for settings that have been parsed.
+    ///
+    /// # Errors
+    /// A store that they name cannot be used.
+    pub fn of(file: ClientProperties, warn: impl FnOnce(String)) -> Result<SecurityConfig> {
         if let Some(warning) = file.warning() {
             warn(warning);
         }

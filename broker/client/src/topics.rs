@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_partitions::{self, CreatePartitionsResponse};
-use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
+use ringlog_wire::api::create_topics::{self, CreatableReplicaAssignment, CreateTopicsResponse};
 use ringlog_wire::api::delete_topics::{self, DeleteTopicsResponse};
 use ringlog_wire::api::describe_log_dirs::{
     self, DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse,
@@ -108,6 +108,9 @@ pub struct NewTopic {
     pub partitions: Option<i32>,
     /// The number of replicas, or `None` for the broker's `default.replication.factor`.
     pub replication_factor: Option<i16>,
+    /// The brokers of each partition, in place of the two numbers. The first one leads.
+    #[serde(skip)]
+    pub assignment: Vec<Vec<i32>>,
     /// The topic's own settings.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
@@ -366,6 +369,10 @@ impl Admin {
         let replicas = new.replication_factor.unwrap_or(-1);
         let mut request = requests::create_topic(&new.name, partitions, replicas, settings);
         request.timeout_ms = self.broker_timeout_ms();
+        for (partition_index, broker_ids) in (0..).zip(new.assignment.clone()) {
+            let replicas = CreatableReplicaAssignment { partition_index, broker_ids };
+            request.topics[0].assignments.push(replicas);
+        }
         let response: CreateTopicsResponse = self.call(&create_topics::API, &request)?;
         let result = only(response.topics)?;
         check_topic(&new.name, result.error_code, &result.error_message)?;

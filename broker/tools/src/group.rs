@@ -100,7 +100,7 @@ impl TargetArgs {
 }
 
 /// Reads `TOPIC` or `TOPIC:0,1`.
-fn selection(text: &str) -> anyhow::Result<PartitionSelection> {
+pub(crate) fn selection(text: &str) -> anyhow::Result<PartitionSelection> {
     let Some((topic, indexes)) = text.split_once(':') else {
         return Ok(PartitionSelection { topic: text.into(), partitions: Vec::new() });
     };

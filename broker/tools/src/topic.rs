@@ -214,7 +214,13 @@ fn create(admin: &mut Admin, args: &CreateArgs, tell: Tell<'_>) -> Result<()> {
     let name = args.topic.get();
     let settings = pairs(&args.settings)?;
     let CreateArgs { partitions, replication_factor, .. } = *args;
-    let new = NewTopic { name: name.into(), partitions, replication_factor, settings };
+    let new = NewTopic {
+        name: name.into(),
+        partitions,
+        replication_factor,
+        settings,
+        ..NewTopic::default()
+    };
     match admin.create_topic(&new) {
         Ok(created) => {
             let counts = created.partitions.zip(created.replication_factor);

@@ -92,6 +92,11 @@ impl ClientProperties {
         self.settings.get(name).map(|value| value.expose().to_string())
     }
 
+    /// Removes a setting that the caller obeys, so that the warning does not name it.
+    pub fn take(&mut self, name: &str) -> Option<String> {
+        self.settings.remove(name).map(|value| value.expose().to_string())
+    }
+
     /// A warning that names the settings which have no effect, if there are any.
     pub fn warning(&self) -> Option<String> {
         let is_used = |name: &str| {

@@ -1,10 +1,10 @@
-//! `kafka-configs` for topics and users.
+//! `kafka-configs` for topics, brokers, users and clients.
 
 use std::collections::BTreeMap;
 
-use clap::{ArgGroup, Args, ValueEnum};
+use clap::{ArgGroup, ArgMatches, Args, ValueEnum};
 use ringlog_client::{Admin, ConfigScope, Error, Result, SettingSource};
-use ringlog_metadata::quota::{QuotaEntity, USER};
+use ringlog_metadata::quota::{CLIENT_ID, QuotaEntity, USER};
 use ringlog_wire::api::alter_client_quotas::OpData;
 use ringlog_wire::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion,
@@ -21,13 +21,27 @@ use crate::{quota, user};
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq)]
 enum EntityType {
     Topics,
+    Brokers,
     Users,
+    Clients,
 }
+
+/// Which entities of a type are meant.
+#[derive(Clone, PartialEq, Eq)]
+enum EntityName {
+    Named(String),
+    /// The one whose settings hold for all without their own.
+    Default,
+    All,
+}
+
+/// The entity of a call. Only a user with a client has two parts.
+type Entity = Vec<(EntityType, EntityName)>;
 
 /// The flags of `kafka-configs`.
 #[derive(Args)]
 #[command(group = ArgGroup::new("action").required(true))]
-#[command(group = ArgGroup::new("name").required(true))]
+#[command(group = ArgGroup::new("shortcuts").multiple(true))]
 #[command(group = ArgGroup::new("changes").multiple(true).conflicts_with("describe"))]
 pub struct ConfigsArgs {
     #[command(flatten)]
@@ -38,18 +52,31 @@ pub struct ConfigsArgs {
     /// Show the settings that were changed
     #[arg(long, group = "action")]
     describe: bool,
-    /// What --entity-name names
-    #[arg(long, conflicts_with_all = ["topic", "user"])]
-    entity_type: Option<EntityType>,
-    /// The name of the topic or the user
-    #[arg(long, group = "name", requires = "entity_type")]
-    entity_name: Option<String>,
+    /// Also show the settings that have their default value
+    #[arg(long, conflicts_with = "alter")]
+    all: bool,
+    /// What --entity-name names. You can give both users and clients
+    #[arg(long, conflicts_with = "shortcuts")]
+    entity_type: Vec<EntityType>,
+    /// The name or the id, once for each type. Without it, --describe shows all entities
+    #[arg(long, requires = "entity_type", conflicts_with = "shortcuts")]
+    entity_name: Vec<String>,
+    /// The default of the type, in place of --entity-name
+    #[arg(long, action = clap::ArgAction::Append, num_args = 0, default_missing_value = "true")]
+    #[arg(requires = "entity_type", conflicts_with = "shortcuts")]
+    entity_default: Vec<bool>,
     /// The name of the topic, without --entity-type
-    #[arg(long, group = "name")]
+    #[arg(long, group = "shortcuts")]
     topic: Option<String>,
+    /// The id of the broker, without --entity-type
+    #[arg(long, group = "shortcuts")]
+    broker: Option<String>,
     /// The name of the user, without --entity-type
-    #[arg(long, group = "name")]
+    #[arg(long, group = "shortcuts")]
     user: Option<String>,
+    /// The client id, without --entity-type
+    #[arg(long, group = "shortcuts")]
+    client: Option<String>,
     /// What to set, such as `retention.ms=1000,cleanup.policy=[compact,delete]` for a topic, and
     /// `SCRAM-SHA-512=[password=secret]` or `producer_byte_rate=1000000` for a user
     #[arg(long, group = "changes", value_name = "SETTINGS")]
@@ -59,34 +86,117 @@ pub struct ConfigsArgs {
     delete_config: Vec<String>,
 }
 
-/// Runs `kafka-configs`.
-pub fn run(args: &ConfigsArgs, out: &mut String) -> Result<()> {
-    let names = [&args.entity_name, &args.topic, &args.user];
-    let name = names.into_iter().flatten().next().expect("clap demands a name");
-    let is_user = args.user.is_some() || args.entity_type == Some(EntityType::Users);
+impl ConfigsArgs {
+    /// As in Kafka, the names and the defaults belong to the types in the order of the flags.
+    fn entity(&self, matches: &ArgMatches) -> Result<Entity> {
+        let mut names = BTreeMap::new();
+        let places = matches.indices_of("entity_name").into_iter().flatten();
+        names.extend(places.zip(self.entity_name.iter().cloned().map(EntityName::Named)));
+        for place in matches.indices_of("entity_default").into_iter().flatten() {
+            names.insert(place, EntityName::Default);
+        }
+        if names.len() > self.entity_type.len() {
+            return Err(Error::invalid("each --entity-name needs an --entity-type"));
+        }
+        let names = names.into_values().chain(std::iter::repeat(EntityName::All));
+        let mut entity: Entity = self.entity_type.iter().copied().zip(names).collect();
+        for (kind, name) in [
+            (EntityType::Topics, &self.topic),
+            (EntityType::Brokers, &self.broker),
+            (EntityType::Users, &self.user),
+            (EntityType::Clients, &self.client),
+        ] {
+            entity.extend(name.clone().map(|name| (kind, EntityName::Named(name))));
+        }
+        if self.alter && entity.iter().any(|(_, name)| *name == EntityName::All) {
+            return Err(Error::invalid("--alter needs --entity-name or --entity-default"));
+        }
+        Ok(entity)
+    }
+}
+
+/// Runs `kafka-configs`. The `matches` are those that `args` were made from.
+pub fn run(args: &ConfigsArgs, matches: &ArgMatches, out: &mut String) -> Result<()> {
+    use EntityType::{Brokers, Clients, Topics, Users};
+    let entity = args.entity(matches)?;
+    let has_quotas = match entity[..] {
+        [(Topics | Brokers, _)] => false,
+        [(Users | Clients, _)] | [(Users, _), (Clients, _)] | [(Clients, _), (Users, _)] => true,
+        _ => return Err(Error::invalid("name one type of entity, or both users and clients")),
+    };
     // The text may have a password, so the error does not quote it.
     let set = pairs(&split(args.add_config.as_deref().unwrap_or_default())?)
         .map_err(|_| Error::invalid("--add-config: expected KEY=VALUE, separated by commas"))?;
     let admin = &mut args.server.admin()?;
-    match (args.alter, is_user) {
-        (true, true) => {
-            alter_user(admin, name, &set, &args.delete_config)?;
-            *out += &format!("Completed updating config for user {name}.\n");
+    let (kind, name) = &entity[0];
+    if args.describe && has_quotas {
+        return describe_quotas(admin, &entity, out);
+    } else if args.describe {
+        for scope in scopes(admin, *kind, name)? {
+            describe_settings(admin, &scope, args.all, out)?;
         }
-        (true, false) => {
-            admin.change_settings(&ConfigScope::Topic(name.clone()), &set, &args.delete_config)?;
-            *out += &format!("Completed updating config for topic {name}.\n");
+        return Ok(());
+    } else if has_quotas {
+        alter_quotas_or_passwords(admin, &entity, &set, &args.delete_config)?;
+    } else {
+        for scope in scopes(admin, *kind, name)? {
+            admin.change_settings(&scope, &set, &args.delete_config)?;
         }
-        (false, true) => describe_user(admin, name, out)?,
-        (false, false) => describe_topic(admin, name, out)?,
     }
+    let noun = match kind {
+        Topics => "topic",
+        Brokers => "broker",
+        Users => "user",
+        Clients => "client",
+    };
+    *out += &match name {
+        EntityName::Named(name) => format!("Completed updating config for {noun} {name}.\n"),
+        _ => format!("Completed updating default config for {noun}s in the cluster.\n"),
+    };
     Ok(())
 }
 
+/// The topics or the brokers that a name stands for.
+fn scopes(admin: &mut Admin, kind: EntityType, name: &EntityName) -> Result<Vec<ConfigScope>> {
+    Ok(match (kind == EntityType::Topics, name) {
+        (true, EntityName::Named(name)) => vec![ConfigScope::Topic(name.clone())],
+        (true, EntityName::All) => {
+            admin.topic_names(true)?.into_iter().map(ConfigScope::Topic).collect()
+        }
+        (true, EntityName::Default) => return Err(Error::invalid("topics have no default entity")),
+        (false, EntityName::Named(id)) => {
+            let id = id.parse().map_err(|_| Error::invalid("the name of a broker is its id"))?;
+            vec![ConfigScope::Broker(id)]
+        }
+        (false, EntityName::All) => {
+            let brokers = admin.running_brokers()?.into_iter().map(ConfigScope::Broker);
+            brokers.chain([ConfigScope::Cluster]).collect()
+        }
+        (false, EntityName::Default) => vec![ConfigScope::Cluster],
+    })
+}
+
+fn quota_type(kind: EntityType) -> &'static str {
+    if kind == EntityType::Users { USER } else { CLIENT_ID }
+}
+
+/// The parts of an entity that have a name or are the default.
+fn quota_entity(entity: &Entity) -> QuotaEntity {
+    let mut parts = Vec::new();
+    for (kind, name) in entity {
+        match name {
+            EntityName::Named(name) => parts.push((quota_type(*kind), Some(name.as_str()))),
+            EntityName::Default => parts.push((quota_type(*kind), None)),
+            EntityName::All => {}
+        }
+    }
+    QuotaEntity::new(parts)
+}
+
 /// As in Kafka, one call changes either passwords or quotas.
-fn alter_user(
+fn alter_quotas_or_passwords(
     admin: &mut Admin,
-    name: &str,
+    entity: &Entity,
     set: &BTreeMap<String, String>,
     deleted: &[String],
 ) -> Result<()> {
@@ -99,6 +209,9 @@ fn alter_user(
             let number = number.map_err(|_| Error::invalid(format!("{key}: expected a number")))?;
             quotas.push(OpData { key: key.clone(), value: number, remove: value.is_none() });
             continue;
+        };
+        let [(EntityType::Users, EntityName::Named(name))] = &entity[..] else {
+            return Err(Error::invalid("a password belongs to one user with a name"));
         };
         let mut request = AlterUserScramCredentialsRequest::default();
         match value {
@@ -116,38 +229,76 @@ fn alter_user(
     } else if quotas.is_empty() {
         passwords.iter().try_for_each(|it| admin.with_any(|client| user::alter(client, it.clone())))
     } else if passwords.is_empty() {
-        let entity = QuotaEntity::new([(USER, Some(name))]);
+        let entity = quota_entity(entity);
         admin.with_any(|client| quota::alter(client, &entity, quotas.clone(), &mut String::new()))
     } else {
         Err(Error::invalid("one call cannot change both passwords and quotas"))
     }
 }
 
-fn describe_user(admin: &mut Admin, name: &str, out: &mut String) -> Result<()> {
-    let entity = QuotaEntity::new([(USER, Some(name))]);
-    let quotas = admin.with_any(|client| quota::describe(client, &entity))?;
-    let quotas = quotas.iter().filter(|(found, ..)| *found == entity);
-    let quotas = Vec::from_iter(quotas.map(|(_, key, value)| format!("{key}={value:?}")));
-    let users = admin.with_any(|client| user::describe(client, &[name]))?;
-    let passwords = users.iter().flat_map(|it| &it.credential_infos).filter_map(|it| {
-        let mechanism = SaslMechanism::Scram(ScramHash::with_id(it.mechanism)?).name();
-        Some(format!("{mechanism}=iterations={}", it.iterations))
-    });
-    for (kind, list) in [("Quota", quotas), ("SCRAM credential", passwords.collect())] {
-        if !list.is_empty() {
-            let list = list.join(", ");
-            *out += &format!("{kind} configs for user-principal '{name}' are {list}\n");
+fn describe_quotas(admin: &mut Admin, entity: &Entity, out: &mut String) -> Result<()> {
+    let filter = quota_entity(entity);
+    let mut by_entity = BTreeMap::<QuotaEntity, Vec<String>>::new();
+    for (found, key, value) in admin.with_any(|client| quota::describe(client, &filter))? {
+        let has_all = entity.iter().all(|(kind, _)| found.name_of(quota_type(*kind)).is_some());
+        if has_all && found.parts().len() == entity.len() {
+            by_entity.entry(found).or_default().push(format!("{key}={value:?}"));
         }
+    }
+    for (found, quotas) in by_entity {
+        let mut parts = Vec::new();
+        for (kind, noun) in [(USER, "user-principal"), (CLIENT_ID, "client-id")] {
+            match found.name_of(kind) {
+                Some(Some(name)) => parts.push(format!("{noun} '{}'", printable(name))),
+                Some(None) => parts.push(format!("the default {noun}")),
+                None => {}
+            }
+        }
+        *out += &format!("Quota configs for {} are {}\n", parts.join(", "), quotas.join(", "));
+    }
+    match &entity[..] {
+        [(EntityType::Users, EntityName::Named(name))] => describe_passwords(admin, &[name], out),
+        [(EntityType::Users, EntityName::All)] => describe_passwords(admin, &[], out),
+        _ => Ok(()),
+    }
+}
+
+/// Describes the passwords of the users with these names, or of all users.
+fn describe_passwords(admin: &mut Admin, names: &[&str], out: &mut String) -> Result<()> {
+    for found in admin.with_any(|client| user::describe(client, names))? {
+        let mut passwords = Vec::new();
+        for info in &found.credential_infos {
+            if let Some(hash) = ScramHash::with_id(info.mechanism) {
+                let mechanism = SaslMechanism::Scram(hash).name();
+                passwords.push(format!("{mechanism}=iterations={}", info.iterations));
+            }
+        }
+        let (name, passwords) = (printable(&found.user), passwords.join(", "));
+        *out += &format!("SCRAM credential configs for user-principal '{name}' are {passwords}\n");
     }
     Ok(())
 }
 
-fn describe_topic(admin: &mut Admin, name: &str, out: &mut String) -> Result<()> {
-    let settings = admin.settings(&ConfigScope::Topic(name.into()))?;
-    *out += &format!("Dynamic configs for topic {name} are:\n");
-    for it in settings.into_iter().filter(|it| it.source == SettingSource::Topic) {
-        let value = printable(&it.value.unwrap_or_default());
-        *out += &format!("  {}={value} sensitive=false\n", it.name);
+fn describe_settings(
+    admin: &mut Admin,
+    scope: &ConfigScope,
+    shows_all: bool,
+    out: &mut String,
+) -> Result<()> {
+    let settings = admin.settings(scope)?;
+    let own_source = match scope {
+        ConfigScope::Topic(_) => SettingSource::Topic,
+        ConfigScope::Broker(_) => SettingSource::Broker,
+        _ => SettingSource::Cluster,
+    };
+    *out += &match scope {
+        ConfigScope::Cluster => "Default configs for brokers in the cluster are:\n".into(),
+        _ if shows_all => format!("All configs for {scope} are:\n"),
+        _ => format!("Dynamic configs for {scope} are:\n"),
+    };
+    for setting in settings.iter().filter(|setting| shows_all || setting.source == own_source) {
+        let value = printable(setting.value.as_deref().unwrap_or("null"));
+        *out += &format!("  {}={value} sensitive={}\n", setting.name, setting.is_sensitive);
     }
     Ok(())
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use ringlog_client::{Admin, BootstrapServers, Error, ErrorKind, Result, now};
+use ringlog_client::{Admin, BootstrapServers, Error, ErrorKind, Result, SecurityConfig, now};
+use ringlog_wire::security::ClientProperties;
 
 use crate::connect;
 use crate::output::warn;
@@ -36,6 +37,40 @@ impl ServerArgs {
     /// The connection settings are invalid, the login is refused, or no broker runs in time.
     pub fn admin(&self) -> Result<Admin> {
         wait_for_brokers(&self.bootstrap()?, 1, TIMEOUT)
+    }
+
+    /// The client's settings: those of the file, and over them the `KEY=VALUE` of `overrides`.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a setting is invalid.
+    #[allow(clippy::disallowed_methods, reason = "a client runs no shard")]
+    pub fn properties(&self, overrides: &[String]) -> Result<ClientProperties> {
+        let mut bytes = Vec::new();
+        if let Some(path) = &self.command_config {
+            bytes = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+        }
+        // The empty line ends a last line that has a backslash.
+        bytes.extend(b"\n\n");
+        for setting in overrides {
+            let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
+            // With escapes, each character of the value stands for itself.
+            let value: String = value.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();
+            bytes.extend(format!("{name}={value}\n").bytes());
+        }
+        let parsed = ClientProperties::parse(&bytes, |path| std::fs::read(path));
+        parsed.map_err(|error| Error::invalid(error.to_string()))
+    }
+
+    /// Like [`ServerArgs::admin`], with these settings and a default for `client.id`.
+    ///
+    /// # Errors
+    /// As for [`ServerArgs::admin`].
+    pub fn admin_with(&self, mut properties: ClientProperties, client_id: &str) -> Result<Admin> {
+        let client_id = properties.take("client.id").unwrap_or(client_id.into());
+        let SecurityConfig { tls, credentials } =
+            SecurityConfig::of(properties, |warning| warn(&warning))?;
+        let plain = connect::bootstrap(&self.bootstrap_server, None)?.with_client_id(&client_id);
+        wait_for_brokers(&plain.with_tls(tls).with_credentials(credentials), 1, TIMEOUT)
     }
 }
 

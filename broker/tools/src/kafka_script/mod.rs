@@ -1,24 +1,27 @@
 //! `ringlog kafka-script` stands in for the scripts of Kafka's container images, as far as health
-//! checks and init containers commonly use them.
+//! checks, init containers and everyday work commonly use them.
 //!
-//! Invariants: a result has the layout that Kafka's script prints, and every failure has the exit
+//! Invariants: a result has the layout that Kafka's script prints, and a failure has the exit
 //! code 1. A form that is not served changes nothing, and names the `ringlog` command to use.
 
 mod acls;
 mod cluster;
 mod configs;
 mod connect;
+mod consumer;
+mod formatter;
+mod groups;
+mod offsets;
 mod producer;
 mod scram;
 mod storage;
 mod topics;
 
-use clap::{Args, CommandFactory, Parser};
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
 use ringlog_client::{Error, ErrorKind, Result};
 use ringlog_config::Config;
 
 use self::connect::ServerArgs;
-use crate::output::printable;
 
 /// The arguments of `ringlog kafka-script`.
 #[derive(Args, Clone, Debug)]
@@ -35,20 +38,18 @@ pub struct KafkaScriptArgs {
 enum KafkaScript {
     /// List, create, describe, grow or delete topics
     KafkaTopics(topics::TopicsArgs),
-    /// Change or show the settings of a topic, or the passwords and quotas of a user
+    /// Change or show the settings of topics and brokers, passwords, and quotas
     KafkaConfigs(configs::ConfigsArgs),
     /// Add or list ACLs
     KafkaAcls(acls::AclsArgs),
     /// Write each line of standard input to a topic
     KafkaConsoleProducer(producer::ProducerArgs),
-    /// List the consumer groups
-    KafkaConsumerGroups {
-        #[command(flatten)]
-        server: ServerArgs,
-        /// Print the name of each group
-        #[arg(long, required = true)]
-        list: bool,
-    },
+    /// Print the messages of topics, optionally as a member of a group
+    KafkaConsoleConsumer(consumer::ConsumerArgs),
+    /// List, describe, reset or delete consumer groups
+    KafkaConsumerGroups(groups::GroupsArgs),
+    /// Print an offset of each partition
+    KafkaGetOffsets(offsets::OffsetsArgs),
     /// Show the running brokers and the API versions that they support
     KafkaBrokerApiVersions(ServerArgs),
     /// Show the id of the cluster
@@ -79,9 +80,9 @@ pub fn run(args: &KafkaScriptArgs, read_config: ConfigReader, out: &mut String) 
         return Err(format!("Ringlog does not have {name}. {advice}").into());
     }
     let words = std::iter::once(name).chain(arguments.iter().map(String::as_str));
-    match KafkaScript::try_parse_from(words) {
+    match KafkaScript::command().try_get_matches_from(words) {
         // An error without a kind has the exit code 1.
-        Ok(script) => serve(&script, read_config, out).map_err(|error| match error.kind {
+        Ok(matches) => serve(&matches, read_config, out).map_err(|error| match error.kind {
             ErrorKind::InvalidInput => format!("{}\n{advice}", error.message).into(),
             _ => Error::from(error.message),
         }),
@@ -98,13 +99,17 @@ pub fn run(args: &KafkaScriptArgs, read_config: ConfigReader, out: &mut String) 
     }
 }
 
-fn serve(script: &KafkaScript, read_config: ConfigReader, out: &mut String) -> Result<()> {
-    match script {
+fn serve(matches: &ArgMatches, read_config: ConfigReader, out: &mut String) -> Result<()> {
+    let script = KafkaScript::from_arg_matches(matches).expect("clap has checked the arguments");
+    let (_, flags) = matches.subcommand().expect("each script is a subcommand");
+    match &script {
         KafkaScript::KafkaTopics(args) => topics::run(args, out),
-        KafkaScript::KafkaConfigs(args) => configs::run(args, out),
+        KafkaScript::KafkaConfigs(args) => configs::run(args, flags, out),
         KafkaScript::KafkaAcls(args) => acls::run(args, out),
         KafkaScript::KafkaConsoleProducer(args) => producer::run(args),
-        KafkaScript::KafkaConsumerGroups { server, .. } => list_consumer_groups(server, out),
+        KafkaScript::KafkaConsoleConsumer(args) => consumer::run(args),
+        KafkaScript::KafkaConsumerGroups(args) => groups::run(args, out),
+        KafkaScript::KafkaGetOffsets(args) => offsets::run(args, out),
         KafkaScript::KafkaBrokerApiVersions(server) => cluster::api_versions(server, out),
         KafkaScript::KafkaCluster(command) => cluster::id(command, out),
         KafkaScript::KafkaMetadataQuorum(args) => cluster::quorum(args, out),
@@ -141,13 +146,4 @@ fn replacement(script: &str) -> &'static str {
         "kafka-transactions" => "`ringlog transaction`",
         _ => "a command from `ringlog --help`, or run the script from an image of Kafka",
     }
-}
-
-fn list_consumer_groups(server: &ServerArgs, out: &mut String) -> Result<()> {
-    for group in server.admin()?.list_groups()? {
-        if matches!(group.protocol_type.as_str(), "consumer" | "") {
-            *out += &(printable(&group.name) + "\n");
-        }
-    }
-    Ok(())
 }

@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Args};
 use regex::Regex;
 use ringlog_client::{
-    Admin, ConfigScope, Error, NewTopic, PartitionDescription, Result, SettingSource,
+    Admin, ConfigScope, Error, NewTopic, PartitionDescription, Result, Setting, SettingSource,
     TopicDescription,
 };
 use ringlog_wire::ErrorCode;
@@ -42,6 +42,11 @@ pub struct TopicsArgs {
     /// The number of replicas of each partition
     #[arg(long, conflicts_with_all = actions_except(&["create"]))]
     replication_factor: Option<i16>,
+    /// The brokers of each partition of the new topic, as in 1:2,2:3
+    #[arg(long, value_name = "ID:ID,...", value_delimiter = ',', value_parser = replicas)]
+    #[arg(conflicts_with_all = actions_except(&["create"]))]
+    #[arg(conflicts_with_all = ["partitions", "replication_factor"])]
+    replica_assignment: Vec<Replicas>,
     /// A setting of the new topic. You can repeat this flag
     #[arg(long, value_name = "KEY=VALUE", conflicts_with_all = actions_except(&["create"]))]
     config: Vec<String>,
@@ -60,6 +65,43 @@ pub struct TopicsArgs {
     /// Show only the partitions without a leader
     #[arg(long, conflicts_with_all = actions_except(&["describe"]))]
     unavailable_partitions: bool,
+    /// Show only the partitions with fewer replicas in sync than min.insync.replicas
+    #[arg(long, conflicts_with_all = actions_except(&["describe"]))]
+    under_min_isr_partitions: bool,
+    /// Show only the partitions with exactly that many replicas in sync
+    #[arg(long, conflicts_with_all = actions_except(&["describe"]))]
+    at_min_isr_partitions: bool,
+    /// Show only the first line of each topic that has settings other than the defaults
+    #[arg(long, conflicts_with_all = actions_except(&["describe"]))]
+    topics_with_overrides: bool,
+}
+
+/// The ids of the brokers that hold one partition.
+#[derive(Clone)]
+struct Replicas(Vec<i32>);
+
+fn replicas(text: &str) -> anyhow::Result<Replicas> {
+    let ids: std::result::Result<_, _> = text.split(':').map(|id| id.trim().parse()).collect();
+    Ok(Replicas(ids?))
+}
+
+impl TopicsArgs {
+    fn filters_partitions(&self) -> bool {
+        self.under_replicated_partitions
+            || self.unavailable_partitions
+            || self.under_min_isr_partitions
+            || self.at_min_isr_partitions
+    }
+
+    fn shows(&self, partition: &PartitionDescription, min_isr: usize) -> bool {
+        let in_sync = partition.isr.len();
+        let has_no_leader = partition.leader.is_none();
+        !self.filters_partitions() && !self.topics_with_overrides
+            || self.under_replicated_partitions && in_sync < partition.replicas.len()
+            || self.unavailable_partitions && has_no_leader
+            || self.under_min_isr_partitions && (has_no_leader || in_sync < min_isr)
+            || self.at_min_isr_partitions && in_sync == min_isr
+    }
 }
 
 fn actions_except(allowed: &[&str]) -> impl Iterator<Item = &'static str> {
@@ -74,7 +116,7 @@ pub fn run(args: &TopicsArgs, out: &mut String) -> Result<()> {
     }
     let mut names = admin.topic_names(!args.exclude_internal)?;
     if let Some(topic) = &args.topic {
-        let pattern = pattern(topic)?;
+        let pattern = whole_names(topic)?;
         names.retain(|name| pattern.is_match(name));
         if names.is_empty() && !args.list && !args.if_exists {
             return Err(Error::not_found(format!("Topic '{topic}' does not exist")));
@@ -95,7 +137,7 @@ pub fn run(args: &TopicsArgs, out: &mut String) -> Result<()> {
 }
 
 /// Reads `--topic` as Kafka does: it matches whole names, and commas separate alternatives.
-fn pattern(topic: &str) -> Result<Regex> {
+pub fn whole_names(topic: &str) -> Result<Regex> {
     let alternatives = topic.replace(',', "|").replace(' ', "");
     let alternatives = alternatives.trim_matches(['"', '\'']);
     // The text must be valid by itself, or a stray parenthesis could escape from the anchors.
@@ -109,6 +151,7 @@ fn create(admin: &mut Admin, args: &TopicsArgs, out: &mut String) -> Result<()> 
         name: args.topic.clone().expect("clap demands --topic for --create"),
         partitions: args.partitions,
         replication_factor: args.replication_factor,
+        assignment: args.replica_assignment.iter().map(|ids| ids.0.clone()).collect(),
         settings: pairs(&args.config)?,
     };
     match admin.create_topic(&new) {
@@ -120,18 +163,24 @@ fn create(admin: &mut Admin, args: &TopicsArgs, out: &mut String) -> Result<()> 
 }
 
 fn describe(admin: &mut Admin, args: &TopicsArgs, name: &str, out: &mut String) -> Result<()> {
-    let is_filtered = args.under_replicated_partitions || args.unavailable_partitions;
-    let is_shown = |it: &&PartitionDescription| {
-        !is_filtered
-            || (args.under_replicated_partitions && it.isr.len() < it.replicas.len())
-            || (args.unavailable_partitions && it.leader.is_none())
-    };
+    // The other filters must work for a user who may not see the settings.
+    let needs_settings =
+        !args.filters_partitions() || args.under_min_isr_partitions || args.at_min_isr_partitions;
+    let mut settings = Vec::new();
+    if needs_settings {
+        settings = admin.settings(&ConfigScope::Topic(name.into()))?;
+    }
+    let min_isr = settings.iter().find(|setting| setting.name == "min.insync.replicas");
+    let min_isr = min_isr.and_then(|setting| setting.value.as_ref()?.parse().ok()).unwrap_or(1);
+    settings.retain(|setting| setting.source != SettingSource::Default);
+    let is_left_out = args.topics_with_overrides && settings.is_empty();
     let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     for topic in admin.layout(&[name.into()])? {
-        if !is_filtered {
-            *out += &heading(admin, &topic)?;
+        if !args.filters_partitions() && !is_left_out {
+            *out += &heading(&topic, &settings);
         }
-        for partition in topic.partitions.iter().filter(is_shown) {
+        for partition in topic.partitions.iter().filter(|partition| args.shows(partition, min_isr))
+        {
             *out += &format!(
                 "\tTopic: {}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}\n",
                 printable(name),
@@ -145,19 +194,17 @@ fn describe(admin: &mut Admin, args: &TopicsArgs, name: &str, out: &mut String) 
     Ok(())
 }
 
-fn heading(admin: &mut Admin, topic: &TopicDescription) -> Result<String> {
-    let settings: Vec<String> = admin
-        .settings(&ConfigScope::Topic(topic.name.clone()))?
-        .into_iter()
-        .filter(|it| it.source != SettingSource::Default)
-        .map(|it| format!("{}={}", it.name, it.value.unwrap_or_default()))
+fn heading(topic: &TopicDescription, settings: &[Setting]) -> String {
+    let settings: Vec<String> = settings
+        .iter()
+        .map(|setting| format!("{}={}", setting.name, setting.value.as_deref().unwrap_or_default()))
         .collect();
-    Ok(format!(
+    format!(
         "Topic: {}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}\n",
         printable(&topic.name),
         topic.id,
         topic.partitions.len(),
         topic.summary().replication_factor,
         printable(&settings.join(",")),
-    ))
+    )
 }
