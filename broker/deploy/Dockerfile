@@ -37,7 +37,9 @@ COPY --from=authorities /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY LICENSE /usr/share/doc/ringlog/LICENSE
 USER 9092:9092
 # The HTTP address is a variable and not in the file, because the health check reads it too.
+# So is the place of Kafka's files, because another --config must not hide them.
 ENV RINGLOG_CONFIG=/etc/ringlog/container.toml \
+    RINGLOG_KAFKA_IMAGE_ROOT=/ \
     RINGLOG_HTTP_LISTEN=0.0.0.0:9644
 VOLUME /var/lib/ringlog
 EXPOSE 9092 9644

@@ -48,6 +48,15 @@ pub struct BrokerArgs {
     /// file whose keys are the names of these flags, with Kafka's broker settings under `[kafka]`
     #[arg(long, env = "RINGLOG_CONFIG", value_name = "FILE", help_heading = "Configuration")]
     pub config: Option<PathBuf>,
+    /// Also read the files that are mounted for the container images of Apache, Confluent or
+    /// Bitnami, such as DIR/mnt/shared/config/server.properties. Ringlog's image sets this to /
+    #[arg(long, env = "RINGLOG_KAFKA_IMAGE_ROOT", value_name = "DIR")]
+    #[arg(help_heading = "Configuration")]
+    pub kafka_image_root: Option<PathBuf>,
+    /// Take Kafka's settings only from --config and --set. The image's `kafka-server-start` gives
+    /// this
+    #[arg(long, hide = true)]
+    pub as_kafka_server_start: bool,
     /// Stop cleanly when the parent process ends. `ringlog local` gives this to its nodes
     #[arg(long, hide = true)]
     pub stop_with_parent: bool,

@@ -154,16 +154,21 @@ fn broker_config(file: Option<&str>) -> anyhow::Result<Config> {
 }
 
 /// Reads all sources of the configuration, and begins the log.
-fn resolve_config(
-    BrokerArgs { config, stop_with_parent, flags }: BrokerArgs,
-    matches: &ArgMatches,
-) -> anyhow::Result<Config> {
+fn resolve_config(args: BrokerArgs, matches: &ArgMatches) -> anyhow::Result<Config> {
+    let BrokerArgs { config, kafka_image_root, as_kafka_server_start, stop_with_parent, flags } =
+        args;
     if stop_with_parent {
         set_parent_process_death_signal(Some(Signal::TERM)).context("--stop-with-parent")?;
     }
     let mut sources = ConfigInputs::new(network());
     if let Some(path) = config {
         sources.add_file(&path.display().to_string(), &read_config(&path)?);
+    }
+    if as_kafka_server_start {
+        sources.set_file_complete();
+    }
+    if let Some(root) = kafka_image_root {
+        sources.set_image_root(root);
     }
     sources.add_environment(std::env::vars_os());
     for argument in Cli::command().get_arguments() {

@@ -11,9 +11,10 @@ use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 
-use crate::common::cli::ringlog;
+use crate::common::cli::{Cli, outputs, ringlog};
 use crate::common::process::Program;
 use crate::common::records::batch;
+use crate::common::tls::{self, Authority};
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
 use crate::configs::{BROKER, alter};
 
@@ -84,6 +85,13 @@ impl ConfigFixture {
     /// Like [`ConfigFixture::run`], and returns what the program prints before it fails.
     fn refusal(&self, file: &str, variables: &str, arguments: &[&str]) -> String {
         self.run(file, variables, arguments).refusal()
+    }
+
+    /// Writes a file below the working directory.
+    fn write(&self, path: &str, text: &str) {
+        let path = self.dir.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text.replace("$ONE", &self.one.to_string())).unwrap();
     }
 
     fn log(&self) -> String {
@@ -311,4 +319,105 @@ fn a_node_with_a_bucket_refuses_the_encryption_of_a_plugin() {
     let _running = place.serve(&format!("{common}rsm.config.encryption.enabled=false"), "", &[]);
     let told = alter(&mut client(place.one), BROKER, "", &["rsm.config.encryption.enabled=true"]);
     assert!(!told.0.is_none());
+}
+
+/// The variables of Ringlog's image, with the working directory as its root.
+const IMAGE: &str = concat!(
+    "RINGLOG_KAFKA_IMAGE_ROOT=. RINGLOG_CONFIG=",
+    env!("CARGO_MANIFEST_DIR"),
+    "/deploy/container.toml"
+);
+const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+
+/// Asserts that only `ann` can write, and that her records are kept for ever.
+fn assert_protected(place: &ConfigFixture) {
+    let login = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN
+        sasl.jaas.config={PLAIN_MODULE} username=\"ann\" password=\"secret\";"
+    );
+    place.write("ann.properties", &login);
+    let as_ann = format!("--command-config {}/ann.properties", place.dir.path().display());
+    let cli = Cli(format!("127.0.0.1:{}", place.one));
+    cli.feed(&format!("produce t {as_ann}"), b"ann\n");
+    assert_ne!(cli.run("produce t", b"stranger\n").0, 0);
+    assert_eq!(cli.out(&format!("consume t {as_ann}")), "ann\n");
+    let settings =
+        cli.out(&format!("kafka-script kafka-configs --describe --all --topic t {as_ann}"));
+    assert!(settings.contains("  retention.ms=-1 "), "{settings}");
+}
+
+#[test]
+fn a_mounted_file_protects_the_broker_although_a_variable_names_the_directory() {
+    let file = format!(
+        "listeners=SASL_PLAINTEXT://127.0.0.1:$ONE\nsasl.enabled.mechanisms=PLAIN
+        listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN_MODULE} user_ann=\"secret\";
+        log.retention.hours=-1\n"
+    );
+    let variables = format!("{IMAGE} KAFKA_LOG_DIRS=data");
+    let place = ConfigFixture::new();
+    place.write("mnt/shared/config/server.properties", &file);
+    let _running = place.serve("", &variables, &[]);
+    assert_protected(&place);
+    assert!(place.dir.path().join("data/t-0").is_dir());
+
+    // At the other places the start is refused, and the remedy keeps the protection.
+    let place = ConfigFixture::new();
+    place.write("etc/kafka/kafka.properties", &file);
+    let log = place.refusal("", &variables, &[]);
+    let remedy = log.split([' ', ',']).find(|word| word.starts_with("RINGLOG_CONFIG=")).unwrap();
+    let _running = place.serve("", &format!("{variables} {remedy}"), &[]);
+    assert_protected(&place);
+
+    let place = ConfigFixture::new();
+    place.write("bitnami/kafka/config/server.properties", &file);
+    assert!(place.refusal("", &variables, &[]).contains("put that into the file first"));
+    place.write("bitnami/kafka/config/server.properties", &format!("{file}log.dirs=data"));
+    let _running = place.serve("", IMAGE, &[]);
+    assert_protected(&place);
+}
+
+#[test]
+fn bitnamis_users_stop_the_start_until_they_are_in_a_jaas_file() {
+    let variables = format!(
+        "{IMAGE} KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://127.0.0.1:$ONE KAFKA_CFG_LOG_DIRS=data
+        KAFKA_CFG_LOG_RETENTION_HOURS=-1 KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN"
+    );
+    let place = ConfigFixture::new();
+    let users = "KAFKA_CLIENT_USERS=ann KAFKA_CLIENT_PASSWORDS=secret";
+    let log = place.refusal("", &format!("{variables} {users}"), &[]);
+    assert!(log.contains("/bitnami/kafka/config/kafka_jaas.conf") && !log.contains("secret"));
+    let jaas = format!("KafkaServer {{ {PLAIN_MODULE} user_ann=\"secret\"; }};");
+    place.write("bitnami/kafka/config/kafka_jaas.conf", &jaas);
+    let _running = place.serve("", &variables, &[]);
+    assert_protected(&place);
+}
+
+#[test]
+fn tls_that_would_accept_more_than_in_kafkas_image_stops_the_start() {
+    let place = ConfigFixture::new();
+    let authority = Authority::new("authority");
+    let keys = authority.issue("broker", 2200);
+    place.write("keys.pem", &keys);
+    place.write("trust.pem", &authority.pem());
+    let variables = "KAFKA_CFG_LISTENERS=SSL://127.0.0.1:$ONE KAFKA_CFG_LOG_DIRS=data
+        KAFKA_CFG_SSL_KEYSTORE_LOCATION=keys.pem KAFKA_CFG_SSL_KEYSTORE_TYPE=PEM
+        KAFKA_CFG_SSL_TRUSTSTORE_LOCATION=trust.pem KAFKA_CFG_SSL_TRUSTSTORE_TYPE=PEM";
+    let log = place.refusal("", variables, &[]);
+    assert!(log.starts_with("ringlog: KAFKA_CFG_SSL_CLIENT_AUTH: "), "{log}");
+    let variables = format!("{variables} KAFKA_CFG_SSL_CLIENT_AUTH=required");
+    let option = "JAVA_TOOL_OPTIONS=-Djavax.net.ssl.trustStorePassword=hush";
+    let log = place.refusal("", &format!("{variables} {option}"), &[]);
+    assert!(log.contains("-Djavax.net.ssl.trustStorePassword ") && !log.contains("hush"), "{log}");
+
+    let _running = place.serve("", &variables, &[]);
+    let address = SocketAddr::from(([127, 0, 0, 1], place.one));
+    tls::connect(address, &authority.client(Some(&keys))).create("t", 1);
+    place.write(
+        "stranger.properties",
+        "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=trust.pem",
+    );
+    let mut stranger =
+        Cli(address.to_string()).command("topic list --command-config stranger.properties");
+    let (code, _, error) = outputs(stranger.current_dir(place.dir.path()));
+    assert!(code != 0 && error.to_lowercase().contains("certificate"), "{error}");
 }

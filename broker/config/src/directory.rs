@@ -88,7 +88,7 @@ fn log_dirs(
     }
     match setting {
         Some(setting) => (paths_of(&setting, report), Some(setting.origin)),
-        None if sources.has_properties_file => {
+        None if sources.properties_file.is_some() => {
             let why =
                 format!("is not set, so the data is kept in Kafka's default, {KAFKA_DEFAULT}");
             report.warn("log.dirs", why);

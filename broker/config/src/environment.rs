@@ -1,4 +1,47 @@
 //! Translates `KAFKA_*` variables into broker settings, as Kafka's container image does.
+//!
+//! Invariant: a variable with which one of Kafka's images protects clients or records is obeyed, or
+//! the node does not start.
+
+use std::collections::BTreeMap;
+
+use ringlog_wire::security::SecurityProtocol;
+
+use crate::origin::{ConfigDialect, ConfigOrigin, ConfigReport, GivenSetting, SourcePriority};
+use crate::sources::ConfigInputs;
+use crate::tls::TlsListeners;
+use crate::{listeners, mounted};
+
+/// The process's environment.
+type Variables = BTreeMap<String, String>;
+
+/// The prefix of the broker settings in Bitnami's image.
+const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
+
+/// The variables whose words become options of Kafka's JVM. A later option overrides an earlier one.
+const JAVA_VARIABLES: [&str; 10] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+    "_JAVA_OPTIONS",
+];
+
+/// How the options begin that can change whom the JVM's TLS accepts. The last two name files with
+/// further options.
+const JAVA_TLS_OPTIONS: [&str; 6] = [
+    "-Djavax.net.ssl.",
+    "-Djdk.tls.",
+    "-Dcom.sun.net.ssl.",
+    "-Djava.security.properties",
+    "-XX:VMOptionsFile",
+    "@",
+];
 
 /// Variables that configure the JVM, log4j or Kafka's scripts. They are not broker settings.
 const NOT_SETTINGS: &[&str] = &[
@@ -13,6 +56,7 @@ const NOT_SETTINGS: &[&str] = &[
     "KAFKA_LOG4J_LOGGERS",
     "KAFKA_LOG4J_OPTS",
     "KAFKA_LOG4J_ROOT_LOGLEVEL",
+    mounted::DIRECTORY_VARIABLE,
     "KAFKA_OPTS",
     "KAFKA_TOOLS_LOG4J_LOGLEVEL",
     "KAFKA_VERSION",
@@ -25,21 +69,179 @@ pub(crate) const CLUSTER_ID_VARIABLES: [&str; 3] =
 /// The variable that holds the password for `--add-user`.
 pub(crate) const PASSWORD_VARIABLE: &str = "RINGLOG_ADD_USER_PASSWORD";
 
+/// The broker settings that the variables give. Of several with one name, the last counts.
+pub(crate) fn settings(variables: &Variables, report: &mut ConfigReport) -> Vec<GivenSetting> {
+    let mut settings = Vec::<GivenSetting>::new();
+    let (mut weaker, mut stronger) = (Vec::new(), Vec::new());
+    for (variable, value) in variables {
+        if let Some(remedy) = remedy_of_unsupported(variable, value) {
+            let why = "Ringlog does not have this variable of Kafka's images, and does not start \
+                       without what it gives";
+            report.problem(variable, format!("{why}. {remedy}, and then remove the variable"));
+            continue;
+        }
+        let Some(name) = setting_name(variable, value) else { continue };
+        let origin = ConfigOrigin::new(variable, SourcePriority::KafkaVariable);
+        if let Some((name, value)) = secret_file(variable, value) {
+            let list = if image_uses(variable, variables) { &mut stronger } else { &mut weaker };
+            list.push(GivenSetting::new(&name, &value, origin, ConfigDialect::Kafka));
+            continue;
+        }
+        let setting = GivenSetting::new(&name, value, origin, ConfigDialect::Kafka);
+        // The images disagree about whether KAFKA_NAME or KAFKA_CFG_NAME counts.
+        if let Some(other) = settings.iter().find(|other| other.name == name)
+            && other.given.value != setting.given.value
+        {
+            let why = format!("this conflicts with {}. Remove one of them", other.given.origin);
+            report.problem(variable, why);
+        }
+        settings.push(setting);
+    }
+    [weaker, settings, stronger].concat()
+}
+
 /// The name of the broker setting that a variable stands for, if it is meant as one.
 ///
 /// One underscore is a dot, two are an underscore and three are a dash. Bitnami's image has the
-/// prefix `KAFKA_CFG_`.
+/// prefix `KAFKA_CFG_`, and some older names.
 pub(crate) fn setting_name(variable: &str, value: &str) -> Option<String> {
-    let name = variable.strip_prefix("KAFKA_CFG_").or(variable.strip_prefix("KAFKA_"))?;
+    let name = match variable {
+        "KAFKA_LOGS_DIRS" => "LOG_DIRS",
+        "KAFKA_SEGMENT_BYTES" => "LOG_SEGMENT_BYTES",
+        _ => variable.strip_prefix(BITNAMI_PREFIX).or(variable.strip_prefix("KAFKA_"))?,
+    };
     let is_setting = !NOT_SETTINGS.contains(&variable)
         && !CLUSTER_ID_VARIABLES.contains(&variable)
         && !is_service_link(variable, value);
     is_setting.then(|| name.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_"))
 }
 
+/// What to do instead of giving a variable that only the start script of another image understands.
+fn remedy_of_unsupported(variable: &str, value: &str) -> Option<&'static str> {
+    if value.trim().is_empty() {
+        return None;
+    }
+    // Bitnami's image takes the value of NAME from the file that NAME_FILE names.
+    let name = variable.strip_suffix("_FILE").unwrap_or(variable);
+    let remedy = match name {
+        "KAFKA_CLIENT_USERS"
+        | "KAFKA_CLIENT_PASSWORDS"
+        | "KAFKA_BROKER_USER"
+        | "KAFKA_BROKER_PASSWORD"
+        | "KAFKA_INTER_BROKER_USER"
+        | "KAFKA_INTER_BROKER_PASSWORD"
+        | "KAFKA_CONTROLLER_USER"
+        | "KAFKA_CONTROLLER_PASSWORD" => {
+            "Set KAFKA_CFG_SASL_ENABLED_MECHANISMS, give the users in \
+             /bitnami/kafka/config/kafka_jaas.conf or with RINGLOG_ADD_USER"
+        }
+        "KAFKA_TLS_TYPE"
+        | "KAFKA_TLS_TRUSTSTORE"
+        | "KAFKA_TLS_TRUSTSTORE_FILE"
+        | "KAFKA_CERTIFICATE_PASSWORD" => {
+            "Give the stores in KAFKA_CFG_SSL_KEYSTORE_LOCATION and \
+             KAFKA_CFG_SSL_TRUSTSTORE_LOCATION, each with its _TYPE and _PASSWORD"
+        }
+        "KAFKA_TLS_CLIENT_AUTH" => "Give the value in KAFKA_CFG_SSL_CLIENT_AUTH",
+        _ if name.starts_with("KAFKA_TLS_") && name.ends_with("_CLIENT_AUTH") => {
+            "Give the value in KAFKA_CFG_LISTENER_NAME_<LISTENER>_SSL_CLIENT_AUTH"
+        }
+        "KAFKA_OPTS"
+        | "JAVA_TOOL_OPTIONS"
+        | "KAFKA_CFG_SASL_ENABLED_MECHANISMS"
+        | "KAFKA_CLUSTER_ID"
+        | "KAFKA_KRAFT_CLUSTER_ID"
+        | mounted::DIRECTORY_VARIABLE
+            if name != variable =>
+        {
+            "Give the file's content in the variable whose name lacks _FILE"
+        }
+        "KAFKA_EXTRA_FLAGS"
+        | "CUSTOM_INIT_SCRIPT"
+        | "KAFKA_NODE_ID_COMMAND"
+        | "KAFKA_BROKER_ID_COMMAND"
+        | "KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND" => {
+            "Give the settings that it makes as KAFKA_* variables"
+        }
+        // Clients would create such a topic with the policy `delete`.
+        "KAFKA_CREATE_TOPICS" if value.contains("compact") => {
+            "Create the topics with `kafka-topics --create --config cleanup.policy=compact`"
+        }
+        _ => return None,
+    };
+    Some(remedy)
+}
+
+/// The options of Kafka's JVM in their order, each with the variable that gives it.
+fn java_options(variables: &Variables) -> Vec<(&'static str, &str)> {
+    let mut options = Vec::new();
+    for variable in JAVA_VARIABLES {
+        let Some(words) = variables.get(variable) else { continue };
+        for word in words.split_whitespace() {
+            options.push((variable, word.trim_matches(['"', '\''])));
+        }
+    }
+    options
+}
+
+/// The path of Kafka's static JAAS file, and the variable that names it.
+pub(crate) fn jaas_file(variables: &Variables) -> Option<(String, &'static str)> {
+    for (variable, option) in java_options(variables).into_iter().rev() {
+        if let Some(path) = option.strip_prefix("-Djava.security.auth.login.config=") {
+            // Java takes a second equals sign to mean that no other file counts.
+            return Some((path.trim_start_matches(['=', '"', '\'']).into(), variable));
+        }
+    }
+    None
+}
+
+/// Refuses to run TLS that would accept more than it does in Kafka's image.
+pub(crate) fn check_tls(sources: &ConfigInputs, tls: &TlsListeners, report: &mut ConfigReport) {
+    if tls.listeners().is_empty() {
+        return;
+    }
+    for (variable, option) in java_options(&sources.variables) {
+        if JAVA_TLS_OPTIONS.iter().any(|start| option.starts_with(start)) {
+            // The value may be a password.
+            let name = option.split('=').next().unwrap_or(option);
+            let why = format!(
+                "{name} can restrict TLS, and Ringlog has no JVM. Give the stores, protocols and \
+                 ciphers in Kafka's ssl.* settings, and then remove the option"
+            );
+            report.problem(variable, why);
+        }
+    }
+    let is_for_bitnami = sources.variables.keys().any(|name| name.starts_with(BITNAMI_PREFIX));
+    if !is_for_bitnami || sources.is_file_complete {
+        return;
+    }
+    for listener in tls.listeners() {
+        let name = &listener.name;
+        if listeners::protocol_of(sources, name) == SecurityProtocol::Ssl
+            && sources.setting_of_listener(name, "ssl.client.auth").is_none()
+        {
+            let why = format!(
+                "by default, Bitnami's image demands certificates from the clients of {name}, and \
+                 Kafka does not. To keep that protection, set this variable to `required`"
+            );
+            report.problem("KAFKA_CFG_SSL_CLIENT_AUTH", why);
+        }
+    }
+}
+
+/// Whether the images of Apache and Confluent let a variable of [`secret_file`] override the
+/// variable that has the name of its setting.
+fn image_uses(variable: &str, variables: &Variables) -> bool {
+    let has = |name: &str, part: &str| variables.get(name).is_some_and(|text| text.contains(part));
+    let asks_for_certificates =
+        has("KAFKA_SSL_CLIENT_AUTH", "required") || has("KAFKA_SSL_CLIENT_AUTH", "requested");
+    has("KAFKA_ADVERTISED_LISTENERS", "SSL://")
+        && (asks_for_certificates || !variable.contains("TRUSTSTORE"))
+}
+
 /// Kafka's container image has variables that name files in its directory of secrets. This returns
 /// the setting and the value that such a variable stands for.
-pub(crate) fn secret_file(variable: &str, file: &str) -> Option<(String, String)> {
+fn secret_file(variable: &str, file: &str) -> Option<(String, String)> {
     const SECRETS: &str = "/etc/kafka/secrets";
     let path = format!("{SECRETS}/{file}");
     let content = format!("${{directory:{SECRETS}:{file}}}");

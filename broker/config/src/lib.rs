@@ -13,8 +13,11 @@ mod file;
 mod flags;
 mod http;
 mod ids;
+#[cfg(test)]
+mod image_tests;
 mod listeners;
 mod memory;
+mod mounted;
 mod origin;
 mod outgoing;
 mod providers;
@@ -389,6 +392,7 @@ impl Config {
         machine: &MachineResources,
     ) -> Result<Config, ConfigError> {
         let mut report = std::mem::take(&mut sources.report);
+        mounted::check_variables_agree(&sources, &mut report);
         providers::resolve(&mut sources, &mut report);
         let node_id = role::node_id(&sources, &mut report);
         let role = role::resolve(&sources, node_id, &mut report);
@@ -396,6 +400,7 @@ impl Config {
             MembershipConfig::resolve(&sources, node_id, role, &mut report);
         let tls =
             tls::resolve(&sources, &listeners, &mut cluster, controller.as_mut(), &mut report);
+        environment::check_tls(&sources, &tls, &mut report);
         let authorizer = Authorizer::configured(&defaults).map(Arc::new);
         let has_authorizer = authorizer.is_some();
         let (http_listen, console) = http::resolve(

@@ -150,7 +150,7 @@ fn choose(
         }
         (None, None, None) => {
             // Kafka's default is open to other machines. Ringlog's own default is not.
-            let is_kafkas = sources.has_properties_file || advertised.is_some();
+            let is_kafkas = sources.properties_file.is_some() || advertised.is_some();
             let host = default_host.unwrap_or(if is_kafkas { "" } else { "127.0.0.1" });
             let value = Address { host: host.into(), port: 9092 }.to_string();
             let origin = ConfigOrigin::new("the default listener", SourcePriority::Default);

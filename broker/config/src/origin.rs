@@ -9,6 +9,8 @@ use std::fmt::{self, Display};
 pub(crate) enum SourcePriority {
     Default,
     File,
+    /// A file that was mounted for Kafka's image. It overrides the defaults of Ringlog's image.
+    MountedFile,
     KafkaVariable,
     RinglogVariable,
     CommandLine,

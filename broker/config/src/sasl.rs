@@ -32,8 +32,6 @@ const DAY_MS: i64 = 86_400_000;
 const INT_MAX: i64 = i32::MAX as i64;
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const TOKEN_KEY: &str = "delegation.token.secret.key";
-/// The option in `KAFKA_OPTS` that names Kafka's static JAAS file.
-const JAAS_FILE_OPTION: &str = "-Djava.security.auth.login.config=";
 
 /// Who may log in at this node, and how.
 #[derive(Clone, Debug, Default)]
@@ -247,11 +245,8 @@ pub(crate) fn login_module(
             (given.origin.origin, module)
         }
         None => {
-            let mut options = sources.java_options.expose().split_whitespace().rev();
-            let path = options.find_map(|it| it.strip_prefix(JAAS_FILE_OPTION))?;
-            // Java takes a second equals sign to mean that no other file counts.
-            let path = path.trim_start_matches('=').trim_matches(['"', '\'']);
-            (format!("KAFKA_OPTS: {path}"), module_in_file(path, listener, class))
+            let (path, named_by) = sources.jaas_file.as_ref()?;
+            (format!("{named_by}: {path}"), module_in_file(path, listener, class))
         }
     };
     found.unwrap_or_else(|why| {

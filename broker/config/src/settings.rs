@@ -19,6 +19,19 @@ const NO_CONTROLLER: &str = "has no effect in this broker: it is not a controlle
 /// The plugins with which Kafka's controllers enforce an operator's rules.
 const POLICIES: [&str; 2] = ["alter.config.policy.class.name", "create.topic.policy.class.name"];
 
+/// How the letters of a name begin that was meant to guard access or records. Kafka ignores an
+/// unknown name, so `retention.ms=-1` in a broker's file ends with deleted records.
+const GUARDED_STARTS: [&str; 8] = [
+    "authorizer",
+    "authoriser",
+    "superuser",
+    "alloweveryone",
+    "logretention",
+    "retention",
+    "logcleanup",
+    "cleanuppolicy",
+];
+
 /// Pairs of settings of which the first must not exceed the second.
 const LOWER_AND_UPPER: [(&str, &str); 4] = [
     ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
@@ -116,9 +129,7 @@ fn check(setting: &GivenSetting) -> Result<(), InvalidValue> {
 fn check_authorization(name: &str, value: &str) -> Result<(), InvalidValue> {
     let is_misspelled = || {
         let plain: String = name.to_lowercase().chars().filter(|it| it.is_alphabetic()).collect();
-        ["authorizer", "authoriser", "superuser", "alloweveryone"]
-            .iter()
-            .any(|it| plain.starts_with(it))
+        GUARDED_STARTS.iter().any(|start| plain.starts_with(start))
             || ["clientauth", "protocolmap"].iter().any(|it| plain.contains(it))
     };
     match name {

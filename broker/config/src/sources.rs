@@ -5,17 +5,19 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use ringlog_metadata::broker_config;
 use ringlog_wire::properties;
 use ringlog_wire::sasl::Secret;
 
 use crate::flags::Flags;
+use crate::mounted::PropertiesFile;
 use crate::origin::{
     ConfigDialect, ConfigOrigin, ConfigOrigins, ConfigReport, GivenSetting, GivenValue,
     SourcePriority,
 };
-use crate::{environment, file};
+use crate::{environment, file, mounted};
 
 /// What the machine offers to a listener that names no host, as in `:9092`.
 #[derive(Clone, Debug)]
@@ -52,9 +54,13 @@ pub struct ConfigInputs {
     /// The process's environment, for `${env:NAME}`.
     pub(crate) variables: BTreeMap<String, String>,
     pub(crate) network: HostNetwork,
-    pub(crate) has_properties_file: bool,
-    /// `KAFKA_OPTS`, which may name a JAAS file.
-    pub(crate) java_options: Secret,
+    pub(crate) properties_file: Option<PropertiesFile>,
+    /// Whether Kafka would take all its settings from that file, and none from the variables.
+    pub(crate) is_file_complete: bool,
+    /// The directory below which the files of Kafka's container images may be mounted.
+    image_root: Option<PathBuf>,
+    /// The path of Kafka's static JAAS file, and what has named it.
+    pub(crate) jaas_file: Option<(String, &'static str)>,
     /// The password for `--add-user`, from the environment.
     pub(crate) first_password: Secret,
     /// The errors of syntax.
@@ -77,24 +83,36 @@ impl ConfigInputs {
         &self.origins
     }
 
+    /// Lets [`ConfigInputs::add_environment`] also add the files that Kafka's container images
+    /// read, at their places below `root`.
+    pub fn set_image_root(&mut self, root: PathBuf) {
+        self.image_root = Some(root);
+    }
+
     /// Adds the file at `path`: Ringlog's TOML or Kafka's `server.properties`. If the extension
     /// does not tell which it is, a file is TOML if it has a table or one of Ringlog's options.
     pub fn add_file(&mut self, path: &str, bytes: &[u8]) {
         let entries = properties::parse(bytes);
-        let is_ringlogs = |key: &str| key.starts_with('[') || Flags::has_option(key);
         let mut keys = entries.iter().filter_map(|(_, pair)| Some(&pair.as_ref().ok()?.0));
         let looks_like_toml = keys.any(|key| is_ringlogs(key));
         if path.ends_with(".toml") || looks_like_toml && !path.ends_with(".properties") {
-            return self.add_toml(path, bytes);
+            self.add_toml(path, bytes);
+        } else {
+            self.add_properties(path, bytes, SourcePriority::File);
         }
-        self.has_properties_file = true;
-        for (line, pair) in entries {
+    }
+
+    /// Notes that the file was given to `kafka-server-start`, which reads no other settings.
+    pub fn set_file_complete(&mut self) {
+        self.is_file_complete = true;
+    }
+
+    pub(crate) fn add_properties(&mut self, path: &str, bytes: &[u8], level: SourcePriority) {
+        self.properties_file = Some(PropertiesFile { path: path.into(), bytes: bytes.into() });
+        for (line, pair) in properties::parse(bytes) {
             let location = format!("{path}:{line}");
             let Some((name, value)) = self.report.check(&location, pair) else { continue };
-            let origin = ConfigOrigin::new(
-                format!("{location}: {}", name.escape_debug()),
-                SourcePriority::File,
-            );
+            let origin = ConfigOrigin::new(format!("{location}: {}", name.escape_debug()), level);
             if is_ringlogs(&name) {
                 let why = "this belongs in Ringlog's TOML file. Beside a properties file, give \
                            Ringlog's own options as flags or as RINGLOG_* variables";
@@ -121,22 +139,21 @@ impl ConfigInputs {
         let variables = variables.into_iter();
         let variables: BTreeMap<_, _> =
             variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
-        let text = |name| variables.get(name).and_then(|it| it.to_str()).unwrap_or_default();
-        self.java_options = text("KAFKA_OPTS").into();
-        self.first_password = text(environment::PASSWORD_VARIABLE).into();
         for (variable, value) in &variables {
-            let text = value.to_string_lossy();
-            self.variables.extend(value.to_str().map(|text| (variable.clone(), text.to_string())));
-            let Some(name) = environment::setting_name(variable, &text) else { continue };
-            if value.to_str().is_none() {
+            if let Some(text) = value.to_str() {
+                self.variables.insert(variable.clone(), text.into());
+            } else if environment::setting_name(variable, &value.to_string_lossy()).is_some() {
                 self.report.problem(variable, "the value is not UTF-8");
-                continue;
             }
-            let origin = ConfigOrigin::new(variable, SourcePriority::KafkaVariable);
-            let (name, text) =
-                environment::secret_file(variable, &text).unwrap_or((name, text.into()));
-            self.settings.push(GivenSetting::new(&name, &text, origin, ConfigDialect::Kafka));
         }
+        if let Some(password) = self.variables.get(environment::PASSWORD_VARIABLE) {
+            self.first_password = password.as_str().into();
+        }
+        self.jaas_file = environment::jaas_file(&self.variables);
+        if let Some(root) = self.image_root.clone() {
+            mounted::add(self, &root);
+        }
+        self.settings.extend(environment::settings(&self.variables, &mut self.report));
         // Other software uses the name CLUSTER_ID too, so it counts only beside Kafka's settings.
         if !self.has_kafka_configuration() {
             return;
@@ -182,7 +199,7 @@ impl ConfigInputs {
         let is_kafkas = |setting: &GivenSetting| {
             setting.written_for == ConfigDialect::Kafka && broker_config::is_known(&setting.name)
         };
-        self.has_properties_file || self.settings.iter().any(is_kafkas)
+        self.properties_file.is_some() || self.settings.iter().any(is_kafkas)
     }
 
     /// The settings that no later one overrides, in the order in which they were given.
@@ -208,6 +225,11 @@ impl ConfigInputs {
     pub(crate) fn option(&self, flag: &str, value: Option<impl ToString>) -> Option<GivenValue> {
         Some(GivenValue { value: value?.to_string(), origin: self.origins.of(flag) })
     }
+}
+
+/// Whether a key in a file shows that the file is Ringlog's TOML.
+fn is_ringlogs(key: &str) -> bool {
+    key.starts_with('[') || Flags::has_option(key)
 }
 
 /// Whether one of Ringlog's options wins over the setting of Kafka's that has the same purpose.

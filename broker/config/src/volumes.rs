@@ -18,15 +18,6 @@ const VOLUMES: [(&str, &str); 4] = [
     ("tmp/kraft-combined-logs", "tmp/kraft-combined-logs"),
 ];
 
-/// Where those images look for a mounted configuration, which may name any directory.
-const CONFIGURATIONS: [&str; 5] = [
-    "mnt/shared/config/server.properties",
-    "etc/kafka/server.properties",
-    "etc/kafka/kafka.properties",
-    "bitnami/kafka/config/server.properties",
-    "opt/bitnami/kafka/config/server.properties",
-];
-
 /// The kernel's list of mounts. The second word of each line is a mount point.
 const MOUNTS: &str = "proc/self/mounts";
 
@@ -58,13 +49,6 @@ fn on_volumes(root: &Path) -> Result<Vec<PathBuf>, InvalidValue> {
 /// # Errors
 /// There is more than one answer. The text says what to do.
 pub(crate) fn find(root: &Path, own: &Path) -> Result<PathBuf, InvalidValue> {
-    if let Some(file) = CONFIGURATIONS.iter().map(|it| root.join(it)).find(|it| it.exists()) {
-        let file = file.display();
-        return Err(invalid!(
-            "Kafka's image would read {file}, which may say where the data is. Set \
-             RINGLOG_CONFIG={file}, or name the directory with KAFKA_LOG_DIRS"
-        ));
-    }
     let all = VOLUMES.iter().map(|(_, dir)| root.join(dir)).chain([own.into()]);
     let mut candidates: Vec<_> = all.filter(|dir| has_data(dir)).collect();
     if candidates.is_empty() {
@@ -129,7 +113,6 @@ mod tests {
         for (paths, advice) in [
             (&["bitnami/kafka/data/meta.properties", "own/meta.properties"][..], "KAFKA_LOG_DIRS"),
             (&["/bitnami", "/var/lib/kafka"], "KAFKA_LOG_DIRS"),
-            (&["mnt/shared/config/server.properties"], "RINGLOG_CONFIG="),
         ] {
             assert!(respond(paths).unwrap_err().to_string().contains(advice), "{paths:?}");
         }

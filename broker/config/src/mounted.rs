@@ -1,0 +1,173 @@
+//! Finds the files of settings that were mounted for one of Kafka's container images.
+//! `broker/docs/starting/containers.md` lists them for operators.
+//!
+//! Invariants: each such file is obeyed as its image would obey it, or the node does not start. A
+//! node without `--kafka-image-root` looks at none of them, so a host's own Kafka does not matter.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use ringlog_metadata::broker_config;
+
+use crate::origin::{ConfigReport, SourcePriority};
+use crate::providers;
+use crate::sources::ConfigInputs;
+
+/// What the images do with a file at some place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FileUse {
+    /// The image reads the file, and the `KAFKA_*` variables override it.
+    BelowVariables,
+    /// The image reads the file, and ignores the variables.
+    InsteadOfVariables,
+    /// Whether the file is read, overwritten or ignored depends on the image and on the command.
+    Uncertain,
+    /// The image runs or expands the file to make its settings.
+    Program,
+}
+
+const PLACES: [(&str, FileUse); 19] = [
+    ("mnt/shared/config/server.properties", FileUse::BelowVariables),
+    ("opt/bitnami/kafka/config/server.properties", FileUse::InsteadOfVariables),
+    ("bitnami/kafka/config/server.properties", FileUse::InsteadOfVariables),
+    ("etc/kafka/docker/server.properties", FileUse::Uncertain),
+    ("etc/kafka/kafka.properties", FileUse::Uncertain),
+    ("etc/kafka/server.properties", FileUse::Uncertain),
+    ("etc/kafka/kraft/server.properties", FileUse::Uncertain),
+    ("opt/kafka/config/server.properties", FileUse::Uncertain),
+    ("opt/kafka/config/kraft/server.properties", FileUse::Uncertain),
+    ("kafka/config/server.properties", FileUse::Uncertain),
+    ("etc/kafka/docker/bash-config", FileUse::Program),
+    ("etc/kafka/docker/configure", FileUse::Program),
+    ("etc/kafka/docker/configureDefaults", FileUse::Program),
+    ("etc/kafka/docker/launch", FileUse::Program),
+    ("etc/confluent/docker/kafka.properties.template", FileUse::Program),
+    ("opt/bitnami/scripts/kafka-env.sh", FileUse::Program),
+    ("opt/bitnami/scripts/kafka/setup.sh", FileUse::Program),
+    ("opt/bitnami/scripts/libkafka.sh", FileUse::Program),
+    ("opt/kafka/custom-config/server.config", FileUse::Program),
+];
+
+/// The variable with which Bitnami's image takes a further directory of mounted files.
+pub(crate) const DIRECTORY_VARIABLE: &str = "KAFKA_MOUNTED_CONF_DIR";
+
+/// A `server.properties` with its content.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PropertiesFile {
+    pub path: String,
+    pub bytes: Vec<u8>,
+}
+
+/// Adds the files below `root` to the `sources`, which do not have the variables' settings yet.
+pub(crate) fn add(sources: &mut ConfigInputs, root: &Path) {
+    let mut places = Vec::from(PLACES.map(|(path, usage)| (root.join(path), usage)));
+    let mut bitnami_dir = root.join("bitnami/kafka/config");
+    if let Some(dir) = sources.variables.get(DIRECTORY_VARIABLE).filter(|dir| !dir.is_empty()) {
+        bitnami_dir = root.join(dir.trim_start_matches('/'));
+        places.push((bitnami_dir.join("server.properties"), FileUse::InsteadOfVariables));
+    }
+    // Bitnami's image copies the mounted directory over its own, so the later file wins.
+    for dir in [root.join("opt/bitnami/kafka/config"), bitnami_dir] {
+        let path = dir.join("kafka_jaas.conf");
+        if !is_absent(&path) {
+            sources.jaas_file = Some((path.display().to_string(), "Bitnami's JAAS file"));
+        }
+    }
+    // `kafka-server-start` reads only the file that it is given.
+    if sources.is_file_complete {
+        return;
+    }
+    let is_named = sources.properties_file.is_some();
+    for (path, usage) in places {
+        // An operator who names a file has settled the doubt about the others.
+        let is_settled = is_named && usage == FileUse::Uncertain;
+        if !is_settled && !is_absent(&path) {
+            add_one(sources, path, usage);
+        }
+    }
+}
+
+fn add_one(sources: &mut ConfigInputs, path: PathBuf, usage: FileUse) {
+    let name = path.display().to_string();
+    let bytes = match (usage, read(&path)) {
+        (FileUse::Program, _) => {
+            let why = "Kafka's image makes its settings with this file, and Ringlog cannot run it. \
+                       Put the settings that it makes into /mnt/shared/config/server.properties, \
+                       and then remove the file";
+            return sources.report.problem(name, why);
+        }
+        (FileUse::Uncertain, _) => {
+            let why = format!(
+                "Kafka's images read this file only with some commands. If the broker needs its \
+                 settings, set RINGLOG_CONFIG={name}, and the KAFKA_* variables will override \
+                 them. Otherwise, remove the file from the container"
+            );
+            return sources.report.problem(name, why);
+        }
+        (_, Err(error)) => {
+            let why = format!(
+                "Kafka's image takes its settings from this file, which cannot be read: {error}. \
+                 Mount a file that the container's user may read"
+            );
+            return sources.report.problem(name, why);
+        }
+        (_, Ok(bytes)) => bytes,
+    };
+    match &sources.properties_file {
+        None => sources.add_properties(&name, &bytes, SourcePriority::MountedFile),
+        Some(other) if other.bytes == bytes => {}
+        Some(other) => {
+            let why = format!(
+                "this file differs from {}, and a broker has only one. Put all settings into one \
+                 of them, and then remove the other",
+                other.path
+            );
+            return sources.report.problem(name, why);
+        }
+    }
+    if usage == FileUse::InsteadOfVariables {
+        sources.is_file_complete = true;
+    }
+}
+
+/// A broken link or a directory that cannot be searched may hide settings, so neither is absent.
+#[allow(clippy::disallowed_methods, reason = "this runs before there is a shard")]
+fn is_absent(path: &Path) -> bool {
+    match std::fs::symlink_metadata(path) {
+        Ok(_) => false,
+        Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "this runs before there is a shard")]
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    std::fs::read(path)
+}
+
+/// Refuses the variables that would change a file beside which Kafka ignores them. To obey such a
+/// variable may take away what the file gives, and to ignore it may take away what it gives itself.
+pub(crate) fn check_variables_agree(sources: &ConfigInputs, report: &mut ConfigReport) {
+    let Some(file) = sources.properties_file.as_ref().filter(|_| sources.is_file_complete) else {
+        return;
+    };
+    for setting in sources.effective_settings() {
+        let name = setting.name.as_str();
+        let has_meaning = broker_config::is_known(name)
+            || broker_config::without_listener(name).is_some()
+            || providers::is_of_providers(name);
+        if setting.given.origin.level != SourcePriority::KafkaVariable || !has_meaning {
+            continue;
+        }
+        let of_file = sources.settings.iter().rfind(|other| {
+            other.name == name && other.given.origin.level < SourcePriority::KafkaVariable
+        });
+        if of_file.is_none_or(|other| other.given.value != setting.given.value) {
+            let why = format!(
+                "Kafka would ignore this variable, and take {name} only from {}. Remove the \
+                 variable. If the broker needs its value, put that into the file first",
+                file.path
+            );
+            report.problem(&setting.given.origin, why);
+        }
+    }
+}
