@@ -19,6 +19,7 @@ mod controller;
 mod copies;
 mod cpu_limit;
 mod dry_run;
+mod identity;
 mod inspect;
 mod join;
 mod journals;
@@ -185,9 +186,13 @@ impl StartingBroker {
             tracing::warn!("{line}");
         }
         let progress = LogLoadingProgress::new(&status, clocks);
+        let further = self.further.usable.iter().map(|dir| dir.data.clone());
+        let accepted = Vec::from_iter(further.chain([data.clone()]));
         let first = LockedDir { data, root, volume, space, lock };
         let OpenedLogs { dirs, logs, ends, is_intact } =
             logs::open(&config, first, self.further, image, &cluster.placement, &progress)?;
+        // Only now are the new directories among them formatted.
+        accepted.iter().for_each(identity::record);
         let partitions: usize = logs.iter().map(Vec::len).sum();
         let connections = ConnectionQuotas::new(connection_limits(&config));
         let statics = &config.statics;

@@ -203,6 +203,7 @@ fn a_clean_stop_leaves_what_kafka_understands() {
         "meta.properties",
         "recovery-point-offset-checkpoint",
         "replication-offset-checkpoint",
+        "ringlog.identity",
         "ringlog.producers",
         "ringlog.properties",
         "ringlog.reserve",

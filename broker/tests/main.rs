@@ -34,6 +34,7 @@ mod figures;
 mod full_disk;
 mod group_types;
 mod groups;
+mod identity;
 mod journal;
 mod kafka_configuration;
 mod kafka_scripts;

@@ -8,6 +8,7 @@
 //!                         state=formatting | ready       first and last write of formatting
 //!                         state=restoring                `ringlog restore` has not ended
 //! ringlog.directories     if the broker has several directories, their ids: [`several`]
+//! ringlog.identity        a copy of meta.properties, in each directory
 //! ringlog.journal*        unless the broker has stopped cleanly: `ringlog_storage::journal`
 //! ringlog.producers       what a clean stop knew of idempotent producers beyond Kafka's snapshots
 //! ringlog.reserve         no content: disk space to give up when the volume is full
@@ -59,6 +60,8 @@ pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, 
 
 /// The file that marks a data directory as Ringlog's. Kafka ignores it.
 pub const RINGLOG_PROPERTIES: &str = "ringlog.properties";
+/// The private copy of `meta.properties`, which takes its place if it is lost.
+pub const IDENTITY: &str = "ringlog.identity";
 /// The private file of `ringlog_storage::producer::history`.
 pub const PRODUCER_HISTORIES: &str = "ringlog.producers";
 /// The private file that holds disk space in reserve; see [`crate::space`].
@@ -264,6 +267,11 @@ impl DataDirError {
             DataDirError::Version { found } => format!(
                 "the data directory has format.version {found} (in {RINGLOG_PROPERTIES}), this \
                  version of Ringlog reads {FORMAT_VERSION}: start the version that wrote it"
+            ),
+            DataDirError::Damaged { file: META_PROPERTIES, why } => format!(
+                "{META_PROPERTIES} is damaged: {why}. In that directory, run `mv -n \
+                 {META_PROPERTIES} {META_PROPERTIES}.damaged`. The next start takes the file from \
+                 its copy, or says how to write it"
             ),
             DataDirError::Damaged { file, why } => {
                 format!("{file} in the data directory is damaged: {why}. Restore it from a backup")

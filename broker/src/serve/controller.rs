@@ -490,6 +490,7 @@ impl ControllerServer {
         let contents = contents.context("the data directory is empty")?;
         super::address::record(&starting);
         let thread = run(&starting, &controller, &contents, random_uuid())?;
+        super::identity::record(&starting.data);
         let data_dir = starting.config.data_dir.display().to_string();
         let io_backend = starting.status.lock().io_backend.map(ReactorBackend::name);
         tracing::info!(

@@ -21,6 +21,7 @@ use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::MetadataRecord;
 
+use super::identity;
 use super::log_dirs::AdditionalLogDirs;
 use super::moved::FormerDir;
 
@@ -54,7 +55,10 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     let mut files = read_root_files(data)?;
     let has_log = entries.iter().any(|entry| entry.name == datadir::METADATA_DIR);
     let former = if has_log { FormerDir::find(config, data) } else { None };
+    // Such a directory has lost one file. One that was given a moved log has only that log.
+    let has_lost_meta = files.meta.is_none() && identity::was_used(&entries);
     if former.is_none()
+        && !has_lost_meta
         && let Some(FormerDir { data, identity, .. }) = FormerDir::find_vanished(config, data)
     {
         bail!(
@@ -89,6 +93,14 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         );
     }
     let kind = datadir::classify(&entries, ours.as_deref(), config.user());
+    let lacks_only_identity = match &kind {
+        Ok(DataDirKind::Ours) => files.meta.is_none(),
+        Err(DataDirError::Foreign { .. }) => has_lost_meta,
+        _ => false,
+    };
+    if lacks_only_identity {
+        bail!(identity::explain_missing(config, data));
+    }
     if kind? == DataDirKind::Blank {
         return Ok(None);
     }
@@ -185,7 +197,7 @@ pub(super) fn read_root(data: &DataDir, config: &Config) -> anyhow::Result<RootF
 
 pub(super) fn read_root_files(data: &DataDir) -> anyhow::Result<OwnedFiles> {
     Ok(OwnedFiles {
-        meta: read(data, meta::META_PROPERTIES)?,
+        meta: identity::read_meta(data)?,
         marker: read(data, clean_shutdown::CLEAN_SHUTDOWN)?,
         recovery_points: read(data, offsets::RECOVERY_POINT)?,
         log_starts: read(data, offsets::LOG_START)?,
@@ -238,13 +250,17 @@ pub(super) fn formatted_users(data: &DataDir) -> anyhow::Result<Vec<MetadataReco
         .map_err(|why| anyhow!("{name} is damaged: {why}. Remove it. Only a new cluster needs it"))
 }
 
-/// The entries at the root of the directory.
-pub(super) fn list(data: &DataDir) -> io::Result<Vec<datadir::DataDirEntry>> {
-    let entries = data.list("")?;
-    Ok(entries
-        .into_iter()
-        .map(|e| datadir::DataDirEntry { name: e.name, is_dir: e.is_dir })
-        .collect())
+/// The entries at the root of the directory. `meta.properties` is among them if its copy counts.
+pub(super) fn list(data: &DataDir) -> io::Result<Vec<DataDirEntry>> {
+    let mut entries = Vec::new();
+    for entry in data.list("")? {
+        entries.push(DataDirEntry { name: entry.name, is_dir: entry.is_dir });
+    }
+    let meta = DataDirEntry { name: meta::META_PROPERTIES.into(), is_dir: false };
+    if identity::has_copy(&entries) && !entries.contains(&meta) {
+        entries.push(meta);
+    }
+    Ok(entries)
 }
 
 /// The content of a file, or `None` if there is no such file.

@@ -21,6 +21,7 @@ use ringlog_storage::journal::JournalFiles;
 use ringlog_wire::Uuid;
 
 use super::copies::LogDirListing;
+use super::identity;
 use super::inspect::{DataDirContents, list, parse_root, read, read_root_files};
 use super::moved::FormerDir;
 
@@ -55,6 +56,8 @@ enum LogDirProblem {
     Unreadable(anyhow::Error),
     /// It has files, but is not formatted. They may lie in the mount point of its disk.
     Foreign(DataDirError),
+    /// A node has used it, and it lacks `meta.properties`. The text names the remedy.
+    LacksIdentity(String),
     /// It has the metadata of a node of this cluster, which only the first directory may have.
     HasMetadata {
         cluster_id: String,
@@ -103,6 +106,12 @@ impl AdditionalLogDirs {
                 LogDirProblem::Unreadable(why) => dirs.note_absent(path, &format!("{why:#}")),
                 LogDirProblem::Foreign(why) if !dirs.is_missing(path) => {
                     return Err(refusal(path, why));
+                }
+                LogDirProblem::LacksIdentity(why) if !dirs.is_missing(path) => {
+                    return Err(refusal(path, why));
+                }
+                LogDirProblem::LacksIdentity(problem) => {
+                    dirs.absent.push(AbsentDir { path: name(path), problem });
                 }
                 _ => dirs.note_absent(path, NOT_MOUNTED),
             }
@@ -404,7 +413,11 @@ fn inspect_one(
     let unreadable = |error| LogDirProblem::Unreadable(anyhow!("it cannot be read ({error})"));
     let data = DataDir::create(path).map_err(unreadable)?;
     let entries = list(&data).map_err(unreadable)?;
-    let (root, found) = match datadir::classify_further(&entries).map_err(LogDirProblem::Foreign)? {
+    let kind = datadir::classify_further(&entries);
+    if kind.is_err() && identity::was_used(&entries) {
+        return Err(LogDirProblem::LacksIdentity(identity::explain_missing(config, &data)));
+    }
+    let (root, found) = match kind.map_err(LogDirProblem::Foreign)? {
         DataDirKind::Blank => (None, FoundDirectories::default()),
         DataDirKind::Ours => {
             let files = read_root_files(&data).map_err(LogDirProblem::Unreadable)?;
