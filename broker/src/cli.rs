@@ -49,7 +49,8 @@ pub struct BrokerArgs {
     #[arg(long, env = "RINGLOG_CONFIG", value_name = "FILE", help_heading = "Configuration")]
     pub config: Option<PathBuf>,
     /// Also read the files that are mounted for the container images of Apache, Confluent or
-    /// Bitnami, such as DIR/mnt/shared/config/server.properties. Ringlog's image sets this to /
+    /// Bitnami, such as their server.properties, at their usual paths below DIR. Ringlog's image
+    /// sets this to /
     #[arg(long, env = "RINGLOG_KAFKA_IMAGE_ROOT", value_name = "DIR")]
     #[arg(help_heading = "Configuration")]
     pub kafka_image_root: Option<PathBuf>,

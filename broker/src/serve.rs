@@ -28,6 +28,7 @@ mod log_dirs;
 mod logs;
 mod moved;
 mod progress;
+mod root_files;
 mod signing_keys;
 mod steps;
 

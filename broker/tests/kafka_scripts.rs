@@ -485,13 +485,13 @@ fn brokers_and_clients_have_settings_too() {
             "--entity-type users --entity-name u --entity-type clients --entity-default",
             "producer_byte_rate=2",
             "config for user u",
-            "Quota configs for user-principal 'u', the default client-id are producer_byte_rate=2.0",
+            "Quota configs for user-principal 'u', the default client-id are producer_byte_rate=2",
         ),
         (
             "--entity-type users --entity-default --entity-type clients --entity-name c",
             "producer_byte_rate=3",
             "default config for users in the cluster",
-            "Quota configs for the default user-principal, client-id 'c' are producer_byte_rate=3.0",
+            "Quota configs for the default user-principal, client-id 'c' are producer_byte_rate=3",
         ),
     ] {
         let altered = configs(&format!("--alter {entity} --add-config {setting}"));

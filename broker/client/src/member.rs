@@ -75,6 +75,8 @@ impl GroupMember {
             protocols: vec![JoinGroupRequestProtocol { name: ASSIGNOR.into(), metadata }],
             ..Default::default()
         };
+        // The first group of a cluster has no coordinator until the offsets topic is ready.
+        admin.retrying(|admin| admin.coordinator(&self.group))?;
         let joined: JoinGroupResponse = self.call(admin, &join_group::API, &request)?;
         if joined.error_code == ErrorCode::MemberIdRequired {
             self.id = joined.member_id;

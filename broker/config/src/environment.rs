@@ -5,20 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_wire::security::SecurityProtocol;
-
 use crate::origin::{ConfigDialect, ConfigOrigin, ConfigReport, GivenSetting, SourcePriority};
-use crate::sources::ConfigInputs;
-use crate::tls::TlsListeners;
-use crate::{listeners, mounted};
 
 /// The process's environment.
 type Variables = BTreeMap<String, String>;
 
 /// The prefix of the broker settings in Bitnami's image.
-const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
+pub(crate) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 
-/// The variables whose words become options of Kafka's JVM. A later option overrides an earlier one.
+/// The variable with which Bitnami's image takes a further directory of mounted files.
+pub(crate) const DIRECTORY_VARIABLE: &str = "KAFKA_MOUNTED_CONF_DIR";
+
+/// The variables whose words become options of Kafka's JVM. Later options override earlier ones.
 const JAVA_VARIABLES: [&str; 10] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
@@ -30,17 +28,6 @@ const JAVA_VARIABLES: [&str; 10] = [
     "KAFKA_OPTS",
     "EXTRA_ARGS",
     "_JAVA_OPTIONS",
-];
-
-/// How the options begin that can change whom the JVM's TLS accepts. The last two name files with
-/// further options.
-const JAVA_TLS_OPTIONS: [&str; 6] = [
-    "-Djavax.net.ssl.",
-    "-Djdk.tls.",
-    "-Dcom.sun.net.ssl.",
-    "-Djava.security.properties",
-    "-XX:VMOptionsFile",
-    "@",
 ];
 
 /// Variables that configure the JVM, log4j or Kafka's scripts. They are not broker settings.
@@ -56,7 +43,7 @@ const NOT_SETTINGS: &[&str] = &[
     "KAFKA_LOG4J_LOGGERS",
     "KAFKA_LOG4J_OPTS",
     "KAFKA_LOG4J_ROOT_LOGLEVEL",
-    mounted::DIRECTORY_VARIABLE,
+    DIRECTORY_VARIABLE,
     "KAFKA_OPTS",
     "KAFKA_TOOLS_LOG4J_LOGLEVEL",
     "KAFKA_VERSION",
@@ -151,7 +138,7 @@ fn remedy_of_unsupported(variable: &str, value: &str) -> Option<&'static str> {
         | "KAFKA_CFG_SASL_ENABLED_MECHANISMS"
         | "KAFKA_CLUSTER_ID"
         | "KAFKA_KRAFT_CLUSTER_ID"
-        | mounted::DIRECTORY_VARIABLE
+        | DIRECTORY_VARIABLE
             if name != variable =>
         {
             "Give the file's content in the variable whose name lacks _FILE"
@@ -173,7 +160,7 @@ fn remedy_of_unsupported(variable: &str, value: &str) -> Option<&'static str> {
 }
 
 /// The options of Kafka's JVM in their order, each with the variable that gives it.
-fn java_options(variables: &Variables) -> Vec<(&'static str, &str)> {
+pub(crate) fn java_options(variables: &Variables) -> Vec<(&'static str, &str)> {
     let mut options = Vec::new();
     for variable in JAVA_VARIABLES {
         let Some(words) = variables.get(variable) else { continue };
@@ -193,40 +180,6 @@ pub(crate) fn jaas_file(variables: &Variables) -> Option<(String, &'static str)>
         }
     }
     None
-}
-
-/// Refuses to run TLS that would accept more than it does in Kafka's image.
-pub(crate) fn check_tls(sources: &ConfigInputs, tls: &TlsListeners, report: &mut ConfigReport) {
-    if tls.listeners().is_empty() {
-        return;
-    }
-    for (variable, option) in java_options(&sources.variables) {
-        if JAVA_TLS_OPTIONS.iter().any(|start| option.starts_with(start)) {
-            // The value may be a password.
-            let name = option.split('=').next().unwrap_or(option);
-            let why = format!(
-                "{name} can restrict TLS, and Ringlog has no JVM. Give the stores, protocols and \
-                 ciphers in Kafka's ssl.* settings, and then remove the option"
-            );
-            report.problem(variable, why);
-        }
-    }
-    let is_for_bitnami = sources.variables.keys().any(|name| name.starts_with(BITNAMI_PREFIX));
-    if !is_for_bitnami || sources.is_file_complete {
-        return;
-    }
-    for listener in tls.listeners() {
-        let name = &listener.name;
-        if listeners::protocol_of(sources, name) == SecurityProtocol::Ssl
-            && sources.setting_of_listener(name, "ssl.client.auth").is_none()
-        {
-            let why = format!(
-                "by default, Bitnami's image demands certificates from the clients of {name}, and \
-                 Kafka does not. To keep that protection, set this variable to `required`"
-            );
-            report.problem("KAFKA_CFG_SSL_CLIENT_AUTH", why);
-        }
-    }
 }
 
 /// Whether the images of Apache and Confluent let a variable of [`secret_file`] override the

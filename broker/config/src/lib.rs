@@ -13,6 +13,7 @@ mod file;
 mod flags;
 mod http;
 mod ids;
+mod image_checks;
 #[cfg(test)]
 mod image_tests;
 mod listeners;
@@ -392,7 +393,7 @@ impl Config {
         machine: &MachineResources,
     ) -> Result<Config, ConfigError> {
         let mut report = std::mem::take(&mut sources.report);
-        mounted::check_variables_agree(&sources, &mut report);
+        image_checks::check_variables_agree(&sources, &mut report);
         providers::resolve(&mut sources, &mut report);
         let node_id = role::node_id(&sources, &mut report);
         let role = role::resolve(&sources, node_id, &mut report);
@@ -400,7 +401,7 @@ impl Config {
             MembershipConfig::resolve(&sources, node_id, role, &mut report);
         let tls =
             tls::resolve(&sources, &listeners, &mut cluster, controller.as_mut(), &mut report);
-        environment::check_tls(&sources, &tls, &mut report);
+        image_checks::check_tls(&sources, &tls, &mut report);
         let authorizer = Authorizer::configured(&defaults).map(Arc::new);
         let has_authorizer = authorizer.is_some();
         let (http_listen, console) = http::resolve(

@@ -7,10 +7,8 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use ringlog_metadata::broker_config;
-
-use crate::origin::{ConfigReport, SourcePriority};
-use crate::providers;
+use crate::environment::DIRECTORY_VARIABLE;
+use crate::origin::SourcePriority;
 use crate::sources::ConfigInputs;
 
 /// What the images do with a file at some place.
@@ -47,9 +45,6 @@ const PLACES: [(&str, FileUse); 19] = [
     ("opt/bitnami/scripts/libkafka.sh", FileUse::Program),
     ("opt/kafka/custom-config/server.config", FileUse::Program),
 ];
-
-/// The variable with which Bitnami's image takes a further directory of mounted files.
-pub(crate) const DIRECTORY_VARIABLE: &str = "KAFKA_MOUNTED_CONF_DIR";
 
 /// A `server.properties` with its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,32 +137,4 @@ fn is_absent(path: &Path) -> bool {
 #[allow(clippy::disallowed_methods, reason = "this runs before there is a shard")]
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(path)
-}
-
-/// Refuses the variables that would change a file beside which Kafka ignores them. To obey such a
-/// variable may take away what the file gives, and to ignore it may take away what it gives itself.
-pub(crate) fn check_variables_agree(sources: &ConfigInputs, report: &mut ConfigReport) {
-    let Some(file) = sources.properties_file.as_ref().filter(|_| sources.is_file_complete) else {
-        return;
-    };
-    for setting in sources.effective_settings() {
-        let name = setting.name.as_str();
-        let has_meaning = broker_config::is_known(name)
-            || broker_config::without_listener(name).is_some()
-            || providers::is_of_providers(name);
-        if setting.given.origin.level != SourcePriority::KafkaVariable || !has_meaning {
-            continue;
-        }
-        let of_file = sources.settings.iter().rfind(|other| {
-            other.name == name && other.given.origin.level < SourcePriority::KafkaVariable
-        });
-        if of_file.is_none_or(|other| other.given.value != setting.given.value) {
-            let why = format!(
-                "Kafka would ignore this variable, and take {name} only from {}. Remove the \
-                 variable. If the broker needs its value, put that into the file first",
-                file.path
-            );
-            report.problem(&setting.given.origin, why);
-        }
-    }
 }

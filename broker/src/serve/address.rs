@@ -13,7 +13,7 @@ use ringlog_config::Config;
 use ringlog_metrics::status::NewAddress;
 
 use super::StartingBroker;
-use super::inspect::read;
+use super::root_files::read;
 
 /// The file in the data directory that holds a [`HostIdentity`].
 const ADDRESS_FILE: &str = "ringlog.address";

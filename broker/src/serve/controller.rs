@@ -30,8 +30,9 @@ use ringlog_shard::fs::DataDir;
 use ringlog_shard::{EventLoopHost, ReactorBackend, ShardConfig, ShardId, ShardsHandle};
 use ringlog_wire::Uuid;
 
-use super::inspect::{DataDirContents, applicant, inspect, read_root};
+use super::inspect::{DataDirContents, applicant, inspect};
 use super::log_dirs::AdditionalLogDirs;
+use super::root_files::read_root;
 use super::steps::run_steps;
 use super::{StartingBroker, in_dir};
 

@@ -19,9 +19,9 @@ use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetada
 use ringlog_storage::epochs::EpochCache;
 use ringlog_wire::Uuid;
 
-use super::inspect::{list, read};
 use super::journals;
 use super::progress::DISK_THREADS;
+use super::root_files::{list, read};
 use super::steps::run_steps;
 
 /// What a log directory has.

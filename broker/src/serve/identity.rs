@@ -3,49 +3,18 @@
 //! Kafka's images format such a directory again, which gives it a new id. A voter then loses its
 //! vote, and a replica counts as empty. So each start keeps a copy of the file, and the next start
 //! goes on under the same ids. A directory without that copy is refused with a command.
-//!
-//! Invariant: a directory that was emptied never gets its former id back. With that id, it would
-//! vouch for votes and records that it no longer has.
 
 use std::path::Path;
 
 use ringlog_cluster::controller::load::LoadedMetadataLog;
 use ringlog_config::{Config, absolute, random_uuid};
 use ringlog_partition::datadir::several::{DIRECTORIES, ListedDirectory};
-use ringlog_partition::datadir::{
-    BOOTSTRAP_CHECKPOINT, DataDirEntry, DataDirIdentity, IDENTITY, LOST_AND_FOUND, OwnedFiles,
-};
+use ringlog_partition::datadir::{DataDirIdentity, IDENTITY, OwnedFiles};
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
-use ringlog_storage::checkpoint::offsets::RECOVERY_POINT;
 use ringlog_wire::Uuid;
 
-use super::inspect::{list, parse_root, read, read_root, read_root_files};
-
-/// Whether a node has run on a directory with these entries, and has left its state there.
-pub(super) fn was_used(entries: &[DataDirEntry]) -> bool {
-    let has = |name: &str| entries.iter().any(|entry| entry.name == name);
-    let has_logs = entries.iter().any(|entry| entry.is_dir && entry.name != LOST_AND_FOUND);
-    // A node that was killed early has written no recovery points.
-    has(RECOVERY_POINT)
-        || has_logs && [BOOTSTRAP_CHECKPOINT, DIRECTORIES, IDENTITY].into_iter().any(has)
-}
-
-/// Whether a directory with these entries has a copy that can take the place of `meta.properties`.
-pub(super) fn has_copy(entries: &[DataDirEntry]) -> bool {
-    entries.iter().any(|entry| entry.name == IDENTITY) && was_used(entries)
-}
-
-/// The content of `meta.properties`, or of its copy if the file says nothing.
-pub(super) fn read_meta(data: &DataDir) -> anyhow::Result<Option<Vec<u8>>> {
-    let meta = read(data, META_PROPERTIES)?;
-    // After a power loss, a file can have its size but only zeros.
-    let is_empty = meta.iter().flatten().all(|byte| *byte == 0 || byte.is_ascii_whitespace());
-    if is_empty && list(data).is_ok_and(|entries| has_copy(&entries)) {
-        return read(data, IDENTITY);
-    }
-    Ok(meta)
-}
+use super::root_files::{parse_root, read, read_meta, read_root, read_root_files};
 
 /// Makes `meta.properties` and its copy equal, in a directory that the node has accepted. A failure
 /// does not stop the start, because a node must be able to start on a full disk.
@@ -97,8 +66,8 @@ pub(super) fn explain_missing(config: &Config, data: &DataDir) -> String {
     }
     let path = quoted(&absolute(data.root()).join(META_PROPERTIES).display().to_string());
     format!(
-        "{META_PROPERTIES} is missing, so nothing proves whose records these are. If they are those \
-         of node {node_id}, run `printf 'version=1\\nnode.id={node_id}\\n{directory_line}\
+        "{META_PROPERTIES} is missing, so nothing proves whose records these are. If they belong \
+         to node {node_id}, run `printf 'version=1\\nnode.id={node_id}\\n{directory_line}\
          cluster.id=%s\\n' {cluster_id} > {path}`, and start again.{advice} Nothing was touched"
     )
 }

@@ -1,29 +1,27 @@
 //! Reads a data directory without changing it, and refuses one that this broker must not use. A
 //! start and `ringlog check` both call [`inspect`], so they come to the same verdict.
 
-use std::io;
-use std::path::Path;
-
 use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, random_uuid};
 use ringlog_metadata::cluster::admission::JoiningBroker;
 use ringlog_metadata::cluster::retention_check::{RETENTION_REPORTS_FILE, RetentionReports};
-use ringlog_metadata::{MetadataImage, format, ids, tiering};
+use ringlog_metadata::{MetadataImage, format, tiering};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::several::DIRECTORIES;
 use ringlog_partition::datadir::{
     DataDirEntry, DataDirError, DataDirIdentity, DataDirKind, DataDirUser, FileOperation,
-    FoundDirectories, OwnedFiles, RootFiles, takeover,
+    FoundDirectories, RootFiles, takeover,
 };
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::EPOCHS_NAME;
-use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
+use ringlog_storage::checkpoint::meta;
 use ringlog_wire::Uuid;
 use ringlog_wire::records::MetadataRecord;
 
 use super::identity;
 use super::log_dirs::AdditionalLogDirs;
 use super::moved::FormerDir;
+use super::root_files::{list, parse_root, read, read_root_files, was_used};
 
 /// What a data directory holds that has been formatted.
 pub(super) struct DataDirContents {
@@ -56,7 +54,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     let has_log = entries.iter().any(|entry| entry.name == datadir::METADATA_DIR);
     let former = if has_log { FormerDir::find(config, data) } else { None };
     // Such a directory has lost one file. One that was given a moved log has only that log.
-    let has_lost_meta = files.meta.is_none() && identity::was_used(&entries);
+    let has_lost_meta = files.meta.is_none() && was_used(&entries);
     if former.is_none()
         && !has_lost_meta
         && let Some(FormerDir { data, identity, .. }) = FormerDir::find_vanished(config, data)
@@ -190,28 +188,6 @@ pub(super) fn applicant(
     }
 }
 
-/// Reads and parses the files at the root of a formatted directory.
-pub(super) fn read_root(data: &DataDir, config: &Config) -> anyhow::Result<RootFiles> {
-    parse_root(config, &read_root_files(data)?)
-}
-
-pub(super) fn read_root_files(data: &DataDir) -> anyhow::Result<OwnedFiles> {
-    Ok(OwnedFiles {
-        meta: identity::read_meta(data)?,
-        marker: read(data, clean_shutdown::CLEAN_SHUTDOWN)?,
-        recovery_points: read(data, offsets::RECOVERY_POINT)?,
-        log_starts: read(data, offsets::LOG_START)?,
-        cleaner_offsets: read(data, offsets::CLEANER_OFFSET)?,
-        high_watermarks: read(data, offsets::HIGH_WATERMARK)?,
-        quorum_state: read(data, &format!("{}/{}", datadir::METADATA_DIR, quorum::QUORUM_STATE))?,
-    })
-}
-
-pub(super) fn parse_root(config: &Config, files: &OwnedFiles) -> anyhow::Result<RootFiles> {
-    let spare_id = Some(ids::draw(&mut random_uuid, |_| false));
-    Ok(datadir::open(config.node_id, files, spare_id)?)
-}
-
 /// Whether a replica has to stay closed, because a part of its log is or may be in a remote store
 /// that this broker cannot read.
 pub(super) fn is_tiered(
@@ -248,26 +224,4 @@ pub(super) fn formatted_users(data: &DataDir) -> anyhow::Result<Vec<MetadataReco
     let Some(bytes) = read(data, name)? else { return Ok(Vec::new()) };
     format::users_of(&bytes)
         .map_err(|why| anyhow!("{name} is damaged: {why}. Remove it. Only a new cluster needs it"))
-}
-
-/// The entries at the root of the directory. `meta.properties` is among them if its copy counts.
-pub(super) fn list(data: &DataDir) -> io::Result<Vec<DataDirEntry>> {
-    let mut entries = Vec::new();
-    for entry in data.list("")? {
-        entries.push(DataDirEntry { name: entry.name, is_dir: entry.is_dir });
-    }
-    let meta = DataDirEntry { name: meta::META_PROPERTIES.into(), is_dir: false };
-    if identity::has_copy(&entries) && !entries.contains(&meta) {
-        entries.push(meta);
-    }
-    Ok(entries)
-}
-
-/// The content of a file, or `None` if there is no such file.
-pub(super) fn read(data: &DataDir, path: &str) -> anyhow::Result<Option<Vec<u8>>> {
-    match data.read_file(Path::new(path)) {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(anyhow!("{path} cannot be read: {error}")),
-    }
 }

@@ -27,8 +27,9 @@ use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 
 use super::controller::{self, FoundingController, OwnedThread, thread_config};
-use super::inspect::{DataDirContents, applicant, read_root};
+use super::inspect::{DataDirContents, applicant};
 use super::log_dirs::AdditionalLogDirs;
+use super::root_files::read_root;
 use super::steps::run_steps;
 use super::{Clocks, Server, StartingBroker, in_dir};
 

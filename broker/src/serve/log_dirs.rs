@@ -22,8 +22,9 @@ use ringlog_wire::Uuid;
 
 use super::copies::LogDirListing;
 use super::identity;
-use super::inspect::{DataDirContents, list, parse_root, read, read_root_files};
+use super::inspect::DataDirContents;
 use super::moved::FormerDir;
+use super::root_files::{list, parse_root, read, read_root_files, was_used};
 
 /// A further log directory that can be used.
 pub(super) struct AdditionalLogDir {
@@ -414,7 +415,7 @@ fn inspect_one(
     let data = DataDir::create(path).map_err(unreadable)?;
     let entries = list(&data).map_err(unreadable)?;
     let kind = datadir::classify_further(&entries);
-    if kind.is_err() && identity::was_used(&entries) {
+    if kind.is_err() && was_used(&entries) {
         return Err(LogDirProblem::LacksIdentity(identity::explain_missing(config, &data)));
     }
     let (root, found) = match kind.map_err(LogDirProblem::Foreign)? {

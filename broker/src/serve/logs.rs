@@ -32,11 +32,11 @@ use ringlog_storage::{LookBack, OpenError, RecoveryHint};
 use ringlog_wire::Uuid;
 
 use super::copies::{self, LogDirListing};
-use super::inspect::{self, read_root};
 use super::journals::{self, ReplayedJournals, ReplicaLocations};
 use super::log_dirs::{AdditionalLogDir, AdditionalLogDirs, absent};
 use super::progress::{DISK_THREADS, LogLoadingProgress, OpeningDisk};
 use super::steps::run_steps;
+use super::{inspect, root_files};
 
 /// Bytes of all logs together that are read once more at a start for what the snapshots of their
 /// producers leave out: a second or two. A clean stop leaves a file that says it.
@@ -250,7 +250,7 @@ fn prepare_further(
             let format = several::further_format_step(config.node_id, identity);
             run_steps(&data, &[datadir::blank_step(), format])?;
             tracing::info!(dir = %data.root().display(), %id, "formatted a new log directory");
-            read_root(&data, config)?
+            root_files::read_root(&data, config)?
         }
     };
     Ok(LockedDir { data, root, volume, space, lock: lock.expect("a start locks its directories") })
@@ -291,7 +291,7 @@ fn recover(
         );
         carry_out(&dir.data, step).with_context(|| format!("{step:?}"))?;
     }
-    let histories = inspect::read(&dir.data, PRODUCER_HISTORIES)?
+    let histories = root_files::read(&dir.data, PRODUCER_HISTORIES)?
         .map_or_else(Histories::new, |bytes| history::decode(&bytes));
     Ok(RecoveredDir { root, histories, replayed, ids, live: placed.live })
 }
@@ -371,7 +371,7 @@ fn save_list(
     let step = ListedDirectory::step(&[vec![first.clone()], listed.collect(), missing].concat());
     let wanted = if let FileOperation::Replace(_, bytes) = &step { Some(bytes) } else { None };
     for data in [metadata].into_iter().chain(further.map(|dir| &dir.data)) {
-        if inspect::read(data, DIRECTORIES)?.as_ref() != wanted {
+        if root_files::read(data, DIRECTORIES)?.as_ref() != wanted {
             run_steps(data, std::slice::from_ref(&step))?;
         }
     }

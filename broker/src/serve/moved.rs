@@ -11,7 +11,7 @@ use ringlog_partition::datadir::{self, DataDirIdentity, METADATA_DIR, RINGLOG_PR
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 
-use super::inspect::{read, read_root};
+use super::root_files::{read, read_root};
 
 /// The directory that had the node's metadata at the last start, and has no metadata log now.
 pub(super) struct FormerDir {

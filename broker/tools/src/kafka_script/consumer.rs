@@ -71,8 +71,8 @@ pub struct ConsumerArgs {
     /// value.deserializer
     #[arg(long, visible_alias = "property", value_name = "KEY=VALUE")]
     formatter_property: Vec<String>,
-    /// group.id, client.id, auto.offset.reset, enable.auto.commit, isolation.level, or a setting for
-    /// TLS or SASL
+    /// group.id, client.id, auto.offset.reset, enable.auto.commit, isolation.level, or a setting
+    /// for TLS or SASL
     #[arg(long, visible_alias = "consumer-property", value_name = "KEY=VALUE")]
     command_property: Vec<String>,
     /// Has no effect, because there is only Kafka's default formatter

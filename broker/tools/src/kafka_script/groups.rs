@@ -1,7 +1,7 @@
 //! `kafka-consumer-groups`.
 //!
-//! As in Kafka, a group that is missing or has members gives a line with `Error:` on standard output
-//! and the exit code 0. Set-up scripts rely on that, and delete groups that may not exist.
+//! As in Kafka, a group that is missing or has members gives a line with `Error:` on standard
+//! output and the exit code 0. Set-up scripts rely on that, and delete groups that may not exist.
 
 use std::io::Write;
 use std::sync::LazyLock;
