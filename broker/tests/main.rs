@@ -1,6 +1,7 @@
 //! Integration tests that talk to a real broker over TCP. They are built as one binary, because
 //! each test binary links the whole broker. A few tests, such as those that measure their process's
 //! memory, are separate binaries.
+#![allow(clippy::string_slice, reason = "a panic fails only the test")]
 #![allow(clippy::disallowed_methods, reason = "tests use real clocks, files and sockets")]
 
 mod common;

@@ -3,7 +3,7 @@
 
 use ringlog_wire::ErrorCode::{
     self, DelegationTokenRequestNotAllowed, DuplicateResource, IllegalSaslState, InvalidRequest,
-    ResourceNotFound, SecurityDisabled, UnsupportedVersion,
+    InvalidTopicException, LogDirNotFound, ResourceNotFound, SecurityDisabled, UnsupportedVersion,
 };
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::message::Message;
@@ -150,4 +150,24 @@ fn no_user_has_a_scram_credential() {
     let users = ["a", "b", "b"].map(|name| UserName { name: name.into() });
     let named = DescribeUserScramCredentialsRequest { users: Some(users.into()) };
     check(&mut target.client(), &API, &named, &[ResourceNotFound, DuplicateResource]);
+}
+
+/// Whoever could reach the port of Ringlog 0.5.0 could end its process with 107 times `é`.
+#[test]
+fn a_replica_of_a_topic_with_a_long_foreign_name_cannot_be_moved() {
+    use api::alter_replica_log_dirs::*;
+    let target = Target::start();
+    let mut client = target.client();
+    // Kafka counts the characters of the directory's name. Ringlog counts its bytes, as a file
+    // system does.
+    let in_between = if target.is_kafka() { LogDirNotFound } else { InvalidTopicException };
+    for (name, error) in [
+        ("é".repeat(100), LogDirNotFound),
+        ("é".repeat(107), in_between),
+        (format!("x{}", "é".repeat(107)), in_between),
+        ("é".repeat(16_000), InvalidTopicException),
+    ] {
+        let request = ringlog_client::requests::move_replica(&name, 0, "/nowhere");
+        check::<AlterReplicaLogDirsResponse>(&mut client, &API, &request, &[error]);
+    }
 }

@@ -535,7 +535,7 @@ pub trait Writer {
     /// must not break the broker or its clients.
     #[inline]
     fn put_string(&mut self, flexible: bool, value: Option<&str>) {
-        let value = value.map(|text| &text[..text.floor_char_boundary(STRING_BYTES_MAX)]);
+        let value = value.map(|text| crate::text::prefix(text, STRING_BYTES_MAX));
         self.put_length(flexible, false, value.map(str::len));
         self.put(value.unwrap_or_default().as_bytes());
     }

@@ -233,7 +233,7 @@ mod tests {
             assert_eq!(code.code(), place as i16 - 1, "codes are dense from -1");
             assert_eq!(ErrorCode::try_from(code.code()), Ok(code));
             let camel = code.name().split('_').map(|word| {
-                let (first, rest) = word.split_at(1);
+                let (first, rest) = word.split_at_checked(1).unwrap();
                 format!("{first}{}", rest.to_lowercase())
             });
             assert_eq!(format!("{code:?}"), camel.collect::<String>());

@@ -38,6 +38,7 @@ pub mod sasl;
 pub mod security;
 #[cfg(test)]
 mod tests;
+pub mod text;
 pub mod throttle;
 mod topic_partition;
 mod uuid;

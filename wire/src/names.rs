@@ -76,7 +76,7 @@ pub fn check_topic_name(name: &str) -> Result<(), NameError<'_>> {
 /// Truncates a name for an error message that is repeated per partition, so that an overlong name
 /// cannot inflate the response.
 pub fn shown(name: &str) -> &str {
-    &name[..name.floor_char_boundary(TOPIC_NAME_BYTES_MAX)]
+    crate::text::prefix(name, TOPIC_NAME_BYTES_MAX)
 }
 
 /// Two topic names collide if their keys are equal, because metric names do not distinguish `.`

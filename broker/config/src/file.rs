@@ -118,7 +118,7 @@ impl SourceText<'_> {
             DeValue::Array(items) => {
                 items.iter().map(|item| self.setting_value(item)).collect::<Vec<_>>().join(",")
             }
-            _ => self.text[value.span()].to_string(),
+            _ => self.text.get(value.span()).unwrap_or_default().to_string(),
         }
     }
 }

@@ -18,7 +18,7 @@ enum Start {
     /// With `RINGLOG_CONFIG` naming this file.
     Named(&'static str),
     /// By `kafka-server-start` with this file and these overrides.
-    ServerStart(&'static str, &'static [&'static str]),
+    ByScript(&'static str, &'static [&'static str]),
     /// On a host, outside of the image.
     Host,
 }
@@ -40,11 +40,11 @@ fn resolve(start: Start, files: &[(&str, &str)], variables: &str) -> Result<Conf
         Start::Default | Start::Host => {
             sources.add_file("container.toml", b"data-dir = '/own'\nlisten = ':9092'");
         }
-        Start::Named(path) | Start::ServerStart(path, _) => {
+        Start::Named(path) | Start::ByScript(path, _) => {
             sources.add_file(path, &fs::read(root.join(path)).unwrap());
         }
     }
-    if let Start::ServerStart(_, overrides) = start {
+    if let Start::ByScript(_, overrides) = start {
         sources.set_file_complete();
         flags.set = overrides.iter().map(ToString::to_string).collect();
     }
@@ -107,7 +107,7 @@ fn variables_cannot_change_a_file_beside_which_kafka_ignores_them() {
         (Start::Default, "opt/bitnami/kafka/config/server.properties", ""),
         (Start::Default, "other/server.properties", "KAFKA_MOUNTED_CONF_DIR=/other"),
         (Start::Named(BITNAMI), BITNAMI, ""),
-        (Start::ServerStart("own", &[]), "own", ""),
+        (Start::ByScript("own", &[]), "own", ""),
     ] {
         let files = [(path, FOREVER)];
         let agreeing = format!("KAFKA_CFG_LOG_DIRS=/file KAFKA_ENABLE_KRAFT=yes {more}");
@@ -121,7 +121,7 @@ fn variables_cannot_change_a_file_beside_which_kafka_ignores_them() {
         }
     }
     // Start commands pass variables on like this.
-    let start = Start::ServerStart("own", &["log.dirs=/passed"]);
+    let start = Start::ByScript("own", &["log.dirs=/passed"]);
     let files = [("own", FOREVER), (APACHE, "log.retention.hours=1")];
     assert_eq!(outcome(start, &files, "KAFKA_LOG_DIRS=/passed"), "/passed -1");
 }

@@ -100,7 +100,8 @@ impl ConfigOrigins {
     /// An error about an option begins with its flag, as in `--memory: expected …`. This replaces
     /// the flag with the place where the value was given.
     pub fn attribute(&self, error: &str) -> String {
-        let (flag, rest) = error.split_at(error.find([':', ' ']).unwrap_or(0));
+        let (flag, rest) =
+            error.split_at_checked(error.find([':', ' ']).unwrap_or(0)).unwrap_or(("", error));
         format!("{}{rest}", self.of(flag))
     }
 }

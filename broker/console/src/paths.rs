@@ -5,6 +5,7 @@
 
 use ringlog_config::{Config, ConsoleAccess, absolute};
 use ringlog_metrics::ShardSnapshot;
+use ringlog_wire::text::{after, prefix};
 
 /// The paths of URLs that the texts of `/health` mention.
 const ENDPOINTS: [&str; 4] = ["/health", "/metrics", "/config", "/config/SUBJECT"];
@@ -42,12 +43,12 @@ impl PathMask {
     pub fn apply(&self, mut text: &str) -> String {
         let mut masked = String::new();
         while let Some(at) = text.find('/') {
-            masked += &text[..at];
+            masked += prefix(text, at);
             let is_path =
                 masked.is_empty() || masked.ends_with(BEFORE_PATH) || masked.ends_with("file:");
-            let (length, name) = if is_path { self.replacement(&text[at..]) } else { (1, "/") };
+            let (length, name) = if is_path { self.replacement(after(text, at)) } else { (1, "/") };
             masked += name;
-            text = &text[at + length..];
+            text = after(text, at + length);
         }
         masked + text
     }
@@ -67,7 +68,7 @@ impl PathMask {
         }
         // A further word with a slash is the rest of a path that has a space.
         let mut length = word.len();
-        while let Some(next) = text[length..].strip_prefix(' ').map(first_word)
+        while let Some(next) = after(text, length).strip_prefix(' ').map(first_word)
             && next.contains('/')
         {
             length += 1 + next.len();

@@ -379,8 +379,8 @@ fn is_for_balancing(name: &str) -> bool {
 
 /// Neither Ringlog nor Kafka would ever read such a setting.
 fn has_listener_in_capitals(name: &str) -> bool {
-    without_listener(name)
-        .is_some_and(|base| name[..name.len() - base.len()].contains(char::is_uppercase))
+    let prefix = without_listener(name).and_then(|base| name.strip_suffix(base));
+    prefix.is_some_and(|prefix| prefix.contains(char::is_uppercase))
 }
 
 /// Key and trust stores belong to one listener.
@@ -472,7 +472,8 @@ mod tests {
     #[test]
     fn what_no_broker_knows_is_bounded() {
         let long = "x".repeat(NAME_BYTES_MAX + 1);
-        assert_eq!(check(&[(&long[1..], "1")].into(), &[&long[1..]]), Ok(()));
+        let longest = "x".repeat(NAME_BYTES_MAX);
+        assert_eq!(check(&[(longest.as_str(), "1")].into(), &[&longest]), Ok(()));
         assert!(check(&[(long.as_str(), "1")].into(), &[&long]).is_err());
         // Whoever has it already may still set others.
         assert_eq!(check(&[(long.as_str(), "1")].into(), &["log.preallocate"]), Ok(()));

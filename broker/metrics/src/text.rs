@@ -107,7 +107,8 @@ impl PrometheusText {
     /// nothing if that family was not written.
     pub fn repeat(&mut self, original: &str, name: &'static str) {
         let Some(start) = self.out.find(&format!("# TYPE {original} ")) else { return };
-        let family = self.out[start..].split("# HELP ").next().unwrap_or_default();
+        let family =
+            ringlog_wire::text::after(&self.out, start).split("# HELP ").next().unwrap_or_default();
         let samples = family.lines().skip(1).map(|line| line.replacen(original, name, 1) + "\n");
         let copy = String::from_iter(samples);
         let help = format!("The same as `{original}`.");

@@ -112,7 +112,7 @@ pub(crate) fn report(
 fn leaderless(image: &MetadataImage) -> Vec<ReportedPartition<'_>> {
     let mut found = Vec::new();
     for topic in image.topics_by_name() {
-        for (index, image) in topic.partitions.iter() {
+        for (index, image) in &topic.partitions {
             if image.leader < 0 && found.len() < PARTITIONS_MAX {
                 found.push(ReportedPartition { topic, index: *index, image, log: None });
             }

@@ -12,6 +12,7 @@
 //! - A child uses no network and knows no password. Its parent gets schemas from a
 //!   [`SchemaSource`].
 //! - Every call blocks, so nothing here runs on a shard.
+#![allow(clippy::string_slice, reason = "a panic ends only the child process that parses a schema")]
 #![forbid(unsafe_code)]
 
 mod avro;

@@ -13,7 +13,7 @@ use ringlog_wire::header;
 
 use crate::common::schema::{self, Schema};
 use crate::knowledge::Knowledge;
-use crate::values::{Values, word};
+use crate::values::{PlantedText, Values, word};
 
 /// How many requests an actor sends in one role.
 const REQUESTS_PER_ROLE: usize = 40;
@@ -127,12 +127,7 @@ impl<'a> Actor<'a> {
         let is_node = target.is_expendable && self.random.u8(..6) == 0;
         let (groups, script) =
             self.random.choice(if is_node { NODE_ROLES } else { ROLES }).unwrap();
-        let group = word(&mut self.random, groups);
-        self.known.begin_role(&mut self.random, group, is_node);
-        self.connections.clear();
-        for name in ["CreateTopics", "FindCoordinator", "Metadata"] {
-            self.call(target, named(name));
-        }
+        self.begin_role(target, groups, is_node);
         let mut script = script.split(' ').cycle();
         for _ in 0..REQUESTS_PER_ROLE {
             let any = self.random.choice(API_LIST).unwrap().name;
@@ -145,34 +140,69 @@ impl<'a> Actor<'a> {
         }
     }
 
-    /// Sends a request to the listener that serves it, after a login if one is needed.
+    /// Sends one request for each text field of an API, with `text` in that field. Returns the
+    /// number of these fields.
+    pub fn plant_in_each_field(&mut self, target: Target, schema: &Schema, text: &str) -> usize {
+        self.begin_role(target, "mixed", false);
+        let has_found_field = |position: &usize| {
+            let to = self.connect(target, schema);
+            let planted = PlantedText { text, position: *position };
+            self.exchange(to, schema, Some(planted)).is_none()
+        };
+        (0..).take_while(has_found_field).count()
+    }
+
+    fn begin_role(&mut self, target: Target, groups: &str, is_node: bool) {
+        let group = word(&mut self.random, groups);
+        self.known.begin_role(&mut self.random, group, is_node);
+        self.connections.clear();
+        for name in ["CreateTopics", "FindCoordinator", "Metadata"] {
+            self.call(target, named(name));
+        }
+    }
+
     fn call(&mut self, target: Target, schema: &Schema) {
+        let to = self.connect(target, schema);
+        self.exchange(to, schema, None);
+    }
+
+    /// Connects to the listener that serves an API, and logs in if that is needed.
+    fn connect(&mut self, target: Target, schema: &Schema) -> SocketAddr {
         let is_direct = self.known.is_node && self.random.u8(..8) == 0;
         let is_for_broker = api::find(schema.api.key).is_some() && !is_direct;
         let to = if is_for_broker { target.broker } else { target.controller };
         if !self.connections.contains_key(&to) {
             // The round notices a node that has ended.
-            let Ok(stream) = TcpStream::connect_timeout(&to, WAIT) else { return };
+            let Ok(stream) = TcpStream::connect_timeout(&to, WAIT) else { return to };
             stream.set_read_timeout(Some(WAIT)).expect("a timeout");
             self.connections.extend([(to, stream)]);
             if is_for_broker {
-                self.exchange(to, named("SaslHandshake"));
-                self.exchange(to, named("SaslAuthenticate"));
+                self.exchange(to, named("SaslHandshake"), None);
+                self.exchange(to, named("SaslAuthenticate"), None);
             }
         }
-        self.exchange(to, schema);
+        to
     }
 
-    fn exchange(&mut self, to: SocketAddr, schema: &Schema) {
-        let Some(stream) = self.connections.get_mut(&to) else { return };
+    /// Sends a request and reads its response. Returns `planted` if no field has taken it.
+    fn exchange<'t>(
+        &mut self,
+        to: SocketAddr,
+        schema: &Schema,
+        mut planted: Option<PlantedText<'t>>,
+    ) -> Option<PlantedText<'t>> {
+        let Some(stream) = self.connections.get_mut(&to) else { return planted };
         let api = schema.api;
         // A failed login is answered late, and costs the connection.
-        let is_careful = api.name.starts_with("Sasl") && self.random.u8(..10) > 0;
+        let is_careful =
+            planted.is_some() || api.name.starts_with("Sasl") && self.random.u8(..10) > 0;
         let is_newest = is_careful || self.random.u8(..3) > 0;
         let version = if is_newest { api.max } else { self.random.i16(api.versions()) };
         let may_spoil = !is_careful && self.random.u8(..3) == 0;
         let mut values = Values::new(api.name, &self.known, &mut self.random, may_spoil);
+        values.planted = planted;
         let body = (schema.request)(version, &mut |path, field| values.fill(path, field));
+        planted.take_if(|_| values.planted.is_none());
         let Values { is_spoiled, trace, .. } = values;
         let frame = encode_request(api, version, 1, Some("fuzz"), |out| out.extend(body));
         let outcome = send_and_receive(stream, &frame).map(|frame| {
@@ -194,6 +224,7 @@ impl<'a> Actor<'a> {
                 self.connections.remove(&to);
             }
         }
+        planted
     }
 }
 

@@ -78,6 +78,14 @@ fn watch_shards(node: &Process, are_actors_done: impl Fn() -> bool) {
     }
 }
 
+fn assert_unharmed(node: &Process) {
+    node.assert_no_panic();
+    // A scrape also reads all groups.
+    assert_eq!(node.metrics().sum("ringlog_internal_errors_total", &[]), 0.0);
+    assert_eq!(node.lines_with("internal error"), [""; 0]);
+    common::wait_until("an answer of every shard", || do_shards_respond(node));
+}
+
 fn round(seed: u64, counts: &Mutex<Counts>) {
     println!("RINGLOG_SEED={seed}");
     let mut random = Rng::with_seed(seed);
@@ -92,11 +100,7 @@ fn round(seed: u64, counts: &Mutex<Counts>) {
             let playing = Vec::from_iter(actors.iter_mut().map(|it| scope.spawn(move || play(it))));
             watch_shards(&node, || playing.iter().all(|it| it.is_finished()));
         });
-        node.assert_no_panic();
-        // A scrape also reads all groups.
-        assert_eq!(node.metrics().sum("ringlog_internal_errors_total", &[]), 0.0);
-        assert_eq!(node.lines_with("internal error"), [""; 0]);
-        common::wait_until("an answer of every shard", || do_shards_respond(&node));
+        assert_unharmed(&node);
         if let Some(signal) = signal {
             node.restart(signal);
         }
@@ -143,4 +147,30 @@ fn no_sequence_of_requests_makes_the_node_panic() {
     let counts = counts.into_inner().unwrap();
     print(&counts);
     assert_eq!(unreached(&counts), [""; 0], "these APIs have never succeeded");
+}
+
+/// The lengths lie just below and above the limit of a topic's name, beyond the limits of log lines
+/// and error messages, and at the limit of the protocol.
+#[test]
+fn no_long_name_that_is_not_ascii_makes_the_node_panic() {
+    let dir = Dir::fresh();
+    let controller = free_ports(1);
+    let mut node = start(&dir, controller, 2);
+    let target = Target { broker: node.address, controller, is_expendable: false };
+    let names = [214, 246, 300, 5000, 32_766].map(values::wide_names).concat();
+    let counts = Mutex::default();
+    let mut random = Rng::with_seed(seeds::single());
+    let mut fields = 0;
+    for schema in schema::ALL {
+        std::thread::scope(|scope| {
+            let actors = Vec::from_iter(names.iter().map(|name| {
+                let mut actor = Actor::new(random.fork(), &counts);
+                scope.spawn(move || actor.plant_in_each_field(target, schema, name))
+            }));
+            fields += actors.into_iter().map(|actor| actor.join().unwrap()).min().unwrap();
+        });
+        assert_eq!(node.exit_status().unwrap(), None, "{}", schema.api.name);
+    }
+    assert!(fields > 180, "only {fields} fields were reached");
+    assert_unharmed(&node);
 }

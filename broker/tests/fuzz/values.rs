@@ -44,6 +44,21 @@ pub fn word(random: &mut Rng, list: &str) -> String {
     random.choice(Vec::from_iter(list.split(' '))).expect("a word").into()
 }
 
+/// Names of about `bytes` bytes that are not ASCII. Wherever code cuts them, it cuts one of the two
+/// inside a character.
+pub fn wide_names(bytes: usize) -> [String; 2] {
+    let even = "é".repeat(bytes / 2);
+    [format!("x{even}"), even]
+}
+
+/// A text that one field of a request must get.
+#[derive(Clone, Copy)]
+pub struct PlantedText<'a> {
+    pub text: &'a str,
+    /// How many text fields come before that one.
+    pub position: usize,
+}
+
 /// The choices for one request.
 pub struct Values<'a> {
     api: &'static str,
@@ -54,6 +69,8 @@ pub struct Values<'a> {
     /// If so, one of this many fields is spoiled.
     rarity: u8,
     pub is_spoiled: bool,
+    /// This becomes `None` when the text has found its field.
+    pub planted: Option<PlantedText<'a>>,
     /// The fields so far, if they are to be printed.
     pub trace: Option<String>,
     /// The member epoch of a heartbeat: 0 to join, and a negative number to leave.
@@ -86,6 +103,7 @@ impl<'a> Values<'a> {
             may_spoil,
             rarity: random.choice([5, 12, 30]).unwrap(),
             is_spoiled: false,
+            planted: None,
             trace: std::env::var_os("RINGLOG_FUZZ_TRACE").map(|_| String::new()),
             epoch,
             is_narrow: acquired.is_some() || random.u8(..if known.is_node { 10 } else { 4 }) > 0,
@@ -123,8 +141,24 @@ impl<'a> Values<'a> {
             self.is_spoiled = true;
             spoil(self.random, &mut field);
         }
+        self.plant(&mut field);
         if let Some(trace) = &mut self.trace {
             trace.extend(format!(" {name}={field:?}").chars().take(80));
+        }
+    }
+
+    fn plant(&mut self, field: &mut Field<'_>) {
+        let Some(planted) = &mut self.planted else { return };
+        match field {
+            // No text field on the way may be left out.
+            Field::IsPresent(is_present) => **is_present = true,
+            Field::Length(length) => **length = 1,
+            Field::Text(_) if planted.position > 0 => planted.position -= 1,
+            Field::Text(text) => {
+                **text = planted.text.into();
+                self.planted = None;
+            }
+            _ => {}
         }
     }
 
@@ -410,6 +444,11 @@ fn spoil(random: &mut Rng, field: &mut Field<'_>) {
         Field::Id(it) => **it = Uuid(random.u128(..3).to_be_bytes()),
         Field::Text(it) if random.u8(..8) == 0 => {
             **it = "x".repeat(random.choice([249, 256, 32_767]).unwrap());
+        }
+        Field::Text(it) if random.u8(..4) == 0 => {
+            let bytes = random.choice([8, 250, 1100, 32_766]).unwrap();
+            let names = wide_names(random.usize(bytes * 3 / 4..=bytes));
+            **it = random.choice(names).unwrap();
         }
         Field::Text(it) => **it = word(random, ODD_TEXTS),
         Field::Bytes(it) if it.is_empty() || random.bool() => {

@@ -1,6 +1,7 @@
 //! Checks the repository's conventions that the compiler does not enforce.
 //!
 //! Each check lists all its violations.
+#![allow(clippy::string_slice, reason = "a panic fails only the test")]
 
 mod citations;
 mod imports;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Secret;
+use crate::text::{after, split_before};
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
@@ -91,22 +92,22 @@ fn tokens(text: &str) -> Option<Vec<JaasToken>> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
-        let (token, after) = match first {
-            '=' => (Some(JaasToken::Equals), &rest[1..]),
-            ';' => (Some(JaasToken::End), &rest[1..]),
-            '{' => (Some(JaasToken::Open), &rest[1..]),
-            '}' => (Some(JaasToken::Close), &rest[1..]),
-            '"' | '\'' => quoted(&rest[1..], first).map(|(word, after)| (Some(word), after))?,
-            _ if rest.starts_with("/*") => (None, rest[2..].split_once("*/")?.1),
+        let (token, unread) = match first {
+            '=' => (Some(JaasToken::Equals), after(rest, 1)),
+            ';' => (Some(JaasToken::End), after(rest, 1)),
+            '{' => (Some(JaasToken::Open), after(rest, 1)),
+            '}' => (Some(JaasToken::Close), after(rest, 1)),
+            '"' | '\'' => quoted(after(rest, 1), first).map(|(word, after)| (Some(word), after))?,
+            _ if rest.starts_with("/*") => (None, after(rest, 2).split_once("*/")?.1),
             _ if rest.starts_with("//") => (None, rest.split_once('\n').unwrap_or_default().1),
             _ => {
-                let end = rest.find(|it: char| it.is_whitespace() || "=;{}\"'".contains(it));
-                let (word, after) = rest.split_at(end.unwrap_or(rest.len()));
-                (Some(JaasToken::Word(word.into())), after)
+                let ends_word = |next: char| next.is_whitespace() || "=;{}\"'".contains(next);
+                let (word, after_word) = split_before(rest, ends_word);
+                (Some(JaasToken::Word(word.into())), after_word)
             }
         };
         tokens.extend(token);
-        rest = after.trim_start();
+        rest = unread.trim_start();
     }
     Some(tokens)
 }

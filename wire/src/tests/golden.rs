@@ -1,6 +1,7 @@
 //! Bytes worked out from the schemas by hand, for the messages that `kafka-protocol` does not know:
 //! ListOffsets v11, DescribeLogDirs v5, TxnOffsetCommit v6, DeleteGroups v3, and the metadata log's
 //! records. Each message must encode to these bytes and decode from them.
+#![allow(clippy::string_slice, reason = "a panic fails only the test")]
 
 use std::fmt::Debug;
 

@@ -113,8 +113,9 @@ fn reference<'a, 'b>(text: &'a str, groups: &Captures<'b>) -> Option<(&'b str, &
     }
     // The longest run of digits that is the number of a group counts.
     (1..=text.bytes().take_while(u8::is_ascii_digit).count()).rev().find_map(|digits| {
-        let number = text[..digits].parse().ok().filter(|number| *number < groups.len())?;
-        Some((groups.get(number).map_or("", |it| it.as_str()), &text[digits..]))
+        let (number, after) = text.split_at_checked(digits)?;
+        let number = number.parse().ok().filter(|number| *number < groups.len())?;
+        Some((groups.get(number).map_or("", |it| it.as_str()), after))
     })
 }
 

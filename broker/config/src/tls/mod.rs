@@ -180,7 +180,7 @@ fn check(sources: &ConfigInputs, setting: &GivenSetting) -> Result<(), InvalidVa
     let known = tls_part(name).ok_or_else(|| {
         invalid!("Kafka 4.4 has no TLS setting of this name. Correct or remove it")
     })?;
-    let prefix = &name[..name.len() - known.len()];
+    let prefix = name.strip_suffix(known).unwrap_or_default();
     let mut names = listeners::all_names(sources);
     names.extend(http::has_tls(sources).then(|| HTTPS_LISTENER.to_string()));
     let is_prefix = |name: &String| prefix == format!("listener.name.{}.", name.to_lowercase());

@@ -344,7 +344,7 @@ fn with_enough_room_a_plan_reaches_its_goals() {
 fn a_plan_for_100_brokers_and_100_000_partitions_takes_bounded_work() {
     for topics in [1, 1000, 100_000] {
         let random = &mut Rng::with_seed(1);
-        let mut cluster = Cluster::new(&"abc".repeat(34)[..100]);
+        let mut cluster = Cluster::new(&("abc".repeat(33) + "a"));
         for _ in 0..topics {
             let size = random.i64(1..100).pow(2) * MB;
             for it in cluster.add(100_000 / topics, 3, 90) {

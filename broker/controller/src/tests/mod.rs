@@ -176,6 +176,6 @@ fn brief(record: &MetadataRecord) -> String {
             change.broker_epoch, change.fenced, change.in_controlled_shutdown
         ),
         MetadataRecord::ProducerIds(ids) => format!("ProducerIds {}", ids.next_producer_id),
-        _ => debug[..open].to_string(),
+        _ => ringlog_wire::text::prefix(&debug, open).to_string(),
     }
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use ringlog_metadata::internal_topics::CoordinatorKind;
+use ringlog_wire::text;
 
 /// The slots for each kind of state. They bound the tables, whatever names clients choose. Families
 /// in the same slot count as one holder. The number is a prime, so that the whole hash matters.
@@ -70,11 +71,11 @@ impl fmt::Display for MemoryHolder {
 /// digit, or else before the last word.
 pub(super) fn family(name: &str, grain: PrefixGranularity) -> &str {
     let words_max = if grain == PrefixGranularity::Fine { 3 } else { 1 };
-    let name = &name[..name.floor_char_boundary(PREFIX_BYTES_MAX)];
-    let fixed = &name[..name.find(|it: char| it.is_ascii_digit()).unwrap_or(name.len())];
+    let name = text::prefix(name, PREFIX_BYTES_MAX);
+    let (fixed, _) = text::split_before(name, |character| character.is_ascii_digit());
     let separators = fixed.match_indices(|it: char| it.is_ascii_punctuation() || it == ' ');
     match separators.take(words_max).last() {
-        Some((at, _)) => &fixed[..=at],
+        Some((at, _)) => text::prefix(fixed, at + 1),
         // These letters are the beginning of a hexadecimal number.
         None if fixed != name && fixed.bytes().all(|it| it.is_ascii_hexdigit()) => "",
         None => fixed,

@@ -88,14 +88,14 @@ mod tests {
 
     /// Adds requests, whose first letters are their principals.
     fn push(queue: &mut FairQueue<&'static str>, requests: &[&'static str]) {
-        for it in requests {
-            queue.push(Principal::user(&it[..1]), 1, it);
+        for request in requests {
+            queue.push(Principal::user(ringlog_wire::text::prefix(request, 1)), 1, request);
         }
     }
 
     fn serve(queue: &mut FairQueue<&'static str>) -> &'static str {
         let request = queue.remove(0).expect("a request");
-        queue.release(&Principal::user(&request[..1]), 1);
+        queue.release(&Principal::user(ringlog_wire::text::prefix(request, 1)), 1);
         request
     }
 

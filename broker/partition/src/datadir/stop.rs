@@ -129,6 +129,6 @@ pub fn stray_dir(topic: &str, partition: i32, id: Uuid) -> String {
 /// `topic-partition.<32 hex>suffix`, the topic cut so that the name stays a file name.
 fn set_aside(topic: &str, partition: i32, id: Uuid, suffix: &str) -> String {
     let tail = format!("-{partition}.{:032x}{suffix}", u128::from_be_bytes(id.0));
-    let head = &topic[..topic.len().min(NAME_BYTES_MAX - tail.len())];
+    let head = ringlog_wire::text::prefix(topic, NAME_BYTES_MAX - tail.len());
     format!("{head}{tail}")
 }

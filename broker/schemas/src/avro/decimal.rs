@@ -41,7 +41,8 @@ impl DecimalDigits {
         let number = BigInt::from_signed_bytes_be(bytes);
         let sign = if number.sign() == Sign::Minus { "-" } else { "" };
         let digits = format!("{:01$}", number.magnitude(), self.scale + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - self.scale);
+        let (whole, fraction) =
+            digits.split_at_checked(digits.len() - self.scale).unwrap_or_default();
         format!("{sign}{whole}.{fraction}").trim_end_matches('.').into()
     }
 

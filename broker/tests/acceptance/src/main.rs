@@ -25,7 +25,7 @@
 //! | `registry` | runs the schema registry with Confluent's clients, under faults, and at scale |
 //! | `schema-formats` | compares verdicts on schemas, and data, with the formats' own libraries |
 //! | `year` | plays a year of honest use, sped up; clients may meet only what they meet in Kafka |
-
+#![allow(clippy::string_slice, reason = "a panic fails only the test")]
 #![forbid(unsafe_code)]
 // This lint keeps clocks and I/O out of the broker's state machines. The suites need real ones.
 #![allow(clippy::disallowed_methods)]

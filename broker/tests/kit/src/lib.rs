@@ -1,4 +1,5 @@
 //! What the broker's tests, the acceptance suites and the benchmarks share.
+#![allow(clippy::string_slice, reason = "a panic fails only the test")]
 #![forbid(unsafe_code)]
 // This lint keeps clocks and I/O out of the broker's state machines. Tests need real ones.
 #![allow(clippy::disallowed_methods)]

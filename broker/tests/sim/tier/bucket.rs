@@ -213,8 +213,9 @@ impl Bucket {
             }
             BucketRequest::List { prefix } => {
                 let keys = self.keys(prefix);
-                let names =
-                    keys.iter().filter_map(|it| it[prefix.len()..].split_inclusive('/').next());
+                let names = keys
+                    .iter()
+                    .filter_map(|it| it.strip_prefix(prefix)?.split_inclusive('/').next());
                 let names: BTreeSet<_> = names.map(String::from).collect();
                 Ok(BucketResponse::Names(sim::shuffled(names.into_iter().collect())))
             }

@@ -62,7 +62,7 @@ impl JoiningMember {
 /// the id valid.
 fn member_id(prefix: &str, id: Uuid) -> Arc<str> {
     const PREFIX_BYTES_MAX: usize = MEMBER_ID_BYTES_MAX / 2;
-    let mut text = format!("{}-", &prefix[..prefix.floor_char_boundary(PREFIX_BYTES_MAX)]);
+    let mut text = format!("{}-", ringlog_wire::text::prefix(prefix, PREFIX_BYTES_MAX));
     for (place, byte) in id.0.iter().enumerate() {
         if matches!(place, 4 | 6 | 8 | 10) {
             text.push('-');

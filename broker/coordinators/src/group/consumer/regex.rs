@@ -10,6 +10,8 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
+use ringlog_wire::text::{after, prefix};
+
 use ::regex::bytes::{Regex, RegexBuilder};
 use regex_syntax::ast::{self, Ast, Flag, parse::ParserBuilder};
 
@@ -179,7 +181,7 @@ fn translated(pattern: &str) -> Result<String, RegexError> {
                 first.len_utf8()
             }
         };
-        rest = &rest[used..];
+        rest = after(rest, used);
     }
     Ok(out)
 }
@@ -193,9 +195,9 @@ fn escape(text: &str, in_class: bool, out: &mut String) -> Result<usize, RegexEr
     let follows_octal = chars.next().is_some_and(|next| ('0'..='7').contains(&next));
     match letter {
         'Q' if !in_class => {
-            let literal = &text[2..];
+            let literal = after(text, 2);
             let end = literal.find("\\E");
-            out.push_str(&::regex::escape(&literal[..end.unwrap_or(literal.len())]));
+            out.push_str(&::regex::escape(prefix(literal, end.unwrap_or(literal.len()))));
             return Ok(end.map_or(text.len(), |end| 2 + end + 2));
         }
         '1'..='7' if !follows_octal => {
@@ -226,13 +228,13 @@ fn escape(text: &str, in_class: bool, out: &mut String) -> Result<usize, RegexEr
 fn class(text: &str, out: &mut String) -> Result<usize, RegexError> {
     let mut at = 1;
     out.push('[');
-    if text[at..].starts_with('^') {
+    if after(text, at).starts_with('^') {
         out.push('^');
         at += 1;
     }
     let mut first = true;
     while at < text.len() {
-        let rest = &text[at..];
+        let rest = after(text, at);
         if rest.starts_with(']') && !first {
             out.push(']');
             return Ok(at + 1);
@@ -245,7 +247,7 @@ fn class(text: &str, out: &mut String) -> Result<usize, RegexError> {
             if !CLASS_NAMES.contains(&name.strip_prefix('^').unwrap_or(name)) {
                 return Err(RegexError::ClassName);
             }
-            out.push_str(&rest[..end + 2]);
+            out.push_str(prefix(rest, end + 2));
             at += end + 2;
             continue;
         }
@@ -253,7 +255,7 @@ fn class(text: &str, out: &mut String) -> Result<usize, RegexError> {
         // A hyphen starts a range, unless it ends the class or follows a set such as `\d`.
         let letter = rest.strip_prefix('\\').and_then(|escaped| escaped.chars().next());
         let is_set = letter.is_some_and(|letter| "dDsSwWpP".contains(letter));
-        let range = text[at..].strip_prefix('-').filter(|end| !end.starts_with(']'));
+        let range = after(text, at).strip_prefix('-').filter(|end| !end.starts_with(']'));
         if !is_set && let Some(end) = range {
             out.push('-');
             at += 1 + class_letter(end, out)?;
@@ -305,15 +307,15 @@ fn repetition(text: &str, out: &mut String) -> Result<usize, RegexError> {
 /// searching to the end of the text at each `{` would take quadratic time.
 fn count(text: &str) -> Option<&str> {
     let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
-    let mut end = 1 + digits(&text[1..]);
+    let mut end = 1 + digits(after(text, 1));
     if end == 1 {
         return None;
     }
-    if text[end..].starts_with(',') {
+    if after(text, end).starts_with(',') {
         end += 1;
-        end += digits(&text[end..]);
+        end += digits(after(text, end));
     }
-    text[end..].starts_with('}').then(|| &text[..=end])
+    after(text, end).starts_with('}').then(|| prefix(text, end + 1))
 }
 
 /// Translates the parenthesis that `text` begins with; returns its length. Flags that RE2 does not
@@ -322,11 +324,12 @@ fn group(text: &str, out: &mut String) -> Result<usize, RegexError> {
     out.push('(');
     let Some(flags) = text.strip_prefix("(?") else { return Ok(1) };
     if let Some(name) = flags.strip_prefix("P<").or(flags.strip_prefix('<')) {
-        let after = name.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || it == '_');
-        return if after.starts_with('>') { Ok(1) } else { Err(RegexError::Unsupported) };
+        let end = name.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || it == '_');
+        return if end.starts_with('>') { Ok(1) } else { Err(RegexError::Unsupported) };
     }
     let end = flags.find([':', ')']);
-    let known = end.is_some_and(|end| flags[..end].chars().all(|flag| "imsU-".contains(flag)));
+    let known =
+        end.is_some_and(|end| prefix(flags, end).chars().all(|flag| "imsU-".contains(flag)));
     if !known {
         return Err(RegexError::Unsupported);
     }
@@ -414,7 +417,8 @@ mod tests {
         }
         let long = "a".repeat(super::REGEX_BYTES_MAX + 1);
         assert_eq!(compile(&long).expect_err("too long"), RegexError::TooLong);
-        assert!(compile(&long[1..]).is_ok_and(|regex| regex.is_match(&long[1..])));
+        let longest = ringlog_wire::text::after(&long, 1);
+        assert!(compile(longest).is_ok_and(|regex| regex.is_match(longest)));
         let names = "a-name-of-thirty-letters-more|".repeat(136);
         assert!(compile(&names).is_ok());
     }

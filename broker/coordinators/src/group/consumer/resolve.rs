@@ -184,7 +184,7 @@ fn validate(pattern: &str) -> Result<(), GroupError> {
         Ok(_) => Ok(()),
         Err(description) => {
             let mut shown = pattern.to_string();
-            shown.truncate(shown.floor_char_boundary(SHOWN_BYTES_MAX));
+            shown = ringlog_wire::text::prefix(&shown, SHOWN_BYTES_MAX).into();
             let message = format!(
                 "SubscribedTopicRegex `{shown}` is not a valid regular expression: {description}."
             );

@@ -193,7 +193,7 @@ fn long_ids_are_refused_and_none_is_given_out() {
     assert_eq!(told.error_code, ErrorCode::MemberIdRequired);
     let waits = bench.join(asks(&told.member_id));
     assert!(bench.waits(waits));
-    let waits = bench.join(asks("").instance(&long[1..]));
+    let waits = bench.join(asks("").instance(ringlog_wire::text::after(&long, 1)));
     assert!(bench.waits(waits));
 }
 

@@ -62,7 +62,7 @@ impl ClientFirstMessage<'_> {
         let name = unescape(attributes.next()?.strip_prefix("n=")?)?;
         let nonce = attributes.next()?.strip_prefix("r=").filter(|it| !it.is_empty())?;
         let is_token = attributes.any(|it| it.eq_ignore_ascii_case("tokenauth=true"));
-        let header = &text[..text.len() - bare.len()];
+        let header = text.strip_suffix(bare)?;
         Some(ClientFirstMessage { header, bare, authorization_id, name, nonce, is_token })
     }
 }

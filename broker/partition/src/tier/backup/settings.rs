@@ -95,7 +95,7 @@ fn is_secret(name: &str) -> bool {
 /// the rest of a store's settings would only break the store of the static configuration.
 fn store_of(name: &str) -> &str {
     let end = ["ssl.key", "ssl.trust"].iter().find_map(|it| Some(name.rfind(it)? + it.len()));
-    &name[..end.unwrap_or(name.len())]
+    ringlog_wire::text::prefix(name, end.unwrap_or(name.len()))
 }
 
 /// The names of the dynamic settings that the backup with the image `old` has left out.

@@ -257,7 +257,7 @@ fn rule_75_all_partitions_of_a_member_share_its_id() {
 
     fixture.world.create("large", 2_000);
     let before = fixture.group.bytes();
-    fixture.good(&join(&long[1..], &["large"]));
+    fixture.good(&join(ringlog_wire::text::after(&long, 1), &["large"]));
     let owners: Vec<_> = fixture.group.own.owners.values().flat_map(|of| of.values()).collect();
     assert_eq!(owners.len(), 2_000);
     assert!(owners.iter().all(|id| std::sync::Arc::ptr_eq(id, owners[0])));

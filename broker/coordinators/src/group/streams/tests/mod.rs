@@ -139,7 +139,7 @@ impl Thread {
         };
         Thread {
             id: id.into(),
-            process: id[..1].into(),
+            process: ringlog_wire::text::prefix(id, 1).into(),
             topology: Topology { epoch: 0, subtopologies: vec![subtopology] },
             endpoint: None,
             epoch: EPOCH_JOIN,

@@ -19,7 +19,7 @@ fn request<T: AsRef<str>>(subtopologies: &[T]) -> RequestTopology {
     let subtopologies = subtopologies.iter().enumerate().map(|(id, words)| {
         let mut it = Subtopology { subtopology_id: id.to_string(), ..Subtopology::default() };
         for word in words.as_ref().split_whitespace() {
-            match word.split_at(1) {
+            match word.split_at_checked(1).unwrap() {
                 ("<", topic) => it.repartition_source_topics.push(internal(topic)),
                 (">", topic) => it.repartition_sink_topics.push(topic.to_owned()),
                 ("+", topic) => it.state_changelog_topics.push(internal(topic)),
